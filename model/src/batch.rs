@@ -210,6 +210,27 @@ impl ShardBatch {
         )
     }
 
+    /// Adds everything in `other`, which must have the same tenant and shard. A series may then occur twice.
+    ///
+    /// # Panics
+    /// If the batch has 2^32 series.
+    pub fn append(&mut self, other: &Self) {
+        fn moved<T: Clone>(first: u32) -> impl Fn(&(u32, T)) -> (u32, T) {
+            move |(index, item)| (first + index, item.clone())
+        }
+        let first = u32::try_from(self.series_count()).expect("a batch has fewer than 2^32 series");
+        self.fingerprints.extend_from_slice(&other.fingerprints);
+        self.sample_counts.extend_from_slice(&other.sample_counts);
+        self.timestamps.extend_from_slice(&other.timestamps);
+        self.values.extend_from_slice(&other.values);
+        self.histograms.series.extend(other.histograms.series.iter().map(moved(first)));
+        self.histograms.timestamps.extend_from_slice(&other.histograms.timestamps);
+        self.histograms.values.extend_from_slice(&other.histograms.values);
+        self.exemplars.extend(other.exemplars.iter().map(moved(first)));
+        self.metadata.extend_from_slice(&other.metadata);
+        self.labels.extend(other.labels.iter().map(moved(first)));
+    }
+
     /// Returns a batch with only the series at `indexes` (ascending) and without metadata. Each series
     /// carries the labels that `labels_of` returns for it.
     pub fn subset_with_labels(&self, indexes: &[u32], mut labels_of: impl FnMut(u32) -> Labels) -> Self {
@@ -295,5 +316,13 @@ mod tests {
         assert_eq!(exemplars.collect::<Vec<_>>(), [(0, 1.0), (1, 3.0), (1, 3.0), (1, 3.0)]);
         assert_eq!((batch.sample_count(), subset.sample_count()), (8, 5));
         assert_eq!(subset.labels, [(0, labels(1)), (1, labels(3))]);
+
+        batch.append(&subset);
+        assert!(batch.is_consistent());
+        assert_eq!(batch.labels, [(4, labels(1)), (5, labels(3))]);
+        assert_eq!(
+            format!("{:?}", batch.subset_with_labels(&[4, 5], |i| labels(2 * i - 7))),
+            format!("{subset:?}")
+        );
     }
 }

@@ -13,6 +13,7 @@ use crate::metrics::Metrics;
 use crate::reads::confirmation_cache::ConfirmationCache;
 use crate::reads::hedging::ReadLatency;
 use crate::tenants::{Tenant, TenantCache};
+use crate::write::groups::WriteGroups;
 use crate::{Adoption, Peers, PlacementHandle};
 
 /// Timeouts and limits of the coordinator.
@@ -63,6 +64,7 @@ pub(crate) struct CoordinatorContext<P> {
     pub(crate) read_latency: ReadLatency,
     pub(crate) confirmations: ConfirmationCache,
     pub(crate) tenants: TenantCache,
+    pub(crate) write_groups: WriteGroups,
     pub(crate) background: Mutex<HashMap<NodeId, Arc<Semaphore>>>,
     /// Number of batches per node that were sent to it and not stored.
     pub(crate) missed: Mutex<HashMap<NodeId, u64>>,

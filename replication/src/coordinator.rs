@@ -25,6 +25,7 @@ use crate::tenants::{Tenant, TenantCache};
 use crate::types::{
     LabelSource, ListBounds, ReadError, ReadResult, RejectedNewSeries, ShardWrite, WriteError,
 };
+use crate::write::groups::WriteGroups;
 use crate::{FailedNodes, LabelsQuery, Peers, PlacementHandle, cardinality, delete, write};
 
 /// Writes to and reads from the replicas of all shards. Clones share their state.
@@ -58,6 +59,7 @@ impl<P: Peers> Coordinator<P> {
             read_latency: ReadLatency::default(),
             confirmations: ConfirmationCache::default(),
             tenants,
+            write_groups: WriteGroups::default(),
             background: Mutex::default(),
             missed: Mutex::default(),
         };
@@ -80,7 +82,7 @@ impl<P: Peers> Coordinator<P> {
         Arc::clone(self.core.tenants.configs(&self.core.placement.load()))
     }
 
-    /// Stores a request on the replicas of its shards (at most one [`ShardWrite`] per shard). Returns when a
+    /// Stores a tenant's request on the replicas of its shards (at most one [`ShardWrite`] per shard). Returns when a
     /// quorum of each shard's replicas has stored every series, or when that has become impossible. The
     /// remaining replicas get a little more time in the background.
     ///

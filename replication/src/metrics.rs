@@ -49,6 +49,8 @@ const BACKGROUND_DROPS: [&str; 2] = ["budget", "timeout"];
 #[derive(Debug, Default)]
 pub(crate) struct Metrics {
     writes: LabelledCounter,
+    pub(crate) append_calls: Counter,
+    pub(crate) append_batches: Counter,
     pub(crate) resent_series: Counter,
     append_errors: LabelledCounter,
     background_drops: LabelledCounter,
@@ -77,6 +79,10 @@ impl Metrics {
         let metrics = Self::default();
         let name = |name: &str| format!("saturn_replication_{name}");
         registry.register(name("writes"), "Writes by result", metrics.writes.clone());
+        let help = "Calls that sent batches to a replica. Concurrent writes of a tenant share them";
+        registry.register(name("append_calls"), help, metrics.append_calls.clone());
+        let help = "Batches sent to replicas, one for each shard of a call";
+        registry.register(name("append_batches"), help, metrics.append_batches.clone());
         let help = "Series resent to a replica that did not have their labels";
         registry.register(name("resent_series"), help, metrics.resent_series.clone());
         let help = "Batches that a replica rejected and replica requests that failed, by reason";

@@ -1,6 +1,7 @@
 //! In-memory mock replicas that check epochs, request labels, and fail, hang or lag on demand.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -34,6 +35,8 @@ pub(crate) struct Replica {
     pub(crate) overloaded: bool,
     /// If set, the reply to every append.
     pub(crate) append_reply: Option<BatchReply>,
+    /// New series with these numbers are rejected.
+    pub(crate) over_limit: Range<u32>,
     /// Reads find more series than allowed.
     pub(crate) too_many: bool,
     pub(crate) placement: Option<Placement>,
@@ -98,6 +101,7 @@ impl TestEnv {
             delay: Duration::from_millis(5),
             overloaded: false,
             append_reply: None,
+            over_limit: 0..0,
             too_many: false,
             placement: Some(placement.clone()),
             series: BTreeMap::new(),
@@ -220,16 +224,28 @@ impl Replica {
         assert!(batch.is_consistent());
         let labels: BTreeMap<u32, &Labels> = batch.labels.iter().map(|(i, labels)| (*i, labels)).collect();
         self.appended_labels += labels.len();
-        let mut unknown = Vec::new();
+        let (mut unknown, mut rejected) = (Vec::new(), Vec::new());
         for (index, fingerprint, timestamps, values) in batch.series() {
             let index = u32::try_from(index).expect("small");
             if let Some(labels) = labels.get(&index) {
+                assert_eq!(fingerprint_of(labels), fingerprint);
+                if self.over_limit.clone().any(|series| labels_of(series) == **labels) {
+                    rejected.push(index);
+                    continue;
+                }
                 self.series.entry(fingerprint.0).or_insert_with(|| ((*labels).clone(), BTreeMap::new()));
             }
             match self.series.get_mut(&fingerprint.0) {
                 Some((_, samples)) => samples.extend(timestamps.iter().copied().zip(values.iter().copied())),
                 None => unknown.push(index),
             }
+        }
+        if !rejected.is_empty() {
+            return BatchReply::TooManySeries {
+                series: rejected,
+                limit: "test".into(),
+                reason: String::new(),
+            };
         }
         BatchReply::Stored { unknown }
     }
@@ -448,8 +464,13 @@ pub(crate) fn labels_of(series: u32) -> Labels {
 
 /// Series `0..count`, one sample each, split by shard as the write path does.
 pub(crate) fn request(count: u32, timestamp: i64, value: f64) -> (Vec<ShardWrite>, Arc<TestLabels>) {
+    request_of(0..count, timestamp, value)
+}
+
+/// Like [`request`], for any series.
+pub(crate) fn request_of(all: Range<u32>, timestamp: i64, value: f64) -> (Vec<ShardWrite>, Arc<TestLabels>) {
     let mut shards: BTreeMap<ShardId, (ShardBatch, Vec<u32>)> = BTreeMap::new();
-    for series in 0..count {
+    for series in all {
         let fingerprint = Fingerprint::of(&tenant(), labels_of(series).as_encoded());
         let shard = fingerprint.shard(SHARDS);
         let (batch, indexes) =

@@ -1,6 +1,7 @@
 //! Tests of the coordinator against in-memory replicas, in virtual time.
 
 mod cluster;
+mod combining;
 mod deletions;
 mod reads;
 mod writes;

@@ -1,0 +1,250 @@
+//! Delivers the batches of a group of requests to the replicas.
+//!
+//! One task per replica sends all its batches in one call, resends those that need labels or that met an older
+//! record, and reports the outcomes to each request.
+//!
+//! When the requests have completed, or their callers are gone, the remaining tasks have
+//! [`crate::CoordinatorSettings::background_timeout`] left, within a budget of bytes per replica.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use saturn_model::ShardBatch;
+use saturn_ring::{Epoch, NodeId, ShardRecord};
+use tracing::Instrument as _;
+
+use super::request::{BatchOutcome, BatchResult, CombinedBatch, ReplicaReport, WriteRequest, batch_bytes};
+use crate::context::CoordinatorContext;
+use crate::metrics::{AppendErrorKind, BackgroundDrop};
+use crate::{AppendRequest, BatchReply, FencedBatch, PeerError, Peers, RejectedNewSeries};
+
+/// One batch on its way to one replica.
+struct PendingBatch {
+    combined: Arc<CombinedBatch>,
+    epoch: Epoch,
+    /// The combined batch, or the part of it that carries labels.
+    batch: Arc<ShardBatch>,
+    /// If `batch` is such a part, the index of each of its series in the combined batch.
+    labelled: Option<Vec<u32>>,
+    /// Whether the replica was sent this node's placement.
+    pushed: bool,
+}
+
+/// A batch's result for each request that has a part in it, by the index of the request.
+type Results = Vec<(usize, BatchResult)>;
+
+impl PendingBatch {
+    /// Adds the outcome of each part, which `outcome_of` gives by the index of the part.
+    fn add_results(&self, results: &mut Results, outcome_of: impl Fn(usize) -> BatchOutcome) {
+        results.extend(self.combined.parts.iter().enumerate().map(|(at, part)| {
+            (part.request, BatchResult { index: part.index, epoch: self.epoch, outcome: outcome_of(at) })
+        }));
+    }
+
+    /// The outcome of one part, if a limit has rejected these series of the batch.
+    fn rejection(&self, part: usize, rejected: &[u32], limit: &str, reason: &str) -> BatchOutcome {
+        let is_own = |series: &u32| {
+            let combined = self.labelled.as_ref().and_then(|all| all.get(*series as usize)).unwrap_or(series);
+            self.combined.part_of(*combined) == part
+        };
+        let series: Vec<u32> = rejected.iter().copied().filter(is_own).collect();
+        if series.is_empty() {
+            return BatchOutcome::Stored;
+        }
+        let example = self.batch.labels.iter().find(|(index, _)| series.contains(index));
+        BatchOutcome::Rejected(RejectedNewSeries {
+            series: series.len(),
+            samples: self.batch.samples_of(&series),
+            example: example.map(|(_, labels)| labels.clone()),
+            limit: limit.to_owned(),
+            reason: reason.to_owned(),
+        })
+    }
+}
+
+/// State shared by all tasks of one group.
+pub(super) struct Delivery<P> {
+    pub(super) core: Arc<CoordinatorContext<P>>,
+    pub(super) requests: Vec<Arc<WriteRequest>>,
+}
+
+impl<P: Peers> Delivery<P> {
+    /// Sends batches to all nodes of their records, in one task per node.
+    pub(super) fn send<'a>(
+        self: &Arc<Self>,
+        batches: impl IntoIterator<Item = (CombinedBatch, &'a ShardRecord)>,
+    ) {
+        let mut by_node: BTreeMap<&NodeId, Vec<PendingBatch>> = BTreeMap::new();
+        for (combined, record) in batches {
+            let combined = Arc::new(combined);
+            for node in record.writers() {
+                let (batch, combined) = (Arc::clone(&combined.batch), Arc::clone(&combined));
+                let item =
+                    PendingBatch { combined, epoch: record.epoch, batch, labelled: None, pushed: false };
+                by_node.entry(node).or_default().push(item);
+            }
+        }
+        let held_bytes: usize = self.requests.iter().map(|request| request.labels.held_bytes()).sum();
+        for (node, items) in by_node {
+            let (shared, node) = (Arc::clone(self), node.clone());
+            let span =
+                tracing::info_span!(parent: &self.requests[0].span, "append", %node, shards = items.len());
+            let delivering = async move {
+                let batches: usize = items.iter().map(|item| batch_bytes(&item.batch)).sum();
+                tokio::select! {
+                    () = shared.deliver(&node, items) => {}
+                    () = shared.limit_background(&node, batches + held_bytes) => {}
+                }
+            };
+            tokio::spawn(delivering.instrument(span));
+        }
+    }
+
+    /// Returns when all requests have completed or were abandoned.
+    pub(super) async fn completed(&self) {
+        for request in &self.requests {
+            request.completed().await;
+        }
+    }
+
+    /// Returns when the replica's background time or byte budget is exhausted, after the requests have completed.
+    async fn limit_background(&self, node: &NodeId, bytes: usize) {
+        self.completed().await;
+        let Some(_permit) = self.core.background_permit(node, bytes) else {
+            self.core.count_missed(node);
+            return self.core.metrics.background_drop(BackgroundDrop::Budget);
+        };
+        tokio::time::sleep(self.core.settings.background_timeout).await;
+        self.core.count_missed(node);
+        self.core.metrics.background_drop(BackgroundDrop::Timeout);
+    }
+
+    /// Sends batches to one replica until it has stored or rejected each of them. The loop ends, because a
+    /// batch is resent at most once with labels and once after the replica got the placement.
+    async fn deliver(&self, node: &NodeId, mut items: Vec<PendingBatch>) {
+        while !items.is_empty() {
+            let fence =
+                |item: &PendingBatch| FencedBatch { epoch: item.epoch, batch: Arc::clone(&item.batch) };
+            let request = AppendRequest { batches: items.iter().map(fence).collect() };
+            self.core.metrics.append_calls.inc();
+            self.core.metrics.append_batches.inc_by(items.len() as u64);
+            let replies = match self.core.peers.append(node, request).await {
+                Ok(replies) if replies.len() == items.len() => replies,
+                Ok(_) => {
+                    let error = PeerError::Failed("its response does not match the request".into());
+                    return self.fail(node, &items, &error);
+                }
+                Err(error) => return self.fail(node, &items, &error),
+            };
+            let (mut behind, mut resend, mut done) = (Vec::new(), Vec::new(), Vec::new());
+            for (item, reply) in items.into_iter().zip(replies) {
+                match reply {
+                    BatchReply::Stored { unknown } if !unknown.is_empty() && item.labelled.is_none() => {
+                        match self.with_labels(&item, unknown).await {
+                            Ok(item) => resend.push(item),
+                            Err(reason) => {
+                                item.add_results(&mut done, |_| BatchOutcome::Failed(reason.clone()))
+                            }
+                        }
+                    }
+                    BatchReply::Behind if !item.pushed => {
+                        self.core.metrics.append_error(AppendErrorKind::Behind);
+                        behind.push(PendingBatch { pushed: true, ..item });
+                    }
+                    reply => self.add_results(&item, reply, &mut done).await,
+                }
+            }
+            self.report(node, done);
+            if !behind.is_empty() {
+                let placement = self.core.placement.load();
+                match self.core.peers.push_placement(node, &placement).await {
+                    Ok(()) => resend.append(&mut behind),
+                    Err(error) => self.fail(node, &behind, &error),
+                }
+            }
+            items = resend;
+        }
+    }
+
+    /// Adds the results of a final reply, and adopts a newer record if the reply has one.
+    async fn add_results(&self, item: &PendingBatch, reply: BatchReply, results: &mut Results) {
+        let (kind, outcome) = match reply {
+            BatchReply::Stored { unknown } if unknown.is_empty() => {
+                return item.add_results(results, |_| BatchOutcome::Stored);
+            }
+            BatchReply::Stored { .. } => {
+                let reason = "asks again for labels that it was sent".to_owned();
+                (AppendErrorKind::Failed, BatchOutcome::Failed(reason))
+            }
+            BatchReply::Stale(record) => {
+                let adopted = self.core.adopt(item.batch.shard, record.clone()).await;
+                let outcome = adopted.map_or_else(BatchOutcome::Failed, |_| BatchOutcome::Stale(record));
+                (AppendErrorKind::Stale, outcome)
+            }
+            BatchReply::Behind => {
+                let reason = "still has an older record of the shard, although it was sent the newer one";
+                (AppendErrorKind::Behind, BatchOutcome::Failed(reason.to_owned()))
+            }
+            BatchReply::NotOwner => {
+                (AppendErrorKind::NotOwner, BatchOutcome::Failed("does not own the shard".to_owned()))
+            }
+            BatchReply::TooManySeries { series, limit, reason } => {
+                self.core.metrics.append_error(AppendErrorKind::TooManySeries);
+                return item.add_results(results, |part| item.rejection(part, &series, &limit, &reason));
+            }
+            BatchReply::Failed(reason) => (AppendErrorKind::Failed, BatchOutcome::Failed(reason)),
+        };
+        self.core.metrics.append_error(kind);
+        item.add_results(results, |_| outcome.clone());
+    }
+
+    /// The part of the batch that the replica needs again, now with labels. It runs in a blocking thread, because
+    /// walking the bytes of a large request takes a while.
+    async fn with_labels(&self, item: &PendingBatch, unknown: Vec<u32>) -> Result<PendingBatch, String> {
+        let series = item.batch.series_count();
+        let ascending = unknown.windows(2).all(|pair| pair[0] < pair[1]);
+        if !ascending || unknown.last().is_some_and(|last| *last as usize >= series) {
+            return Err("requested labels of series that are not in the batch".to_owned());
+        }
+        self.core.metrics.resent_series.inc_by(unknown.len() as u64);
+        let (combined, requests) = (Arc::clone(&item.combined), self.requests.clone());
+        let PendingBatch { epoch, pushed, .. } = *item;
+        let subset = tokio::task::spawn_blocking(move || {
+            let batch =
+                combined.batch.subset_with_labels(&unknown, |series| combined.labels(&requests, series));
+            PendingBatch { combined, epoch, batch: Arc::new(batch), labelled: Some(unknown), pushed }
+        });
+        subset.await.map_err(|error| format!("cannot read the labels that it requested: {error}"))
+    }
+
+    fn fail(&self, node: &NodeId, items: &[PendingBatch], error: &PeerError) {
+        self.core.metrics.append_error(match error {
+            PeerError::Unreachable(_) => AppendErrorKind::Unreachable,
+            PeerError::Timeout => AppendErrorKind::Timeout,
+            PeerError::Overloaded(_) => AppendErrorKind::Overloaded,
+            PeerError::Failed(_) | PeerError::OverBudget(_) => AppendErrorKind::Failed,
+        });
+        tracing::debug!(%node, %error, batches = items.len(), "a replica did not store a batch");
+        let mut results = Results::new();
+        items
+            .iter()
+            .for_each(|item| item.add_results(&mut results, |_| BatchOutcome::Failed(error.to_string())));
+        self.report(node, results);
+    }
+
+    fn report(&self, node: &NodeId, results: Results) {
+        let mut by_request: Vec<Vec<BatchResult>> = self.requests.iter().map(|_| Vec::new()).collect();
+        for (request, result) in results {
+            if matches!(result.outcome, BatchOutcome::Failed(_)) {
+                self.core.count_missed(node);
+            }
+            by_request[request].push(result);
+        }
+        for (request, batches) in
+            self.requests.iter().zip(by_request).filter(|(_, batches)| !batches.is_empty())
+        {
+            // The receiver is dropped once the write has completed.
+            let _ = request.reports.send(ReplicaReport { node: node.clone(), batches });
+        }
+    }
+}
