@@ -5,13 +5,13 @@ use std::sync::Arc;
 use saturn_cluster::{Clock, NodeState, NotReady};
 use saturn_formats::prometheus::remote_write::SeriesContents;
 use saturn_model::{
-    Exemplar, Histogram, InvalidHistogram, Labels, Sample, SeriesColumns, TenantId, TimestampMs, WireError,
+    Exemplar, FingerprintCache, Histogram, InvalidHistogram, Labels, Sample, SeriesColumns, TenantId,
+    TimestampMs, WireError,
 };
 use saturn_promql::{SampleValue, VectorSample};
 use saturn_replication::{LabelSource, WriteError};
 
 use super::batch_builder::{BatchBuilder, DecodedSeries};
-use crate::batch_builder::SeriesCache;
 
 /// Approximate size of a sample in a client's request.
 const SAMPLE_BYTES: usize = 200;
@@ -120,7 +120,7 @@ impl AppendError {
 pub struct Appender {
     pub(crate) state: NodeState,
     pub(crate) clock: Arc<Clock>,
-    pub(crate) series_cache: Arc<SeriesCache>,
+    pub(crate) fingerprints: Arc<FingerprintCache>,
 }
 
 impl Appender {
@@ -155,11 +155,9 @@ impl Appender {
         let serving = self.state.serving()?;
         let _in_flight = serving.cluster.client_write();
         let (batches, labels) = {
-            // The order matters: the cache must not be newer than the limits that validate new series.
-            let cache = self.series_cache.fingerprints(&serving.coordinator.tenants());
             let tenant = serving.coordinator.tenant(tenant);
             let latest_ms = self.clock.latest_ms();
-            let cache = cache.for_tenant(&tenant.id);
+            let cache = self.fingerprints.for_tenant(&tenant.id, &tenant.limits);
             let mut builder = BatchBuilder::new(&tenant, &cache, latest_ms, all.len() * SAMPLE_BYTES);
             let mut labels = Vec::with_capacity(all.len());
             for series in all {

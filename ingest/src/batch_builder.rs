@@ -13,7 +13,6 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use saturn_cluster::Coordinator;
 use saturn_formats::decoders::WrongUnit;
 use saturn_formats::prometheus::remote_write::SeriesContents;
@@ -23,7 +22,7 @@ use saturn_model::{
     TimestampMs, WireError, append_label_pair,
 };
 use saturn_replication::{LabelSource, RejectedNewSeries, ShardWrite, Tenant, WriteError};
-use saturn_ring::{ShuffleShard, TenantConfigs};
+use saturn_ring::ShuffleShard;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of rejected series that a response names.
@@ -135,38 +134,12 @@ enum LabelError<'a> {
     NoMetricName,
 }
 
-/// Cache of the fingerprints of recently written series.
-#[derive(Debug)]
-pub(crate) struct SeriesCache {
-    fingerprints_max: usize,
-    /// The tenant settings that the cached series were validated against, and their fingerprints.
-    fingerprints: Mutex<(Arc<TenantConfigs>, Arc<FingerprintCache>)>,
-}
-
-impl SeriesCache {
-    /// Creates a cache for `fingerprints_max` series. Other fingerprints are computed for each request, which
-    /// costs only CPU time.
-    pub(crate) fn new(fingerprints_max: usize) -> Self {
-        let none = (Arc::default(), Arc::new(FingerprintCache::new(fingerprints_max)));
-        Self { fingerprints_max, fingerprints: Mutex::new(none) }
-    }
-
-    /// The fingerprints of the series that are known to be within the current limits.
-    pub(crate) fn fingerprints(&self, now: &Arc<TenantConfigs>) -> Arc<FingerprintCache> {
-        let mut cache = self.fingerprints.lock();
-        if !Arc::ptr_eq(&cache.0, now) {
-            *cache = (Arc::clone(now), Arc::new(FingerprintCache::new(self.fingerprints_max)));
-        }
-        Arc::clone(&cache.1)
-    }
-
-    /// Evicts the fingerprints of series that are no longer written. Never returns.
-    pub(crate) async fn evict_idle(&self) {
-        loop {
-            tokio::time::sleep(FINGERPRINT_IDLE_PERIOD).await;
-            let fingerprints = Arc::clone(&self.fingerprints.lock().1);
-            fingerprints.evict_unused();
-        }
+/// Evicts the fingerprints of series that are no longer written. Never returns.
+pub(crate) async fn evict_idle_fingerprints(cache: &Arc<FingerprintCache>) {
+    loop {
+        tokio::time::sleep(FINGERPRINT_IDLE_PERIOD).await;
+        let cache = Arc::clone(cache);
+        let _ = tokio::task::spawn_blocking(move || cache.evict_unused()).await;
     }
 }
 

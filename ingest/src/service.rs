@@ -8,6 +8,7 @@ use prost::Message;
 use saturn_cluster::{Leadership, Service, ServiceError, ServiceRequest};
 use saturn_model::{ShardId, TenantId};
 
+use crate::batch_builder::evict_idle_fingerprints;
 use crate::deltas::journal;
 use crate::error::IngestError;
 use crate::leader_state::{LeaderCache, groups};
@@ -21,7 +22,7 @@ impl Ingest {
     pub async fn run(self) {
         tokio::join!(
             self.admission.adapt(),
-            self.series_cache.evict_idle(),
+            evict_idle_fingerprints(&self.fingerprints),
             self.leaders.evict_idle(),
             journal::expire(&self),
             pushgateway::keep_alive(&self),

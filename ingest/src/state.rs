@@ -5,12 +5,11 @@ use std::sync::Arc;
 use prometheus_client::registry::Registry;
 use saturn_api::Limiter;
 use saturn_cluster::{Clock, NodeContext, NodeState};
-use saturn_model::MemoryPool;
+use saturn_model::{FingerprintCache, MemoryPool};
 use tokio::runtime::Handle;
 
 use crate::admission::WriteAdmission;
 use crate::appender::Appender;
-use crate::batch_builder::SeriesCache;
 use crate::delays::IngestDelays;
 use crate::dictionaries::DictionaryCache;
 use crate::leader_state::LeaderCache;
@@ -40,7 +39,7 @@ pub struct Ingest {
     pub(crate) clock: Arc<Clock>,
     /// The memory budget of all requests.
     pub(crate) memory: MemoryPool,
-    pub(crate) series_cache: Arc<SeriesCache>,
+    pub(crate) fingerprints: Arc<FingerprintCache>,
     pub(crate) metrics: Arc<WriteMetrics>,
     pub(crate) delays: Arc<IngestDelays>,
     pub(crate) limits: Arc<Limiter>,
@@ -63,7 +62,7 @@ impl Ingest {
     ) -> Self {
         let NodeContext { state, clock, memory } = node;
         Self {
-            series_cache: Arc::new(SeriesCache::new(config.fingerprints_max)),
+            fingerprints: Arc::new(FingerprintCache::new(config.fingerprints_max)),
             metrics: Arc::new(WriteMetrics::new(registry)),
             delays: Arc::new(IngestDelays::new(registry)),
             admission: Arc::new(WriteAdmission::new(registry)),
@@ -84,7 +83,7 @@ impl Ingest {
         Appender {
             state: self.state.clone(),
             clock: Arc::clone(&self.clock),
-            series_cache: Arc::clone(&self.series_cache),
+            fingerprints: Arc::clone(&self.fingerprints),
         }
     }
 

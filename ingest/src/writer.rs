@@ -82,10 +82,8 @@ impl TenantWriter {
         fill: impl FnOnce(BatchBuilder<'_>) -> Result<(Batches, L), WireError>,
     ) -> Result<(Batches, L), IngestError> {
         let Self { ingest, serving, tenant, .. } = self;
-        // The order matters: the cache must not be newer than the limits that validate new series.
-        let cache = ingest.series_cache.fingerprints(&serving.coordinator.tenants());
         let tenant = serving.coordinator.tenant(&tenant.id);
-        let cache = cache.for_tenant(&tenant.id);
+        let cache = ingest.fingerprints.for_tenant(&tenant.id, &tenant.limits);
         Ok(fill(BatchBuilder::new(&tenant, &cache, ingest.clock.latest_ms(), bytes))
             .map_err(DecodeError::from)?)
     }

@@ -280,7 +280,7 @@ mod tests {
     }
 
     fn split_request(tenant: &Tenant, cache: &FingerprintCache, request: Vec<u8>) -> Split {
-        let cache = cache.for_tenant(&tenant.id);
+        let cache = cache.for_tenant(&tenant.id, &tenant.limits);
         let builder = BatchBuilder::new(tenant, &cache, NOW, request.len());
         let memory = MemoryPool::unlimited().empty_reservation();
         let (Batches { shards, written }, labels) =
@@ -385,7 +385,7 @@ mod tests {
         put_time_series(&mut request, twice, &ok);
         series.iter().for_each(|(labels, _)| put_time_series(&mut request, labels.iter().copied(), &ok));
         let (tenant, settings) = (tenant("t", 0, 1), Arc::new(IngestSettings::default()));
-        let cache = fingerprints().for_tenant(&tenant.id);
+        let cache = fingerprints().for_tenant(&tenant.id, &tenant.limits);
         // The second time, the series are cached.
         for _ in 0..2 {
             let (mut pairs, memory) =
@@ -532,7 +532,7 @@ mod tests {
     fn a_request_of_version_2_is_stored_as_one_of_version_1() {
         let (tenant, cache) = (tenant("t", 0, 1), fingerprints());
         let request = request_2(&["", "job", "a", "__name__", "m"], &[1, 2, 3, 4], 1);
-        let cache = cache.for_tenant(&tenant.id);
+        let cache = cache.for_tenant(&tenant.id, &tenant.limits);
         let builder = BatchBuilder::new(&tenant, &cache, NOW, request.len());
         let memory = MemoryPool::unlimited().empty_reservation();
         let (two, labels) =
@@ -548,8 +548,10 @@ mod tests {
         let tenant = tenant("t", 0, 1);
         let request = request_2(&["", "__name__", &"x".repeat(8000)], &[1, 2], 10_000);
         assert!(request.len() < 200_000);
-        let (cache, memory) =
-            (fingerprints().for_tenant(&tenant.id), MemoryPool::unlimited().empty_reservation());
+        let (cache, memory) = (
+            fingerprints().for_tenant(&tenant.id, &tenant.limits),
+            MemoryPool::unlimited().empty_reservation(),
+        );
         let refused = decode(
             (RemoteWriteVersion::V2, None),
             request,

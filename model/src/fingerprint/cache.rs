@@ -6,60 +6,72 @@
 //!
 //! The key is a 128-bit hash of the bytes (XXH3-128; a collision among a billion series has a probability
 //! below 10^-20). Its seed is secret and differs between tenants, so that a client cannot forge bytes that
-//! match another tenant's series. Entries were valid when they were added, so a cache must not outlive a
-//! change of the limits.
+//! match another tenant's series. Entries were valid when they were added, so a tenant's entries are dropped
+//! when its limits change.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::insertion_order_map::InsertionOrderMap;
-use crate::{Fingerprint, TenantId};
+use crate::{Fingerprint, Limits, TenantId};
 
 /// For longer input, XXH3 first derives a table from the seed, which takes longer than hashing in chunks.
 const CHUNK_BYTES: usize = 240;
 
-/// Bounded fingerprint cache that all requests share. When it is full, entries without recent use are
-/// evicted.
+/// A tenant's entries are copied to drop the unused ones only if those are at least one in this many.
+const UNUSED_SHARE: usize = 16;
+
+/// Bounded fingerprint cache that all requests share.
+///
+/// A full cache takes no new entries until unused ones are evicted. Clients send their series in cycles, so if
+/// new entries replaced old ones, each would be gone before its next use.
 #[derive(Debug)]
 pub struct FingerprintCache {
     tenants: Mutex<HashMap<TenantId, Arc<TenantFingerprints>>>,
-    entries_max: usize,
-    /// The number of entries in the young generations of all tenants.
-    young: Arc<AtomicUsize>,
+    capacity: Arc<Capacity>,
     secret: RandomState,
+}
+
+/// The number of entries of all tenants, and its limit.
+#[derive(Debug)]
+struct Capacity {
+    used: AtomicUsize,
+    max: usize,
 }
 
 /// One tenant's part of the cache.
 #[derive(Debug)]
 pub struct TenantFingerprints {
     seed: u64,
-    generations: RwLock<Generations>,
-    /// The counter of young entries, shared with the [`FingerprintCache`].
-    all_young: Arc<AtomicUsize>,
+    /// The limits that the cached series are within.
+    limits: Limits,
+    entries: RwLock<InsertionOrderMap<Entry>>,
+    /// Set during an eviction. Requests then add nothing, because waiting for the lock would block all others.
+    is_evicting: AtomicBool,
+    capacity: Arc<Capacity>,
 }
 
-/// The two cache generations: entries used since the last eviction (`young`), and entries used before it
-/// (`old`).
-#[derive(Debug, Default)]
-struct Generations {
-    young: InsertionOrderMap<Fingerprint>,
-    old: InsertionOrderMap<Fingerprint>,
+#[derive(Debug)]
+struct Entry {
+    /// As bytes, because the alignment of a number would double the size of the entry.
+    fingerprint: [u8; 16],
+    /// Whether it was used since the last eviction.
+    is_used: AtomicBool,
 }
 
 /// One request's view of the cache.
 #[derive(Debug)]
 pub struct RequestFingerprints<'a> {
     tenant: &'a TenantFingerprints,
-    cached: RwLockReadGuard<'a, Generations>,
-    /// The expected position of the next series in each generation.
-    next_young: usize,
-    next_old: usize,
-    /// Entries to add to the young generation when the request finishes.
+    cached: RwLockReadGuard<'a, InsertionOrderMap<Entry>>,
+    /// The expected position of the next series.
+    next: usize,
+    /// Entries to add when the request finishes.
     pending: Vec<(u128, Fingerprint)>,
 }
 
@@ -68,35 +80,34 @@ pub struct RequestFingerprints<'a> {
 pub struct LabelBytesKey(u128);
 
 impl FingerprintCache {
-    /// Creates a cache for at most about `entries_max` series. Each entry takes about 40 to 75 bytes.
+    /// Creates a cache for at most about `entries_max` series. Each entry takes about 40 bytes.
     pub fn new(entries_max: usize) -> Self {
-        let (tenants, young) = (Mutex::default(), Arc::default());
-        Self { tenants, entries_max, young, secret: RandomState::new() }
+        let capacity = Arc::new(Capacity { used: AtomicUsize::new(0), max: entries_max });
+        Self { tenants: Mutex::default(), capacity, secret: RandomState::new() }
     }
 
-    /// Drops the entries that were not used since the last call.
+    /// Drops the entries that were not used since the last call. Blocks.
     pub fn evict_unused(&self) {
-        self.tenants.lock().retain(|_, tenant| {
-            let mut generations = tenant.generations.write();
-            let as_many = InsertionOrderMap::with_capacity(generations.young.len());
-            generations.old = std::mem::replace(&mut generations.young, as_many);
-            !generations.old.is_empty()
-        });
-        // This also resets the count of a request whose tenant is evicted while it runs.
-        self.young.store(0, Ordering::Relaxed);
+        let tenants: Vec<_> = self.tenants.lock().values().cloned().collect();
+        tenants.iter().for_each(|tenant| tenant.evict_unused());
+        self.tenants
+            .lock()
+            .retain(|_, tenant| tenant.entries.try_read().is_none_or(|entries| !entries.is_empty()));
     }
 
-    /// Returns the tenant's part of the cache.
-    pub fn for_tenant(&self, tenant: &TenantId) -> Arc<TenantFingerprints> {
-        if self.young.load(Ordering::Relaxed) >= self.entries_max / 2 {
-            self.evict_unused();
-        }
+    /// Returns the tenant's part of the cache, for series that are within `limits`.
+    pub fn for_tenant(&self, tenant: &TenantId, limits: &Limits) -> Arc<TenantFingerprints> {
         let mut tenants = self.tenants.lock();
-        if let Some(known) = tenants.get(tenant) {
+        if let Some(known) = tenants.get(tenant).filter(|known| known.limits == *limits) {
             return Arc::clone(known);
         }
-        let (seed, all_young) = (self.secret.hash_one(tenant.as_str()), Arc::clone(&self.young));
-        let new = Arc::new(TenantFingerprints { seed, generations: RwLock::default(), all_young });
+        let new = Arc::new(TenantFingerprints {
+            seed: self.secret.hash_one(tenant.as_str()),
+            limits: limits.clone(),
+            entries: RwLock::default(),
+            is_evicting: AtomicBool::new(false),
+            capacity: Arc::clone(&self.capacity),
+        });
         tenants.insert(tenant.clone(), Arc::clone(&new));
         new
     }
@@ -105,8 +116,33 @@ impl FingerprintCache {
 impl TenantFingerprints {
     /// Returns a view for one request. While it exists, other requests can read the cache but not add to it.
     pub fn for_request(&self) -> RequestFingerprints<'_> {
-        let known = self.generations.read();
-        RequestFingerprints { tenant: self, cached: known, next_young: 0, next_old: 0, pending: Vec::new() }
+        RequestFingerprints { tenant: self, cached: self.entries.read(), next: 0, pending: Vec::new() }
+    }
+
+    fn evict_unused(&self) {
+        self.is_evicting.store(true, Ordering::Relaxed);
+        let entries = self.entries.read();
+        let used = entries.iter().filter(|(_, entry)| entry.is_used.load(Ordering::Relaxed)).count();
+        let mut kept = ((entries.len() - used) * UNUSED_SHARE >= entries.len())
+            .then(|| InsertionOrderMap::with_capacity(used));
+        for (key, entry) in entries.iter().filter(|(_, entry)| entry.is_used.swap(false, Ordering::Relaxed)) {
+            if let Some(kept) = &mut kept {
+                kept.insert(key, Entry { fingerprint: entry.fingerprint, is_used: AtomicBool::new(false) });
+            }
+        }
+        drop(entries);
+        if let Some(kept) = kept {
+            self.capacity.used.fetch_add(kept.len(), Ordering::Relaxed);
+            let before = std::mem::replace(&mut *self.entries.write(), kept);
+            self.capacity.used.fetch_sub(before.len(), Ordering::Relaxed);
+        }
+        self.is_evicting.store(false, Ordering::Relaxed);
+    }
+}
+
+impl Drop for TenantFingerprints {
+    fn drop(&mut self) {
+        self.capacity.used.fetch_sub(self.entries.get_mut().len(), Ordering::Relaxed);
     }
 }
 
@@ -119,12 +155,11 @@ impl RequestFingerprints<'_> {
 
     /// Returns the fingerprint if an earlier request cached it and it has not been evicted.
     pub fn get(&mut self, key: LabelBytesKey) -> Option<Fingerprint> {
-        if let Some(fingerprint) = self.cached.young.get_next(key.0, &mut self.next_young) {
-            return Some(*fingerprint);
+        let entry = self.cached.get_next(key.0, &mut self.next)?;
+        if !entry.is_used.load(Ordering::Relaxed) {
+            entry.is_used.store(true, Ordering::Relaxed);
         }
-        let fingerprint = *self.cached.old.get_next(key.0, &mut self.next_old)?;
-        self.pending.push((key.0, fingerprint));
-        Some(fingerprint)
+        Some(Fingerprint::from_bytes(entry.fingerprint))
     }
 
     /// Caches the fingerprint of valid labels for later requests.
@@ -134,15 +169,23 @@ impl RequestFingerprints<'_> {
 
     /// Ends the request and stores its new entries. Without this call, nothing is added to the cache.
     pub fn finish(self) {
-        let Self { tenant, cached: known, pending: found, .. } = self;
-        drop(known);
-        if !found.is_empty() {
-            let young = &mut tenant.generations.write().young;
-            let before = young.len();
-            // Another request may have added some of these entries already.
-            found.into_iter().for_each(|(key, fingerprint)| young.insert(key, fingerprint));
-            tenant.all_young.fetch_add(young.len() - before, Ordering::Relaxed);
+        let Self { tenant, cached, pending, .. } = self;
+        drop(cached);
+        let Capacity { used, max } = &*tenant.capacity;
+        if pending.is_empty()
+            || used.load(Ordering::Relaxed) >= *max
+            || tenant.is_evicting.load(Ordering::Relaxed)
+        {
+            return;
         }
+        let mut entries = tenant.entries.write();
+        let before = entries.len();
+        // Another request may have added some of these entries already.
+        for (key, fingerprint) in pending {
+            entries
+                .insert(key, Entry { fingerprint: fingerprint.to_bytes(), is_used: AtomicBool::new(true) });
+        }
+        used.fetch_add(entries.len() - before, Ordering::Relaxed);
     }
 }
 
@@ -156,7 +199,7 @@ mod tests {
 
     #[test]
     fn keys_of_long_labels_depend_on_every_chunk_and_on_their_order() {
-        let of_tenant = FingerprintCache::new(10).for_tenant(&tenant("a"));
+        let of_tenant = FingerprintCache::new(10).for_tenant(&tenant("a"), &Limits::default());
         let request = of_tenant.for_request();
         let texts = ["a", "aa", "aaa", "ab", "ba", "bb", "aab", "aba", "baa"];
         let long = |text: &str| text.bytes().flat_map(|byte| [byte; CHUNK_BYTES]).collect::<Vec<_>>();
@@ -166,7 +209,7 @@ mod tests {
 
     /// Looks up the series in one request, as a client's write would.
     fn get(cache: &FingerprintCache, tenant: &TenantId, series: &[u128]) -> Vec<Option<Fingerprint>> {
-        let of_tenant = cache.for_tenant(tenant);
+        let of_tenant = cache.for_tenant(tenant, &Limits::default());
         let mut request = of_tenant.for_request();
         let found = series.iter().map(|series| request.get(request.key(&series.to_le_bytes()))).collect();
         request.finish();
@@ -174,7 +217,7 @@ mod tests {
     }
 
     fn put(cache: &FingerprintCache, tenant: &TenantId, series: impl IntoIterator<Item = u128>) {
-        let of_tenant = cache.for_tenant(tenant);
+        let of_tenant = cache.for_tenant(tenant, &Limits::default());
         let mut request = of_tenant.for_request();
         for series in series {
             request.put(request.key(&series.to_le_bytes()), Fingerprint(series));
@@ -189,7 +232,7 @@ mod tests {
         assert_eq!(get(&cache, &a, &[7]), [None]);
         put(&cache, &a, [7]);
         assert_eq!(get(&cache, &a, &[7, 8]), [Some(Fingerprint(7)), None]);
-        let key = |tenant| cache.for_tenant(tenant).for_request().key(b"labels");
+        let key = |tenant| cache.for_tenant(tenant, &Limits::default()).for_request().key(b"labels");
         assert_ne!(key(&a), key(&b));
         assert_eq!(get(&cache, &b, &[7]), [None]);
     }
@@ -221,29 +264,36 @@ mod tests {
         cache.evict_unused();
         cache.evict_unused();
         assert!(cache.tenants.lock().is_empty(), "tenants are forgotten, too");
-        let forgotten = cache.for_tenant(&tenant);
+        let forgotten = cache.for_tenant(&tenant, &Limits::default());
         cache.evict_unused();
         let mut late = forgotten.for_request();
         late.put(late.key(b"late"), Fingerprint(3));
         late.finish();
-        cache.evict_unused();
-        assert_eq!(cache.young.load(Ordering::Relaxed), 0);
+        drop(forgotten);
+        assert_eq!(cache.capacity.used.load(Ordering::Relaxed), 0);
     }
 
     #[test]
-    fn cache_is_bounded_and_keeps_used_entries() {
-        let (cache, tenant) = (FingerprintCache::new(6400), tenant("a"));
-        for n in 0..100_000 {
-            put(&cache, &tenant, [n]);
-            if n >= 10 {
-                assert_eq!(get(&cache, &tenant, &[5]), [Some(Fingerprint(5))], "after {n}");
-            }
-        }
-        let of_tenant = cache.for_tenant(&tenant);
-        let generations = of_tenant.generations.read();
-        let entries = generations.young.len() + generations.old.len();
-        assert!((3200..=6400).contains(&entries), "{entries}");
-        drop(generations);
-        assert_eq!(get(&cache, &tenant, &[99_999, 6]), [Some(Fingerprint(99_999)), None]);
+    fn a_full_cache_keeps_its_entries_until_they_are_unused() {
+        let (cache, tenant) = (FingerprintCache::new(100), tenant("a"));
+        let hits = |series: std::ops::Range<u128>| {
+            get(&cache, &tenant, &Vec::from_iter(series)).iter().flatten().count()
+        };
+        (0..150).for_each(|series| put(&cache, &tenant, [series]));
+        assert_eq!((hits(0..100), hits(100..150)), (100, 0));
+        cache.evict_unused();
+        assert_eq!(hits(0..50), 50);
+        cache.evict_unused();
+        put(&cache, &tenant, 100..150);
+        assert_eq!((hits(0..100), hits(100..150)), (50, 50));
+    }
+
+    #[test]
+    fn new_limits_drop_only_the_entries_of_their_tenant() {
+        let (cache, tenants) = (FingerprintCache::new(100), ["a", "b"].map(tenant));
+        tenants.iter().for_each(|tenant| put(&cache, tenant, [7]));
+        cache.for_tenant(&tenants[0], &Limits { labels_per_series_max: 1, ..Limits::default() });
+        assert_eq!(tenants.map(|tenant| get(&cache, &tenant, &[7])), [[None], [Some(Fingerprint(7))]]);
+        assert_eq!(cache.capacity.used.load(Ordering::Relaxed), 1);
     }
 }

@@ -38,6 +38,11 @@ impl<V> InsertionOrderMap<V> {
         self.keys.is_empty()
     }
 
+    /// The entries in insertion order.
+    pub fn iter(&self) -> impl Iterator<Item = (u128, &V)> {
+        self.keys.iter().copied().zip(&self.values)
+    }
+
     /// The value of a key.
     pub fn get(&self, key: u128) -> Option<&V> {
         self.position(key).map(|position| &self.values[position])
