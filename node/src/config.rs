@@ -308,11 +308,10 @@ impl Config {
         Ok(config)
     }
 
-    /// How many series' fingerprints the node caches: a sixteenth of its memory.
+    /// How many series' fingerprints the node caches: as many as fit into its memory, for a sixteenth of that.
     pub(crate) fn fingerprints_max(&self) -> usize {
-        const ENTRY_BYTES: u64 = 64;
-        let entries = self.memory_bytes_max.map_or(u64::MAX, |bytes| bytes / 16 / ENTRY_BYTES);
-        usize::try_from(entries).unwrap_or(usize::MAX).min(4 << 20)
+        let entries = self.memory_bytes_max.map_or(4 << 20, |bytes| bytes / storage::SERIES_BYTES);
+        usize::try_from(entries).unwrap_or(usize::MAX)
     }
 
     /// How many series of HA pairs the node tracks as a shard leader: a sixteenth of its memory.

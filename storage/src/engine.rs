@@ -14,6 +14,7 @@ pub(crate) mod failpoints;
 pub(crate) mod maintenance;
 pub(crate) mod metrics;
 pub(crate) mod options;
+pub(crate) mod parallel;
 pub(crate) mod signals;
 pub(crate) mod start;
 pub(crate) mod store;

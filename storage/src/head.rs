@@ -7,6 +7,7 @@ pub(crate) mod histograms;
 pub(crate) mod index;
 pub(crate) mod late_writes;
 pub(crate) mod ordinal_history;
+mod periods;
 pub(crate) mod recent_writes;
 pub(crate) mod rejected_series;
 pub(crate) mod samples;

@@ -48,6 +48,13 @@ impl MatchedSeries {
     }
 }
 
+/// Whether all series of a shard that have samples in the range are in memory. Their labels are then in the
+/// symbol table, so the shard adds nothing to a listing that already has all of those.
+fn is_in_memory(store: &Store, shard: ShardId, selection: &Selection) -> bool {
+    let (start, end) = (selection.start.0, selection.end.0);
+    store.existing_shard(shard).is_none_or(|shard| disk_index::disk_series(&shard, start, end).is_empty())
+}
+
 /// See `Engine::series`.
 pub(crate) fn series(
     store: &Store,
@@ -83,8 +90,13 @@ pub(crate) fn label_names(
     selection: &Selection,
     limit: usize,
 ) -> Result<LimitedList<String>, StorageError> {
+    let mut open = store.dictionary.tenant(&selection.tenant).names();
     let mut names = BTreeSet::new();
     for shard in shards {
+        open.retain(|name| !names.contains(&**name));
+        if open.is_empty() && is_in_memory(store, *shard, selection) {
+            continue;
+        }
         let Some(MatchedSeries { shard, ordinals, days }) = MatchedSeries::find(store, *shard, selection)?
         else {
             continue;
@@ -93,7 +105,7 @@ pub(crate) fn label_names(
         match index.tenant(&selection.tenant) {
             // All series are selected, so the symbol table gives their names without a scan.
             Some(tenant) if selection.matchers.is_empty() && tenant.all().is_subset(&ordinals) => {
-                tenant.symbols.add_all_names(&mut names);
+                names.extend(open.iter().map(|name| String::from(&**name)));
             }
             _ => index.names_of(&selection.tenant, &ordinals, &mut names),
         }
@@ -121,6 +133,9 @@ pub(crate) fn label_values(
     let mut open = store.dictionary.tenant(&selection.tenant).values(name);
     let mut values = BTreeSet::new();
     for shard in shards {
+        if open.is_empty() && is_in_memory(store, *shard, selection) {
+            continue;
+        }
         let Some(MatchedSeries { shard, ordinals, days }) = MatchedSeries::find(store, *shard, selection)?
         else {
             continue;

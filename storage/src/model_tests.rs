@@ -73,7 +73,9 @@ impl TestRetention {
     }
 }
 
-fn open(dir: &Path, armed: &Armed, time: TestRetention) -> Engine {
+/// Every fifth run flushes and compacts each shard on its own.
+fn open(dir: &Path, armed: &Armed, seed: u64) -> Engine {
+    let time = TestRetention::of_run(seed);
     let armed = Arc::clone(armed);
     let retention = |ms: i64| RetentionPolicy::raw_only(Some(Duration::from_millis(ms.cast_unsigned())));
     let options = EngineOptions {
@@ -86,6 +88,8 @@ fn open(dir: &Path, armed: &Armed, time: TestRetention) -> Engine {
             series: Vec::new(),
         },
         reserve_bytes: 0,
+        group_bytes: if seed.is_multiple_of(5) { 1 } else { u64::MAX },
+        threads: SHARDS.into(),
         // A series without new samples is evicted by the next flush.
         series_idle: Duration::ZERO,
         failpoints: FailpointHook::new(move |step| match armed.lock().take_if(|armed| *armed == step) {
@@ -214,6 +218,7 @@ impl Value {
 }
 
 struct World {
+    seed: u64,
     random: Random,
     temp_dir: TempDir,
     dir: PathBuf,
@@ -246,9 +251,10 @@ impl World {
         let dir = folder.path().join("0");
         let armed = Armed::default();
         let retention = TestRetention::of_run(seed);
-        let engine = Some(open(&dir, &armed, retention));
+        let engine = Some(open(&dir, &armed, seed));
         let (random, model) = (Random(fastrand::Rng::with_seed(seed)), BTreeMap::new());
         Self {
+            seed,
             random,
             temp_dir: folder,
             dir,
@@ -360,7 +366,7 @@ impl World {
             18 => {
                 self.engine().close().expect("closed");
                 self.engine = None;
-                self.engine = Some(open(&self.dir, &self.armed, self.retention));
+                self.engine = Some(open(&self.dir, &self.armed, self.seed));
             }
             19 => self.kill(),
             20 => self.engine().clean_tombstones().expect("cleaned"),
@@ -377,7 +383,7 @@ impl World {
         self.engine = None;
         std::fs::remove_dir_all(&self.dir).expect("removed");
         self.dir = copy;
-        self.engine = Some(open(&self.dir, &self.armed, self.retention));
+        self.engine = Some(open(&self.dir, &self.armed, self.seed));
     }
 
     /// Sometimes arms a random failpoint, and returns it.

@@ -265,17 +265,19 @@ impl Rocks {
         self.write_index(rows.map(put))
     }
 
-    /// Atomically makes ingested segments live and advances the start of replay. The same write records the
-    /// resident series, the index removals, and the changed exemplars and metadata.
+    /// Atomically makes ingested segments live, and advances the start of replay if that is given. The same write
+    /// records the resident series, the index removals, and the changed exemplars and metadata.
     pub(crate) fn commit<'a>(
         &self,
         segments: impl Iterator<Item = &'a Segment>,
         resident: impl Iterator<Item = ResidentSeries>,
         (index, auxiliary): (Vec<IndexWrite>, impl Iterator<Item = &'a AuxiliaryRow>),
-        replay_from: u64,
+        replay_from: Option<u64>,
     ) -> Result<(), StorageError> {
         let mut batch = WriteBatch::default();
-        batch.put_cf(self.family(META), META_REPLAY_FROM, replay_from.to_le_bytes());
+        if let Some(replay_from) = replay_from {
+            batch.put_cf(self.family(META), META_REPLAY_FROM, replay_from.to_le_bytes());
+        }
         let rows = segments.map(Segment::to_row).chain(resident.map(|resident| resident.to_row()));
         for (key, value) in rows {
             batch.put_cf(self.family(META), key, value);
@@ -467,7 +469,7 @@ impl Rocks {
         Ok(removed)
     }
 
-    /// Removes the table file with the segments of this window and number, of all shards.
+    /// Removes the table files with the segments of this window and number, of all shards.
     pub(crate) fn remove_table(&self, window: Window, segment: u64) -> Result<(), StorageError> {
         let first = SegmentKey { window, segment, shard: ShardId(0) };
         let last = SegmentKey { window, segment, shard: ShardId(u16::MAX) };

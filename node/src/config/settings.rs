@@ -445,7 +445,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         max: 1_000_000_000,
         default: "0",
         help: "Maximum number of in-memory series on this node. At the limit, new series are rejected; \
-               existing series still accept samples. 0: one series per KiB of the node's memory limit.",
+               existing series still accept samples. 0: one series per 768 bytes of the node's memory limit.",
     },
     Setting {
         flag: INDEX_CACHE,

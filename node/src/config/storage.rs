@@ -13,9 +13,9 @@ use super::settings::{
 use super::{ConfigError, RawSettings};
 
 const MIB: u64 = 1 << 20;
-/// Default memory per series: three times what a series takes by itself, because queries and samples need some,
-/// too.
-const SERIES_BYTES: u64 = 1024;
+/// Default memory per series: its labels and postings, its samples until a flush and its cached fingerprint, and
+/// some room for requests.
+pub(super) const SERIES_BYTES: u64 = 768;
 
 /// The configurable options of the storage engine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,18 +56,18 @@ impl StorageConfig {
     /// The options of an engine in `dir`. It keeps all samples until it gets the tenants' settings.
     pub(crate) fn engine_options(&self, dir: PathBuf) -> EngineOptions {
         let default = EngineOptions::new(dir);
+        let part =
+            |of: u64| self.memory_bytes_max.map(|bytes| usize::try_from(bytes / of).unwrap_or(usize::MAX));
         // A small node uses a fraction of its memory instead of the default.
-        let part = |of: u64, default: usize| {
-            let bytes = self.memory_bytes_max.map(|bytes| usize::try_from(bytes / of).unwrap_or(usize::MAX));
-            bytes.map_or(default, |bytes| bytes.min(default))
-        };
+        let at_most = |of: u64, default: usize| part(of).map_or(default, |bytes| bytes.min(default));
         EngineOptions {
             sync_interval: self.sync_interval,
             series_idle: self.series_idle,
             // Samples leave memory with a flush, and idle series only after it.
             flush_interval: default.flush_interval.min(self.series_idle),
-            flush_head_bytes_max: part(8, default.flush_head_bytes_max),
-            block_cache_bytes: part(16, default.block_cache_bytes),
+            flush_head_bytes_max: at_most(8, default.flush_head_bytes_max),
+            large_head_bytes_max: part(4).unwrap_or(usize::MAX),
+            block_cache_bytes: at_most(16, default.block_cache_bytes).max(part(32).unwrap_or(0)),
             series_max: self.series_max,
             index_cache_bytes: self.index_cache_bytes,
             exemplars_per_shard_max: self.exemplars_per_shard_max,

@@ -166,6 +166,12 @@ impl HeadChunk {
         usize::from(self.value_bytes) + usize::from(self.time_bytes)
     }
 
+    /// Reads and combines the bytes at which the next append continues the two streams.
+    pub(crate) fn last_bytes(&self) -> u8 {
+        let ends = [usize::from(self.value_bytes), self.buffer.len() - usize::from(self.time_bytes)];
+        ends.into_iter().filter_map(|at| self.buffer.get(at)).fold(0, |all, byte| all ^ byte)
+    }
+
     /// The last sample.
     pub(crate) fn last(&self) -> Option<(i64, f64)> {
         (self.count > 0).then(|| (self.last_timestamp(), f64::from_bits(self.bits)))

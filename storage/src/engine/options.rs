@@ -1,7 +1,7 @@
 //! The options and statistics of an engine.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroU64;
+use std::num::{NonZero, NonZeroU64};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -11,6 +11,9 @@ use crate::engine::clock::StorageClock;
 use crate::engine::durability::Durability;
 use crate::engine::failpoints::FailpointHook;
 use crate::segments::retention::Retention;
+
+/// The default of [`EngineOptions::threads`] on a host with more cores.
+const THREADS_MAX: usize = 8;
 
 /// An option with a default and per-tenant overrides.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -45,8 +48,16 @@ pub struct EngineOptions {
     pub sync_interval: Duration,
     /// Head size in bytes at which a flush starts. At twice this size, appends are rejected as overload.
     pub flush_head_bytes_max: usize,
-    /// WAL size in bytes at which a flush starts. This bounds the restart time.
+    /// With so many series that a flush would write only a few samples of each, the head may grow to this size
+    /// before a flush starts.
+    pub large_head_bytes_max: usize,
+    /// WAL size in bytes at which a flush starts, unless there are many series. This bounds the restart time.
     pub flush_wal_bytes_max: u64,
+    /// A flush or compaction divides its shards into groups of at least this many bytes, which get their own
+    /// table files.
+    pub group_bytes: u64,
+    /// Number of threads of a flush, of a compaction and of startup.
+    pub threads: usize,
     /// Longest time between flushes.
     pub flush_interval: Duration,
     /// Time between maintenance rounds, which run retention and due compactions.
@@ -91,7 +102,10 @@ impl EngineOptions {
             durability: PerTenant::default(),
             sync_interval: Duration::from_millis(200),
             flush_head_bytes_max: 512 << 20,
+            large_head_bytes_max: 0,
             flush_wal_bytes_max: 512 << 20,
+            group_bytes: 128 << 20,
+            threads: std::thread::available_parallelism().map_or(1, NonZero::get).min(THREADS_MAX),
             flush_interval: Duration::from_secs(30 * 60),
             maintenance_interval: Duration::from_secs(60),
             scrub_interval: Some(Duration::from_secs(24 * 3600)),

@@ -8,7 +8,6 @@
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::fs;
-use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
@@ -17,22 +16,22 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
+use roaring::RoaringBitmap;
 use saturn_model::ShardId;
 
 use crate::engine::Engine;
 use crate::engine::metrics::Metrics;
 use crate::engine::metrics::gauge;
 use crate::engine::options::EngineOptions;
+use crate::engine::parallel;
 use crate::engine::store::{Store, create_dir, temporary_dir};
 use crate::error::StorageError;
 use crate::head::activity::Eviction;
-use crate::rocks::{CacheHint, Meta, Rocks};
+use crate::rocks::{CacheHint, Meta, ResidentSeries, Rocks};
 use crate::segments::flush;
 use crate::segments::keys::{Segment, TierSegment, Tombstone, Window};
 use crate::wal::{self, AppendRecord, FIRST_LOG_FILE, ReplaySink, Wal, WalOptions};
 
-/// Maximum number of replay workers.
-const WORKERS_MAX: usize = 8;
 /// Maximum number of queued records per worker.
 const RECORDS_WAITING_MAX: usize = 32;
 
@@ -199,22 +198,24 @@ fn clear(temporary: &Path) -> Result<(), StorageError> {
     fs::create_dir(temporary).map_err(clearing)
 }
 
+/// Restores the series that a shard had in memory at its last flush.
+fn restore_series(store: &Store, resident: &ResidentSeries) -> Result<(), StorageError> {
+    let (shard, mut found) = (store.shard(resident.shard), RoaringBitmap::new());
+    store.rocks.series_rows(shard.id, &resident.series, CacheHint::ReadOnce, |row| {
+        found.insert(row.ordinal);
+        shard.restore_series(row);
+    })?;
+    if let Some(ordinal) = (&resident.series - found).min() {
+        return Err(store.rocks.inconsistent(format!("series {ordinal} of shard {} is missing", shard.id)));
+    }
+    shard.restore_ordinals(resident.ordinals);
+    Ok(())
+}
+
 /// Restores series and segments from the database. Returns the number of orphaned table files that were
 /// removed.
 fn restore(store: &Store, meta: &Meta) -> Result<usize, StorageError> {
-    for resident in &meta.resident {
-        let shard = store.shard(resident.shard);
-        let mut missing = resident.series.clone();
-        store.rocks.series_rows(shard.id, &resident.series, CacheHint::ReadOnce, |row| {
-            missing.remove(row.ordinal);
-            shard.restore_series(row);
-        })?;
-        if let Some(ordinal) = missing.min() {
-            let reason = format!("series {ordinal} of shard {} is missing", shard.id);
-            return Err(store.rocks.inconsistent(reason));
-        }
-        shard.restore_ordinals(resident.ordinals);
-    }
+    parallel::try_map(&meta.resident, store.options.threads, |resident| restore_series(store, resident))?;
     store
         .rocks
         .each_auxiliary_row(|key, value| store.shard(key.shard).auxiliary.lock().restore(key, value))?;
@@ -299,6 +300,8 @@ impl ReplaySink for Replay<'_> {
         if self.progress.is_cancelled() {
             return Err(StorageError::Closed);
         }
+        // The limit of the head depends on the number of series.
+        self.store.count_series();
         if !self.store.is_head_full() {
             return Ok(false);
         }
@@ -340,7 +343,7 @@ struct WorkersState {
 
 impl Workers {
     fn start<'scope>(scope: &'scope Scope<'scope, '_>, store: &'scope Store) -> std::io::Result<Self> {
-        let count = std::thread::available_parallelism().map_or(1, NonZero::get).min(WORKERS_MAX);
+        let count = store.options.threads;
         let state = Arc::new(WorkersState::default());
         let mut senders = Vec::with_capacity(count);
         for _ in 0..count {

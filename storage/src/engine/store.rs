@@ -38,6 +38,11 @@ use crate::wal::{self, Wal};
 /// for half an hour, or a little less than a day at 15 seconds.
 const LIVE_SAMPLES_PER_SERIES_MAX: i64 = 5400;
 
+/// The size of the head per series that holds about 50 samples of each. The first sample takes half of it.
+const HEAD_BYTES_PER_SERIES: u64 = 256;
+/// The size of the WAL per series that holds about 60 samples of each.
+const WAL_BYTES_PER_SERIES: u64 = 512;
+
 /// Everything that the engine's threads share.
 #[derive(Debug)]
 pub(crate) struct Store {
@@ -170,6 +175,11 @@ impl Store {
         self.temporary_dir().join(format!("{number:08}-{:08x}.sst", window.0))
     }
 
+    /// Like [`Store::table_path`], for the group of shards that begins with `first`.
+    pub(crate) fn group_table_path(&self, window: Window, number: u64, first: ShardId) -> PathBuf {
+        self.table_path(window, number).with_extension(format!("{first}.sst"))
+    }
+
     pub(crate) fn existing_shard(&self, shard: ShardId) -> Option<Arc<Shard>> {
         self.shards.read().get(&shard).cloned()
     }
@@ -201,9 +211,19 @@ impl Store {
         u64::try_from(self.head_bytes.load(Ordering::Relaxed)).unwrap_or(0)
     }
 
+    fn series(&self) -> u64 {
+        u64::try_from(self.metrics.series.get()).unwrap_or(0)
+    }
+
+    /// The head size at which a flush starts.
+    fn head_bytes_max(&self) -> u64 {
+        let large = (self.series() * HEAD_BYTES_PER_SERIES).min(self.options.large_head_bytes_max as u64);
+        large.max(self.options.flush_head_bytes_max as u64)
+    }
+
     /// Whether the head has reached the size at which a flush starts.
     pub(crate) fn is_head_full(&self) -> bool {
-        self.head_bytes() >= self.options.flush_head_bytes_max as u64
+        self.head_bytes() >= self.head_bytes_max()
     }
 
     /// Whether the head holds more samples per series than arrive in real time between two flushes.
@@ -218,7 +238,8 @@ impl Store {
 
     pub(crate) fn check_load(&self) -> Result<(), StorageError> {
         let bytes = self.head_bytes();
-        let max = 2 * self.options.flush_head_bytes_max as u64;
+        // A flush frees a large head group by group, so that needs less room to grow.
+        let max = (2 * self.options.flush_head_bytes_max as u64).max(self.head_bytes_max() / 2 * 3);
         if bytes >= max { Err(StorageError::Overloaded { bytes, max }) } else { Ok(()) }
     }
 
@@ -317,8 +338,8 @@ impl Store {
 
     /// Requests a flush if the head or the WAL has reached its limit.
     pub(crate) fn request_flush_if_due(&self) {
-        let due = self.is_head_full() || self.wal().bytes() >= self.options.flush_wal_bytes_max;
-        if due {
+        let wal_bytes_max = (self.series() * WAL_BYTES_PER_SERIES).max(self.options.flush_wal_bytes_max);
+        if self.is_head_full() || self.wal().bytes() >= wal_bytes_max {
             self.flush_signal.request();
         }
     }

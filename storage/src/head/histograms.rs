@@ -159,6 +159,11 @@ impl HistogramHead {
         self.current.is_empty()
     }
 
+    /// Whether there are histograms, including those being flushed.
+    pub(crate) fn has_any(&self) -> bool {
+        self.parts().any(|buffers| !buffers.is_empty())
+    }
+
     /// Whether the series has no histograms waiting for a flush.
     pub(crate) fn lacks(&self, ordinal: u32) -> bool {
         !self.current.buffers.contains_key(&ordinal)

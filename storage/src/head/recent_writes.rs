@@ -59,12 +59,12 @@ impl RecentWrites {
         if second < self.from {
             return;
         }
-        let at = self.sums.partition_point(|(tracked, _)| *tracked < second);
+        // Most samples are recent, so a search from the end is short.
+        let at = self.sums.iter().rposition(|(tracked, _)| *tracked < second).map_or(0, |before| before + 1);
         if self.sums.get(at).is_none_or(|(tracked, _)| *tracked != second) {
             let before = self.up_to(at);
             self.sums.insert(at, (second, before));
         }
-        // Most samples are recent, so this range is short.
         self.sums.range_mut(at..).for_each(|(_, all)| *all = all.wrapping_add(sum));
         if self.sums.len() > SECONDS_MAX {
             self.drop_first();

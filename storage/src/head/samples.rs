@@ -3,13 +3,18 @@
 //! Entries are separate from ordinals: a series whose samples were flushed and that gets no new ones takes no
 //! space here. A flush takes the whole head and a new one begins, so entries are never freed individually.
 
+use roaring::RoaringBitmap;
+
 use crate::conflicts::Conflicts;
+use crate::head::periods::Periods;
 use crate::head::series_buffer::SeriesBuffer;
 
 /// The number of ordinals per directory block. Ordinals are in order of arrival, so series that are active at
 /// the same time are close together; small blocks waste little where they are not.
 const BLOCK: usize = 64;
 const NO_ENTRY: u32 = u32::MAX;
+/// Up to this many series are checked individually, instead of through the index by time.
+const CHECKED_MAX: u64 = 16;
 
 /// Samples in memory, by ordinal.
 #[derive(Clone, Debug, Default)]
@@ -23,6 +28,7 @@ pub(crate) struct HeadSamples {
     samples: usize,
     /// Heap bytes of all series buffers.
     heap_bytes: usize,
+    periods: Periods,
 }
 
 #[derive(Clone, Debug)]
@@ -58,11 +64,28 @@ impl HeadSamples {
         }
         let entry = self.entry_index_or_insert(ordinal);
         let buffer = &mut self.entries[entry].buffer;
+        self.periods.add(ordinal, buffer.last_timestamp(), timestamps);
         let before = buffer.heap_bytes();
         let new = buffer.append(timestamps, values, conflicts);
         self.heap_bytes = self.heap_bytes + buffer.heap_bytes() - before;
         self.samples += new;
         new
+    }
+
+    /// Loads the buffers of these series into the CPU's cache. In this loop the cache misses overlap, whereas each
+    /// append would wait for its own.
+    pub(crate) fn prefetch(&self, ordinals: impl Iterator<Item = u32>) {
+        let bytes = ordinals.filter_map(|ordinal| self.buffer(ordinal)).map(SeriesBuffer::last_bytes);
+        std::hint::black_box(bytes.fold(0, |all, byte| all ^ byte));
+    }
+
+    /// The series of `wanted` that [may have a sample](SeriesBuffer::touches) from `start` to `end`.
+    pub(crate) fn present(&self, mut wanted: RoaringBitmap, start: i64, end: i64) -> RoaringBitmap {
+        let is_many = wanted.len() > CHECKED_MAX;
+        let decided =
+            if is_many { self.periods.decide(&mut wanted, start, end) } else { RoaringBitmap::new() };
+        let touches = |ordinal: &u32| self.buffer(*ordinal).is_some_and(|buffer| buffer.touches(start, end));
+        decided | wanted.iter().filter(touches).collect::<RoaringBitmap>()
     }
 
     /// The samples of a series, if it has any.
@@ -137,7 +160,27 @@ fn directory_position(ordinal: u32) -> (usize, usize) {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+
+    proptest! {
+        #[test]
+        fn the_index_by_time_agrees_with_the_buffers(
+            appends in proptest::collection::vec((0_u32..40, proptest::collection::vec(-50_i64..50, 1..5)), 0..200),
+            unit_ms in prop_oneof![Just(1 << 15), Just(20_000), Just(1 << 30)],
+            (start, length) in (-60_i64..60, -2_i64..60),
+        ) {
+            let mut head = HeadSamples::default();
+            for (ordinal, times) in appends {
+                let times: Vec<i64> = times.iter().map(|time| time * unit_ms).collect();
+                head.append(ordinal, &times, &vec![1.0; times.len()]);
+            }
+            let (start, end) = (start * unit_ms, (start + length) * unit_ms);
+            let touches = |ordinal: &u32| head.buffer(*ordinal).is_some_and(|buffer| buffer.touches(start, end));
+            prop_assert_eq!(head.present((3..50).collect(), start, end), (3..50).filter(touches).collect());
+        }
+    }
 
     #[test]
     fn only_series_with_samples_have_an_entry() {

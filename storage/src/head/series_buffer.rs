@@ -44,6 +44,16 @@ impl SeriesBuffer {
         self.open.bytes() + more
     }
 
+    /// The time of the newest sample.
+    pub(crate) fn last_timestamp(&self) -> Option<i64> {
+        self.open.last().map(|(timestamp, _)| timestamp)
+    }
+
+    /// See [`HeadChunk::last_bytes`].
+    pub(crate) fn last_bytes(&self) -> u8 {
+        self.open.last_bytes()
+    }
+
     /// Times of the oldest and the newest sample.
     pub(crate) fn bounds(&self) -> Option<(i64, i64)> {
         let (_, last) = self.open.bounds()?;

@@ -10,6 +10,7 @@
 //! ordinals, and a record enqueued before a WAL rotation has its samples in the head that is flushed after
 //! that rotation.
 
+pub(crate) mod freeze;
 mod plan;
 
 use std::collections::HashMap;
@@ -21,13 +22,13 @@ use parking_lot::{Mutex, RwLock};
 use roaring::RoaringBitmap;
 use saturn_model::{Fingerprint, Histogram, InsertionOrderMap, Labels, ShardBatch, ShardId, TenantId};
 
-use crate::auxiliary::{AuxiliaryLimits, AuxiliaryRow, AuxiliaryStore, DropCounts};
+use crate::auxiliary::{AuxiliaryLimits, AuxiliaryStore, DropCounts};
 use crate::conflicts::Conflicts;
 use crate::error::StorageError;
-use crate::head::activity::{Activity, Eviction, IdleThreshold, LIVE_FOR_MS};
+use crate::head::activity::{Activity, IdleThreshold, LIVE_FOR_MS};
 use crate::head::copy::HeadCopy;
 use crate::head::downsampling_watermark::DownsamplingWatermark;
-use crate::head::histograms::{HistogramBuffers, HistogramHead};
+use crate::head::histograms::HistogramHead;
 use crate::head::index::{Dictionary, Index};
 use crate::head::ordinal_history::OrdinalHistory;
 use crate::head::recent_writes::RecentWrites;
@@ -111,44 +112,15 @@ pub(crate) struct ShardAppendResult {
     pub(crate) dropped: DropCounts,
 }
 
-/// The data that a flush has set aside from a shard's head.
-#[derive(Debug)]
-pub(crate) struct FrozenHead {
-    pub(crate) samples: Arc<HeadSamples>,
-    pub(crate) histograms: Arc<HistogramBuffers>,
-    /// Series whose row is not in the database yet.
-    pub(crate) new_series: Vec<SeriesRow>,
-    /// Ordinals below this have their row once these are written.
-    pub(crate) ordinals: u32,
-    /// The series in memory.
-    pub(crate) resident: RoaringBitmap,
-    /// The evicted series. Their rows are removed unless a segment has samples of them.
-    pub(crate) evicted: RoaringBitmap,
-    /// Exemplars and metadata that changed.
-    pub(crate) auxiliary: Vec<AuxiliaryRow>,
-}
-
 /// The data that was removed when a shard was cleared.
 #[derive(Debug)]
 pub(crate) struct ClearedShard {
     pub(crate) segments: Arc<Vec<Arc<Segment>>>,
     pub(crate) tier_data: Arc<Vec<TierSegment>>,
-    /// As with [`FrozenHead::samples`].
+    /// The number of samples, counting histograms by their weight.
     pub(crate) samples: i64,
-    /// As with [`FrozenHead::bytes`].
+    /// Their size in bytes.
     pub(crate) bytes: i64,
-}
-
-impl FrozenHead {
-    /// The number of frozen samples in memory accounting, counting histograms by their weight.
-    pub(crate) fn samples(&self) -> i64 {
-        to_i64(self.samples.len() + self.histograms.weight())
-    }
-
-    /// The size of the frozen samples in memory accounting, in bytes.
-    pub(crate) fn bytes(&self) -> i64 {
-        to_i64(self.samples.bytes()) + to_i64(self.histograms.weight()) * WEIGHT_BYTES
-    }
 }
 
 impl Shard {
@@ -209,6 +181,7 @@ impl Shard {
             let new = plan.new_series.iter().map(|(fingerprint, labels)| (*fingerprint, (*labels).clone()));
             appended.new_series = self.add_series(&mut head, &batch.tenant, new);
         }
+        head.samples.prefetch(plan.series.iter().map(|(ordinal, _)| *ordinal));
         for (ordinal, range) in &plan.series {
             let (timestamps, values) = (&batch.timestamps[range.clone()], &batch.values[range.clone()]);
             let mut conflicts = Conflicts::default();
@@ -296,6 +269,7 @@ impl Shard {
         let new_series = self.add_series(&mut head, &record.tenant, new);
         let mut appended = ShardAppendResult { new_series, ..ShardAppendResult::default() };
         let before = head.bytes();
+        let index = self.index.read();
         let mut at = 0;
         for (ordinal, count) in record.series {
             let (timestamps, values) = (&record.timestamps[at..at + count], &record.values[at..at + count]);
@@ -303,7 +277,7 @@ impl Shard {
             if ordinal >= head.next_ordinal {
                 return Err(format!("unknown series {ordinal} of shard {}", self.id));
             }
-            if !self.index.read().ordinals().contains(ordinal) {
+            if !index.ordinals().contains(ordinal) {
                 continue;
             }
             appended.new_samples += head.samples.append(ordinal, timestamps, values);
@@ -317,7 +291,7 @@ impl Shard {
             if ordinal >= head.next_ordinal {
                 return Err(format!("unknown series {ordinal} of shard {}", self.id));
             }
-            if self.index.read().get(ordinal).is_some() {
+            if index.ordinals().contains(ordinal) {
                 let timestamps = &record.histogram_timestamps[range.clone()];
                 head.append_histograms(ordinal, timestamps, &columns[range], &mut appended);
             }
@@ -424,40 +398,6 @@ impl Shard {
         (head.next_ordinal - before) as usize
     }
 
-    /// Sets the head aside for a flush. Returns `None` if there is nothing to flush.
-    ///
-    /// Idle series are evicted; see [`Shard::sweep`].
-    pub(crate) fn begin_flush(&self, eviction: Eviction) -> Option<FrozenHead> {
-        let mut head = self.head.lock();
-        let mut index = self.index.write();
-        if let Eviction::Idle(idle) = eviction {
-            head.record_activity(idle);
-            head.evict(&mut index, idle);
-        }
-        let new_series: Vec<SeriesRow> = (head.persisted..head.next_ordinal)
-            .filter_map(|ordinal| Some((ordinal, index.get(ordinal)?)))
-            .map(|(ordinal, series)| SeriesRow {
-                shard: self.id,
-                ordinal,
-                fingerprint: series.fingerprint(),
-                tenant: series.tenant().clone(),
-                labels: series.labels(),
-            })
-            .collect();
-        let nothing = head.samples.is_empty() && head.histograms.is_empty();
-        let auxiliary = self.auxiliary.lock().take_changed(self.id);
-        if nothing && new_series.is_empty() && head.evicted.is_empty() && auxiliary.is_empty() {
-            return None;
-        }
-        let next = HeadSamples::with_capacity_of(&head.samples);
-        let samples = Arc::new(std::mem::replace(&mut head.samples, next));
-        head.flushing = Some(Arc::clone(&samples));
-        let histograms = head.histograms.begin_flush();
-        let (resident, evicted) = (index.ordinals().clone(), head.evicted.clone());
-        let ordinals = head.next_ordinal;
-        Some(FrozenHead { samples, histograms, new_series, ordinals, resident, evicted, auxiliary })
-    }
-
     /// Evicts idle series and series without samples from memory, except those with unflushed samples. A
     /// series that comes back gets a new ordinal; reads and compactions join both by their fingerprint. No
     /// flush may be running. Returns the number of series that had a sample in the last minutes.
@@ -483,37 +423,6 @@ impl Shard {
         let is_any = !gone.is_empty();
         head.remove_series(&mut index, gone);
         is_any
-    }
-
-    /// Completes a durable flush: its segments replace the frozen head, atomically for readers.
-    pub(crate) fn finish_flush(&self, frozen: &FrozenHead, segments: Vec<Arc<Segment>>) {
-        let mut head = self.head.lock();
-        head.flushing = None;
-        head.histograms.finish_flush();
-        head.persisted = head.persisted.max(frozen.ordinals);
-        head.evicted -= &frozen.evicted;
-        let live = Arc::make_mut(&mut head.segments);
-        live.extend(segments);
-        live.sort_unstable_by_key(|segment| segment.key);
-        drop(head);
-        self.index.write().optimize();
-    }
-
-    /// Merges the frozen head back after a failed flush. Returns by how many samples and bytes the merged
-    /// head is smaller than its two parts were together.
-    pub(crate) fn abort_flush(&self, frozen: &FrozenHead) -> (i64, i64) {
-        let mut head = self.head.lock();
-        self.auxiliary.lock().mark_changed(&frozen.auxiliary);
-        head.flushing = None;
-        let samples = head.samples.len() + frozen.samples.len();
-        let bytes = head.samples.bytes() + frozen.samples.bytes();
-        head.samples.merge(&frozen.samples);
-        let repeated = to_i64(samples - head.samples.len());
-        let weight = to_i64(head.histograms.weight() + frozen.histograms.weight());
-        head.histograms.abort_flush();
-        let lighter = weight - to_i64(head.histograms.weight());
-        let smaller = to_i64(bytes) - to_i64(head.samples.bytes());
-        (repeated + lighter, smaller + lighter * WEIGHT_BYTES)
     }
 
     /// Takes a consistent copy of the in-memory samples, the live segments and the tombstones. No flush may
@@ -680,17 +589,6 @@ impl Shard {
         }
         (series.len(), chunks, times)
     }
-
-    /// Whether a flush has series or samples to write, or series to evict.
-    pub(crate) fn needs_flush(&self, idle: IdleThreshold) -> bool {
-        let head = self.head.lock();
-        head.persisted < head.next_ordinal
-            || !head.samples.is_empty()
-            || !head.histograms.is_empty()
-            || self.auxiliary.lock().is_changed()
-            || !head.evicted.is_empty()
-            || !head.idle_series(&self.index.read(), idle).is_empty()
-    }
 }
 
 impl Head {
@@ -771,12 +669,12 @@ impl Head {
         for segment in self.segments.iter().filter(|s| s.touches(start, end)) {
             present |= visible_ordinals(segment, &self.tombstones, start, end) & wanted;
         }
-        let missing = wanted - &present;
-        for ordinal in missing {
-            let in_floats = self.buffers(ordinal).any(|buffer| buffer.touches(start, end));
-            if in_floats || self.histograms.touches(ordinal, start, end) {
-                present.insert(ordinal);
-            }
+        for samples in self.flushing.as_deref().into_iter().chain([&self.samples]) {
+            present |= samples.present(wanted - &present, start, end);
+        }
+        if self.histograms.has_any() {
+            let missing = wanted - &present;
+            present.extend(missing.iter().filter(|ordinal| self.histograms.touches(*ordinal, start, end)));
         }
         present
     }

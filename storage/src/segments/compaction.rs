@@ -3,7 +3,8 @@
 //! Flushes write segments of 2 h windows. Compactions combine those of one window, then those of half a day,
 //! then those of a day: a closed day ends as one segment per shard, whose bytes depend only on its samples. A
 //! compaction reads all segments of a [`CompactionScope`], shard by shard, removes duplicates and deleted
-//! samples, and writes one table file with one segment per shard. The order of steps makes it safe:
+//! samples, and writes one table file with one segment per shard. A large compaction divides the shards among
+//! threads, which each write their own file. The order of steps makes it safe:
 //! 1. A synced write permanently reserves the compaction's number.
 //! 2. The table file is written and ingested. It is durable, but no read sees it yet.
 //! 3. One synced write to `meta` makes the new segments live instead of the old ones, and removes tombstones
@@ -26,6 +27,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::{Range, RangeInclusive};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -33,6 +35,7 @@ use roaring::RoaringBitmap;
 use saturn_model::{SeriesColumns, ShardId};
 
 use crate::conflicts::Conflicts;
+use crate::engine::parallel;
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::exchange::{downsampled_days, verification};
@@ -446,14 +449,51 @@ impl PolicyWriters<'_, '_> {
     }
 }
 
+/// The output of a group of shards.
+struct CompactedGroup {
+    /// One for each shard.
+    replacements: Vec<Replacement>,
+    paths: Vec<PathBuf>,
+    bytes: u64,
+}
+
 fn compact(store: &Store, job: &CompactionJob) -> Result<(), CompactionError> {
-    let CompactionJob { scope, inputs, policies, .. } = job;
-    let CompactionScope { span, window } = *scope;
-    let numbers = job.shared_numbers();
-    let table = |number| LazyTable::new(&store.rocks, store.table_path(window, number), window);
+    let inputs: Vec<(usize, &ShardInput)> = job.inputs.iter().enumerate().collect();
+    // A sample takes about one byte.
+    let bytes =
+        |(_, input): &(usize, &ShardInput)| input.segments.iter().map(|segment| segment.samples).sum();
+    let share = inputs.iter().map(bytes).sum::<u64>() / store.options.threads as u64;
+    let groups = parallel::groups(&inputs, share.max(store.options.group_bytes), bytes);
+    let groups = parallel::try_map(&groups, store.options.threads, |group| compact_group(store, job, group))?;
+    let paths: Vec<PathBuf> = groups.iter().flat_map(|group| group.paths.clone()).collect();
+    if !paths.is_empty() {
+        store.failpoint("merge: table finished")?;
+        store.rocks.ingest(paths)?;
+        store.metrics.compacted_bytes.inc_by(groups.iter().map(|group| group.bytes).sum());
+    }
+    store.failpoint("merge: ingested")?;
+    let compacted: Vec<Replacement> = groups.into_iter().flat_map(|group| group.replacements).collect();
+    let samples: u64 =
+        compacted.iter().flat_map(|compacted| &compacted.added).map(|segment| segment.samples).sum();
+    finish(store, job, compacted)?;
+    let mut to_recompact = store.needs_recompaction.lock();
+    job.inputs.iter().for_each(|input| _ = to_recompact.remove(&(input.shard.id, job.scope)));
+    store.metrics.compacted_samples.inc_by(samples);
+    Ok(())
+}
+
+/// Writes the table files of some inputs, which come with their positions in the job.
+fn compact_group(
+    store: &Store,
+    job: &CompactionJob,
+    inputs: &[(usize, &ShardInput)],
+) -> Result<CompactedGroup, CompactionError> {
+    let (policies, CompactionScope { span, window }) = (&job.policies, job.scope);
+    let (numbers, first) = (job.shared_numbers(), inputs[0].1.shard.id);
+    let table = |number| LazyTable::new(&store.rocks, store.group_table_path(window, number, first), window);
     let mut tables: Vec<LazyTable<'_>> = numbers.clone().map(table).collect();
     let (mut compacted, mut late_paths) = (Vec::with_capacity(inputs.len()), Vec::new());
-    for (at, input) in inputs.iter().enumerate() {
+    for &(at, input) in inputs {
         let key = |segment| SegmentKey { window, segment, shard: input.shard.id };
         let mut writers = tables
             .iter_mut()
@@ -483,19 +523,7 @@ fn compact(store: &Store, job: &CompactionJob) -> Result<(), CompactionError> {
     let finished = tables.into_iter().map(LazyTable::finish).collect::<Result<Vec<_>, _>>()?;
     let (mut paths, bytes): (Vec<_>, Vec<_>) = finished.into_iter().flatten().unzip();
     paths.extend(late_paths);
-    if !paths.is_empty() {
-        store.failpoint("merge: table finished")?;
-        store.rocks.ingest(paths)?;
-        store.metrics.compacted_bytes.inc_by(bytes.iter().sum());
-    }
-    store.failpoint("merge: ingested")?;
-    let samples: u64 =
-        compacted.iter().flat_map(|compacted| &compacted.added).map(|segment| segment.samples).sum();
-    finish(store, job, compacted)?;
-    let mut to_recompact = store.needs_recompaction.lock();
-    inputs.iter().for_each(|input| _ = to_recompact.remove(&(input.shard.id, *scope)));
-    store.metrics.compacted_samples.inc_by(samples);
-    Ok(())
+    Ok(CompactedGroup { replacements: compacted, paths, bytes: bytes.iter().sum() })
 }
 
 /// Commits the new segments and makes them visible to reads (steps 3 and 4).

@@ -2,19 +2,22 @@
 //!
 //! The order of steps makes it safe; a crash between any two steps loses nothing:
 //! 1. The WAL starts a new file `n`: all records before it are durable, and their samples are in the heads.
-//! 2. Every shard's head is frozen (and stays readable).
-//! 3. The rows of new series go to `index`, and the flush's number is permanently reserved, in one synced
-//!    write.
+//! 2. The heads of a group of shards are frozen (and stay readable).
+//! 3. The flush's number is permanently reserved, and the rows of new series go to `index`.
 //! 4. Pages are written to table files, one per window, and ingested. They are durable, but no read sees them
 //!    yet.
-//! 5. One synced write to `meta` makes the segments live and records that replay starts at `n`. It includes
-//!    the changed rows of exemplars and metadata.
+//! 5. One synced write to `meta` makes the segments live. It includes the changed rows of exemplars and
+//!    metadata. That of the last group also records that replay starts at `n`.
 //! 6. In memory, the segments replace the frozen heads.
 //! 7. WAL files below `n` are removed.
 //!
-//! A crash before step 5 leaves table files without a `meta` row, which the next startup removes. Records of
-//! `n` whose samples were also flushed are replayed into the same state. If a step fails, the frozen data
-//! goes back into the heads, and the next flush starts over.
+//! Steps 2 to 6 run for several groups at once. A large head is so freed group by group, and is never in memory
+//! twice.
+//!
+//! A crash before step 5 leaves table files without a `meta` row. The next startup removes them, unless another
+//! group has made the flush's number live: then they are removed with that group's files. Records whose samples
+//! were also flushed are replayed into the same state. If a step fails, the group's frozen data goes back into
+//! the heads, and the next flush starts over.
 
 use std::io;
 use std::panic::AssertUnwindSafe;
@@ -23,14 +26,17 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use saturn_model::SeriesColumns;
 
 use crate::conflicts::Conflicts;
+use crate::engine::parallel;
 use crate::engine::signals::Wake;
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::activity::Eviction;
-use crate::head::shard::{FrozenHead, Shard};
+use crate::head::shard::Shard;
+use crate::head::shard::freeze::FrozenHead;
 use crate::rocks::ResidentSeries;
 use crate::segments::disk_index;
 use crate::segments::keys::{Segment, SegmentKey, SeriesKey, Span, Window};
@@ -97,36 +103,43 @@ pub(crate) fn move_to_disk(
     // The shards are listed only now, because a new shard may have records in the part of the WAL that is
     // removed.
     let shards = store.all_shards();
-    let frozen: Vec<(Arc<Shard>, FrozenHead)> = shards
-        .into_iter()
-        .filter_map(|shard| shard.begin_flush(eviction).map(|frozen| (shard, frozen)))
-        .collect();
-    let number = *next_segment;
+    let groups = parallel::groups(&shards, store.options.group_bytes, |shard| shard.head_bytes());
+    let job =
+        FlushJob { number: *next_segment, replay_from, eviction, groups_left: Mutex::new(groups.len()) };
     *next_segment += 1;
-    match write(store, &frozen, number, replay_from) {
-        Ok(written) => {
-            for (shard, frozen) in &frozen {
-                let own = written.segments.iter().filter(|s| s.key.shard == shard.id).cloned().collect();
-                shard.finish_flush(frozen, own);
-            }
-            store.disk_segments.fetch_add(written.segments.len() as u64, Ordering::Relaxed);
-            for (_, frozen) in &frozen {
-                store.release_head(frozen.samples(), frozen.bytes());
-            }
-            store.count_series();
-            store.metrics.flushed_samples.inc_by(written.samples);
-            store.metrics.flushed_bytes.inc_by(written.bytes);
-        }
-        Err(error) => {
-            for (shard, frozen) in &frozen {
-                let (samples, bytes) = shard.abort_flush(frozen);
-                store.release_head(samples, bytes);
-            }
-            store.metrics.flush_failures.inc();
-            return Err(error);
-        }
-    }
+    let flushed = parallel::try_map(&groups, store.options.threads, |group| flush_group(store, &job, group));
+    store.count_series();
+    flushed.inspect_err(|_| _ = store.metrics.flush_failures.inc())?;
     store.metrics.flush_duration.observe(started.elapsed().as_secs_f64());
+    Ok(())
+}
+
+/// The state that the groups of one flush share.
+struct FlushJob {
+    number: u64,
+    replay_from: u64,
+    eviction: Eviction,
+    /// The number of groups that are not committed yet.
+    groups_left: Mutex<usize>,
+}
+
+fn flush_group(store: &Store, job: &FlushJob, shards: &[Arc<Shard>]) -> Result<(), StorageError> {
+    let freeze = |shard: &Arc<Shard>| Some((Arc::clone(shard), shard.begin_flush(job.eviction)?));
+    let frozen: Vec<(Arc<Shard>, FrozenHead)> = shards.iter().filter_map(freeze).collect();
+    let written = write(store, job, &frozen).inspect_err(|_| {
+        for (shard, frozen) in &frozen {
+            let (samples, bytes) = shard.abort_flush(frozen);
+            store.release_head(samples, bytes);
+        }
+    })?;
+    for (shard, frozen) in &frozen {
+        let own = written.segments.iter().filter(|s| s.key.shard == shard.id).cloned().collect();
+        shard.finish_flush(frozen, own);
+        store.release_head(frozen.samples(), frozen.bytes());
+    }
+    store.disk_segments.fetch_add(written.segments.len() as u64, Ordering::Relaxed);
+    store.metrics.flushed_samples.inc_by(written.samples);
+    store.metrics.flushed_bytes.inc_by(written.bytes);
     Ok(())
 }
 
@@ -140,11 +153,11 @@ struct FlushResult {
 /// Writes the series rows and table files, and commits them (steps 3 to 5).
 fn write(
     store: &Store,
+    job: &FlushJob,
     frozen: &[(Arc<Shard>, FrozenHead)],
-    number: u64,
-    replay_from: u64,
 ) -> Result<FlushResult, StorageError> {
-    let rows = frozen.iter().flat_map(|(_, frozen)| frozen.new_series.iter().cloned());
+    let number = job.number;
+    let rows = frozen.iter().flat_map(|(shard, frozen)| shard.series_rows(&frozen.new_series));
     let ordinals = frozen.iter().map(|(shard, frozen)| (shard.id, frozen.ordinals));
     store.rocks.write_series(rows, ordinals, number + 1)?;
     store.failpoint("flush: rows written")?;
@@ -162,7 +175,11 @@ fn write(
         frozen.iter().flat_map(|(shard, frozen)| disk_index::rows_evicted(shard, &frozen.evicted)).collect();
     let segments = tables.segments.iter().map(|segment| &**segment);
     let auxiliary = frozen.iter().flat_map(|(_, frozen)| &frozen.auxiliary);
+    let mut groups_left = job.groups_left.lock();
+    let replay_from = (*groups_left == 1).then_some(job.replay_from);
     store.rocks.commit(segments, frozen.iter().map(resident), (evicted, auxiliary), replay_from)?;
+    *groups_left -= 1;
+    drop(groups_left);
     store.failpoint("flush: committed")?;
     let samples = tables.segments.iter().map(|segment| segment.samples).sum();
     Ok(FlushResult { segments: tables.segments, samples, bytes: tables.bytes })
@@ -239,7 +256,7 @@ fn write_tables(
     let (mut timestamps, mut values) = (Vec::new(), Vec::new());
     for pieces in split_by_window(frozen).chunk_by(|a, b| a.window == b.window) {
         let window = pieces[0].window;
-        let path = store.table_path(window, number);
+        let path = store.group_table_path(window, number, frozen[0].0.id);
         let mut table = LazyTable::new(&store.rocks, path, window);
         for pieces in pieces.chunk_by(|a, b| a.shard == b.shard) {
             let (shard, frozen) = &frozen[pieces[0].shard];

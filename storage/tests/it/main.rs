@@ -6,5 +6,6 @@ mod copy;
 mod deletions;
 mod drop_shard;
 mod engine_api;
+mod many_series;
 mod shard_hashes;
 mod support;

@@ -8,13 +8,16 @@
 //! runs under it: an append that waits for this lock blocks its shard for all tenants.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Bound;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, LazyLock};
 
+use hashbrown::HashTable;
 use parking_lot::{Mutex, RwLock};
 use roaring::RoaringBitmap;
 use saturn_model::{BoundedCache, Labels, METRIC_NAME, Matcher, TenantId, append_label_pair};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::error::{StorageError, check_cancelled};
 
@@ -84,6 +87,8 @@ struct SelectedPairs {
 #[derive(Debug, Default)]
 struct State {
     pairs: Vec<Pair>,
+    /// Finds a pair by [`hash_of`], which is faster than searching the sorted values of its name.
+    by_hash: HashTable<PairId>,
     free_pairs: Vec<PairId>,
     names: Vec<Name>,
     free_names: Vec<u32>,
@@ -243,9 +248,26 @@ impl Symbols {
         });
     }
 
-    /// Adds the names of all pairs: those of the tenant's series in any shard of this node.
-    pub(crate) fn add_all_names(&self, names: &mut BTreeSet<String>) {
-        names.extend(self.state.read().by_name.keys().map(|name| String::from(&**name)));
+    /// The names of all pairs: those of the tenant's series in any shard of this node.
+    pub(crate) fn names(&self) -> Vec<Arc<str>> {
+        self.state.read().by_name.keys().cloned().collect()
+    }
+
+    /// Whether any pair of label `name` satisfies `is_wanted`. Each pair that does not is subtracted from
+    /// `tries`. Returns `None` if those run out.
+    pub(crate) fn has_pair(
+        &self,
+        name: &str,
+        tries: &mut u64,
+        is_wanted: impl Fn(PairId) -> bool,
+    ) -> Option<bool> {
+        for (_, pair) in self.batches(name, "").flatten() {
+            if is_wanted(pair) {
+                return Some(true);
+            }
+            *tries = tries.checked_sub(1)?;
+        }
+        Some(false)
     }
 
     /// Adds the names of these pairs.
@@ -348,7 +370,7 @@ impl State {
     }
 
     fn find(&self, name: &str, value: &str) -> Option<PairId> {
-        self.name(name)?.values.get(value).copied()
+        self.by_hash.find(hash_of(name, value), |pair| self.strings(*pair) == (name, value)).copied()
     }
 
     fn strings(&self, pair: PairId) -> (&str, &str) {
@@ -378,10 +400,15 @@ impl State {
         if name == INSTANCE {
             *self.hosts.entry(host_of(value).into()).or_default() += 1;
         }
-        let value: Arc<str> = value.into();
+        let (hash, value) = (hash_of(name, value), Arc::<str>::from(value));
         self.bytes += pair_bytes(&value);
         let pair = Pair { name: name_id, references: AtomicU32::new(0), value: Arc::clone(&value) };
         let id = insert_reusing(&mut self.pairs, &mut self.free_pairs, pair);
+        let rehash = |id: &PairId| {
+            let Pair { name, value, .. } = &self.pairs[*id as usize];
+            hash_of(&self.names[*name as usize].text, value)
+        };
+        self.by_hash.insert_unique(hash, id, rehash);
         let name = &mut self.names[name_id as usize];
         name.change(self.version, id);
         name.values.insert(value, id);
@@ -398,6 +425,9 @@ impl State {
         let name = &mut self.names[name_id as usize];
         name.change(self.version, id);
         name.values.remove(&value);
+        if let Ok(entry) = self.by_hash.find_entry(hash_of(&name.text, &value), |known| *known == id) {
+            entry.remove();
+        }
         if &*name.text == INSTANCE
             && let Some(instances) = self.hosts.get_mut(host_of(&value))
         {
@@ -413,6 +443,12 @@ impl State {
     }
 }
 
+/// Hashes a label pair. The seed is secret, so that clients cannot choose labels that collide.
+fn hash_of(name: &str, value: &str) -> u64 {
+    static SEED: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(0));
+    xxh3_64_with_seed(value.as_bytes(), xxh3_64_with_seed(name.as_bytes(), *SEED))
+}
+
 /// Stores `new` in a free entry, or appends it. Returns its index.
 fn insert_reusing<T>(all: &mut Vec<T>, free: &mut Vec<u32>, new: T) -> u32 {
     if let Some(at) = free.pop() {
@@ -423,9 +459,9 @@ fn insert_reusing<T>(all: &mut Vec<T>, free: &mut Vec<u32>, new: T) -> u32 {
     u32::try_from(all.len() - 1).expect("fewer than 2^32 label pairs fit in memory")
 }
 
-/// Approximate size of a pair: its string, its table entry and its share of the tree.
+/// Approximate size of a pair: its string, its table entry, and its share of the tree and the hash table.
 fn pair_bytes(value: &str) -> usize {
-    value.len() + 16 + size_of::<Pair>() + 32
+    value.len() + 16 + size_of::<Pair>() + 40
 }
 
 #[cfg(test)]

@@ -150,12 +150,29 @@ impl TenantIndex {
 
     /// Adds the label names of these series.
     pub(super) fn names_of(&self, series: &RoaringBitmap, records: &Records, names: &mut BTreeSet<String>) {
+        let series = series & &self.all;
+        if series.len() > CANDIDATES_MAX && self.names_by_postings(&series, names).is_some() {
+            return;
+        }
         let (mut cursor, mut pairs) = (records.cursor(), Vec::new());
-        for ordinal in series & &self.all {
+        for ordinal in series {
             let record = cursor.find(ordinal).expect("a series with postings has its record");
             pairs.extend_from_slice(&record.pairs);
         }
         self.symbols.add_names(&pairs, names);
+    }
+
+    /// Adds the label names of these series without visiting them. Gives up and returns `None` once that is no
+    /// faster, which happens if they lack a label with many values.
+    fn names_by_postings(&self, series: &RoaringBitmap, names: &mut BTreeSet<String>) -> Option<()> {
+        let occurs = |pair| self.postings.get(&pair).is_some_and(|posting| posting.touches(series));
+        let mut tries = series.len();
+        for name in self.symbols.names() {
+            if !names.contains(&*name) && self.symbols.has_pair(&name, &mut tries, occurs)? {
+                names.insert((*name).into());
+            }
+        }
+        Some(())
     }
 
     /// Moves the label values that occur on any of `series` from `open` to `found`.

@@ -71,7 +71,7 @@ fn a_crash_after_any_step_loses_nothing() {
     )];
     assert_eq!(samples(&engine), before);
     let ordinals = std::iter::once((shard.id, taken[0].1.ordinals));
-    store.rocks.write_series(taken[0].1.new_series.iter().cloned(), ordinals, 3).expect("written");
+    store.rocks.write_series(shard.series_rows(&taken[0].1.new_series), ordinals, 3).expect("written");
     crash("series written");
     let Tables { paths, segments, .. } = write_tables(store, &taken, 2).expect("written");
     crash("tables written");
@@ -82,7 +82,7 @@ fn a_crash_after_any_step_loses_nothing() {
     assert_eq!(samples(&engine), before);
     let live = segments.iter().map(|s| &**s);
     let rows = (Vec::new(), taken.iter().flat_map(|(_, taken)| &taken.auxiliary));
-    store.rocks.commit(live, taken.iter().map(resident), rows, replay_from).expect("committed");
+    store.rocks.commit(live, taken.iter().map(resident), rows, Some(replay_from)).expect("committed");
     crash("committed");
     shard.finish_flush(&taken[0].1, segments);
     assert_eq!(samples(&engine), before);
