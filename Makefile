@@ -221,6 +221,11 @@ fmt: ## format the code
 bench-ingest: build ## benchmark ingestion on one node and on three
 	$(BENCH) ingest $(BENCH_FLAGS)
 
+# Half an hour, with 12 GiB of memory and 15 GB of disk.
+.PHONY: bench-node
+bench-node: build ## check that one node holds ten million series in 8 GiB
+	$(BENCH) node $(BENCH_FLAGS)
+
 .PHONY: bench-compare
 bench-compare: build ## benchmark ingestion and queries against another build (OLD=path of its server binary)
 	$(BENCH) compare $(OLD) $(BENCH_FLAGS)

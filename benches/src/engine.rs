@@ -181,7 +181,7 @@ pub(crate) fn split_by_shard(
     let request = snappy::decompress(body, REQUEST_BYTES_MAX)?;
     let mut batch_by_shard = vec![None; usize::from(SHARDS)];
     let (mut batches, mut ranges, mut samples, mut end_ms) = (Vec::new(), Vec::new(), 0, i64::MIN);
-    let tenant_cache = fingerprints.for_tenant(tenant);
+    let tenant_cache = fingerprints.for_tenant(tenant, &saturn_model::Limits::default());
     let mut request_cache = tenant_cache.for_request();
     let (mut labels, mut encoded) = (Vec::new(), String::new());
     remote_write::walk_request(&request, |series| {

@@ -30,7 +30,7 @@ pub use backfill::{BackfillCost, BackfillResult, measure_backfill};
 pub use downsampling::{DownsamplingResult, QueryCost, measure_downsampling};
 pub use engine::{EngineResult, measure_engine};
 pub use fleet::{Fleet, SERIES_PER_HOST};
-pub use load::{Load, LoadOptions, SCRAPE_INTERVAL_MS};
+pub use load::{Load, LoadOptions, LoadSource, SCRAPE_INTERVAL_MS};
 pub use load_client::{SendStats, send_all};
 pub use peer::{Peer, PeerKind};
 pub use recording::{read_recording, record};

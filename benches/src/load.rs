@@ -58,21 +58,11 @@ pub struct Load {
 impl Load {
     /// Generates and encodes a load. The same options always produce the same bytes.
     pub fn encode(options: &LoadOptions) -> Self {
-        let mut generator = Generator { state: 0x9e37_79b9_7f4a_7c15 };
-        let mut sources: Vec<SeriesState> =
-            (0..options.series).map(|index| SeriesState::new(index, &mut generator)).collect();
-        let mut requests = Vec::new();
+        let (mut source, mut requests) = (LoadSource::new(options.series), Vec::new());
         for round in 0..options.rounds {
             let rounds_left = i64::try_from(options.rounds - 1 - round).unwrap_or(i64::MAX);
             let timestamp_ms = options.end_ms - rounds_left * SCRAPE_INTERVAL_MS;
-            for chunk in sources.chunks_mut(options.series_per_request) {
-                let mut request = Vec::new();
-                for source in chunk {
-                    let sample = (timestamp_ms, source.next_value(&mut generator));
-                    put_series(&mut request, &source.labels, &[sample]);
-                }
-                requests.push(compress(&request));
-            }
+            requests.extend(source.round(timestamp_ms, options.series_per_request));
         }
         let metrics = (0..SERIES_PER_HOST / SERIES_PER_METRIC).map(metric_name).collect();
         let rounds = i64::try_from(options.rounds).unwrap_or(i64::MAX);
@@ -112,6 +102,34 @@ impl Load {
     /// Returns the total size of the request bodies, in bytes.
     pub fn bytes(&self) -> u64 {
         self.requests.iter().map(|body| body.len() as u64).sum()
+    }
+}
+
+/// Generates the requests of a load as they are needed, for loads that do not fit into memory.
+#[derive(Debug)]
+pub struct LoadSource {
+    generator: Generator,
+    series: Vec<SeriesState>,
+}
+
+impl LoadSource {
+    /// Creates a source with this many series.
+    pub fn new(series: usize) -> Self {
+        let mut generator = Generator { state: 0x9e37_79b9_7f4a_7c15 };
+        Self { series: (0..series).map(|index| SeriesState::new(index, &mut generator)).collect(), generator }
+    }
+
+    /// The compressed requests with the next sample of each series.
+    pub fn round(&mut self, timestamp_ms: i64, series_per_request: usize) -> impl Iterator<Item = Vec<u8>> {
+        let (Self { generator, series }, mut request) = (self, Vec::new());
+        series.chunks_mut(series_per_request).map(move |chunk| {
+            request.clear();
+            for series in chunk {
+                let sample = (timestamp_ms, series.next_value(generator));
+                put_series(&mut request, &series.labels, &[sample]);
+            }
+            compress(&request)
+        })
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use clap::ValueEnum;
-use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, LogTolerance, resident_bytes};
+use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, LogTolerance, peak_bytes, resident_bytes};
 
 use crate::engine::measure_data_dir;
 use crate::load::TENANT;
@@ -165,6 +165,11 @@ impl SystemUnderTest {
     /// Resident memory of all processes, in bytes.
     pub fn resident_bytes(&self) -> Result<u64> {
         self.pids()?.iter().map(|pid| resident_bytes(*pid)).sum()
+    }
+
+    /// The sum of the peak resident memory of each process, in bytes.
+    pub fn peak_bytes(&self) -> Result<u64> {
+        self.pids()?.iter().map(|pid| peak_bytes(*pid)).sum()
     }
 
     /// Bytes that all processes have written to disk so far.

@@ -52,6 +52,6 @@ pub use servers::cluster::{Cluster, ClusterOptions, NO_USAGE_SAMPLES, Node, shor
 pub use servers::exporter::Exporter;
 pub use servers::logs::LogTolerance;
 pub use servers::object_store::ObjectStore;
-pub use servers::process::{Process, Signal, resident_bytes};
+pub use servers::process::{Process, Signal, peak_bytes, resident_bytes};
 pub use servers::reference::{Alertmanager, NodeExporter, Prometheus, PrometheusOptions, external_binary};
 pub use wait::{eventually, now_ms};

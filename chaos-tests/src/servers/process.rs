@@ -155,8 +155,8 @@ pub fn resident_bytes(pid: u32) -> Result<u64> {
     memory_of(pid, "VmRSS:")
 }
 
-/// Returns the process's peak memory since [`reset_peak`], in bytes.
-pub(crate) fn peak_bytes(pid: u32) -> Result<u64> {
+/// Returns the process's peak memory since it started or `reset_peak` was called, in bytes.
+pub fn peak_bytes(pid: u32) -> Result<u64> {
     memory_of(pid, "VmHWM:")
 }
 

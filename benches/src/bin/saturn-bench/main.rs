@@ -8,6 +8,7 @@ mod churn;
 mod compare;
 mod credentials;
 mod ingest;
+mod node;
 mod promql;
 mod protocols;
 mod queries;
@@ -33,6 +34,8 @@ enum Benchmark {
     Credentials(credentials::Options),
     /// Samples per second, CPU and bytes per sample.
     Ingest(ingest::Options),
+    /// One node with ten million series, compared with one million.
+    Node(node::Options),
     /// Speed of PromQL evaluation, compared with Prometheus.
     Promql(promql::Options),
     /// Latency of dashboards and listings, compared with VictoriaMetrics.
@@ -60,6 +63,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Compare(options) => compare::execute(options),
         Benchmark::Credentials(options) => credentials::execute(options),
         Benchmark::Ingest(options) => ingest::execute(options),
+        Benchmark::Node(options) => node::execute(options),
         Benchmark::Promql(options) => promql::execute(options),
         Benchmark::Queries(options) => queries::execute(options),
         Benchmark::Ring(options) => ring::execute(options),

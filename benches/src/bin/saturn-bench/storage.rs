@@ -302,7 +302,7 @@ async fn million(series: usize, rounds: usize, peers: &[PeerSystem]) -> Result<(
 }
 
 /// Returns the median latency of selectors that match ten series each.
-async fn select(endpoint: &Endpoint, series: usize, time_ms: i64) -> Result<Duration> {
+pub(crate) async fn select(endpoint: &Endpoint, series: usize, time_ms: i64) -> Result<Duration> {
     let hosts = series / 500;
     let mut times = Vec::new();
     for number in 0..SELECTORS {
