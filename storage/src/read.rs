@@ -231,6 +231,7 @@ impl<'a> Scan<'a> {
         }
         (self.copied_from, self.copied_to) = (self.at, to);
         let head = self.shard.head.lock();
+        head.samples.prefetch(some.iter().map(|(_, ordinal)| *ordinal));
         for ((_, ordinal), columns) in some.iter().zip(&mut self.in_memory) {
             copy_from_memory(&head, *ordinal, (start, end), columns);
         }
@@ -560,11 +561,13 @@ pub(crate) fn stream<'a>(
     some: Option<&HashSet<Fingerprint>>,
 ) -> Result<SeriesStream<'a>, StorageError> {
     let bytes_max = limits.bytes_max;
-    let Some(shard) = store.existing_shard(shard) else {
-        return Ok(SeriesStream { scan: None, capacity_hint: 0, bytes: 0, bytes_max });
-    };
+    let empty = SeriesStream { scan: None, capacity_hint: 0, bytes: 0, bytes_max };
+    let Some(shard) = store.existing_shard(shard) else { return Ok(empty) };
     let (start, end) = (selection.start.0, selection.end.0);
     let matched = disk_index::matching(store, &shard, selection)?;
+    if matched.is_empty() {
+        return Ok(empty);
+    }
     let present = shard.head.lock().present(&matched, start, end);
     let is_wanted = |key: &SeriesKey| some.is_none_or(|some| some.contains(&key.fingerprint()));
     let scan = if present.len() <= SERIES_PER_LOOKUP as u64 {
@@ -581,8 +584,7 @@ pub(crate) fn stream<'a>(
         series.retain(|(key, _)| is_wanted(key));
         Scan::new(store, shard, series, start..=end, CacheHint::ReadAgain)
     };
-    let scan = Some(scan.with_windows(selection.windows));
-    Ok(SeriesStream { scan, capacity_hint: 0, bytes: 0, bytes_max })
+    Ok(SeriesStream { scan: Some(scan.with_windows(selection.windows)), ..empty })
 }
 
 /// See `Engine::digests`.

@@ -66,6 +66,7 @@ pub(super) enum Scale {
 
 impl Scale {
     /// The value of `number`.
+    #[inline]
     pub(super) fn value(self, number: i64) -> f64 {
         match self {
             Self::Divide(exponent) => to_float(number) / POWERS[usize::from(exponent)],

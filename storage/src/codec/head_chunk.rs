@@ -29,11 +29,15 @@
 //! | `f0` + varint | 2 to 6 | the milliseconds to the last timestamp, which are the interval from now on |
 //! | `f1` + count | 2 | so many grid points are skipped; no sample |
 
-use saturn_model::varint::{unzigzag, zigzag};
-use saturn_model::{STALE_NAN_BITS, is_stale_nan};
+mod decode;
+
+use std::ops::Range;
+
+use saturn_model::is_stale_nan;
+use saturn_model::varint::zigzag;
 
 use super::bitio::bit_length;
-use super::decimal::{self, Scale, rank, value_at};
+use super::decimal::{self, Scale, rank};
 
 /// Maximum number of samples in a head chunk.
 pub(crate) const HEAD_CHUNK_SAMPLES_MAX: u16 = 240;
@@ -197,7 +201,7 @@ impl HeadChunk {
         if self.count >= HEAD_CHUNK_SAMPLES_MAX {
             return false;
         }
-        if self.try_repeat(timestamp, value) {
+        if self.try_append_on_grid(timestamp, value) {
             return true;
         }
         let mut time = Operation::default();
@@ -221,28 +225,51 @@ impl HeadChunk {
         true
     }
 
-    /// Increments the last operation of both streams, if that is enough to encode the sample. Returns whether
-    /// it was.
+    /// Appends the usual sample: it continues a run of timestamps, and its value repeats or changes a little.
+    /// Returns `false` and changes nothing for any other.
     #[inline]
-    fn try_repeat(&mut self, timestamp: i64, value: f64) -> bool {
-        let interval = i64::from(self.interval);
-        let both = VALUE_RUN | TIME_RUN;
-        if self.flags & both != both
-            || value.to_bits() != self.bits
-            || self.grid.checked_add(interval) != Some(timestamp)
-        {
+    fn try_append_on_grid(&mut self, timestamp: i64, value: f64) -> bool {
+        if self.flags & TIME_RUN == 0 || self.grid.checked_add(i64::from(self.interval)) != Some(timestamp) {
             return false;
         }
-        let values = usize::from(self.value_bytes) - 1;
-        let times = self.buffer.len() - usize::from(self.time_bytes);
-        if self.buffer[values] == RUN_END || self.buffer[times] == RUN_END {
+        let (values, times) =
+            (usize::from(self.value_bytes), self.buffer.len() - usize::from(self.time_bytes));
+        if self.buffer[times] == RUN_END {
             return false;
         }
-        self.buffer[values] += 1;
+        if value.to_bits() != self.bits {
+            if self.try_short_change(value, values..times).is_none() {
+                return false;
+            }
+        } else if self.flags & VALUE_RUN != 0 && self.buffer[values - 1] != RUN_END {
+            self.buffer[values - 1] += 1;
+        } else {
+            return false;
+        }
         self.buffer[times] += 1;
         self.grid = timestamp;
         self.count += 1;
         true
+    }
+
+    /// Appends a value if it is a change of at most three bytes without a residual, and the `free` part of the
+    /// buffer has room. The length is hard to predict, so this does not branch on it.
+    #[inline]
+    fn try_short_change(&mut self, value: f64, free: Range<usize>) -> Option<()> {
+        let Self { number, slope, exponent, flags, .. } = *self;
+        let room =
+            self.buffer[free].first_chunk_mut().filter(|_| flags & WITH_RESIDUALS == 0 && flags < MISS)?;
+        let change = decimal::decimal(value, exponent)?.wrapping_sub(number).wrapping_sub(slope);
+        let encoded = u32::try_from(zigzag(change)).ok().filter(|encoded| *encoded < 1 << 20)?;
+        let more = u8::from(encoded >= 1 << 7) + u8::from(encoded >= 1 << 13);
+        let prefix = [0, TWO_BYTES, THREE_BYTES][usize::from(more)];
+        *room = (encoded << (24 - 8 * more) | u32::from(prefix) << 24).to_be_bytes();
+        let mut state = ValueState { number, slope, exponent, flags };
+        state.step(change, self.len());
+        (self.number, self.slope, self.bits) = (state.number, state.slope, value.to_bits());
+        self.flags &= !VALUE_RUN;
+        self.value_bytes += u16::from(more) + 1;
+        Some(())
     }
 
     /// Encodes the operation for `timestamp`, which stays empty if the last operation only needs an
@@ -330,7 +357,7 @@ impl HeadChunk {
         if next.flags & WITH_RESIDUALS > 0 {
             operation.put(&residual.to_le_bytes());
         }
-        next.step(change, self.count);
+        next.step(change, self.len());
         next.flags &= MISS - 1;
         next
     }
@@ -404,103 +431,6 @@ impl HeadChunk {
         }
         self.time_bytes += u16::try_from(operation.len()).expect("an operation has at most 16 bytes");
     }
-
-    /// Appends all samples to the columns.
-    pub(crate) fn decode_into(&self, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
-        timestamps.reserve(self.len());
-        values.reserve(self.len());
-        self.decode_times(timestamps);
-        self.decode_values(values);
-    }
-
-    fn decode_times(&self, timestamps: &mut Vec<i64>) {
-        let mut bytes = self.buffer.iter().rev().copied();
-        let mut next = || bytes.next().unwrap_or(0);
-        let end = timestamps.len() + self.len();
-        if self.count == 0 {
-            return;
-        }
-        let mut grid = i64::from_le_bytes(std::array::from_fn(|_| next()));
-        let (mut interval, mut jitter) = (0_i64, 0_i64);
-        timestamps.push(grid);
-        while timestamps.len() < end {
-            let operation = next();
-            match operation {
-                RUN..=RUN_END => {
-                    for _ in RUN..=operation {
-                        grid = grid.wrapping_add(interval);
-                        timestamps.push(grid);
-                    }
-                    jitter = 0;
-                    continue;
-                }
-                INTERVAL => {
-                    let mut delta = 0_i64;
-                    for shift in (0..35).step_by(7) {
-                        let byte = next();
-                        delta |= i64::from(byte & 0x7f) << shift;
-                        if byte < 0x80 {
-                            break;
-                        }
-                    }
-                    grid = grid.wrapping_add(jitter).wrapping_add(delta);
-                    (interval, jitter) = (delta, 0);
-                }
-                SKIP => {
-                    grid = grid.wrapping_add(interval.wrapping_mul(i64::from(next())));
-                    continue;
-                }
-                _ => {
-                    jitter = unzigzag(number_after(operation, &mut next));
-                    grid = grid.wrapping_add(interval);
-                }
-            }
-            timestamps.push(grid.wrapping_add(jitter));
-        }
-    }
-
-    fn decode_values(&self, values: &mut Vec<f64>) {
-        let mut bytes = self.buffer.iter().copied();
-        let mut next = || bytes.next().unwrap_or(0);
-        let start = values.len();
-        let mut state = ValueState { number: 0, slope: 0, exponent: 0, flags: 0 };
-        let mut last = 0.0_f64;
-        while values.len() - start < self.len() {
-            let operation = next();
-            match operation {
-                RUN..=RUN_END => {
-                    let repeats = usize::from(operation - RUN) + 1;
-                    values.resize(values.len() + repeats, last);
-                    continue;
-                }
-                STALE => last = f64::from_bits(STALE_NAN_BITS),
-                EXPONENT => {
-                    state.rescale(next());
-                    continue;
-                }
-                RESIDUALS => {
-                    state.flags |= WITH_RESIDUALS;
-                    continue;
-                }
-                CHANGED_BYTES.. => {
-                    let changed = usize::from(operation - CHANGED_BYTES);
-                    let xor = std::array::from_fn(|index| if index < changed { next() } else { 0 });
-                    last = f64::from_bits(last.to_bits() ^ u64::from_le_bytes(xor));
-                }
-                _ => {
-                    let change = unzigzag(number_after(operation, &mut next));
-                    // Only the first two samples are treated specially, so the index may saturate.
-                    state.step(change, u16::try_from(values.len() - start).unwrap_or(u16::MAX));
-                    last = Scale::Divide(state.exponent).value(state.number);
-                    if state.flags & WITH_RESIDUALS > 0 {
-                        let residual = i64::from(i8::from_le_bytes([next()]));
-                        last = value_at(rank(last).wrapping_add(residual));
-                    }
-                }
-            }
-            values.push(last);
-        }
-    }
 }
 
 impl ValueState {
@@ -513,7 +443,8 @@ impl ValueState {
     }
 
     /// Changes `m` at sample `index`.
-    fn step(&mut self, change: i64, index: u16) {
+    #[inline]
+    fn step(&mut self, change: i64, index: usize) {
         self.number = self.number.wrapping_add(self.slope).wrapping_add(change);
         let more = match index {
             0 => 0,
@@ -535,24 +466,6 @@ fn residual_of(value: f64, exponent: u8, near: impl Fn(&i64) -> bool) -> Option<
     let number = scale.near(value).filter(near)?;
     let residual = rank(value).wrapping_sub(rank(scale.value(number)));
     Some((number, i8::try_from(residual).ok()?))
-}
-
-/// Decodes the number whose first byte is `operation`.
-fn number_after(operation: u8, next: &mut impl FnMut() -> u8) -> u64 {
-    let mut wide =
-        |count: usize| u64::from_le_bytes(std::array::from_fn(|i| if i < count { next() } else { 0 }));
-    match operation {
-        0..RUN => u64::from(operation),
-        TWO_BYTES..THREE_BYTES => u64::from(operation & 0x1f) << 8 | wide(1),
-        THREE_BYTES..FIVE_BYTES => {
-            let middle = wide(1);
-            u64::from(operation & 0x0f) << 16 | middle << 8 | wide(1)
-        }
-        FOUR_BYTES => wide(3),
-        FIVE_BYTES => wide(4),
-        SIX_BYTES => wide(5),
-        _ => wide(8),
-    }
 }
 
 #[cfg(test)]
@@ -586,6 +499,11 @@ mod tests {
                 let from = t.len();
                 run.decode_into(&mut t, &mut v);
                 prop_assert_eq!(t.len(), v.len());
+                let (first, last) = (from + run.len() / 3, t.len() - 1 - run.len() / 4);
+                let (mut some_t, mut some_v) = (Vec::new(), Vec::new());
+                run.decode_range(t[first], t[last], &mut some_t, &mut some_v);
+                prop_assert_eq!(&some_t, &t[first..=last]);
+                prop_assert!(some_v.iter().map(|v| v.to_bits()).eq(v[first..=last].iter().map(|v| v.to_bits())));
                 prop_assert_eq!(run.bounds(), t.get(from).copied().zip(t.last().copied()));
             }
             prop_assert_eq!(t, timestamps);

@@ -82,15 +82,8 @@ impl SeriesBuffer {
         let reaches_back = self.open.bounds().is_none_or(|(first, _)| start < first);
         let sealed = if reaches_back { self.sealed_within(start, end) } else { &[] };
         for chunk in sealed.iter().chain(touches(&self.open, start, end).then_some(&self.open)) {
-            chunk.decode_into(timestamps, values);
+            chunk.decode_range(start, end, timestamps, values);
         }
-        // Only the first and the last of these chunks can reach beyond the range.
-        let to = from + timestamps[from..].partition_point(|t| *t <= end);
-        timestamps.truncate(to);
-        values.truncate(to);
-        let before = timestamps[from..].partition_point(|t| *t < start);
-        timestamps.drain(from..from + before);
-        values.drain(from..from + before);
         let late = self.late_within(start, end);
         if !late.is_empty() {
             let late: (Vec<i64>, Vec<f64>) = late.iter().copied().unzip();

@@ -117,17 +117,17 @@ impl Posting {
         }
     }
 
-    /// Intersects `set` with the ordinals.
-    pub(crate) fn intersect(&self, set: &mut RoaringBitmap) {
+    /// Adds the ordinals that are in `within` to `set`. `None` stands for all ordinals.
+    pub(crate) fn add_within(&self, within: Option<&RoaringBitmap>, set: &mut RoaringBitmap) {
+        let Some(within) = within else { return self.add_to(set) };
         match self {
-            Self::Run { first, last } => {
-                set.remove_range(..*first);
-                if let Some(after) = last.checked_add(1) {
-                    set.remove_range(after..);
-                }
+            Self::Run { first, last } if first == last => {
+                set.extend(within.contains(*first).then_some(*first))
             }
-            Self::Few(few) => *set = few.iter().copied().filter(|ordinal| set.contains(*ordinal)).collect(),
-            Self::Many(many) => *set &= &**many,
+            Self::Run { first, last } => set.extend(within.range(*first..=*last)),
+            Self::Few(few) => set.extend(few.iter().copied().filter(|ordinal| within.contains(*ordinal))),
+            Self::Many(many) if set.is_empty() => *set = within & &**many,
+            Self::Many(many) => *set |= within & &**many,
         }
     }
 
@@ -226,8 +226,8 @@ mod tests {
                 let mut set = other.clone();
                 posting.remove_from(&mut set);
                 assert_eq!(set, &other - want);
-                let mut set = other.clone();
-                posting.intersect(&mut set);
+                let mut set = RoaringBitmap::new();
+                posting.add_within(Some(&other), &mut set);
                 assert_eq!(set, &other & want);
             };
             check(&posting, &want);

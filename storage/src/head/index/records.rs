@@ -1,7 +1,7 @@
 //! Delta-encoded records of the in-memory series, by ordinal: tenant, fingerprint and label pairs.
 //!
 //! Series arrive target by target, so a series usually shares most pairs with the previous one. Records are
-//! stored in blocks of up to 32, each as its difference from the previous record:
+//! stored in blocks of up to 16, each as its difference from the previous record:
 //!
 //! | field | bytes | content |
 //! |---|---|---|
@@ -22,7 +22,7 @@ use super::symbols::PairId;
 use crate::wire::Reader;
 
 /// The number of records per block. A lookup decodes half of them on average.
-const BLOCK_RECORDS: usize = 32;
+const BLOCK_RECORDS: usize = 16;
 
 /// One series.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

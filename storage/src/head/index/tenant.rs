@@ -14,6 +14,8 @@ use super::symbols::{PairId, Symbols};
 /// Up to this many candidate series are checked individually, instead of reading the postings of all matching
 /// values.
 const CANDIDATES_MAX: u64 = 512;
+/// Checking one series takes about as long as reading this many postings.
+const POSTINGS_PER_RECORD: u64 = 2;
 
 /// One tenant's postings in one shard.
 #[derive(Debug)]
@@ -72,43 +74,31 @@ impl TenantIndex {
 
     /// The series that satisfy all of these matchers, each of which must be [literal](is_literal).
     pub(super) fn matching_literals(&self, matchers: &[&Matcher]) -> RoaringBitmap {
-        let mut found: Option<RoaringBitmap> = None;
+        let posting =
+            |matcher: &Matcher, value: &str| self.postings.get(&self.symbols.find(matcher.name(), value)?);
+        let mut required: Vec<Vec<&Posting>> = Vec::new();
         for matcher in matchers {
-            if found.as_ref().unwrap_or(&self.all).is_empty() {
-                break;
+            let Some(values) = matcher.literal_values() else { continue };
+            let postings: Vec<&Posting> = values.iter().filter_map(|value| posting(matcher, value)).collect();
+            if postings.is_empty() {
+                return RoaringBitmap::new();
             }
-            found = Some(self.narrow(found, matcher));
+            required.push(postings);
         }
-        found.unwrap_or_else(|| self.all.clone())
-    }
-
-    /// Restricts `found` to the series that satisfy a literal matcher. `None` means all series.
-    fn narrow(&self, found: Option<RoaringBitmap>, matcher: &Matcher) -> RoaringBitmap {
-        let name = matcher.name();
-        let posting = |value: &String| self.postings.get(&self.symbols.find(name, value)?);
-        let Some(values) = matcher.literal_values() else {
-            let mut left = found.unwrap_or_else(|| self.all.clone());
-            if let Some(posting) = posting(&matcher.value().into()) {
-                posting.remove_from(&mut left);
-            }
-            return left;
-        };
-        let mut postings = values.iter().filter_map(posting);
-        let (first, second) = (postings.next(), postings.next());
-        match (first, second, found) {
-            (None, ..) => RoaringBitmap::new(),
-            (Some(only), None, None) => only.to_bitmap(),
-            (Some(only), None, Some(mut found)) => {
-                only.intersect(&mut found);
-                found
-            }
-            (Some(first), Some(second), found) => {
-                let mut with_value = first.to_bitmap();
-                second.add_to(&mut with_value);
-                postings.for_each(|posting| posting.add_to(&mut with_value));
-                intersect(found, with_value)
-            }
+        // Start with the fewest series, so that large postings are never copied.
+        required.sort_by_key(|postings| postings.iter().map(|posting| posting.len()).sum::<u64>());
+        let mut found = None;
+        for postings in required {
+            let mut with_value = RoaringBitmap::new();
+            postings.iter().for_each(|posting| posting.add_within(found.as_ref(), &mut with_value));
+            found = Some(with_value);
         }
+        let mut found = found.unwrap_or_else(|| self.all.clone());
+        let excluded = matchers.iter().filter(|matcher| matcher.literal_values().is_none());
+        excluded
+            .filter_map(|matcher| posting(matcher, matcher.value()))
+            .for_each(|posting| posting.remove_from(&mut found));
+        found
     }
 
     /// Keeps the series in `found` that are still in the index and have one of the `selected` pairs, or none
@@ -120,7 +110,8 @@ impl TenantIndex {
         wanted: bool,
         records: &Records,
     ) {
-        if found.len() <= CANDIDATES_MAX {
+        let postings = selected.len().min(self.postings.len() as u64);
+        if found.len() <= CANDIDATES_MAX.min(postings / POSTINGS_PER_RECORD) {
             let mut cursor = records.cursor();
             let satisfies = |ordinal: &u32| {
                 let record = cursor.find(*ordinal);
@@ -130,8 +121,8 @@ impl TenantIndex {
             *found = found.iter().filter(satisfies).collect();
         } else if wanted {
             let mut with_value = RoaringBitmap::new();
-            self.each_posting(selected, |posting| posting.add_to(&mut with_value));
-            *found &= with_value;
+            self.each_posting(selected, |posting| posting.add_within(Some(found), &mut with_value));
+            *found = with_value;
         } else {
             *found &= &self.all;
             self.each_posting(selected, |posting| posting.remove_from(found));
@@ -243,11 +234,4 @@ impl TenantIndex {
 pub(super) fn is_literal(matcher: &Matcher) -> bool {
     matcher.op() == MatchOp::NotEqual && matcher.matches_empty()
         || matcher.literal_values().is_some() && !matcher.matches_empty()
-}
-
-fn intersect(found: Option<RoaringBitmap>, with_value: RoaringBitmap) -> RoaringBitmap {
-    match found {
-        None => with_value,
-        Some(found) => found & with_value,
-    }
 }

@@ -1,0 +1,184 @@
+//! Decodes a head chunk. Queries over recent samples spend most of their time here.
+
+use saturn_model::STALE_NAN_BITS;
+use saturn_model::varint::unzigzag;
+
+use super::{
+    CHANGED_BYTES, EXPONENT, FIVE_BYTES, FOUR_BYTES, HEAD_CHUNK_SAMPLES_MAX, HeadChunk, INTERVAL, RESIDUALS,
+    RUN, RUN_END, SIX_BYTES, SKIP, STALE, THREE_BYTES, TWO_BYTES, ValueState, WITH_RESIDUALS,
+};
+use crate::codec::decimal::{Scale, rank, value_at};
+
+const SAMPLES_MAX: usize = HEAD_CHUNK_SAMPLES_MAX as usize;
+
+impl HeadChunk {
+    /// Appends all samples to the columns.
+    pub(crate) fn decode_into(&self, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
+        self.decode_range(i64::MIN, i64::MAX, timestamps, values);
+    }
+
+    /// Appends the samples from `start` to `end`, both inclusive, to the columns.
+    pub(crate) fn decode_range(
+        &self,
+        start: i64,
+        end: i64,
+        timestamps: &mut Vec<i64>,
+        values: &mut Vec<f64>,
+    ) {
+        let mut times = [0; SAMPLES_MAX];
+        let times = &mut times[..self.len()];
+        self.decode_times(times);
+        let to = if self.last_timestamp() <= end {
+            times.len()
+        } else {
+            times.partition_point(|time| *time <= end)
+        };
+        let from = times[..to].partition_point(|time| *time < start);
+        if from < to {
+            let mut decoded = [0.0; SAMPLES_MAX];
+            self.decode_values(&mut decoded[..to]);
+            timestamps.extend_from_slice(&times[from..to]);
+            values.extend_from_slice(&decoded[from..to]);
+        }
+    }
+
+    /// Decodes all timestamps.
+    fn decode_times(&self, times: &mut [i64]) {
+        let mut bytes = self.buffer.iter().rev().copied();
+        let mut next = || bytes.next().unwrap_or(0);
+        let Some(first) = times.first_mut() else { return };
+        let mut grid = i64::from_le_bytes(std::array::from_fn(|_| next()));
+        let (mut at, mut interval, mut jitter) = (1, 0_i64, 0_i64);
+        *first = grid;
+        while at < times.len() {
+            let operation = next();
+            match operation {
+                RUN..=RUN_END => {
+                    let end = at + usize::from(operation - RUN) + 1;
+                    for time in &mut times[at..end] {
+                        grid = grid.wrapping_add(interval);
+                        *time = grid;
+                    }
+                    (at, jitter) = (end, 0);
+                    continue;
+                }
+                INTERVAL => {
+                    let mut delta = 0_i64;
+                    for shift in (0..35).step_by(7) {
+                        let byte = next();
+                        delta |= i64::from(byte & 0x7f) << shift;
+                        if byte < 0x80 {
+                            break;
+                        }
+                    }
+                    grid = grid.wrapping_add(jitter).wrapping_add(delta);
+                    (interval, jitter) = (delta, 0);
+                }
+                SKIP => {
+                    grid = grid.wrapping_add(interval.wrapping_mul(i64::from(next())));
+                    continue;
+                }
+                _ => {
+                    jitter = unzigzag(number_after(operation, &mut next));
+                    grid = grid.wrapping_add(interval);
+                }
+            }
+            times[at] = grid.wrapping_add(jitter);
+            at += 1;
+        }
+    }
+
+    /// Decodes the first values, as many as fit.
+    fn decode_values(&self, values: &mut [f64]) {
+        let mut bytes = &self.buffer[..];
+        let mut state = ValueState { number: 0, slope: 0, exponent: 0, flags: 0 };
+        let (mut at, mut last) = (0, 0.0_f64);
+        while at < values.len() {
+            if at >= 2 && state.flags & WITH_RESIDUALS == 0 && is_short_change(bytes[0]) {
+                at += decode_short_changes(&mut bytes, &mut state, &mut values[at..]);
+                last = values[at - 1];
+                continue;
+            }
+            let mut next = || bytes.split_off_first().copied().unwrap_or(0);
+            let operation = next();
+            match operation {
+                RUN..=RUN_END => {
+                    let end = values.len().min(at + usize::from(operation - RUN) + 1);
+                    values[at..end].fill(last);
+                    at = end;
+                    continue;
+                }
+                STALE => last = f64::from_bits(STALE_NAN_BITS),
+                EXPONENT => {
+                    state.rescale(next());
+                    continue;
+                }
+                RESIDUALS => {
+                    state.flags |= WITH_RESIDUALS;
+                    continue;
+                }
+                CHANGED_BYTES.. => {
+                    let xor = little_endian(usize::from(operation - CHANGED_BYTES), &mut next);
+                    last = f64::from_bits(last.to_bits() ^ xor);
+                }
+                _ => {
+                    state.step(unzigzag(number_after(operation, &mut next)), at);
+                    last = Scale::Divide(state.exponent).value(state.number);
+                    if state.flags & WITH_RESIDUALS > 0 {
+                        let residual = i64::from(i8::from_le_bytes([next()]));
+                        last = value_at(rank(last).wrapping_add(residual));
+                    }
+                }
+            }
+            values[at] = last;
+            at += 1;
+        }
+    }
+}
+
+/// Whether a value operation is a change of one to three bytes.
+#[inline]
+fn is_short_change(operation: u8) -> bool {
+    !(RUN..=RUN_END).contains(&operation) & (operation < FIVE_BYTES)
+}
+
+/// Decodes consecutive short changes without residuals, and returns their number. Their lengths are hard to
+/// predict, so this loop does not branch on them.
+fn decode_short_changes(bytes: &mut &[u8], state: &mut ValueState, values: &mut [f64]) -> usize {
+    let (scale, mut rest, mut own) = (Scale::Divide(state.exponent), *bytes, *state);
+    let mut count = 0;
+    for value in values {
+        let word: [u8; 4] = *rest.first_chunk().expect("the first timestamp follows the values");
+        let [operation, ..] = word;
+        if !is_short_change(operation) {
+            break;
+        }
+        let more = usize::from(operation >= TWO_BYTES) + usize::from(operation >= THREE_BYTES);
+        let number = u32::from_be_bytes(word) >> [24, 16, 8][more] & [0x7f, 0x1fff, 0xf_ffff][more];
+        own.step(unzigzag(number.into()), 2);
+        *value = scale.value(own.number);
+        (rest, count) = (&rest[more + 1..], count + 1);
+    }
+    (*bytes, *state) = (rest, own);
+    count
+}
+
+fn little_endian(bytes: usize, next: &mut impl FnMut() -> u8) -> u64 {
+    (0..bytes).fold(0, |number, at| number | u64::from(next()) << (8 * at))
+}
+
+/// Decodes the number whose first byte is `operation`.
+#[inline]
+fn number_after(operation: u8, next: &mut impl FnMut() -> u8) -> u64 {
+    match operation {
+        0..RUN => u64::from(operation),
+        TWO_BYTES..THREE_BYTES => u64::from(operation & 0x1f) << 8 | u64::from(next()),
+        THREE_BYTES..FIVE_BYTES => {
+            u64::from(operation & 0x0f) << 16 | u64::from(next()) << 8 | u64::from(next())
+        }
+        FOUR_BYTES => little_endian(3, next),
+        FIVE_BYTES => little_endian(4, next),
+        SIX_BYTES => little_endian(5, next),
+        _ => little_endian(8, next),
+    }
+}
