@@ -41,8 +41,11 @@ pub struct Selection {
 /// samples.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShardHashes {
-    /// One hash per window, starting with the window in which the selection begins.
+    /// One checksum per window, starting with the window in which the selection begins.
     pub windows: Vec<u64>,
+    /// The checksum of the last window up to a minute shortly before the end of the selection. Sums like
+    /// `recent_sums` follow, from that minute on.
+    pub tail_sums: Vec<u64>,
     /// For a recent selection: sums of sample hashes, up to the end of the selection and up to earlier times.
     pub recent_sums: Vec<u64>,
 }
@@ -50,7 +53,7 @@ pub struct ShardHashes {
 impl ShardHashes {
     /// Whether there are no hashes to compare.
     pub fn is_empty(&self) -> bool {
-        self.windows.is_empty() && self.recent_sums.is_empty()
+        self.windows.is_empty() && self.tail_sums.is_empty() && self.recent_sums.is_empty()
     }
 }
 

@@ -23,7 +23,7 @@ use saturn_model::{SeriesColumns, ShardId};
 use crate::error::StorageError;
 use crate::rocks::{CacheHint, Meta, Rocks};
 use crate::segments::day_rows::{self, Day};
-use crate::segments::keys::{INDEX_SERIES, Segment, SegmentKey, SeriesKey, SeriesRow, TierSegment};
+use crate::segments::keys::{INDEX_SERIES, Segment, SegmentKey, SeriesKey, SeriesRow, Span, TierSegment};
 use crate::segments::mask::TombstoneMask;
 
 /// Maximum number of corruptions listed in a report; further ones are only counted.
@@ -276,7 +276,8 @@ impl<W: CheckObserver> Checker<'_, W> {
 
     /// Checks that the rows of `index` contain the segment's series.
     fn check_index_rows(&mut self, segment: &Segment) {
-        if !self.indexed.complete {
+        // Queries find the series of a 32-day segment through their days, and it may outlast some of those.
+        if !self.indexed.complete || segment.span == Span::Days32 {
             return;
         }
         let shard = segment.key.shard;

@@ -41,7 +41,7 @@ impl Random {
 }
 
 /// The kinds of files, as classified by their paths.
-const KINDS: [&str; 12] = [
+const KINDS: [&str; 11] = [
     "log segment",
     "position",
     "table with samples",
@@ -53,7 +53,6 @@ const KINDS: [&str; 12] = [
     "IDENTITY",
     "LOCK",
     "durable",
-    "LOG",
 ];
 
 fn kind_of(path: &Path, tables_with_samples: &[String]) -> &'static str {
@@ -67,7 +66,6 @@ fn kind_of(path: &Path, tables_with_samples: &[String]) -> &'static str {
         "log" => "rocksdb log",
         _ if name.starts_with("MANIFEST") => "manifest",
         _ if name.starts_with("OPTIONS") => "OPTIONS",
-        _ if name.starts_with("LOG") => "LOG",
         _ => kinds
             .into_iter()
             .find(|kind| *kind == name)

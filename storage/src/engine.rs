@@ -15,6 +15,7 @@ pub(crate) mod maintenance;
 pub(crate) mod metrics;
 pub(crate) mod options;
 pub(crate) mod parallel;
+mod replicas;
 pub(crate) mod signals;
 pub(crate) mod start;
 pub(crate) mod store;
@@ -31,12 +32,11 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use saturn_model::{
     BUCKETS_MAX, Cardinality, CardinalityFilter, Fingerprint, Labels, LimitedList, MetricMetadata, Selection,
-    SelectionEstimate, SeriesColumns, SeriesExemplars, ShardBatch, ShardHashes, ShardId, TenantId,
-    TimestampMs,
+    SelectionEstimate, SeriesColumns, SeriesExemplars, ShardBatch, ShardId, TenantId, TimestampMs,
 };
 
 use crate::auxiliary::AuxiliaryStore;
-use crate::auxiliary::ExportedAuxiliary;
+use crate::cardinality;
 use crate::check::CheckReport;
 use crate::check::scrub;
 use crate::engine::archive::{ArchiveBackend, ReplicaAgreement};
@@ -44,20 +44,15 @@ use crate::engine::durability::Durability;
 use crate::engine::options::{EngineStats, PerTenant, ReadLimits};
 use crate::engine::store::{Store, temporary_dir};
 use crate::error::StorageError;
-use crate::exchange::day_cache::DayDigest;
-use crate::exchange::day_digest;
-use crate::exchange::digest;
 use crate::exchange::drop_shard;
-use crate::exchange::import::{self, Importer};
-use crate::exchange::snapshot::{self, LogPosition, ShardSnapshot};
+use crate::exchange::snapshot::LogPosition;
 use crate::head::late_writes::{self, ScreenedBatch};
-use crate::head::recent_writes;
 use crate::head::series_quota::{SeriesLimit, SeriesLimits};
 use crate::labels;
 use crate::read::{self, SeriesStream};
 use crate::segments::days::{self, DayState};
 use crate::segments::flush;
-use crate::segments::keys::{Span, WINDOW_MS, Window};
+use crate::segments::keys::{Span, Window};
 use crate::segments::retention::Retention;
 use crate::segments::tombstones::{self, AgreedDeletions};
 use crate::wal::AckLevel;
@@ -286,7 +281,7 @@ impl Engine {
         filter: &CardinalityFilter,
         top: usize,
     ) -> Result<Cardinality, StorageError> {
-        labels::cardinality(&self.inner.store, tenant, shards, filter, top)
+        cardinality::cardinality(&self.inner.store, tenant, shards, filter, top)
     }
 
     /// The tenants that have series in a shard, each with its number of in-memory series.
@@ -426,61 +421,6 @@ impl Engine {
         scrub::scrub(&self.inner.store)
     }
 
-    /// Computes a digest of the shard's samples in the 2 h window that begins at `window_start`. Equal
-    /// samples give equal digests on every node, regardless of how they were written. The digest has 256
-    /// buckets, selected by the fingerprint's highest byte. Blocks.
-    ///
-    /// # Errors
-    /// `Invalid` if no window begins there; `Corrupt` if stored data is corrupt.
-    pub fn digest(&self, shard: ShardId, window_start: TimestampMs) -> Result<[u64; 256], StorageError> {
-        self.digest_until(shard, window_start, TimestampMs(i64::MAX))
-    }
-
-    /// As [`Engine::digest`], but only of the samples before `until`, so that samples that are being written do
-    /// not matter.
-    ///
-    /// # Errors
-    /// Those of [`Engine::digest`].
-    pub fn digest_until(
-        &self,
-        shard: ShardId,
-        window_start: TimestampMs,
-        until: TimestampMs,
-    ) -> Result<[u64; 256], StorageError> {
-        let mut digests = self.digest_slices(shard, window_start, until, WINDOW_MS)?;
-        Ok(digests.swap_remove(0))
-    }
-
-    /// Like [`Engine::digest_until`], with one digest per time slice of the window, to locate differences
-    /// between two replicas. `slice_ms` must divide the window.
-    ///
-    /// # Errors
-    /// Those of [`Engine::digest`].
-    pub fn digest_slices(
-        &self,
-        shard: ShardId,
-        window_start: TimestampMs,
-        until: TimestampMs,
-        slice_ms: i64,
-    ) -> Result<Vec<[u64; 256]>, StorageError> {
-        let invalid = |reason| StorageError::Invalid { reason };
-        let window = Window::of(window_start.0).filter(|window| window.start() == window_start.0);
-        let window = window
-            .ok_or_else(|| invalid(format!("timestamp {window_start} is not the start of a 2h window")))?;
-        if slice_ms <= 0 || WINDOW_MS % slice_ms != 0 {
-            return Err(invalid(format!("slices of {slice_ms} ms do not divide a window of {WINDOW_MS} ms")));
-        }
-        digest::digest(&self.inner.store, shard, window, until, slice_ms)
-    }
-
-    /// Computes a digest of a whole day, which is the same before and after downsampling. Blocks.
-    ///
-    /// # Errors
-    /// `Invalid` if no day begins there; `Corrupt` if stored data is corrupt.
-    pub fn day_digest(&self, shard: ShardId, day: TimestampMs) -> Result<DayDigest, StorageError> {
-        day_digest::compute(&self.inner.store, shard, day)
-    }
-
     /// The state of each day for which the shard has data on disk, ascending. Reads no samples.
     pub fn days(&self, shard: ShardId) -> Vec<DayState> {
         let Some(shard) = self.inner.store.existing_shard(shard) else { return Vec::new() };
@@ -521,77 +461,6 @@ impl Engine {
     /// boundary has changed.
     pub fn recheck_retention(&self) {
         self.inner.store.retention_checked.lock().clear();
-    }
-
-    /// Returns the hashes that are available for a time range of the shard without reading samples: the sums
-    /// of recent writes, and the hashes of 2 h windows that are unchanged since their last full digest, up to
-    /// the first window without one.
-    pub fn shard_hashes(&self, shard: ShardId, from: TimestampMs, to: TimestampMs) -> ShardHashes {
-        let store = &self.inner.store;
-        let recent_sums =
-            store.existing_shard(shard).map(|shard| shard.recent_sums(from.0, to.0)).unwrap_or_default();
-        ShardHashes { windows: store.window_hashes.hashes(shard, (from.0, to.0)), recent_sums }
-    }
-
-    /// Compares another replica's hashes with this node's. Returns the time before which both provably have
-    /// the same samples, starting at `from`.
-    pub fn same_before(
-        &self,
-        shard: ShardId,
-        (from, to): (TimestampMs, TimestampMs),
-        remote: &ShardHashes,
-    ) -> Option<TimestampMs> {
-        let own = self.shard_hashes(shard, from, to);
-        let by_sums = recent_writes::same_before((from.0, to.0), &own.recent_sums, &remote.recent_sums);
-        let windows =
-            own.windows.iter().zip(&remote.windows).take_while(|(own, remote)| own == remote).count();
-        let windows = i64::try_from(windows).ok().filter(|same| *same > 0);
-        let by_windows = windows.map(|same| (from.0.div_euclid(WINDOW_MS) + same) * WINDOW_MS);
-        by_sums.max(by_windows).map(TimestampMs)
-    }
-
-    /// Takes a snapshot of the shard for another replica: see [`ShardSnapshot`]. The in-memory samples are
-    /// copied under the shard's lock; table files stay until the snapshot is dropped. Blocks while a flush or
-    /// compaction runs. An unknown shard is empty.
-    pub fn snapshot(&self, shard: ShardId) -> ShardSnapshot<'_> {
-        snapshot::snapshot(&self.inner.store, shard)
-    }
-
-    /// Returns an importer that writes another replica's export, or a backfill, into new segments, bypassing
-    /// the head and the WAL. See [`Importer::ingest`]. `deleted_through` is the source's
-    /// [`Engine::deleted_through`]; nothing is imported while this shard's value differs. Blocks.
-    ///
-    /// # Errors
-    /// `Corrupt` if the rows of the shard's series cannot be read.
-    pub fn importer(&self, shard: ShardId, deleted_through: u64) -> Result<Importer<'_>, StorageError> {
-        import::importer(&self.inner.store, shard, deleted_through)
-    }
-
-    /// Exports the shard's current exemplars and metadata in chunks of about `chunk_bytes`, for another
-    /// replica ([`Importer::ingest_auxiliary`]). The exemplars of one series may span several chunks.
-    pub fn export_auxiliary(&self, shard: ShardId, chunk_bytes: usize) -> Vec<ExportedAuxiliary> {
-        let Some(known) = self.inner.store.existing_shard(shard) else { return Vec::new() };
-        known.auxiliary.lock().export(shard, chunk_bytes)
-    }
-
-    /// The start times of the windows in which the shard may have samples on disk, ascending. Reads no
-    /// samples.
-    pub fn windows_on_disk(&self, shard: ShardId) -> Vec<TimestampMs> {
-        let Some(shard) = self.inner.store.existing_shard(shard) else { return Vec::new() };
-        let (segments, _) = shard.segments_and_tombstones();
-        let windows = snapshot::windows_on_disk(&segments).into_iter();
-        windows.map(|window| TimestampMs(window.start())).collect()
-    }
-
-    /// Returns the shard's windows that may have received samples since the marker `since`, and the current
-    /// marker. Markers belong to this data directory and survive restarts; 0 means the beginning. Reads only
-    /// in-memory samples. Blocks while a flush runs.
-    pub fn changed_windows(&self, shard: ShardId, since: u64) -> (Vec<TimestampMs>, u64) {
-        // Add one, so that 0 is never a marker.
-        let marker = *self.inner.store.next_segment.lock() + 1;
-        // A marker from the future belongs to a data directory that this one has replaced.
-        let first_segment = if since > marker { 0 } else { since.saturating_sub(1) };
-        (self.snapshot(shard).windows_from(first_segment), marker)
     }
 
     /// Whether this node has any series or samples of the shard that [`Engine::drop_shards`] would remove.

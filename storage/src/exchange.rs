@@ -1,6 +1,8 @@
-//! Data exchange with replicas and the archive: digests, snapshots, imports, and dropping shards.
+//! Data exchange with replicas and the archive: checksums, digests, snapshots, imports, and dropping shards.
 
 pub(crate) mod archived;
+pub(crate) mod checksums;
+pub(crate) mod compacted_days;
 pub(crate) mod day_cache;
 pub(crate) mod day_digest;
 pub(crate) mod digest;
@@ -11,4 +13,3 @@ pub(crate) mod hash;
 pub(crate) mod import;
 pub(crate) mod snapshot;
 pub(crate) mod verification;
-pub(crate) mod window_hashes;

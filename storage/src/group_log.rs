@@ -108,7 +108,8 @@ impl GroupLog {
         options.set_paranoid_checks(true);
         options.set_write_buffer_size(MEMTABLE_BYTES);
         options.set_max_total_wal_size(4 * MEMTABLE_BYTES as u64);
-        options.set_keep_log_file_num(2);
+        options.set_info_logger(crate::rocks::info_log::logger());
+        options.set_keep_log_file_num(1);
         options.set_stats_dump_period_sec(0);
         options.set_stats_persist_period_sec(0);
         options.set_compression_type(rocksdb::DBCompressionType::Lz4);

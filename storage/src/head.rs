@@ -2,10 +2,12 @@
 
 pub(crate) mod activity;
 pub(crate) mod copy;
+pub(crate) mod corrections;
 pub(crate) mod downsampling_watermark;
 pub(crate) mod histograms;
 pub(crate) mod index;
 pub(crate) mod late_writes;
+pub(crate) mod minute_sums;
 pub(crate) mod ordinal_history;
 mod periods;
 pub(crate) mod recent_writes;

@@ -1,20 +1,18 @@
-//! Series and label listings with limits, and cardinality statistics.
+//! Series and label listings with limits.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
 use roaring::RoaringBitmap;
-use saturn_model::{
-    Cardinality, CardinalityFilter, LabelCardinality, Labels, LimitedList, METRIC_NAME, Selection, ShardId,
-    TenantId, top_counts,
-};
+use saturn_model::{Labels, LimitedList, Selection, ShardId};
 
 use crate::engine::store::Store;
 use crate::error::StorageError;
-use crate::head::index::Index;
 use crate::head::shard::Shard;
+use crate::rocks::RowSnapshot;
+use crate::segments::day_rows::{self, ALL_SHARDS, DayRows};
 use crate::segments::disk_index::{self, DiskSeries};
+use crate::segments::label_lists::ListedDays;
 
 /// A selection that ends at most this long ago reaches the present, and includes every series in memory.
 const PRESENT_MS: i64 = 5 * 60_000;
@@ -55,6 +53,85 @@ fn is_in_memory(store: &Store, shard: ShardId, selection: &Selection) -> bool {
     store.existing_shard(shard).is_none_or(|shard| disk_index::disk_series(&shard, start, end).is_empty())
 }
 
+/// The index rows of a day whose bitmaps have any of the `wanted` ordinals or shards.
+struct WantedRows<'a> {
+    store: &'a Store,
+    snapshot: Option<&'a RowSnapshot<'a>>,
+    rows: DayRows,
+    wanted: &'a RoaringBitmap,
+}
+
+impl WantedRows<'_> {
+    /// Adds their label names, until there are more than `max`.
+    fn add_names(&self, max: usize, names: &mut BTreeSet<String>) -> Result<(), StorageError> {
+        let mut next = Some(self.rows.pairs());
+        let end = day_rows::prefix_end(&self.rows.pairs());
+        while let Some(from) = next.take().filter(|_| names.len() <= max) {
+            // Scan the values of one label until one occurs, then skip to the next label.
+            self.store.rocks.each_day_row(self.snapshot, (&from, &end), |key, bitmap| {
+                let (name, _) = self.rows.read_pair(key)?;
+                if names.contains(&name) || !bitmap()?.is_disjoint(self.wanted) {
+                    next = Some(day_rows::prefix_end(&self.rows.pair(&name, "")));
+                    names.insert(name);
+                }
+                Some(next.is_none())
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Adds their values of label `name`, until there are more than `max`.
+    fn add_values(&self, name: &str, max: usize, values: &mut BTreeSet<String>) -> Result<(), StorageError> {
+        let from = self.rows.pair(name, "");
+        self.store.rocks.each_day_row(self.snapshot, (&from, &day_rows::prefix_end(&from)), |key, bitmap| {
+            let value = std::str::from_utf8(key.get(from.len()..)?).ok()?;
+            if !values.contains(value) && !bitmap()?.is_disjoint(self.wanted) {
+                values.insert(value.to_owned());
+            }
+            Some(values.len() <= max)
+        })
+    }
+}
+
+/// Finds the index rows that a listing must read for the series that are not in memory.
+struct DiskRows<'a> {
+    store: &'a Store,
+    selection: &'a Selection,
+    listed: ListedDays<'a>,
+}
+
+impl<'a> DiskRows<'a> {
+    fn new(store: &'a Store, selection: &'a Selection) -> Self {
+        Self { store, selection, listed: ListedDays::default() }
+    }
+
+    /// Passes a shard's own rows to `read`, except for the days that [`DiskRows::read_listed`] will cover.
+    fn read_shard(
+        &mut self,
+        MatchedSeries { shard, ordinals, days }: &MatchedSeries,
+        mut read: impl FnMut(WantedRows<'_>) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        for DiskSeries { day, .. } in days {
+            if !self.listed.include(self.store, (shard, *day), self.selection)? {
+                let rows = DayRows::new(*day, shard.id, &self.selection.tenant);
+                read(WantedRows { store: self.store, snapshot: None, rows, wanted: ordinals })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes the label lists to `read`.
+    fn read_listed(
+        self,
+        mut read: impl FnMut(WantedRows<'_>) -> Result<(), StorageError>,
+    ) -> Result<(), StorageError> {
+        self.listed.shards.iter().try_for_each(|(day, wanted)| {
+            let rows = DayRows::new(*day, ALL_SHARDS, &self.selection.tenant);
+            read(WantedRows { store: self.store, snapshot: self.listed.snapshot.as_ref(), rows, wanted })
+        })
+    }
+}
+
 /// See `Engine::series`.
 pub(crate) fn series(
     store: &Store,
@@ -91,33 +168,29 @@ pub(crate) fn label_names(
     limit: usize,
 ) -> Result<LimitedList<String>, StorageError> {
     let mut open = store.dictionary.tenant(&selection.tenant).names();
-    let mut names = BTreeSet::new();
+    let (mut names, mut on_disk) = (BTreeSet::new(), DiskRows::new(store, selection));
     for shard in shards {
         open.retain(|name| !names.contains(&**name));
         if open.is_empty() && is_in_memory(store, *shard, selection) {
             continue;
         }
-        let Some(MatchedSeries { shard, ordinals, days }) = MatchedSeries::find(store, *shard, selection)?
-        else {
-            continue;
-        };
+        let Some(matched) = MatchedSeries::find(store, *shard, selection)? else { continue };
+        let MatchedSeries { shard, ordinals, .. } = &matched;
         let index = shard.index.read();
         match index.tenant(&selection.tenant) {
             // All series are selected, so the symbol table gives their names without a scan.
-            Some(tenant) if selection.matchers.is_empty() && tenant.all().is_subset(&ordinals) => {
+            Some(tenant) if selection.matchers.is_empty() && tenant.all().is_subset(ordinals) => {
                 names.extend(open.iter().map(|name| String::from(&**name)));
             }
-            _ => index.names_of(&selection.tenant, &ordinals, &mut names),
+            _ => index.names_of(&selection.tenant, ordinals, &mut names),
         }
         drop(index);
-        for on_disk in days {
-            let rows = on_disk.rows(shard.id, &selection.tenant);
-            on_disk.names_of(store, &rows, &ordinals, limit, &mut names)?;
-        }
+        on_disk.read_shard(&matched, |rows| rows.add_names(limit, &mut names))?;
         if names.len() > limit {
             break;
         }
     }
+    on_disk.read_listed(|rows| rows.add_names(limit, &mut names))?;
     Ok(LimitedList::first_of(names, limit))
 }
 
@@ -131,132 +204,21 @@ pub(crate) fn label_values(
 ) -> Result<LimitedList<String>, StorageError> {
     // Most values occur in many shards, so each is only searched until one shard has it.
     let mut open = store.dictionary.tenant(&selection.tenant).values(name);
-    let mut values = BTreeSet::new();
+    let (mut values, mut on_disk) = (BTreeSet::new(), DiskRows::new(store, selection));
     for shard in shards {
         if open.is_empty() && is_in_memory(store, *shard, selection) {
             continue;
         }
-        let Some(MatchedSeries { shard, ordinals, days }) = MatchedSeries::find(store, *shard, selection)?
-        else {
-            continue;
-        };
+        let Some(matched) = MatchedSeries::find(store, *shard, selection)? else { continue };
+        let MatchedSeries { shard, ordinals, .. } = &matched;
         if let Some(tenant) = shard.index.read().tenant(&selection.tenant) {
-            tenant.move_values(&ordinals, &mut open, &mut values);
+            tenant.move_values(ordinals, &mut open, &mut values);
         }
-        for on_disk in days {
-            let rows = on_disk.rows(shard.id, &selection.tenant);
-            on_disk.values_of(store, (&rows, name), &ordinals, limit, &mut values)?;
-        }
+        on_disk.read_shard(&matched, |rows| rows.add_values(name, limit, &mut values))?;
         if values.len() > limit {
             break;
         }
     }
+    on_disk.read_listed(|rows| rows.add_values(name, limit, &mut values))?;
     Ok(LimitedList::first_of(values, limit))
-}
-
-/// See `Engine::cardinality`.
-pub(crate) fn cardinality(
-    store: &Store,
-    tenant: &TenantId,
-    shards: &[ShardId],
-    filter: &CardinalityFilter,
-    top: usize,
-) -> Result<Cardinality, StorageError> {
-    let shards = shards.iter().filter_map(|shard| store.existing_shard(*shard));
-    let shards: Vec<CountedShard> =
-        shards.map(|shard| CountedShard::new(shard, tenant, filter)).collect::<Result<_, _>>()?;
-    let mut found =
-        Cardinality { rejected: store.rejected.for_tenant(tenant, top), ..Cardinality::default() };
-    // Count by hash, because a tenant may have millions of pairs and most of their strings are not needed.
-    let mut series_of: HashMap<u64, u64> = HashMap::new();
-    let mut metrics: HashSet<u64> = HashSet::new();
-    let mut labels: HashMap<String, LabelCardinality> = HashMap::new();
-    for shard in &shards {
-        let (series, chunks, times) = shard.shard.head_stats(tenant, shard.series.as_ref());
-        let of_shard = Cardinality { series, chunks, times, ..Cardinality::default() };
-        found.merge(of_shard, top);
-        shard.each_pair(tenant, &filter.labels, |name, value, series| {
-            let hash = Cardinality::pair_hash(name, value);
-            let count = series_of.entry(hash).or_default();
-            if *count == 0 {
-                found.label_pairs.add(hash);
-                if name == METRIC_NAME {
-                    metrics.insert(hash);
-                }
-                if !labels.contains_key(name) {
-                    labels.insert(name.into(), LabelCardinality { name: name.into(), ..Default::default() });
-                }
-                let label = labels.get_mut(name).expect("it was just added");
-                label.values.add(hash);
-                label.value_bytes += value.len() as u64;
-            }
-            *count += series;
-        });
-    }
-    found.label_pairs.normalize();
-    labels.values_mut().for_each(|label| label.values.normalize());
-    found.labels = labels.into_values().collect();
-    found.labels.sort_by_cached_key(|label| (Reverse(label.values.count()), label.name.clone()));
-    found.labels.truncate(top);
-
-    let at_top = most_series(series_of.iter().map(|(hash, count)| (*hash, *count)), top);
-    let metrics = series_of.iter().filter(|(hash, _)| metrics.contains(hash));
-    let metrics_at_top = most_series(metrics.map(|(hash, count)| (*hash, *count)), top);
-    let (mut by_pair, mut by_metric) = (HashMap::new(), HashMap::new());
-    for shard in &shards {
-        shard.each_pair(tenant, &filter.labels, |name, value, _| {
-            let hash = Cardinality::pair_hash(name, value);
-            let count = series_of.get(&hash).copied().unwrap_or(0);
-            if at_top.contains(&hash) {
-                by_pair.entry(format!("{name}={value}")).or_insert(count);
-            }
-            if metrics_at_top.contains(&hash) {
-                by_metric.entry(value.to_owned()).or_insert(count);
-            }
-        });
-    }
-    found.series_by_pair = top_counts(by_pair, top);
-    found.series_by_metric = top_counts(by_metric, top);
-    Ok(found)
-}
-
-/// The series of one shard that a cardinality request counts.
-struct CountedShard {
-    shard: Arc<Shard>,
-    /// `None` means all series of the tenant.
-    series: Option<RoaringBitmap>,
-}
-
-impl CountedShard {
-    fn new(shard: Arc<Shard>, tenant: &TenantId, filter: &CardinalityFilter) -> Result<Self, StorageError> {
-        let first = filter.since.map_or(0, |since| shard.first_after(since.0));
-        if first == 0 && filter.matchers.is_empty() {
-            return Ok(Self { shard, series: None });
-        }
-        let mut series = Index::matching(&shard.index, tenant, &filter.matchers)?;
-        series.remove_range(..first);
-        Ok(Self { shard, series: Some(series) })
-    }
-
-    /// Calls `each` with every label pair of the counted series and its series count. If `labels` is not
-    /// empty, only those labels are included.
-    fn each_pair(&self, tenant: &TenantId, labels: &[String], mut each: impl FnMut(&str, &str, u64)) {
-        let index = self.shard.index.read();
-        let Some(tenant) = index.tenant(tenant) else { return };
-        tenant.counts(self.series.as_ref(), |name, value, count| {
-            if labels.is_empty() || labels.iter().any(|label| label == name) {
-                each(name, value, count);
-            }
-        });
-    }
-}
-
-/// The hashes of the `top` pairs with the most series, plus ties with the last one, up to twice `top` in
-/// total.
-fn most_series(counts: impl Iterator<Item = (u64, u64)>, top: usize) -> HashSet<u64> {
-    let mut counts: Vec<(u64, u64)> = counts.collect();
-    counts.sort_unstable_by_key(|(hash, count)| (Reverse(*count), *hash));
-    let last = counts.get(top.saturating_sub(1)).map_or(0, |(_, count)| *count);
-    let counts = counts.into_iter().take_while(|(_, count)| *count >= last);
-    counts.map(|(hash, _)| hash).take(top.saturating_mul(2)).collect()
 }

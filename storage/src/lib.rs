@@ -14,9 +14,9 @@
 //!   `keys.rs`, `page.rs` and `writer.rs` define their format, and `disk_index.rs` finds series that are no
 //!   longer in memory.
 //! - `codec/`: compression of sample columns. `rocks.rs`: the wrapper that hides RocksDB's types.
-//! - `read.rs`: reads and merges the samples of series; `labels.rs`: lists series and labels; `auxiliary.rs`:
-//!   exemplars and metadata.
-//! - `exchange/`: digests, snapshots and imports for replicas and the archive, and dropping shards.
+//! - `read.rs`: reads and merges the samples of series; `labels.rs`: lists series and labels; `cardinality.rs`:
+//!   counts them; `auxiliary.rs`: exemplars and metadata.
+//! - `exchange/`: checksums, digests, snapshots and imports for replicas and the archive, and dropping shards.
 //! - `check.rs`: verifies all data on disk, in a running engine (`check/scrub.rs`) or in a directory that no
 //!   process has open (`check/offline.rs`).
 //! - [`GroupLog`] (`group_log.rs`): a separate database for Raft logs, which holds none of the above.
@@ -32,6 +32,7 @@
 )]
 
 mod auxiliary;
+mod cardinality;
 mod check;
 mod codec;
 mod conflicts;
@@ -69,6 +70,7 @@ pub use engine::start::{EngineOpener, OpenProgress};
 pub use engine::{AppendOutcome, Engine};
 pub use error::StorageError;
 pub use exchange::archived::{ArchivedRow, ArchivedStats, check_archived, has_selected_series};
+pub use exchange::checksums::WindowChecksums;
 pub use exchange::day_cache::DayDigest;
 pub use exchange::export_format::{EXPORT_BYTES_MAX, EXPORT_CHUNK_BYTES_MAX};
 pub use exchange::import::{ImportStats, Importer};

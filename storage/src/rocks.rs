@@ -1,6 +1,6 @@
 //! The RocksDB wrapper, which keeps RocksDB's types out of the rest of the engine.
 //!
-//! There are four column families (`keys.rs`, `auxiliary.rs`). `data` only receives whole table files, and
+//! There are five column families (`keys.rs`, `auxiliary.rs`). `data` only receives whole table files, and
 //! RocksDB never compacts it; the others are small, and each write to them is synced. Every read verifies
 //! block checksums. RocksDB's own WAL holds only rows of the small families; Saturn's WAL (`wal/`) holds the
 //! samples.
@@ -30,6 +30,7 @@ use crate::segments::keys::{
 };
 
 mod index_rows;
+pub(crate) mod info_log;
 mod read_only;
 mod segment_reader;
 mod write_counter;
@@ -44,6 +45,7 @@ const DATA: &str = "data";
 const INDEX: &str = "index";
 const META: &str = "meta";
 const AUXILIARY: &str = "notes";
+const CHECKSUMS: &str = rocksdb::DEFAULT_COLUMN_FAMILY_NAME;
 
 /// The database of one data directory.
 pub(crate) struct Rocks {
@@ -75,6 +77,8 @@ pub(crate) struct Meta {
     /// For each shard, the bound below which ordinals are never assigned again.
     pub(crate) ordinals: HashMap<ShardId, u32>,
     pub(crate) resident: Vec<ResidentSeries>,
+    /// The keys of checksums whose segments an earlier release has removed or downsampled.
+    orphaned_checksums: Vec<Vec<u8>>,
 }
 
 impl Meta {
@@ -175,7 +179,7 @@ impl Rocks {
         self.inconsistent(format!("the row {} of {family} is damaged", hex(key)))
     }
 
-    /// Loads all rows of `meta`.
+    /// Loads all rows of `meta`, and the checksums of the segments.
     pub(crate) fn load_meta(&self) -> Result<Meta, StorageError> {
         let mut meta = Meta { next_segment: 1, ..Meta::default() };
         let mut version = None;
@@ -213,7 +217,37 @@ impl Rocks {
         }
         loaded?;
         self.writes.check(meta.writes).map_err(|reason| self.inconsistent(reason))?;
+        self.for_each_row(CHECKSUMS, |key, value| {
+            let at = meta.segments.binary_search_by(|segment| segment.key.to_row_key().as_slice().cmp(key));
+            if at.ok().and_then(|at| meta.segments[at].decode_checksums(value)).is_none() {
+                meta.orphaned_checksums.push(key.to_vec());
+            }
+            Some(())
+        })?;
         Ok(meta)
+    }
+
+    /// Removes the checksums that belong to no segment.
+    pub(crate) fn remove_orphaned_checksums(&self, meta: &Meta) -> Result<(), StorageError> {
+        let mut batch = WriteBatch::default();
+        meta.orphaned_checksums.iter().for_each(|key| batch.delete_cf(self.family(CHECKSUMS), key));
+        if batch.is_empty() { Ok(()) } else { self.write_durably(batch) }
+    }
+
+    fn put_segment(&self, batch: &mut WriteBatch, segment: &Segment) {
+        let (key, value) = segment.to_row();
+        if let Some(checksums) = segment.encode_checksums() {
+            batch.put_cf(self.family(CHECKSUMS), &key, checksums);
+        }
+        batch.put_cf(self.family(META), key, value);
+    }
+
+    /// Removes the rows of a segment or a tier segment.
+    fn delete_segment(&self, batch: &mut WriteBatch, key: &[u8]) {
+        batch.delete_cf(self.family(META), key);
+        if key.first() == Some(&META_SEGMENT) {
+            batch.delete_cf(self.family(CHECKSUMS), key);
+        }
     }
 
     fn for_each_row(
@@ -278,8 +312,8 @@ impl Rocks {
         if let Some(replay_from) = replay_from {
             batch.put_cf(self.family(META), META_REPLAY_FROM, replay_from.to_le_bytes());
         }
-        let rows = segments.map(Segment::to_row).chain(resident.map(|resident| resident.to_row()));
-        for (key, value) in rows {
+        segments.for_each(|segment| self.put_segment(&mut batch, segment));
+        for (key, value) in resident.map(|resident| resident.to_row()) {
             batch.put_cf(self.family(META), key, value);
         }
         for row in index {
@@ -320,8 +354,7 @@ impl Rocks {
         for row in index {
             self.add_index_write(&mut batch, row);
         }
-        let (key, value) = segment.to_row();
-        batch.put_cf(self.family(META), key, value);
+        self.put_segment(&mut batch, segment);
         self.write_durably(batch)
     }
 
@@ -331,9 +364,7 @@ impl Rocks {
         let shard = dropped.resident.shard;
         let (key, value) = dropped.resident.to_row();
         batch.put_cf(self.family(META), key, value);
-        for key in &dropped.segments {
-            batch.delete_cf(self.family(META), key);
-        }
+        dropped.segments.iter().for_each(|key| self.delete_segment(&mut batch, key));
         for tombstone in dropped.tombstones {
             batch.delete_cf(self.family(META), tombstone.to_row().0);
         }
@@ -393,7 +424,7 @@ impl Rocks {
     pub(crate) fn replace_segments<'a>(
         &self,
         removed: impl Iterator<Item = Vec<u8>>,
-        added: impl Iterator<Item = (Vec<u8>, Vec<u8>)>,
+        (added, tiers_added): (impl Iterator<Item = &'a Segment>, impl Iterator<Item = &'a TierSegment>),
         obsolete: impl Iterator<Item = &'a Tombstone>,
         index: Vec<IndexWrite>,
     ) -> Result<(), StorageError> {
@@ -401,10 +432,9 @@ impl Rocks {
         for row in index {
             self.add_index_write(&mut batch, row);
         }
-        for key in removed {
-            batch.delete_cf(self.family(META), key);
-        }
-        for (key, value) in added {
+        removed.for_each(|key| self.delete_segment(&mut batch, &key));
+        added.for_each(|segment| self.put_segment(&mut batch, segment));
+        for (key, value) in tiers_added.map(TierSegment::to_row) {
             batch.put_cf(self.family(META), key, value);
         }
         for tombstone in obsolete {
@@ -488,7 +518,7 @@ impl Rocks {
             let property = rocksdb::properties::TOTAL_SST_FILES_SIZE;
             self.db.property_int_value_cf(self.family(family), property).ok().flatten().unwrap_or(0)
         };
-        [DATA, INDEX, META, AUXILIARY].into_iter().map(size).sum()
+        [DATA, INDEX, META, AUXILIARY, CHECKSUMS].into_iter().map(size).sum()
     }
 }
 
@@ -543,12 +573,12 @@ impl Rocks {
     }
 }
 
-/// The column families that hold anything.
+/// The column families besides the default one.
 const FAMILIES: [&str; 4] = [DATA, INDEX, AUXILIARY, META];
 
 fn families(cache: &Cache) -> Vec<ColumnFamilyDescriptor> {
     vec![
-        ColumnFamilyDescriptor::new(rocksdb::DEFAULT_COLUMN_FAMILY_NAME, rows_options(cache)),
+        ColumnFamilyDescriptor::new(CHECKSUMS, rows_options(cache)),
         ColumnFamilyDescriptor::new(DATA, data_options(cache)),
         ColumnFamilyDescriptor::new(INDEX, index_options(cache)),
         ColumnFamilyDescriptor::new(AUXILIARY, rows_options(cache)),
@@ -568,8 +598,8 @@ fn database_options(open_files_max: i32) -> Options {
     db.set_max_open_files(open_files_max);
     db.set_max_background_jobs(2);
     db.set_max_total_wal_size(64 << 20);
-    db.set_keep_log_file_num(4);
-    db.set_max_log_file_size(16 << 20);
+    db.set_info_logger(info_log::logger());
+    db.set_keep_log_file_num(1);
     db.set_stats_dump_period_sec(0);
     db.set_stats_persist_period_sec(0);
     db

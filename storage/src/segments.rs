@@ -8,6 +8,7 @@ pub(crate) mod downsampling;
 pub(crate) mod expiry;
 pub(crate) mod flush;
 pub(crate) mod keys;
+pub(crate) mod label_lists;
 pub(crate) mod late_samples;
 pub(crate) mod live;
 pub(crate) mod mask;

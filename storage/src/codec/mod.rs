@@ -38,7 +38,7 @@ mod xor;
 pub(crate) use downsampled::{DownsampledColumns, DownsampledPart, decode_downsampled};
 pub(crate) use head_chunk::HeadChunk;
 pub(crate) use histograms::{decode_histograms, encode_histograms, is_histograms, next_chunk};
-pub(crate) use timestamps::{decode_timestamps, encode_timestamps, summarize_timestamps};
+pub(crate) use timestamps::{TimestampSummary, decode_timestamps, encode_timestamps, summarize_timestamps};
 #[cfg(test)]
 use values::decode_values;
 pub(crate) use values::{class_name, decode_value_range, encode_values};

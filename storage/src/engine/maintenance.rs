@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::segments::compaction::{self, CompactionOutcome};
-use crate::segments::{expiry, live, tier_compaction};
+use crate::segments::{expiry, label_lists, live, tier_compaction};
 
 /// How long a round waits for a requested flush before it checks again.
 const FLUSH_YIELD: Duration = Duration::from_millis(100);
@@ -93,10 +93,10 @@ pub(crate) fn clean(store: &Store) -> Result<(), StorageError> {
     live::remove_obsolete_files(store)
 }
 
-/// Runs one compaction. Tier segments are compacted only when no raw segments are due.
+/// Runs one step: compacts raw segments if any are due, otherwise tier segments, and otherwise updates label lists.
 fn compact_next(store: &Store, now_ms: i64) -> Result<CompactionOutcome, StorageError> {
-    match compaction::compact_due(store, now_ms)? {
-        CompactionOutcome::Done => Ok(CompactionOutcome::Done),
-        CompactionOutcome::Idle => tier_compaction::compact_next_span(store, Some(now_ms)),
-    }
+    let has_worked = compaction::compact_due(store, now_ms)? == CompactionOutcome::Done
+        || tier_compaction::compact_next_span(store, Some(now_ms))? == CompactionOutcome::Done
+        || label_lists::update_next(store)?;
+    Ok(if has_worked { CompactionOutcome::Done } else { CompactionOutcome::Idle })
 }

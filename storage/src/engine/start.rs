@@ -6,6 +6,7 @@
 //! attempt gets further than the previous one, even if it is killed.
 
 use std::collections::{BTreeSet, HashMap};
+use std::convert::Infallible;
 use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -164,7 +165,11 @@ impl EngineOpener {
         let position = store.options.dir.join("position");
         wal::check_position(&position, &wal_dir, replay_from, &replayed)?;
         let records = replayed.records;
-        store.all_shards().iter().for_each(|shard| shard.finish_restoring(store.idle_threshold()));
+        let Ok(_) = parallel::try_map(&store.all_shards(), store.options.threads, |shard| {
+            store.change_head_bytes(shard.sum_replayed());
+            shard.finish_restoring(store.idle_threshold());
+            Ok::<_, Infallible>(())
+        });
         store.failpoint("open: log replayed")?;
         let wal_options = WalOptions {
             dir: wal_dir,
@@ -250,6 +255,7 @@ fn restore(store: &Store, meta: &Meta) -> Result<usize, StorageError> {
     let all = with_file.chain(meta.tier_data.iter().map(|tier_data| &*tier_data.segment));
     let live: BTreeSet<(Window, u64)> =
         all.map(|segment| (segment.key.window, segment.key.segment)).collect();
+    store.rocks.remove_orphaned_checksums(meta)?;
     store.rocks.remove_orphans(|window, number| live.contains(&(window, number)))
 }
 

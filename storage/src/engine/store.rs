@@ -19,7 +19,6 @@ use crate::engine::options::{EngineOptions, PerTenant};
 use crate::engine::signals::{FlushSignal, StopSignal};
 use crate::error::StorageError;
 use crate::exchange::day_cache::{DayDigestCache, VerificationCache};
-use crate::exchange::window_hashes::WindowHashCache;
 
 use crate::auxiliary::AuxiliaryLimits;
 use crate::conflicts::Conflicts;
@@ -29,6 +28,7 @@ use crate::head::rejected_series::RejectionTracker;
 use crate::head::series_quota::{SeriesLimit, SeriesLimits};
 use crate::head::shard::{Shard, ShardAppendResult};
 use crate::rocks::{Meta, Rocks};
+use crate::segments::day_rows::Day;
 use crate::segments::disk_index::cache::DiskIndexCache;
 use crate::segments::keys::{CompactionScope, Segment, Window};
 use crate::segments::retention::{Retention, RetentionCheckpoint};
@@ -89,8 +89,8 @@ pub(crate) struct Store {
     pub(crate) series_limits: RwLock<Arc<PerTenant<SeriesLimits>>>,
     /// Recent additions and removals of samples, per tenant.
     pub(crate) changes: ChangeTracker,
-    /// Hashes of windows that have not changed since they were read.
-    pub(crate) window_hashes: WindowHashCache,
+    /// The days whose label lists are up to date, each with the version of its segments.
+    pub(crate) listed_days: Mutex<HashMap<Day, u64>>,
     /// The archive, which holds raw samples that were dropped locally.
     pub(crate) archive: OnceLock<Arc<dyn ArchiveBackend>>,
     /// The other replicas of this node's shards.
@@ -121,7 +121,7 @@ impl Store {
             durability: RwLock::new(Arc::new(options.durability.clone())),
             series_limits: RwLock::default(),
             changes: ChangeTracker::new(),
-            window_hashes: WindowHashCache::default(),
+            listed_days: Mutex::default(),
             archive: OnceLock::new(),
             replicas: OnceLock::new(),
             verification: VerificationCache::default(),
@@ -282,7 +282,6 @@ impl Store {
 
     /// Records the changes that these batches made. Batches of one tenant must be adjacent.
     pub(crate) fn record_changes(&self, batches: &[Arc<ShardBatch>]) {
-        batches.iter().for_each(|batch| self.window_hashes.invalidate_batch(batch));
         for same in batches.chunk_by(|a, b| a.tenant == b.tenant) {
             if let Some(earliest) = same.iter().filter_map(|batch| batch.earliest_ms()).min() {
                 self.changes.record(&same[0].tenant, earliest);

@@ -5,59 +5,54 @@
 //! hash of its bytes). The digest covers the merged, visible samples from memory and disk, so it does not
 //! depend on order, chunks, codec, flushes or compactions. The sum detects accidents, not attacks.
 
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
-use saturn_model::{Fingerprint, SeriesColumns, ShardId, TimestampMs};
+use saturn_model::{Fingerprint, SeriesColumns, ShardId};
 
 use crate::engine::store::Store;
 use crate::error::StorageError;
-use crate::exchange::hash::{SeriesHash, bucket_of, histogram_bits, mix};
+use crate::exchange::hash::{SeriesHash, bucket_of};
 use crate::head::shard::Shard;
 use crate::read::Scan;
 use crate::rocks::CacheHint;
 use crate::segments::disk_index;
-use crate::segments::keys::{WINDOW_MS, Window};
+use crate::segments::keys::{MINUTE_MS, WINDOW_MS, Window};
 
 /// Buckets of a digest.
 pub(crate) const BUCKETS: usize = 256;
 
-/// See `Engine::digest_slices`. The slices' length divides the window's.
+/// See `Engine::digest_slices`. The slices' length divides the window's. Corrects the shard's checksums.
 pub(crate) fn digest(
     store: &Store,
     shard: ShardId,
     window: Window,
-    until: TimestampMs,
+    times: Range<i64>,
     slice_ms: i64,
 ) -> Result<Vec<[u64; BUCKETS]>, StorageError> {
-    let slices = usize::try_from(WINDOW_MS / slice_ms).expect("a window has few slices");
-    let mut digests = vec![[0_u64; BUCKETS]; slices];
-    let Some(shard) = store.existing_shard(shard) else {
+    let position = |timestamp: i64, period_ms: i64| {
+        usize::try_from((timestamp - window.start()) / period_ms)
+            .expect("only samples of the window are read")
+    };
+    let mut digests = vec![[0_u64; BUCKETS]; position(window.end(), slice_ms)];
+    let times = times.start.max(window.start())..times.end.min(window.end());
+    let Some(shard) = store.existing_shard(shard).filter(|_| !times.is_empty()) else {
         return Ok(digests);
     };
-    let range = window.start()..=window.end().min(until.0) - 1;
-    if range.is_empty() {
-        return Ok(digests);
-    }
-    // If the whole window is read as one slice, its hash is cached as a by-product.
-    let reading =
-        (slices == 1 && until.0 >= window.end()).then(|| store.window_hashes.begin(shard.id, window));
-    let slice_of = |timestamp: i64| {
-        let slice = if slices == 1 { 0 } else { (timestamp - window.start()) / slice_ms };
-        usize::try_from(slice).expect("only samples of the window are read")
-    };
-    let mut scan = scan_all(store, shard, range)?;
+    let (before, mut minutes) =
+        (shard.uncorrected_sums(window), vec![0_u64; position(window.end(), MINUTE_MS)]);
+    let mut scan = scan_all(store, Arc::clone(&shard), times.start..=times.end - 1)?;
     let mut columns = SeriesColumns::default();
     while let Some(fingerprint) = scan.next_into(&mut columns)? {
         let bucket = bucket_of(fingerprint);
-        each_hash(fingerprint, &columns, |timestamp, hash| {
-            let sum = &mut digests[slice_of(timestamp)][bucket];
-            *sum = sum.wrapping_add(hash);
+        sample_hashes(fingerprint, &columns).for_each(|(timestamp, hash)| {
+            let slice = if slice_ms == WINDOW_MS { 0 } else { position(timestamp, slice_ms) };
+            for sum in [&mut digests[slice][bucket], &mut minutes[position(timestamp, MINUTE_MS)]] {
+                *sum = sum.wrapping_add(hash);
+            }
         });
     }
-    if let Some(reading) = reading {
-        store.window_hashes.end(&reading, hash_of(&digests[0]));
-    }
+    shard.correct_checksums(&before, times, &minutes);
     Ok(digests)
 }
 
@@ -77,26 +72,14 @@ pub(crate) fn scan_all(
     Ok(Scan::new(store, shard, series, range, CacheHint::ReadOnce).without_labels())
 }
 
-/// Calls `each` with the timestamp and the hash of every sample.
-fn each_hash(fingerprint: Fingerprint, columns: &SeriesColumns, mut each: impl FnMut(i64, u64)) {
-    let hash = SeriesHash::of(fingerprint);
-    for (timestamp, value) in columns.timestamps.iter().zip(&columns.values) {
-        each(*timestamp, hash.sample(*timestamp, value.to_bits()));
-    }
-    let histograms = &columns.histograms;
-    for (timestamp, histogram) in histograms.timestamps.iter().zip(&histograms.values) {
-        each(*timestamp, hash.sample(*timestamp, histogram_bits(histogram)));
-    }
-}
-
-/// One hash for the digest of a whole window.
-fn hash_of(digest: &[u64; BUCKETS]) -> u64 {
-    digest.iter().fold(0, |hash, sum| mix(hash ^ sum))
+/// The timestamp and the hash of every sample.
+fn sample_hashes(fingerprint: Fingerprint, columns: &SeriesColumns) -> impl Iterator<Item = (i64, u64)> {
+    let (hash, histograms) = (SeriesHash::of(fingerprint), &columns.histograms);
+    hash.floats((&columns.timestamps, &columns.values))
+        .chain(hash.histograms((&histograms.timestamps, &histograms.values)))
 }
 
 /// The sum of the hashes of a series' samples.
 pub(crate) fn series_hash(fingerprint: Fingerprint, columns: &SeriesColumns) -> u64 {
-    let mut all = 0_u64;
-    each_hash(fingerprint, columns, |_, hash| all = all.wrapping_add(hash));
-    all
+    sample_hashes(fingerprint, columns).fold(0, |all, (_, hash)| all.wrapping_add(hash))
 }

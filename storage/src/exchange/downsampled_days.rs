@@ -98,6 +98,27 @@ pub(crate) struct DownsampledSeries {
 /// How many segment numbers [`write`] uses.
 pub(crate) const NUMBERS: u64 = 1 + Tier::ALL.len() as u64;
 
+/// Adds one tier of a series to the segment of that tier.
+pub(crate) fn push_series(
+    store: &Store,
+    shard: ShardId,
+    (tier, writer): (Tier, &mut SegmentWriter<'_, '_>),
+    DownsampledSeries { key, ordinal, tier_data }: &DownsampledSeries,
+) -> Result<(), StorageError> {
+    let parts = tier_data.parts(tier).cloned();
+    let (histograms, floats): (Vec<_>, Vec<_>) = parts.partition(DownsampledPart::has_histograms);
+    let mut next_part = 0;
+    for (parts, of_histograms) in [(floats, false), (histograms, true)] {
+        let mut joined = DownsampledSamples::default();
+        if parts.is_empty() {
+            continue;
+        }
+        joined.concatenate(&parts, of_histograms).ok_or_else(|| corrupt(store, shard))?;
+        next_part = writer.push_downsampled((*key, next_part), *ordinal, &joined)?;
+    }
+    Ok(())
+}
+
 /// Writes the downsampled data of a day. It uses `number` and the following numbers as a compaction would.
 pub(crate) fn write(
     store: &Store,
@@ -113,18 +134,8 @@ pub(crate) fn write(
         let number = tier.number(number);
         let mut table = LazyTable::new(&store.rocks, store.table_path(day, number), day);
         let mut writer = SegmentWriter::new(&mut table, key(number), Span::Day);
-        for DownsampledSeries { key, ordinal, tier_data } in series {
-            let parts = tier_data.parts(tier).cloned();
-            let (histograms, floats): (Vec<_>, Vec<_>) = parts.partition(DownsampledPart::has_histograms);
-            let mut next_part = 0;
-            for (parts, of_histograms) in [(floats, false), (histograms, true)] {
-                let mut joined = DownsampledSamples::default();
-                if parts.is_empty() {
-                    continue;
-                }
-                joined.concatenate(&parts, of_histograms).ok_or_else(|| corrupt(store, shard.id))?;
-                next_part = writer.push_downsampled((*key, next_part), *ordinal, &joined)?;
-            }
+        for series in series {
+            push_series(store, shard.id, (tier, &mut writer), series)?;
         }
         let segment = writer.finish_even_if_empty()?;
         if !segment.ordinals.is_empty() {
@@ -142,7 +153,8 @@ pub(crate) fn write(
     }
     ordinals.optimize();
     let (key, span) = (key(number), Span::Day);
-    let day_segment = Segment { key, span, samples: 0, first_ms, last_ms, ordinals, is_downsampled: true };
+    let day_segment =
+        Segment { key, span, samples: 0, first_ms, last_ms, ordinals, is_downsampled: true, checksums: None };
     written.segments.push(Arc::new(day_segment));
     Ok(written)
 }

@@ -27,7 +27,7 @@ use crate::error::StorageError;
 use crate::head::shard::Shard;
 use crate::rocks::{DroppedRows, IndexWrite, ResidentSeries};
 use crate::segments::compaction;
-use crate::segments::day_rows::{self, Day};
+use crate::segments::day_rows::{self, ALL_SHARDS, Day};
 use crate::segments::flush;
 use crate::segments::keys::{SeriesRow, TierSegment};
 use crate::segments::live;
@@ -53,7 +53,16 @@ fn drop_shard(store: &Store, shard: &Shard) -> Result<(), StorageError> {
     let tier_data = shard.tier_segments();
     let days: BTreeSet<Day> = segments.iter().map(|segment| Day::of(segment.key.window)).collect();
     let series = (SeriesRow::key(id, 0), day_rows::prefix_end(&SeriesRow::key(id, u32::MAX)));
-    let ranges = days.into_iter().map(|day| day.range(id)).chain([series]);
+    let mut only_here = days.clone();
+    for other in store.all_shards().iter().filter(|other| other.id != id) {
+        other
+            .segments_and_tombstones()
+            .0
+            .iter()
+            .for_each(|segment| _ = only_here.remove(&Day::of(segment.key.window)));
+    }
+    let label_lists = only_here.into_iter().map(|day| day.range(ALL_SHARDS));
+    let ranges = days.into_iter().map(|day| day.range(id)).chain(label_lists).chain([series]);
     let rows = DroppedRows {
         index: ranges.map(|(from, to)| IndexWrite::DeleteRange(from, to)).collect(),
         segments: segments
@@ -67,9 +76,9 @@ fn drop_shard(store: &Store, shard: &Shard) -> Result<(), StorageError> {
     store.rocks.commit_drop(rows)?;
     store.failpoint("drop: committed")?;
     let cleared = shard.clear();
-    store.window_hashes.invalidate_all();
     store.release_head(cleared.samples, cleared.bytes);
     store.count_series();
+    store.listed_days.lock().clear();
     store.quarantine.lock().retain(|(shard, _)| *shard != id);
     store.disk_segments.fetch_sub(segments.len() as u64, Ordering::Relaxed);
     compaction::record_dropped(store, &segments);

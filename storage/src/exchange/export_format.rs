@@ -2,7 +2,7 @@
 //!
 //! | field | bytes | content |
 //! |---|---|---|
-//! | kind | 1 | `s`: samples, an [`ExportChunk`]; `k`: the same with downsampled data; `n`: exemplars and metadata, [`ExportedAuxiliary`] |
+//! | kind | 1 | `s`: samples, an [`ExportChunk`]; `k`: the same with downsampled data; `n`: exemplars and metadata, [`ExportedAuxiliary`]; `d`: a piece of compacted days (`compacted_days.rs`) |
 //! | size | 4 | of the payload, unpacked, at most 2^22 |
 //! | payload | n | an LZ4 block |
 //! | checksum | 4 | CRC-32C of all before |
@@ -141,7 +141,7 @@ fn invalid(reason: impl Into<String>) -> StorageError {
     StorageError::Invalid { reason: reason.into() }
 }
 
-fn pack(kind: u8, payload: &[u8]) -> Vec<u8> {
+pub(super) fn pack(kind: u8, payload: &[u8]) -> Vec<u8> {
     let size = u32::try_from(payload.len()).expect("an export's chunks are far smaller than 4 GiB");
     let mut bytes = Vec::with_capacity(FRAME_BYTES + payload.len() / 2);
     bytes.push(kind);
@@ -152,7 +152,7 @@ fn pack(kind: u8, payload: &[u8]) -> Vec<u8> {
     bytes
 }
 
-fn unpack(kind: u8, bytes: &[u8]) -> Result<Vec<u8>, StorageError> {
+pub(super) fn unpack(kind: u8, bytes: &[u8]) -> Result<Vec<u8>, StorageError> {
     if bytes.len() > EXPORT_BYTES_MAX {
         let reason = format!("chunk of {} bytes exceeds the limit of {EXPORT_BYTES_MAX}", bytes.len());
         return Err(invalid(reason));

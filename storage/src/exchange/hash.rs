@@ -1,5 +1,7 @@
 //! The sample hash whose sums replicas compare. It is part of the protocol between replicas.
 
+use std::sync::Arc;
+
 use saturn_model::{Fingerprint, Histogram};
 
 /// Hashes the samples of a series: two rounds of the SplitMix64 finaliser. Part of the protocol between replicas.
@@ -15,6 +17,19 @@ impl SeriesHash {
     /// The hash of a sample with its value as bits.
     pub(crate) fn sample(self, timestamp: i64, bits: u64) -> u64 {
         mix(mix(self.0 ^ timestamp.cast_unsigned()).wrapping_add(bits))
+    }
+
+    /// The timestamp and the hash of each float.
+    pub(crate) fn floats(self, (times, values): (&[i64], &[f64])) -> impl Iterator<Item = (i64, u64)> {
+        times.iter().zip(values).map(move |(time, value)| (*time, self.sample(*time, value.to_bits())))
+    }
+
+    /// The timestamp and the hash of each histogram.
+    pub(crate) fn histograms(
+        self,
+        (times, values): (&[i64], &[Arc<Histogram>]),
+    ) -> impl Iterator<Item = (i64, u64)> {
+        times.iter().zip(values).map(move |(time, value)| (*time, self.sample(*time, histogram_bits(value))))
     }
 }
 

@@ -13,6 +13,8 @@
 //! segments are newer than all local tombstones, so samples that the source has not deleted would come back.
 //! An import is therefore rejected unless both sides have applied the same deletions.
 
+mod compacted;
+
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
@@ -155,10 +157,6 @@ impl Importer<'_> {
         self.shard.invalidate_recent_writes(last_ms);
         live::apply(store, changes);
         for (window, series) in &windows {
-            if series.iter().any(|series| !series.tier_data.is_empty()) {
-                store.window_hashes.invalidate_all();
-            }
-            store.window_hashes.invalidate(self.shard.id, *window);
             for same in series.chunk_by(|a, b| a.row.tenant == b.row.tenant) {
                 store.changes.record(&same[0].row.tenant, window.start());
             }
@@ -275,7 +273,6 @@ impl Importer<'_> {
         self.ordinals.extend(assigned);
         let samples = segment.samples;
         self.shard.add_segment(Arc::new(segment));
-        store.window_hashes.invalidate_all();
         for same in windows[0].1.chunk_by(|a, b| a.row.tenant == b.row.tenant) {
             store.changes.record(&same[0].row.tenant, start.0);
         }

@@ -31,13 +31,13 @@ const SAMPLE_BYTES: usize = 16;
 
 /// A point-in-time view of one shard. See `Engine::snapshot`.
 pub struct ShardSnapshot<'a> {
-    store: &'a Store,
+    pub(super) store: &'a Store,
     pub(super) shard: ShardId,
     pub(super) segments: Arc<Vec<Arc<Segment>>>,
-    tombstones: Arc<Vec<Arc<Tombstone>>>,
+    pub(super) tombstones: Arc<Vec<Arc<Tombstone>>>,
     pub(super) tier_data: Arc<Vec<TierSegment>>,
     head: HeadCopy,
-    rows: RowSnapshot<'a>,
+    pub(super) rows: RowSnapshot<'a>,
     log: LogPosition,
     /// For each window, the series that have in-memory samples in it.
     in_memory: BTreeMap<Window, Vec<(SeriesKey, u32)>>,
@@ -172,7 +172,10 @@ fn windows_of(head: &HeadCopy) -> BTreeMap<Window, Vec<(SeriesKey, u32)>> {
     for (ordinal, run) in head.samples.iter() {
         timestamps.clear();
         values.clear();
-        run.read(i64::MIN, i64::MAX, &mut timestamps, &mut values);
+        match run.bounds() {
+            Some((first, last)) if Window::of(first) == Window::of(last) => timestamps.push(first),
+            _ => run.read(i64::MIN, i64::MAX, &mut timestamps, &mut values),
+        }
         add(ordinal, &timestamps);
     }
     head.histograms.times().for_each(|(ordinal, timestamps)| add(ordinal, timestamps));
@@ -187,14 +190,7 @@ impl<'a> ShardSnapshot<'a> {
 
     /// The start times of the windows that may have samples, ascending.
     pub fn windows(&self) -> Vec<TimestampMs> {
-        self.windows_from(0)
-    }
-
-    /// Like [`ShardSnapshot::windows`], but only for in-memory samples and segments from `first_segment` on.
-    pub(crate) fn windows_from(&self, first_segment: u64) -> Vec<TimestampMs> {
-        let segments: Vec<_> =
-            self.segments.iter().filter(|segment| segment.key.segment >= first_segment).cloned().collect();
-        let mut windows = windows_on_disk(&segments);
+        let mut windows = windows_on_disk(&self.segments);
         windows.extend(self.in_memory.keys());
         windows.into_iter().map(|window| TimestampMs(window.start())).collect()
     }

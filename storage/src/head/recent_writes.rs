@@ -12,7 +12,9 @@ const SECONDS_MAX: usize = 1024;
 const SECOND_MS: i64 = 1000;
 /// Offsets in seconds at which sums end before the end of a read. The newest samples may still be in flight
 /// to one of two replicas.
-const ENDS_EARLIER_S: [i64; 3] = [0, 3, 15];
+const ENDS_EARLIER_S: [i64; 3] = [0, 3, IN_FLIGHT_MS / SECOND_MS];
+/// The age up to which samples are expected to be in flight.
+pub(crate) const IN_FLIGHT_MS: i64 = 15_000;
 
 /// Cumulative hash sums of one shard's recently appended samples.
 #[derive(Debug)]
@@ -30,11 +32,19 @@ pub(crate) struct RecentWrites {
 pub(crate) struct BatchSums(Vec<(i64, u64)>);
 
 impl BatchSums {
-    pub(crate) fn add(&mut self, timestamp: i64, hash: u64) {
-        match self.0.last_mut() {
-            Some((second, sum)) if *second == second_of(timestamp) => *sum = sum.wrapping_add(hash),
-            _ => self.0.push((second_of(timestamp), hash)),
+    /// Adds samples, each as its timestamp and hash.
+    pub(crate) fn extend(&mut self, samples: impl Iterator<Item = (i64, u64)>) {
+        for (timestamp, hash) in samples {
+            match self.0.last_mut() {
+                Some((second, sum)) if *second == second_of(timestamp) => *sum = sum.wrapping_add(hash),
+                _ => self.0.push((second_of(timestamp), hash)),
+            }
         }
+    }
+
+    /// The sums, each with the first millisecond of its second. A second may occur several times.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (i64, u64)> {
+        self.0.iter().map(|(second, sum)| (second * SECOND_MS, *sum))
     }
 }
 
@@ -135,7 +145,7 @@ mod tests {
     /// Builds the sums of samples given as (timestamp in milliseconds, hash).
     fn recent_writes(samples: &[(i64, u64)]) -> RecentWrites {
         let (mut recent, mut sums) = (RecentWrites::default(), BatchSums::default());
-        samples.iter().for_each(|(time, hash)| sums.add(*time, *hash));
+        sums.extend(samples.iter().copied());
         recent.add(&sums);
         recent
     }

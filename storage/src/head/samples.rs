@@ -6,6 +6,7 @@
 use roaring::RoaringBitmap;
 
 use crate::conflicts::Conflicts;
+use crate::head::minute_sums::MinuteSums;
 use crate::head::periods::Periods;
 use crate::head::series_buffer::SeriesBuffer;
 
@@ -29,6 +30,8 @@ pub(crate) struct HeadSamples {
     /// Heap bytes of all series buffers.
     heap_bytes: usize,
     periods: Periods,
+    /// The sums of all samples that were appended since the last flush, including histograms and duplicates.
+    pub(crate) sums: MinuteSums,
 }
 
 #[derive(Clone, Debug)]
@@ -118,6 +121,7 @@ impl HeadSamples {
         self.heap_bytes
             + self.entries.len() * size_of::<SeriesEntry>()
             + self.blocks * size_of::<[u32; BLOCK]>()
+            + self.sums.bytes()
     }
 
     /// Adds all samples of `other`.
@@ -129,6 +133,7 @@ impl HeadSamples {
             buffer.read(i64::MIN, i64::MAX, &mut timestamps, &mut values);
             self.append(ordinal, &timestamps, &values);
         }
+        self.sums.extend(other.sums.iter());
     }
 
     fn entry_index(&self, ordinal: u32) -> Option<usize> {

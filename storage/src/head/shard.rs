@@ -10,6 +10,7 @@
 //! ordinals, and a record enqueued before a WAL rotation has its samples in the head that is flushed after
 //! that rotation.
 
+pub(crate) mod checksums;
 pub(crate) mod freeze;
 mod plan;
 
@@ -27,6 +28,7 @@ use crate::conflicts::Conflicts;
 use crate::error::StorageError;
 use crate::head::activity::{Activity, IdleThreshold, LIVE_FOR_MS};
 use crate::head::copy::HeadCopy;
+use crate::head::corrections::Corrections;
 use crate::head::downsampling_watermark::DownsamplingWatermark;
 use crate::head::histograms::HistogramHead;
 use crate::head::index::{Dictionary, Index};
@@ -78,6 +80,7 @@ pub(crate) struct Head {
     /// The value of `next_ordinal` at earlier times.
     ordinal_history: OrdinalHistory,
     recent_writes: RecentWrites,
+    corrections: Corrections,
     pub(crate) downsampling: DownsamplingWatermark,
 }
 
@@ -199,8 +202,9 @@ impl Shard {
             let new = head.append_histograms(*ordinal, timestamps, values, &mut appended);
             appended.duplicates += range.len() - new;
         }
-        appended.grown_bytes = head.bytes() - before;
+        head.samples.sums.extend(sums.iter());
         head.recent_writes.add(&sums);
+        appended.grown_bytes = head.bytes() - before;
         let mut auxiliary = self.auxiliary.lock();
         for (series, labels, exemplar) in plan.exemplars {
             let exemplar = exemplar.clone();
@@ -519,12 +523,14 @@ impl Shard {
     pub(crate) fn add_tombstone(&self, tombstone: Arc<Tombstone>) {
         let mut head = self.head.lock();
         head.recent_writes.invalidate_deleted(tombstone.last_ms);
+        head.corrections.forget(tombstone.first_ms, tombstone.last_ms);
         Arc::make_mut(&mut head.tombstones).push(tombstone);
     }
 
     /// Replaces the tombstone that has the same number.
     pub(crate) fn replace_tombstone(&self, tombstone: Arc<Tombstone>) {
         let mut head = self.head.lock();
+        head.corrections.forget(tombstone.first_ms, tombstone.last_ms);
         let tombstones = Arc::make_mut(&mut head.tombstones);
         if let Some(old) = tombstones.iter_mut().find(|old| old.number == tombstone.number) {
             *old = tombstone;
@@ -553,8 +559,14 @@ impl Shard {
         let live = Arc::make_mut(&mut head.segments);
         let gone: Vec<_> = live.extract_if(.., |segment| removed.contains(&segment.key)).collect();
         let is_compacted = !added.is_empty();
-        live.extend(added);
+        live.extend(added.iter().cloned());
         live.sort_unstable_by_key(|segment| segment.key);
+        // The checksums of a segment that is only added are simply part of the sum.
+        for segment in
+            gone.iter().chain(added.iter().filter(|new| !gone.is_empty() || new.checksums.is_none()))
+        {
+            head.corrections.forget(segment.key.window.start(), segment.end() - 1);
+        }
         if !is_compacted {
             gone.iter().for_each(|segment| head.recent_writes.invalidate(segment.last_ms));
         }

@@ -1,9 +1,7 @@
 //! Reads and writes the rows of the `index` column family.
 
 use roaring::RoaringBitmap;
-use rocksdb::{
-    DB, IteratorMode, MergeOperands, ReadOptions, SnapshotWithThreadMode, WriteBatch, WriteOptions,
-};
+use rocksdb::{DB, MergeOperands, ReadOptions, SnapshotWithThreadMode, WriteBatch, WriteOptions};
 use saturn_model::ShardId;
 
 use super::{CacheHint, INDEX, Rocks, read_options};
@@ -36,6 +34,12 @@ pub(super) fn merge_rows(_key: &[u8], existing: Option<&[u8]>, operands: &MergeO
     day_rows::union(existing.into_iter().chain(operands))
 }
 
+fn options_at(snapshot: Option<&RowSnapshot<'_>>) -> ReadOptions {
+    let mut options = read_options();
+    snapshot.inspect(|snapshot| options.set_snapshot(&snapshot.0));
+    options
+}
+
 impl Rocks {
     /// Writes rows that nothing refers to yet. They are durable with the next synced write.
     pub(crate) fn write_index(&self, rows: impl Iterator<Item = IndexWrite>) -> Result<(), StorageError> {
@@ -65,9 +69,25 @@ impl Rocks {
         }
     }
 
+    /// Writes rows atomically, and makes them and all earlier ones durable.
+    pub(crate) fn commit_index(&self, rows: impl Iterator<Item = IndexWrite>) -> Result<(), StorageError> {
+        let mut batch = WriteBatch::default();
+        rows.for_each(|row| self.add_index_write(&mut batch, row));
+        self.write_durably(batch)
+    }
+
     /// The ordinals in one row of a day. Empty if the row does not exist.
     pub(crate) fn day_row(&self, key: &[u8]) -> Result<RoaringBitmap, StorageError> {
-        let row = self.db.get_pinned_cf_opt(self.family(INDEX), key, &read_options());
+        self.day_row_at(None, key)
+    }
+
+    /// Like [`Rocks::day_row`], but reads from a snapshot if one is given.
+    pub(crate) fn day_row_at(
+        &self,
+        snapshot: Option<&RowSnapshot<'_>>,
+        key: &[u8],
+    ) -> Result<RoaringBitmap, StorageError> {
+        let row = self.db.get_pinned_cf_opt(self.family(INDEX), key, &options_at(snapshot));
         match row.map_err(|e| self.error("read", e))? {
             Some(value) => day_rows::decode(&value).ok_or_else(|| self.corrupt_row(INDEX, key)),
             None => Ok(RoaringBitmap::new()),
@@ -78,21 +98,22 @@ impl Rocks {
     /// decodes their ordinals. `each` returns `Some(false)` to stop, and `None` for a corrupt row.
     pub(crate) fn each_day_row(
         &self,
-        from: &[u8],
-        end: &[u8],
+        snapshot: Option<&RowSnapshot<'_>>,
+        (from, end): (&[u8], &[u8]),
         mut each: impl FnMut(&[u8], &dyn Fn() -> Option<RoaringBitmap>) -> Option<bool>,
     ) -> Result<(), StorageError> {
-        let mut options = read_options();
+        let mut options = options_at(snapshot);
         options.set_iterate_lower_bound(from);
         options.set_iterate_upper_bound(end);
-        for row in self.db.iterator_cf_opt(self.family(INDEX), options, IteratorMode::Start) {
-            let (key, value) = row.map_err(|e| self.error("read", e))?;
-            let decode = || day_rows::decode(&value);
-            if !each(&key, &decode).ok_or_else(|| self.corrupt_row(INDEX, &key))? {
+        let mut rows = self.db.raw_iterator_cf_opt(self.family(INDEX), options);
+        rows.seek_to_first();
+        while let Some((key, value)) = rows.item() {
+            if !each(key, &|| day_rows::decode(value)).ok_or_else(|| self.corrupt_row(INDEX, key))? {
                 break;
             }
+            rows.next();
         }
-        Ok(())
+        rows.status().map_err(|e| self.error("read", e))
     }
 
     /// Calls `each` with the rows of these series, ascending. Series without a row are skipped.
@@ -121,8 +142,7 @@ impl Rocks {
         ordinals: &RoaringBitmap,
         each: impl FnMut(SeriesRow),
     ) -> Result<(), StorageError> {
-        let mut options = read_options();
-        options.set_snapshot(&snapshot.0);
+        let mut options = options_at(Some(snapshot));
         options.fill_cache(false);
         self.read_series_rows(options, shard, ordinals, each)
     }
@@ -169,7 +189,7 @@ impl Rocks {
     /// The days for which the shard has rows.
     pub(crate) fn days(&self, shard: ShardId) -> std::collections::BTreeSet<day_rows::Day> {
         let mut days = std::collections::BTreeSet::new();
-        let rows = self.db.iterator_cf_opt(self.family(INDEX), read_options(), IteratorMode::Start);
+        let rows = self.db.iterator_cf_opt(self.family(INDEX), read_options(), rocksdb::IteratorMode::Start);
         for (key, _) in rows.map(|row| row.expect("readable")) {
             days.extend(day_rows::Day::of_key(&key).filter(|(_, of)| *of == shard).map(|(day, _)| day));
         }

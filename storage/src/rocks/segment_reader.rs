@@ -134,6 +134,21 @@ impl Rocks {
         self.reader_of(segment, PageSource::Table(self.db.raw_iterator_cf_opt(self.family(DATA), options)))
     }
 
+    /// Passes the pages of a segment to `each`, in order.
+    pub(crate) fn each_page<E: From<StorageError>>(
+        &self,
+        segment: &Segment,
+        mut each: impl FnMut(&[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut rows = self.segment_reader(segment, CacheHint::ReadOnce).rows;
+        rows.seek(&segment.key.data_prefix());
+        while let Some(page) = rows.value() {
+            each(page)?;
+            rows.next();
+        }
+        Ok(rows.status().map_err(|e| self.error("read", e))?)
+    }
+
     /// A reader of some archived pages of a segment (`exchange/archived.rs`). The pages must be ascending.
     pub(crate) fn archived_reader(&self, segment: &Segment, pages: Arc<ArchivedRows>) -> SegmentReader<'_> {
         self.reader_of(segment, PageSource::Archive(ArchivedPages { pages, at: 0 }))

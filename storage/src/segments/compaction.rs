@@ -88,10 +88,16 @@ struct ShardInput {
 }
 
 impl ShardInput {
-    /// Whether all input segments are still live.
+    /// Whether all input segments are still live, and no compacted copy of the day has been imported.
     fn is_live(&self, scope: CompactionScope) -> bool {
         let (live, _) = self.shard.segments_and_tombstones();
         if downsampled_in(&live, scope) != self.downsampled {
+            return false;
+        }
+        let is_day = |segment: &&Arc<Segment>| segment.span == Span::Day && scope.contains(segment);
+        let is_input =
+            |day: &Arc<Segment>| day.is_downsampled || self.segments.iter().any(|own| own.key == day.key);
+        if !live.iter().filter(is_day).all(is_input) {
             return false;
         }
         let live: HashSet<SegmentKey> =
@@ -147,7 +153,7 @@ enum CompactionError {
     InShard(ShardId, StorageError),
     /// A series of this shard has too many samples for one segment.
     TooDense(ShardId),
-    /// Retention removed the input segments.
+    /// Retention removed the input segments, or an import added a copy of them.
     InputRemoved,
     /// The engine is being closed. The next startup removes the written files.
     Stopping,
@@ -546,10 +552,6 @@ fn finish(store: &Store, job: &CompactionJob, compacted: Vec<Replacement>) -> Re
     commit(store, &changes)?;
     store.failpoint("merge: committed")?;
     apply(store, changes);
-    // Merging late samples changes how the samples of a window are stored, and therefore its digest.
-    if job.inputs.iter().any(|input| !input.downsampled.is_empty()) {
-        store.window_hashes.invalidate_all();
-    }
     Ok(())
 }
 

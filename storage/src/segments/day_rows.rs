@@ -15,6 +15,9 @@
 //! unmodified value. So the rows of a name are adjacent, in the order of their values. The row's value is a
 //! roaring bitmap of ordinals in its portable serialisation. A write adds to the existing bitmap through
 //! RocksDB's merge operator, so a flush reads nothing.
+//!
+//! Shard number 65535 holds the day's label lists (`label_lists.rs`), whose bitmaps contain shards instead of
+//! ordinals. There, the byte 0 and a shard's number (2 bytes) in place of the tenant mark a listed shard.
 
 use roaring::RoaringBitmap;
 use saturn_model::{ShardId, TenantId};
@@ -25,6 +28,8 @@ use crate::wire::Reader;
 const DAY_ROW: u8 = b'd';
 const ALL: u8 = b'a';
 const PAIR: u8 = b'p';
+/// The shard number under which the label lists of all shards are stored.
+pub(crate) const ALL_SHARDS: ShardId = ShardId(u16::MAX);
 
 /// A day in UTC, numbered so that unsigned order is the order of time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -43,6 +48,11 @@ impl Day {
         // Tenants' names do not contain the byte 255.
         let to = [from.as_slice(), &[u8::MAX]].concat();
         (from, to)
+    }
+
+    /// The key of the row that marks a shard as included in the day's label lists.
+    pub(crate) fn marker(self, shard: ShardId) -> Vec<u8> {
+        [&self.prefix(ALL_SHARDS)[..], &[0], &shard.0.to_be_bytes()].concat()
     }
 
     /// Day and shard of a row.

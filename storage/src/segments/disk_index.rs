@@ -20,7 +20,7 @@ use crate::error::{StorageError, check_cancelled};
 use crate::head::index::Index;
 use crate::head::shard::Shard;
 use crate::rocks::{CacheHint, IndexWrite};
-use crate::segments::day_rows::{self, Day, DayRows};
+use crate::segments::day_rows::{self, ALL_SHARDS, Day, DayRows};
 use crate::segments::disk_index::cache::MatcherCacheKey;
 use crate::segments::keys::{Segment, SegmentKey, SeriesKey, SeriesRow};
 
@@ -38,7 +38,7 @@ pub(crate) struct SeriesLabels {
 /// The series of one day that exist only on disk.
 #[derive(Debug)]
 pub(crate) struct DiskSeries {
-    day: Day,
+    pub(crate) day: Day,
     version: u64,
     pub(crate) ordinals: RoaringBitmap,
 }
@@ -144,60 +144,6 @@ impl DiskSeries {
         store.disk_index_cache.0.lock().insert(cache_key, Arc::clone(&found), bytes);
         Ok(found)
     }
-
-    /// Adds label names that occur on any of `series`, until there are more than `max`.
-    pub(crate) fn names_of(
-        &self,
-        store: &Store,
-        rows: &DayRows,
-        series: &RoaringBitmap,
-        max: usize,
-        names: &mut BTreeSet<String>,
-    ) -> Result<(), StorageError> {
-        let mut from = rows.pairs();
-        let end = day_rows::prefix_end(&from);
-        while names.len() <= max {
-            // Scan the values of one label until one occurs, then skip to the next label.
-            let mut next = None;
-            store.rocks.each_day_row(&from, &end, |key, ordinals| {
-                let (name, _) = rows.read_pair(key)?;
-                if names.contains(&name) || !ordinals()?.is_disjoint(series) {
-                    next = Some(day_rows::prefix_end(&rows.pair(&name, "")));
-                    names.insert(name);
-                    return Some(false);
-                }
-                Some(true)
-            })?;
-            match next {
-                Some(after) => from = after,
-                None => break,
-            }
-        }
-        Ok(())
-    }
-
-    /// Adds the values of label `name` that occur on any of `series`, until there are more than `max`.
-    pub(crate) fn values_of(
-        &self,
-        store: &Store,
-        (rows, name): (&DayRows, &str),
-        series: &RoaringBitmap,
-        max: usize,
-        values: &mut BTreeSet<String>,
-    ) -> Result<(), StorageError> {
-        let from = rows.pair(name, "");
-        store.rocks.each_day_row(&from, &day_rows::prefix_end(&from), |key, ordinals| {
-            if !ordinals()?.is_disjoint(series) {
-                values.insert(rows.read_pair(key)?.1);
-            }
-            Some(values.len() <= max)
-        })
-    }
-
-    /// The rows of this day.
-    pub(crate) fn rows(&self, shard: ShardId, tenant: &TenantId) -> DayRows {
-        DayRows::new(self.day, shard, tenant)
-    }
 }
 
 /// Reads the uncached result of [`DiskSeries::cached_selection`].
@@ -216,7 +162,7 @@ fn read_matcher(store: &Store, rows: &DayRows, matcher: &Matcher) -> Result<Roar
     }
     let from = rows.pair(name, matcher.prefix().unwrap_or_default());
     let value_at = rows.pair(name, "").len();
-    store.rocks.each_day_row(&from, &day_rows::prefix_end(&from), |key, ordinals| {
+    store.rocks.each_day_row(None, (&from, &day_rows::prefix_end(&from)), |key, ordinals| {
         let value = std::str::from_utf8(key.get(value_at..)?).ok()?;
         if matcher.matches(value) == wanted {
             found |= ordinals()?;
@@ -406,6 +352,11 @@ pub(crate) fn rows_removed(
         }
         for segment in added.iter().filter(of_day) {
             left |= &segment.ordinals;
+        }
+        if !gone.is_subset(&left) {
+            // The label values of deleted series must not stay on disk. Maintenance lists the day again.
+            let (from, to) = day.range(ALL_SHARDS);
+            rows.push(IndexWrite::DeleteRange(from, to));
         }
         if left.is_empty() {
             let (from, to) = day.range(shard.id);

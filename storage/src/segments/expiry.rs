@@ -77,7 +77,6 @@ fn drop_expired(store: &Store, now_ms: i64, pending: &mut PendingChecks) -> Resu
     }
     if !matches!(expired, Ok(0)) {
         store.changes.invalidate_all();
-        store.window_hashes.invalidate_all();
     }
     let dropped = expired?;
     if dropped > 0 {
@@ -236,11 +235,7 @@ fn drop_of_shard(
                 pending.insert((shard.id, day), true);
             } else if close_for_appends(store, shard, day) {
                 removed.push(segment.key);
-                downsampled.push(Arc::new(Segment {
-                    is_downsampled: true,
-                    samples: 0,
-                    ..Segment::clone(segment)
-                }));
+                downsampled.push(Arc::new(segment.without_raw_samples()));
                 continue;
             }
             waiting.push(segment.key.window.start());

@@ -1,4 +1,4 @@
-//! Keys and rows of the three RocksDB column families. `docs/internals/data-format.md` shows the same tables.
+//! Keys and rows of the RocksDB column families. `docs/internals/data-format.md` shows the same tables.
 //!
 //! Numbers in keys are big-endian, so that RocksDB's order of bytes is the order of numbers; numbers in
 //! values are little-endian.
@@ -39,6 +39,9 @@
 //! | `d`, shard (2) | u64: the last deletion that the shard's replicas agreed on and that this node has applied |
 //! | `o`, shard (2) | u32: ordinals below it are never assigned again |
 //! | `r`, shard (2) | u32 ordinals assigned before the last flush, serialised roaring bitmap of the series in memory then |
+//!
+//! `default`: the [checksums](Segment::checksums) of a live segment, as u64 each, under the key of its row in
+//! `meta`. Earlier releases do not read this family, so they can open the directory after a rollback.
 
 use std::sync::Arc;
 
@@ -53,6 +56,8 @@ use crate::wire::Reader;
 pub(crate) const FORMAT_VERSION: u32 = 6;
 /// The oldest readable version. Its rows have the same meaning.
 pub(crate) const FORMAT_VERSION_MIN: u32 = 3;
+/// The finest resolution of checksums, in milliseconds.
+pub(crate) const MINUTE_MS: i64 = 60_000;
 /// Length of a key of `data`.
 pub(crate) const DATA_KEY_BYTES: usize = 36;
 
@@ -130,6 +135,11 @@ impl Span {
     /// The length of the span in milliseconds.
     pub(crate) fn ms(self) -> i64 {
         i64::from(self.windows()) * WINDOW_MS
+    }
+
+    /// The length of time that each checksum of a segment covers, in milliseconds.
+    pub(crate) fn checksum_ms(self) -> i64 {
+        if self == Self::Window { MINUTE_MS } else { WINDOW_MS }
     }
 
     /// The first window of the span that `window` lies in.
@@ -255,6 +265,9 @@ pub(crate) struct Segment {
     /// Whether the raw samples have been dropped and only downsampled data remains. The segment then has no
     /// rows in `data`.
     pub(crate) is_downsampled: bool,
+    /// The sums of the hashes of its raw samples: one for each [period](Span::checksum_ms), from that of the
+    /// first sample to that of the last. Segments that earlier releases wrote have none.
+    pub(crate) checksums: Option<Box<[u64]>>,
 }
 
 /// A live segment with one tier's downsampled data for one day or 32 days. It is written by the compaction of
@@ -333,6 +346,31 @@ impl Segment {
         self.key.window.start() + self.span.ms()
     }
 
+    /// The segment once only its downsampled data is left.
+    pub(crate) fn without_raw_samples(&self) -> Self {
+        Self { is_downsampled: true, samples: 0, checksums: None, ..self.clone() }
+    }
+
+    /// The checksums, each with the first millisecond of its period.
+    pub(crate) fn timed_checksums(&self) -> impl Iterator<Item = (i64, u64)> {
+        let period = self.span.checksum_ms();
+        let starts = (self.first_ms.div_euclid(period)..).map(move |number| number * period);
+        self.checksums.iter().flatten().zip(starts).map(|(sum, start)| (start, *sum))
+    }
+
+    /// The value of the segment's row in `default`.
+    pub(crate) fn encode_checksums(&self) -> Option<Vec<u8>> {
+        Some(self.checksums.as_ref()?.iter().flat_map(|sum| sum.to_le_bytes()).collect())
+    }
+
+    /// Sets the checksums from their encoding. Returns `None` if they do not fit the segment.
+    pub(crate) fn decode_checksums(&mut self, bytes: &[u8]) -> Option<()> {
+        let [first, last] = [self.first_ms, self.last_ms].map(|ms| ms.div_euclid(self.span.checksum_ms()));
+        let (sums, []) = bytes.as_chunks() else { return None };
+        let fits = !self.is_downsampled && i64::try_from(sums.len()) == Ok(last - first + 1);
+        fits.then(|| self.checksums = Some(sums.iter().copied().map(u64::from_le_bytes).collect()))
+    }
+
     pub(crate) fn to_row(&self) -> (Vec<u8>, Vec<u8>) {
         let key = self.key.to_row_key();
         let mut value = Vec::with_capacity(24 + self.ordinals.serialized_size());
@@ -357,7 +395,7 @@ impl Segment {
         let is_downsampled = rest.first().is_some_and(|span| span & DOWNSAMPLED > 0);
         let span = rest.iter().map(|span| span & !DOWNSAMPLED).collect::<Vec<u8>>();
         let span = Span::from_bytes(&span)?;
-        Some(Self { key, span, samples, first_ms, last_ms, ordinals, is_downsampled })
+        Some(Self { key, span, samples, first_ms, last_ms, ordinals, is_downsampled, checksums: None })
     }
 }
 
@@ -549,7 +587,7 @@ mod tests {
                 key: SegmentKey { window: Window(7), segment: 9, shard: ShardId(shard) },
                 span: [Span::Window, Span::HalfDay, Span::Day][usize::from(shard % 3)],
                 samples: 3, first_ms: -4, last_ms: 5, ordinals: ordinals.into_iter().collect(),
-                is_downsampled: shard % 2 == 1,
+                is_downsampled: shard % 2 == 1, checksums: None,
             };
             let (key, value) = segment.to_row();
             if segment.span == Span::Window && !segment.is_downsampled {

@@ -80,13 +80,11 @@ pub(crate) fn commit_with(
         let retained = change.tiers_removed.iter().map(TierSegment::row_key);
         change.removed.iter().map(|key| key.to_row_key()).chain(retained)
     });
-    let added = changes.iter().flat_map(|change| {
-        let retained = change.tiers_added.iter().map(TierSegment::to_row);
-        change.added.iter().map(|segment| segment.to_row()).chain(retained)
-    });
+    let added = changes.iter().flat_map(|change| &change.added).map(|segment| &**segment);
+    let tiers_added = changes.iter().flat_map(|change| &change.tiers_added);
     let obsolete_tombstones =
         changes.iter().flat_map(|change| &change.obsolete_tombstones).map(|tombstone| &**tombstone);
-    store.rocks.replace_segments(removed, added, obsolete_tombstones, index)
+    store.rocks.replace_segments(removed, (added, tiers_added), obsolete_tombstones, index)
 }
 
 /// Makes committed changes visible to reads.

@@ -113,7 +113,7 @@ mod tests {
             let values = vec![1.0; times.len()];
             let key = SegmentKey { window: Window(0), segment: 5, shard: ShardId(1) };
             let ordinals = RoaringBitmap::from_iter([3]);
-            let segment = Segment { key, span: Span::Window, samples: 1, first_ms: times[0], last_ms: 60, ordinals, is_downsampled: false };
+            let segment = Segment { key, span: Span::Window, samples: 1, first_ms: times[0], last_ms: 60, ordinals, is_downsampled: false, checksums: None };
             let tombstones: Vec<Arc<Tombstone>> = ranges.iter().map(|(from, len, own)| Arc::new(Tombstone {
                 shard: ShardId(1), number: 6, first_ms: *from, last_ms: from + len,
                 ordinals: RoaringBitmap::from_iter([if *own { 3 } else { 4 }]),

@@ -30,7 +30,7 @@ use saturn_model::varint::put_varint;
 use saturn_model::{GapAggregate, Histogram, SeriesColumns};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use crate::codec::{self, DownsampledColumns, Effort, Scratch};
+use crate::codec::{self, DownsampledColumns, Effort, Scratch, TimestampSummary};
 use crate::segments::keys::SeriesKey;
 use crate::wire::Reader;
 
@@ -377,8 +377,12 @@ impl Page {
         if let ([first, ..], [.., last]) = (&*self.times[vector], &*self.times[vector]) {
             return Some((*first, *last));
         }
-        let summary = codec::summarize_timestamps(&self.bytes[self.vectors[vector].clone()], self.origin)?;
-        Some((summary.first, summary.last))
+        self.summary(at).map(|summary| (summary.first, summary.last))
+    }
+
+    /// The number and the bounds of the timestamps of chunk `at`. Returns `None` if they are corrupt.
+    pub(crate) fn summary(&self, at: usize) -> Option<TimestampSummary> {
+        codec::summarize_timestamps(&self.bytes[self.vectors[self.chunks[at].vector].clone()], self.origin)
     }
 
     /// The timestamps of chunk `at`. Returns `None` if they are corrupt.

@@ -115,7 +115,6 @@ fn apply_deletions(
     for (shard, tombstone) in created {
         shard.add_tombstone(tombstone);
     }
-    store.window_hashes.invalidate_all();
     for (shard, through) in deleted {
         store.shard(*shard).set_deleted_through(*through);
     }

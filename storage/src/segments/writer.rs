@@ -11,6 +11,7 @@ use saturn_model::Histogram;
 
 use crate::codec;
 use crate::error::StorageError;
+use crate::exchange::hash::SeriesHash;
 use crate::rocks::{Rocks, TableWriter};
 use crate::segments::downsampling::DownsampledSamples;
 use crate::segments::keys::{Segment, SegmentKey, SeriesKey, Span, Window};
@@ -58,6 +59,11 @@ impl<'a> LazyTable<'a> {
         Self { file: LazyFile { rocks, path, table: None }, pages: PageWriter::new(window.start()) }
     }
 
+    /// Adds a page that another node has written.
+    pub(crate) fn put(&mut self, segment: SegmentKey, page: &FinishedPage) -> Result<(), StorageError> {
+        self.file.put(segment, page)
+    }
+
     /// Completes and syncs the file. Returns its path and size in bytes, or `None` if it had no rows.
     pub(crate) fn finish(self) -> Result<Option<(PathBuf, u64)>, StorageError> {
         self.file.table.map(TableWriter::finish).transpose()
@@ -102,6 +108,8 @@ pub(crate) fn push_samples(
 pub(crate) struct SegmentWriter<'t, 'a> {
     table: &'t mut LazyTable<'a>,
     written: Segment,
+    /// The checksum of each period of the span. Empty until raw samples are added.
+    checksums: Vec<u64>,
 }
 
 impl<'t, 'a> SegmentWriter<'t, 'a> {
@@ -114,8 +122,9 @@ impl<'t, 'a> SegmentWriter<'t, 'a> {
             last_ms: i64::MIN,
             ordinals: RoaringBitmap::new(),
             is_downsampled: false,
+            checksums: None,
         };
-        Self { table, written }
+        Self { table, written, checksums: Vec::new() }
     }
 
     /// Adds all samples of a series in the span, at least one and at most [`SERIES_SAMPLES_MAX`]. Series must
@@ -130,7 +139,30 @@ impl<'t, 'a> SegmentWriter<'t, 'a> {
         push_samples(pages, series, samples, |page| file.put(self.written.key, &page))?;
         self.add(ordinal, samples.floats.0);
         self.add(ordinal, samples.histograms.0);
+        let hash = SeriesHash::of(series.fingerprint());
+        self.add_hashes(hash.floats(samples.floats));
+        self.add_hashes(hash.histograms(samples.histograms));
         Ok(())
+    }
+
+    /// Adds the hashes of samples, which must ascend by timestamp, to the checksums.
+    fn add_hashes(&mut self, hashes: impl Iterator<Item = (i64, u64)>) {
+        let (span, start) = (self.written.span, self.written.key.window.start());
+        self.checksums.resize(self.period_of(start + span.ms()), 0);
+        let (mut period, mut end) = (0, i64::MIN);
+        for (timestamp, hash) in hashes {
+            if timestamp >= end {
+                period = self.period_of(timestamp);
+                end = timestamp - (timestamp - start) % span.checksum_ms() + span.checksum_ms();
+            }
+            self.checksums[period] = self.checksums[period].wrapping_add(hash);
+        }
+    }
+
+    /// The position of a timestamp's checksum.
+    fn period_of(&self, timestamp: i64) -> usize {
+        let period = (timestamp - self.written.key.window.start()) / self.written.span.checksum_ms();
+        usize::try_from(period).expect("samples lie in the span")
     }
 
     /// Adds the downsampled data of a series in the span, starting at `part`. Series must come in ascending
@@ -183,6 +215,10 @@ impl<'t, 'a> SegmentWriter<'t, 'a> {
             self.table.file.put(self.written.key, &page)?;
         }
         self.written.ordinals.optimize();
+        if !self.checksums.is_empty() && self.written.samples > 0 {
+            let periods = self.period_of(self.written.first_ms)..=self.period_of(self.written.last_ms);
+            self.written.checksums = Some(self.checksums[periods].into());
+        }
         Ok(self.written)
     }
 }

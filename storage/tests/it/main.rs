@@ -2,10 +2,13 @@
 
 mod auxiliary;
 mod backfill;
+mod checksums;
+mod compacted_days;
 mod copy;
 mod deletions;
 mod drop_shard;
 mod engine_api;
+mod label_lists;
 mod many_series;
 mod shard_hashes;
 mod support;

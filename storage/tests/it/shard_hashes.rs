@@ -12,6 +12,8 @@ const SHARD: ShardId = ShardId(0);
 const NOW: i64 = 1_000_000_000_000;
 /// The last five minutes.
 const RANGE: (TimestampMs, TimestampMs) = (TimestampMs(NOW - 300_000), TimestampMs(NOW));
+/// The result of [`differ`] if the replicas agree up to the end of the window.
+const WHOLE_WINDOW: Option<i64> = Some(-800);
 
 fn open(dir: &Path) -> Engine {
     let options = EngineOptions { reserve_bytes: 0, ..EngineOptions::new(dir) };
@@ -43,20 +45,21 @@ fn replicas_with_equal_samples_have_equal_hashes() {
         send(&other, 0..5, seconds_ago);
         send(&other, 5..9, seconds_ago);
     }
-    assert_eq!(differ(&one, &other), Some(-1));
+    assert_eq!(differ(&one, &other), WHOLE_WINDOW);
     one.flush().expect("flushed");
-    assert_eq!(differ(&one, &other), Some(-1), "a flush changes nothing");
+    assert_eq!(differ(&one, &other), WHOLE_WINDOW, "a flush changes nothing");
 
     send(&one, 20..21, 2);
     assert_eq!(differ(&one, &other), Some(2), "that sample is on its way");
     send(&other, 20..21, 2);
-    assert_eq!(differ(&one, &other), Some(-1));
+    assert_eq!(differ(&one, &other), WHOLE_WINDOW);
     send(&one, 0..1, 150);
     assert_eq!(differ(&one, &other), None, "it came twice to one of them");
 
     drop(one);
     let one = open(&dir.path().join("one"));
-    assert_eq!(differ(&one, &other), None, "what was there before the start is not counted");
+    one.digest(SHARD, TimestampMs(NOW - 6_400_000)).expect("read");
+    assert_eq!(differ(&one, &other), WHOLE_WINDOW, "the samples were read, and are the same");
 }
 
 #[test]
@@ -67,7 +70,7 @@ fn import_invalidates_the_hashes() {
         send(engine, 0..9, 400);
         send(engine, 0..9, 200);
     }
-    assert_eq!(differ(&one, &other), Some(-1));
+    assert_eq!(differ(&one, &other), WHOLE_WINDOW);
     let delete = |engine: &Engine, ago: i64| {
         let deleted = engine.delete_series(&within(&tenant("demo"), 0, NOW - ago * 1000));
         assert_eq!(deleted.expect("deleted"), 9);
@@ -94,4 +97,20 @@ fn deletion_invalidates_the_hashes() {
     let later = (TimestampMs(NOW - 100_000), RANGE.1);
     let same = one.same_before(SHARD, later, &other.shard_hashes(SHARD, later.0, later.1));
     assert_eq!(same, Some(TimestampMs(NOW + 1000)), "nothing was deleted there");
+}
+
+#[test]
+fn long_range_is_confirmed_while_the_newest_samples_are_in_flight() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (one, other) = (open(&dir.path().join("one")), open(&dir.path().join("other")));
+    for seconds_ago in (0..1500).rev().map(|scrape| scrape * 10) {
+        [&one, &other].into_iter().for_each(|engine| send(engine, 0..1, seconds_ago));
+    }
+    one.flush().expect("flushed");
+    let range = (TimestampMs(NOW - 14_000_000), RANGE.1);
+    let same = || one.same_before(SHARD, range, &other.shard_hashes(SHARD, range.0, range.1));
+    send(&one, 1..2, 1);
+    assert_eq!(same(), Some(TimestampMs(NOW - 2000)));
+    send(&other, 1..2, 1000);
+    assert_eq!(same(), Some(TimestampMs(NOW - 6_400_000)), "only earlier windows are the same");
 }

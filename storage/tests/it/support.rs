@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use prometheus_client::registry::Registry;
 use saturn_model::{
@@ -24,6 +25,25 @@ pub(crate) fn open(dir: &Path) -> Engine {
 pub(crate) fn try_open(dir: &Path) -> Result<Engine, StorageError> {
     let options = EngineOptions { wal_segment_bytes: 4096, ..EngineOptions::new(dir) };
     Engine::open(options, &mut Registry::default())
+}
+
+pub(crate) const DAY_MS: i64 = 86_400_000;
+
+/// Opens an engine that keeps samples forever, and evicts idle series at once.
+pub(crate) fn open_for_history(dir: &Path) -> Engine {
+    let options = EngineOptions {
+        maintenance_interval: Duration::from_secs(86_400),
+        series_idle: Duration::ZERO,
+        reserve_bytes: 0,
+        ..EngineOptions::new(dir)
+    };
+    Engine::open(options, &mut Registry::default()).expect("opened")
+}
+
+/// Flushes the head, and compacts the first hundred days.
+pub(crate) fn compact_days(engine: &Engine) {
+    engine.flush().expect("flushed");
+    engine.maintain(TimestampMs(101 * DAY_MS)).expect("compacted");
 }
 
 /// Whether a batch carries its labels.

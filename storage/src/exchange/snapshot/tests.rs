@@ -349,8 +349,8 @@ fn window_slices_have_separate_digests_and_exports() {
     append(&engine, &[(1, 10, 1.0), (2, slice + 5, 5.0), (4, slice + 6, 7.0), (1, 3 * slice, 2.0)]);
     engine.flush().expect("flushed");
     append(&engine, &[(1, slice + 7, 3.0)]);
-    let (window, always) = (TimestampMs(0), TimestampMs(i64::MAX));
-    let slices = engine.digest_slices(SHARD, window, always, slice).expect("digested");
+    let (window, always) = (TimestampMs(0), i64::MIN..i64::MAX);
+    let slices = engine.digest_slices(SHARD, window, always.clone(), slice).expect("digested");
     let filled: Vec<usize> = (0..slices.len()).filter(|at| slices[*at] != [0; 256]).collect();
     assert_eq!((slices.len(), filled), (24, vec![0, 1, 3]));
     let sum = |bucket: usize| slices.iter().fold(0_u64, |sum, slice| sum.wrapping_add(slice[bucket]));

@@ -109,6 +109,9 @@ impl Shard {
     pub(crate) fn finish_flush(&self, frozen: &FrozenHead, segments: Vec<Arc<Segment>>) {
         let mut head = self.head.lock();
         head.flushing = None;
+        head.corrections.add(frozen.samples.sums.iter());
+        let written = segments.iter().flat_map(|segment| segment.timed_checksums());
+        head.corrections.add(written.map(|(start, sum)| (start, sum.wrapping_neg())));
         head.histograms.finish_flush();
         head.persisted = head.persisted.max(frozen.ordinals);
         head.evicted -= &frozen.evicted;

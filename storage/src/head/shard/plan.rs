@@ -6,7 +6,7 @@ use saturn_model::{Fingerprint, ShardBatch};
 
 use super::Head;
 use crate::error::StorageError;
-use crate::exchange::hash::{SeriesHash, histogram_bits};
+use crate::exchange::hash::SeriesHash;
 use crate::head::recent_writes::BatchSums;
 use crate::head::series_quota::{SeriesQuota, UnstoredSeries};
 use crate::wal::AppendPlan;
@@ -79,17 +79,12 @@ impl Head {
             };
             let series = SeriesHash::of(*fingerprint);
             if !range.is_empty() {
-                for at in range.clone() {
-                    let (timestamp, value) = (batch.timestamps[at], batch.values[at]);
-                    sums.add(timestamp, series.sample(timestamp, value.to_bits()));
-                }
+                sums.extend(series.floats((&batch.timestamps[range.clone()], &batch.values[range.clone()])));
                 plan.series.push((ordinal, range));
             }
             if !histogram_range.is_empty() {
-                for at in histogram_range.clone() {
-                    let (timestamp, value) = (batch.histograms.timestamps[at], &batch.histograms.values[at]);
-                    sums.add(timestamp, series.sample(timestamp, histogram_bits(value)));
-                }
+                let (columns, range) = (&batch.histograms, histogram_range.clone());
+                sums.extend(series.histograms((&columns.timestamps[range.clone()], &columns.values[range])));
                 plan.histograms.push((ordinal, histogram_range));
             }
         }

@@ -1,0 +1,175 @@
+//! A shard's checksums: sums of sample hashes by minute or by window, which are known without reading samples.
+//!
+//! A checksum adds up those of the segments and of the head. It may count a sample several times, but it counts
+//! every visible sample, and no deleted one. So replicas with equal checksums have equal samples, whereas replicas
+//! with different checksums must read the samples to find out.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+use saturn_model::SeriesColumns;
+
+use super::{Head, Shard};
+use crate::exchange::hash::SeriesHash;
+use crate::head::minute_sums::MinuteSums;
+use crate::segments::keys::{MINUTE_MS, Segment, Span, Tombstone, WINDOW_MS, Window};
+
+/// Consecutive periods of equal length, with their uncorrected sums.
+#[derive(Debug)]
+struct Periods {
+    range: Range<i64>,
+    period_ms: i64,
+    sums: Vec<u64>,
+    /// Whether the sum of each period is a checksum.
+    is_known: Vec<bool>,
+}
+
+impl Periods {
+    fn position(&self, timestamp: i64) -> usize {
+        usize::try_from((timestamp - self.range.start) / self.period_ms).expect("it lies in the range")
+    }
+
+    fn add(&mut self, sums: impl Iterator<Item = (i64, u64)>) {
+        let range = self.range.clone();
+        for (timestamp, sum) in sums.filter(|(timestamp, _)| range.contains(timestamp)) {
+            let at = self.position(timestamp);
+            self.sums[at] = self.sums[at].wrapping_add(sum);
+        }
+    }
+
+    /// Marks the periods that a time range touches as unknown. Both ends are inclusive.
+    fn set_unknown(&mut self, first_ms: i64, last_ms: i64) {
+        let (first_ms, last_ms) = (first_ms.max(self.range.start), last_ms.min(self.range.end - 1));
+        if first_ms <= last_ms {
+            let periods = self.position(first_ms)..=self.position(last_ms);
+            self.is_known[periods].fill(false);
+        }
+    }
+}
+
+/// The state of a window before its samples are read; see [`Shard::correct_checksums`].
+#[derive(Debug)]
+pub(crate) struct UncorrectedSums {
+    segments: Arc<Vec<Arc<Segment>>>,
+    tombstones: Arc<Vec<Arc<Tombstone>>>,
+    minutes: Periods,
+    window: Periods,
+}
+
+impl Head {
+    /// Adds up the sums of the segments and the head. `range` must consist of whole periods.
+    fn periods(&self, range: Range<i64>, period_ms: i64) -> Periods {
+        let count = usize::try_from((range.end - range.start) / period_ms).expect("the range ascends");
+        let mut periods =
+            Periods { range: range.clone(), period_ms, sums: vec![0; count], is_known: vec![true; count] };
+        let overlaps =
+            |segment: &&Arc<Segment>| segment.key.window.start() < range.end && range.start < segment.end();
+        for segment in self.segments.iter().filter(overlaps) {
+            if segment.is_downsampled {
+                periods.set_unknown(segment.key.window.start(), segment.end() - 1);
+            } else if segment.checksums.is_none() || segment.span.checksum_ms() > period_ms {
+                periods.set_unknown(segment.first_ms, segment.last_ms);
+            } else {
+                periods.add(segment.timed_checksums());
+            }
+            for tombstone in self.tombstones.iter().filter(|tombstone| tombstone.affects(segment)) {
+                periods.set_unknown(
+                    tombstone.first_ms.max(segment.first_ms),
+                    tombstone.last_ms.min(segment.last_ms),
+                );
+            }
+        }
+        for samples in self.flushing.as_deref().into_iter().chain([&self.samples]) {
+            periods.add(samples.sums.within(range.clone()));
+        }
+        periods
+    }
+
+    /// The checksum of each minute or window of a time range, which must consist of whole ones.
+    pub(crate) fn checksums(&self, range: Range<i64>, period_ms: i64) -> Vec<Option<u64>> {
+        let mut periods = self.periods(range.clone(), period_ms);
+        let mut minutes = self.corrections.minutes.range(range.clone()).map(|(start, sum)| (*start, *sum));
+        if period_ms == WINDOW_MS {
+            let windows = &self.corrections.windows;
+            let is_replaced = |start: i64| windows.contains_key(&(start - start.rem_euclid(WINDOW_MS)));
+            periods.add(minutes.by_ref().filter(|(start, _)| !is_replaced(*start)));
+            for (start, sum) in windows.range(range) {
+                let at = periods.position(*start);
+                (periods.sums[at], periods.is_known[at]) = (periods.sums[at].wrapping_add(*sum), true);
+            }
+        }
+        periods.add(minutes);
+        periods
+            .sums
+            .into_iter()
+            .zip(periods.is_known)
+            .map(|(sum, is_known)| is_known.then_some(sum))
+            .collect()
+    }
+
+    /// The windows that have samples in memory.
+    pub(crate) fn windows(&self) -> BTreeSet<Window> {
+        let heads = self.flushing.as_deref().into_iter().chain([&self.samples]);
+        heads.flat_map(|samples| samples.sums.iter()).filter_map(|(start, _)| Window::of(start)).collect()
+    }
+}
+
+impl Shard {
+    /// Sums the samples that the WAL replay has left in memory. Returns the growth of the head in bytes.
+    pub(crate) fn sum_replayed(&self) -> i64 {
+        let (mut head, mut sums) = (self.head.lock(), MinuteSums::default());
+        let (index, mut columns) = (self.index.read(), SeriesColumns::default());
+        index.each(index.ordinals(), |series| {
+            let (ordinal, hash) = (series.ordinal(), SeriesHash::of(series.fingerprint()));
+            columns.clear_samples();
+            if let Some(buffer) = head.samples.buffer(ordinal) {
+                buffer.read(i64::MIN, i64::MAX, &mut columns.timestamps, &mut columns.values);
+            }
+            head.histograms.add_range(ordinal, i64::MIN, i64::MAX, &mut columns);
+            sums.extend(hash.floats((&columns.timestamps, &columns.values)));
+            sums.extend(hash.histograms((&columns.histograms.timestamps, &columns.histograms.values)));
+        });
+        let before = head.bytes();
+        head.samples.sums = sums;
+        head.bytes() - before
+    }
+
+    /// Takes the sums of a window. Call this before reading its samples.
+    pub(crate) fn uncorrected_sums(&self, window: Window) -> UncorrectedSums {
+        let (head, range) = (self.head.lock(), window.start()..window.end());
+        UncorrectedSums {
+            segments: Arc::clone(&head.segments),
+            tombstones: Arc::clone(&head.tombstones),
+            minutes: head.periods(range.clone(), MINUTE_MS),
+            window: head.periods(range, WINDOW_MS),
+        }
+    }
+
+    /// Records the result of reading the time range `read` of a window: `exact` has a sum for each minute of the
+    /// window. Samples that were appended during the read may then count twice.
+    pub(crate) fn correct_checksums(&self, before: &UncorrectedSums, read: Range<i64>, exact: &[u64]) {
+        let UncorrectedSums { segments, tombstones, minutes, window } = before;
+        let mut head = self.head.lock();
+        let day = Window::of(window.range.start).map(|window| Span::Day.first_window(window));
+        if !Arc::ptr_eq(segments, &head.segments)
+            || !Arc::ptr_eq(tombstones, &head.tombstones)
+            || segments.iter().any(|segment| segment.is_downsampled && Some(segment.key.window) == day)
+        {
+            return;
+        }
+        let starts = (0..).map(|minute| window.range.start + minute * MINUTE_MS);
+        for ((at, exact), start) in exact.iter().enumerate().zip(starts) {
+            if minutes.is_known[at] && read.start <= start && start + MINUTE_MS <= read.end {
+                match exact.wrapping_sub(minutes.sums[at]) {
+                    0 => head.corrections.minutes.remove(&start),
+                    correction => head.corrections.minutes.insert(start, correction),
+                };
+            }
+        }
+        if read == window.range && minutes.is_known.contains(&false) {
+            let exact = exact.iter().fold(0_u64, |all, sum| all.wrapping_add(*sum));
+            head.corrections.windows.insert(read.start, exact.wrapping_sub(window.sums[0]));
+        }
+    }
+}

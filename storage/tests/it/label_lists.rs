@@ -1,0 +1,54 @@
+//! Tests of listings over compacted days, which read one list for all shards.
+
+use saturn_model::{MatchOp, Selection, ShardId};
+use saturn_storage::Engine;
+
+use crate::support::{
+    DAY_MS, LabelMode, append, batch, compact_days, everything, labels, matcher, open_for_history, tenant,
+    within,
+};
+
+fn send(engine: &Engine, (name, shard): (&str, u16), (label, value): (&str, &str), day: i64) {
+    let series = [(&labels(&[("__name__", "m"), (label, value)]), &[(day * DAY_MS + 5, 1.0)][..])];
+    append(engine, vec![batch(&tenant(name), ShardId(shard), LabelMode::WithLabels, &series)])
+        .expect("appended");
+}
+
+#[test]
+fn listings_follow_shards_days_late_samples_and_deletions() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (engine, demo) = (open_for_history(dir.path()), tenant("demo"));
+    let pods = |shards: &[u16], selection: &Selection| {
+        let shards: Vec<ShardId> = shards.iter().copied().map(ShardId).collect();
+        engine.label_values(&shards, selection, "pod", 100).expect("listed").items.concat()
+    };
+    for (shard, pod, day) in [(0, "a", 0), (1, "a", 0), (1, "b", 0), (0, "c", 1)] {
+        send(&engine, ("demo", shard), ("pod", pod), day);
+    }
+    send(&engine, ("demo", 1), ("zone", "z"), 1);
+    send(&engine, ("other", 0), ("pod", "x"), 0);
+    compact_days(&engine);
+    assert_eq!(engine.stats().series, 0, "all series are only on disk");
+    let all = everything(&demo);
+    assert_eq!(
+        [pods(&[0, 1], &all), pods(&[0], &all), pods(&[0, 1], &within(&demo, 0, 9))],
+        ["abc", "ac", "ab"]
+    );
+    let names = |shard| engine.label_names(&[ShardId(shard)], &all, 100).expect("listed").items.join(" ");
+    assert_eq!([names(0), names(1)], ["__name__ pod", "__name__ pod zone"]);
+    let only_b = Selection { matchers: vec![matcher("pod", MatchOp::Equal, "b")], ..all.clone() };
+    assert_eq!(pods(&[0, 1], &only_b), "b");
+
+    send(&engine, ("demo", 0), ("pod", "d"), 0);
+    send(&engine, ("demo", 2), ("pod", "e"), 1);
+    engine.delete_series(&only_b).expect("deleted");
+    for _ in 0..2 {
+        assert_eq!(pods(&[0, 1, 2], &all), "acde");
+        compact_days(&engine);
+    }
+    engine.drop_shards(&[ShardId(0)]).expect("dropped");
+    send(&engine, ("demo", 0), ("pod", "f"), 1);
+    compact_days(&engine);
+    assert_eq!(pods(&[0, 1, 2], &all), "aef");
+    assert_eq!(engine.scrub().expect("read").corruptions, []);
+}
