@@ -350,6 +350,16 @@ impl Peer for PeerService {
         Ok(Response::new(self.streams.digest(replica, shard, windows).await?))
     }
 
+    async fn shard_checksums(
+        &self,
+        request: Request<peer::ShardChecksumsRequest>,
+    ) -> Result<Response<peer::ShardChecksumsReply>, Status> {
+        let message = request.into_inner();
+        let replica = self.replica(&message.cluster)?;
+        let reply = tokio::task::spawn_blocking(move || source::checksums_reply(&replica, &message)).await;
+        Ok(Response::new(reply.map_err(|error| Status::internal(error.to_string()))?.map_err(invalid)?))
+    }
+
     async fn list_windows(
         &self,
         request: Request<peer::ListWindowsRequest>,

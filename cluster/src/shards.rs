@@ -1,5 +1,6 @@
 //! Shard maintenance: moves, repair, deletions, and the transfers of samples between nodes.
 
+pub(crate) mod comparison;
 pub(crate) mod deletions;
 pub(crate) mod markers;
 pub(crate) mod moves;

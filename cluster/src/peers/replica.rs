@@ -332,8 +332,12 @@ impl Replica {
             let _ = replies.send(same.collect()).await;
             return Ok(());
         }
+        // Without a selector, the first shards and the label lists have most strings. Each thread would read those.
+        let is_shared = matches!(request.query, LabelsQuery::Names | LabelsQuery::ValuesOf(_))
+            && request.selection.matchers.is_empty();
+        let threads = if is_shared { 1 } else { self.threads(&request.selection) };
         let request = Arc::new(request);
-        let reading = read_in_parallel(&request.shards, self.threads(&request.selection), |shards| {
+        let reading = read_in_parallel(&request.shards, threads, |shards| {
             let (replica, request, replies) = (self.clone(), Arc::clone(&request), replies.clone());
             move || {
                 let mut strings = replica.label_strings(&shards, &request).map_err(rejection_of);

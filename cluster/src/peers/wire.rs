@@ -366,18 +366,14 @@ pub(crate) fn labels_request(cluster: Bytes, request: &LabelsRequest) -> peer::L
     }
 }
 
-fn hashes_message(
-    (shard, ShardHashes { windows, recent_sums: lately }): (&ShardId, &ShardHashes),
-) -> peer::Known {
-    peer::Known { shard: shard.0.into(), windows: windows.clone(), lately: lately.clone() }
+fn hashes_message((shard, hashes): (&ShardId, &ShardHashes)) -> peer::Known {
+    let ShardHashes { windows, tail_sums: tail, recent_sums: lately } = hashes.clone();
+    peer::Known { shard: shard.0.into(), windows, tail, lately }
 }
 
 fn hashes_from(message: &peer::Known) -> Result<(ShardId, ShardHashes), WireError> {
-    let peer::Known { shard, windows, lately } = message;
-    Ok((
-        convert::shard_from_number(*shard)?,
-        ShardHashes { windows: windows.clone(), recent_sums: lately.clone() },
-    ))
+    let peer::Known { shard, windows, tail: tail_sums, lately: recent_sums } = message.clone();
+    Ok((convert::shard_from_number(shard)?, ShardHashes { windows, tail_sums, recent_sums }))
 }
 
 pub(crate) fn labels_request_from(message: &peer::LabelsRequest) -> Result<LabelsRequest, WireError> {

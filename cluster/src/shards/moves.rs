@@ -20,8 +20,11 @@ use tokio::sync::watch;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::{GroupId, GroupStatus};
 use crate::runtime::{clock, failpoints, tasks};
-use crate::shards::repair::{ShardComparison, latest_windows};
-use crate::shards::transfer::{DigestScope, PullProgress, Transfers, WindowDigests, differing_windows};
+use crate::shards::comparison::catch_up;
+use crate::shards::repair::latest_windows;
+use crate::shards::transfer::{
+    DigestScope, PullProgress, Transfers, WindowDigests, differing_windows, unconfirmed_windows,
+};
 
 /// Interval between checks of the placement.
 const POLL_EVERY: Duration = Duration::from_millis(250);
@@ -31,7 +34,7 @@ const GROUP_POLL_EVERY: Duration = Duration::from_millis(20);
 const GROUP_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Time between two searches for shards that moved away.
 const CLEAN_EVERY: Duration = Duration::from_secs(15);
-/// Longest pause before the old copy of a shard is compared again: a comparison reads all of it, on several
+/// Longest pause before the old copy of a shard is compared again: a comparison may read much of it, on several
 /// nodes.
 const CLEAN_PAUSE_MAX: Duration = Duration::from_secs(900);
 /// How long a node stays a voter in the group of a shard that moved away, unless it knows that it was removed.
@@ -274,24 +277,13 @@ impl Mover {
     ) {
         let until = TimestampMs(clock::unix_ms());
         let windows = DigestScope { starts: latest_windows(until), ..DigestScope::until(until) };
-        let compared = async {
-            let mut comparison =
-                ShardComparison::new(&self.transfers, (shard, record.epoch), windows).await?;
-            for node in fenced.iter().filter(|node| **node != self.leader_client.me) {
-                if let Err(error) = comparison.compare_with(node).await {
-                    tracing::debug!(
-                        %shard, error = format!("{error:#}"),
-                        "cannot compare a moving shard with another replica"
-                    );
-                }
+        for node in fenced.iter().filter(|node| **node != self.leader_client.me) {
+            if let Err(error) = catch_up(&self.transfers, (shard, record.epoch), node, &windows).await {
+                tracing::debug!(
+                    %shard, error = format!("{error:#}"),
+                    "cannot compare a moving shard with another replica"
+                );
             }
-            anyhow::Ok(())
-        };
-        if let Err(error) = compared.await {
-            tracing::debug!(
-                %shard, error = format!("{error:#}"),
-                "cannot compare a moving shard with another replica"
-            );
         }
     }
 
@@ -316,7 +308,7 @@ impl Mover {
             if backoffs.get(&shard).is_some_and(|backoffs| Instant::now() < backoffs.retry_at) {
                 continue;
             }
-            match self.is_cleanable(shard, record.epoch, leaving).await {
+            match self.is_cleanable(shard, record, leaving).await {
                 Ok(false) => {}
                 Ok(true) => ready.push((shard, record.epoch)),
                 Err(error) => {
@@ -346,7 +338,7 @@ impl Mover {
     async fn is_cleanable(
         &self,
         shard: ShardId,
-        epoch: Epoch,
+        record: &ShardRecord,
         leaving: ReplicaCleanup<WindowDigests>,
     ) -> anyhow::Result<bool> {
         let status = self.leader_client.groups.status(GroupId::from(shard));
@@ -354,7 +346,7 @@ impl Mover {
             return Ok(false);
         }
         if self.engine.holds_shard(shard) {
-            self.compare(shard, epoch, leaving).await?;
+            self.compare(shard, record, leaving).await?;
             failpoints::hit("clean: compared");
         }
         Ok(true)
@@ -403,11 +395,12 @@ impl Mover {
     async fn compare(
         &self,
         shard: ShardId,
-        epoch: Epoch,
+        record: &ShardRecord,
         mut leaving: ReplicaCleanup<WindowDigests>,
     ) -> anyhow::Result<()> {
+        let scope = self.unconfirmed(shard, record).await?;
         while let CleanupStep::Check(node) = leaving.next() {
-            let digests = self.transfers.remote_digests((shard, epoch), &node, &DigestScope::all()).await;
+            let digests = self.transfers.remote_digests((shard, record.epoch), &node, &scope).await;
             let digests = digests.with_context(|| format!("cannot compare with {node}"))?;
             ensure!(!digests.is_incomplete, "the disk of {node} lost data and is being repaired");
             let mut digests = digests.by_window_or_day();
@@ -418,6 +411,28 @@ impl Mover {
             }
         }
         Ok(())
+    }
+
+    /// The windows that are over, and for which the checksums of the shard's nodes do not prove equal samples.
+    async fn unconfirmed(&self, shard: ShardId, record: &ShardRecord) -> anyhow::Result<DigestScope> {
+        let (mut first, mut windows) = (None, BTreeSet::new());
+        for node in record.holders() {
+            let checksums =
+                self.transfers.remote_checksums((shard, record.epoch), node, &DigestScope::all()).await;
+            let Some(checksums) = checksums.with_context(|| format!("cannot compare with {node}"))? else {
+                return Ok(DigestScope::all());
+            };
+            match &first {
+                Some(first) => windows.extend(unconfirmed_windows(first, &checksums.windows)),
+                None => first = Some(checksums.windows),
+            }
+        }
+        let starts: Vec<TimestampMs> = windows.into_iter().filter(|window| is_over(*window)).collect();
+        Ok(if starts.is_empty() {
+            DigestScope::only_days(starts)
+        } else {
+            DigestScope { starts, ..DigestScope::all() }
+        })
     }
 }
 

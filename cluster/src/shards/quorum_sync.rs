@@ -15,7 +15,7 @@ use saturn_storage::ReplicaAgreement;
 use tokio::runtime::Handle;
 
 use crate::handle::{Cluster, ClusterInner};
-use crate::shards::repair::ShardComparison;
+use crate::shards::comparison::catch_up;
 use crate::shards::transfer::{DigestScope, windows_of_day};
 
 /// How long the comparison of a day may take.
@@ -177,15 +177,10 @@ impl Cluster {
         if quorum.missing == 0 {
             return Ok(());
         }
-        let mut comparison = ShardComparison::new(
-            &transfers,
-            (shard, quorum.record.epoch),
-            DigestScope { starts, ..DigestScope::all() },
-        )
-        .await?;
+        let scope = DigestScope { starts, ..DigestScope::all() };
         let mut last_error = anyhow::anyhow!("the other replicas are down");
         while let Some(node) = quorum.next() {
-            match comparison.compare_with(&node).await {
+            match catch_up(&transfers, (shard, quorum.record.epoch), &node, &scope).await {
                 Ok(difference) if !difference.is_incomplete => quorum.count(&node),
                 Ok(_) => last_error = anyhow::anyhow!("the disk of {node} lost data and is being repaired"),
                 Err(error) => last_error = error,

@@ -1,13 +1,13 @@
 //! Repair: replicas catch up on missed writes, and record which windows are the same on all of them.
 //!
 //! A node that was down or unreachable misses writes that a quorum acknowledged without it. Every node compares
-//! its shards with the shards' other nodes: it exchanges digests of the latest windows, up to the samples that
-//! are being written right now. Where they differ, it copies the other node's samples. All nodes do this, and
-//! copying forms a union, so in the end all have the same.
+//! the latest windows of its shards with the shards' other nodes, up to the samples that are being written right
+//! now. Where they differ, it copies the other node's samples (`comparison.rs`). All nodes do this, and copying
+//! forms a union, so in the end all have the same.
 //!
-//! A node does this soon after its start, because it was down, and soon after it learns that it missed writes
-//! ([`CatchUpState`]). Otherwise it does so only now and then, because digests read all the data that they
-//! cover.
+//! A node does this soon after its start, soon after it learns that it missed writes ([`CatchUpState`]), and at
+//! a regular interval. These rounds read only the samples whose stored checksums differ. A repair that an
+//! operator requests reads all samples.
 //!
 //! Besides the latest windows, each comparison covers those that the other nodes have changed since the last one (`markers.rs`).
 //!
@@ -20,15 +20,14 @@
 //! the nodes.
 
 use std::collections::{BTreeSet, HashMap};
-use std::ops::{Bound, Range};
+use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use parking_lot::Mutex;
 use saturn_model::{ShardId, TimestampMs, WINDOW_MS};
-use saturn_ring::{ComparisonOutcome, Epoch, NodeId, RepairRound, ShardMeta, ShardRecord};
-use tokio::sync::watch;
+use saturn_ring::{ComparisonOutcome, Epoch, RepairRound, ShardMeta, ShardRecord};
 use tokio::time::Instant;
 
 use crate::membership::catch_up::{CatchUpState, WRITE_SETTLE_TIME};
@@ -36,12 +35,11 @@ use crate::membership::data_dir::{DataDir, DiskLosses};
 use crate::membership::durability::LostShards;
 use crate::metadata::leader_client::LeaderClient;
 use crate::runtime::clock::Clock;
+use crate::shards::comparison::{self, ComparisonResult, ShardComparison};
 use crate::shards::markers::RepairMarkers;
-use crate::shards::transfer::{
-    DigestScope, PullProgress, Transfers, WindowDigests, day_of, differing_windows,
-};
+use crate::shards::transfer::{DigestScope, Transfers};
 
-/// Time between two regular comparisons. Each one reads hours of data on every node.
+/// Time between two regular comparisons.
 const REPAIR_EVERY: Duration = Duration::from_secs(15 * 60);
 /// Pause before a failed comparison is repeated. It doubles up to the regular interval.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
@@ -53,9 +51,6 @@ const COOLDOWN_MAX: Duration = Duration::from_secs(120);
 const RECOVER_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// Maximum pause before another attempt to copy back lost data.
 const RECOVER_PAUSE_MAX: Duration = Duration::from_secs(30);
-/// If replicas differ in a window, they compare slices of it, and copy the time from the first to the last slice
-/// that differs.
-const SLICE_MS: i64 = 300_000;
 /// How long after its end a window is added to the manifest: late samples should have arrived by then.
 const GRACE_MS: i64 = 3_600_000;
 /// How many windows are compared each time, the present one included.
@@ -294,10 +289,13 @@ impl Repairer {
     ) -> anyhow::Result<()> {
         let meta = self.leader_client.groups.shard_meta(shard).unwrap_or_default();
         let (mut markers, mut windows) = (HashMap::new(), DigestScope::until(until));
-        if scope == RepairScope::Incremental {
+        let (mut changed, mut exact) = (BTreeSet::new(), None);
+        if scope == RepairScope::All {
+            exact =
+                Some(ShardComparison::new(&self.transfers, (shard, record.epoch), windows.clone()).await?);
+        } else {
             let latest = latest_windows(until);
             let mut older: BTreeSet<TimestampMs> = self.transfers.local_windows(shard).into_iter().collect();
-            let mut starts = BTreeSet::new();
             for node in record.holders().filter(|node| **node != self.leader_client.me) {
                 let since = self.markers.get(shard, node);
                 let theirs =
@@ -305,17 +303,20 @@ impl Repairer {
                 // A node that does not respond is reported later, by the comparison.
                 let Ok(theirs) = theirs else { continue };
                 older.extend(theirs.all);
-                starts.extend(theirs.changed.into_iter().filter(|start| since.is_some() && *start < until));
+                changed.extend(theirs.changed.into_iter().filter(|start| since.is_some() && *start < until));
                 markers.insert(node.clone(), theirs.marker);
             }
             older.retain(|start| *start < latest[0]);
+            let mut starts = changed.clone();
             starts.extend(self.cursors.lock().entry(shard).or_default().next(older, latest, &meta));
             windows.starts = starts.into_iter().collect();
         }
-        let mut comparison = ShardComparison::new(&self.transfers, (shard, record.epoch), windows).await?;
         let mut outcome = Ok(());
         while let Some(node) = round.next().cloned() {
-            let mut compared = comparison.compare_with(&node).await;
+            let mut compared = match &mut exact {
+                Some(exact) => exact.compare_with(&node).await,
+                None => comparison::catch_up(&self.transfers, (shard, record.epoch), &node, &windows).await,
+            };
             match markers.get(&node) {
                 Some(marker) if compared.is_ok() => self.markers.set(shard, &node, *marker),
                 None if scope == RepairScope::Incremental && compared.is_ok() => {
@@ -338,17 +339,31 @@ impl Repairer {
         outcome?;
         let is_leader = self.leader_client.groups.status(shard.into()).is_some_and(|status| status.is_leader);
         if round.is_same() && is_leader {
-            let new = |(start, digest): &(TimestampMs, [u8; 32])| !meta.is_sealed_as(start.0, digest);
-            self.seal(shard, record.epoch, comparison.mine.into_iter().filter(new).collect()).await?;
+            windows.starts.retain(|start| !meta.is_sealed(start.0) || changed.contains(start));
+            self.seal((shard, record.epoch), &meta, windows, exact).await?;
         }
         Ok(())
     }
 
-    /// Adds the finished windows among `same`, on which all nodes agree, to the manifest.
-    async fn seal(&self, shard: ShardId, epoch: Epoch, same: WindowDigests) -> anyhow::Result<()> {
-        let over = self.clock.now_ms() - WINDOW_MS - GRACE_MS;
-        for (window, digest) in same.range(..TimestampMs(over)) {
-            self.leader_client.seal(shard, epoch, *window, *digest).await?;
+    /// Adds finished windows on which all nodes agree to the manifest: those of `exact`, or else those of `same`.
+    async fn seal(
+        &self,
+        (shard, epoch): (ShardId, Epoch),
+        meta: &ShardMeta,
+        mut same: DigestScope,
+        exact: Option<ShardComparison<'_>>,
+    ) -> anyhow::Result<()> {
+        let over = TimestampMs(self.clock.now_ms() - WINDOW_MS - GRACE_MS);
+        same.starts.retain(|start| *start < over);
+        let digests = match exact {
+            Some(exact) => exact.mine,
+            None if same.starts.is_empty() => return Ok(()),
+            None => self.transfers.local_digests(shard, &same).await?,
+        };
+        for (window, digest) in digests.range(..over) {
+            if !meta.is_sealed_as(window.0, digest) {
+                self.leader_client.seal(shard, epoch, *window, *digest).await?;
+            }
         }
         Ok(())
     }
@@ -360,79 +375,9 @@ pub(crate) fn latest_windows(until: TimestampMs) -> Vec<TimestampMs> {
     (0..WINDOWS).rev().map(|back| TimestampMs(last - back * WINDOW_MS)).collect()
 }
 
-/// The result of a comparison with another node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ComparisonResult {
-    /// Whether samples were copied from that node.
-    pub(crate) differs: bool,
-    /// Whether that node may itself miss acknowledged data.
-    pub(crate) is_incomplete: bool,
-}
-
-/// This node's copy of a shard, to be compared with other nodes one after the other.
-pub(crate) struct ShardComparison<'a> {
-    transfers: &'a Transfers,
-    shard: (ShardId, Epoch),
-    windows: DigestScope,
-    mine: WindowDigests,
-}
-
-impl<'a> ShardComparison<'a> {
-    /// Computes the digests of the local copy.
-    pub(crate) async fn new(
-        transfers: &'a Transfers,
-        shard: (ShardId, Epoch),
-        windows: DigestScope,
-    ) -> anyhow::Result<Self> {
-        let mine = transfers.local_digests(shard.0, &windows).await?;
-        Ok(Self { transfers, shard, windows, mine })
-    }
-
-    /// Compares with another node, and copies its samples of the windows that differ.
-    pub(crate) async fn compare_with(&mut self, node: &NodeId) -> anyhow::Result<ComparisonResult> {
-        let differing = self.transfers.differing(self.shard, node, &self.windows, &self.mine).await;
-        let (differing, theirs) = differing.with_context(|| format!("cannot compare with {node}"))?;
-        let compared =
-            ComparisonResult { differs: !differing.is_empty(), is_incomplete: theirs.is_incomplete };
-        if differing.is_empty() {
-            return Ok(compared);
-        }
-        let windows = DigestScope { starts: differing.clone(), ..self.windows.clone() };
-        let has_days = differing.iter().any(|window| theirs.days.contains_key(&day_of(*window)));
-        let times = if has_days {
-            i64::MIN..self.windows.until.0
-        } else {
-            self.differing_times(node, &windows).await?
-        };
-        let (progress, _) = watch::channel(PullProgress::default());
-        let (_keep, cancel) = watch::channel(false);
-        let pulled =
-            self.transfers.pull_windows(self.shard, node, (differing, times), &progress, cancel).await;
-        pulled.with_context(|| format!("cannot copy the missing samples from {node}"))?;
-        let renewed = self.transfers.local_digests(self.shard.0, &windows).await?;
-        self.mine.retain(|start, _| windows.starts.binary_search(start).is_err());
-        self.mine.extend(renewed);
-        Ok(compared)
-    }
-
-    /// Returns the time range in which the samples of these windows differ.
-    async fn differing_times(&self, node: &NodeId, windows: &DigestScope) -> anyhow::Result<Range<i64>> {
-        let slices = DigestScope { slice_ms: SLICE_MS, ..windows.clone() };
-        let theirs = self.transfers.remote_digests(self.shard, node, &slices).await;
-        let theirs = theirs.with_context(|| format!("cannot compare with {node}"))?;
-        let mine = self.transfers.local_digests(self.shard.0, &slices).await?;
-        let differing = differing_windows(&mine, &theirs.windows);
-        Ok(match (differing.first(), differing.last()) {
-            (Some(first), Some(last)) => first.0..last.0 + SLICE_MS,
-            // The samples have arrived in the meantime; exemplars and metadata are still copied.
-            _ => 1..1,
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use saturn_ring::ShardCommand;
+    use saturn_ring::{NodeId, ShardCommand};
 
     use super::*;
 

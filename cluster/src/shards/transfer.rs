@@ -1,6 +1,7 @@
 //! Transfers of whole shards between nodes: the receiving side. The sending side is `transfer/source.rs`.
 //!
-//! [`Transfers::pull_shard`] reads a stream of frames and passes them to the storage engine's importer, which
+//! [`Transfers::pull_shard`] first copies compacted days as they are (`transfer/days.rs`). For the other windows,
+//! it reads a stream of frames and passes them to the storage engine's importer, which
 //! runs in its own thread and takes many frames at a time: each batch becomes one segment per window. If the
 //! connection breaks, the stream resumes after the last frame that arrived. After a restart of this process, the
 //! pull compares windows and skips those that are the same on both sides. Storing the same samples twice changes
@@ -9,6 +10,8 @@
 //! This module does not decide what is copied from where. It reports the rejections of the source's fence to
 //! its caller.
 
+mod checksums;
+mod days;
 mod digests;
 pub(crate) mod rate_limit;
 pub(crate) mod source;
@@ -36,6 +39,7 @@ use crate::peers::wire;
 use crate::runtime::failpoints;
 use rate_limit::{MovesRate, TransferLimiter};
 
+pub(crate) use checksums::{Checksums, unconfirmed_ranges, unconfirmed_windows};
 pub(crate) use digests::{
     DayDigests, DigestScope, RemoteDigests, WindowDigests, day_of, differing_windows, windows_of_day,
 };
@@ -212,32 +216,54 @@ impl Transfers {
         progress: &watch::Sender<PullProgress>,
         cancel: watch::Receiver<bool>,
     ) -> Result<PullResult, TransferError> {
-        let windows = tokio::select! {
-            windows = self.missing_windows((shard, epoch), source) => windows,
+        let deleted_through = self.deleted_through((shard, epoch))?;
+        let of_days = self.pull_days(((shard, epoch), deleted_through), source, progress, &cancel).await?;
+        let missing = tokio::select! {
+            missing = self.missing_windows((shard, epoch), source) => missing,
             () = cancelled(cancel.clone()) => return Err(TransferError::Cancelled),
         };
-        // If the comparison fails, the stream will report the reason.
-        let scope = PullScope { windows: windows.unwrap_or_default(), times: None, require_complete: true };
-        self.pull((shard, epoch), source, scope, progress, cancel).await
+        let (windows, times) = match missing {
+            // Exemplars and metadata are not compared; they come with every stream.
+            Ok(Some(missing)) if missing.is_empty() => (vec![TimestampMs(0)], Some(1..1)),
+            Ok(Some(missing)) => (missing, None),
+            // If this node cannot read its own copy, it needs everything.
+            Ok(None) | Err(TransferError::Storage(_)) => (Vec::new(), None),
+            Err(error) => return Err(error),
+        };
+        let scope = PullScope { windows, times, require_complete: true };
+        let pulled = self.pull((shard, epoch), source, scope, progress, cancel).await?;
+        Ok(PullResult { new_series: of_days + pulled.new_series, ..pulled })
     }
 
-    /// Returns the windows to fetch from a source. An empty list means all.
+    /// Returns the windows to fetch from a source, or `None` for all.
     async fn missing_windows(
         &self,
         (shard, epoch): (ShardId, Epoch),
         source: &NodeId,
-    ) -> Result<Vec<TimestampMs>, TransferError> {
+    ) -> Result<Option<Vec<TimestampMs>>, TransferError> {
         if !self.peers.replica.engine.holds_shard(shard) {
-            return Ok(Vec::new());
+            return Ok(None);
         }
-        let windows = DigestScope { drain_appends: true, ..DigestScope::all() };
-        let mine = self.local_digests(shard, &windows).await?;
-        let (mut missing, theirs) = self.differing((shard, epoch), source, &windows, &mine).await?;
-        if missing.is_empty() {
-            // Exemplars and metadata are not compared; they come with every window.
-            missing.extend(theirs.windows.into_keys().next_back());
+        let (mut scope, mut missing) =
+            (DigestScope { drain_appends: true, ..DigestScope::all() }, Vec::new());
+        if let Some(theirs) = self.remote_checksums((shard, epoch), source, &scope).await? {
+            let own = self.local_checksums(shard, &scope).await?;
+            let unconfirmed = unconfirmed_windows(&own, &theirs.windows).into_iter();
+            (scope.starts, missing) = unconfirmed.partition(|window| own.contains_key(window));
+            if scope.starts.is_empty() {
+                return Ok(Some(missing));
+            }
         }
-        Ok(missing)
+        let mine = self.local_digests(shard, &scope).await?;
+        missing.extend(self.differing((shard, epoch), source, &scope, &mine).await?.0);
+        Ok(Some(missing))
+    }
+
+    /// The number of the last deletion in this epoch of the shard's record.
+    fn deleted_through(&self, (shard, epoch): (ShardId, Epoch)) -> Result<u64, TransferError> {
+        let placement = self.peers.replica.placement.load();
+        let record = placement.record(shard).filter(|record| record.epoch == epoch);
+        Ok(record.ok_or(TransferError::Changed)?.deleted_through().0)
     }
 
     /// As [`Transfers::pull_shard`], but only for these windows and times. A source sends what it has, even if it
@@ -267,9 +293,7 @@ impl Transfers {
     ) -> Result<PullResult, TransferError> {
         let (work, inbox) = mpsc::channel(FRAMES_WAITING_MAX);
         let engine = self.peers.replica.engine.clone();
-        let placement = self.peers.replica.placement.load();
-        let record = placement.record(shard).filter(|record| record.epoch == epoch);
-        let deleted_through = record.ok_or(TransferError::Changed)?.deleted_through().0;
+        let deleted_through = self.deleted_through((shard, epoch))?;
         let import = tokio::task::spawn_blocking(move || import(&engine, (shard, deleted_through), inbox));
         let transfers = self;
         let mut pull = Pull { transfers, shard, epoch, source, progress, work, cursor: None, scope };
@@ -359,6 +383,7 @@ impl Pull<'_> {
             start_ms: self.scope.windows.iter().map(|window| window.0).collect(),
             from_ms: self.scope.times.as_ref().map_or(0, |times| times.start),
             until_ms: self.scope.times.as_ref().map_or(0, |times| times.end),
+            day_ms: Vec::new(),
         };
         let timed_out = |_| StreamError::Retryable(format!("no data for {}", format_duration(FRAME_TIMEOUT)));
         let stream = tokio::time::timeout(FRAME_TIMEOUT, client.stream_shard(request)).await;
@@ -406,6 +431,7 @@ impl Pull<'_> {
                         "the source reports {sent:?} sent, but {received_totals:?} arrived"
                     )));
                 }
+                Part::Days(_) => return Err(retryable("a frame is of a kind that was not requested")),
                 Part::Refusal(rejection) => {
                     return Err(StreamError::Fatal(wire::rejection_from(rejection)?.into()));
                 }

@@ -522,7 +522,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         unit: "bytes/s",
         min: 0,
         max: 100_000_000_000,
-        default: "50000000",
+        default: "200000000",
         help: "Maximum total rate at which this node receives shards during rebalancing, in bytes per \
                second. 0: unlimited.",
     },

@@ -41,7 +41,7 @@ fn a_node_without_settings_is_alone_on_loopback() {
     let unnamed = config.tenants.tenants.default_tenant.as_ref();
     assert_eq!(unnamed.map(TenantId::as_str), Some("anonymous"));
     assert_eq!(config.secret, None);
-    assert_eq!(config.moves_bytes_per_second.map(NonZeroU64::get), Some(50_000_000));
+    assert_eq!(config.moves_bytes_per_second.map(NonZeroU64::get), Some(200_000_000));
     let unlimited = load_with(&["--moves.bytes-per-second=0"], &[]).expect("valid");
     assert_eq!(unlimited.moves_bytes_per_second, None);
 }

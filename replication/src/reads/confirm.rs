@@ -48,7 +48,7 @@ pub(crate) async fn confirm_shards<P: Peers>(
     }
     let shards: BTreeSet<ShardId> = core.tenant(&selection.tenant).0.read_shards.ids().into_iter().collect();
     let earliest = TimestampMs(selection.start.0.min(selection.end.0.saturating_sub(LOOKBACK_MS)));
-    // Soon after its start, a node has hashes only for shorter time ranges.
+    // After a deletion, a node may have hashes only for shorter time ranges.
     let hashes = [earliest, selection.start].into_iter().find_map(|start| {
         let selection = Selection { start, matchers: Vec::new(), ..selection.clone() };
         let hashes = local_hashes(core, &selection, &shards);
@@ -112,7 +112,7 @@ pub(crate) async fn confirm_shards<P: Peers>(
 }
 
 /// Returns the local hashes of the selected time range, for those of `shards` for which this node serves
-/// reads.
+/// reads and needs another replica.
 pub(super) fn local_hashes<P: Peers>(
     core: &CoordinatorContext<P>,
     selection: &Selection,
@@ -120,7 +120,9 @@ pub(super) fn local_hashes<P: Peers>(
 ) -> BTreeMap<ShardId, ShardHashes> {
     let placement = core.placement.load();
     let is_own = |shard: &ShardId| {
-        placement.record(*shard).is_some_and(|record| record.readers().any(|node| *node == core.me))
+        placement
+            .record(*shard)
+            .is_some_and(|record| record.quorum() > 1 && record.readers().any(|node| *node == core.me))
     };
     let own = shards.iter().copied().filter(is_own);
     own.map(|shard| (shard, core.peers.local_hashes(shard, selection)))

@@ -300,10 +300,6 @@ async fn samples_with_equal_digests_are_read_from_one_replica() -> Result<()> {
         cluster.kill9(index)?;
         cluster.restart(index).await?;
     }
-    ensure!(sum(&cluster).await? == before && unread(&cluster).await? == 0.0, "nobody has read the windows");
-    for index in 0..3 {
-        cluster.saturnctl(index, &["shard", "ls", "--digest"])?;
-    }
     ensure!(
         sum(&cluster).await? == before && unread(&cluster).await? > 0.0,
         "another node has read the samples again"

@@ -59,6 +59,8 @@ pub(crate) struct RemoteWindows {
 pub(crate) struct DigestScope {
     /// Start timestamps of the windows. An empty list means all that have samples.
     pub(crate) starts: Vec<TimestampMs>,
+    /// Samples before this timestamp are excluded.
+    pub(crate) from: TimestampMs,
     /// Samples from this timestamp on are excluded.
     pub(crate) until: TimestampMs,
     /// Length of the parts of a window that get a digest each; usually the whole window.
@@ -78,7 +80,14 @@ impl DigestScope {
 
     /// All samples before a time.
     pub(crate) fn until(until: TimestampMs) -> Self {
-        Self { starts: Vec::new(), until, slice_ms: WINDOW_MS, drain_appends: false, days: Vec::new() }
+        Self {
+            starts: Vec::new(),
+            from: TimestampMs(i64::MIN),
+            until,
+            slice_ms: WINDOW_MS,
+            drain_appends: false,
+            days: Vec::new(),
+        }
     }
 
     /// Selects only the digests of these days, and no windows.
@@ -117,6 +126,7 @@ impl Transfers {
             cluster: self.peers.cluster_bytes(),
             shard: Some(shard_message(shard, epoch)),
             start_ms: windows.starts.iter().map(|window| window.0).collect(),
+            from_ms: Some(windows.from.0),
             until_ms: windows.until.0,
             settled: windows.drain_appends,
             slice_ms: windows.slice_ms,

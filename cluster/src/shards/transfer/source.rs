@@ -1,4 +1,4 @@
-//! The sending side of shard transfers: streams a shard in frames, and computes its digests.
+//! The sending side of shard transfers: streams a shard in frames, and provides its checksums and digests.
 //!
 //! The receiver must be sure that writes of older epochs are over. So the shard is sent only while this node's
 //! stored record has exactly the requested epoch and names this node in a slot. That is checked before the
@@ -13,13 +13,14 @@ use saturn_replication::ShardRejection;
 use saturn_ring::Epoch;
 use saturn_storage::{
     DayDigest, EXPORT_BYTES_MAX, EXPORT_CHUNK_BYTES_MAX, ExportCursor, ExportScope, StorageError,
+    WindowChecksums,
 };
 use sha2::{Digest as _, Sha256};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::{DayDigests, DigestScope, WindowDigests};
+use super::{Checksums, DayDigests, DigestScope, WindowDigests};
 use crate::peers::replica::Replica;
 use crate::peers::wire;
 use crate::runtime::failpoints;
@@ -57,6 +58,8 @@ pub(crate) struct StreamRequest {
     starts: Vec<TimestampMs>,
     /// Only samples in this time range are sent.
     times: RangeInclusive<i64>,
+    /// If not empty, only the compacted segments of these days are sent.
+    days: Vec<TimestampMs>,
 }
 
 /// Checks a received request for a shard.
@@ -71,13 +74,25 @@ pub(crate) fn stream_request_from(message: &peer::StreamShardRequest) -> Result<
     };
     let chunk_bytes = usize::try_from(message.chunk_bytes).unwrap_or(usize::MAX);
     let chunk_bytes = chunk_bytes.clamp(1, EXPORT_CHUNK_BYTES_MAX);
-    let mut starts: Vec<TimestampMs> = message.start_ms.iter().map(|start| TimestampMs(*start)).collect();
-    starts.sort_unstable();
+    let [starts, days] = [&message.start_ms, &message.day_ms].map(|starts| {
+        let mut starts: Vec<TimestampMs> = starts.iter().copied().map(TimestampMs).collect();
+        starts.sort_unstable();
+        starts
+    });
     let times = match message.until_ms {
         0 => i64::MIN..=i64::MAX,
         until => message.from_ms..=until.saturating_sub(1),
     };
-    Ok(StreamRequest { shard, epoch, cursor, chunk_bytes, require_complete: message.whole, starts, times })
+    Ok(StreamRequest {
+        shard,
+        epoch,
+        cursor,
+        chunk_bytes,
+        require_complete: message.whole,
+        starts,
+        times,
+        days,
+    })
 }
 
 /// Checks a received request for digests: of which shard, and of which windows.
@@ -89,6 +104,7 @@ pub(crate) fn digest_request_from(
     let slice_ms = if message.slice_ms == 0 { WINDOW_MS } else { message.slice_ms };
     let windows = DigestScope {
         starts,
+        from: TimestampMs(message.from_ms.unwrap_or(i64::MIN)),
         until: TimestampMs(message.until_ms),
         slice_ms,
         drain_appends: message.settled,
@@ -114,6 +130,48 @@ pub(crate) fn list_windows(
             peer::ListWindowsReply { refusal: Some(wire::rejection_message(rejection)), ..Default::default() }
         }
     })
+}
+
+/// The stored checksums of some windows of a shard, or of all. Blocks.
+pub(super) fn checksums(
+    replica: &Replica,
+    shard: ShardId,
+    DigestScope { starts, drain_appends, .. }: &DigestScope,
+) -> Result<Checksums, StorageError> {
+    let drain = || drain_appends.then(|| replica.drain_appends(shard));
+    drain();
+    let mut checksums = Checksums::new();
+    for window in if starts.is_empty() { replica.engine.windows(shard) } else { starts.clone() } {
+        checksums.insert(window, replica.engine.checksums(shard, window)?);
+    }
+    checksums.retain(|_, checksums| *checksums != WindowChecksums::EMPTY);
+    drain();
+    Ok(checksums)
+}
+
+/// Answers another node's request for checksums. Blocks.
+pub(crate) fn checksums_reply(
+    replica: &Replica,
+    message: &peer::ShardChecksumsRequest,
+) -> Result<peer::ShardChecksumsReply, WireError> {
+    let (shard, epoch) = shard_from(message.shard.as_ref())?;
+    let starts = message.start_ms.iter().copied().map(TimestampMs).collect();
+    let scope = DigestScope { starts, drain_appends: message.settled, ..DigestScope::all() };
+    let reply = replica.check_source(shard, epoch).and_then(|()| {
+        let lacking = replica.check_complete(shard).is_err();
+        let windows = checksums(replica, shard, &scope).map_err(|e| ShardRejection::Failed(e.to_string()))?;
+        let window = |(start, WindowChecksums { total, minutes }): (TimestampMs, WindowChecksums)| {
+            peer::WindowChecksums { start_ms: start.0, total, minutes }
+        };
+        let days = if scope.starts.is_empty() { replica.engine.exportable_days(shard) } else { Vec::new() };
+        let (windows, day_ms) =
+            (windows.into_iter().map(window).collect(), days.iter().map(|day| day.0).collect());
+        Ok(peer::ShardChecksumsReply { refusal: None, lacking, windows, day_ms })
+    });
+    Ok(reply.unwrap_or_else(|rejection| peer::ShardChecksumsReply {
+        refusal: Some(wire::rejection_message(rejection)),
+        ..Default::default()
+    }))
 }
 
 fn shard_from(message: Option<&peer::ShardEpoch>) -> Result<(ShardId, Epoch), WireError> {
@@ -212,10 +270,18 @@ fn send_shard(
     // snapshot.
     replica.drain_appends(shard);
     let snapshot = replica.engine.snapshot(shard);
+    let mut sent = peer::ShardEnd::default();
+    if !request.days.is_empty() {
+        snapshot.export_days(&request.days, |bytes| {
+            replica.check_source(shard, epoch)?;
+            sent.bytes += bytes.len() as u64;
+            send(Part::Days(bytes.into())).inspect(|()| failpoints::hit("source: frame sent"))
+        })?;
+        return send(Part::End(sent));
+    }
     let mut windows = snapshot.windows();
     windows.retain(|window| request.starts.is_empty() || request.starts.binary_search(window).is_ok());
     send(Part::Windows(peer::ShardWindows { start_ms: windows.iter().map(|window| window.0).collect() }))?;
-    let mut sent = peer::ShardEnd::default();
     let export = |window: TimestampMs| snapshot.export(ExportScope::Window(window), cursor, chunk_bytes);
     let exports = windows.into_iter().map(export).collect::<Result<Vec<_>, _>>()?;
     for chunk in exports.into_iter().flat_map(|export| export.within(times.clone())) {
@@ -265,14 +331,12 @@ pub(super) fn digests(
     }
     let mut all = windows.starts.clone();
     if all.is_empty() {
-        all = engine.snapshot(shard).windows();
-        // Also digest the window before the first sample. Queries look back that far, and need to know that
-        // it is empty.
-        all.splice(..0, all.first().map(|first| TimestampMs(first.0 - WINDOW_MS)));
+        all = engine.windows(shard);
     }
     let mut digests = WindowDigests::new();
     for window in all {
-        let slices = engine.digest_slices(shard, window, windows.until, windows.slice_ms)?;
+        let slices =
+            engine.digest_slices(shard, window, windows.from.0..windows.until.0, windows.slice_ms)?;
         let starts = (0..).map(|slice| TimestampMs(window.0 + slice * windows.slice_ms));
         // A window whose samples were all deleted counts as empty.
         for (start, digest) in starts.zip(slices).filter(|(_, digest)| *digest != [0; 256]) {

@@ -350,10 +350,9 @@ async fn shard_transfer_completes_although_connections_break() {
         .windows;
     assert_eq!((local.len(), differing_windows(&local, &remote)), (6, vec![]));
 
-    // Matching windows are not sent again, except for the one that carries exemplars. Differing windows are
-    // detected.
+    // Matching windows are not sent again. Differing windows are detected.
     let again = pull(&transfers).await.expect("pulled");
-    assert_eq!((again.new_series, again.progress.samples), (0, samples / 6));
+    assert_eq!((again.new_series, again.progress.samples), (0, 0));
     fill(&a.engine, 7).await;
     let remote = transfers
         .remote_digests((SHARD, Epoch::FIRST), &node_id("a"), &DigestScope::all())
@@ -417,7 +416,7 @@ async fn single_windows_are_transferred_and_listed() {
 async fn incomplete_replica_is_no_move_source_and_repairs_from_others() {
     use std::ops::ControlFlow;
 
-    use crate::shards::repair::{ComparisonResult, ShardComparison};
+    use crate::shards::comparison::{ComparisonResult, ShardComparison};
 
     let TwoReplicas { a, b, address, .. } = &two_replicas(6).await;
     let transfers = transfers(b, *address, None);
@@ -566,7 +565,7 @@ async fn replica_fetches_only_the_time_range_that_it_missed() {
         let before = transfers.received_samples.get();
         let shard = (SHARD, Epoch::FIRST);
         let mut comparison =
-            crate::shards::repair::ShardComparison::new(&transfers, shard, DigestScope::all())
+            crate::shards::comparison::ShardComparison::new(&transfers, shard, DigestScope::all())
                 .await
                 .expect("compared");
         let differs = comparison.compare_with(&source).await.expect("taken").differs;
@@ -583,4 +582,54 @@ async fn replica_fetches_only_the_time_range_that_it_missed() {
     a.engine.append(vec![Arc::new(batch)]).await.expect("appended");
     assert_eq!(compare().await, (true, 1));
     assert_eq!(read(&b.engine), read(&a.engine));
+}
+
+/// Appends samples of one series at these timestamps.
+async fn append_at(engine: &Engine, times: impl Iterator<Item = i64>) {
+    let mut batch = ShardBatch::new(TenantId::new("alpha").expect("valid"), SHARD);
+    let labels = Labels::from_pairs([("__name__", "dense")]).expect("valid");
+    batch.push_series(Fingerprint::of(&batch.tenant, labels.as_encoded()));
+    times.for_each(|time| {
+        batch.push_sample(Sample { timestamp: TimestampMs(time), value: (time % 977) as f64 })
+    });
+    batch.labels.push((0, labels));
+    engine.append(vec![Arc::new(batch)]).await.expect("appended");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn catch_up_copies_only_the_minutes_whose_checksums_differ() {
+    let TwoReplicas { a, b, address, .. } = &two_replicas(0).await;
+    let transfers = transfers(b, *address, None);
+    for replica in [a, b] {
+        append_at(&replica.engine, (0..2 * WINDOW_MS).step_by(1000)).await;
+    }
+    b.engine.flush().expect("flushed");
+    append_at(&a.engine, [61_500, WINDOW_MS - 500].into_iter()).await;
+    // A repeated sample is no difference.
+    append_at(&b.engine, [WINDOW_MS].into_iter()).await;
+    let (shard, source, all) = ((SHARD, Epoch::FIRST), node_id("a"), DigestScope::all());
+    let result =
+        crate::shards::comparison::catch_up(&transfers, shard, &source, &all).await.expect("compared");
+    assert_eq!((result.differs, transfers.received_samples.get()), (true, 2 * 61));
+    assert_eq!(read(&b.engine), read(&a.engine));
+    let own = transfers.local_checksums(SHARD, &all).await.expect("summed");
+    let theirs =
+        transfers.remote_checksums(shard, &source, &all).await.expect("summed").expect("it has them");
+    assert_eq!(unconfirmed_ranges(&own, &theirs.windows), [], "the next round reads nothing");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn move_copies_compacted_days_as_they_are_and_late_samples_by_window() {
+    let TwoReplicas { a, b, address, .. } = &two_replicas(1).await;
+    let samples = 36 * WINDOW_MS / 500;
+    append_at(&a.engine, (0..36 * WINDOW_MS).step_by(500)).await;
+    a.engine.flush().expect("flushed");
+    a.engine.maintain(TimestampMs(48 * WINDOW_MS)).expect("compacted");
+    append_at(&a.engine, [30 * WINDOW_MS + 1].into_iter()).await;
+    let (proxy, connections) = flaky_proxy(*address, [20_000, usize::MAX, usize::MAX, usize::MAX]).await;
+    let pulled = pull(&transfers(b, proxy, None)).await.expect("pulled");
+    assert_eq!((connections.load(Ordering::SeqCst), pulled.new_series), (2, 601));
+    assert_eq!(read(&b.engine), read(&a.engine));
+    assert_eq!(b.engine.exportable_days(SHARD).len(), 3);
+    assert!(pulled.progress.bytes < 2 * samples.unsigned_abs(), "{pulled:?}");
 }
