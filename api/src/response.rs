@@ -85,7 +85,7 @@ pub fn to_json<T: Serialize + ?Sized>(value: &T) -> String {
 /// streamed in chunks while the client reads it; `memory` accounts for the items until then.
 pub fn success_streamed<T: Send + 'static>(
     items: Vec<T>,
-    write: fn(&mut String, &T),
+    write: impl Fn(&mut String, &T) + Send + 'static,
     ListFrame { before, after }: ListFrame,
     extras: &Warnings,
     memory: impl Send + 'static,

@@ -46,11 +46,13 @@ pub enum InvalidLabels {
 }
 
 /// Appends one label to `encoded`. Labels must be appended in ascending order of their names.
+#[inline]
 pub fn append_label_pair(encoded: &mut String, name: &str, value: &str) {
     append_string(encoded, name);
     append_string(encoded, value);
 }
 
+#[inline]
 fn append_string(encoded: &mut String, text: &str) {
     let len = text.len();
     assert!(len <= STRING_BYTES_MAX, "label text of {len} bytes");
@@ -66,6 +68,7 @@ fn append_string(encoded: &mut String, text: &str) {
 }
 
 /// Reads the length-prefixed string at `at`. Returns it with the offset of the next one.
+#[inline]
 fn take_string(encoded: &str, at: usize) -> Option<(&str, usize)> {
     let bytes = encoded.as_bytes();
     let first = *bytes.get(at)?;
@@ -186,8 +189,29 @@ impl Default for Labels {
 impl Ord for Labels {
     /// Prometheus's `labels.Compare`: pair by pair, name before value; a prefix sorts first.
     fn cmp(&self, other: &Self) -> Ordering {
-        self.iter().cmp(other.iter())
+        // Names and values within the common prefix are equal, so only their lengths are read.
+        let (own, others) = (self.0.as_bytes(), other.0.as_bytes());
+        let (common, mut at) = (common_prefix_len(own, others), 0);
+        while let Some(len) = own.get(at).filter(|len| **len < LONG && at + usize::from(**len) < common) {
+            at += 1 + usize::from(*len);
+        }
+        strings_from(&self.0, at).cmp(strings_from(&other.0, at))
     }
+}
+
+/// The names and values of an encoded label set, from the one at offset `at` on.
+fn strings_from(encoded: &str, mut at: usize) -> impl Iterator<Item = &str> {
+    std::iter::from_fn(move || {
+        let (text, next) = take_string(encoded, at)?;
+        at = next;
+        Some(text)
+    })
+}
+
+fn common_prefix_len(one: &[u8], other: &[u8]) -> usize {
+    let words = one.as_chunks::<8>().0.iter().zip(other.as_chunks::<8>().0);
+    let at = 8 * words.take_while(|(one, other)| one == other).count();
+    at + one[at..].iter().zip(&other[at..]).take_while(|(one, other)| one == other).count()
 }
 
 impl PartialOrd for Labels {
@@ -277,6 +301,16 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
+        #[test]
+        fn order_is_that_of_the_pairs(
+            sets in proptest::collection::vec(proptest::collection::btree_map("a{1,2}", "(a{0,3}|a{125,128})[aé]", 0..3), 2),
+        ) {
+            let [one, other] = [0, 1].map(|at| {
+                Labels::from_pairs(sets[at].iter().map(|(n, v)| (n.as_str(), v.as_str()))).expect("valid")
+            });
+            prop_assert_eq!(one.cmp(&other), sets[0].cmp(&sets[1]));
+        }
+
         #[test]
         fn arbitrary_pairs_round_trip(pairs in proptest::collection::btree_map("\\PC{1,200}", "\\PC{1,300}", 0..8)) {
             let labels = Labels::from_pairs(pairs.iter().map(|(n, v)| (n.as_str(), v.as_str()))).expect("valid");

@@ -47,7 +47,9 @@ pub fn format_value(value: f64) -> String {
 /// Appends the output of [`format_value`] to a string.
 pub fn push_value(text: &mut String, value: f64) {
     let magnitude = value.abs();
-    if let Some(special) = special_value(value) {
+    if (1.0..1e15).contains(&magnitude) && value.fract() == 0.0 {
+        text.push_str(itoa::Buffer::new().format(to_integer(value)));
+    } else if let Some(special) = special_value(value) {
         text.push_str(special);
     } else if magnitude != 0.0 && !(1e-6..1e21).contains(&magnitude) {
         text.push_str(&format_exponent(value));
@@ -61,7 +63,8 @@ pub fn push_value(text: &mut String, value: f64) {
 fn push_plain(text: &mut String, value: f64) {
     let mut buffer = zmij::Buffer::new();
     let digits = buffer.format_finite(value);
-    if digits.contains('e') {
+    // An exponent takes at most five bytes.
+    if digits.bytes().rev().take(5).any(|byte| byte == b'e') {
         write!(text, "{value}").expect("writing to a string does not fail");
     } else {
         text.push_str(digits.strip_suffix(".0").unwrap_or(digits));

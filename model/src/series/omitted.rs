@@ -132,6 +132,9 @@ impl Resolutions {
 
     /// Whether `others` has no resolution that is coarser or that ends later.
     pub fn cover(&self, others: &Self) -> bool {
+        if others == self {
+            return true;
+        }
         let mut joined = *self;
         joined.join(others);
         joined == *self

@@ -244,8 +244,9 @@ impl SeriesAggregator {
             self.layouts.of((timestamps, &omitted.counts), (&self.plan, change), &mut self.groups.counts);
         // A counter without resets takes the normal path, because the layout already includes the omitted
         // samples in its counts.
+        let has_decrease = change.is_some() && any_decrease(values);
         let is_monotonic_counter = change.is_some()
-            && !any_decrease(values)
+            && !has_decrease
             && omitted.aggregates.iter().all(|correction| *correction == 0.0);
         let uses_omitted = !omitted.is_empty() && !is_monotonic_counter;
         let thinned =
@@ -270,7 +271,9 @@ impl SeriesAggregator {
                 }
                 return;
             }
-            Computation::CounterChange(_) => changes(layout, values, &mut self.steps, &mut self.values),
+            Computation::CounterChange(_) => {
+                changes(layout, (values, has_decrease), &mut self.steps, &mut self.values)
+            }
             Computation::Fold(fold) => folds(layout, values, fold, &mut self.steps, &mut self.values),
             Computation::Float(function) => {
                 for window in layout.views(&self.plan, values, omitted) {
@@ -294,15 +297,16 @@ impl SeriesAggregator {
 }
 
 /// Computes `rate`, `increase` or `delta` for each window.
-fn changes(layout: &Layout, values: &[f64], steps: &mut Vec<u32>, results: &mut Vec<f64>) {
-    let has_decrease = any_decrease(values);
-    for (window, timing) in layout.windows.iter().zip(&layout.timings) {
-        let Some(timing) = timing else { continue };
-        if let Some(result) = timing.change(&values[window.range()], has_decrease) {
-            steps.push(window.step);
-            results.push(result);
-        }
-    }
+fn changes(
+    layout: &Layout,
+    (values, has_decrease): (&[f64], bool),
+    steps: &mut Vec<u32>,
+    results: &mut Vec<f64>,
+) {
+    steps.extend_from_slice(&layout.timed_steps);
+    results.extend(layout.timings.iter().map(|(range, timing)| {
+        timing.change(&values[range.clone()], has_decrease).expect("a window with a timing has samples")
+    }));
 }
 
 /// Computes the sum or mean of each window, several windows at a time.

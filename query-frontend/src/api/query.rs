@@ -281,7 +281,8 @@ impl<'a, T: Ord + Send + 'static> Listing<'a, T> {
     ) -> Result<(), ApiError> {
         let ReadResult { value, completeness } = response.map_err(ApiError::from)?;
         self.missing.extend(missing(self.params, &completeness, shards)?);
-        self.items.extend(value.items.into_iter().map(shown));
+        // The items are sorted, so this is faster than inserting each.
+        self.items.append(&mut value.items.into_iter().map(shown).collect());
         self.truncated |= value.truncated;
         Ok(())
     }

@@ -1,5 +1,7 @@
 //! Encodes series, samples and exemplars as Prometheus's JSON.
 
+use std::ops::Range;
+
 use axum::response::Response;
 use saturn_api::{ListFrame, Warnings, success, success_streamed, to_json};
 use saturn_model::{Exemplar, Histogram, Labels, MemoryReservation, SeriesColumns};
@@ -35,7 +37,14 @@ pub(crate) fn query_response(
         }
         Value::Matrix(series) => {
             let around = ListFrame { before: r#"{"resultType":"matrix","result":"#, after: end };
-            success_streamed(series, write_series, around, extras, memory)
+            let times = EncodedTimes::of(&series);
+            success_streamed(
+                series,
+                move |out, series| write_series(out, series, &times),
+                around,
+                extras,
+                memory,
+            )
         }
     }
 }
@@ -56,38 +65,67 @@ fn write_sample(out: &mut String, sample: &VectorSample) {
     out.push('}');
 }
 
-fn write_series(out: &mut String, series: &SeriesColumns) {
-    out.push_str(r#"{"metric":"#);
-    write_labels(out, &series.labels);
-    let floats = series.timestamps.iter().zip(&series.values);
-    write_points(out, "values", floats, |out, time, value| write_point(out, time, *value));
-    let histograms = series.histograms.timestamps.iter().zip(&series.histograms.values);
-    write_points(out, "histograms", histograms, |out, time, histogram| {
-        write_histogram_point(out, time, histogram);
-    });
-    out.push('}');
+/// The timestamps that the series of a range query share, each encoded once as `"],[time,"`.
+#[derive(Default)]
+struct EncodedTimes {
+    text: String,
+    /// Ascending timestamps, each with its position in `text`.
+    times: Vec<(i64, Range<usize>)>,
 }
 
-/// Writes a key and its samples, or nothing if there are none.
-fn write_points<'a, T: 'a>(
-    out: &mut String,
-    key: &str,
-    points: impl ExactSizeIterator<Item = (&'a i64, &'a T)>,
-    write: impl Fn(&mut String, i64, &T),
-) {
-    if points.len() == 0 {
-        return;
-    }
-    out.push_str(",\"");
-    out.push_str(key);
-    out.push_str("\":[");
-    for (i, (timestamp, value)) in points.enumerate() {
-        if i > 0 {
-            out.push(',');
+impl EncodedTimes {
+    /// A range query has at most 11,000 steps by default.
+    const TIMES_MAX: usize = 11_000;
+
+    fn of(series: &[SeriesColumns]) -> Self {
+        let mut encoded = Self::default();
+        let longest = series.iter().map(|series| &series.timestamps).max_by_key(|times| times.len());
+        for time in longest.filter(|_| series.len() > 1).into_iter().flatten().take(Self::TIMES_MAX) {
+            let start = encoded.text.len();
+            Self::write(&mut encoded.text, *time);
+            encoded.times.push((*time, start..encoded.text.len()));
         }
-        write(out, *timestamp, value);
+        encoded
     }
-    out.push(']');
+
+    fn write(out: &mut String, time: i64) {
+        out.push_str("\"],[");
+        write_time(out, time);
+        out.push_str(",\"");
+    }
+
+    /// Writes float samples as a list. There must be at least one.
+    fn write_points(&self, out: &mut String, timestamps: &[i64], values: &[f64]) {
+        out.push_str("[[");
+        write_time(out, timestamps[0]);
+        out.push_str(",\"");
+        push_value(out, values[0]);
+        let mut known = self.times.iter().peekable();
+        for (time, value) in timestamps.iter().zip(values).skip(1) {
+            while known.next_if(|(known, _)| known < time).is_some() {}
+            match known.next_if(|(known, _)| known == time) {
+                Some((_, range)) => out.push_str(&self.text[range.clone()]),
+                None => Self::write(out, *time),
+            }
+            push_value(out, *value);
+        }
+        out.push_str("\"]]");
+    }
+}
+
+fn write_series(out: &mut String, series: &SeriesColumns, times: &EncodedTimes) {
+    out.push_str(r#"{"metric":"#);
+    write_labels(out, &series.labels);
+    if !series.timestamps.is_empty() {
+        out.push_str(r#","values":"#);
+        times.write_points(out, &series.timestamps, &series.values);
+    }
+    let histograms = &series.histograms;
+    for (i, (time, histogram)) in histograms.timestamps.iter().zip(&histograms.values).enumerate() {
+        out.push_str(if i == 0 { r#","histograms":["# } else { "," });
+        write_histogram_point(out, *time, histogram);
+    }
+    out.push_str(if histograms.timestamps.is_empty() { "}" } else { "]}" });
 }
 
 /// `[time,{"count":...,"sum":...,"buckets":[[boundaries,"lower","upper","count"],...]}]`
@@ -208,6 +246,21 @@ mod tests {
         assert_eq!(result.len(), 10_000);
         assert!(text.len() > 4 * CHUNK_BYTES);
         assert_eq!(result[9_999]["values"], serde_json::json!([[9999, "0.5"]]));
+    }
+
+    #[tokio::test]
+    async fn series_with_other_timestamps_are_written_correctly() {
+        let series = |times: &[i64]| {
+            SeriesColumns::floats(
+                Labels::empty(),
+                times.to_vec(),
+                times.iter().map(|time| *time as f64).collect(),
+            )
+        };
+        let text =
+            written(Value::Matrix(vec![series(&[1000, 2000, 3000, 4000]), series(&[1, 2500, 4000])])).await;
+        assert!(text.contains(r#"[[1,"1000"],[2,"2000"],[3,"3000"],[4,"4000"]]"#), "{text}");
+        assert!(text.contains(r#"[[0.001,"1"],[2.500,"2500"],[4,"4000"]]"#), "{text}");
     }
 
     #[tokio::test]

@@ -32,7 +32,8 @@ pub(crate) fn merge_series(responses: Vec<Vec<SeriesColumns>>) -> Vec<SeriesColu
 /// number of shards has changed.
 pub(crate) fn join_series(shards: Vec<Vec<SeriesColumns>>) -> Vec<SeriesColumns> {
     let mut joined: Vec<SeriesColumns> = shards.into_iter().flatten().collect();
-    joined.sort_unstable_by(|a, b| a.labels.cmp(&b.labels));
+    // This moves each series only once, which matters because they are large.
+    joined.sort_by_cached_key(|series| series.labels.clone());
     joined.dedup_by(|later, first| {
         let same = later.labels == first.labels;
         if same {

@@ -67,6 +67,9 @@ pub(crate) fn preference_order(
             None => slots.push((reader.clone(), 1)),
         }
     }
+    if slots.len() == 1 {
+        return slots;
+    }
     let (mine, others): (Vec<_>, Vec<_>) = slots.into_iter().partition(|(node, _)| node == me);
     let (mut alive, mut dead): (Vec<_>, Vec<_>) = others.into_iter().partition(|(node, _)| is_alive(node));
     for group in [&mut alive, &mut dead] {

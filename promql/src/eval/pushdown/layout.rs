@@ -38,8 +38,9 @@ pub(super) struct Layout {
     omitted: Vec<u32>,
     /// The windows in step order. For an instant selector, a window has only the newest sample.
     pub(super) windows: Vec<StepWindow>,
-    /// The timing of each window, for `rate`, `increase` and `delta`.
-    pub(super) timings: Vec<Option<PlainTiming>>,
+    /// For `rate`, `increase` and `delta`: the windows that have a result, and the steps of these.
+    pub(super) timings: Vec<(Range<usize>, PlainTiming)>,
+    pub(super) timed_steps: Vec<u32>,
     /// The number of series that used this layout and whose samples have not been counted yet.
     pub(super) series: u64,
 }
@@ -104,7 +105,7 @@ impl Layout {
         change: Option<ChangeFunction>,
     ) -> Self {
         let index = |at: usize| u32::try_from(at).expect("fewer than 2^32 steps and samples are held");
-        let (mut windows, mut timings) = (Vec::new(), Vec::new());
+        let (mut windows, mut timings, mut timed_steps) = (Vec::new(), Vec::new(), Vec::new());
         let (mut cursor, mut timing_cache) = (WindowCursor::default(), TimingCache::default());
         for step in 0..plan.grid.count {
             let bounds = plan.window_bounds(step);
@@ -124,11 +125,14 @@ impl Layout {
             if let Some(change) = change {
                 let range = first..cursor.end;
                 let samples = downsampled::count(range.len(), omitted.get(range.clone()).unwrap_or_default());
-                timings.push(timing_cache.of((&timestamps[range], samples), bounds, change).cloned());
+                if let Some(timing) = timing_cache.of((&timestamps[range.clone()], samples), bounds, change) {
+                    timings.push((range, timing.clone()));
+                    timed_steps.push(step);
+                }
             }
         }
         let (timestamps, omitted) = (timestamps.to_vec(), omitted.to_vec());
-        Self { timestamps, omitted, windows, timings, series: 0 }
+        Self { timestamps, omitted, windows, timings, timed_steps, series: 0 }
     }
 
     fn bytes(&self) -> usize {
@@ -137,6 +141,7 @@ impl Layout {
             + size_of_val(self.omitted.as_slice())
             + size_of_val(self.windows.as_slice())
             + size_of_val(self.timings.as_slice())
+            + size_of_val(self.timed_steps.as_slice())
     }
 
     /// Adds the samples of the series that used this layout to `counts`.

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::HashMap;
+use std::ops::Range;
 
 use saturn_model::{Labels, METRIC_NAME, append_label_pair};
 use serde::{Deserialize, Serialize};
@@ -24,9 +25,8 @@ pub struct PartialAggregate {
     steps: usize,
     groups: Vec<Group>,
     by_labels: HashMap<Box<str>, usize>,
-    cells: Cells,
-    /// Whether each cell has received a value.
-    seen: Vec<bool>,
+    /// The accumulators of a new group.
+    empty: Cells,
     pub(super) counts: StepCounts,
     /// Scratch buffer for the encoded labels of the group being looked up.
     scratch: String,
@@ -37,6 +37,10 @@ struct Group {
     labels: Labels,
     /// The smallest label set among the members, which determines the order of the groups.
     first: Labels,
+    /// One accumulator per step. Each group has its own, so that a new group copies no others.
+    cells: Cells,
+    /// Whether each cell has received a value.
+    seen: Vec<bool>,
 }
 
 /// The wire format of a partial aggregate.
@@ -44,12 +48,13 @@ struct Group {
 struct WireFormat<'a> {
     /// The labels of each group and of its first member.
     groups: Vec<(Cow<'a, str>, Cow<'a, str>)>,
-    cells: Cow<'a, Cells>,
-    seen: Cow<'a, [bool]>,
+    /// The accumulators, by group and then by step.
+    cells: Cells,
+    seen: Vec<bool>,
     counts: Cow<'a, StepCounts>,
 }
 
-/// The accumulators, by group and then by step.
+/// Accumulators of one kind.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum Cells {
     Sum(Vec<KahanSum>),
@@ -62,22 +67,15 @@ enum Cells {
 impl PartialAggregate {
     /// Creates an empty partial aggregate.
     pub(super) fn new(op: AggregateOp, steps: usize) -> Self {
-        let cells = match op {
-            AggregateOp::Avg => Cells::Avg(Vec::new()),
-            AggregateOp::Count => Cells::Count(Vec::new()),
-            AggregateOp::Min => Cells::Min(Vec::new()),
-            AggregateOp::Max => Cells::Max(Vec::new()),
-            _ => Cells::Sum(Vec::new()),
+        let empty = match op {
+            AggregateOp::Avg => Cells::Avg(vec![Mean::default(); steps]),
+            AggregateOp::Count => Cells::Count(vec![Count::default(); steps]),
+            AggregateOp::Min => Cells::Min(vec![Minimum::default(); steps]),
+            AggregateOp::Max => Cells::Max(vec![Maximum::default(); steps]),
+            _ => Cells::Sum(vec![KahanSum::default(); steps]),
         };
-        Self {
-            steps,
-            groups: Vec::new(),
-            by_labels: HashMap::new(),
-            cells,
-            seen: Vec::new(),
-            counts: StepCounts::new(steps),
-            scratch: String::new(),
-        }
+        let (by_labels, counts) = (HashMap::new(), StepCounts::new(steps));
+        Self { steps, groups: Vec::new(), by_labels, empty, counts, scratch: String::new() }
     }
 
     /// Returns the group of a series that has a value, creating the group if needed.
@@ -116,31 +114,25 @@ impl PartialAggregate {
             return Err(PushdownUnsupported);
         }
         let labels = Labels::from_encoded(&self.scratch).expect("a part of a label set is a label set");
-        self.groups.push(Group { labels, first: first.clone() });
+        let (cells, seen) = (self.empty.clone(), vec![false; self.steps]);
+        self.groups.push(Group { labels, first: first.clone(), cells, seen });
         self.by_labels.insert(self.scratch.as_str().into(), group);
-        let cells = self.groups.len() * self.steps;
-        self.seen.resize(cells, false);
-        match &mut self.cells {
-            Cells::Sum(all) => all.resize(cells, KahanSum::default()),
-            Cells::Avg(all) => all.resize(cells, Mean::default()),
-            Cells::Count(all) => all.resize(cells, Count::default()),
-            Cells::Min(all) => all.resize(cells, Minimum::default()),
-            Cells::Max(all) => all.resize(cells, Maximum::default()),
-        }
         Ok(group)
     }
 
-    /// Adds a member's values at the given steps.
+    /// Adds a member's values at the given steps, which must ascend.
     pub(super) fn add_row(&mut self, group: usize, steps: &[u32], values: &[f64]) {
-        let own = group * self.steps..(group + 1) * self.steps;
-        let seen = &mut self.seen[own.clone()];
-        steps.iter().for_each(|step| seen[*step as usize] = true);
-        match &mut self.cells {
-            Cells::Sum(all) => add_all(&mut all[own], steps, values),
-            Cells::Avg(all) => add_all(&mut all[own], steps, values),
-            Cells::Count(all) => add_all(&mut all[own], steps, values),
-            Cells::Min(all) => add_all(&mut all[own], steps, values),
-            Cells::Max(all) => add_all(&mut all[own], steps, values),
+        let Group { cells, seen, .. } = &mut self.groups[group];
+        match consecutive(steps) {
+            Some(steps) => seen[steps].fill(true),
+            None => steps.iter().for_each(|step| seen[*step as usize] = true),
+        }
+        match cells {
+            Cells::Sum(all) => add_all(all, steps, values),
+            Cells::Avg(all) => add_all(all, steps, values),
+            Cells::Count(all) => add_all(all, steps, values),
+            Cells::Min(all) => add_all(all, steps, values),
+            Cells::Max(all) => add_all(all, steps, values),
         }
     }
 
@@ -153,25 +145,21 @@ impl PartialAggregate {
     /// If `other` belongs to a different aggregation.
     pub fn merge(&mut self, other: &Self) -> Result<(), PushdownUnsupported> {
         assert_eq!(self.steps, other.steps, "parts of one aggregation have the same steps");
-        for (at, group) in other.groups.iter().enumerate() {
+        for group in &other.groups {
             self.scratch.clear();
             self.scratch.push_str(group.labels.as_encoded());
             let into = self.group_named(&group.first)?;
-            let first = &mut self.groups[into].first;
-            if group.first < *first {
-                first.clone_from(&group.first);
+            let own = &mut self.groups[into];
+            if group.first < own.first {
+                own.first.clone_from(&group.first);
             }
-            let (own, others) = (into * self.steps, at * self.steps..(at + 1) * self.steps);
-            let own = own..own + self.steps;
-            for (seen, other) in self.seen[own.clone()].iter_mut().zip(&other.seen[others.clone()]) {
-                *seen |= other;
-            }
-            match (&mut self.cells, &other.cells) {
-                (Cells::Sum(all), Cells::Sum(more)) => merge_all(&mut all[own], &more[others]),
-                (Cells::Avg(all), Cells::Avg(more)) => merge_all(&mut all[own], &more[others]),
-                (Cells::Count(all), Cells::Count(more)) => merge_all(&mut all[own], &more[others]),
-                (Cells::Min(all), Cells::Min(more)) => merge_all(&mut all[own], &more[others]),
-                (Cells::Max(all), Cells::Max(more)) => merge_all(&mut all[own], &more[others]),
+            own.seen.iter_mut().zip(&group.seen).for_each(|(seen, other)| *seen |= other);
+            match (&mut own.cells, &group.cells) {
+                (Cells::Sum(all), Cells::Sum(more)) => merge_all(all, more),
+                (Cells::Avg(all), Cells::Avg(more)) => merge_all(all, more),
+                (Cells::Count(all), Cells::Count(more)) => merge_all(all, more),
+                (Cells::Min(all), Cells::Min(more)) => merge_all(all, more),
+                (Cells::Max(all), Cells::Max(more)) => merge_all(all, more),
                 _ => panic!("parts of one aggregation compute the same"),
             }
         }
@@ -182,13 +170,15 @@ impl PartialAggregate {
     /// Serializes the partial aggregate, for the node that merges it.
     pub fn to_bytes(&self) -> Vec<u8> {
         let texts = |group| {
-            let Group { labels, first }: &Group = group;
+            let Group { labels, first, .. }: &Group = group;
             (Cow::Borrowed(labels.as_encoded()), Cow::Borrowed(first.as_encoded()))
         };
+        let mut cells = self.empty.part(0..0);
+        self.groups.iter().for_each(|group| cells.extend(&group.cells));
         let wire = WireFormat {
             groups: self.groups.iter().map(texts).collect(),
-            cells: Cow::Borrowed(&self.cells),
-            seen: Cow::Borrowed(&self.seen),
+            cells,
+            seen: self.groups.iter().flat_map(|group| &group.seen).copied().collect(),
             counts: Cow::Borrowed(&self.counts),
         };
         postcard::to_allocvec(&wire).expect("plain data can be written")
@@ -205,12 +195,17 @@ impl PartialAggregate {
             Labels::from_encoded(&labels).ok()?;
             all.group_named(&Labels::from_encoded(&first).ok()?).ok()?;
         }
-        let is_valid = std::mem::discriminant(&*cells) == std::mem::discriminant(&all.cells)
-            && cells.len() == all.cells.len()
-            && seen.len() == all.seen.len()
-            && counts.steps() == all.steps;
-        (all.cells, all.seen, all.counts) = (cells.into_owned(), seen.into_owned(), counts.into_owned());
-        is_valid.then_some(all)
+        let (steps, count) = (all.steps, all.groups.len() * all.steps);
+        if std::mem::discriminant(&cells) != std::mem::discriminant(&all.empty)
+            || (cells.len(), seen.len(), counts.steps()) != (count, count, steps)
+        {
+            return None;
+        }
+        for (at, group) in all.groups.iter_mut().enumerate() {
+            let own = at * steps..(at + 1) * steps;
+            (group.cells, group.seen) = (cells.part(own.clone()), seen[own].to_vec());
+        }
+        Some(Self { counts: counts.into_owned(), ..all })
     }
 
     /// The number of groups.
@@ -232,19 +227,39 @@ impl PartialAggregate {
 
     /// Writes the final values of a group to `row`.
     pub(super) fn write(&self, group: usize, row: &mut RowMut<'_>) {
-        let own = group * self.steps..(group + 1) * self.steps;
-        row.present.copy_from_slice(&self.seen[own.clone()]);
-        match &self.cells {
-            Cells::Sum(all) => finish_all(&all[own], row),
-            Cells::Avg(all) => finish_all(&all[own], row),
-            Cells::Count(all) => finish_all(&all[own], row),
-            Cells::Min(all) => finish_all(&all[own], row),
-            Cells::Max(all) => finish_all(&all[own], row),
+        row.present.copy_from_slice(&self.groups[group].seen);
+        match &self.groups[group].cells {
+            Cells::Sum(all) => finish_all(all, row),
+            Cells::Avg(all) => finish_all(all, row),
+            Cells::Count(all) => finish_all(all, row),
+            Cells::Min(all) => finish_all(all, row),
+            Cells::Max(all) => finish_all(all, row),
         }
     }
 }
 
 impl Cells {
+    fn part(&self, range: Range<usize>) -> Self {
+        match self {
+            Self::Sum(all) => Self::Sum(all[range].to_vec()),
+            Self::Avg(all) => Self::Avg(all[range].to_vec()),
+            Self::Count(all) => Self::Count(all[range].to_vec()),
+            Self::Min(all) => Self::Min(all[range].to_vec()),
+            Self::Max(all) => Self::Max(all[range].to_vec()),
+        }
+    }
+
+    fn extend(&mut self, other: &Self) {
+        match (self, other) {
+            (Self::Sum(all), Self::Sum(more)) => all.extend(more),
+            (Self::Avg(all), Self::Avg(more)) => all.extend(more),
+            (Self::Count(all), Self::Count(more)) => all.extend(more),
+            (Self::Min(all), Self::Min(more)) => all.extend(more),
+            (Self::Max(all), Self::Max(more)) => all.extend(more),
+            _ => panic!("the groups of one aggregation compute the same"),
+        }
+    }
+
     fn len(&self) -> usize {
         match self {
             Self::Sum(all) => all.len(),
@@ -256,9 +271,16 @@ impl Cells {
     }
 }
 
+/// Ascending steps as a range, if they have no gap. That is the usual case, and it allows vector instructions.
+fn consecutive(steps: &[u32]) -> Option<Range<usize>> {
+    let range = *steps.first()? as usize..*steps.last()? as usize + 1;
+    (range.len() == steps.len()).then_some(range)
+}
+
 fn add_all<A: Accumulator>(cells: &mut [A], steps: &[u32], values: &[f64]) {
-    for (step, value) in steps.iter().zip(values) {
-        cells[*step as usize].add(*value);
+    match consecutive(steps) {
+        Some(steps) => cells[steps].iter_mut().zip(values).for_each(|(cell, value)| cell.add(*value)),
+        None => steps.iter().zip(values).for_each(|(step, value)| cells[*step as usize].add(*value)),
     }
 }
 
