@@ -248,6 +248,10 @@ bench-senders: build ## benchmark each ingestion protocol against remote write 1
 bench-queries: build test-deps ## benchmark dashboard and label queries against VictoriaMetrics
 	$(BENCH) queries $(BENCH_FLAGS)
 
+.PHONY: bench-labels
+bench-labels: build ## check that listing a label over 30 days of series churn takes at most 200 ms
+	$(BENCH) labels $(BENCH_FLAGS)
+
 .PHONY: bench-years
 bench-years: build test-deps ## benchmark queries over a year against VictoriaMetrics
 	$(BENCH) years $(BENCH_FLAGS)

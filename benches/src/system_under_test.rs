@@ -149,12 +149,14 @@ impl SystemUnderTest {
         Ok(())
     }
 
-    /// Makes the replicas of a cluster compute and cache the hashes of their data, as they do every 15
-    /// minutes for replica comparison.
-    pub fn compare_replicas(&self) -> Result<()> {
+    /// Makes a cluster flush its heads, and run all compactions that are due.
+    pub fn compact(&self) -> Result<()> {
         let Self::Saturn(cluster) = self else { return Ok(()) };
-        (0..cluster.size())
-            .try_for_each(|index| cluster.saturnctl(index, &["shard", "ls", "--digest"]).map(drop))
+        for index in 0..cluster.size() {
+            cluster.saturnctl(index, &["flush"])?;
+            cluster.saturnctl(index, &["compact"])?;
+        }
+        Ok(())
     }
 
     /// User and system CPU time of all processes so far, in seconds.

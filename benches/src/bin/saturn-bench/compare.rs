@@ -12,7 +12,8 @@ use clap::Args;
 use saturn_benches::{Fleet, SCRAPE_INTERVAL_MS, SystemUnderTest, describe_machine, median, send_all};
 use saturn_chaos_tests::now_ms;
 
-use crate::queries::{QUERIES, TimeRange, run_query, wait_until_idle};
+use crate::queries::{TimeRange, run_query, wait_until_idle};
+use crate::query_set::QUERIES;
 
 /// Scrapes in one hour, and in one turn of a build.
 const ROUNDS: usize = 240;
@@ -52,7 +53,6 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
         let range = TimeRange { start_ms: end_ms - i64::try_from(ROUNDS)? * SCRAPE_INTERVAL_MS, end_ms };
         println!("| Ingestion | {:.3} |", ingest(&builds, &Fleet::new(options.hosts), range.start_ms).await?);
         for build in &builds {
-            build.compare_replicas()?;
             wait_until_idle(build).await?;
         }
         query(&builds, range, Duration::from_secs(options.seconds)).await?;

@@ -8,10 +8,12 @@ mod churn;
 mod compare;
 mod credentials;
 mod ingest;
+mod labels;
 mod node;
 mod promql;
 mod protocols;
 mod queries;
+mod query_set;
 mod ring;
 mod rules;
 mod soak;
@@ -34,6 +36,8 @@ enum Benchmark {
     Credentials(credentials::Options),
     /// Samples per second, CPU and bytes per sample.
     Ingest(ingest::Options),
+    /// Latency of a label listing over a month of series churn.
+    Labels(labels::Options),
     /// One node with ten million series, compared with one million.
     Node(node::Options),
     /// Speed of PromQL evaluation, compared with Prometheus.
@@ -63,6 +67,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Compare(options) => compare::execute(options),
         Benchmark::Credentials(options) => credentials::execute(options),
         Benchmark::Ingest(options) => ingest::execute(options),
+        Benchmark::Labels(options) => labels::execute(options),
         Benchmark::Node(options) => node::execute(options),
         Benchmark::Promql(options) => promql::execute(options),
         Benchmark::Queries(options) => queries::execute(options),

@@ -16,6 +16,8 @@ use saturn_benches::{
 use saturn_chaos_tests::{Endpoint, now_ms};
 use serde_json::Value;
 
+use crate::query_set::{BenchQuery, QUERIES};
+
 /// Number of samples generated and sent per load.
 const SAMPLES_PER_LOAD: usize = 4_000_000;
 /// Number of steps of a range query, as in a small panel.
@@ -39,55 +41,10 @@ pub(crate) struct Options {
     /// Sizes of the clusters to measure.
     #[arg(long, value_delimiter = ',', num_args = 0.., default_values_t = [1, 3])]
     nodes: Vec<u8>,
-    /// Query before the replicas have compared their data.
-    #[arg(long)]
-    uncompared: bool,
     /// Peers to measure with the same data.
     #[arg(long, value_enum, num_args = 0.., default_values_t = [PeerSystem::VictoriaMetrics])]
     peer: Vec<PeerSystem>,
 }
-
-/// A benchmarked query.
-#[derive(Clone, Copy)]
-pub(crate) enum BenchQuery {
-    /// Range query over the whole time range. `$w` stands for the window that Grafana uses for
-    /// `$__rate_interval`.
-    Range(&'static str),
-    /// Instant query at the end of the time range.
-    Instant(&'static str),
-    /// Listing request: the path, and its parameters other than the time range.
-    List(&'static str, &'static [(&'static str, &'static str)]),
-}
-
-pub(crate) const QUERIES: [(&str, BenchQuery); 10] = [
-    ("`sum by (mode) (rate(cpu))`", BenchQuery::Range("sum by (mode) (rate(node_cpu_seconds_total[$w]))")),
-    (
-        "`histogram_quantile`",
-        BenchQuery::Range(
-            "histogram_quantile(0.9, sum by (le) (rate(http_request_duration_seconds_bucket[$w])))",
-        ),
-    ),
-    (
-        "double group-by, 10 metrics of all hosts",
-        BenchQuery::Range("avg by (__name__, instance) ({__name__=~\"app_metric_.*\"})"),
-    ),
-    (
-        "memory ratio join",
-        BenchQuery::Instant("node_memory_MemAvailable_bytes / on (instance) node_memory_MemTotal_bytes"),
-    ),
-    ("`up == 0`", BenchQuery::Instant("up == 0")),
-    ("one series", BenchQuery::Range("up{instance=\"10.0.0.3:9100\"}")),
-    ("label values of `instance`", BenchQuery::List("/api/v1/label/instance/values", &[])),
-    ("metric names", BenchQuery::List("/api/v1/label/__name__/values", &[])),
-    ("label names", BenchQuery::List("/api/v1/labels", &[])),
-    (
-        "series by regex",
-        BenchQuery::List(
-            "/api/v1/series",
-            &[("match[]", "node_cpu_seconds_total{instance=~\"10.0.0.1.*\",mode=\"idle\"}")],
-        ),
-    ),
-];
 
 /// Time range of the samples.
 #[derive(Clone, Copy)]
@@ -98,8 +55,7 @@ pub(crate) struct TimeRange {
 
 /// Measurements of one query.
 struct QueryMeasurement {
-    cold: Duration,
-    warm: Duration,
+    latency: Duration,
     cpu_seconds: f64,
     items: usize,
 }
@@ -116,26 +72,45 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     }
     println!("{}.", describe_machine());
     println!("{} series, {} h of samples.\n", options.hosts * SERIES_PER_HOST, options.hours);
-    println!("| | {} |", columns.iter().map(|(name, _)| name.as_str()).collect::<Vec<_>>().join(" | "));
-    println!("|---|{}", "---|".repeat(columns.len()));
-    for (row, (what, _)) in QUERIES.iter().enumerate() {
-        let ms = |time: Duration| time.as_secs_f64() * 1000.0;
-        let cells = columns.iter().map(|(_, measurements)| {
-            let QueryMeasurement { cold, warm, cpu_seconds, .. } = &measurements[row];
-            format!("{:.1} ({:.1} CPU, {:.0} cold)", ms(*warm), cpu_seconds * 1000.0, ms(*cold))
-        });
-        println!("| {what} | {} |", cells.collect::<Vec<_>>().join(" | "));
-    }
+    print_table(&columns, options.peer.len());
     compare(&columns)
 }
 
+/// The measurements of one system.
+struct Column {
+    name: String,
+    copies: u64,
+    queries: Vec<QueryMeasurement>,
+}
+
+/// Prints the latencies. The first `peers` columns are peers, and the others also show their ratio to the peer with
+/// as many copies.
+fn print_table(columns: &[Column], peers: usize) {
+    let ratio = |at: usize, row: usize| {
+        let peer = columns[..peers].iter().find(|peer| at >= peers && peer.copies == columns[at].copies)?;
+        Some(columns[at].queries[row].latency.div_duration_f64(peer.queries[row].latency))
+    };
+    let print = |first: &str, cell: &dyn Fn(usize) -> String| {
+        println!("| {first} | {} |", (0..columns.len()).map(cell).collect::<Vec<_>>().join(" | "));
+    };
+    print("Query", &|at| columns[at].name.clone());
+    println!("|---|{}", "---|".repeat(columns.len()));
+    for (row, (what, _)) in QUERIES.iter().enumerate() {
+        print(what, &|at| {
+            let QueryMeasurement { latency, cpu_seconds, .. } = &columns[at].queries[row];
+            let ratio = ratio(at, row).map(|ratio| format!(", {ratio:.2}")).unwrap_or_default();
+            format!("{:.1} ({:.0}){ratio}", latency.as_secs_f64() * 1000.0, cpu_seconds * 1000.0)
+        });
+    }
+    print("Geometric mean of the ratios", &|at| {
+        let product: Option<f64> = (0..QUERIES.len()).map(|row| ratio(at, row)).product();
+        product.map(|product| format!("{:.2}", product.powf(1.0 / QUERIES.len() as f64))).unwrap_or_default()
+    });
+}
+
 /// Fills a system with data, restarts it, and measures all queries.
-async fn measure(
-    mut system: SystemUnderTest,
-    fleet: &Fleet,
-    options: &Options,
-) -> Result<(String, Vec<QueryMeasurement>)> {
-    let name = system.name();
+async fn measure(mut system: SystemUnderTest, fleet: &Fleet, options: &Options) -> Result<Column> {
+    let (name, copies) = (system.name(), system.copies());
     eprintln!("measuring {name}");
     let rounds = options.hours * 3_600_000 / usize::try_from(SCRAPE_INTERVAL_MS)?;
     let start_ms = now_ms() - i64::try_from(rounds)? * SCRAPE_INTERVAL_MS;
@@ -147,22 +122,14 @@ async fn measure(
     let range = TimeRange { start_ms, end_ms: start_ms + i64::try_from(rounds)? * SCRAPE_INTERVAL_MS };
     tokio::time::sleep(FLUSH_WAIT).await;
     system.kill_and_restart().await.with_context(|| name.clone())?;
-    let mut cold = Vec::new();
-    for (what, bench_query) in QUERIES {
-        let outcome = run_query(&system.query_endpoints()[0], bench_query, range, 0).await;
-        cold.push(outcome.with_context(|| format!("{name}: {what}"))?.0);
-    }
-    if !options.uncompared {
-        system.compare_replicas()?;
-    }
     wait_until_idle(&system).await?;
-    let mut measurements = Vec::new();
-    for ((what, bench_query), cold) in QUERIES.into_iter().zip(cold) {
+    let mut queries = Vec::new();
+    for (what, bench_query) in QUERIES {
         let outcome = run_query_repeatedly(&system, bench_query, range, options.times).await;
-        measurements.push(QueryMeasurement { cold, ..outcome.with_context(|| format!("{name}: {what}"))? });
+        queries.push(outcome.with_context(|| format!("{name}: {what}"))?);
     }
     system.stop().await?;
-    Ok((name, measurements))
+    Ok(Column { name, copies, queries })
 }
 
 /// Waits until a system has finished its background work after startup.
@@ -194,12 +161,7 @@ async fn run_query_repeatedly(
         items = count;
     }
     let cpu_seconds = (system.cpu_seconds()? - before) / times as f64;
-    Ok(QueryMeasurement {
-        cold: Duration::ZERO,
-        warm: Duration::from_secs_f64(median(took)),
-        cpu_seconds,
-        items,
-    })
+    Ok(QueryMeasurement { latency: Duration::from_secs_f64(median(took)), cpu_seconds, items })
 }
 
 /// Runs a query once. Returns its latency and the number of items in the result.
@@ -210,7 +172,9 @@ pub(crate) async fn run_query(
     time: usize,
 ) -> Result<(Duration, usize)> {
     let seconds = |ms: i64| (ms as f64 / 1000.0).to_string();
-    let end_ms = range.end_ms - i64::try_from(time)? * 1000;
+    let is_past = matches!(bench_query, BenchQuery::PastList(..));
+    let end_ms = if is_past { range.start_ms.midpoint(range.end_ms) } else { range.end_ms };
+    let end_ms = end_ms - i64::try_from(time)? * 1000;
     let (start, end) = (seconds(range.start_ms), seconds(end_ms));
     let step = (range.end_ms - range.start_ms) / STEPS / 1000;
     let (step, window) = (step.to_string(), format!("{}s", (step + SCRAPE_INTERVAL_MS / 1000).max(60)));
@@ -222,9 +186,11 @@ pub(crate) async fn run_query(
             (path, parameters) = ("/api/v1/query_range", fixed);
         }
         BenchQuery::Instant(text) => {
-            (path, parameters) = ("/api/v1/query", vec![("query", text), ("time", &*end)])
+            (path, parameters) = ("/api/v1/query", vec![("query", text), ("time", &*end), ("nocache", "1")])
         }
-        BenchQuery::List(list, more) => (path, parameters) = (list, more.to_vec()),
+        BenchQuery::List(list, more) | BenchQuery::PastList(list, more) => {
+            (path, parameters) = (list, more.to_vec())
+        }
     }
     if !matches!(bench_query, BenchQuery::Instant(_)) {
         parameters.extend([("start", &*start), ("end", &*end)]);
@@ -240,11 +206,14 @@ pub(crate) async fn run_query(
 }
 
 /// Checks that all systems returned about the same number of items.
-fn compare(columns: &[(String, Vec<QueryMeasurement>)]) -> Result<()> {
-    for (row, (what, _)) in QUERIES.iter().enumerate() {
-        let items: Vec<f64> =
-            columns.iter().map(|(_, measurements)| measurements[row].items as f64).collect();
-        let is_near = |count: &f64| *count > 0.0 && (count - items[0]).abs() <= items[0] * DIFFERENCE_MAX;
+fn compare(columns: &[Column]) -> Result<()> {
+    for (row, (what, query)) in QUERIES.iter().enumerate() {
+        let items: Vec<f64> = columns.iter().map(|column| column.queries[row].items as f64).collect();
+        // VictoriaMetrics computes `rate` differently, so it ranks other series at the top.
+        let is_ranking = matches!(query, BenchQuery::Range(text) if text.starts_with("topk"));
+        let is_near = |count: &f64| {
+            *count > 0.0 && (is_ranking || (count - items[0]).abs() <= items[0] * DIFFERENCE_MAX)
+        };
         ensure!(items.iter().all(is_near), "{what}: the results have {items:?} items");
     }
     Ok(())
