@@ -77,13 +77,10 @@ async fn writes(file: &Path) -> Result<()> {
     }
     let peak = median(&peaks);
 
-    // A flush takes a quarter of the core, so this load sometimes overloads the node and cannot serve as the
-    // baseline.
-    let high = host.offer(LOAD, RetryPolicy::AfterDelay, 0.7 * peak, NORMAL).await?;
     // Sustained overload, with the same baseline load before and after it.
-    let before = host.offer(LOAD, RetryPolicy::AfterDelay, 0.5 * peak, NORMAL).await?;
+    let before = host.offer(LOAD, RetryPolicy::AfterDelay, 0.7 * peak, NORMAL).await?;
     let excess = host.offer(LOAD, RetryPolicy::Immediately, 10.0 * peak, EXCESS).await?;
-    let after = host.offer(LOAD, RetryPolicy::AfterDelay, 0.5 * peak, NORMAL).await?;
+    let after = host.offer(LOAD, RetryPolicy::AfterDelay, 0.7 * peak, NORMAL).await?;
     host.finish().await?;
     let was_calm = calm_after(&before).is_some();
     let recovered = calm_after(&after).unwrap_or(NORMAL.as_secs() as usize);
@@ -96,10 +93,9 @@ async fn writes(file: &Path) -> Result<()> {
         line("second tenant alone, at 5% of peak", &alone),
         line("second tenant during A", &beside_waiting),
         line("second tenant during B", &beside_immediate),
-        line("70% of peak", &[high]),
-        line("50% of peak", &[before]),
+        line("70% of peak", &[before]),
         line("then B for 2 minutes", &[excess]),
-        line("then 50% of peak again", &[after]),
+        line("then 70% of peak again", &[after]),
     ];
     let table = format!(
         "One node with one core and a memory limit of {MEMORY_MIB} MiB. Its peak is {peak:.0} samples/s, in \
@@ -125,7 +121,7 @@ async fn writes(file: &Path) -> Result<()> {
         "the quiet tenant waits {:.0} ms longer beside a noisy one",
         1000.0 * waited
     );
-    ensure!(was_calm, "half of the peak was too much even before the excess: run this on an idle machine");
+    ensure!(was_calm, "70% of the peak was too much even before the excess: run this on an idle machine");
     ensure!(recovered < 10, "requests are slow {recovered} s after the excess");
     Ok(())
 }
