@@ -62,8 +62,8 @@ async fn write_shards<P: Peers>(
     let (reports, mut reported) = mpsc::unbounded_channel();
     // The sender is dropped however this future ends, which signals completion to the tasks.
     let (_completion_guard, completion) = watch::channel(());
-    let request =
-        Arc::new(WriteRequest { shards, labels, reports, completion, span: tracing::Span::current() });
+    let (span, restarted) = (tracing::Span::current(), parking_lot::Mutex::default());
+    let request = Arc::new(WriteRequest { shards, labels, reports, completion, span, restarted });
     submit(core, placement, &request);
     let mut restarts = vec![0; request.shards.len()];
     let mut no_response = "has not responded yet".to_owned();
@@ -101,16 +101,22 @@ async fn write_shards<P: Peers>(
                         && record.epoch > epoch =>
                 {
                     restarts[index] += 1;
+                    request.restarted.lock().push((index, epoch));
                     tracker.restart(index, &record);
                     let requests = vec![Arc::clone(&request)];
                     let batch = CombinedBatch::new(&requests, [(0, index)].into_iter());
                     Arc::new(Delivery { core: Arc::clone(core), requests }).send([(batch, &record)]);
                 }
                 BatchOutcome::Stale(_) => {
+                    core.count_missed(&node);
                     tracker.failed(index, &node, "the shard's record keeps changing".into());
                 }
             }
         }
+    }
+    reported.close();
+    while let Ok(report) = reported.try_recv() {
+        delivery::count_unhandled(core, &request, &report);
     }
     if tracker.state() == QuorumState::Acked {
         return Ok(tracker.rejected_series());

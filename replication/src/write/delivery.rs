@@ -244,7 +244,24 @@ impl<P: Peers> Delivery<P> {
             self.requests.iter().zip(by_request).filter(|(_, batches)| !batches.is_empty())
         {
             // The receiver is dropped once the write has completed.
-            let _ = request.reports.send(ReplicaReport { node: node.clone(), batches });
+            if let Err(late) = request.reports.send(ReplicaReport { node: node.clone(), batches }) {
+                count_unhandled(&self.core, request, &late.0);
+            }
+        }
+    }
+}
+
+/// Processes a report that came too late for its write. A replica that rejected an older record lacks the batch,
+/// unless that was sent again, so it must catch up.
+pub(super) fn count_unhandled<P: Peers>(
+    core: &CoordinatorContext<P>,
+    request: &WriteRequest,
+    report: &ReplicaReport,
+) {
+    for BatchResult { index, epoch, outcome } in &report.batches {
+        if matches!(outcome, BatchOutcome::Stale(_)) && !request.restarted.lock().contains(&(*index, *epoch))
+        {
+            core.count_missed(&report.node);
         }
     }
 }

@@ -17,6 +17,8 @@ pub(crate) struct WriteRequest {
     /// Closes when the write has completed or was abandoned.
     pub(crate) completion: watch::Receiver<()>,
     pub(crate) span: tracing::Span,
+    /// The attempts that were repeated under a newer record: the index of the shard, and the old epoch.
+    pub(super) restarted: parking_lot::Mutex<Vec<(usize, Epoch)>>,
 }
 
 impl WriteRequest {

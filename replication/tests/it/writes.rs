@@ -202,6 +202,19 @@ async fn acknowledgements_of_different_epochs_are_not_added_up() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn replica_that_rejects_the_old_record_after_the_quorum_has_missed_the_write() {
+    let env = TestEnv::new(&NODES, 3);
+    env.write(SERIES, 1, 1.0).await.expect("acked");
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    env.cluster.set_epoch(&["c"], 4);
+    env.cluster.with("c", |replica| replica.delay = Duration::from_millis(100));
+    env.write(SERIES, 2, 1.0).await.expect("acked under the old records");
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!(env.copies(SERIES, 2), [2; SERIES as usize]);
+    assert!(env.coordinator.missed_by(&crate::cluster::id("c")) > 0);
+}
+
+#[tokio::test(start_paused = true)]
 async fn lagging_replica_receives_the_placement() {
     let env = TestEnv::new(&NODES, 3);
     env.cluster.kill("c");
