@@ -5,6 +5,8 @@
 
 use std::fs;
 use std::process::Command;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::{Process, external_binary};
@@ -50,7 +52,13 @@ fn the_commands_of_the_installation_work() -> Result<()> {
         }
         // A human reader would also take a moment here.
         hosts.iter().try_for_each(|host| host.run("systemctl start saturn").map(drop))?;
-        let said = hosts[2].run(check)?;
+        // `doctor` warns about the disk while other tests keep it busy.
+        let deadline = Instant::now() + Duration::from_secs(60);
+        let mut said = hosts[2].run(check)?;
+        while said.contains("slow: fdatasync") && Instant::now() < deadline {
+            sleep(Duration::from_secs(1));
+            said = hosts[2].run(check)?;
+        }
         ensure!(said.contains("All checks passed.") && said.contains("zone-b"), "{said}");
 
         let _prometheus = prometheus(&hosts[0], remote_write)?;
