@@ -8,7 +8,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::{LabelSource, RejectedNewSeries, ShardWrite};
 
-/// What the tasks that deliver a request need of it.
+/// The state of a write request that its delivery tasks share.
 pub(crate) struct WriteRequest {
     pub(crate) shards: Vec<ShardWrite>,
     pub(crate) labels: Arc<dyn LabelSource>,

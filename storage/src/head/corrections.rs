@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use crate::segments::keys::{MINUTE_MS, WINDOW_MS};
 
-/// What to add to the stored checksums, by the first millisecond of the period.
+/// Amounts to add to the stored checksums, keyed by the start of the period in milliseconds.
 #[derive(Debug, Default)]
 pub(crate) struct Corrections {
     pub(crate) minutes: BTreeMap<i64, u64>,
