@@ -308,7 +308,7 @@ impl Config {
         Ok(config)
     }
 
-    /// How many series' fingerprints the node caches: as many as fit into its memory, for a sixteenth of that.
+    /// The size of the fingerprint cache: one entry for each series that fits into the node's memory.
     pub(crate) fn fingerprints_max(&self) -> usize {
         let entries = self.memory_bytes_max.map_or(4 << 20, |bytes| bytes / storage::SERIES_BYTES);
         usize::try_from(entries).unwrap_or(usize::MAX)
