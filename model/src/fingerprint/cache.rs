@@ -26,10 +26,14 @@ const CHUNK_BYTES: usize = 240;
 /// A tenant's entries are copied to drop the unused ones only if those are at least one in this many.
 const UNUSED_SHARE: usize = 16;
 
+/// A full cache grows by at most one part in this many, for tenants that have less than an equal share.
+const RESERVE_SHARE: usize = 8;
+
 /// Bounded fingerprint cache that all requests share.
 ///
 /// A full cache takes no new entries until unused ones are evicted. Clients send their series in cycles, so if
-/// new entries replaced old ones, each would be gone before its next use.
+/// new entries replaced old ones, each would be gone before its next use. The exception is a tenant with less than
+/// an equal share: it can still add entries, and the next eviction takes that space from the largest tenants.
 #[derive(Debug)]
 pub struct FingerprintCache {
     tenants: Mutex<HashMap<TenantId, Arc<TenantFingerprints>>>,
@@ -42,6 +46,30 @@ pub struct FingerprintCache {
 struct Capacity {
     used: AtomicUsize,
     max: usize,
+    tenants: AtomicUsize,
+}
+
+impl Capacity {
+    /// Whether a tenant that has `own` entries can add more.
+    fn admits(&self, own: usize) -> bool {
+        let is_below_share = own * self.tenants.load(Ordering::Relaxed) < self.max;
+        let reserve = if is_below_share { self.max / RESERVE_SHARE } else { 0 };
+        self.used.load(Ordering::Relaxed) < self.max + reserve
+    }
+
+    /// The highest limit per tenant under which tenants of these sizes fit into the cache.
+    fn tenant_max(&self, mut sizes: Vec<usize>) -> usize {
+        sizes.sort_unstable();
+        let mut free = self.max;
+        for (at, size) in sizes.iter().enumerate() {
+            let share = free / (sizes.len() - at);
+            if *size > share {
+                return share;
+            }
+            free -= size;
+        }
+        self.max
+    }
 }
 
 /// One tenant's part of the cache.
@@ -82,14 +110,17 @@ pub struct LabelBytesKey(u128);
 impl FingerprintCache {
     /// Creates a cache for at most about `entries_max` series. Each entry takes about 40 bytes.
     pub fn new(entries_max: usize) -> Self {
-        let capacity = Arc::new(Capacity { used: AtomicUsize::new(0), max: entries_max });
+        let capacity = Arc::new(Capacity { used: 0.into(), max: entries_max, tenants: 0.into() });
         Self { tenants: Mutex::default(), capacity, secret: RandomState::new() }
     }
 
-    /// Drops the entries that were not used since the last call. Blocks.
+    /// Drops the entries that were not used since the last call, and those by which the largest tenants overfill
+    /// the cache. Blocks.
     pub fn evict_unused(&self) {
         let tenants: Vec<_> = self.tenants.lock().values().cloned().collect();
-        tenants.iter().for_each(|tenant| tenant.evict_unused());
+        let max =
+            self.capacity.tenant_max(tenants.iter().map(|tenant| tenant.entries.read().len()).collect());
+        tenants.iter().for_each(|tenant| tenant.evict_unused(max));
         self.tenants
             .lock()
             .retain(|_, tenant| tenant.entries.try_read().is_none_or(|entries| !entries.is_empty()));
@@ -101,6 +132,7 @@ impl FingerprintCache {
         if let Some(known) = tenants.get(tenant).filter(|known| known.limits == *limits) {
             return Arc::clone(known);
         }
+        self.capacity.tenants.fetch_add(1, Ordering::Relaxed);
         let new = Arc::new(TenantFingerprints {
             seed: self.secret.hash_one(tenant.as_str()),
             limits: limits.clone(),
@@ -119,14 +151,14 @@ impl TenantFingerprints {
         RequestFingerprints { tenant: self, cached: self.entries.read(), next: 0, pending: Vec::new() }
     }
 
-    fn evict_unused(&self) {
+    fn evict_unused(&self, max: usize) {
         self.is_evicting.store(true, Ordering::Relaxed);
         let entries = self.entries.read();
-        let used = entries.iter().filter(|(_, entry)| entry.is_used.load(Ordering::Relaxed)).count();
+        let used = entries.iter().filter(|(_, entry)| entry.is_used.load(Ordering::Relaxed)).count().min(max);
         let mut kept = ((entries.len() - used) * UNUSED_SHARE >= entries.len())
             .then(|| InsertionOrderMap::with_capacity(used));
         for (key, entry) in entries.iter().filter(|(_, entry)| entry.is_used.swap(false, Ordering::Relaxed)) {
-            if let Some(kept) = &mut kept {
+            if let Some(kept) = kept.as_mut().filter(|kept| kept.len() < max) {
                 kept.insert(key, Entry { fingerprint: entry.fingerprint, is_used: AtomicBool::new(false) });
             }
         }
@@ -142,6 +174,7 @@ impl TenantFingerprints {
 
 impl Drop for TenantFingerprints {
     fn drop(&mut self) {
+        self.capacity.tenants.fetch_sub(1, Ordering::Relaxed);
         self.capacity.used.fetch_sub(self.entries.get_mut().len(), Ordering::Relaxed);
     }
 }
@@ -170,12 +203,9 @@ impl RequestFingerprints<'_> {
     /// Ends the request and stores its new entries. Without this call, nothing is added to the cache.
     pub fn finish(self) {
         let Self { tenant, cached, pending, .. } = self;
+        let is_admitted = tenant.capacity.admits(cached.len());
         drop(cached);
-        let Capacity { used, max } = &*tenant.capacity;
-        if pending.is_empty()
-            || used.load(Ordering::Relaxed) >= *max
-            || tenant.is_evicting.load(Ordering::Relaxed)
-        {
+        if pending.is_empty() || !is_admitted || tenant.is_evicting.load(Ordering::Relaxed) {
             return;
         }
         let mut entries = tenant.entries.write();
@@ -185,7 +215,7 @@ impl RequestFingerprints<'_> {
             entries
                 .insert(key, Entry { fingerprint: fingerprint.to_bytes(), is_used: AtomicBool::new(true) });
         }
-        used.fetch_add(entries.len() - before, Ordering::Relaxed);
+        tenant.capacity.used.fetch_add(entries.len() - before, Ordering::Relaxed);
     }
 }
 
@@ -286,6 +316,27 @@ mod tests {
         cache.evict_unused();
         put(&cache, &tenant, 100..150);
         assert_eq!((hits(0..100), hits(100..150)), (50, 50));
+    }
+
+    #[test]
+    fn a_tenant_that_fills_the_cache_gives_way_to_others() {
+        let (cache, [large, small]) = (FingerprintCache::new(800), ["large", "small"].map(tenant));
+        // Sends one series per request, and returns the number of hits.
+        let send = |tenant, count: u128| {
+            let hits = get(&cache, tenant, &Vec::from_iter(0..count)).iter().flatten().count();
+            (0..count).for_each(|series| put(&cache, tenant, [series]));
+            assert!(cache.capacity.used.load(Ordering::Relaxed) <= 900);
+            hits
+        };
+        send(&large, 2000);
+        send(&small, 300);
+        assert_eq!((send(&large, 2000), send(&small, 300)), (800, 100));
+        for _ in 0..3 {
+            cache.evict_unused();
+            send(&large, 2000);
+            send(&small, 300);
+        }
+        assert_eq!((send(&large, 2000), send(&small, 300)), (500, 300));
     }
 
     #[test]
