@@ -66,7 +66,7 @@ impl StorageConfig {
             // Samples leave memory with a flush, and idle series only after it.
             flush_interval: default.flush_interval.min(self.series_idle),
             flush_head_bytes_max: at_most(8, default.flush_head_bytes_max),
-            large_head_bytes_max: part(4).unwrap_or(usize::MAX),
+            large_head_bytes_max: part(10).map_or(usize::MAX, |tenth| 3 * tenth),
             block_cache_bytes: at_most(16, default.block_cache_bytes).max(part(32).unwrap_or(0)),
             series_max: self.series_max,
             index_cache_bytes: self.index_cache_bytes,
