@@ -83,7 +83,7 @@ struct RequestLabels {
 impl LabelSource for RequestLabels {
     fn labels(&self, series: u32) -> Labels {
         let (request, range) = (&self.request, self.ranges[series as usize]);
-        let mut pairs = Vec::new();
+        let mut pairs = Vec::with_capacity(16);
         let found = match &self.symbols {
             None => TimeSeries::at(request, range).map(|series| series.labels_into(&mut pairs).is_ok()),
             Some(symbols) => TimeSeries2::at(request, symbols, range)

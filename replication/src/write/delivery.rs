@@ -19,6 +19,7 @@ use crate::metrics::{AppendErrorKind, BackgroundDrop};
 use crate::{AppendRequest, BatchReply, FencedBatch, PeerError, Peers, RejectedNewSeries};
 
 /// One batch on its way to one replica.
+#[derive(Clone)]
 struct PendingBatch {
     combined: Arc<CombinedBatch>,
     epoch: Epoch,
@@ -136,15 +137,19 @@ impl<P: Peers> Delivery<P> {
                 }
                 Err(error) => return self.fail(node, &items, &error),
             };
-            let (mut behind, mut resend, mut done) = (Vec::new(), Vec::new(), Vec::new());
+            let (mut behind, mut unlabelled, mut done) = (Vec::new(), Vec::new(), Vec::new());
             for (item, reply) in items.into_iter().zip(replies) {
                 match reply {
                     BatchReply::Stored { unknown } if !unknown.is_empty() && item.labelled.is_none() => {
-                        match self.with_labels(&item, unknown).await {
-                            Ok(item) => resend.push(item),
-                            Err(reason) => {
-                                item.add_results(&mut done, |_| BatchOutcome::Failed(reason.clone()))
-                            }
+                        let series = item.batch.series_count();
+                        if unknown.is_sorted_by(|a, b| a < b)
+                            && unknown.iter().all(|at| (*at as usize) < series)
+                        {
+                            self.core.metrics.resent_series.inc_by(unknown.len() as u64);
+                            unlabelled.push(PendingBatch { labelled: Some(unknown), ..item });
+                        } else {
+                            let reason = "requested labels of series that are not in the batch";
+                            item.add_results(&mut done, |_| BatchOutcome::Failed(reason.to_owned()));
                         }
                     }
                     BatchReply::Behind if !item.pushed => {
@@ -155,6 +160,7 @@ impl<P: Peers> Delivery<P> {
                 }
             }
             self.report(node, done);
+            let mut resend = self.with_labels(node, unlabelled).await;
             if !behind.is_empty() {
                 let placement = self.core.placement.load();
                 match self.core.peers.push_placement(node, &placement).await {
@@ -198,23 +204,25 @@ impl<P: Peers> Delivery<P> {
         item.add_results(results, |_| outcome.clone());
     }
 
-    /// The part of the batch that the replica needs again, now with labels. It runs in a blocking thread, because
-    /// walking the bytes of a large request takes a while.
-    async fn with_labels(&self, item: &PendingBatch, unknown: Vec<u32>) -> Result<PendingBatch, String> {
-        let series = item.batch.series_count();
-        let ascending = unknown.windows(2).all(|pair| pair[0] < pair[1]);
-        if !ascending || unknown.last().is_some_and(|last| *last as usize >= series) {
-            return Err("requested labels of series that are not in the batch".to_owned());
+    /// Replaces each batch by the part that the replica needs again, now with labels. It runs in a blocking thread,
+    /// because walking the bytes of a large request takes a while.
+    async fn with_labels(&self, node: &NodeId, items: Vec<PendingBatch>) -> Vec<PendingBatch> {
+        if items.is_empty() {
+            return items;
         }
-        self.core.metrics.resent_series.inc_by(unknown.len() as u64);
-        let (combined, requests) = (Arc::clone(&item.combined), self.requests.clone());
-        let PendingBatch { epoch, pushed, .. } = *item;
-        let subset = tokio::task::spawn_blocking(move || {
-            let batch =
-                combined.batch.subset_with_labels(&unknown, |series| combined.labels(&requests, series));
-            PendingBatch { combined, epoch, batch: Arc::new(batch), labelled: Some(unknown), pushed }
+        let (requests, mut labelled) = (self.requests.clone(), items.clone());
+        let reading = tokio::task::spawn_blocking(move || {
+            for item in &mut labelled {
+                item.batch =
+                    item.combined.with_labels(&requests, item.labelled.as_deref().unwrap_or_default());
+            }
+            labelled
         });
-        subset.await.map_err(|error| format!("cannot read the labels that it requested: {error}"))
+        reading.await.unwrap_or_else(|error| {
+            let error = PeerError::Failed(format!("cannot read the labels that it requested: {error}"));
+            self.fail(node, &items, &error);
+            Vec::new()
+        })
     }
 
     fn fail(&self, node: &NodeId, items: &[PendingBatch], error: &PeerError) {

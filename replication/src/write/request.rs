@@ -1,6 +1,6 @@
 //! A write request while its batches are on their way, and the batches that combine several requests.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use saturn_model::{Labels, ShardBatch};
 use saturn_ring::{Epoch, NodeId, ShardRecord};
@@ -68,6 +68,8 @@ pub(crate) struct BatchPart {
 pub(crate) struct CombinedBatch {
     pub(crate) batch: Arc<ShardBatch>,
     pub(crate) parts: Vec<BatchPart>,
+    /// The last result of [`Self::with_labels`] and its argument. Replicas mostly ask for the same series.
+    labelled: parking_lot::Mutex<(Vec<u32>, Weak<ShardBatch>)>,
 }
 
 impl CombinedBatch {
@@ -89,7 +91,7 @@ impl CombinedBatch {
             parts.iter().for_each(|part| all.append(batch_of(part)));
             batch = Arc::new(all);
         }
-        Self { batch, parts }
+        Self { batch, parts, labelled: parking_lot::Mutex::default() }
     }
 
     /// The index of the part that a series belongs to.
@@ -97,8 +99,19 @@ impl CombinedBatch {
         self.parts.partition_point(|part| part.first <= series) - 1
     }
 
+    /// Returns these series of the batch, with their labels. Blocks.
+    pub(crate) fn with_labels(&self, requests: &[Arc<WriteRequest>], series: &[u32]) -> Arc<ShardBatch> {
+        let mut last = self.labelled.lock();
+        if let Some(batch) = last.1.upgrade().filter(|_| last.0 == series) {
+            return batch;
+        }
+        let batch = Arc::new(self.batch.subset_with_labels(series, |series| self.labels(requests, series)));
+        *last = (series.to_vec(), Arc::downgrade(&batch));
+        batch
+    }
+
     /// Looks up the labels of a series in its request.
-    pub(crate) fn labels(&self, requests: &[Arc<WriteRequest>], series: u32) -> Labels {
+    fn labels(&self, requests: &[Arc<WriteRequest>], series: u32) -> Labels {
         let BatchPart { request, index, first } = self.parts[self.part_of(series)];
         let request = &requests[request];
         request.labels.labels(request.shards[index].series[(series - first) as usize])
