@@ -115,7 +115,8 @@ impl Labels {
         if let Some(("", value)) = pairs.first() {
             return Err(InvalidLabels::EmptyName { value: (*value).into() });
         }
-        let mut encoded = String::new();
+        let bytes = pairs.iter().map(|(name, value)| name.len() + value.len() + 2).sum();
+        let mut encoded = String::with_capacity(bytes);
         for (name, value) in pairs.into_iter().filter(|(_, value)| !value.is_empty()) {
             append_label_pair(&mut encoded, name, value);
         }
@@ -172,6 +173,19 @@ impl Labels {
     /// The number of labels.
     pub fn len(&self) -> usize {
         self.iter().count()
+    }
+
+    /// Returns the labels whose name satisfies `keep`.
+    #[must_use]
+    pub fn filter(&self, keep: impl Fn(&str) -> bool) -> Self {
+        if self.iter().all(|(name, _)| keep(name)) {
+            return self.clone();
+        }
+        let mut encoded = String::with_capacity(self.0.len());
+        for (name, value) in self.iter().filter(|(name, _)| keep(name)) {
+            append_label_pair(&mut encoded, name, value);
+        }
+        Self(encoded.into())
     }
 
     /// Returns a builder that is initialized with these labels.

@@ -148,7 +148,7 @@ impl SeriesSource for QuorumSource {
         let Some(parts) = parts.into_iter().collect::<Option<Vec<_>>>() else { return Ok(None) };
         let mut parts = parts.into_iter();
         let Some(mut whole) = parts.next() else { return Ok(None) };
-        let all_fit = parts.all(|pushdown| whole.merge(&pushdown).is_ok());
+        let all_fit = parts.all(|pushdown| whole.merge(pushdown).is_ok());
         Ok(all_fit.then_some(whole))
     }
 }
@@ -288,7 +288,7 @@ impl LocalAggregation {
     /// The groups of all series, or `None` if there are too many.
     fn finish(self) -> Option<PartialAggregate> {
         let mut groups = self.fold.finish();
-        self.others.iter().try_for_each(|other| groups.merge(other)).ok()?;
+        self.others.into_iter().try_for_each(|other| groups.merge(other)).ok()?;
         Some(groups)
     }
 }

@@ -18,7 +18,7 @@ use crate::eval::base::annotator::Annotator;
 use crate::eval::base::block::{Block, Cell, RowMut, SeriesName};
 use crate::eval::base::grid::Grid;
 use crate::eval::base::label_growth::charge_labels;
-use crate::eval::base::names::{BlockBuilder, keep_labels};
+use crate::eval::base::names::BlockBuilder;
 use crate::eval::base::numerics::{KahanSum, Mean, mean, quantile};
 use crate::eval::base::params::SampleValue;
 use crate::eval::base::window::metric_name;
@@ -283,7 +283,7 @@ fn fold_rows<'a, A: Accumulator>(
 fn group_labels(labels: &Labels, grouping: &Grouping) -> Labels {
     match grouping {
         Grouping::By(kept) if kept.is_empty() => Labels::empty(),
-        _ => keep_labels(labels, |name| retains_label(grouping, name)),
+        _ => labels.filter(|name| retains_label(grouping, name)),
     }
 }
 

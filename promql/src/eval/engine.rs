@@ -415,7 +415,7 @@ fn matrix_of(block: &Block, grid: &Grid) -> Value {
         .filter(|(_, row)| !row.is_empty())
         .map(|(name, row)| SeriesColumns { labels: name.labels.clone(), ..samples_of_row(row, grid) });
     let mut matrix: Vec<SeriesColumns> = series.collect();
-    matrix.sort_by(|a, b| a.labels.cmp(&b.labels));
+    matrix.sort_by_cached_key(|series| series.labels.clone());
     Value::Matrix(matrix)
 }
 

@@ -314,7 +314,7 @@ impl Queryable for PushdownSource<'_> {
             }
             // Round-trip through the wire format, as if the partial aggregate came from another node.
             let part = PartialAggregate::from_bytes(&aggregator.finish().to_bytes(), aggregate);
-            if all.merge(&part.expect("groups of this aggregation")).is_err() {
+            if all.merge(part.expect("groups of this aggregation")).is_err() {
                 return Ok(None);
             }
         }

@@ -31,7 +31,8 @@ pub(crate) fn merge_series(responses: Vec<Vec<SeriesColumns>>) -> Vec<SeriesColu
 /// Joins the series of different shards, sorted by labels. A series can be in several shards after the tenant's
 /// number of shards has changed.
 pub(crate) fn join_series(shards: Vec<Vec<SeriesColumns>>) -> Vec<SeriesColumns> {
-    let mut joined: Vec<SeriesColumns> = shards.into_iter().flatten().collect();
+    let mut joined = Vec::with_capacity(shards.iter().map(Vec::len).sum());
+    shards.into_iter().for_each(|mut series| joined.append(&mut series));
     // This moves each series only once, which matters because they are large.
     joined.sort_by_cached_key(|series| series.labels.clone());
     joined.dedup_by(|later, first| {

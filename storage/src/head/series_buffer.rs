@@ -66,7 +66,8 @@ impl SeriesBuffer {
     /// lies there.
     pub(crate) fn touches(&self, start: i64, end: i64) -> bool {
         // Most reads need the newest samples, so check those first; the others are elsewhere in memory.
-        touches(&self.open, start, end)
+        self.last_timestamp().is_some_and(|last| (start..=end).contains(&last))
+            || touches(&self.open, start, end)
             || !self.sealed_within(start, end).is_empty()
             || !self.late_within(start, end).is_empty()
     }

@@ -28,16 +28,7 @@ pub(crate) fn is_metadata(name: &str) -> bool {
 
 /// `labels` without the metric's name, type and unit.
 pub(crate) fn without_metadata(labels: &Labels) -> Labels {
-    keep_labels(labels, |name| !is_metadata(name))
-}
-
-/// The labels whose name satisfies `keep`.
-pub(crate) fn keep_labels(labels: &Labels, mut keep: impl FnMut(&str) -> bool) -> Labels {
-    if labels.iter().all(|(name, _)| keep(name)) {
-        return labels.clone();
-    }
-    Labels::from_pairs(labels.iter().filter(|(name, _)| keep(name)))
-        .expect("a part of a label set is a label set")
+    labels.filter(|name| !is_metadata(name))
 }
 
 /// Merges series with equal labels, at the position of the first. Two series stay separate if only one of

@@ -301,7 +301,11 @@ impl Evaluator<'_> {
 
 /// Converts a row of a block to samples.
 pub(crate) fn samples_of_row(row: Row<'_>, grid: &Grid) -> SeriesColumns {
-    let (timestamps, values) = row.floats().map(|(step, value)| (grid.time(step), value)).unzip();
+    let (timestamps, values) = if !row.has_histograms() && row.present.iter().all(|present| *present) {
+        ((0..row.values.len()).map(|step| grid.time(step)).collect(), row.values.to_vec())
+    } else {
+        row.floats().map(|(step, value)| (grid.time(step), value)).unzip()
+    };
     let mut columns = SeriesColumns { timestamps, values, ..SeriesColumns::default() };
     for (step, histogram) in row.histograms() {
         columns.histograms.push(grid.time(step), Arc::clone(histogram));

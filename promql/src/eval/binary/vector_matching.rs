@@ -15,7 +15,7 @@ use crate::error::EvalError;
 use crate::eval::base::block::{Block, Cell, SeriesName};
 use crate::eval::base::grid::Grid;
 use crate::eval::base::label_growth::charge_growth;
-use crate::eval::base::names::{BlockBuilder, Duplicates, keep_labels, merge_duplicates, without_metadata};
+use crate::eval::base::names::{BlockBuilder, Duplicates, merge_duplicates, without_metadata};
 use crate::eval::base::params::SampleValue;
 use crate::eval::element::{ElementAnnotation, combine};
 use crate::eval::engine::Evaluator;
@@ -279,7 +279,7 @@ fn result_labels(many: &Labels, one: &Labels, matching: &VectorMatching, arithme
     let mut labels = if arithmetic { without_metadata(many) } else { many.clone() };
     let is_listed = |name: &str| matching.labels.iter().any(|label| label == name);
     if matching.cardinality == Cardinality::OneToOne {
-        labels = keep_labels(&labels, |name| is_listed(name) == matching.on);
+        labels = labels.filter(|name| is_listed(name) == matching.on);
     }
     if matching.include.is_empty() {
         return labels;
@@ -295,9 +295,9 @@ fn result_labels(many: &Labels, one: &Labels, matching: &VectorMatching, arithme
 fn signature(labels: &Labels, matching: &VectorMatching) -> Labels {
     let is_listed = |name: &str| matching.labels.iter().any(|label| label == name);
     if matching.on {
-        keep_labels(labels, is_listed)
+        labels.filter(is_listed)
     } else {
-        keep_labels(labels, |name| name != METRIC_NAME && !is_listed(name))
+        labels.filter(|name| name != METRIC_NAME && !is_listed(name))
     }
 }
 

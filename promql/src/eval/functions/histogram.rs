@@ -15,7 +15,7 @@ use crate::eval::base::annotator::{Annotator, for_metric};
 use crate::eval::base::block::{Block, Cell, SeriesName};
 use crate::eval::base::grid::Grid;
 use crate::eval::base::label_growth::charge_labels;
-use crate::eval::base::names::{BlockBuilder, Duplicates, keep_labels};
+use crate::eval::base::names::{BlockBuilder, Duplicates};
 use crate::eval::base::numerics::almost_equal;
 use crate::eval::base::params::SampleValue;
 use crate::eval::base::window::metric_name;
@@ -204,7 +204,7 @@ impl Evaluator<'_> {
                 self.annotations().warn(span, &text);
                 continue;
             };
-            let labels = keep_labels(&name.labels, |name| name != BUCKET_LABEL);
+            let labels = name.labels.filter(|name| name != BUCKET_LABEL);
             let at = index_for(labels, name.drop_name, &mut histograms);
             histograms[at].buckets.push((upper, index));
         }

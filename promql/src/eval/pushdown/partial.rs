@@ -109,15 +109,20 @@ impl PartialAggregate {
         if let Some(known) = self.by_labels.get(self.scratch.as_str()) {
             return Ok(*known);
         }
-        let group = self.groups.len();
-        if (group + 1).saturating_mul(self.steps) > CELLS_MAX {
-            return Err(PushdownUnsupported);
-        }
         let labels = Labels::from_encoded(&self.scratch).expect("a part of a label set is a label set");
         let (cells, seen) = (self.empty.clone(), vec![false; self.steps]);
-        self.groups.push(Group { labels, first: first.clone(), cells, seen });
-        self.by_labels.insert(self.scratch.as_str().into(), group);
-        Ok(group)
+        self.push(Group { labels, first: first.clone(), cells, seen })
+    }
+
+    /// Adds a group with new labels, and returns its index.
+    fn push(&mut self, group: Group) -> Result<usize, PushdownUnsupported> {
+        let at = self.groups.len();
+        if (at + 1).saturating_mul(self.steps) > CELLS_MAX {
+            return Err(PushdownUnsupported);
+        }
+        self.by_labels.insert(group.labels.as_encoded().into(), at);
+        self.groups.push(group);
+        Ok(at)
     }
 
     /// Adds a member's values at the given steps, which must ascend.
@@ -143,13 +148,14 @@ impl PartialAggregate {
     ///
     /// # Panics
     /// If `other` belongs to a different aggregation.
-    pub fn merge(&mut self, other: &Self) -> Result<(), PushdownUnsupported> {
+    pub fn merge(&mut self, other: Self) -> Result<(), PushdownUnsupported> {
         assert_eq!(self.steps, other.steps, "parts of one aggregation have the same steps");
-        for group in &other.groups {
-            self.scratch.clear();
-            self.scratch.push_str(group.labels.as_encoded());
-            let into = self.group_named(&group.first)?;
-            let own = &mut self.groups[into];
+        for group in other.groups {
+            let Some(into) = self.by_labels.get(group.labels.as_encoded()) else {
+                self.push(group)?;
+                continue;
+            };
+            let own = &mut self.groups[*into];
             if group.first < own.first {
                 own.first.clone_from(&group.first);
             }

@@ -121,8 +121,11 @@ impl Posting {
     pub(crate) fn add_within(&self, within: Option<&RoaringBitmap>, set: &mut RoaringBitmap) {
         let Some(within) = within else { return self.add_to(set) };
         match self {
-            Self::Run { first, last } if first == last => {
-                set.extend(within.contains(*first).then_some(*first))
+            // Seeking to a range costs as much as several lookups.
+            Self::Run { first, last } if last - first < 8 => {
+                (*first..=*last).filter(|ordinal| within.contains(*ordinal)).for_each(|ordinal| {
+                    set.insert(ordinal);
+                });
             }
             Self::Run { first, last } => set.extend(within.range(*first..=*last)),
             Self::Few(few) => set.extend(few.iter().copied().filter(|ordinal| within.contains(*ordinal))),
