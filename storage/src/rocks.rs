@@ -5,15 +5,15 @@
 //! block checksums. RocksDB's own WAL holds only rows of the small families; Saturn's WAL (`wal/`) holds the
 //! samples.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompactionStyle, DBCompressionType,
-    DBRecoveryMode, IngestExternalFileOptions, IteratorMode, Options, ReadOptions, SstFileWriter, WriteBatch,
-    WriteOptions,
+    DBRecoveryMode, FlushOptions, IngestExternalFileOptions, IteratorMode, Options, ReadOptions,
+    SstFileWriter, WriteBatch, WriteOptions,
 };
 
 use roaring::RoaringBitmap;
@@ -141,6 +141,7 @@ impl Rocks {
         let cache = Cache::new_lru_cache(options.block_cache_bytes);
         let db = DB::open_cf_descriptors(&database_options(options.open_files_max), path, families(&cache))
             .map_err(|e| opening_error(path, options, e))?;
+        remove_old_options(path);
         let writes = WriteCounter::open(path)?;
         let (data_options, has_failed) = (data_options(&cache), AtomicBool::new(false));
         Ok(Self { db, cache, writes, data_options, path: path.into(), has_failed })
@@ -452,6 +453,16 @@ impl Rocks {
         })
     }
 
+    /// Moves all rows from RocksDB's uncompressed log into table files, and frees the space of removed checksums.
+    pub(crate) fn compact_rows(&self) -> Result<(), StorageError> {
+        let families = [INDEX, META, AUXILIARY, CHECKSUMS].map(|name| self.family(name));
+        self.db
+            .flush_cfs_opt(&families, &FlushOptions::default())
+            .map_err(|e| self.write_error("flush", e))?;
+        self.db.compact_range_cf(self.family(CHECKSUMS), None::<&[u8]>, None::<&[u8]>);
+        Ok(())
+    }
+
     /// Syncs the file that counts the synced writes.
     pub(crate) fn sync_write_counter(&self) {
         self.writes.sync();
@@ -584,6 +595,18 @@ fn families(cache: &Cache) -> Vec<ColumnFamilyDescriptor> {
         ColumnFamilyDescriptor::new(AUXILIARY, rows_options(cache)),
         ColumnFamilyDescriptor::new(META, rows_options(cache)),
     ]
+}
+
+/// RocksDB keeps the options of the previous start in a file that nothing reads.
+fn remove_old_options(path: &Path) {
+    let files = std::fs::read_dir(path).into_iter().flatten().flatten().filter_map(|file| {
+        let number: u64 = file.file_name().to_str()?.strip_prefix("OPTIONS-")?.parse().ok()?;
+        Some((number, file.path()))
+    });
+    let mut files: BTreeMap<u64, PathBuf> = files.collect();
+    files.pop_last();
+    // A file that remains only takes space.
+    files.values().for_each(|file| _ = std::fs::remove_file(file));
 }
 
 fn database_options(open_files_max: i32) -> Options {

@@ -71,6 +71,8 @@ pub(crate) fn update_next(store: &Store) -> Result<bool, StorageError> {
         };
         store.listed_days.lock().insert(day, version);
         if has_changed {
+            // This is the last write about the day, so its rows take their final size.
+            store.rocks.compact_rows()?;
             return Ok(true);
         }
     }
@@ -194,6 +196,13 @@ mod tests {
         }
         engine.flush().expect("flushed");
         engine.maintain(TimestampMs(2 * Span::Day.ms())).expect("compacted");
+        let files = std::fs::read_dir(dir.path().join("rocks")).expect("listed").flatten();
+        let logs = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "log"));
+        assert_eq!(
+            logs.map(|file| file.metadata().expect("exists").len()).sum::<u64>(),
+            0,
+            "rows are compressed"
+        );
         let (store, day) = (engine.store(), Day::of(Window::of(1).expect("in range")));
         let shards =
             || store.rocks.day_row(&DayRows::new(day, ALL_SHARDS, &tenant).pair("pod", "7")).expect("read");
