@@ -83,7 +83,8 @@ impl SystemUnderTest {
         // Under full load a node may log warnings about its disk.
         cluster.tolerate(LogTolerance::Warnings);
         // A node can ingest faster than the default tenant rate limit allows.
-        cluster.saturnctl(0, &["tenant", "set", "--all", "write_rate_max=unlimited"])?;
+        cluster
+            .saturnctl(0, &["tenant", "set", "--all", "write_rate_max=unlimited", "series_max=unlimited"])?;
         Ok(Self::Saturn(cluster))
     }
 
