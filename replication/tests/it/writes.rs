@@ -29,7 +29,8 @@ async fn labels_are_sent_only_to_replicas_that_lack_them() {
     let (writes, labels) = request(SERIES, 1, 1.0);
     env.coordinator.write(writes, labels.clone()).await.expect("acked");
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(labels.lookups.load(Ordering::SeqCst), 3 * SERIES);
+    assert_eq!(env.metric("resent_series_total"), u64::from(3 * SERIES));
+    assert_eq!(labels.lookups.load(Ordering::SeqCst), SERIES, "the replicas share one lookup");
     env.cluster.with("b", |replica| replica.series.clear());
     let (writes, labels) = request(SERIES, 2, 1.0);
     env.coordinator.write(writes, labels.clone()).await.expect("acked");
