@@ -3,7 +3,7 @@
 
 pub(crate) mod tracker;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ impl Outages {
         delays: Arc<IngestDelays>,
     ) -> Self {
         let (file, wait_ms_max) = (config.availability_file.clone(), config.backlog_wait.as_millis() as i64);
-        // A crash can leave the file empty.
+        // A power failure can leave the file empty.
         let unknown = Availability { at: TimestampMs(clock.now_ms() - wait_ms_max), quiet_ms: 0 };
         let saved = std::fs::read(&file).ok().map(|json| serde_json::from_slice(&json).unwrap_or(unknown));
         let tracker = Mutex::new(OutageTracker::new(saved, wait_ms_max));
@@ -125,11 +125,36 @@ impl Outages {
             sleep(OBSERVE_INTERVAL).await;
             let availability = self.tracker.lock().availability(self.now());
             if let Some(availability) = availability {
-                if let Err(error) = tokio::fs::write(&self.file, encode_json(&availability)).await {
+                if let Err(error) = write_availability(&self.file, availability).await {
                     tracing::debug!(%error, "cannot save the time at which the cluster was available");
                 }
                 sleep(SAVE_INTERVAL).await;
             }
         }
+    }
+}
+
+/// Replaces the file in one step. If the process died while it was empty, the next one would assume the longest outage.
+async fn write_availability(file: &Path, availability: Availability) -> std::io::Result<()> {
+    let new = file.with_extension("new");
+    tokio::fs::write(&new, encode_json(&availability)).await?;
+    tokio::fs::rename(new, file).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn saved_availability_is_never_overwritten_in_place() -> std::io::Result<()> {
+        let dir = tempfile::tempdir()?;
+        let (file, at) =
+            (dir.path().join("available"), |ms| Availability { at: TimestampMs(ms), quiet_ms: 0 });
+        write_availability(&file, at(1)).await?;
+        let previous = std::fs::File::open(&file)?;
+        write_availability(&file, at(2)).await?;
+        let time_in = |file| serde_json::from_reader::<_, Availability>(file).map(|saved| saved.at.0);
+        assert_eq!((time_in(previous)?, time_in(std::fs::File::open(&file)?)?), (1, 2));
+        Ok(())
     }
 }
