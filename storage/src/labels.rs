@@ -10,7 +10,7 @@ use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::shard::Shard;
 use crate::rocks::RowSnapshot;
-use crate::segments::day_rows::{self, ALL_SHARDS, DayRows};
+use crate::segments::day_rows::{self, ALL_SHARDS, Day, DayRows};
 use crate::segments::disk_index::{self, DiskSeries};
 use crate::segments::label_lists::ListedDays;
 
@@ -26,12 +26,24 @@ struct MatchedSeries {
 }
 
 impl MatchedSeries {
-    fn find(store: &Store, shard: ShardId, selection: &Selection) -> Result<Option<Self>, StorageError> {
+    /// Omits the days that `is_listed` accepts.
+    fn find(
+        store: &Store,
+        shard: ShardId,
+        selection: &Selection,
+        mut is_listed: impl FnMut(&Shard, Day) -> Result<bool, StorageError>,
+    ) -> Result<Option<Self>, StorageError> {
         let Some(shard) = store.existing_shard(shard) else {
             return Ok(None);
         };
         let (start, end) = (selection.start.0, selection.end.0);
-        let matched = disk_index::matching(store, &shard, selection)?;
+        let mut listed = BTreeSet::new();
+        let matched = disk_index::matching_except(store, &shard, selection, |day| {
+            Ok(is_listed(&shard, day)? && listed.insert(day))
+        })?;
+        if matched.is_empty() {
+            return Ok(None);
+        }
         let now = store.options.clock.now_ms();
         let ordinals = {
             let head = shard.head.lock();
@@ -41,7 +53,8 @@ impl MatchedSeries {
                 head.present(&matched, start, end)
             }
         };
-        let days = disk_index::disk_series(&shard, start, end);
+        let mut days = disk_index::disk_series(&shard, start, end);
+        days.retain(|on_disk| !listed.contains(&on_disk.day));
         Ok((!ordinals.is_empty()).then_some(Self { shard, ordinals, days }))
     }
 }
@@ -105,19 +118,24 @@ impl<'a> DiskRows<'a> {
         Self { store, selection, listed: ListedDays::default() }
     }
 
-    /// Passes a shard's own rows to `read`, except for the days that [`DiskRows::read_listed`] will cover.
+    /// Finds a shard's series, except in the days that [`DiskRows::read_listed`] will cover.
+    fn find_unlisted(&mut self, shard: ShardId) -> Result<Option<MatchedSeries>, StorageError> {
+        let Self { store, selection, listed } = self;
+        MatchedSeries::find(store, shard, selection, |shard, day| {
+            listed.include(store, (shard, day), selection)
+        })
+    }
+
+    /// Passes a shard's own rows to `read`.
     fn read_shard(
-        &mut self,
+        &self,
         MatchedSeries { shard, ordinals, days }: &MatchedSeries,
         mut read: impl FnMut(WantedRows<'_>) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        for DiskSeries { day, .. } in days {
-            if !self.listed.include(self.store, (shard, *day), self.selection)? {
-                let rows = DayRows::new(*day, shard.id, &self.selection.tenant);
-                read(WantedRows { store: self.store, snapshot: None, rows, wanted: ordinals })?;
-            }
-        }
-        Ok(())
+        days.iter().try_for_each(|DiskSeries { day, .. }| {
+            let rows = DayRows::new(*day, shard.id, &self.selection.tenant);
+            read(WantedRows { store: self.store, snapshot: None, rows, wanted: ordinals })
+        })
     }
 
     /// Passes the label lists to `read`.
@@ -139,7 +157,7 @@ pub(crate) fn series(
     selection: &Selection,
     limit: usize,
 ) -> Result<LimitedList<Labels>, StorageError> {
-    let Some(matched_series) = MatchedSeries::find(store, shard, selection)? else {
+    let Some(matched_series) = MatchedSeries::find(store, shard, selection, |_, _| Ok(false))? else {
         return Ok(LimitedList::empty());
     };
     // A series that was evicted and came back has several ordinals, so a few more than the limit may be
@@ -174,7 +192,7 @@ pub(crate) fn label_names(
         if open.is_empty() && is_in_memory(store, *shard, selection) {
             continue;
         }
-        let Some(matched) = MatchedSeries::find(store, *shard, selection)? else { continue };
+        let Some(matched) = on_disk.find_unlisted(*shard)? else { continue };
         let MatchedSeries { shard, ordinals, .. } = &matched;
         let index = shard.index.read();
         match index.tenant(&selection.tenant) {
@@ -209,7 +227,7 @@ pub(crate) fn label_values(
         if open.is_empty() && is_in_memory(store, *shard, selection) {
             continue;
         }
-        let Some(matched) = MatchedSeries::find(store, *shard, selection)? else { continue };
+        let Some(matched) = on_disk.find_unlisted(*shard)? else { continue };
         let MatchedSeries { shard, ordinals, .. } = &matched;
         if let Some(tenant) = shard.index.read().tenant(&selection.tenant) {
             tenant.move_values(ordinals, &mut open, &mut values);

@@ -50,11 +50,23 @@ pub(crate) fn matching(
     shard: &Shard,
     selection: &Selection,
 ) -> Result<RoaringBitmap, StorageError> {
+    matching_except(store, shard, selection, |_| Ok(false))
+}
+
+/// Like [`matching`], but does not read the rows of the days that `is_skipped` accepts.
+pub(crate) fn matching_except(
+    store: &Store,
+    shard: &Shard,
+    selection: &Selection,
+    mut is_skipped: impl FnMut(Day) -> Result<bool, StorageError>,
+) -> Result<RoaringBitmap, StorageError> {
     // The order matters: a series that is evicted in between is found twice, and one that was evicted before
     // is found through its rows.
     let mut found = Index::matching(&shard.index, &selection.tenant, &selection.matchers)?;
     for on_disk in disk_series(shard, selection.start.0, selection.end.0) {
-        found |= on_disk.matching(store, shard.id, &selection.tenant, &selection.matchers)?;
+        if !is_skipped(on_disk.day)? {
+            found |= on_disk.matching(store, shard.id, &selection.tenant, &selection.matchers)?;
+        }
     }
     Ok(found)
 }
