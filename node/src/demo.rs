@@ -134,14 +134,17 @@ fn plan(dir: &Path, http_port: u16) -> anyhow::Result<(SocketAddr, Vec<NodeConfi
     let mut taken = Vec::new();
     let mut port = |wanted: u16| free_port(wanted, &mut taken);
     let address = port(http_port)?;
+    // Demos that start together would find the same ports free, so each searches behind its own HTTP port.
+    let (grpc_port, gossip_port) =
+        if http_port == 9090 { (9095, 7946) } else { (http_port + NODES + 1, http_port + 2 * NODES + 1) };
     let mut configs = Vec::new();
     for i in 1..=NODES {
         configs.push(NodeConfig {
             id: format!("demo-{i}"),
             zone: format!("zone-{}", char::from(b'a' + u8::try_from(i - 1).expect("few nodes"))),
             http: port(http_port + i)?,
-            grpc: port(9095 + i - 1)?,
-            gossip: port(7946 + i - 1)?,
+            grpc: port(grpc_port + i - 1)?,
+            gossip: port(gossip_port + i - 1)?,
             data_dir: dir.join(format!("demo-{i}")),
             log: dir.join(format!("demo-{i}.log")),
         });
@@ -250,5 +253,15 @@ mod tests {
              Without a subcommand, `saturn` runs a node. [Settings](settings.md) lists its flags.\n\n\
              ## saturn demo\n\n```text\n{help}```\n"
         ));
+    }
+
+    #[test]
+    fn demos_with_different_http_ports_plan_different_ports() {
+        let ports = |http_port| {
+            let (_, nodes) = super::plan("demo".as_ref(), http_port).expect("free ports");
+            nodes.into_iter().flat_map(|node| [node.http, node.grpc, node.gossip]).collect::<Vec<_>>()
+        };
+        let (first, second) = (ports(31_000), ports(31_500));
+        assert!(first.iter().all(|port| !second.contains(port)), "{first:?} {second:?}");
     }
 }
