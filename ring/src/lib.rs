@@ -4,6 +4,8 @@
 //! - [`Membership`]: tracks live members by gossip in encrypted packets ([`KeyRing`], [`DropReason`]).
 //! - [`Placement`], [`ShardRecord`], [`fence`]: the owners of shards, and the check that rejects requests
 //!   with an outdated epoch.
+//! - [`fill_cells`]: groups the nodes into cells, which hold the same shards.
+//! - [`PlacementUpdate`], [`SettingsLog`]: a placement with only the tenants and keys that have changed.
 //! - [`ClusterMeta`], [`ShardMeta`]: the replicated state of the cluster and of each shard.
 //! - [`Placement::plan`], [`RebalanceAction`]: the moves that a changed member list requires, and their
 //!   scheduling.
@@ -39,16 +41,19 @@ pub use gossip::encryption::{
 pub use gossip::member::{DurablePosition, Liveness, Member, MemberState};
 pub use gossip::membership::Membership;
 pub use ids::{ClusterId, Epoch, Generation, InvalidName, NodeId, Zone};
+pub use ownership::cells::{CellError, count_cells, fill_cells};
 pub use ownership::placement::{MemberStatus, Placement, PlacementError, PlacementMember};
 pub use ownership::plan::PlannedMove;
 pub use ownership::rebalance::RebalanceAction;
 pub use ownership::recovery::{RecoveryPlan, Survivor};
 pub use ownership::shuffle_sharding::{ShuffleShard, ShuffleShardSize};
+pub use ownership::update::PlacementUpdate;
 pub use reconciler::{GroupObservation, RaftReconciler, ReconcileAction, should_bootstrap_group};
 pub use records::api_keys::{AccessScope, ApiKey, ApiKeys, Grant, KeyChange, KeyError, SecretDigest};
 pub use records::archive_index::{ArchiveCatalogue, ArchiveDeletion, ArchiveIndex, ArchivedObject};
 pub use records::cluster_meta::{
-    ClusterChange, ClusterCommand, ClusterMeta, MemberChange, MemberError, REPLICATION_FACTORS,
+    ClusterChange, ClusterCommand, ClusterMeta, LARGE_CLUSTER_VERSION, MemberChange, MemberError,
+    REPLICATION_FACTORS,
 };
 pub use records::moves::{CleanupStep, IncomingMove, IncomingMoveStep, ReplicaCleanup};
 pub use records::record::{
@@ -57,6 +62,7 @@ pub use records::record::{
 };
 pub use records::record_step::RecordStep;
 pub use records::repair::{ComparisonOutcome, RepairRound};
+pub use records::settings_log::{SettingsLog, SettingsRow};
 pub use records::shard_meta::{RecordChange, SealedWindow, ShardCommand, ShardMeta};
 pub use records::tenant_controls::TenantControl;
 pub use records::tenant_settings::{

@@ -4,11 +4,12 @@
 pub(crate) mod api_keys;
 pub(crate) mod archive_index;
 pub(crate) mod cluster_meta;
-mod json_only;
+pub(crate) mod json_only;
 pub(crate) mod moves;
 pub(crate) mod record;
 pub(crate) mod record_step;
 pub(crate) mod repair;
+pub(crate) mod settings_log;
 pub(crate) mod shard_meta;
 pub(crate) mod tenant_controls;
 pub(crate) mod tenant_settings;

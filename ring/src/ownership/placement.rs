@@ -1,9 +1,8 @@
 //! The placement: for every shard, the nodes that hold it and the epoch of that decision.
 //!
 //! [`Placement::form`] is a pure function of the member list (in any order), the number of shards and the
-//! replication factor. Each zone has a consistent hash ring. A shard walks the ring of each of its zones and
-//! takes the first nodes that have room. Room is limited to the zone's fair share, rounded up, because a plain
-//! ring spreads a few dozen shards unevenly.
+//! replication factor. One consistent hash ring assigns each shard to a cell (`cells.rs`), whose nodes take it.
+//! Each zone has another ring, which fills the slots that remain. Without cells, these are all slots.
 //!
 //! A formed placement has `replication_factor` slots for every shard, each on another node, and spreads them: with at
 //! least `replication_factor` zones no zone fills two of them, and with fewer every zone fills one. While the
@@ -12,20 +11,19 @@
 //! A placement is this node's knowledge, record by record. A record may name a node that is not in the member
 //! list, because the two arrive separately.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{BuildHasher, Hash, Hasher};
 use std::sync::Arc;
 
-use consistent_hash_ring::{Ring, RingBuilder};
 use saturn_model::ShardId;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::hash_ring::{BoundedRing, DEFAULT_WEIGHT, RING_SEED};
 use crate::records::record::SLOTS_MAX;
-use crate::{ApiKeys, ClusterId, Epoch, Generation, Member, NodeId, ShardRecord, TenantConfigs, Zone};
-
-/// Number of virtual nodes that each node has on its zone's ring.
-const VNODES: usize = 256;
+use crate::{
+    ApiKeys, ClusterId, Epoch, Generation, Member, NodeId, SettingsLog, ShardRecord, TenantConfigs, Zone,
+};
 
 /// A node that takes part in the placement.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -47,6 +45,9 @@ pub struct PlacementMember {
     #[serde(default)]
     #[serde(rename = "stands_for")]
     pub replaces: Option<NodeId>,
+    /// The number of the node's cell, from 1, since metadata version 10.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "crate::records::json_only")]
+    pub cell: Option<u16>,
 }
 
 /// The status of a member, as set by the operator.
@@ -66,7 +67,7 @@ fn default_weight() -> u32 {
 
 impl PlacementMember {
     /// The default weight.
-    pub const WEIGHT: u32 = 100;
+    pub const WEIGHT: u32 = DEFAULT_WEIGHT;
 
     /// Returns whether the member should hold any shards.
     pub fn holds_shards(&self) -> bool {
@@ -75,7 +76,15 @@ impl PlacementMember {
 
     /// Creates an active member with the default weight.
     pub fn new(id: NodeId, generation: Generation, zone: Zone) -> Self {
-        Self { id, generation, zone, weight: Self::WEIGHT, standing: MemberStatus::Active, replaces: None }
+        Self {
+            id,
+            generation,
+            zone,
+            weight: Self::WEIGHT,
+            standing: MemberStatus::Active,
+            replaces: None,
+            cell: None,
+        }
     }
 }
 
@@ -98,6 +107,9 @@ pub struct Placement {
     /// The API keys, from the same version.
     #[serde(default, with = "shared")]
     pub keys: Arc<ApiKeys>,
+    /// The tenants and keys that recent versions changed.
+    #[serde(skip)]
+    pub settings_log: SettingsLog,
 }
 
 /// Serde adapter that serialises an `Arc<T>` as a `T`.
@@ -174,16 +186,23 @@ impl Placement {
         if active.len() < usize::from(replication_factor) {
             return Err(PlacementError::TooFewNodes { nodes: active.len(), replication_factor });
         }
-        let mut zones = zone_rings(&active);
-        let counts: Vec<Vec<usize>> =
-            (0..shards).map(|_| allocate_zone_slots(&mut zones, replication_factor)).collect();
-        let shards = (0..shards).zip(&counts).map(|(shard, counts)| {
-            let slots = zones.iter_mut().zip(counts).flat_map(|(zone, count)| zone.pick_nodes(shard, *count));
-            ShardRecord::stable(Epoch::FIRST, slots.collect())
-        });
-        let shards = shards.collect();
-        let (tenants, keys) = (Arc::default(), Arc::default());
-        Ok(Self { cluster, version: 1, replication_factor, members, shards, tenants, keys })
+        let mut zones = zone_rings(&active, shards);
+        let shards_by_cell = shards_by_cell(&active, shards, replication_factor);
+        if zones.len() > usize::from(replication_factor) {
+            place_on_cells_of_any_zones(&mut zones, &shards_by_cell, replication_factor);
+            allocate_zone_slots(&mut zones, replication_factor);
+            if !shards_by_cell.is_empty() {
+                relieve_overloaded_zones(&mut zones);
+            }
+        } else {
+            allocate_zone_slots(&mut zones, replication_factor);
+            zones.iter_mut().for_each(|zone| zone.place_on_cells(&shards_by_cell));
+        }
+        let mut slots = vec![Vec::new(); usize::from(shards)];
+        zones.into_iter().for_each(|zone| zone.fill_slots(&mut slots));
+        let shards = slots.into_iter().map(|slots| ShardRecord::stable(Epoch::FIRST, slots)).collect();
+        let (tenants, keys, settings_log) = Default::default();
+        Ok(Self { cluster, version: 1, replication_factor, members, shards, tenants, keys, settings_log })
     }
 
     /// The record of one shard.
@@ -247,132 +266,164 @@ fn check_record(record: &ShardRecord) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// One zone while a placement is being formed.
-struct ZoneRing {
-    nodes: Vec<NodeId>,
-    weights: Vec<usize>,
-    ring: Ring<RingNode, StableHasher>,
-    /// Slots that the zone has to fill over all shards.
-    slots: usize,
-    /// Slots that each node fills already.
-    load: Vec<usize>,
+/// Assigns the shards to the cells of `holders`.
+fn shards_by_cell(
+    holders: &[&PlacementMember],
+    shards: u16,
+    replication_factor: u8,
+) -> BTreeMap<u16, Vec<usize>> {
+    // All nodes of a cell hold its shards, so the smallest one decides. A missing node does not change that.
+    let mut weights: BTreeMap<u16, u32> = BTreeMap::new();
+    for (cell, weight) in holders.iter().filter_map(|member| Some((member.cell?, member.weight))) {
+        weights.entry(cell).and_modify(|least| *least = weight.min(*least)).or_insert(weight);
+    }
+    if weights.is_empty() || replication_factor == 1 {
+        return BTreeMap::new();
+    }
+    let mut ring = BoundedRing::new(weights.iter().map(|(cell, weight)| (format!("cell {cell}"), *weight)));
+    ring.slots = usize::from(shards);
+    let mut assigned = vec![Vec::new(); weights.len()];
+    for shard in 0..shards {
+        let mut chosen = Vec::new();
+        ring.pick(shard, 1, &mut chosen);
+        assigned[chosen[0]].push(usize::from(shard));
+    }
+    weights.into_keys().zip(assigned).collect()
 }
 
-fn zone_rings(members: &[&PlacementMember]) -> Vec<ZoneRing> {
+/// One zone while a placement is being formed.
+struct ZoneRing<'a> {
+    nodes: Vec<&'a PlacementMember>,
+    ring: BoundedRing,
+    /// The number of slots that the zone fills in each shard.
+    counts: Vec<usize>,
+    /// The nodes that fill them so far.
+    chosen: Vec<Vec<usize>>,
+}
+
+fn zone_rings<'a>(members: &[&'a PlacementMember], shards: u16) -> Vec<ZoneRing<'a>> {
     let mut zones: BTreeMap<&Zone, Vec<&PlacementMember>> = BTreeMap::new();
     for member in members {
         zones.entry(&member.zone).or_default().push(member);
     }
-    let rings = zones.into_values().map(|members| {
-        let mut builder = RingBuilder::new(StableHasher::default()).vnodes(VNODES);
-        for (index, member) in members.iter().enumerate() {
-            let point = RingNode::new(member.replaces.as_ref().unwrap_or(&member.id), index);
-            let vnodes = VNODES * member.weight as usize / PlacementMember::WEIGHT as usize;
-            builder = builder.weighted_node(point, vnodes.max(1));
-        }
-        ZoneRing {
-            nodes: members.iter().map(|member| member.id.clone()).collect(),
-            weights: members.iter().map(|member| member.weight as usize).collect(),
-            ring: builder.build(),
-            slots: 0,
-            load: vec![0; members.len()],
-        }
+    let rings = zones.into_values().map(|nodes| {
+        let owners =
+            nodes.iter().map(|node| (node.replaces.as_ref().unwrap_or(&node.id).as_str(), node.weight));
+        let (counts, chosen) = (vec![0; shards.into()], vec![Vec::new(); shards.into()]);
+        ZoneRing { ring: BoundedRing::new(owners), nodes, counts, chosen }
     });
     rings.collect()
 }
 
-/// Returns how many slots of the next shard each zone fills. Zones with the fewest slots per node go first.
-/// No zone gets a second slot before every zone has its first.
-fn allocate_zone_slots(zones: &mut [ZoneRing], replication_factor: u8) -> Vec<usize> {
-    let mut counts = vec![0; zones.len()];
-    for _ in 0..replication_factor {
-        let with_room = (0..zones.len()).filter(|i| counts[*i] < zones[*i].nodes.len());
-        let chosen = with_room.min_by(|a, b| {
-            let (x, y) = (&zones[*a], &zones[*b]);
-            // slots / nodes, without the division
-            let by_load = (x.slots * y.nodes.len()).cmp(&(y.slots * x.nodes.len()));
-            counts[*a].cmp(&counts[*b]).then(by_load)
-        });
-        let chosen = chosen.expect("there are at least as many nodes as replicas");
-        counts[chosen] += 1;
-        zones[chosen].slots += 1;
-    }
-    counts
-}
-
-impl ZoneRing {
-    /// Chooses `count` nodes for `shard`: in the ring's order those below the fair share, then those
-    /// that reach it at most when it is rounded up, then the least loaded.
-    fn pick_nodes(&mut self, shard: u16, count: usize) -> Vec<NodeId> {
-        let weight: usize = self.weights.iter().sum();
-        let shares: Vec<usize> = self.weights.iter().map(|own| self.slots * own).collect();
-        let mut candidates: Vec<usize> =
-            self.ring.replicas(u64::from(shard)).map(|point| point.index).take(self.nodes.len()).collect();
-        // Two nodes have the same ring position if a replaced node holds shards again. The ring then yields
-        // only one of them.
-        let missing_from_ring = (0..self.nodes.len()).filter(|index| !candidates.contains(index));
-        candidates.extend(missing_from_ring.collect::<Vec<_>>());
-        let mut chosen: Vec<usize> = Vec::with_capacity(count);
-        while chosen.len() < count {
-            let free = || candidates.iter().copied().filter(|index| !chosen.contains(index));
-            let index = free()
-                .find(|index| self.load[*index] < shares[*index] / weight)
-                .or_else(|| free().find(|index| self.load[*index] < shares[*index].div_ceil(weight)))
-                .or_else(|| free().min_by_key(|index| self.load[*index]))
-                .expect("a zone is asked for at most as many nodes as it has");
-            self.load[index] += 1;
-            chosen.push(index);
+/// Gives the remaining slots of all shards to zones. Zones with the fewest slots per node go first. No zone gets
+/// a second slot of a shard before every zone has its first.
+fn allocate_zone_slots(zones: &mut [ZoneRing<'_>], replication_factor: u8) {
+    for shard in 0..zones[0].counts.len() {
+        for _ in zones.iter().map(|zone| zone.counts[shard]).sum()..usize::from(replication_factor) {
+            let with_room = zones.iter_mut().filter(|zone| zone.counts[shard] < zone.nodes.len());
+            let chosen = with_room.min_by(|x, y| {
+                // slots / nodes, without the division
+                let by_load = (x.ring.slots * y.nodes.len()).cmp(&(y.ring.slots * x.nodes.len()));
+                x.counts[shard].cmp(&y.counts[shard]).then(by_load)
+            });
+            let chosen = chosen.expect("there are at least as many nodes as replicas");
+            chosen.counts[shard] += 1;
+            chosen.ring.slots += 1;
         }
-        chosen.into_iter().map(|index| self.nodes[index].clone()).collect()
     }
 }
 
-/// A node on the hash ring. Its token is derived from the node id, so that the placement does not depend on
-/// how Rust hashes strings.
-#[derive(Clone, PartialEq, Eq)]
-struct RingNode {
-    token: u64,
-    index: usize,
+/// Returns the shards that a node takes of those of its cell, up to its share, which is given rounded down and
+/// up. `remainder` counts how many nodes can round up without leaving another one below its share.
+fn take_share(
+    of_cell: Option<&Vec<usize>>,
+    open_slots: impl Fn(usize) -> usize,
+    (least, most): (usize, usize),
+    remainder: &mut usize,
+) -> Vec<usize> {
+    let mut shards: Vec<usize> =
+        of_cell.into_iter().flatten().copied().filter(|shard| open_slots(*shard) > 0).collect();
+    // A node outside the cell can fill only one slot of a shard, so open slots must not pile up.
+    shards.sort_by_key(|shard| Reverse(open_slots(*shard)));
+    shards.truncate(most.min(least + *remainder));
+    *remainder -= shards.len().saturating_sub(least);
+    shards
 }
 
-impl RingNode {
-    fn new(id: &NodeId, index: usize) -> Self {
-        Self { token: xxh3_64_with_seed(id.as_str().as_bytes(), RING_SEED), index }
+/// Gives each node shards of its cell if there are more zones than replicas. The cells then decide the zones.
+fn place_on_cells_of_any_zones(
+    zones: &mut [ZoneRing<'_>],
+    shards_by_cell: &BTreeMap<u16, Vec<usize>>,
+    replication_factor: u8,
+) {
+    let mut open_slots = vec![usize::from(replication_factor); zones[0].counts.len()];
+    let (slots, nodes): (usize, usize) =
+        (open_slots.iter().sum(), zones.iter().map(|zone| zone.nodes.len()).sum());
+    let share = |zone: &ZoneRing<'_>, node| zone.ring.share_of(slots * zone.nodes.len(), nodes, node);
+    let rounded_down = zones.iter().flat_map(|zone| (0..zone.nodes.len()).map(|node| share(zone, node).0));
+    let mut remainder = slots - rounded_down.sum::<usize>();
+    for zone in zones {
+        for node in 0..zone.nodes.len() {
+            let of_cell = zone.nodes[node].cell.and_then(|cell| shards_by_cell.get(&cell));
+            let open = |shard: usize| if zone.counts[shard] == 0 { open_slots[shard] } else { 0 };
+            for shard in take_share(of_cell, open, share(zone, node), &mut remainder) {
+                (zone.counts[shard], open_slots[shard]) = (1, open_slots[shard] - 1);
+                zone.ring.slots += 1;
+                zone.assign(shard, node);
+            }
+        }
     }
 }
 
-impl Hash for RingNode {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        state.write_u64(self.token);
+/// Moves slots out of zones that have more than their share. They get these if the other zones already have a
+/// replica of each shard that its cell left incomplete.
+fn relieve_overloaded_zones(zones: &mut [ZoneRing<'_>]) {
+    let slots: usize = zones.iter().map(|zone| zone.ring.slots).sum();
+    let per_node = slots.div_ceil(zones.iter().map(|zone| zone.nodes.len()).sum());
+    for from in 0..zones.len() {
+        for shard in 0..zones[from].counts.len() {
+            if zones[from].counts[shard] == 0 || zones[from].ring.slots <= per_node * zones[from].nodes.len()
+            {
+                continue;
+            }
+            let (from_slots, from_nodes) = (zones[from].ring.slots, zones[from].nodes.len());
+            let is_lighter =
+                |to: &&mut ZoneRing<'_>| (to.ring.slots + 1) * from_nodes < from_slots * to.nodes.len();
+            let targets = zones.iter_mut().filter(|to| to.counts[shard] == 0).filter(is_lighter);
+            let Some(to) = targets.min_by_key(|to| to.ring.slots / to.nodes.len()) else { continue };
+            (to.counts[shard], to.ring.slots) = (1, to.ring.slots + 1);
+            let from = &mut zones[from];
+            (from.counts[shard], from.ring.slots) = (0, from.ring.slots - 1);
+            from.chosen[shard].drain(..).for_each(|node| from.ring.load[node] -= 1);
+        }
     }
 }
 
-/// Part of the placement's definition: with another seed shards go elsewhere.
-const RING_SEED: u64 = 0x5361_7475_726e_2052; // "Saturn R"
-
-/// XXH3 over little-endian numbers: the same on every machine and in every release.
-#[derive(Clone, Default)]
-struct StableHasher(u64);
-
-impl BuildHasher for StableHasher {
-    type Hasher = Self;
-
-    fn build_hasher(&self) -> Self {
-        Self(RING_SEED)
-    }
-}
-
-impl Hasher for StableHasher {
-    fn write(&mut self, bytes: &[u8]) {
-        self.0 = xxh3_64_with_seed(bytes, self.0);
+impl ZoneRing<'_> {
+    fn assign(&mut self, shard: usize, node: usize) {
+        self.chosen[shard].push(node);
+        self.ring.load[node] += 1;
     }
 
-    fn write_u64(&mut self, number: u64) {
-        self.write(&number.to_le_bytes());
+    /// Gives each node shards of its cell, once the zone's slots are allocated.
+    fn place_on_cells(&mut self, shards_by_cell: &BTreeMap<u16, Vec<usize>>) {
+        let nodes = 0..self.nodes.len();
+        let mut remainder =
+            self.ring.slots - nodes.clone().map(|node| self.ring.share(node).0).sum::<usize>();
+        for node in nodes {
+            let of_cell = self.nodes[node].cell.and_then(|cell| shards_by_cell.get(&cell));
+            let open = |shard: usize| self.counts[shard] - self.chosen[shard].len();
+            let taken = take_share(of_cell, open, self.ring.share(node), &mut remainder);
+            taken.into_iter().for_each(|shard| self.assign(shard, node));
+        }
     }
 
-    fn finish(&self) -> u64 {
-        self.0
+    /// Lets the ring fill the zone's remaining slots, and adds the zone's nodes to the slots of all shards.
+    fn fill_slots(mut self, slots: &mut [Vec<NodeId>]) {
+        for ((shard, mut chosen), slots) in (0_u16..).zip(self.chosen).zip(slots) {
+            self.ring.pick(shard, self.counts[usize::from(shard)], &mut chosen);
+            slots.extend(chosen.into_iter().map(|index| self.nodes[index].id.clone()));
+        }
     }
 }
 

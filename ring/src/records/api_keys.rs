@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use imbl::OrdMap;
 use saturn_model::TenantId;
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +13,9 @@ use super::tenant_settings::TenantSetting;
 use crate::records::tenants::TenantChanges;
 
 /// Maximum number of keys: every node holds all of them.
-const KEYS_MAX: usize = 10_000;
+pub(crate) const KEYS_MAX: usize = 250_000;
+/// The maximum before metadata version 10, in which each change sends all keys.
+pub(crate) const FORMER_KEYS_MAX: usize = 10_000;
 
 /// SHA-256 of a secret.
 pub type SecretDigest = [u8; 32];
@@ -111,8 +114,8 @@ impl ApiKey {
     }
 }
 
-/// All keys by their ids.
-pub type ApiKeys = BTreeMap<String, ApiKey>;
+/// All keys by their ids. Clones share the keys that have not changed.
+pub type ApiKeys = OrdMap<String, ApiKey>;
 
 /// A change of one API key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -139,20 +142,25 @@ pub enum KeyError {
     #[error("API key {0} not found; it may have been revoked")]
     NoSuchKey(String),
     /// The cluster has the maximum number of keys.
-    #[error("the cluster has reached the limit of {KEYS_MAX} API keys: revoke unused keys")]
-    TooMany,
+    #[error("the cluster has reached the limit of {0} API keys: revoke unused keys")]
+    TooMany(usize),
 }
 
 /// Applies a change to the key of this id. Returns a description of it, if it changed something: a command can be
 /// committed twice.
-pub(crate) fn change(keys: &mut ApiKeys, id: &str, change: KeyChange) -> Result<Option<String>, KeyError> {
+pub(crate) fn change(
+    keys: &mut ApiKeys,
+    keys_max: usize,
+    id: &str,
+    change: KeyChange,
+) -> Result<Option<String>, KeyError> {
     match change {
         KeyChange::Create(key) => {
             if keys.get(id) == Some(&key) {
                 return Ok(None);
             }
-            if keys.len() >= KEYS_MAX {
-                return Err(KeyError::TooMany);
+            if keys.len() >= keys_max {
+                return Err(KeyError::TooMany(keys_max));
             }
             let description = format!("key {id} ({}) was created", key.name);
             keys.insert(id.to_owned(), key);
@@ -192,10 +200,16 @@ pub(crate) fn change(keys: &mut ApiKeys, id: &str, change: KeyChange) -> Result<
 
 /// Removes a tenant from all keys, and revokes the keys that have no other tenant.
 pub(crate) fn remove_tenant(keys: &mut ApiKeys, tenant: &TenantId) {
-    keys.retain(|_, key| {
-        let Some(tenants) = &mut key.grant.tenants else { return true };
-        !(tenants.remove(tenant) && tenants.is_empty())
-    });
+    for (id, key) in &keys.clone() {
+        let Some(tenants) = key.grant.tenants.as_ref().filter(|tenants| tenants.contains(tenant)) else {
+            continue;
+        };
+        if tenants.len() == 1 {
+            keys.remove(id);
+        } else if let Some(tenants) = keys.get_mut(id).and_then(|key| key.grant.tenants.as_mut()) {
+            tenants.remove(tenant);
+        }
+    }
 }
 
 #[cfg(test)]
@@ -219,7 +233,8 @@ mod tests {
     #[test]
     fn rotated_secret_has_a_grace_period_and_revoked_key_has_none() {
         let mut keys = ApiKeys::new();
-        let mut apply = |description| change(&mut keys, "id", description).map(|_| keys.get("id").cloned());
+        let mut apply =
+            |description| change(&mut keys, 1, "id", description).map(|_| keys.get("id").cloned());
         apply(KeyChange::Create(key())).expect("created");
         let rotate = KeyChange::Rotate { digest: [2; 32], former_until_ms: 50 };
         // A command may be committed twice.
@@ -236,14 +251,20 @@ mod tests {
 
     #[test]
     fn settings_are_set_and_removed() {
-        let mut keys = ApiKeys::from([("id".to_owned(), key())]);
+        let mut keys = ApiKeys::unit("id".to_owned(), key());
         let mut set = |value| {
             let changes = [("write_rate_max".to_owned(), value)].into();
-            change(&mut keys, "id", KeyChange::Set(changes)).expect("known")
+            change(&mut keys, 1, "id", KeyChange::Set(changes)).expect("known")
         };
         assert_eq!(set(Some(5)).as_deref(), Some("key id (k) now has write_rate_max=5"));
         assert_eq!(set(Some(5)), None);
         assert_eq!(set(None).as_deref(), Some("key id (k) now has no settings"));
+    }
+
+    #[test]
+    fn keys_beyond_the_limit_are_rejected() {
+        let mut keys = ApiKeys::unit("id".to_owned(), key());
+        assert_eq!(change(&mut keys, 1, "other", KeyChange::Create(key())), Err(KeyError::TooMany(1)));
     }
 
     #[test]

@@ -9,12 +9,16 @@ use saturn_model::TenantId;
 use serde::{Deserialize, Serialize};
 
 use super::tenant_controls::TenantControl;
+use crate::ownership::cells;
 use crate::records::api_keys;
 use crate::{
-    ApiKeys, Generation, KeyChange, KeyError, MemberStatus, NodeId, Placement, PlacementMember,
-    TenantChanges, TenantConfigs,
+    ApiKeys, CellError, Generation, KeyChange, KeyError, MemberStatus, NodeId, Placement, PlacementMember,
+    SettingsLog, TenantChanges, TenantConfigs,
 };
 
+/// The first metadata version with cells, with tenants and keys stored as rows, and with partitioned agent
+/// inventories.
+pub const LARGE_CLUSTER_VERSION: u32 = 10;
 /// Number of changes of the member list that are kept.
 const HISTORY_MAX: usize = 256;
 
@@ -40,6 +44,9 @@ pub struct ClusterMeta {
     /// The API keys, since metadata version 3.
     #[serde(skip)]
     pub keys: Arc<ApiKeys>,
+    /// The tenants and keys that recent versions changed.
+    #[serde(skip)]
+    pub settings_log: SettingsLog,
 }
 
 /// An entry in the history of the cluster metadata.
@@ -130,6 +137,8 @@ pub enum MemberChange {
     SetIngest(Option<TenantId>, String),
     /// Changes a tenant's blocked queries, or deletes it.
     ControlTenant(TenantControl),
+    /// Groups the nodes into cells: each listed group, and then as many as the other nodes can form.
+    FormCells(Vec<Vec<NodeId>>),
 }
 
 /// The supported replication factors. An even number tolerates no more failures than the odd number below it.
@@ -173,6 +182,9 @@ pub enum MemberError {
         /// The requested factor.
         to: u8,
     },
+    /// The cells are invalid.
+    #[error(transparent)]
+    Cell(#[from] CellError),
 }
 
 impl ClusterMeta {
@@ -182,9 +194,20 @@ impl ClusterMeta {
     /// If it is invalid; then nothing changes. Every replica returns the same error.
     pub fn apply(&mut self, command: ClusterCommand) -> Result<(), MemberError> {
         let ClusterCommand { at_ms, change } = command;
-        let Some(description) = self.change(at_ms, change)? else { return Ok(()) };
+        let (tenants, keys, had_cells) =
+            (Arc::clone(&self.tenants), Arc::clone(&self.keys), self.has_cells());
+        let description = self.change(at_ms, change)?;
+        let Some(description) = description else {
+            // Settings must not change without a new version.
+            (self.tenants, self.keys) = (tenants, keys);
+            return Ok(());
+        };
         self.version += 1;
         self.members.sort();
+        if had_cells {
+            cells::fill_cells(&mut self.members, self.replication_factor);
+        }
+        self.settings_log.record(self.version, (&tenants, &keys), (&self.tenants, &self.keys));
         self.history.push_back(ClusterChange { at_ms, version: self.version, description });
         while self.history.len() > HISTORY_MAX {
             self.history.pop_front();
@@ -195,6 +218,10 @@ impl ClusterMeta {
     /// A member by its id.
     pub fn member(&self, id: &NodeId) -> Option<&PlacementMember> {
         self.members.iter().find(|member| member.id == *id)
+    }
+
+    fn has_cells(&self) -> bool {
+        self.members.iter().any(|member| member.cell.is_some())
     }
 
     /// Applies a change. Returns its description, or `None` if nothing changed.
@@ -220,22 +247,7 @@ impl ClusterMeta {
                 let verb = if status == MemberStatus::Draining { "drained" } else { "undrained" };
                 Ok(Some(format!("{id} is {verb}")))
             }
-            MemberChange::Replace { old, new } => {
-                if old == new {
-                    return Err(MemberError::SelfReplacement(old));
-                }
-                let mut members = self.members.clone();
-                let leaving = find(&mut members, &old)?;
-                leaving.standing = MemberStatus::Draining;
-                let replaced = leaving.replaces.clone().unwrap_or_else(|| old.clone());
-                let zone = leaving.zone.clone();
-                let coming = find(&mut members, &new)?;
-                (coming.standing, coming.replaces) = (MemberStatus::Active, Some(replaced));
-                let same_zone = coming.zone == zone;
-                self.set_members(members)?;
-                let note = if same_zone { "" } else { ", from another zone" };
-                Ok(Some(format!("{old} was replaced by {new}{note}")))
-            }
+            MemberChange::Replace { old, new } => self.replace(old, &new),
             MemberChange::Remove(id) => {
                 let mut members = self.members.clone();
                 if find(&mut members, &id)?.standing == MemberStatus::Active {
@@ -271,8 +283,11 @@ impl ClusterMeta {
                 Ok(Some(format!("{id} lost acknowledged data and copies it from the other replicas")))
             }
             MemberChange::ChangeKey(id, change) => {
-                Ok(api_keys::change(Arc::make_mut(&mut self.keys), &id, change)?)
+                let is_large = self.metadata_version >= LARGE_CLUSTER_VERSION;
+                let keys_max = if is_large { api_keys::KEYS_MAX } else { api_keys::FORMER_KEYS_MAX };
+                Ok(api_keys::change(Arc::make_mut(&mut self.keys), keys_max, &id, change)?)
             }
+            MemberChange::FormCells(listed) => Ok(self.form_cells(&listed)?),
             MemberChange::SetReplicationFactor(to) => self.set_replication_factor(to),
             tenant_change => Ok(self.change_tenants(at_ms, tenant_change)),
         }
@@ -310,8 +325,39 @@ impl ClusterMeta {
             return Err(MemberError::ReplicationFactor { from, to });
         }
         Self::check_enough_nodes(&self.members, to)?;
+        if self.has_cells() {
+            cells::regroup(&mut self.members, to, &[])?;
+        }
         self.replication_factor = to;
         Ok(Some(format!("the replication factor is {to} instead of {from}")))
+    }
+
+    fn replace(&mut self, old: NodeId, new: &NodeId) -> Result<Option<String>, MemberError> {
+        if old == *new {
+            return Err(MemberError::SelfReplacement(old));
+        }
+        let mut members = self.members.clone();
+        let leaving = find(&mut members, &old)?;
+        leaving.standing = MemberStatus::Draining;
+        let replaced = leaving.replaces.clone().unwrap_or_else(|| old.clone());
+        let (zone, cell) = (leaving.zone.clone(), leaving.cell);
+        let coming = find(&mut members, new)?;
+        (coming.standing, coming.replaces) = (MemberStatus::Active, Some(replaced));
+        let same_zone = coming.zone == zone;
+        coming.cell = cell.filter(|_| same_zone).or(coming.cell);
+        self.set_members(members)?;
+        let note = if same_zone { "" } else { ", from another zone" };
+        Ok(Some(format!("{old} was replaced by {new}{note}")))
+    }
+
+    fn form_cells(&mut self, listed: &[Vec<NodeId>]) -> Result<Option<String>, CellError> {
+        if self.replication_factor == 1 {
+            return Err(CellError::SingleReplica);
+        }
+        let before = self.members.clone();
+        cells::regroup(&mut self.members, self.replication_factor, listed)?;
+        let (count, _) = cells::count_cells(&self.members, self.replication_factor);
+        Ok((self.members != before).then(|| format!("the number of cells is now {count}")))
     }
 
     fn register(&mut self, new: PlacementMember) -> Result<Option<String>, MemberError> {
@@ -327,6 +373,7 @@ impl ClusterMeta {
             return Ok(None);
         }
         let description = format!("{} now has zone {} and weight {}", new.id, new.zone, new.weight);
+        known.cell = known.cell.filter(|_| known.zone == new.zone);
         (known.zone, known.weight) = (new.zone, new.weight);
         Ok(Some(description))
     }

@@ -49,6 +49,12 @@ impl TenantConfigs {
     /// Applies a change. `version` is the new version of the member list. Returns a description of the
     /// change, if there was one.
     pub(crate) fn control(&mut self, control: TenantControl, at_ms: i64, version: u64) -> Option<String> {
+        let subject = match &control {
+            TenantControl::BlockQuery(tenant, _) | TenantControl::UnblockQuery(tenant, _) => tenant.clone(),
+            TenantControl::BeginDeletion(tenant) | TenantControl::FinishDeletion(tenant) => {
+                Some(tenant.clone())
+            }
+        };
         let description = match control {
             TenantControl::BlockQuery(tenant, rule) => {
                 let rules = &mut self.record_mut(tenant.as_ref()).blocked_queries;
@@ -78,7 +84,7 @@ impl TenantConfigs {
                 })
             }
         };
-        self.records.retain(|_, record| *record != TenantRecord::default());
+        self.remove_if_empty(subject.as_ref());
         description
     }
 }

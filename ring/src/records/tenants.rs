@@ -11,6 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use imbl::OrdMap;
 use saturn_model::{Limits, TenantId};
 use serde::{Deserialize, Serialize};
 
@@ -30,8 +31,8 @@ pub struct TenantConfigs {
     pub default_tenant: Option<TenantId>,
     /// The default settings.
     pub default: TenantRecord,
-    /// Per-tenant overrides.
-    pub records: BTreeMap<TenantId, TenantRecord>,
+    /// Per-tenant overrides. Clones share the records that have not changed.
+    pub records: OrdMap<TenantId, TenantRecord>,
     /// The version of the member list since which queries read all desired shards.
     #[serde(rename = "widened")]
     pub widened_version: u64,
@@ -98,6 +99,12 @@ impl TenantConfigs {
         self.default_tenant.is_some()
     }
 
+    /// Returns everything but the per-tenant overrides.
+    #[must_use]
+    pub fn without_overrides(&self) -> Self {
+        Self { records: OrdMap::new(), ..self.clone() }
+    }
+
     /// The value for a tenant, or the default.
     pub fn value(&self, tenant: Option<&TenantId>, setting: &TenantSetting) -> u64 {
         let own = tenant.and_then(|tenant| self.configured_value(Some(tenant), setting.name, ""));
@@ -161,7 +168,7 @@ impl TenantConfigs {
         let record = self.record_mut(tenant);
         let is_new = record.ingest != text;
         record.ingest = text;
-        self.records.retain(|_, record| *record != TenantRecord::default());
+        self.remove_if_empty(tenant);
         is_new.then(|| format!("{}: new ingest settings", describe_tenant(tenant)))
     }
 
@@ -229,7 +236,7 @@ impl TenantConfigs {
             }
         }
         self.widen_reads(version);
-        self.records.retain(|_, record| *record != TenantRecord::default());
+        self.remove_if_empty(tenant);
         if *self == before {
             return None;
         }
@@ -253,22 +260,36 @@ impl TenantConfigs {
         self.default.shard_size.and_then(|size| size.desired).unwrap_or(0)
     }
 
-    fn shard_sizes_mut(&mut self) -> impl Iterator<Item = &mut TenantShardSize> {
-        let own = self.records.values_mut().filter_map(|record| record.shard_size.as_mut());
-        own.chain(self.default.shard_size.as_mut())
+    /// Removes a tenant's record if it overrides nothing.
+    pub(super) fn remove_if_empty(&mut self, tenant: Option<&TenantId>) {
+        if let Some(tenant) =
+            tenant.filter(|tenant| self.records.get(*tenant) == Some(&TenantRecord::default()))
+        {
+            self.records.remove(tenant);
+        }
+    }
+
+    /// Applies `change` to all shuffle shard sizes, and copies only the records that it changes. Returns
+    /// whether there were any.
+    fn change_shard_sizes(&mut self, change: impl Fn(&mut TenantShardSize)) -> bool {
+        let own = self.records.iter().map(|(tenant, record)| (Some(tenant), record));
+        let changed = own.chain([(None, &self.default)]).filter_map(|(tenant, record)| {
+            let mut size = record.shard_size?;
+            change(&mut size);
+            (Some(size) != record.shard_size).then(|| (tenant.cloned(), size))
+        });
+        let changed: Vec<_> = changed.collect();
+        changed.iter().for_each(|(tenant, size)| self.record_mut(tenant.as_ref()).shard_size = Some(*size));
+        !changed.is_empty()
     }
 
     /// Extends reads to all desired shards.
     fn widen_reads(&mut self, version: u64) {
         let default = self.default_desired_size();
-        let mut is_wider = false;
-        for size in self.shard_sizes_mut() {
-            let desired = size.desired.unwrap_or(default);
-            let wider = widest(size.current.read, desired);
-            is_wider |= wider != size.current.read;
-            size.current.read = wider;
-        }
-        if is_wider {
+        let widen = |size: &mut TenantShardSize| {
+            size.current.read = widest(size.current.read, size.desired.unwrap_or(default));
+        };
+        if self.change_shard_sizes(widen) {
             self.widened_version = version;
         }
     }
@@ -288,13 +309,13 @@ impl TenantConfigs {
         }
         self.required_version = widened;
         let default = self.default_desired_size();
-        for size in self.shard_sizes_mut() {
+        self.change_shard_sizes(|size| {
             let desired = size.desired.unwrap_or(default);
             if desired != size.current.written && widest(desired, size.current.written) != desired {
                 size.narrowed_ms = at_ms;
             }
             size.current.written = desired;
-        }
+        });
         Some("series now go to the new number of shards".to_owned())
     }
 
@@ -342,13 +363,15 @@ impl TenantConfigs {
         }
         // A tenant whose size has converged to the default needs no override.
         let default = self.default.shard_size.unwrap_or_default().current;
-        for record in self.records.values_mut() {
-            let is_like_default = |size: &TenantShardSize| {
-                size.desired.is_none() && size.current == default && default.read == default.written
-            };
-            record.shard_size = record.shard_size.filter(|size| !is_like_default(size));
+        let is_like_default = |size: TenantShardSize| {
+            size.desired.is_none() && size.current == default && default.read == default.written
+        };
+        for (tenant, record) in &self.records.clone() {
+            if record.shard_size.is_some_and(is_like_default) {
+                self.record_mut(Some(tenant)).shard_size = None;
+                self.remove_if_empty(Some(tenant));
+            }
         }
-        self.records.retain(|_, record| *record != TenantRecord::default());
         Some(format!(
             "queries of {} tenants read fewer shards, because the others have no samples of them any more",
             due.len()
@@ -414,7 +437,7 @@ mod tests {
         for name in [RETENTION, "labels_per_series_max"] {
             set(&mut tenants, Some("a"), name, None);
         }
-        assert_eq!(tenants.records, BTreeMap::new(), "nothing is left of it");
+        assert!(tenants.records.is_empty(), "nothing is left of it");
     }
 
     #[test]
