@@ -33,8 +33,10 @@ pub(crate) async fn count<P: Peers>(
     top: usize,
 ) -> ReadResult<Cardinality> {
     let placement = core.placement.load();
-    let pending = |(shard, record)| {
-        let candidates = preference_order(shard, record, &core.me, |node| core.peers.is_alive(node));
+    let pending = |(shard, record): (ShardId, _)| {
+        // Counting visits all series, so all nodes share the work.
+        let candidates =
+            preference_order(record, (&core.me, shard.0.into()), |node| core.peers.is_alive(node));
         let candidates = candidates.into_iter().rev().map(|(node, _)| node).collect();
         (shard, PendingShard { epoch: record.epoch, candidates, reason: "not queried".into() })
     };

@@ -118,10 +118,10 @@ impl<P: Peers> Coordinator<P> {
         Ok(result)
     }
 
-    /// Chooses a node to aggregate each of a tenant's shards, preferring this node. Returns `None` if a shard
+    /// Chooses a node to aggregate each shard of a selection, preferring this node. Returns `None` if a shard
     /// has no reader.
-    pub fn assign_shards(&self, tenant: &TenantId) -> Option<ShardAssignment> {
-        compare::assign_shards(&self.core, tenant)
+    pub fn assign_shards(&self, selection: &Selection) -> Option<ShardAssignment> {
+        compare::assign_shards(&self.core, selection)
     }
 
     /// Fetches other replicas' digests of the selected series, for a caller that reads these shards locally.
@@ -154,8 +154,10 @@ impl<P: Peers> Coordinator<P> {
     pub fn route_query(&self, tenant: &TenantId, text: &str) -> Option<NodeId> {
         let placement = self.core.placement.load();
         let shard = self.core.tenant(tenant).0.read_shards.shard_of(Fingerprint::of(tenant, text));
-        let mut readers = placement.record(shard)?.readers();
-        readers.find(|node| **node == self.core.me || self.core.peers.is_alive(node)).cloned()
+        let readers = placement.record(shard)?.readers();
+        let alive = readers.filter(|node| **node == self.core.me || self.core.peers.is_alive(node));
+        // Rendezvous hashing: a failed node's queries spread over the others, and no other query moves.
+        alive.max_by_key(|node| Fingerprint::of(tenant, &format!("{node} {text}")).0).cloned()
     }
 
     /// Takes the read position for a new read. Also returns the timestamp before which the tenants' samples

@@ -51,11 +51,13 @@ pub(crate) struct Metrics {
     writes: LabelledCounter,
     pub(crate) append_calls: Counter,
     pub(crate) append_batches: Counter,
+    pub(crate) append_bytes: Counter,
     pub(crate) resent_series: Counter,
     append_errors: LabelledCounter,
     background_drops: LabelledCounter,
     pub(crate) held_writes: Counter,
     pub(crate) reads: Counter,
+    pub(crate) read_calls: Counter,
     pub(crate) hedged_reads: Counter,
     pub(crate) incomplete_reads: Counter,
     pub(crate) differing_series: Counter,
@@ -83,6 +85,8 @@ impl Metrics {
         registry.register(name("append_calls"), help, metrics.append_calls.clone());
         let help = "Batches sent to replicas, one for each shard of a call";
         registry.register(name("append_batches"), help, metrics.append_batches.clone());
+        let help = "Approximate size of the batches sent to replicas";
+        registry.register(name("append_bytes"), help, metrics.append_bytes.clone());
         let help = "Series resent to a replica that did not have their labels";
         registry.register(name("resent_series"), help, metrics.resent_series.clone());
         let help = "Batches that a replica rejected and replica requests that failed, by reason";
@@ -92,6 +96,8 @@ impl Metrics {
         let help = "Writes that waited for a replica that was busy with writes from its own clients";
         registry.register(name("held_writes"), help, metrics.held_writes.clone());
         registry.register(name("reads"), "Reads across all shards", metrics.reads.clone());
+        let help = "Calls that read from a replica, or requested its changes for the results cache";
+        registry.register(name("read_calls"), help, metrics.read_calls.clone());
         let help = "Hedged reads, which queried additional replicas because the first ones were slow";
         registry.register(name("hedged_reads"), help, metrics.hedged_reads.clone());
         let help = "Reads with at least one shard without a quorum";

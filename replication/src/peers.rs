@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 use crate::SelectSink;
 use crate::requests::{
     AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, LabelsRequest, LabelsResponse,
-    PeerError, ReplicaChanges, ReplicaPosition, Replies, SelectRequest,
+    PeerError, PositionRecorder, ReplicaChanges, ReplicaPosition, Replies, SelectRequest,
 };
 
 /// Calls to replicas, including this node's own. The caller handles timeouts: a call may take any time, and must
@@ -21,20 +21,23 @@ pub trait Peers: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Vec<BatchReply>, PeerError>> + Send;
 
     /// Reads series. The sink receives one reply per shard as soon as that shard is complete, and size
-    /// updates while the reply grows.
+    /// updates while the reply grows. The replica's position goes to `positions` before any reply.
     fn select(
         &self,
         to: &NodeId,
         request: SelectRequest,
         sink: SelectSink,
+        positions: &PositionRecorder,
     ) -> impl Future<Output = Result<(), PeerError>> + Send;
 
-    /// Reads label names, values or sets. One reply per shard goes to `replies`, small ones together.
+    /// Reads label names, values or sets. One reply per shard goes to `replies`, small ones together. The
+    /// replica's position goes to `positions` before any reply.
     fn labels(
         &self,
         to: &NodeId,
         request: LabelsRequest,
         replies: mpsc::Sender<Replies<LabelsResponse>>,
+        positions: &PositionRecorder,
     ) -> impl Future<Output = Result<(), PeerError>> + Send;
 
     /// Counts the series of some shards.

@@ -12,7 +12,9 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
 use saturn_model::ShardId;
-use saturn_ring::{ApiKeys, Epoch, Placement, PlacementError, PlacementMember, ShardRecord, TenantConfigs};
+use saturn_ring::{
+    ApiKeys, Epoch, Placement, PlacementError, PlacementMember, SettingsLog, ShardRecord, TenantConfigs,
+};
 
 /// Error from storing a placement.
 pub type PersistError = Box<dyn Error + Send + Sync>;
@@ -44,6 +46,8 @@ pub struct MemberList {
     pub tenants: Arc<TenantConfigs>,
     /// The API keys.
     pub keys: Arc<ApiKeys>,
+    /// The tenants and keys that recent versions changed.
+    pub settings_log: SettingsLog,
 }
 
 /// The result of offering a record or placement.
@@ -137,6 +141,7 @@ impl PlacementHandle {
             members: theirs.members.clone(),
             tenants: Arc::clone(&theirs.tenants),
             keys: Arc::clone(&theirs.keys),
+            settings_log: theirs.settings_log.clone(),
         };
         self.adopt_all(&records, Some(&members))
     }
@@ -191,8 +196,12 @@ fn merge_newer(
         placement.version = list.version;
         placement.replication_factor = list.replication_factor;
         placement.members.clone_from(&list.members);
-        placement.tenants.clone_from(&list.tenants);
+        // Caches of tenant settings are rebuilt whenever this pointer changes.
+        if placement.tenants != list.tenants {
+            placement.tenants.clone_from(&list.tenants);
+        }
         placement.keys.clone_from(&list.keys);
+        placement.settings_log.clone_from(&list.settings_log);
         adoption = Adoption::Adopted;
     }
     Ok(adoption)

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use saturn_model::{
     Cardinality, CardinalityFilter, Fingerprint, Footprint, Labels, MetricMetadata, OverBudget, Selection,
     SeriesExemplars, ShardBatch, ShardHashes, ShardId, TenantId, TimestampMs,
 };
-use saturn_ring::{Epoch, ShardRecord};
+use saturn_ring::{Epoch, NodeId, ShardRecord};
 
 /// A batch and the epoch of its shard's record, as the sender knows it.
 #[derive(Clone, Debug)]
@@ -298,6 +299,27 @@ pub struct ReplicaPosition {
     pub epochs: u64,
 }
 
+/// Collects the position that each replica had before a read. Clones share their state.
+#[derive(Clone, Debug, Default)]
+pub struct PositionRecorder(Arc<Mutex<BTreeMap<NodeId, Option<ReplicaPosition>>>>);
+
+impl PositionRecorder {
+    /// Records a position that a replica took before it read anything for a call. The earliest one counts. If
+    /// the replica restarted or its shards changed between two calls, it has no position.
+    pub fn record(&self, node: &NodeId, new: ReplicaPosition) {
+        let mut positions = self.0.lock();
+        let known = positions.entry(node.clone()).or_insert(Some(new));
+        *known = known
+            .filter(|known| (known.process, known.epochs) == (new.process, new.epochs))
+            .map(|known| ReplicaPosition { at_us: known.at_us.min(new.at_us), ..known });
+    }
+
+    /// Returns a replica's position before all calls of the read.
+    pub fn get(&self, node: &NodeId) -> Option<ReplicaPosition> {
+        *self.0.lock().get(node)?
+    }
+}
+
 /// The changes on a replica since an earlier position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaChanges {
@@ -310,6 +332,16 @@ pub struct ReplicaChanges {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn earliest_position_counts_unless_the_replica_restarted() {
+        let (positions, node) = (PositionRecorder::default(), NodeId::new("a").expect("valid"));
+        let at = |process, at_us| ReplicaPosition { process, at_us, epochs: 0 };
+        [5, 3, 9].into_iter().for_each(|at_us| positions.record(&node, at(1, at_us)));
+        assert_eq!(positions.get(&node), Some(at(1, 3)));
+        [2, 1].into_iter().for_each(|process| positions.record(&node, at(process, 1)));
+        assert_eq!(positions.get(&node), None);
+    }
 
     #[test]
     fn small_replies_are_batched_and_large_ones_sent_alone() {

@@ -9,7 +9,7 @@ use saturn_model::{Limits, TenantId};
 use saturn_ring::{BlockedQuery, DELAY_WRITES, Placement, SUSPENDED, ShuffleShard, TenantConfigs};
 
 /// Maximum number of cached handles.
-const CACHED_TENANTS_MAX: usize = 10_000;
+const CACHED_TENANTS_MAX: usize = 50_000;
 
 /// A tenant, and its settings when the handle was created.
 #[derive(Debug)]

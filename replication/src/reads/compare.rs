@@ -21,8 +21,8 @@ use tracing::Instrument as _;
 use crate::context::CoordinatorContext;
 use crate::reads::budget::{BudgetTracker, SelectSink, StopOnDrop};
 use crate::reads::confirm::{confirm_shards, local_hashes};
-use crate::reads::position::ReadPosition;
-use crate::reads::progress::{ReplicaCall, preference_order};
+use crate::reads::position::{ReadPosition, recorder_of};
+use crate::reads::progress::{ReplicaCall, preference_order, rotation_of};
 use crate::reads::scatter_gather::{
     self, QuorumRead, REPLIES_WAITING_MAX, Round, compute, gather, series_work_items,
 };
@@ -241,17 +241,30 @@ pub struct ShardAssignment {
 /// Implements [`crate::Coordinator::assign_shards`].
 pub(crate) fn assign_shards<P: Peers>(
     core: &CoordinatorContext<P>,
-    tenant: &TenantId,
+    selection: &Selection,
 ) -> Option<ShardAssignment> {
-    let (tenant, members_version) = core.tenant(tenant);
-    let placement = core.placement.load();
+    let (tenant, members_version) = core.tenant(&selection.tenant);
     let mut shards: BTreeMap<NodeId, BTreeSet<ShardId>> = BTreeMap::new();
-    for shard in tenant.read_shards.ids() {
-        let order =
-            preference_order(shard, placement.record(shard)?, &core.me, |node| core.peers.is_alive(node));
-        shards.entry(order.into_iter().next()?.0).or_default().insert(shard);
+    for (shard, node) in first_replicas(core, selection, tenant.read_shards.ids()) {
+        shards.entry(node?).or_default().insert(shard);
     }
     Some(ShardAssignment { members_version, shards })
+}
+
+/// The replica that reads each shard's samples.
+fn first_replicas<P: Peers>(
+    core: &CoordinatorContext<P>,
+    selection: &Selection,
+    shards: impl IntoIterator<Item = ShardId>,
+) -> BTreeMap<ShardId, Option<NodeId>> {
+    let (placement, rotation) = (core.placement.load(), rotation_of(selection));
+    let first = |shard| {
+        let order = preference_order(placement.record(shard)?, (&core.me, rotation), |node| {
+            core.peers.is_alive(node)
+        });
+        order.into_iter().next().map(|(node, _)| node)
+    };
+    shards.into_iter().map(|shard| (shard, first(shard))).collect()
 }
 
 /// Reads shards from one replica each, and compares their series with those of others.
@@ -261,20 +274,11 @@ async fn read_and_compare<P: Peers>(
     (shards, started): (BTreeSet<ShardId>, Instant),
     (budget_tracker, position): (&Arc<BudgetTracker>, Option<&ReadPosition>),
 ) -> Result<Comparison, ReadError> {
-    let placement = core.placement.load();
-    let first = |(shard, record)| {
-        let order = preference_order(shard, record, &core.me, |node| core.peers.is_alive(node));
-        order.into_iter().next().map(|(node, _)| node)
-    };
-    let firsts: Vec<Option<NodeId>> = (0..).map(ShardId).zip(&placement.shards).map(first).collect();
+    let firsts = first_replicas(core, selection, shards.iter().copied());
     let is_whole = move |node: &NodeId, shard: ShardId, round| {
-        round == Round::Later
-            || firsts.get(usize::from(shard.0)).is_some_and(|first| first.as_ref() == Some(node))
+        round == Round::Later || firsts.get(&shard).is_some_and(|first| first.as_ref() == Some(node))
     };
-    let query = QuorumRead {
-        position,
-        ..build_read(core, (selection, series_max, shards), budget_tracker, is_whole)
-    };
+    let query = build_read(core, (selection, series_max, shards), (budget_tracker, position), is_whole);
     let (responses, missing) = gather(core, &query, started).await?;
     let (tenant, me, items) = (selection.tenant.clone(), core.me.clone(), work_items(&responses));
     let compared = compute(items, move || compare(&tenant, &me, responses)).await?;
@@ -295,6 +299,11 @@ pub(crate) async fn peer_digests<P: Peers>(
     if !shards.iter().all(is_own) {
         return Ok(None);
     }
+    // The caller reads this node's replica without a call that would report its position.
+    if let Some(position) = position {
+        let own = core.peers.changes(&core.me, &[], None).await.ok();
+        position.add_node(core.me.clone(), own.map(|changes| changes.now));
+    }
     let (confirmed, shards) = split_confirmed(core, selection, shards, age_max).await?;
     let mut found: Vec<PeerDigests> =
         confirmed.into_iter().map(|(shard, epoch)| PeerDigests::new(shard, epoch)).collect();
@@ -306,8 +315,7 @@ pub(crate) async fn peer_digests<P: Peers>(
         Arc::new(BudgetTracker::new(Arc::new(SampleBudget::new(0, 0, &MemoryPool::unlimited()))));
     let query = QuorumRead {
         local: Some(|shard, epoch| ReplicaResponse { shard, epoch, data: ReplicaData::Local }),
-        position,
-        ..build_read(core, (selection, series_max, shards), &budget_tracker, |_, _, _| false)
+        ..build_read(core, (selection, series_max, shards), (&budget_tracker, position), |_, _, _| false)
     };
     let (responses, missing) = gather(core, &query, Instant::now()).await?;
     let all = compute(work_items(&responses), move || group_by_shard(responses)).await?;
@@ -336,12 +344,13 @@ pub(crate) async fn merge_differing<P: Peers>(
 }
 
 /// Builds a read that requests a shard's series where `is_whole` returns true, and its digests otherwise.
-fn build_read<P: Peers>(
+fn build_read<'a, P: Peers>(
     core: &Arc<CoordinatorContext<P>>,
     (selection, series_max, shards): (&Selection, usize, BTreeSet<ShardId>),
-    budget_tracker: &Arc<BudgetTracker>,
+    (budget_tracker, position): (&Arc<BudgetTracker>, Option<&'a ReadPosition>),
     is_whole: impl Fn(&NodeId, ShardId, Round) -> bool + Send + Sync + 'static,
-) -> QuorumRead<'static, ReplicaResponse> {
+) -> QuorumRead<'a, ReplicaResponse> {
+    let (rotation, positions) = (rotation_of(selection), recorder_of(position));
     let (_, members_version) = core.tenant(&selection.tenant);
     // Take the hashes before the local read. Samples that arrive in between are no evidence that other
     // replicas match.
@@ -358,7 +367,7 @@ fn build_read<P: Peers>(
         let (peers, tracker, selection) = (Arc::clone(&peers), Arc::clone(&tracker), selection.clone());
         let hashes = compared.iter().filter_map(|(shard, _)| Some((*shard, hashes.get(shard)?.clone())));
         let hashes = LabelsQuery::Digests(hashes.collect());
-        let (unread, end_ms) = (unread.clone(), selection.end.0);
+        let (unread, positions, end_ms) = (unread.clone(), positions.clone(), selection.end.0);
         Box::pin(async move {
             let copy = |shard: ShardId, data| ReplicaResponse { shard, epoch: epochs[&shard], data };
             let (sink, series) = mpsc::channel(REPLIES_WAITING_MAX);
@@ -366,14 +375,22 @@ fn build_read<P: Peers>(
             let sending = async {
                 let (selection, shards) = (selection.clone(), whole);
                 let request = SelectRequest { selection, shards, members_version, series_max, only: None };
-                if request.shards.is_empty() { Ok(()) } else { peers.select(&node, request, sink).await }
+                if request.shards.is_empty() {
+                    Ok(())
+                } else {
+                    peers.select(&node, request, sink, &positions).await
+                }
             };
             let (to, digests) = mpsc::channel(REPLIES_WAITING_MAX);
             let comparing = async {
                 let (selection, query) = (selection.clone(), hashes);
                 let request =
                     LabelsRequest { selection, query, shards: compared, members_version, limit: series_max };
-                if request.shards.is_empty() { Ok(()) } else { peers.labels(&node, request, to).await }
+                if request.shards.is_empty() {
+                    Ok(())
+                } else {
+                    peers.labels(&node, request, to, &positions).await
+                }
             };
             let digests_of = |shard, result: LabelsResponse| match result.items {
                 LabelItems::Digests { from_ms, series } => {
@@ -394,7 +411,7 @@ fn build_read<P: Peers>(
             sent.and(compared)
         }) as BoxFuture<'static, Result<(), PeerError>>
     };
-    QuorumRead { call: Arc::new(call), charge: None, combine: None, shards, local: None, position: None }
+    QuorumRead { call: Arc::new(call), charge: None, combine: None, shards, rotation, local: None, position }
 }
 
 /// Converts replies and forwards them to another channel.
@@ -518,7 +535,10 @@ async fn select_from<P: Peers>(
     budget_tracker: &Arc<BudgetTracker>,
 ) -> Result<Option<Vec<Vec<SeriesColumns>>>, ReadError> {
     let (replies, mut arriving) = mpsc::channel(REPLIES_WAITING_MAX);
-    let calling = core.peers.select(node, request, SelectSink::new(Arc::clone(budget_tracker), replies));
+    // The replica has reported its position in an earlier call.
+    let (sink, positions) = (SelectSink::new(Arc::clone(budget_tracker), replies), recorder_of(None));
+    core.metrics.read_calls.inc();
+    let calling = core.peers.select(node, request, sink, &positions);
     let collecting = async {
         let mut found = Vec::new();
         while let Some(replies) = arriving.recv().await {

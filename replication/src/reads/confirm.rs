@@ -20,7 +20,8 @@ use crate::reads::confirmation_cache::Confirmation;
 use crate::reads::progress::ReplicaCall;
 use crate::reads::scatter_gather::{QuorumRead, gather};
 use crate::{
-    LabelItems, LabelsQuery, LabelsRequest, LabelsResponse, PeerError, Peers, ReadError, Replies, ShardReply,
+    LabelItems, LabelsQuery, LabelsRequest, LabelsResponse, PeerError, Peers, PositionRecorder, ReadError,
+    Replies, ShardReply,
 };
 
 /// Most rules look back less than this.
@@ -68,7 +69,7 @@ pub(crate) async fn confirm_shards<P: Peers>(
         let query = LabelsQuery::CompareHashes(own.collect());
         let selection = selection.clone();
         let request = LabelsRequest { selection, query, shards, members_version, limit: 0 };
-        let peers = Arc::clone(&peers);
+        let (peers, positions) = (Arc::clone(&peers), PositionRecorder::default());
         Box::pin(async move {
             let (to, mut responses) = mpsc::channel::<Replies<LabelsResponse>>(1);
             let forwarding = async {
@@ -85,7 +86,7 @@ pub(crate) async fn confirm_shards<P: Peers>(
                     let _ = replies.send(same.collect()).await;
                 }
             };
-            tokio::join!(peers.labels(&node, request, to), forwarding).0
+            tokio::join!(peers.labels(&node, request, to, &positions), forwarding).0
         }) as BoxFuture<'static, Result<(), PeerError>>
     };
     let query = QuorumRead {
@@ -93,6 +94,8 @@ pub(crate) async fn confirm_shards<P: Peers>(
         charge: None,
         combine: None,
         shards,
+        // This node has all these shards, so the rotation has no effect.
+        rotation: 0,
         local: Some(|shard, epoch| ShardMatch { shard, epoch, is_same: true }),
         position: None,
     };

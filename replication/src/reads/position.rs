@@ -1,7 +1,7 @@
 //! Read positions, which let the results cache check whether a cached result is still valid.
 //!
 //! Each replica knows the earliest timestamp at which samples were added or removed since one of its own
-//! positions. A read begins by fetching the positions of all replicas, and records which of them it reads. A
+//! positions. Replicas report their position with each response, and a read records which of them it used. A
 //! later read requests the changes since then from those replicas. For the unchanged time range, the same
 //! quorum would return the same data. This holds only while the tenants have the same shards, because a new
 //! shard may be on nodes that were not read.
@@ -15,32 +15,45 @@ use saturn_model::{TenantId, TimestampMs};
 use saturn_ring::{NodeId, ShuffleShard};
 
 use crate::context::CoordinatorContext;
-use crate::{Peers, ReplicaPosition};
+use crate::{Peers, PositionRecorder, ReplicaPosition};
 
-/// The positions of the replicas when a read began, and the replicas that it read.
+/// The replicas that a read used, and their positions before it.
 #[derive(Debug, Default)]
 pub struct ReadPosition {
     /// The shards that queries of each tenant read.
     shards: Vec<ShuffleShard>,
-    positions: BTreeMap<NodeId, ReplicaPosition>,
+    pub(crate) positions: PositionRecorder,
     nodes_read: Mutex<BTreeSet<NodeId>>,
 }
 
 impl ReadPosition {
     /// Records nodes that have responded for any shard.
-    pub fn record_nodes(&self, read: impl IntoIterator<Item = NodeId>) {
+    pub(crate) fn record_nodes(&self, read: impl IntoIterator<Item = NodeId>) {
         self.nodes_read.lock().extend(read);
     }
 
-    /// Returns the nodes that have responded.
-    pub fn nodes_read(&self) -> BTreeSet<NodeId> {
-        self.nodes_read.lock().clone()
+    /// Returns the nodes that have responded, with their positions if these are known.
+    pub fn nodes_read(&self) -> BTreeMap<NodeId, Option<ReplicaPosition>> {
+        self.nodes_read.lock().iter().map(|node| (node.clone(), self.positions.get(node))).collect()
+    }
+
+    /// Adds a node that another node has read for this read.
+    pub fn add_node(&self, node: NodeId, position: Option<ReplicaPosition>) {
+        // No replica ever has this position, so its changes count as unknown.
+        let unknown = ReplicaPosition { process: 0, at_us: 0, epochs: u64::MAX };
+        self.positions.record(&node, position.unwrap_or(unknown));
+        self.record_nodes([node]);
     }
 
     /// Returns whether later reads can determine the changes since this one.
     pub fn is_complete(&self) -> bool {
-        self.nodes_read.lock().iter().all(|node| self.positions.contains_key(node))
+        self.nodes_read.lock().iter().all(|node| self.positions.get(node).is_some())
     }
+}
+
+/// The recorder for the calls of a read. Without a read position, nothing uses it.
+pub(super) fn recorder_of(position: Option<&ReadPosition>) -> PositionRecorder {
+    position.map(|position| position.positions.clone()).unwrap_or_default()
 }
 
 /// Implements [`crate::Coordinator::begin_read`].
@@ -49,26 +62,27 @@ pub(crate) async fn begin_read<P: Peers>(
     tenants: &[TenantId],
     earlier: Option<&ReadPosition>,
 ) -> (ReadPosition, Option<TimestampMs>) {
-    let placement = core.placement.load();
     let shards: Vec<ShuffleShard> =
         tenants.iter().map(|tenant| core.tenant(tenant).0.read_shards.clone()).collect();
-    let earlier = earlier.filter(|earlier| earlier.shards == shards);
-    let records = shards.iter().flat_map(ShuffleShard::ids).filter_map(|shard| placement.record(shard));
-    let mut nodes: BTreeSet<&NodeId> = records.flat_map(|record| record.readers()).collect();
-    nodes.retain(|node| **node == core.me || core.peers.is_alive(node));
+    let position = ReadPosition { shards, ..ReadPosition::default() };
+    let Some(earlier) = earlier.filter(|earlier| earlier.shards == position.shards) else {
+        return (position, None);
+    };
     // A slower replica would delay the read.
     let timeout = core.read_latency.hedge_after(core.settings.hedge_delay);
-    let calls = nodes.into_iter().map(async |node| {
-        let since = earlier.and_then(|earlier| earlier.positions.get(node)).copied();
-        let call = core.peers.changes(node, tenants, since);
-        let changes = tokio::time::timeout(timeout, call).await.ok()?.ok()?;
-        Some((node.clone(), changes))
+    let calls = earlier.nodes_read().into_iter().map(async |(node, since)| {
+        if node != core.me && !core.peers.is_alive(&node) {
+            return None;
+        }
+        core.metrics.read_calls.inc();
+        let changes =
+            tokio::time::timeout(timeout, core.peers.changes(&node, tenants, since)).await.ok()?.ok()?;
+        Some((node, changes))
     });
-    let responses: BTreeMap<_, _> = join_all(calls).await.into_iter().flatten().collect();
-    let read = earlier.map(|earlier| earlier.nodes_read.lock().clone()).unwrap_or_default();
-    let unchanged = read.iter().map(|node| responses.get(node).map(|changes| changes.from)).min().flatten();
-    let positions = responses.into_iter().map(|(node, changes)| (node, changes.now)).collect();
+    let responses: Option<Vec<_>> = join_all(calls).await.into_iter().collect();
+    let responses = responses.unwrap_or_default();
+    let unchanged = responses.iter().map(|(_, changes)| changes.from).min();
     // The reused part of the earlier result comes from the nodes that the earlier read used.
-    let read = Mutex::new(if unchanged.is_some() { read } else { BTreeSet::new() });
-    (ReadPosition { shards, positions, nodes_read: read }, unchanged)
+    responses.into_iter().for_each(|(node, changes)| position.add_node(node, Some(changes.now)));
+    (position, unchanged)
 }

@@ -6,12 +6,13 @@
 //!
 //! This node comes first, then the nodes that gossip reports alive. If this node has the shard, the others
 //! mostly only confirm its data, so it calls as few distinct nodes as it can: the next one by name, and so
-//! on. Otherwise the shard's number decides, so that the load spreads evenly. A node that fills several slots
-//! is called once, and its response counts for each of them.
+//! on. Otherwise all shards start at the same position in their sorted replicas, the read's *rotation*. A read
+//! therefore calls only one quorum in each cell, and different reads spread over all nodes. A node that fills
+//! several slots is called once, and its response counts for each of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use saturn_model::ShardId;
+use saturn_model::{Fingerprint, Selection, ShardId};
 use saturn_ring::{Epoch, NodeId, Placement, ShardRecord};
 
 use crate::MissingShard;
@@ -27,8 +28,8 @@ pub struct ReplicaCall {
 
 /// The progress of all shards of a read. `T` is a replica's response for one shard.
 pub struct ReadProgress<T> {
-    /// The index is the shard's number.
-    shards: Vec<ShardRead<T>>,
+    shards: BTreeMap<ShardId, ShardRead<T>>,
+    rotation: usize,
     /// The nodes that have responded for any shard.
     responders: BTreeSet<NodeId>,
 }
@@ -53,11 +54,17 @@ struct ShardRead<T> {
 /// three records.
 pub const RESTARTS_MAX: u8 = 8;
 
+/// The rotation of a read. Repeated queries get the same one, so they find the replicas' caches filled.
+pub(crate) fn rotation_of(selection: &Selection) -> usize {
+    let hashes =
+        selection.matchers.iter().map(|matcher| Fingerprint::of(&selection.tenant, matcher.value()).0);
+    hashes.fold(0, u128::wrapping_add) as usize
+}
+
 /// Returns the nodes of a shard's record in call order, each with its number of slots.
 pub(crate) fn preference_order(
-    shard: ShardId,
     record: &ShardRecord,
-    me: &NodeId,
+    (me, rotation): (&NodeId, usize),
     is_alive: impl Fn(&NodeId) -> bool,
 ) -> Vec<(NodeId, usize)> {
     let mut slots: Vec<(NodeId, usize)> = Vec::with_capacity(record.slots.len());
@@ -73,12 +80,8 @@ pub(crate) fn preference_order(
     let (mine, others): (Vec<_>, Vec<_>) = slots.into_iter().partition(|(node, _)| node == me);
     let (mut alive, mut dead): (Vec<_>, Vec<_>) = others.into_iter().partition(|(node, _)| is_alive(node));
     for group in [&mut alive, &mut dead] {
-        let first = if mine.is_empty() {
-            usize::from(shard.0)
-        } else {
-            group.sort_unstable();
-            group.partition_point(|(node, _)| node < me)
-        };
+        group.sort_unstable();
+        let first = if mine.is_empty() { rotation } else { group.partition_point(|(node, _)| node < me) };
         let first = first % group.len().max(1);
         group.rotate_left(first);
     }
@@ -113,12 +116,18 @@ impl<T> ShardRead<T> {
 }
 
 impl<T> ReadProgress<T> {
-    /// Creates the state of a read that has not called any replica yet.
-    pub fn new(placement: &Placement, me: &NodeId, is_alive: impl Fn(&NodeId) -> bool) -> Self {
-        let shards = (0_u16..).map(ShardId).zip(&placement.shards);
-        let shards = shards
-            .map(|(shard, record)| ShardRead::new(record, preference_order(shard, record, me, &is_alive)));
-        Self { shards: shards.collect(), responders: BTreeSet::new() }
+    /// Creates the state of a read of `shards` that has not called any replica yet.
+    pub fn new(
+        placement: &Placement,
+        shards: impl IntoIterator<Item = ShardId>,
+        (me, rotation): (&NodeId, usize),
+        is_alive: impl Fn(&NodeId) -> bool,
+    ) -> Self {
+        let shards = shards.into_iter().filter_map(|shard| {
+            let record = placement.record(shard)?;
+            Some((shard, ShardRead::new(record, preference_order(record, (me, rotation), &is_alive))))
+        });
+        Self { shards: shards.collect(), rotation, responders: BTreeSet::new() }
     }
 
     /// Returns the calls that are needed for every shard to reach its quorum.
@@ -134,11 +143,11 @@ impl<T> ReadProgress<T> {
     /// Returns calls for `how_many` more slots of each shard, as far as slots are left.
     fn next_calls(&mut self, how_many: impl Fn(&ShardRead<T>) -> usize) -> Vec<ReplicaCall> {
         let mut by_node: BTreeMap<NodeId, Vec<(ShardId, Epoch)>> = BTreeMap::new();
-        for (shard, read) in (0_u16..).map(ShardId).zip(&mut self.shards) {
+        for (shard, read) in &mut self.shards {
             let mut wanted = how_many(read);
             while wanted > 0 {
                 let Some((node, slots)) = read.call_next() else { break };
-                by_node.entry(node).or_default().push((shard, read.epoch));
+                by_node.entry(node).or_default().push((*shard, read.epoch));
                 wanted = wanted.saturating_sub(slots);
             }
         }
@@ -161,25 +170,20 @@ impl<T> ReadProgress<T> {
         &self.responders
     }
 
-    /// Excludes shards from the read.
-    pub fn exclude_shards(&mut self, is_excluded: impl Fn(ShardId) -> bool) {
-        for (shard, read) in (0_u16..).map(ShardId).zip(&mut self.shards) {
-            if is_excluded(shard) {
-                read.responded = read.quorum;
-            }
-        }
-    }
-
     /// Takes a shard's responses if there are several. The caller merges them and calls
     /// [`ReadProgress::put_back`].
     pub fn take_several(&mut self, shard: ShardId) -> Option<Vec<T>> {
-        let read = self.shards.get_mut(usize::from(shard.0)).filter(|read| read.responses.len() > 1)?;
+        let read = self.shards.get_mut(&shard).filter(|read| read.responses.len() > 1)?;
         Some(std::mem::take(&mut read.responses))
     }
 
     /// Stores the merged result of the responses from [`ReadProgress::take_several`].
     pub fn put_back(&mut self, shard: ShardId, response: T) {
-        self.shards[usize::from(shard.0)].responses.push(response);
+        self.shards
+            .get_mut(&shard)
+            .expect("the responses were taken from this shard")
+            .responses
+            .push(response);
     }
 
     /// Records that a replica failed for a shard.
@@ -192,7 +196,7 @@ impl<T> ReadProgress<T> {
     /// Marks a node as no longer awaited for a shard. Returns the shard's state and the node's number of
     /// slots.
     fn awaited(&mut self, shard: ShardId, epoch: Epoch, node: &NodeId) -> Option<(&mut ShardRead<T>, usize)> {
-        let read = self.shards.get_mut(usize::from(shard.0))?;
+        let read = self.shards.get_mut(&shard)?;
         if read.epoch != epoch {
             return None; // A response to a call from before the shard was restarted.
         }
@@ -210,26 +214,28 @@ impl<T> ReadProgress<T> {
         me: &NodeId,
         is_alive: impl Fn(&NodeId) -> bool,
     ) -> bool {
-        let Some(read) = self.shards.get_mut(usize::from(shard.0)) else { return false };
+        let Some(read) = self.shards.get_mut(&shard) else { return false };
         if read.restarts >= RESTARTS_MAX || record.epoch <= read.epoch {
             return false;
         }
         let restarts = read.restarts + 1;
-        *read =
-            ShardRead { restarts, ..ShardRead::new(record, preference_order(shard, record, me, is_alive)) };
+        *read = ShardRead {
+            restarts,
+            ..ShardRead::new(record, preference_order(record, (me, self.rotation), is_alive))
+        };
         true
     }
 
     /// Whether the outcome is certain, whatever else arrives.
     pub fn is_done(&self) -> bool {
-        self.shards.iter().all(|read| read.is_complete() || read.waiting == 0)
+        self.shards.values().all(|read| read.is_complete() || read.waiting == 0)
     }
 
     /// Returns all responses, and the shards without a quorum. `no_response` describes replicas that did not
     /// respond.
     pub fn finish(self, no_response: &str) -> (Vec<T>, Vec<MissingShard>) {
         let (mut responses, mut missing) = (Vec::new(), Vec::new());
-        for (shard, mut read) in (0_u16..).map(ShardId).zip(self.shards) {
+        for (shard, mut read) in self.shards {
             if !read.is_complete() {
                 if read.waiting > 0 {
                     read.failures.push(format!("{} of its replicas: {no_response}", read.waiting));
@@ -263,6 +269,10 @@ mod tests {
         Placement::form(ClusterId(Uuid::nil()), &members, shards, rf).expect("enough nodes")
     }
 
+    fn begin<T>(placement: &Placement, me: &NodeId, is_alive: impl Fn(&NodeId) -> bool) -> ReadProgress<T> {
+        ReadProgress::new(placement, (0..placement.shard_count()).map(ShardId), (me, 0), is_alive)
+    }
+
     fn shards_called(calls: &[ReplicaCall]) -> BTreeMap<&str, usize> {
         calls.iter().map(|call| (call.node.as_str(), call.shards.len())).collect()
     }
@@ -270,22 +280,38 @@ mod tests {
     const FIRST: Epoch = Epoch::FIRST;
 
     #[test]
-    fn exactly_a_quorum_is_called_and_load_spreads() {
+    fn exactly_a_quorum_is_called() {
         let placement = placement(&["a", "b", "c"], 64, 3);
         for (me, other) in [("a", "b"), ("b", "c"), ("c", "a")] {
-            let mut read = ReadProgress::<u8>::new(&placement, &node(me), |_| true);
+            let mut read = begin::<u8>(&placement, &node(me), |_| true);
             assert_eq!(shards_called(&read.needed_calls()), BTreeMap::from([(me, 64), (other, 64)]));
             assert!(read.needed_calls().is_empty());
         }
-        let mut outsider = ReadProgress::<u8>::new(&placement, &node("z"), |_| true);
-        let asked = outsider.needed_calls();
-        assert!(asked.iter().all(|call| (42..=43).contains(&call.shards.len())), "{asked:?}");
+    }
+
+    #[test]
+    fn read_calls_one_quorum_in_each_cell_and_reads_spread_over_all_nodes() {
+        let member = |index: usize| {
+            let zone = Zone::new(&format!("z{}", index % 3)).expect("valid");
+            PlacementMember::new(node(&format!("n{index}")), Generation(Uuid::nil()), zone)
+        };
+        let mut members: Vec<_> = (0..30).map(member).collect();
+        saturn_ring::fill_cells(&mut members, 3);
+        let placement = Placement::form(ClusterId(Uuid::nil()), &members, 64, 3).expect("enough nodes");
+        let mut calls_by_node: BTreeMap<NodeId, usize> = BTreeMap::new();
+        for rotation in 0..3 {
+            let (shards, me) = ((0..64).map(ShardId), node("frontend"));
+            let calls = ReadProgress::<u8>::new(&placement, shards, (&me, rotation), |_| true).needed_calls();
+            assert_eq!(calls.len(), 20);
+            calls.into_iter().for_each(|call| *calls_by_node.entry(call.node).or_default() += 1);
+        }
+        assert_eq!(calls_by_node.into_values().collect::<Vec<_>>(), [2; 30]);
     }
 
     #[test]
     fn down_nodes_are_called_last() {
         let placement = placement(&["a", "b", "c"], 8, 3);
-        let mut read = ReadProgress::<u8>::new(&placement, &node("a"), |id| *id != node("b"));
+        let mut read = begin::<u8>(&placement, &node("a"), |id| *id != node("b"));
         assert_eq!(shards_called(&read.needed_calls()), BTreeMap::from([("a", 8), ("c", 8)]));
         assert_eq!(shards_called(&read.hedge_calls()), BTreeMap::from([("b", 8)]));
         assert!(read.hedge_calls().is_empty());
@@ -295,7 +321,7 @@ mod tests {
     fn failure_calls_the_next_replica() {
         let placement = placement(&["a", "b", "c"], 1, 3);
         let shard = ShardId(0);
-        let mut read = ReadProgress::new(&placement, &node("a"), |_| true);
+        let mut read = begin(&placement, &node("a"), |_| true);
         assert_eq!(shards_called(&read.needed_calls()), BTreeMap::from([("a", 1), ("b", 1)]));
         read.record_response(shard, FIRST, &node("a"), 'a');
         read.record_failure(shard, FIRST, &node("b"), "down");
@@ -310,7 +336,7 @@ mod tests {
     fn a_shard_without_quorum_is_missing() {
         let placement = placement(&["a", "b", "c"], 1, 3);
         let shard = ShardId(0);
-        let mut read = ReadProgress::new(&placement, &node("a"), |_| true);
+        let mut read = begin(&placement, &node("a"), |_| true);
         read.needed_calls();
         read.hedge_calls();
         read.record_response(shard, FIRST, &node("a"), 'a');
@@ -327,7 +353,7 @@ mod tests {
     fn a_newer_record_starts_the_shard_over_a_few_times() {
         let placement = placement(&["a", "b", "c"], 1, 3);
         let (shard, me) = (ShardId(0), node("a"));
-        let mut read = ReadProgress::new(&placement, &me, |_| true);
+        let mut read = begin(&placement, &me, |_| true);
         read.needed_calls();
         read.record_response(shard, FIRST, &node("a"), 'a');
         let at = |epoch| ShardRecord { epoch: Epoch(epoch), ..placement.shards[0].clone() };
@@ -345,20 +371,20 @@ mod tests {
     fn node_with_several_slots_is_called_once_and_counts_for_each() {
         let mut placement = placement(&["a", "b", "c"], 1, 3);
         placement.shards[0].slots = ["a", "b", "a"].map(node).to_vec();
-        let mut read = ReadProgress::new(&placement, &node("b"), |_| true);
+        let mut read = begin(&placement, &node("b"), |_| true);
         assert_eq!(shards_called(&read.needed_calls()), BTreeMap::from([("a", 1), ("b", 1)]));
         read.record_response(ShardId(0), FIRST, &node("b"), 'b');
         assert!(!read.is_done());
         read.record_response(ShardId(0), FIRST, &node("a"), 'a');
         assert!(read.is_done());
-        let mut alone = ReadProgress::<char>::new(&placement, &node("a"), |_| true);
+        let mut alone = begin::<char>(&placement, &node("a"), |_| true);
         assert_eq!(shards_called(&alone.needed_calls()), BTreeMap::from([("a", 1)]));
     }
 
     #[test]
     fn single_replica_is_called_alone() {
         let placement = placement(&["a"], 4, 1);
-        let mut read = ReadProgress::<u8>::new(&placement, &node("a"), |_| true);
+        let mut read = begin::<u8>(&placement, &node("a"), |_| true);
         assert_eq!(shards_called(&read.needed_calls()), BTreeMap::from([("a", 4)]));
         assert!(read.hedge_calls().is_empty());
     }

@@ -20,8 +20,8 @@ use tracing::Instrument as _;
 use crate::context::CoordinatorContext;
 use crate::reads::budget::{BudgetTracker, SelectSink};
 use crate::reads::merge;
-use crate::reads::position::ReadPosition;
-use crate::reads::progress::{ReadProgress, ReplicaCall};
+use crate::reads::position::{ReadPosition, recorder_of};
+use crate::reads::progress::{ReadProgress, ReplicaCall, rotation_of};
 use crate::{
     Completeness, LabelItems, LabelsQuery, LabelsRequest, LabelsResponse, ListBounds, MissingShard,
     PeerError, Peers, ReadError, ReadResult, Replies, SelectRequest, ShardRejection, ShardReply,
@@ -66,6 +66,8 @@ pub(super) struct QuorumRead<'a, T> {
     pub(super) combine: Option<Arc<CombineFn<T>>>,
     /// The shards to read.
     pub(super) shards: BTreeSet<ShardId>,
+    /// Decides which replicas are called first (`progress.rs`).
+    pub(super) rotation: usize,
     /// Produces the local response for a shard, if that needs no call.
     pub(super) local: Option<fn(ShardId, Epoch) -> T>,
     /// The read position in which the responding nodes are recorded.
@@ -94,13 +96,15 @@ pub(super) async fn select<P: Peers>(
     (budget_tracker, position): (&Arc<BudgetTracker>, Option<&ReadPosition>),
 ) -> Result<(Vec<Vec<SeriesColumns>>, Vec<MissingShard>), ReadError> {
     let (_, members_version) = core.tenant(&selection.tenant);
+    let (rotation, positions) = (rotation_of(selection), recorder_of(position));
     let (peers, selection, tracker) =
         (Arc::clone(&core.peers), selection.clone(), Arc::clone(budget_tracker));
     let call = move |ReplicaCall { node, shards }, _, replies| {
         let (peers, sink) = (Arc::clone(&peers), SelectSink::new(Arc::clone(&tracker), replies));
         let request =
             SelectRequest { selection: selection.clone(), shards, members_version, series_max, only: None };
-        Box::pin(async move { peers.select(&node, request, sink).await }) as BoxFuture<'static, _>
+        let positions = positions.clone();
+        Box::pin(async move { peers.select(&node, request, sink, &positions).await }) as BoxFuture<'static, _>
     };
     let budget_tracker = Arc::clone(budget_tracker);
     let combine = move |shard, responses| {
@@ -109,7 +113,12 @@ pub(super) async fn select<P: Peers>(
         Ok(merged)
     };
     let (call, combine) = (Arc::new(call), Some(Arc::new(combine) as Arc<CombineFn<_>>));
-    gather(core, &QuorumRead { call, charge: None, combine, shards, local: None, position }, started).await
+    gather(
+        core,
+        &QuorumRead { call, charge: None, combine, shards, rotation, local: None, position },
+        started,
+    )
+    .await
 }
 
 fn footprint_of(series: &[SeriesColumns]) -> Footprint {
@@ -162,13 +171,14 @@ async fn gather_labels<P: Peers, R: Send + 'static>(
     merge: fn(Vec<LabelsResponse>) -> R,
 ) -> Result<ReadResult<R>, ReadError> {
     let (tenant, members_version) = core.tenant(&selection.tenant);
-    let shards = tenant.read_shards.ids().into_iter().collect();
+    let (shards, rotation) = (tenant.read_shards.ids().into_iter().collect(), rotation_of(selection));
     let (peers, selection) = (Arc::clone(&core.peers), selection.clone());
     let call = move |ReplicaCall { node, shards }, _, replies: mpsc::Sender<_>| {
         let peers = Arc::clone(&peers);
         let (selection, query) = (selection.clone(), query.clone());
         let request = LabelsRequest { selection, query, shards, members_version, limit };
-        Box::pin(async move { peers.labels(&node, request, replies).await }) as BoxFuture<'static, _>
+        Box::pin(async move { peers.labels(&node, request, replies, &recorder_of(None)).await })
+            as BoxFuture<'static, _>
     };
     let budget = Arc::clone(budget);
     let charge: Box<ChargeFn<LabelsResponse>> = Box::new(move |response| {
@@ -181,6 +191,7 @@ async fn gather_labels<P: Peers, R: Send + 'static>(
         charge: Some(charge),
         combine: None,
         shards,
+        rotation,
         local: None,
         position: None,
     };
@@ -234,8 +245,8 @@ pub(super) async fn gather<P: Peers, T: Send + 'static>(
     let hedge_at = started + core.read_latency.hedge_after(settings.hedge_delay);
     let deadline = started + settings.read_timeout;
     let placement = core.placement.load();
-    let mut progress = ReadProgress::new(&placement, &core.me, |node| core.peers.is_alive(node));
-    progress.exclude_shards(|shard| !query.shards.contains(&shard));
+    let (shards, is_alive) = (query.shards.iter().copied(), |node: &NodeId| core.peers.is_alive(node));
+    let mut progress = ReadProgress::new(&placement, shards, (&core.me, query.rotation), is_alive);
     let (events, mut event_receiver) = mpsc::channel(REPLIES_WAITING_MAX);
     let mut requests: JoinSet<()> = JoinSet::new();
     let send = |requests: &mut JoinSet<()>, replica_call: ReplicaCall, round| {
@@ -301,6 +312,7 @@ async fn call_replica<P: Peers, T: Send + 'static>(
     let mut pushed = false;
     let error = loop {
         let (replies, mut arriving) = mpsc::channel(REPLIES_WAITING_MAX);
+        core.metrics.read_calls.inc();
         let calling = call(ReplicaCall { node: node.clone(), shards: wanted }, round, replies);
         let forwarding = async {
             let mut behind = Vec::new();

@@ -129,6 +129,10 @@ impl<P: Peers> Delivery<P> {
             let request = AppendRequest { batches: items.iter().map(fence).collect() };
             self.core.metrics.append_calls.inc();
             self.core.metrics.append_batches.inc_by(items.len() as u64);
+            self.core
+                .metrics
+                .append_bytes
+                .inc_by(items.iter().map(|item| batch_bytes(&item.batch) as u64).sum());
             let replies = match self.core.peers.append(node, request).await {
                 Ok(replies) if replies.len() == items.len() => replies,
                 Ok(_) => {

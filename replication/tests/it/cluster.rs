@@ -15,8 +15,8 @@ use saturn_model::{
 use saturn_replication::{
     AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, Coordinator, CoordinatorSettings,
     LabelItems, LabelSource, LabelsQuery, LabelsRequest, LabelsResponse, PeerError, Peers, PlacementHandle,
-    ReplicaChanges, ReplicaPosition, Replies, SelectRequest, SelectSink, ShardRejection, ShardReply,
-    ShardWrite,
+    PositionRecorder, ReplicaChanges, ReplicaPosition, Replies, SelectRequest, SelectSink, ShardRejection,
+    ShardReply, ShardWrite,
 };
 use saturn_ring::{
     AccessKind, ClusterId, Epoch, FenceDecision, Generation, NodeId, Placement, PlacementMember, ShardRecord,
@@ -279,6 +279,8 @@ fn fingerprint_of(labels: &Labels) -> Fingerprint {
     Fingerprint::of(&tenant(), labels.as_encoded())
 }
 
+const POSITION: ReplicaPosition = ReplicaPosition { process: 1, at_us: 0, epochs: 0 };
+
 impl Peers for Cluster {
     async fn append(&self, to: &NodeId, request: AppendRequest) -> Result<Vec<BatchReply>, PeerError> {
         self.reach(to).await?;
@@ -297,8 +299,15 @@ impl Peers for Cluster {
         Ok(replies.collect())
     }
 
-    async fn select(&self, to: &NodeId, request: SelectRequest, sink: SelectSink) -> Result<(), PeerError> {
+    async fn select(
+        &self,
+        to: &NodeId,
+        request: SelectRequest,
+        sink: SelectSink,
+        positions: &PositionRecorder,
+    ) -> Result<(), PeerError> {
         self.reach(to).await?;
+        positions.record(to, POSITION);
         self.with(to.as_str(), |replica| replica.selects += 1);
         let is_wanted = |series: &SeriesColumns| {
             request.only.as_ref().is_none_or(|only| only.contains(&fingerprint_of(&series.labels)))
@@ -322,8 +331,10 @@ impl Peers for Cluster {
         to: &NodeId,
         request: LabelsRequest,
         replies: mpsc::Sender<Replies<LabelsResponse>>,
+        positions: &PositionRecorder,
     ) -> Result<(), PeerError> {
         self.reach(to).await?;
+        positions.record(to, POSITION);
         self.with(to.as_str(), |replica| match &request.query {
             LabelsQuery::Digests(_) => replica.digests += 1,
             LabelsQuery::CompareHashes(_) => replica.comparisons += 1,
@@ -410,8 +421,7 @@ impl Peers for Cluster {
         self.reach(to).await?;
         let from =
             if since.is_some() { self.with(to.as_str(), |replica| replica.changed_from) } else { i64::MIN };
-        let now = ReplicaPosition { process: 1, at_us: 0, epochs: 0 };
-        Ok(ReplicaChanges { now, from: TimestampMs(from) })
+        Ok(ReplicaChanges { now: POSITION, from: TimestampMs(from) })
     }
 
     async fn clean_tombstones(&self, to: &NodeId) -> Result<(), PeerError> {

@@ -459,7 +459,7 @@ async fn replicas_that_were_read_report_their_changes() {
     assert_eq!(unchanged, None, "there was no earlier read");
     let read = env.coordinator.select(&everything(), 1000, &unlimited(), freshness_of(&first)).await;
     assert_eq!(read.map(|result| result.completeness), Ok(Completeness::Complete));
-    assert!(first.is_complete(), "a and b were asked before they were read");
+    assert!(first.is_complete(), "a and b have reported their positions");
 
     let (second, unchanged) = begin(Some(&first)).await;
     assert_eq!(unchanged, Some(TimestampMs(i64::MAX)), "nothing has changed");
@@ -478,5 +478,13 @@ async fn replicas_that_were_read_report_their_changes() {
     env.cluster.kill("c");
     let read = env.coordinator.select(&everything(), 1000, &unlimited(), freshness_of(&third)).await;
     assert_eq!(read.map(|result| result.completeness), Ok(Completeness::Complete));
-    assert!(!third.is_complete(), "b was read, but not asked before");
+    assert!(third.is_complete());
+    assert!(third.nodes_read().keys().map(|node| node.as_str()).eq(["a", "b"]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn range_queries_are_routed_to_all_nodes() {
+    let env = TestEnv::new(&NODES, 3);
+    let route = |number: u32| env.coordinator.route_query(&tenant(), &format!("up > {number}"));
+    assert_eq!((0..50).filter_map(route).collect::<std::collections::BTreeSet<_>>().len(), 3);
 }

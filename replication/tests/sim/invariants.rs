@@ -124,6 +124,7 @@ impl World {
             shards: self.raft.records().cloned().collect(),
             tenants: Arc::clone(&self.cluster.tenants),
             keys: Arc::clone(&self.cluster.keys),
+            settings_log: self.cluster.settings_log.clone(),
         };
         let moving = placement.shards.iter().filter(|record| record.moving.is_some()).count();
         let (desired, plan) = self.plans.get(&placement);

@@ -38,8 +38,12 @@ impl World {
         let member = |index: usize| {
             PlacementMember::new(node_id(index), generation(index), zone(index % self.params.zones))
         };
-        let members: Vec<PlacementMember> = (0..self.params.nodes).map(member).collect();
+        let mut members: Vec<PlacementMember> = (0..self.params.nodes).map(member).collect();
         let replication_factor = self.params.replication_factor;
+        // The other clusters stand for those that an earlier release formed.
+        if self.params.shards.is_multiple_of(2) {
+            saturn_ring::fill_cells(&mut members, replication_factor);
+        }
         let cluster = ClusterId(Uuid::from_u128(7));
         let placement = Placement::form(cluster, &members, self.params.shards, replication_factor);
         let placement = placement.expect("there are enough nodes");

@@ -201,7 +201,9 @@ impl World {
         let read = self.nodes[node].next_serial();
         let placement = self.nodes[node].placement.load();
         let me = self.id(node);
-        let progress = ReadProgress::new(&placement, &me, |other| self.sees_alive(node, other));
+        let shards = (0..placement.shard_count()).map(ShardId);
+        let progress =
+            ReadProgress::new(&placement, shards, (&me, read as usize), |other| self.sees_alive(node, other));
         let before = self.clients.acked.clone();
         let gone = self.clients.deletions.gone.clone();
         self.trace_action(node, "reads", read, 0);

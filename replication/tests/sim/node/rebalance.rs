@@ -124,6 +124,7 @@ impl World {
                     members: members.clone(),
                     tenants: std::sync::Arc::clone(&self.cluster.tenants),
                     keys: std::sync::Arc::clone(&self.cluster.keys),
+                    settings_log: self.cluster.settings_log.clone(),
                 };
                 self.deliver_decision(node, Timer::Members(list));
             }
