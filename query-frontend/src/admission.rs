@@ -64,6 +64,9 @@ pub(crate) struct Admission {
     queue: FairQueue,
     /// Queue for queries that ran out of memory while other queries were running.
     heavy: FairQueue,
+    /// Queue for the partial aggregations of other nodes. If they shared `queue` with the queries that wait for
+    /// them, two full nodes would deadlock.
+    pushdowns: FairQueue,
     memory: MemoryPool,
 }
 
@@ -77,12 +80,18 @@ impl Admission {
     /// Creates the queues. The gauge `running` counts admitted requests.
     pub(crate) fn new(limits: QueueLimits, running: Gauge, memory: MemoryPool) -> Self {
         let heavy = FairQueue::new(QueueLimits { running_max: 1, spare: 0, ..limits }, Gauge::default());
-        Self { queue: FairQueue::new(limits, running), heavy, memory }
+        let pushdowns = FairQueue::new(limits, Gauge::default());
+        Self { queue: FairQueue::new(limits, running), heavy, pushdowns, memory }
     }
 
     /// Waits until the request may run.
     pub(crate) async fn admit(&self, context: &QueryContext) -> Result<QueryPermit, QueryError> {
         Ok(QueryPermit { _permit: self.queue.acquire(requester(context)).await?, _heavy: None })
+    }
+
+    /// Waits until a partial aggregation for another node may run.
+    pub(crate) async fn admit_pushdown(&self, context: &QueryContext) -> Result<QueryPermit, QueryError> {
+        Ok(QueryPermit { _permit: self.pushdowns.acquire(requester(context)).await?, _heavy: None })
     }
 
     /// Admits a request that ran out of memory: waits until no other such request runs and half of the memory
@@ -128,6 +137,18 @@ mod tests {
             caller: String::new(),
             blocked_queries: Vec::new(),
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pushdowns_wait_for_each_other_but_not_for_queries() {
+        let (admission, context) = (admission(1, 9, &MemoryPool::unlimited()), context("a"));
+        let admit =
+            async || tokio::time::timeout(Duration::from_secs(1), admission.admit_pushdown(&context)).await;
+        let _query = admission.admit(&context).await.expect("the queue is empty");
+        let first = admit().await;
+        assert!(matches!(first, Ok(Ok(_))) && admit().await.is_err());
+        drop(first);
+        assert!(matches!(admit().await, Ok(Ok(_))));
     }
 
     #[tokio::test(start_paused = true)]

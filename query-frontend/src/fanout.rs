@@ -116,7 +116,7 @@ impl SeriesSource for QuorumSource {
         // Only a plain read can carry the warning about a restore.
         let readers = serving
             .coordinator
-            .assign_shards(&selection.tenant)
+            .assign_shards(&selection)
             .filter(|_| describe_restore(&serving.cluster, &selection).is_none());
         let Some(ShardAssignment { members_version: members, shards }) = readers else {
             return Ok(None);

@@ -394,6 +394,15 @@ impl<S: SeriesSource> Frontend<S> {
         permit.await.map_err(|_| QueryError::Timeout { stage: "the queue" })?
     }
 
+    /// Waits until a partial aggregation for another node may run.
+    pub(crate) async fn admit_pushdown(&self, context: &QueryContext) -> Result<QueryPermit, QueryError> {
+        let permit =
+            tokio::time::timeout(context.limits.query_timeout, self.admission.admit_pushdown(context));
+        let permit = permit.await.map_err(|_| QueryError::Timeout { stage: "the queue" })??;
+        self.metrics.pushdowns.inc();
+        Ok(permit)
+    }
+
     /// Creates the sample and memory budget of a read request.
     pub fn budget(&self, limits: &Limits) -> Arc<SampleBudget> {
         Arc::new(SampleBudget::new(limits.query_samples_max, limits.query_memory_max, &self.memory))

@@ -42,6 +42,7 @@ pub(crate) struct Metrics {
     pub(crate) duration_seconds: Histogram,
     pub(crate) fetched_samples: Counter,
     pub(crate) aggregated_selectors: Counter,
+    pub(crate) pushdowns: Counter,
     pub(crate) steps: Counter,
     pub(crate) cached_steps: Counter,
 }
@@ -55,6 +56,7 @@ impl Metrics {
             duration_seconds: Histogram::new(exponential_buckets(0.001, 2.0, 16)),
             fetched_samples: Counter::default(),
             aggregated_selectors: Counter::default(),
+            pushdowns: Counter::default(),
             steps: Counter::default(),
             cached_steps: Counter::default(),
         };
@@ -81,6 +83,8 @@ impl Metrics {
             "Selectors evaluated by aggregation pushdown, without fetching their samples",
             metrics.aggregated_selectors.clone(),
         );
+        let help = "Partial aggregations that this node computed for queries of other nodes";
+        registry.register("partial_aggregations", help, metrics.pushdowns.clone());
         let help = "Steps of range queries that were looked up in the results cache";
         registry.register("steps", help, metrics.steps.clone());
         let help = "Steps of range queries that were results cache hits";

@@ -10,7 +10,7 @@ use saturn_cluster::{Cluster, PeerResponse};
 use saturn_model::{QueryWindows, Selection, ShardId};
 use saturn_promql::{PartialAggregate, SelectorAggregate};
 use saturn_proto::peer;
-use saturn_replication::ReadPosition;
+use saturn_replication::{ReadPosition, ReplicaPosition};
 use saturn_ring::NodeId;
 use serde::{Deserialize, Serialize};
 use tracing::{Instrument as _, info_span};
@@ -46,6 +46,8 @@ struct PushdownResponse {
     /// responses fail to decode for lack of this field. It must stay behind the others, where that version
     /// ignores it.
     written_shards: Option<u16>,
+    /// The process, time and epochs of the position of each of `nodes`.
+    positions: Vec<Option<[u64; 3]>>,
 }
 
 /// Has another node compute a partial aggregate. `None` means that the shards must be read normally.
@@ -62,12 +64,18 @@ pub(crate) async fn call(
         return None;
     }
     let body: Vec<Bytes> = body.try_collect().await.ok()?;
-    let PushdownResponse { nodes, groups, written_shards } = postcard::from_bytes(&body.concat()).ok()?;
-    if written_shards != request.written_shards {
+    let PushdownResponse { nodes, groups, written_shards, positions } =
+        postcard::from_bytes(&body.concat()).ok()?;
+    if written_shards != request.written_shards || positions.len() != nodes.len() {
         return None;
     }
     if let Some(position) = position {
-        position.record_nodes(nodes);
+        for (node, read_at) in nodes.into_iter().zip(positions) {
+            position.add_node(
+                node,
+                read_at.map(|[process, at_us, epochs]| ReplicaPosition { process, at_us, epochs }),
+            );
+        }
     }
     PartialAggregate::from_bytes(&groups, &request.aggregate)
 }
@@ -78,8 +86,11 @@ pub(crate) fn respond(
     position: &ReadPosition,
     groups: &PartialAggregate,
 ) -> Option<PeerResponse> {
+    let read = position.nodes_read();
+    let numbers = |ReplicaPosition { process, at_us, epochs }| [process, at_us, epochs];
     let response = PushdownResponse {
-        nodes: position.nodes_read(),
+        positions: read.values().map(|position| position.map(numbers)).collect(),
+        nodes: read.into_keys().collect(),
         groups: groups.to_bytes(),
         written_shards: request.written_shards,
     };
@@ -97,8 +108,12 @@ mod tests {
     fn version_0_2_0_reads_new_responses_and_its_unchecked_ones_are_rejected() {
         type Released = (BTreeSet<NodeId>, Vec<u8>);
         let released: Released = (BTreeSet::new(), vec![1, 2]);
-        let response =
-            PushdownResponse { nodes: BTreeSet::new(), groups: vec![1, 2], written_shards: Some(8) };
+        let response = PushdownResponse {
+            nodes: BTreeSet::new(),
+            groups: vec![1, 2],
+            written_shards: Some(8),
+            positions: Vec::new(),
+        };
         assert_eq!(postcard::from_bytes(&postcard::to_allocvec(&response).unwrap()), Ok(released.clone()));
         assert!(
             postcard::from_bytes::<PushdownResponse>(&postcard::to_allocvec(&released).unwrap()).is_err()

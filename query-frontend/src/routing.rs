@@ -83,8 +83,12 @@ async fn serve_pushdown(api: &QueryApi, pushdown: Bytes) -> Option<PeerResponse>
     let mut pushdown: PushdownRequest = decoding.await.ok()?.ok()?;
     pushdown.selection.windows = pushdown.windows;
     let serving = api.state.serving().ok()?;
-    let limits = &serving.coordinator.tenant(&pushdown.selection.tenant).limits;
-    let (budget, position) = (api.frontend.budget(limits), ReadPosition::default());
+    let tenant = serving.coordinator.tenant(&pushdown.selection.tenant);
+    // Only rules accept stale data, and they go ahead of dashboards.
+    let context =
+        QueryContext { is_critical: !pushdown.age_max.is_zero(), ..QueryContext::of_tenant(&tenant) };
+    let _permit = api.frontend.admit_pushdown(&context).await.ok()?;
+    let (budget, position) = (api.frontend.budget(&tenant.limits), ReadPosition::default());
     let scope = ReadScope { budget: &budget, position: Some(&position), age_max: pushdown.age_max };
     let groups = api.frontend.source.aggregate_locally(&pushdown, scope).await.ok()??;
     pushdown::respond(&pushdown, &position, &groups)
