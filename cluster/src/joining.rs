@@ -11,7 +11,7 @@ pub(crate) mod stage;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use saturn_ring::Member;
 use tokio::sync::{mpsc, watch};
@@ -20,10 +20,8 @@ use crate::joining::seeds::Seeds;
 use crate::membership::data_dir::{DataDir, NodeRole};
 use crate::membership::durability::DurablePositions;
 use crate::membership::gossip::{GossipRequest, GossipView};
+use crate::membership::metadata_version::MetadataVersion;
 use crate::peers::clients::Connections;
-
-/// How long a member may take to send its placement.
-const PULL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The settings and handles that the steps of joining share.
 pub(crate) struct JoinContext {
@@ -47,6 +45,7 @@ pub(crate) struct JoinContext {
     /// Publishes the reason why the node is not ready yet.
     pub(crate) waiting_for: watch::Sender<String>,
     pub(crate) positions: Arc<DurablePositions>,
+    pub(crate) metadata_version: MetadataVersion,
 }
 
 /// The node must restart: its data directory has a new generation, or its storage had stopped and can be

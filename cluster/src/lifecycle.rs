@@ -284,7 +284,7 @@ impl ClusterInner {
         getrandom::fill(&mut seed).context("cannot generate random bytes")?;
         let secrets = self.options.secret.as_ref();
         let secrets = secrets.map_or(vec![operator::LOOPBACK_SECRET], |file| file.secrets.expose());
-        let placement = self.node.data.load_placement()?;
+        let placement = self.node.data.placement_file().load()?;
         let config = MembershipConfig {
             me: self.node.me.clone(),
             boot: u64::try_from(clock::unix_ms()).unwrap_or_default(),
@@ -398,6 +398,7 @@ impl ClusterInner {
             connections: Arc::clone(&self.connections),
             waiting_for: self.waiting_for.clone(),
             positions: Arc::clone(&self.positions),
+            metadata_version: self.peer_health.metadata_version().clone(),
         }
     }
 

@@ -8,4 +8,5 @@ pub(crate) mod gossip;
 pub(crate) mod metadata_version;
 pub(crate) mod packet_loss;
 pub(crate) mod peer_health;
+pub(crate) mod placement_file;
 pub(crate) mod secret_file;

@@ -19,7 +19,7 @@ use saturn_ring::{ClusterId, Epoch, Generation, Member, NodeId, Placement};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 use tracing::{Instrument as _, Span};
 use uuid::Uuid;
 
@@ -28,13 +28,14 @@ use crate::joining::stage::JoinStage;
 use crate::joining::{formation, registration};
 use crate::membership::durability::DurablePositions;
 use crate::membership::gossip::GossipView;
+use crate::membership::metadata_version::SUPPORTED_VERSION;
 use crate::membership::peer_health::PeerHealth;
 use crate::metadata::raft::{BootstrapPhase, GroupId, ProposeError, RaftGroups, Voter};
 use crate::operator::canary;
 use crate::peers::replica::Replica;
 use crate::peers::rpc_auth::ClusterToken;
 use crate::peers::tls::NodeTls;
-use crate::peers::{clients, listener, spans, wire};
+use crate::peers::{clients, listener, placements, spans, wire};
 use crate::runtime::failpoints;
 use crate::shards::transfer::source;
 
@@ -117,6 +118,18 @@ impl PeerService {
     /// This node's placement, once it has one.
     fn placement(&self) -> Option<Arc<PlacementHandle>> {
         self.stage.borrow().placement().cloned()
+    }
+
+    /// This node's placement, if it differs from the caller's.
+    fn placement_unlike(
+        &self,
+        caller: &peer::PullPlacementRequest,
+    ) -> Result<Option<Arc<Placement>>, Status> {
+        let Some(handle) = self.placement() else { return Ok(None) };
+        if !caller.cluster.is_empty() {
+            check_cluster(&caller.cluster, &handle)?;
+        }
+        Ok(Some(handle.load()).filter(|placement| placement.fingerprint() != caller.fingerprint))
     }
 }
 
@@ -226,6 +239,7 @@ impl Peer for PeerService {
     type LabelsStream = LabelsStream;
     type StreamShardStream = source::FrameStream;
     type QueryStream = PieceStream;
+    type FetchPlacementStream = placements::PieceStream;
 
     async fn append(
         &self,
@@ -273,13 +287,13 @@ impl Peer for PeerService {
         let held = memory.reserve(FRAME_BYTES * (FRAMES_WAITING_MAX + 1)).map_err(out_of_memory)?;
         let (frames, response) = mpsc::channel(FRAMES_WAITING_MAX);
         let (span, cancel) = (Span::current(), CancelOnDrop::default());
-        let token = cancel.token();
+        let (token, position) = (cancel.token(), replica.position());
         tokio::task::spawn_blocking(move || {
             let _held = held;
             span.in_scope(|| token.run(|| send_series(&replica, &request, &frames)));
         });
         // The stream is dropped when the caller hangs up.
-        Ok(Response::new(ReceiverStream::new(response).inspect(move |_| _ = &cancel).boxed()))
+        Ok(wire::response_at(position, ReceiverStream::new(response).inspect(move |_| _ = &cancel).boxed()))
     }
 
     async fn labels(&self, request: Request<peer::LabelsRequest>) -> Result<Response<LabelsStream>, Status> {
@@ -289,6 +303,7 @@ impl Peer for PeerService {
         let has_regex = message.selection.as_ref().is_some_and(|selection| has_regex(&selection.matchers));
         let request = decode_read(has_regex, move || wire::labels_request_from(&message)).await?;
         let (replies, responses) = mpsc::channel(LABELS_WAITING_MAX);
+        let position = replica.position();
         let responding = async move {
             let outcome = tokio::select! {
                 outcome = replica.labels(request, replies.clone()) => outcome,
@@ -307,7 +322,7 @@ impl Peer for PeerService {
             }
             stream::iter(responses.into_iter().map(Ok))
         });
-        Ok(Response::new(messages.boxed()))
+        Ok(wire::response_at(position, messages.boxed()))
     }
 
     async fn count(
@@ -370,22 +385,29 @@ impl Peer for PeerService {
         Ok(Response::new(listed.map_err(|error| Status::internal(error.to_string()))?.map_err(invalid)?))
     }
 
+    async fn fetch_placement(
+        &self,
+        request: Request<peer::PullPlacementRequest>,
+    ) -> Result<Response<placements::PieceStream>, Status> {
+        let placement = self.placement_unlike(request.get_ref())?;
+        Ok(Response::new(placements::respond_to_fetch(placement, request.get_ref().version)))
+    }
+
+    async fn offer_placement(
+        &self,
+        request: Request<Streaming<peer::PlacementPiece>>,
+    ) -> Result<Response<peer::OfferPlacementReply>, Status> {
+        let leader_client = self.stage.borrow().leader_client().cloned().ok_or_else(not_joined)?;
+        placements::accept_offer(leader_client.placement, request.into_inner()).await.map(Response::new)
+    }
+
     async fn pull_placement(
         &self,
         request: Request<peer::PullPlacementRequest>,
     ) -> Result<Response<peer::PlacementReply>, Status> {
-        let peer::PullPlacementRequest { cluster: caller_cluster, fingerprint } = request.into_inner();
-        let Some(handle) = self.placement() else {
-            return Ok(Response::new(peer::PlacementReply::default()));
-        };
-        let placement = handle.load();
-        if !caller_cluster.is_empty() && cluster_from(&caller_cluster)? != placement.cluster {
-            return Err(Status::failed_precondition("this node belongs to another cluster"));
-        }
-        if fingerprint == placement.fingerprint() {
-            return Ok(Response::new(peer::PlacementReply::default()));
-        }
-        Ok(Response::new(peer::PlacementReply { placement: wire::placement_to_bytes(&placement) }))
+        let placement = self.placement_unlike(request.get_ref())?;
+        let placement = placement.as_deref().map(wire::placement_to_bytes).unwrap_or_default();
+        Ok(Response::new(peer::PlacementReply { placement }))
     }
 
     async fn push_placement(
@@ -476,7 +498,7 @@ impl Peer for PeerService {
         }
         let (objection, stores_nothing) =
             (response.err().unwrap_or_default(), self.peer_health.is_frontend(&self.me.id));
-        Ok(Response::new(peer::FounderReply { objection, stores_nothing }))
+        Ok(Response::new(peer::FounderReply { objection, stores_nothing, speaks: SUPPORTED_VERSION }))
     }
 
     async fn ask(&self, request: Request<peer::AskRequest>) -> Result<Response<peer::AskReply>, Status> {

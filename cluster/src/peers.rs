@@ -4,6 +4,7 @@
 pub(crate) mod clients;
 pub(crate) mod heartbeat;
 pub(crate) mod listener;
+pub(crate) mod placements;
 pub(crate) mod replica;
 pub(crate) mod rpc_auth;
 pub(crate) mod secrets;

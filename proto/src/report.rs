@@ -37,6 +37,12 @@ pub struct RingReport {
     /// is not one of them.
     #[serde(default, alias = "council")]
     pub metadata_voters: Vec<String>,
+    /// The number of complete cells. A cluster without cells counts as one.
+    #[serde(default)]
+    pub cells: usize,
+    /// The number of complete cells that the members could form.
+    #[serde(default)]
+    pub possible_cells: usize,
     /// All nodes in the placement or known to gossip, by id.
     pub members: Vec<MemberReport>,
 }
@@ -49,6 +55,9 @@ pub struct MemberReport {
     pub id: String,
     /// Its availability zone.
     pub zone: String,
+    /// The number of its cell, if it has one.
+    #[serde(default)]
+    pub cell: Option<u16>,
     /// `alive`, `suspect`, `down`, or `unknown` if gossip has not reported it since this node started.
     pub state: String,
     /// Number of shards in which it holds a slot.
@@ -299,6 +308,9 @@ pub struct PlannedMoveReport {
 pub struct PlanReport {
     /// The moves, by shard.
     pub moves: Vec<PlannedMoveReport>,
+    /// The nodes of each cell after the change.
+    #[serde(default)]
+    pub cells: Vec<Vec<String>>,
     /// Estimated bytes to transfer, from the size of shards on the reporting node's disk.
     pub bytes: u64,
     /// Estimated duration at the configured rate; `None` if there is no limit.

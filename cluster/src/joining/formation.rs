@@ -6,23 +6,24 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use saturn_proto::peer::{FounderRequest, PullPlacementRequest};
+use parking_lot::Mutex;
+use saturn_proto::peer::FounderRequest;
 use saturn_replication::{PersistGuard, PlacementHandle};
 use saturn_ring::{
-    ClusterId, FormationDecision, FormationView, Member, NodeId, Placement, PlacementMember, WaitReason,
-    check_formation_proposal, decide_formation,
+    ClusterId, FormationDecision, FormationView, LARGE_CLUSTER_VERSION, Member, NodeId, Placement,
+    PlacementMember, WaitReason, check_formation_proposal, decide_formation, fill_cells,
 };
 use saturn_storage::Engine;
 use tokio::sync::watch;
 use uuid::Uuid;
 
 use crate::joining::seeds::Seeds;
-use crate::joining::{JoinContext, PULL_TIMEOUT, RestartRequired};
+use crate::joining::{JoinContext, RestartRequired};
 use crate::membership::data_dir::{DataDir, NodeRole};
 use crate::membership::durability::LostShards;
 use crate::membership::gossip::{GossipRequest, GossipView};
+use crate::peers::placements;
 use crate::peers::replica::AppendLocks;
-use crate::peers::wire;
 use crate::shards::deletions;
 
 /// How long a member may take to respond to a formation proposal.
@@ -37,14 +38,16 @@ pub(crate) async fn establish(
     engine: &Engine,
     lost_shards: &Arc<LostShards>,
 ) -> anyhow::Result<(Arc<PlacementHandle>, AppendLocks)> {
-    let placement = match context.data.load_placement()? {
+    let placement = match context.data.placement_file().load()? {
         Some(placement) => placement,
         None => form_or_pull(context).await?,
     };
     check_shard_count(&placement, context)?;
     let announce = GossipRequest::SetPlacement(placement.cluster, placement.version);
     context.gossip.send(announce).await.context("the gossip task stopped unexpectedly")?;
-    let (data, engine, me) = (context.data.clone(), engine.clone(), context.me.id.clone());
+    let (file, metadata_version) =
+        (Mutex::new(context.data.placement_file()), context.metadata_version.clone());
+    let (engine, me) = (engine.clone(), context.me.id.clone());
     let lost_shards = Arc::clone(lost_shards);
     let append_locks = AppendLocks::new(placement.shard_count());
     let locks = append_locks.clone();
@@ -54,7 +57,7 @@ pub(crate) async fn establish(
             guard = Some(Box::new(locks.lock_all()));
             deletions::apply(&engine, &me, &lost_shards, placement)?;
         }
-        data.save_placement(placement)?;
+        file.lock().save(placement, &metadata_version)?;
         Ok(guard)
     };
     Ok((Arc::new(PlacementHandle::new(placement, persist)), append_locks))
@@ -128,7 +131,7 @@ async fn step(context: &JoinContext, seeds: &Seeds, view: &GossipView) -> anyhow
             context.is_initial_member.store(true, Ordering::Release);
             let cluster = ClusterId(Uuid::new_v4());
             let placement = Placement::form(cluster, &members, context.shards, context.replication_factor)?;
-            context.data.save_placement(&placement)?;
+            context.data.placement_file().replace(&placement)?;
             tracing::info!(%cluster, members = members.len(), shards = context.shards, "cluster formed");
             Ok(Some(placement))
         }
@@ -138,7 +141,7 @@ async fn step(context: &JoinContext, seeds: &Seeds, view: &GossipView) -> anyhow
 }
 
 /// Proposes to all other live nodes that this node forms the cluster. Returns the nodes that will store
-/// samples, or the first objection.
+/// samples, or the first objection. They are grouped into cells if all nodes support that.
 async fn propose_formation(
     context: &JoinContext,
     alive: &[PlacementMember],
@@ -151,7 +154,7 @@ async fn propose_formation(
     let calls = alive.iter().map(|member| async move {
         let id = &member.id;
         if *id == context.me.id {
-            return Ok((context.role == NodeRole::Member).then_some(member));
+            return Ok(((context.role == NodeRole::Member).then_some(member), true));
         }
         let address = view.member(id).ok_or_else(|| format!("{id} is no longer known"))?.member.grpc_addr;
         let mut client = context.connections.control(address);
@@ -159,13 +162,18 @@ async fn propose_formation(
         let reply = reply.map_err(|_| format!("{id} is not responding at {address}"))?;
         let reply = reply.map_err(|status| format!("{id}: {}", status.message()))?.into_inner();
         if reply.objection.is_empty() {
-            Ok((!reply.stores_nothing).then_some(member))
+            Ok(((!reply.stores_nothing).then_some(member), reply.speaks >= LARGE_CLUSTER_VERSION))
         } else {
             Err(reply.objection)
         }
     });
-    let members = futures::future::try_join_all(calls).await?;
-    Ok(members.into_iter().flatten().cloned().collect())
+    let replies = futures::future::try_join_all(calls).await?;
+    let mut members: Vec<PlacementMember> =
+        replies.iter().filter_map(|(member, _)| member.cloned()).collect();
+    if replies.iter().all(|(_, supports_cells)| *supports_cells) {
+        fill_cells(&mut members, context.replication_factor);
+    }
+    Ok(members)
 }
 
 /// Handles another node's proposal to form the cluster. The error is this node's objection.
@@ -194,22 +202,16 @@ pub(crate) fn handle_formation_proposal(
 /// Fetches the placement from the first of `holders` that responds.
 async fn pull(context: &JoinContext, holders: &[Member]) -> Option<Placement> {
     for holder in holders {
-        let mut client = context.connections.reader(holder.grpc_addr);
-        let call = client.pull_placement(PullPlacementRequest::default());
-        let reply = match tokio::time::timeout(PULL_TIMEOUT, call).await {
-            Ok(Ok(reply)) => reply.into_inner(),
-            Ok(Err(e)) => {
-                tracing::info!(from = %holder.id, error = %e, "cannot fetch the placement from a member");
-                continue;
-            }
-            Err(_) => {
-                tracing::info!(from = %holder.id, "cannot fetch the placement from a member: no response");
+        let placement = match placements::fetch(context.connections.reader(holder.grpc_addr), None).await {
+            Ok(Some(placement)) => placement,
+            Ok(None) => continue,
+            Err(error) => {
+                tracing::info!(from = %holder.id, %error, "cannot fetch the placement from a member");
                 continue;
             }
         };
-        let stored = wire::placement_from_bytes(&reply.placement).map_err(anyhow::Error::from);
-        match stored.and_then(|placement| context.data.save_placement(&placement).map(|()| placement)) {
-            Ok(placement) => {
+        match context.data.placement_file().replace(&placement) {
+            Ok(()) => {
                 tracing::info!(cluster = %placement.cluster, from = %holder.id, "joined the cluster");
                 return Some(placement);
             }

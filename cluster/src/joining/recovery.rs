@@ -116,7 +116,7 @@ pub(crate) fn apply(LocalNode { me, data, engine, .. }: &LocalNode) -> anyhow::R
     data.save_losses(losses)?;
     let none_lost = LostShards::new(losses, placement.shard_count(), &mut Registry::default());
     deletions::apply(engine, &me.id, &none_lost, placement)?;
-    data.save_placement(placement)?;
+    data.placement_file().replace(placement)?;
     remove(&file)?;
     remove(&written)?;
     tracing::warn!(

@@ -9,11 +9,11 @@ use anyhow::bail;
 use saturn_proto::peer::confirm_reply::Verdict;
 use saturn_proto::peer::{ConfirmReply, ConfirmRequest};
 use saturn_ring::{
-    ClusterId, DurablePosition, Generation, Liveness, Member, MemberChange, MemberError, MemberState, NodeId,
-    Placement, PlacementMember, ShardRecord,
+    ClusterId, DurablePosition, Generation, LARGE_CLUSTER_VERSION, Liveness, Member, MemberChange,
+    MemberError, MemberState, NodeId, Placement, PlacementMember, ShardRecord,
 };
 
-use crate::joining::{JoinContext, PULL_TIMEOUT, RestartRequired};
+use crate::joining::{JoinContext, RestartRequired};
 use crate::membership::data_dir::NodeRemoved;
 use crate::membership::durability::{LostShards, position_from};
 use crate::membership::metadata_version::SUPPORTED_VERSION;
@@ -28,6 +28,8 @@ const POLL_EVERY: Duration = Duration::from_millis(100);
 const VOUCHED_FOR: Duration = Duration::from_secs(10);
 /// Time between two attempts to be confirmed.
 const CONFIRM_EVERY: Duration = Duration::from_millis(300);
+/// How long a member may take to give its verdict.
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a node waits for the remembered position from members that gossip does not report as down.
 const POSITION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long it waits if gossip has not reported any member yet.
@@ -233,8 +235,8 @@ pub(crate) async fn become_frontend(
     }
     loop {
         let why = match request_verdict(leader_client).await {
-            Ok(reply) if reply.verdict() == Verdict::NotAMember => {
-                match adopt_from(leader_client, &reply).await {
+            Ok((leader, reply)) if reply.verdict() == Verdict::NotAMember => {
+                match adopt_from(leader_client, &leader, &reply).await {
                     Ok(()) => return Ok(()),
                     Err(why) => why,
                 }
@@ -269,7 +271,7 @@ enum ConfirmError {
 
 /// Asks the cluster whether this node is the member that it claims to be.
 async fn confirm(leader_client: &LeaderClient) -> Result<(), ConfirmError> {
-    let reply = request_verdict(leader_client).await?;
+    let (leader, reply) = request_verdict(leader_client).await?;
     match reply.verdict() {
         Verdict::NotAMember => Err(ConfirmError::Rejected(NodeRemoved(leader_client.me.clone()).into())),
         Verdict::OtherGeneration => {
@@ -277,19 +279,30 @@ async fn confirm(leader_client: &LeaderClient) -> Result<(), ConfirmError> {
             Err(ConfirmError::Rejected(error.into()))
         }
         Verdict::Unknown | Verdict::Member => {
-            adopt_from(leader_client, &reply).await.map_err(ConfirmError::Unavailable)
+            adopt_from(leader_client, &leader, &reply).await.map_err(ConfirmError::Unavailable)
         }
     }
 }
 
-/// Adopts the placement from the leader of the member list.
-async fn adopt_from(leader_client: &LeaderClient, reply: &ConfirmReply) -> Result<(), String> {
-    let theirs = wire::placement_from_bytes(&reply.placement).map_err(|error| error.to_string())?;
-    leader_client.adopt(theirs).await.map(drop).map_err(|error| format!("{error:#}"))
+/// Adopts the placement from the leader of the member list. Version 0.2.0 sends it with the verdict.
+async fn adopt_from(
+    leader_client: &LeaderClient,
+    leader: &NodeId,
+    reply: &ConfirmReply,
+) -> Result<(), String> {
+    let adopted = if !reply.placement.is_empty() {
+        let theirs = wire::placement_from_bytes(&reply.placement).map_err(|error| error.to_string())?;
+        leader_client.adopt(theirs).await
+    } else if *leader != leader_client.me {
+        leader_client.fetch_placement(leader).await
+    } else {
+        return Ok(());
+    };
+    adopted.map(drop).map_err(|error| format!("{error:#}"))
 }
 
-/// Requests the verdict of the member list's leader about this node. It is never [`Verdict::Unavailable`].
-async fn request_verdict(leader_client: &LeaderClient) -> Result<ConfirmReply, ConfirmError> {
+/// Returns the member list's leader and its verdict about this node, which is never [`Verdict::Unknown`].
+async fn request_verdict(leader_client: &LeaderClient) -> Result<(NodeId, ConfirmReply), ConfirmError> {
     let placement = leader_client.placement.load();
     let control = leader_client.groups.control();
     let mut last = "no member is reachable".to_owned();
@@ -304,7 +317,7 @@ async fn request_verdict(leader_client: &LeaderClient) -> Result<ConfirmReply, C
                 generation: bytes::Bytes::copy_from_slice(leader_client.voter.0.as_bytes()),
                 speaks: SUPPORTED_VERSION,
             };
-            match tokio::time::timeout(PULL_TIMEOUT, client.confirm(message)).await {
+            match tokio::time::timeout(VERDICT_TIMEOUT, client.confirm(message)).await {
                 Ok(Ok(reply)) => reply.into_inner(),
                 Ok(Err(status)) => {
                     last = format!("{}: {}", member.id, status.message());
@@ -324,7 +337,7 @@ async fn request_verdict(leader_client: &LeaderClient) -> Result<ConfirmReply, C
             )));
         }
         if reply.verdict() != Verdict::Unknown {
-            return Ok(reply);
+            return Ok((member.id.clone(), reply));
         }
         last = "the member list has no leader yet".to_owned();
     }
@@ -355,7 +368,8 @@ pub(crate) async fn check_member(
         Some(member) if Voter::from(member) != voter => Verdict::OtherGeneration,
         Some(_) => Verdict::Member,
     };
-    let placement = wire::placement_to_bytes(&placement.load());
+    let is_wanted = speaks < LARGE_CLUSTER_VERSION;
+    let placement = if is_wanted { wire::placement_to_bytes(&placement.load()) } else { bytes::Bytes::new() };
     ConfirmReply {
         verdict: verdict.into(),
         placement,

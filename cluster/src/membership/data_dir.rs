@@ -1,11 +1,11 @@
 //! The data directory: its identity files and the paths of its contents.
 //!
 //! `node.json` is written when the directory is first used. It holds the node id and the generation, a UUID
-//! that identifies this disk and changes only if the disk lost acknowledged data. `placement.json` holds the
+//! that identifies this disk and changes only if the disk lost acknowledged data. `placement_file.rs` stores the
 //! cluster's placement as last adopted. The empty file `member` says that the cluster has once confirmed the
 //! node as a member: if the node was removed since then, the directory cannot be used any more. `losses.json`
 //! counts how often the disk lost acknowledged data (`durability.rs`), and is written before the directory
-//! gets its new generation. All files are replaced atomically: temporary file, fsync, rename, fsync of the
+//! gets its new generation. These files are replaced atomically: temporary file, fsync, rename, fsync of the
 //! directory.
 
 use std::fs;
@@ -13,10 +13,11 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
-use saturn_ring::{Generation, NodeId, Placement};
+use saturn_ring::{Generation, NodeId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::membership::placement_file::{self, PlacementFile};
 use crate::runtime::files::replace_file;
 
 /// Version of the data directory's layout.
@@ -24,10 +25,11 @@ const FORMAT: u32 = 1;
 /// Exists from the moment a node learns that it was removed until it has started as a new node.
 const REMOVAL_FILE: &str = "removal.json";
 /// The files that belong to one membership. The audit log is not among them.
-const MEMBER_FILES: [&str; 9] = [
+const MEMBER_FILES: [&str; 10] = [
     "storage",
     "raft",
-    "placement.json",
+    placement_file::BASE,
+    placement_file::LOG,
     "member",
     "losses.json",
     "repair.json",
@@ -134,13 +136,7 @@ impl DataDir {
 
     /// Removes the Raft log of this node, and then gives the directory a new generation.
     fn renew(&mut self, node: NodeFile) -> anyhow::Result<()> {
-        let raft = self.raft_path();
-        match fs::remove_dir_all(&raft) {
-            Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
-                return Err(e).with_context(|| format!("cannot remove {}", raft.display()));
-            }
-            _ => {}
-        }
+        self.remove_raft_log()?;
         let node = NodeFile { generation: Uuid::new_v4(), ..node };
         replace_file(&self.path.join("node.json"), &serde_json::to_vec_pretty(&node)?)?;
         self.generation = Generation(node.generation);
@@ -211,37 +207,23 @@ impl DataDir {
         replace_file(&self.path.join("losses.json"), &serde_json::to_vec_pretty(&losses)?)
     }
 
-    /// The placement adopted last, if the node belongs to a cluster.
-    pub(crate) fn load_placement(&self) -> anyhow::Result<Option<Placement>> {
-        let file = self.path.join("placement.json");
-        let bytes = match fs::read(&file) {
-            Ok(bytes) => bytes,
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(e) => return Err(e).with_context(|| format!("cannot read {}", file.display())),
-        };
-        let placement: Placement =
-            serde_json::from_slice(&bytes).with_context(|| format!("{} is damaged", file.display()))?;
-        placement.validate().with_context(|| format!("{} is damaged", file.display()))?;
-        Ok(Some(placement))
+    /// The files that hold the placement which the node adopted last.
+    pub(crate) fn placement_file(&self) -> PlacementFile {
+        PlacementFile::new(&self.path)
     }
 
     /// Removes the placement and the Raft log, so that the node belongs to no cluster.
     pub(crate) fn remove_placement(&self) -> anyhow::Result<()> {
-        for path in [self.path.join("placement.json"), self.raft_path()] {
-            let removed = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
-            match removed {
-                Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
-                    return Err(e).with_context(|| format!("cannot remove {}", path.display()));
-                }
-                _ => {}
-            }
-        }
-        Ok(())
+        self.placement_file().remove()?;
+        self.remove_raft_log()
     }
 
-    /// Makes `placement` durable.
-    pub(crate) fn save_placement(&self, placement: &Placement) -> anyhow::Result<()> {
-        replace_file(&self.path.join("placement.json"), &serde_json::to_vec_pretty(placement)?)
+    fn remove_raft_log(&self) -> anyhow::Result<()> {
+        let raft = self.raft_path();
+        match fs::remove_dir_all(&raft) {
+            Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(()),
+            removed => removed.with_context(|| format!("cannot remove {}", raft.display())),
+        }
     }
 }
 
@@ -324,7 +306,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("temporary directory");
         let id = NodeId::new("n1").expect("valid");
         let data = DataDir::open(dir.path(), &id).expect("opens");
-        assert!(data.load_placement().expect("nothing there").is_none());
+        assert!(data.placement_file().load().expect("nothing there").is_none());
         assert_eq!(data.load_losses().expect("nothing there"), DiskLosses::default());
         let losses = DiskLosses { noticed: 2, needs_repair: true, former: None };
         data.save_losses(losses).expect("writes");
@@ -370,7 +352,7 @@ mod tests {
         assert_eq!(renewed.load_losses().expect("reads"), losses);
         assert_eq!(open().generation, renewed.generation);
         fs::write(dir.path().join("placement.json"), b"{").expect("writes");
-        let error = data.load_placement().expect_err("damaged");
+        let error = data.placement_file().load().expect_err("damaged");
         assert!(format!("{error:#}").contains("placement.json is damaged"), "{error:#}");
     }
 }

@@ -25,7 +25,7 @@ const YIELD_ID_WITHIN: Duration = Duration::from_secs(60);
 /// A snapshot of the gossip state, as of the last change.
 #[derive(Clone, Default)]
 pub(crate) struct GossipView {
-    /// All members seen so far, including this node.
+    /// All members seen so far, including this node, sorted by id.
     pub(crate) members: Arc<[MemberState]>,
     /// Counts of dropped packets, by reason.
     pub(crate) dropped: DroppedPackets,
@@ -43,7 +43,7 @@ pub(crate) struct ForeignNode {
 impl GossipView {
     /// Returns the member `id`, if gossip has seen it.
     pub(crate) fn member(&self, id: &NodeId) -> Option<&MemberState> {
-        self.members.iter().find(|state| state.member.id == *id)
+        self.members.get(self.members.binary_search_by(|state| state.member.id.cmp(id)).ok()?)
     }
 
     /// Whether `id` is considered alive. Suspected nodes still are.

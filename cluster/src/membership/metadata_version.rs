@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The highest metadata version that this release supports.
-pub(crate) const SUPPORTED_VERSION: u32 = 9;
+pub(crate) const SUPPORTED_VERSION: u32 = saturn_ring::LARGE_CLUSTER_VERSION;
+/// The first version with tenant settings.
+pub(crate) const TENANTS_VERSION: u32 = 2;
 /// The first version with API keys.
 pub(crate) const API_KEYS_VERSION: u32 = 3;
 /// The first version in which the replication factor can change.

@@ -24,7 +24,7 @@ use saturn_storage::Engine;
 use crate::membership::backpressure::Backpressure;
 use crate::membership::catch_up::CatchUpState;
 use crate::membership::data_dir::NodeRole;
-use crate::membership::metadata_version::{MetadataVersion, SUPPORTED_VERSION};
+use crate::membership::metadata_version::{MetadataVersion, SUPPORTED_VERSION, TENANTS_VERSION};
 use crate::membership::packet_loss::PacketLoss;
 use crate::runtime::clock::{self, Clock, PeerClock};
 
@@ -279,7 +279,12 @@ impl PeerHealth {
             started: self.started,
             unix_ms: clock::unix_ms(),
             clock_doubted: self.clock.jump().is_some(),
-            settings: self.settings.iter().map(setting).collect(),
+            settings: self
+                .settings
+                .iter()
+                .take_while(|_| self.metadata_version.get() < TENANTS_VERSION)
+                .map(setting)
+                .collect(),
             missed,
             storage_problem: self.storage_problem().unwrap_or_default(),
             speaks: SUPPORTED_VERSION,

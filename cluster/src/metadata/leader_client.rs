@@ -12,6 +12,7 @@ use saturn_ring::{
 use uuid::Uuid;
 
 use crate::metadata::raft::{GroupId, MetaCommand, ProposeError, RaftGroups, Voter};
+use crate::peers::placements;
 use crate::runtime::{clock, failpoints};
 
 /// How long a request searches for the leader.
@@ -34,6 +35,15 @@ impl LeaderClient {
     pub(crate) async fn adopt(&self, theirs: Placement) -> anyhow::Result<Adoption> {
         let handle = Arc::clone(&self.placement);
         Ok(tokio::task::spawn_blocking(move || handle.adopt_placement(&theirs)).await??)
+    }
+
+    /// Fetches another node's placement, and adopts its newer parts.
+    pub(crate) async fn fetch_placement(&self, node: &NodeId) -> anyhow::Result<Adoption> {
+        let client = self.groups.control().client(node).map_err(anyhow::Error::msg)?;
+        match placements::fetch(client, Some(self.placement.load())).await? {
+            Some(theirs) => self.adopt(theirs).await,
+            None => Ok(Adoption::AlreadyKnown),
+        }
     }
 
     /// Commits a change of the member list.

@@ -15,9 +15,12 @@ mod chunks;
 mod codec;
 pub(crate) mod format;
 mod handlers;
+mod key_codec;
 mod log;
+mod meta_codec;
 mod network;
 pub(crate) mod reseed;
+mod settings_rows;
 mod state_machine;
 mod types;
 

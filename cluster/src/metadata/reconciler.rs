@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use parking_lot::Mutex;
 use saturn_model::ShardId;
-use saturn_proto::peer::PullPlacementRequest;
 use saturn_replication::{AdoptError, Adoption, MemberList};
 use saturn_ring::{
     ClusterMeta, Epoch, GroupObservation, Liveness, MemberChange, NodeId, Placement, PlacementMember,
@@ -27,7 +26,6 @@ use crate::membership::data_dir::NodeRemoved;
 use crate::membership::gossip;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::{BootstrapPhase, GroupId, GroupStatus, MetaCommand, Voter};
-use crate::peers::wire;
 use crate::runtime::{clock, tasks};
 use crate::shards::deletions;
 
@@ -41,8 +39,6 @@ const COMPARE_EVERY: Duration = Duration::from_secs(3);
 const ADOPT_RETRY: Duration = Duration::from_secs(2);
 /// Pause between two attempts to remove finished deletions from the records.
 const SETTLE_RETRY: Duration = Duration::from_secs(1);
-/// How long another node may take to send its placement.
-const PULL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The background task that reconciles all Raft groups of this node.
 pub(crate) struct Reconciler {
@@ -367,8 +363,8 @@ pub(crate) async fn sync_placement(
                 let records: Vec<(ShardId, ShardRecord)> = records.collect();
                 let meta = leader_client.groups.cluster_meta();
                 let members = meta.map(|meta| {
-                    let ClusterMeta { replication_factor, version, members, tenants, keys, .. } = meta;
-                    MemberList { replication_factor, version, members, tenants, keys }
+                    let ClusterMeta { replication_factor, version, members, tenants, keys, settings_log, .. } = meta;
+                    MemberList { replication_factor, version, members, tenants, keys, settings_log }
                 });
                 let placement = Arc::clone(&leader_client.placement);
                 let adopt =
@@ -428,7 +424,7 @@ async fn pull_from_next_peer(leader_client: &LeaderClient, turn: usize) -> Adopt
         others.filter(|id| **id != leader_client.me && view.is_alive(id)).cloned().collect()
     };
     let Some(node) = others.get(turn % others.len().max(1)) else { return Adoption::AlreadyKnown };
-    match pull_from(leader_client, node, &placement).await {
+    match leader_client.fetch_placement(node).await {
         Ok(adoption) => adoption,
         Err(error) => {
             tracing::debug!(
@@ -438,24 +434,6 @@ async fn pull_from_next_peer(leader_client: &LeaderClient, turn: usize) -> Adopt
             Adoption::AlreadyKnown
         }
     }
-}
-
-async fn pull_from(
-    leader_client: &LeaderClient,
-    node: &NodeId,
-    mine: &Placement,
-) -> anyhow::Result<Adoption> {
-    let mut client = leader_client.groups.control().client(node).map_err(anyhow::Error::msg)?;
-    let request = PullPlacementRequest {
-        cluster: bytes::Bytes::copy_from_slice(mine.cluster.0.as_bytes()),
-        fingerprint: mine.fingerprint(),
-    };
-    let reply = tokio::time::timeout(PULL_TIMEOUT, client.pull_placement(request)).await??.into_inner();
-    if reply.placement.is_empty() {
-        return Ok(Adoption::AlreadyKnown);
-    }
-    let theirs = wire::placement_from_bytes(&reply.placement)?;
-    leader_client.adopt(theirs).await
 }
 
 /// A group is created by its first live voter, or by any voter after `BOOTSTRAP_TAKEOVER`. The first one may not

@@ -205,7 +205,7 @@ impl Cluster {
         let before = leader_client.placement.load();
         leader_client.change_members(MemberChange::ChangeKey(id.to_owned(), change)).await?;
         let applied = async {
-            while Arc::ptr_eq(&leader_client.placement.load().keys, &before.keys) {
+            while leader_client.placement.load().keys.get(id) == before.keys.get(id) {
                 tokio::time::sleep(POLL_FAST).await;
             }
         };

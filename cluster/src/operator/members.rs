@@ -1,10 +1,12 @@
 //! Operator commands that plan and commit changes of the member list. A change that would lose data or a
 //! quorum is rejected unless it is forced.
 
+use std::collections::BTreeMap;
+
 use saturn_proto::report::{HistoryEntry, PlanReport, PlannedMoveReport};
 use saturn_ring::{
-    ClusterCommand, ClusterMeta, Liveness, MemberChange, MemberError, MemberStatus, NodeId, Placement,
-    PlannedMove, ShardRecord,
+    ClusterCommand, ClusterMeta, LARGE_CLUSTER_VERSION, Liveness, MemberChange, MemberError, MemberStatus,
+    NodeId, Placement, PlannedMove, ShardRecord,
 };
 
 use crate::handle::{Cluster, ClusterError, Force};
@@ -35,11 +37,19 @@ impl Cluster {
     ) -> Result<PlanReport, ClusterError> {
         let leader_client = &self.leader_client()?;
         let change = resolve_change(leader_client, change)?;
-        let changes_replication = matches!(change, MemberChange::SetReplicationFactor(_));
-        if changes_replication && self.0.peer_health.metadata_version().get() < REPLICATION_CHANGE_VERSION {
-            let text = "the replication factor cannot change until all members run this version of saturn \
-                 (err-saturn-upgrade-incomplete)";
-            return Err(ClusterError::Unavailable(text.into()));
+        let required = match change {
+            MemberChange::SetReplicationFactor(_) => {
+                Some((REPLICATION_CHANGE_VERSION, "the replication factor cannot change"))
+            }
+            MemberChange::FormCells(_) => Some((LARGE_CLUSTER_VERSION, "cells cannot be formed")),
+            _ => None,
+        };
+        if let Some((_, what)) =
+            required.filter(|(version, _)| self.0.peer_health.metadata_version().get() < *version)
+        {
+            return Err(ClusterError::Unavailable(format!(
+                "{what} until all members run this version of saturn (err-saturn-upgrade-incomplete)"
+            )));
         }
         let report = self.plan_of(leader_client, Some(&change)).await?;
         if !report.losses.is_empty() && force == Force::No {
@@ -91,6 +101,7 @@ impl Cluster {
             seconds: rate.map(|rate| bytes as f64 / rate),
             risks: risks_of(leader_client, &placement, &planned_placement, &moves),
             losses,
+            cells: cells_of(&planned_placement),
             moves: moves.into_iter().map(move_report).collect(),
         })
     }
@@ -172,6 +183,15 @@ fn simulate_change(
     (planned_placement.members, planned_placement.replication_factor) =
         (meta.members, meta.replication_factor);
     Ok((planned_placement, losses))
+}
+
+/// The nodes of each cell.
+fn cells_of(placement: &Placement) -> Vec<Vec<String>> {
+    let mut cells: BTreeMap<u16, Vec<String>> = BTreeMap::new();
+    for member in placement.members.iter().filter(|_| placement.replication_factor > 1) {
+        member.cell.into_iter().for_each(|cell| cells.entry(cell).or_default().push(member.id.to_string()));
+    }
+    cells.into_values().collect()
 }
 
 fn move_report(planned: PlannedMove) -> PlannedMoveReport {

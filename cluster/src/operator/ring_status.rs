@@ -14,6 +14,7 @@ use saturn_model::ShardId;
 use saturn_proto::report::{MemberReport, RingReport};
 use saturn_ring::{
     Liveness, MemberState, MemberStatus, NodeId, Placement, PlacementMember, ShardRecord, SlotMove,
+    count_cells,
 };
 use tokio::sync::watch;
 
@@ -121,7 +122,11 @@ impl RingStatus {
         let is_under_replicated = |(shard, (alive, slots, _)): &(u16, &(usize, usize, usize))| {
             alive < slots || stalled.iter().any(|(stalled, _)| stalled.0 == *shard)
         };
+        let (cells, possible_cells) =
+            placement.map_or((0, 0), |p| count_cells(&p.members, p.replication_factor));
         RingReport {
+            cells,
+            possible_cells,
             cluster: placement.map(|p| p.cluster.to_string()),
             placement_version: placement.map_or(0, |p| p.version),
             replication_factor: placement.map_or(self.options.replication_factor, |p| p.replication_factor),
@@ -208,6 +213,9 @@ impl RingStatus {
         MemberReport {
             id: id.to_string(),
             zone: zone.or(from_gossip(|s| s.member.zone.to_string())).unwrap_or_default(),
+            cell: registered
+                .and_then(|r| r.cell)
+                .filter(|_| placement.is_some_and(|p| p.replication_factor > 1)),
             state: state_text(state, registered).into(),
             shards_owned: placement.map_or(0, |p| p.slots_of(id)),
             shards_coming: count_moves(placement, |_, moving| moving.to == *id),
@@ -303,6 +311,12 @@ impl Collector for RingStatus {
                 report.under_replicated_shards,
             ),
             ("saturn_ring_shards_without_quorum", "Shards without a quorum", report.shards_without_quorum),
+            ("saturn_ring_cells", "Complete cells; a cluster without cells counts as one", report.cells),
+            (
+                "saturn_ring_possible_cells",
+                "Complete cells that the members could form",
+                report.possible_cells,
+            ),
             (
                 "saturn_node_ignored_flags",
                 "Flags that have no effect, because the cluster has stored another value",
@@ -342,6 +356,7 @@ mod tests {
             weight: PlacementMember::WEIGHT,
             standing: MemberStatus::Active,
             replaces: None,
+            cell: None,
         };
         let members: Vec<PlacementMember> = (0..6).map(member).collect();
         let placement = || Placement::form(ClusterId(Uuid::nil()), &members, 16, 3).expect("formed");

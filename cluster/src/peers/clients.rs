@@ -15,21 +15,20 @@ use saturn_proto::peer;
 use saturn_proto::peer::peer_client::PeerClient;
 use saturn_replication::{
     AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, LabelsRequest, LabelsResponse,
-    PeerError, Peers, ReplicaChanges, ReplicaPosition, Replies, SelectRequest, SelectSink,
+    PeerError, Peers, PositionRecorder, ReplicaChanges, ReplicaPosition, Replies, SelectRequest, SelectSink,
 };
 use saturn_ring::{ClusterId, NodeId, Placement};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
-use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::membership::durability::DurablePositions;
 use crate::membership::gossip::GossipView;
 use crate::membership::peer_health::PeerHealth;
 use crate::peers::replica::Replica;
-use crate::peers::rpc_auth::ClusterToken;
+use crate::peers::rpc_auth::{ClusterToken, RpcClient};
 use crate::peers::tls::{self, NodeTls};
-use crate::peers::wire;
+use crate::peers::{placements, wire};
 
 /// Reads from and writes to the replicas of all shards.
 pub type Coordinator = saturn_replication::Coordinator<NodePeers>;
@@ -51,9 +50,6 @@ enum ConnectionKind {
     /// For metadata: small messages that must not wait behind large ones.
     Control,
 }
-
-/// A client of one peer; each call proves that this node knows the cluster's secret.
-pub(crate) type RpcClient = PeerClient<InterceptedService<Channel, ClusterToken>>;
 
 /// Connections to peers by address, opened when first used.
 pub(crate) struct Connections {
@@ -174,13 +170,22 @@ impl Peers for NodePeers {
         wire::append_reply(&request, reply)
     }
 
-    async fn select(&self, to: &NodeId, request: SelectRequest, sink: SelectSink) -> Result<(), PeerError> {
+    async fn select(
+        &self,
+        to: &NodeId,
+        request: SelectRequest,
+        sink: SelectSink,
+        positions: &PositionRecorder,
+    ) -> Result<(), PeerError> {
         if *to == self.replica.id {
+            positions.record(to, self.replica.position());
             return self.replica.select(request, sink).await;
         }
         let mut client = self.client(to, ConnectionKind::Read)?;
         let message = wire::select_request(self.cluster_bytes(), &request);
-        let mut frames = client.select(message).await.map_err(|e| wire::peer_error(&e))?.into_inner();
+        let response = client.select(message).await.map_err(|e| wire::peer_error(&e))?;
+        wire::position_of(&response).into_iter().for_each(|position| positions.record(to, position));
+        let mut frames = response.into_inner();
         let mut collector = wire::SelectCollector::new(&request);
         while let Some(frame) = frames.message().await.map_err(|e| wire::peer_error(&e))? {
             if let Some(reply) = collector.add(frame, |shard, samples| sink.charge(shard, samples))? {
@@ -195,13 +200,17 @@ impl Peers for NodePeers {
         to: &NodeId,
         request: LabelsRequest,
         replies: mpsc::Sender<Replies<LabelsResponse>>,
+        positions: &PositionRecorder,
     ) -> Result<(), PeerError> {
         if *to == self.replica.id {
+            positions.record(to, self.replica.position());
             return self.replica.labels(request, replies).await;
         }
         let mut client = self.client(to, ConnectionKind::Read)?;
         let message = wire::labels_request(self.cluster_bytes(), &request);
-        let mut responses = client.labels(message).await.map_err(|e| wire::peer_error(&e))?.into_inner();
+        let response = client.labels(message).await.map_err(|e| wire::peer_error(&e))?;
+        wire::position_of(&response).into_iter().for_each(|position| positions.record(to, position));
+        let mut responses = response.into_inner();
         while let Some(response) = responses.message().await.map_err(|e| wire::peer_error(&e))? {
             let responses = wire::shards_labels(&request, response)?;
             // The receiver is dropped once the read has enough responses.
@@ -252,11 +261,9 @@ impl Peers for NodePeers {
     }
 
     async fn push_placement(&self, to: &NodeId, placement: &Placement) -> Result<(), PeerError> {
-        let mut client = self.client(to, ConnectionKind::Append)?;
-        let placement = wire::placement_to_bytes(placement);
-        let message = peer::PushPlacementRequest { cluster: self.cluster_bytes(), placement };
-        client.push_placement(message).await.map_err(|e| wire::peer_error(&e))?;
-        Ok(())
+        placements::offer(self.client(to, ConnectionKind::Append)?, placement)
+            .await
+            .map_err(|e| wire::peer_error(&e))
     }
 
     fn local_hashes(&self, shard: ShardId, selection: &Selection) -> ShardHashes {

@@ -116,18 +116,22 @@ impl Replica {
         }
     }
 
-    /// Returns this replica's position, and the earliest timestamp at which samples of these tenants were
-    /// added or removed since an earlier position.
-    pub(crate) fn changes(&self, tenants: &[TenantId], since: Option<ReplicaPosition>) -> ReplicaChanges {
+    /// This replica's current position in its history of changes.
+    pub(crate) fn position(&self) -> ReplicaPosition {
         let (process, at) = self.engine.read_position();
         let placement = self.placement.load();
         // The calling node may not know yet that a tenant has more shards, but one node of each quorum does.
         let epochs = placement.tenants.widened_version
             + placement.shards.iter().map(|record| record.epoch.0).sum::<u64>();
-        let now =
-            ReplicaPosition { process, at_us: u64::try_from(at.as_micros()).unwrap_or(u64::MAX), epochs };
+        ReplicaPosition { process, at_us: u64::try_from(at.as_micros()).unwrap_or(u64::MAX), epochs }
+    }
+
+    /// Returns this replica's position, and the earliest timestamp at which samples of these tenants were
+    /// added or removed since an earlier position.
+    pub(crate) fn changes(&self, tenants: &[TenantId], since: Option<ReplicaPosition>) -> ReplicaChanges {
+        let now = self.position();
         let from = match since {
-            Some(since) if (since.process, since.epochs) == (process, epochs) => {
+            Some(since) if (since.process, since.epochs) == (now.process, now.epochs) => {
                 let since = Duration::from_micros(since.at_us);
                 let changed = tenants.iter().filter_map(|tenant| self.engine.changed_since(tenant, since));
                 changed.min().unwrap_or(TimestampMs(i64::MAX))

@@ -18,6 +18,11 @@ use crate::peers::spans;
 
 const METADATA_KEY: &str = "x-saturn-cluster-token";
 
+/// A client of one peer; each call proves that this node knows the cluster's secret.
+pub(crate) type RpcClient = saturn_proto::peer::peer_client::PeerClient<
+    tonic::service::interceptor::InterceptedService<tonic::transport::Channel, ClusterToken>,
+>;
+
 /// Adds the token and the trace context to outgoing calls, and checks the token of incoming ones. Clones
 /// share the current secrets.
 #[derive(Clone)]

@@ -51,7 +51,7 @@ fn mismatch(what: &str) -> PeerError {
     PeerError::Failed(format!("the peer's response does not match the request: {what}"))
 }
 
-/// A placement as it is sent and stored: JSON.
+/// A placement as version 0.2.0 receives it: JSON.
 pub(crate) fn placement_to_bytes(placement: &Placement) -> Bytes {
     serde_json::to_vec(placement).expect("a placement is made of strings and numbers").into()
 }
@@ -335,6 +335,23 @@ pub(crate) fn position(position: ReplicaPosition) -> peer::Position {
 pub(crate) fn position_from(position: peer::Position) -> ReplicaPosition {
     let peer::Position { process, at_us, epochs } = position;
     ReplicaPosition { process, at_us, epochs }
+}
+
+/// The header in which a read's response has the replica's position.
+const POSITION_HEADER: &str = "saturn-position-bin";
+
+/// Returns a response that also reports the position which the replica had before it began to read.
+pub(crate) fn response_at<T>(before: ReplicaPosition, body: T) -> tonic::Response<T> {
+    let mut response = tonic::Response::new(body);
+    let value = tonic::metadata::MetadataValue::from_bytes(&prost::Message::encode_to_vec(&position(before)));
+    response.metadata_mut().insert_bin(POSITION_HEADER, value);
+    response
+}
+
+/// The position in a response of [`response_at`]. Version 0.2.0 sends none.
+pub(crate) fn position_of<T>(response: &tonic::Response<T>) -> Option<ReplicaPosition> {
+    let bytes = response.metadata().get_bin(POSITION_HEADER)?.to_bytes().ok()?;
+    prost::Message::decode(bytes).ok().map(position_from)
 }
 
 pub(crate) fn labels_request(cluster: Bytes, request: &LabelsRequest) -> peer::LabelsRequest {

@@ -56,6 +56,11 @@ impl Cluster {
             .collect()
     }
 
+    /// Whether all members support partitioned agent inventories.
+    pub fn has_inventory_partitions(&self) -> bool {
+        self.0.peer_health.metadata_version().get() >= saturn_ring::LARGE_CLUSTER_VERSION
+    }
+
     /// Whether all members send and handle the ingestion requests of metadata version 9.
     pub fn has_ingest_state(&self) -> bool {
         self.0.peer_health.metadata_version().get() >= INGEST_STATE_VERSION

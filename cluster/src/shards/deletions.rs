@@ -243,6 +243,7 @@ mod tests {
             shards: vec![record.clone()],
             tenants: Arc::default(),
             keys: Arc::default(),
+            settings_log: Default::default(),
         }
     }
 

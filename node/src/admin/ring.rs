@@ -13,7 +13,7 @@ use saturn_ring::{MemberChange, MemberStatus, NodeId};
 use super::AdminState;
 
 /// `POST /api/v1/admin/ring/ACTION`: `drain`, `undrain` and `forget` of `node`, `replace` of `old` by `new`,
-/// `replication` with `factor`, `pause`, `resume`. Responds with the resulting plan.
+/// `replication` with `factor`, `cells` with any number of `cell`, `pause`, `resume`. Responds with the resulting plan.
 pub(crate) async fn change(
     State(admin): State<AdminState>,
     path: RawPathParams,
@@ -70,12 +70,18 @@ fn change_from(action: &str, params: &Params) -> Result<MemberChange, ApiError> 
             let wrong = || ApiError::parameter("factor", "expected a replication factor of 1, 3 or 5");
             MemberChange::SetReplicationFactor(factor.ok_or_else(wrong)?)
         }
+        "cells" => {
+            let node =
+                |id: &str| NodeId::new(id.trim()).map_err(|e| ApiError::parameter("cell", &e.to_string()));
+            let cells = params.all("cell").map(|cell| cell.split(',').map(node).collect());
+            MemberChange::FormCells(cells.collect::<Result<_, _>>()?)
+        }
         "pause" => MemberChange::Pause(true),
         "resume" => MemberChange::Pause(false),
         other => {
             return Err(ApiError::not_found(format!(
-                "unknown action {other:?}: expected drain, undrain, forget, replace, replication, pause or \
-                 resume"
+                "unknown action {other:?}: expected drain, undrain, forget, replace, replication, cells, \
+                 pause or resume"
             )));
         }
     })

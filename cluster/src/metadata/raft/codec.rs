@@ -1,9 +1,6 @@
 //! Converts openraft's types to and from the messages of `proto/schema/meta.proto`. Only this module knows
 //! both, so a change of openraft does not change the format (`format.rs`).
 
-mod keys;
-mod meta;
-
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
 };
@@ -13,8 +10,8 @@ use openraft::{
 };
 use saturn_proto::meta as message;
 
-use self::meta::{uuid, uuid_bytes};
 use super::format::{ProtoCodec, Result, missing};
+use super::meta_codec::{self as meta, uuid, uuid_bytes};
 use super::state_machine::{GroupState, StoredState};
 use super::types::{MetaCommand, Types, Voter};
 

@@ -26,8 +26,9 @@ use super::format::{ProtoCodec, decode, encode};
 use super::types::{GroupId, MetaCommand, ProposeError, StoreEntry, Types, Voter};
 use crate::membership::gossip::GossipView;
 use crate::membership::metadata_version::{MetadataVersion, TENANT_ISOLATION_VERSION};
-use crate::peers::clients::{Connections, RpcClient};
-use crate::peers::wire;
+use crate::peers::clients::Connections;
+use crate::peers::rpc_auth::RpcClient;
+use crate::peers::{placements, wire};
 
 /// How long a node may take to make a record durable.
 const PUSH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -195,13 +196,11 @@ impl ControlClient {
 
     /// Makes a node store all records of a placement, unless it has newer ones.
     pub(crate) async fn push_placement(&self, node: &NodeId, placement: &Placement) -> Result<(), String> {
-        let mut client = self.client(node)?;
-        let placement = wire::placement_to_bytes(placement);
-        let message = peer::PushPlacementRequest { cluster: self.cluster_bytes(), placement };
-        let call = tokio::time::timeout(PUSH_ALL_TIMEOUT, client.push_placement(message)).await;
+        let call =
+            tokio::time::timeout(PUSH_ALL_TIMEOUT, placements::offer(self.client(node)?, placement)).await;
         let reply =
             call.map_err(|_| format!("{node}: no response within {}", format_duration(PUSH_ALL_TIMEOUT)))?;
-        reply.map(drop).map_err(|status| format!("{node}: {}", status.message()))
+        reply.map_err(|status| format!("{node}: {}", status.message()))
     }
 
     /// Makes a node store a record, unless it has a newer one.

@@ -115,6 +115,7 @@ fn recovered(
                 metadata_version: SUPPORTED_VERSION,
                 tenants: Arc::clone(&placement.tenants),
                 keys: Arc::clone(&placement.keys),
+                settings_log: placement.settings_log.clone(),
             })
         }
     }

@@ -3,7 +3,7 @@
 //! The metadata is small. Every batch of applied entries writes it as a whole, without a sync: the entries
 //! are in the log, and the log is purged only behind a state that was stored before. A shard's group also
 //! holds the shard store, of which only the changed entries are written. They are not kept in memory. A
-//! snapshot has both.
+//! snapshot has both. Group 0 writes its tenants and API keys as such entries too, but keeps them in memory.
 
 use std::sync::Arc;
 
@@ -13,11 +13,12 @@ use openraft::{
     StorageIOError, StoredMembership,
 };
 use parking_lot::RwLock;
-use saturn_ring::{ClusterMeta, ShardCommand, ShardMeta};
+use saturn_ring::{ClusterMeta, LARGE_CLUSTER_VERSION, ShardCommand, ShardMeta};
 use saturn_storage::{GroupLog, GroupLogChange, StorageError as LogError, SyncMode};
 use serde::{Deserialize, Serialize};
 
 use super::format::{self, encode};
+use super::settings_rows;
 use super::types::{
     ChangedGroups, CommandResult, GroupId, MetaCommand, StoreCommand, StoreEntry, Types, Voter,
 };
@@ -89,6 +90,8 @@ pub(super) struct StateMachine {
     stored: Arc<RwLock<StoredState>>,
     changes: Arc<ChangedGroups>,
     metadata_version: MetadataVersion,
+    /// The version of the member list whose tenants and keys are stored as entries, if they are.
+    rows_version: Option<u64>,
 }
 
 impl StateMachine {
@@ -99,7 +102,7 @@ impl StateMachine {
         changes: Arc<ChangedGroups>,
         metadata_version: MetadataVersion,
     ) -> anyhow::Result<(Self, Arc<RwLock<StoredState>>)> {
-        let stored = match log.value(group.0, STATE)? {
+        let mut stored: StoredState = match log.value(group.0, STATE)? {
             Some(bytes) => {
                 changes.add(group);
                 format::decode(&bytes)?
@@ -112,8 +115,16 @@ impl StateMachine {
                 StoredState { applied: None, membership: Membership::default(), state, entries: Vec::new() }
             }
         };
+        let mut rows_version = None;
+        if let GroupState::Cluster(meta) = &mut stored.state {
+            for (name, value) in log.store_entries(group.0, &[])? {
+                settings_rows::load(meta, &name, &value)?;
+                rows_version = Some(meta.version);
+            }
+        }
         let stored = Arc::new(RwLock::new(stored));
-        let machine = Self { group, me, log, stored: Arc::clone(&stored), changes, metadata_version };
+        let machine =
+            Self { group, me, log, stored: Arc::clone(&stored), changes, metadata_version, rows_version };
         machine.update_metadata_version();
         Ok((machine, stored))
     }
@@ -141,13 +152,26 @@ impl StateMachine {
 
     /// Writes the metadata, together with changes of the shard store.
     async fn save(
-        &self,
+        &mut self,
         mut changes: Vec<GroupLogChange>,
         durable: SyncMode,
     ) -> Result<(), RaftStorageError> {
         self.update_metadata_version();
-        changes.push(GroupLogChange::Value(STATE, encode(&*self.stored.read(), &self.metadata_version)));
+        let (state, rows_version) = {
+            let stored = self.stored.read();
+            match stored.state.cluster().filter(|meta| meta.metadata_version >= LARGE_CLUSTER_VERSION) {
+                Some(meta) => {
+                    changes.extend(settings_rows::changes_since(meta, self.rows_version));
+                    let state = GroupState::Cluster(settings_rows::without_rows(meta));
+                    let rest = StoredState { state, ..stored.clone() };
+                    (encode(&rest, &self.metadata_version), Some(meta.version))
+                }
+                None => (encode(&*stored, &self.metadata_version), None),
+            }
+        };
+        changes.push(GroupLogChange::Value(STATE, state));
         let written = self.log.write(self.group.0, changes, durable).await;
+        self.rows_version = rows_version.filter(|_| written.is_ok());
         written.map_err(|e| StorageIOError::write_state_machine(&e).into())
     }
 
@@ -236,6 +260,7 @@ impl RaftStateMachine<Types> for StateMachine {
             .map(|row| GroupLogChange::StoreEntry(row.key, row.value));
         let changes = std::iter::once(GroupLogChange::ClearStore).chain(rows).collect();
         *self.stored.write() = new;
+        self.rows_version = None;
         // The log may be purged up to here.
         self.save(changes, SyncMode::Now).await?;
         self.changes.add(self.group);
@@ -247,7 +272,11 @@ impl RaftStateMachine<Types> for StateMachine {
             return Ok(None);
         }
         let read = |e: LogError| StorageIOError::read_snapshot(None, &e);
-        let rows = self.log.store_entries(self.group.0, &[]).map_err(read)?;
+        // The state of group 0 has its entries already.
+        let rows = match self.group.shard() {
+            Some(_) => self.log.store_entries(self.group.0, &[]).map_err(read)?,
+            None => Vec::new(),
+        };
         let rows = rows.into_iter().map(|(key, value)| StoreEntry { key, value: Some(value) }).collect();
         let whole = StoredState { entries: rows, ..self.stored.read().clone() };
         let bytes = encode(&whole, &self.metadata_version);
@@ -266,15 +295,21 @@ impl RaftSnapshotBuilder<Types> for StateMachine {
 #[cfg(test)]
 mod tests {
     use openraft::CommittedLeaderId;
+    use saturn_model::TenantId;
+    use saturn_ring::{ClusterCommand, MemberChange};
     use uuid::Uuid;
 
     use super::*;
 
     fn machine(dir: &std::path::Path) -> StateMachine {
+        machine_of(GroupId(1), dir)
+    }
+
+    fn machine_of(group: GroupId, dir: &std::path::Path) -> StateMachine {
         let log = Arc::new(GroupLog::open(dir).expect("opens"));
         let metadata_version = MetadataVersion::default();
         metadata_version.raise(crate::membership::metadata_version::SUPPORTED_VERSION);
-        let id = (GroupId(1), Voter::default());
+        let id = (group, Voter::default());
         StateMachine::open(id, log, Arc::default(), metadata_version).expect("opens").0
     }
 
@@ -288,7 +323,7 @@ mod tests {
     }
 
     fn keys(machine: &StateMachine) -> Vec<String> {
-        let rows = machine.log.store_entries(1, &[]).expect("reads").into_iter();
+        let rows = machine.log.store_entries(machine.group.0, &[]).expect("reads").into_iter();
         rows.map(|(key, _)| String::from_utf8(key).expect("text")).collect()
     }
 
@@ -309,6 +344,50 @@ mod tests {
         assert_eq!(keys(&machine), ["a", "c"]);
         machine.apply([entry(4, 4, (4, "a", None))]).await.expect("applies");
         assert_eq!(keys(&machine), ["c"]);
+    }
+
+    async fn commit(machine: &mut StateMachine, change: MemberChange) {
+        let log_id = LogId::new(CommittedLeaderId::new(1, Voter(Uuid::nil())), 1);
+        let payload = EntryPayload::Normal(MetaCommand::Cluster(ClusterCommand { at_ms: 0, change }));
+        machine.apply([Entry { log_id, payload }]).await.expect("applies");
+    }
+
+    fn set_limit(tenant: &str, limit: Option<u64>) -> MemberChange {
+        MemberChange::SetTenant {
+            tenant: TenantId::new(tenant).ok(),
+            changes: [("series_max".into(), limit)].into(),
+        }
+    }
+
+    #[tokio::test]
+    async fn tenants_become_entries_with_version_10_and_survive_restarts_and_snapshots() {
+        let dirs = [(); 2].map(|()| tempfile::tempdir().expect("temporary directory"));
+        let [mut from, mut to] = dirs.each_ref().map(|dir| machine_of(GroupId::CLUSTER, dir.path()));
+        let tenants =
+            saturn_ring::TenantConfigs { default_tenant: TenantId::new("a").ok(), ..Default::default() };
+        for change in [MemberChange::InitTenants(tenants), set_limit("a", Some(1)), set_limit("b", Some(2))] {
+            commit(&mut from, change).await;
+        }
+        assert!(keys(&from).is_empty());
+        commit(&mut from, MemberChange::SetMetadataVersion(LARGE_CLUSTER_VERSION)).await;
+        assert_eq!(keys(&from), ["tenants/a", "tenants/b"]);
+        commit(&mut from, set_limit("a", None)).await;
+        commit(&mut from, set_limit("c", Some(3))).await;
+        let stored: StoredState = format::decode(&from.log.value(0, STATE).unwrap().unwrap()).unwrap();
+        assert!(stored.state.cluster().unwrap().tenants.records.is_empty());
+
+        commit(&mut to, MemberChange::SetMetadataVersion(LARGE_CLUSTER_VERSION)).await;
+        commit(&mut to, set_limit("old", Some(1))).await;
+        let Snapshot { meta, snapshot } = from.get_current_snapshot().await.unwrap().unwrap();
+        to.install_snapshot(&meta, snapshot).await.expect("installs");
+        let expected = from.stored.read().state.clone();
+        for machine in [from, to] {
+            assert_eq!(keys(&machine), ["tenants/b", "tenants/c"]);
+            let id = (GroupId::CLUSTER, Voter::default());
+            let (_, reopened) =
+                StateMachine::open(id, machine.log, Arc::default(), machine.metadata_version).unwrap();
+            assert_eq!(reopened.read().state, expected);
+        }
     }
 
     #[tokio::test]

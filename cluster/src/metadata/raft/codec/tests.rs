@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use saturn_model::{MatchOp, Matcher, Selection, TenantId, TimestampMs};
 use saturn_ring::{
-    AccessScope, ApiKey, BlockedQuery, ClusterChange, ClusterCommand, ClusterMeta, Epoch, Generation, Grant,
-    KeyChange, MemberChange, MemberStatus, NodeId, PlacementMember, RecordChange, RecordStep, SealedWindow,
-    ShardCommand, ShardMeta, ShardRecord, ShuffleShardSize, TenantChanges, TenantConfigs, TenantControl,
-    TenantRecord, TenantShardSize, Zone,
+    AccessScope, ApiKey, ApiKeys, BlockedQuery, ClusterChange, ClusterCommand, ClusterMeta, Epoch,
+    Generation, Grant, KeyChange, MemberChange, MemberStatus, NodeId, PlacementMember, RecordChange,
+    RecordStep, SealedWindow, ShardCommand, ShardMeta, ShardRecord, ShuffleShardSize, TenantChanges,
+    TenantConfigs, TenantControl, TenantRecord, TenantShardSize, Zone,
 };
 use uuid::Uuid;
 
@@ -20,7 +20,7 @@ use crate::membership::metadata_version::MetadataVersion;
 
 /// The golden file of each metadata version, which every later release must read. Each line has a name and
 /// the encoded bytes.
-const GOLDEN: [&str; 9] = [
+const GOLDEN: [&str; 11] = [
     "testdata/metadata/level-0.txt",
     "testdata/metadata/level-1.txt",
     "testdata/metadata/level-2.txt",
@@ -30,6 +30,8 @@ const GOLDEN: [&str; 9] = [
     "testdata/metadata/level-6.txt",
     "testdata/metadata/level-7.txt",
     "testdata/metadata/level-8.txt",
+    "testdata/metadata/level-9.txt",
+    "testdata/metadata/level-10.txt",
 ];
 
 fn node(name: &str) -> NodeId {
@@ -56,6 +58,7 @@ fn member(name: &str) -> PlacementMember {
         weight: 50,
         standing: MemberStatus::Draining,
         replaces: Some(node("old")),
+        cell: None,
     }
 }
 
@@ -87,7 +90,7 @@ fn tenants() -> TenantConfigs {
     TenantConfigs {
         default_tenant: Some(demo.clone()),
         default,
-        records: [(demo, own)].into(),
+        records: [(demo, own)].into_iter().collect(),
         widened_version: 7,
         required_version: 6,
     }
@@ -154,7 +157,7 @@ fn blocked_query() -> BlockedQuery {
     BlockedQuery { pattern: "a.*".into(), is_regex: true, reason: "b".into() }
 }
 
-/// The commands that versions 7 and 8 added.
+/// The commands that versions 7 to 10 added.
 fn later_commands(version: u32) -> Vec<MetaCommand> {
     let tenant = TenantId::new("demo").expect("valid");
     let restricted = ApiKey { grant: Grant { selectors: vec!["{a='b'}".into()], ..key().grant }, ..key() };
@@ -165,6 +168,14 @@ fn later_commands(version: u32) -> Vec<MetaCommand> {
         (8, MemberChange::ControlTenant(TenantControl::UnblockQuery(Some(tenant.clone()), "a.*".into()))),
         (8, MemberChange::ControlTenant(TenantControl::BeginDeletion(tenant.clone()))),
         (8, MemberChange::ControlTenant(TenantControl::FinishDeletion(tenant))),
+        (10, MemberChange::FormCells(vec![vec![node("a"), node("b")], vec![node("c")]])),
+        (
+            10,
+            MemberChange::Bootstrap {
+                replication_factor: 3,
+                members: vec![PlacementMember { cell: Some(7), ..member("a") }],
+            },
+        ),
     ];
     let known = changes.into_iter().filter(|(since, _)| *since <= version);
     known.map(|(_, change)| MetaCommand::Cluster(ClusterCommand { at_ms: 9, change })).collect()
@@ -236,9 +247,10 @@ fn states(version: u32) -> [StoredState; 3] {
         },
         keys: match version {
             0..3 => Arc::default(),
-            3..6 => Arc::new([("k7".into(), key())].into()),
-            _ => Arc::new([("k7".into(), key_with_settings())].into()),
+            3..6 => Arc::new(ApiKeys::unit("k7".into(), key())),
+            _ => Arc::new(ApiKeys::unit("k7".into(), key_with_settings())),
         },
+        settings_log: Default::default(),
     };
     let sealed = [(0, Some([1; 32])), (7_200_000, None)];
     let sealed = sealed.map(|(start, digest)| (start, SealedWindow { generation: 2, digest }));
@@ -365,7 +377,7 @@ fn newer_formats_are_reported_and_corruption_does_not_panic() {
 #[test]
 fn node_that_does_not_know_the_version_yet_loses_no_fields() {
     let unknown = MetadataVersion::default();
-    for command in [commands_about_tenants(), commands_about_keys(), later_commands(8)].concat() {
+    for command in [commands_about_tenants(), commands_about_keys(), later_commands(10)].concat() {
         let decoded: MetaCommand = decode(&encode(&command, &unknown)).unwrap();
         assert_eq!(format!("{decoded:?}"), format!("{command:?}"));
     }

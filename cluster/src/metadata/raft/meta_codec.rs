@@ -12,14 +12,14 @@ use saturn_proto::meta::{
 };
 use saturn_ring::{
     BlockedQuery, ClusterChange, ClusterCommand, ClusterMeta, Epoch, Generation, MemberChange, MemberStatus,
-    NodeId, PlacementMember, RecordChange, RecordStep, SealedWindow, ShardCommand, ShardMeta, ShardRecord,
-    ShuffleShardSize, TenantConfigs, TenantControl, TenantRecord, TenantShardSize, Zone,
+    NodeId, PlacementMember, RecordChange, RecordStep, SealedWindow, SettingsLog, ShardCommand, ShardMeta,
+    ShardRecord, ShuffleShardSize, TenantConfigs, TenantControl, TenantRecord, TenantShardSize, Zone,
 };
 use uuid::Uuid;
 
-use super::keys::{self, digest};
+use super::key_codec::{self as keys, digest};
 use crate::metadata::raft::format::{Result, invalid};
-use crate::metadata::raft::{MetaCommand, StoreCommand, StoreEntry};
+use crate::metadata::raft::types::{MetaCommand, StoreCommand, StoreEntry};
 use crate::peers::wire;
 
 fn node(id: &str) -> Result<NodeId> {
@@ -58,6 +58,7 @@ fn member_message(member: &PlacementMember) -> Member {
         weight: member.weight,
         draining: member.standing == MemberStatus::Draining,
         stands_for: member.replaces.as_ref().map(ToString::to_string).unwrap_or_default(),
+        cell: member.cell.map(u32::from),
     }
 }
 
@@ -70,6 +71,7 @@ fn member(message: &Member) -> Result<PlacementMember> {
         weight: message.weight,
         standing: member_status(message.draining),
         replaces: replaces.map(|id| node(id)).transpose()?,
+        cell: message.cell.map(|cell| narrow_number(cell, "cell")).transpose()?,
     })
 }
 
@@ -155,6 +157,12 @@ fn cluster_message(command: &ClusterCommand) -> ClusterMessage {
         MemberChange::NarrowReads => Change::NarrowReads(true),
         MemberChange::ChangeKey(id, change) => Change::ChangeKey(keys::change_message(id, change)),
         MemberChange::SetReplicationFactor(factor) => Change::Replicate(u32::from(*factor)),
+        MemberChange::FormCells(cells) => {
+            let cell = |ids: &Vec<NodeId>| shard_command::Nodes {
+                ids: ids.iter().map(ToString::to_string).collect(),
+            };
+            Change::FormCells(cluster_command::FormCells { cells: cells.iter().map(cell).collect() })
+        }
     };
     ClusterMessage { at_ms: command.at_ms, change: Some(change) }
 }
@@ -237,6 +245,10 @@ fn cluster_command(message: ClusterMessage) -> Result<ClusterCommand> {
         }
         Some(Change::Replicate(factor)) => {
             MemberChange::SetReplicationFactor(narrow_number(factor, "replication factor")?)
+        }
+        Some(Change::FormCells(form)) => {
+            let cells = form.cells.iter().map(|cell| cell.ids.iter().map(|id| node(id)).collect());
+            MemberChange::FormCells(cells.collect::<Result<_>>()?)
         }
         None => {
             return Err(invalid("unknown membership change; a newer version of saturn may have written it"));
@@ -335,29 +347,22 @@ fn optional_tenant(name: &str) -> Result<Option<TenantId>> {
     Some(name).filter(|name| !name.is_empty()).map(TenantId::new).transpose().map_err(invalid)
 }
 
-fn tenants_message(tenants: &TenantConfigs) -> meta::Tenants {
+pub(super) fn tenant_record_message(record: &TenantRecord) -> meta::TenantRecord {
     let spread = |spread: &TenantShardSize| meta::tenant_record::Spread {
         wanted: spread.desired.map(u32::from),
         written: u32::from(spread.current.written),
         read: u32::from(spread.current.read),
         narrowed_ms: spread.narrowed_ms,
     };
-    let record = |record: &TenantRecord| meta::TenantRecord {
+    meta::TenantRecord {
         settings: record.settings.clone().into_iter().collect(),
         spread: record.shard_size.as_ref().map(spread),
         ingest: record.ingest.clone(),
         blocked_queries: record.blocked_queries.iter().map(blocked_query_message).collect(),
-    };
-    meta::Tenants {
-        unnamed: tenants.default_tenant.as_ref().map(ToString::to_string).unwrap_or_default(),
-        default: Some(record(&tenants.default)),
-        records: tenants.records.iter().map(|(id, own)| (id.to_string(), record(own))).collect(),
-        widened: tenants.widened_version,
-        required: tenants.required_version,
     }
 }
 
-fn tenants(message: meta::Tenants) -> Result<TenantConfigs> {
+pub(super) fn tenant_record(record: meta::TenantRecord) -> Result<TenantRecord> {
     let spread = |spread: meta::tenant_record::Spread| {
         let now = ShuffleShardSize {
             written: narrow_number(spread.written, "shards")?,
@@ -366,21 +371,35 @@ fn tenants(message: meta::Tenants) -> Result<TenantConfigs> {
         let wanted = spread.wanted.map(|wanted| narrow_number(wanted, "shards")).transpose()?;
         Ok(TenantShardSize { desired: wanted, current: now, narrowed_ms: spread.narrowed_ms })
     };
-    let record = |record: meta::TenantRecord| {
-        let spread = record.spread.map(spread).transpose()?;
-        Ok(TenantRecord {
-            settings: record.settings.into_iter().collect(),
-            shard_size: spread,
-            ingest: record.ingest,
-            blocked_queries: record.blocked_queries.into_iter().map(blocked_query).collect(),
-        })
-    };
+    Ok(TenantRecord {
+        settings: record.settings.into_iter().collect(),
+        shard_size: record.spread.map(spread).transpose()?,
+        ingest: record.ingest,
+        blocked_queries: record.blocked_queries.into_iter().map(blocked_query).collect(),
+    })
+}
+
+fn tenants_message(tenants: &TenantConfigs) -> meta::Tenants {
+    meta::Tenants {
+        unnamed: tenants.default_tenant.as_ref().map(ToString::to_string).unwrap_or_default(),
+        default: Some(tenant_record_message(&tenants.default)),
+        records: tenants
+            .records
+            .iter()
+            .map(|(id, own)| (id.to_string(), tenant_record_message(own)))
+            .collect(),
+        widened: tenants.widened_version,
+        required: tenants.required_version,
+    }
+}
+
+fn tenants(message: meta::Tenants) -> Result<TenantConfigs> {
     let own = |(name, own): (String, meta::TenantRecord)| {
-        Ok((TenantId::new(&name).map_err(invalid)?, record(own)?))
+        Ok((TenantId::new(&name).map_err(invalid)?, tenant_record(own)?))
     };
     Ok(TenantConfigs {
         default_tenant: optional_tenant(&message.unnamed)?,
-        default: record(message.default.unwrap_or_default())?,
+        default: tenant_record(message.default.unwrap_or_default())?,
         records: message.records.into_iter().map(own).collect::<Result<_>>()?,
         widened_version: message.widened,
         required_version: message.required,
@@ -422,6 +441,7 @@ pub(super) fn cluster_state(message: ClusterState) -> Result<ClusterMeta> {
         keys: Arc::new(
             message.keys.into_iter().map(|(id, key)| Ok((id, keys::key(key)?))).collect::<Result<_>>()?,
         ),
+        settings_log: SettingsLog::default(),
     })
 }
 
