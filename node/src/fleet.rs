@@ -1,28 +1,36 @@
 //! Fleet management: the inventory of a tenant's agents, and their remote configurations.
 //!
-//! `api.rs` forwards each request to the leader of the tenant's inventory, where `leader.rs` handles it.
-//! `inventory.rs` and `rollout.rs` hold the logic, without I/O.
+//! `api.rs` forwards each request to the leader of the tenant's inventory, where `leader.rs` handles it. A large
+//! inventory has several partitions, which `primary.rs` coordinates. `inventory.rs`, `rollout.rs` and `series.rs`
+//! hold the logic, without I/O.
 
 pub(crate) mod api;
 mod inventory;
 mod leader;
+mod partitions;
+mod primary;
 mod rollout;
+mod series;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Instant;
 
+use anyhow::bail;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use saturn_alerting::{Outage, Outages};
-use saturn_cluster::{Leadership, NodeContext, Service, ServiceError, ServiceRequest};
+use saturn_cluster::{Leadership, NodeContext, Service, ServiceError, ServiceRequest, Serving};
 use saturn_ingest::{Appender, REQUEST_PREFIX};
-use saturn_model::{Fingerprint, TenantId};
+use saturn_model::{Fingerprint, ShardId, TenantId};
+use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use tokio::runtime::Handle;
 
 use crate::fleet::inventory::{FleetRequest, Inventory, InventoryError};
+use crate::fleet::partitions::{PARTITIONS_MAX, partition_of};
+use crate::fleet::series::AgentSeries;
 
 /// A request is [`REQUEST_PREFIX`] followed by the tenant, this number and a JSON string, encoded with postcard.
 /// The response is a JSON string too, so that heartbeats can get new fields.
@@ -37,13 +45,47 @@ pub(crate) struct Fleet {
     outages: Arc<Outages>,
     workers: Handle,
     /// The inventories that this node leads.
-    loaded: Mutex<HashMap<TenantId, Arc<tokio::sync::Mutex<Option<LoadedFleet>>>>>,
+    loaded: Mutex<HashMap<(TenantId, ShardId), FleetSlot>>,
+    /// The partitions that this node calls directly, because their primary has handed them over.
+    handed_over: Mutex<HashSet<(TenantId, u16)>>,
 }
 
-/// The loaded inventory of a tenant.
+type FleetSlot = Arc<tokio::sync::Mutex<Option<LoadedFleet>>>;
+
+/// The shards of a tenant's partitions: that of the primary, and the following ones.
+#[derive(Clone, Copy)]
+struct PartitionShards {
+    primary: u32,
+    cluster_shards: u32,
+}
+
+impl PartitionShards {
+    fn of(serving: &Serving, tenant: &TenantId) -> Self {
+        let shards = serving.shard_count(tenant);
+        Self {
+            primary: Fingerprint::of(tenant, FLEETS).shard(shards).0.into(),
+            cluster_shards: shards.into(),
+        }
+    }
+
+    fn count(self) -> u16 {
+        self.cluster_shards.min(PARTITIONS_MAX.into()) as u16
+    }
+
+    fn shard(self, partition: u16) -> ShardId {
+        ShardId(((self.primary + u32::from(partition)) % self.cluster_shards) as u16)
+    }
+
+    fn partition(self, shard: ShardId) -> u16 {
+        ((u32::from(shard.0) + self.cluster_shards - self.primary) % self.cluster_shards) as u16
+    }
+}
+
+/// The loaded inventory of a tenant, or one partition of it.
 struct LoadedFleet {
     leadership: Leadership,
     inventory: Inventory,
+    series: Arc<Mutex<AgentSeries>>,
     /// When the agents' series were last written.
     written_at: Option<Instant>,
     /// The last outage whose gap in these series has been filled.
@@ -53,17 +95,43 @@ struct LoadedFleet {
 impl Fleet {
     /// Creates the service. Requests are handled on `workers`.
     pub(crate) fn new(node: NodeContext, appender: Appender, outages: Arc<Outages>, workers: Handle) -> Self {
-        Self { node, appender, outages, workers, loaded: Mutex::default() }
+        Self { node, appender, outages, workers, loaded: Mutex::default(), handed_over: Mutex::default() }
     }
 
-    /// Sends a request to the leader of the tenant's inventory, and returns its JSON response.
+    /// Sends a request to the partition that has its agent, or else to the primary. Returns the JSON response.
     async fn call_leader(
         &self,
         tenant: &TenantId,
         request: &FleetRequest,
     ) -> anyhow::Result<Result<Box<RawValue>, InventoryError>> {
+        let count = PartitionShards::of(&*self.node.state.serving()?, tenant).count();
+        let key = (tenant.clone(), request.agent().map_or(0, |name| partition_of(name, count)));
+        let mut is_handed_over = self.handed_over.lock().contains(&key);
+        for _ in 0..3 {
+            let response =
+                self.call_partition(tenant, if is_handed_over { key.1 } else { 0 }, request).await?;
+            if !matches!(response, Err(InventoryError::Moved)) {
+                return Ok(response);
+            }
+            is_handed_over = !is_handed_over;
+            let mut known = self.handed_over.lock();
+            if is_handed_over {
+                known.insert(key.clone())
+            } else {
+                known.remove(&key)
+            };
+        }
+        bail!("the agent is moving to another partition of the inventory: try again")
+    }
+
+    async fn call_partition<T: DeserializeOwned>(
+        &self,
+        tenant: &TenantId,
+        partition: u16,
+        request: &FleetRequest,
+    ) -> anyhow::Result<Result<T, InventoryError>> {
         let serving = self.node.state.serving()?;
-        let shard = Fingerprint::of(tenant, FLEETS).shard(serving.shard_count(tenant));
+        let shard = PartitionShards::of(&serving, tenant).shard(partition);
         let response = serving.cluster.call_leader(shard, encode_request(tenant, request)?).await?;
         Ok(serde_json::from_str(postcard::from_bytes(&response)?)?)
     }
@@ -87,15 +155,19 @@ impl Service for Fleet {
                 let body = request.body.strip_prefix(REQUEST_PREFIX).unwrap_or_default();
                 let (tenant, _, json): (TenantId, u32, &str) = postcard::from_bytes(body)?;
                 let response =
-                    self.handle_as_leader(&tenant, leadership, serde_json::from_str(json)?).await?;
+                    self.handle_with_partitions(&tenant, leadership, serde_json::from_str(json)?).await?;
                 anyhow::Ok(postcard::to_allocvec(&serde_json::to_string(&response)?)?.into())
             });
             handling.await.map_err(ServiceError::failed)?.map_err(ServiceError::failed)
         })
     }
 
+    fn entries_restored(&self, shard: ShardId) {
+        self.loaded.lock().retain(|(_, other), _| *other != shard);
+    }
+
     fn tenant_deleted(&self, tenant: &TenantId) {
-        self.loaded.lock().remove(tenant);
+        self.loaded.lock().retain(|(other, _), _| other != tenant);
     }
 }
 

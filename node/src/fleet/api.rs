@@ -83,6 +83,7 @@ async fn forward(
         Ok(data) => Ok(success_of(&data, &Warnings::default())),
         Err(InventoryError::NotFound(text)) => Err(ApiError::not_found(text)),
         Err(InventoryError::OverLimit(text)) => Err(ApiError::too_many(text)),
+        Err(InventoryError::Moved) => unreachable!("`call_leader` follows moved agents"),
     }
 }
 

@@ -1,27 +1,31 @@
-//! The agent inventory of one tenant, and its remote configurations. This module does no I/O.
+//! The agent inventory of one tenant, or one partition of it, and its remote configurations. This module does no
+//! I/O.
 //!
 //! A heartbeat changes only memory. The stored entries hold what the next leader cannot learn from
 //! heartbeats: which agents exist, their labels and tags, and since when they are silent. A new leader treats
 //! all other agents as just seen, so an outage of the cluster does not make hosts look down.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+mod handover;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::Arc;
 
 use saturn_formats::fleet::{AgentReport, FleetReport, Heartbeat, HeartbeatResponse};
-use saturn_model::{Labels, LabelsBuilder, METRIC_NAME, STALE_NAN_BITS, SeriesColumns};
+use saturn_model::SeriesColumns;
 use saturn_ruler::rules::CATCH_UP_MS_MAX;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::partitions::{PartitionRequest, PartitionStatus, Partitions};
 use super::rollout::{Rollout, RolloutSpec, Version, selects};
+use super::series;
 
 const FORGOTTEN_AFTER_MS: i64 = 7 * 86_400_000;
 /// The heartbeat interval that is assumed until an agent reports its own.
 const INTERVAL_MS: u32 = 60_000;
-const LAST_SEEN: &str = "saturn_agent_last_seen_timestamp_seconds";
 const CONFIGS_MAX: usize = 32;
-/// Size limit of all agents' entries, because a Raft group sends its entries in one message. Data that is
-/// only in memory counts a sixteenth.
+/// Size limit of the agents' entries in one partition. Data that is only in memory counts a sixteenth.
 const BYTES_MAX: usize = 16 << 20;
 
 type Pairs = BTreeMap<String, String>;
@@ -44,6 +48,19 @@ pub(crate) enum FleetRequest {
     DeleteConfig(String),
     /// Removes all agents and configurations.
     Clear,
+    /// A request from the primary partition to another one, since metadata version 10.
+    Partition(PartitionRequest),
+}
+
+impl FleetRequest {
+    /// The agent that the request is about, if there is one.
+    pub(crate) fn agent(&self) -> Option<&str> {
+        match self {
+            Self::Heartbeat(heartbeat) => Some(&heartbeat.name),
+            Self::Tag(name, _) | Self::Retire(name) => Some(name),
+            _ => None,
+        }
+    }
 }
 
 /// The response to a [`FleetRequest`], as the `data` of the HTTP response.
@@ -54,6 +71,7 @@ pub(crate) enum FleetResponse {
     List(FleetReport),
     Config { id: String, text: String },
     ConfigStored { id: String },
+    Status(PartitionStatus),
     Done {},
 }
 
@@ -62,6 +80,8 @@ pub(crate) enum FleetResponse {
 pub(crate) enum InventoryError {
     NotFound(String),
     OverLimit(String),
+    /// Another partition has the agent.
+    Moved,
 }
 
 /// The stored entry of an agent: its labels, its tags, and when it was last seen if it is silent.
@@ -77,16 +97,15 @@ fn encode_agent(agent: &AgentReport) -> String {
     .to_string()
 }
 
-fn series_labels(agent: &AgentReport) -> LabelsBuilder {
-    let mut labels = LabelsBuilder::new();
-    agent.heartbeat.labels.iter().chain(&agent.tags).for_each(|(name, value)| _ = labels.set(name, value));
-    labels.set("instance", &agent.heartbeat.name).set("job", "saturn-agent");
-    labels
+/// The order of listings: agents that need attention come first.
+pub(crate) fn listing_order(agent: &AgentReport) -> (bool, bool, bool, &str) {
+    let Heartbeat { problems, refused, name, .. } = &agent.heartbeat;
+    (!agent.is_silent, problems.is_empty(), refused.is_none(), name)
 }
 
 #[derive(Default)]
 struct Agent {
-    report: AgentReport,
+    report: Arc<AgentReport>,
     /// The boot id before the last reboot.
     former_boot_id: Option<String>,
     bytes: usize,
@@ -103,7 +122,7 @@ pub(crate) struct Inventory {
     bytes: usize,
     /// The keys of the entries that have not been stored yet.
     changed: BTreeSet<String>,
-    written_series: HashSet<Labels>,
+    pub(crate) partitions: Partitions,
 }
 
 impl Inventory {
@@ -126,9 +145,11 @@ impl Inventory {
                     AgentReport { heartbeat, tags, is_silent, last_seen_ms, offered: None },
                     key.len() + entry.len(),
                 );
-                self.agents.insert(name.to_owned(), Agent { report, bytes, former_boot_id: None });
+                self.agents
+                    .insert(name.to_owned(), Agent { report: report.into(), bytes, former_boot_id: None });
                 self.bytes += bytes;
             }
+            Some(("partitions", _)) => self.partitions.stored = serde_json::from_slice(entry)?,
             _ => {}
         }
         Ok(())
@@ -139,6 +160,7 @@ impl Inventory {
         let changed = std::mem::take(&mut self.changed);
         let entry = |key: &str| match key.split_once('/')? {
             ("agents", name) => Some(encode_agent(&self.agents.get(name)?.report)),
+            ("partitions", _) => self.partitions.encode(),
             (_, name) => Some(json!(self.configs.get(name)?).to_string()),
         };
         changed.iter().map(|key| (key.clone(), entry(key))).collect()
@@ -162,8 +184,12 @@ impl Inventory {
         agents_max: u64,
         now_ms: i64,
     ) -> Result<FleetResponse, InventoryError> {
+        if !self.serves(&request) {
+            return Err(InventoryError::Moved);
+        }
         let missing = |what: &str, name: &str| InventoryError::NotFound(format!("{what} {name:?} not found"));
         match request {
+            FleetRequest::Partition(request) => return self.handle_partition_request(request),
             FleetRequest::Heartbeat(heartbeat) => {
                 return Ok(FleetResponse::Heartbeat(self.heartbeat(*heartbeat, agents_max, now_ms)?));
             }
@@ -181,8 +207,8 @@ impl Inventory {
                 return Ok(FleetResponse::Config { id: id.clone(), text: spec.text.clone() });
             }
             FleetRequest::Tag(name, mut tags) => {
-                let mut report =
-                    self.agents.get(&name).ok_or_else(|| missing("agent", &name))?.report.clone();
+                let agent = self.agents.get(&name).ok_or_else(|| missing("agent", &name))?;
+                let mut report = AgentReport::clone(&agent.report);
                 report.tags.append(&mut tags);
                 report.tags.retain(|_, value| !value.is_empty());
                 self.put(report)?;
@@ -204,9 +230,9 @@ impl Inventory {
                 return Ok(FleetResponse::ConfigStored { id });
             }
             FleetRequest::Clear => {
-                self.agents.keys().cloned().collect::<Vec<_>>().iter().for_each(|name| _ = self.remove(name));
-                self.changed
-                    .extend(std::mem::take(&mut self.configs).keys().map(|name| format!("configs/{name}")));
+                self.remove_agents(|_| true);
+                self.replace_configs(BTreeMap::new());
+                self.forget_partitions();
             }
             FleetRequest::DeleteConfig(name) => {
                 self.configs.remove(&name).ok_or_else(|| missing("configuration", &name))?;
@@ -222,7 +248,7 @@ impl Inventory {
             encode_agent(&report),
             self.agents.get(&report.heartbeat.name),
         );
-        let bytes = key.len() + entry.len() + json!(report).to_string().len() / 16;
+        let bytes = key.len() + entry.len() + saturn_cluster::encode_json(&report).len() / 16;
         let all_bytes = self.bytes + bytes - before.map_or(0, |before| before.bytes);
         // Known agents have room to grow, so that new agents cannot make them look silent.
         if all_bytes > if before.is_some() { BYTES_MAX } else { BYTES_MAX / 8 * 7 } {
@@ -235,7 +261,7 @@ impl Inventory {
         if agent.report.heartbeat.boot_id != report.heartbeat.boot_id {
             agent.former_boot_id = Some(agent.report.heartbeat.boot_id.clone());
         }
-        (agent.report, agent.bytes, self.bytes) = (report, bytes, all_bytes);
+        (agent.report, agent.bytes, self.bytes) = (report.into(), bytes, all_bytes);
         Ok(())
     }
 
@@ -243,6 +269,27 @@ impl Inventory {
         self.bytes -= self.agents.remove(name)?.bytes;
         self.changed.insert(format!("agents/{name}"));
         Some(())
+    }
+
+    fn remove_agents(&mut self, is_removed: impl Fn(&str) -> bool) {
+        let names: Vec<String> = self.agents.keys().filter(|name| is_removed(name)).cloned().collect();
+        names.iter().for_each(|name| _ = self.remove(name));
+    }
+
+    fn replace_configs(&mut self, configs: BTreeMap<String, Rollout>) {
+        let before = std::mem::replace(&mut self.configs, configs);
+        self.changed.extend(before.keys().chain(self.configs.keys()).map(|name| format!("configs/{name}")));
+    }
+
+    fn reports(&self) -> impl Iterator<Item = &AgentReport> {
+        self.agents.values().map(|agent| &*agent.report)
+    }
+
+    /// The version that an agent should run. The longest selector wins, then the first name.
+    fn version_for(&self, agent: &AgentReport, can_be_canary: bool) -> Option<&Version> {
+        let versions =
+            self.configs.values().rev().filter_map(|rollout| rollout.version_for(agent, can_be_canary));
+        versions.max_by_key(|version| version.spec.selector.len())
     }
 
     fn heartbeat(
@@ -256,7 +303,7 @@ impl Inventory {
             return Ok(HeartbeatResponse { now_ms, offer: None });
         }
         let known = self.agents.get(&heartbeat.name);
-        if known.is_none() && self.agents.len() as u64 >= agents_max {
+        if known.is_none() && !self.partitions.has_room(self.agents.len() as u64, agents_max) {
             return Err(InventoryError::OverLimit(format!(
                 "the tenant has reached the limit of {agents_max} agents: retire unused agents, or raise \
                  the tenant setting hosts_max (err-saturn-agent-limit)"
@@ -268,28 +315,27 @@ impl Inventory {
         let tags = known.map(|known| known.report.tags.clone()).unwrap_or_default();
         let mut report =
             AgentReport { heartbeat, tags, last_seen_ms: now_ms, is_silent: false, offered: None };
-        // The longest selector wins, then the first name.
-        let versions = self.configs.values().rev().filter_map(|rollout| rollout.version_for(&report));
-        let offer =
-            versions.max_by_key(|version| version.spec.selector.len()).map(|version| version.offer(&report));
+        let is_primary = self.partitions.is_primary();
+        let offer = self.version_for(&report, is_primary).map(|version| version.offer(&report));
         report.offered = offer.as_ref().map(|offer| offer.id.clone());
-        for (name, rollout) in &mut self.configs {
-            self.changed.extend(rollout.record_offer(&report, now_ms).then(|| format!("configs/{name}")));
+        for (name, rollout) in self.configs.iter_mut().filter(|_| is_primary) {
+            if report.offered.as_ref() == Some(&rollout.latest.id)
+                && rollout.set_canary(&report.heartbeat.name, now_ms)
+            {
+                self.changed.insert(format!("configs/{name}"));
+            }
         }
         self.put(report).map(|()| HeartbeatResponse { now_ms, offer })
     }
 
     fn report(&self, is_wanted: impl Fn(&AgentReport) -> bool, limit: usize) -> FleetReport {
-        let all = || self.agents.values().map(|agent| &agent.report);
-        let mut agents: Vec<_> = all().filter(|agent| is_wanted(agent)).collect();
-        agents.sort_by_key(|agent| {
-            (!agent.is_silent, agent.heartbeat.problems.is_empty(), agent.heartbeat.refused.is_none())
-        });
+        let mut agents: Vec<_> = self.reports().filter(|agent| is_wanted(agent)).collect();
+        agents.sort_by_key(|agent| listing_order(agent));
         FleetReport {
             total: agents.len(),
             silent: agents.iter().filter(|agent| agent.is_silent).count(),
             agents: agents.into_iter().take(limit).cloned().collect(),
-            configs: self.configs.values().map(|rollout| rollout.report(all())).collect(),
+            configs: self.configs.values().map(|rollout| rollout.report(self.reports())).collect(),
         }
     }
 
@@ -300,81 +346,53 @@ impl Inventory {
         let start = outage_ms.start.max(outage_ms.end - CATCH_UP_MS_MAX - i64::from(INTERVAL_MS));
         let times: Vec<i64> = (start..outage_ms.end).step_by(INTERVAL_MS as usize).collect();
         let series = |Agent { report, .. }: &mut Agent| {
-            if !report.is_silent {
-                report.last_seen_ms = report.last_seen_ms.max(outage_ms.end);
+            if !report.is_silent && report.last_seen_ms < outage_ms.end {
+                Arc::make_mut(report).last_seen_ms = outage_ms.end;
             }
-            let values = times.iter().map(|time| (report.last_seen_ms.min(*time) / 1000) as f64).collect();
-            SeriesColumns::floats(
-                series_labels(report).set(METRIC_NAME, LAST_SEEN).build(),
-                times.clone(),
-                values,
-            )
+            series::last_seen_at(report, &times)
         };
         self.agents.values_mut().map(series).collect()
     }
 
-    /// Marks agents as silent, and advances rollouts.
-    pub(crate) fn advance(&mut self, now_ms: i64) {
+    /// Marks agents as silent, and forgets those that have been silent for long.
+    pub(crate) fn expire(&mut self, now_ms: i64) {
         let mut forgotten = Vec::new();
         for (name, Agent { report, .. }) in &mut self.agents {
             let silent_ms = now_ms - report.last_seen_ms;
-            if silent_ms > 2 * i64::from(report.heartbeat.interval_ms)
-                && !std::mem::replace(&mut report.is_silent, true)
-            {
+            if silent_ms > 2 * i64::from(report.heartbeat.interval_ms) && !report.is_silent {
+                Arc::make_mut(report).is_silent = true;
                 self.changed.insert(format!("agents/{name}"));
             }
             forgotten.extend((silent_ms > FORGOTTEN_AFTER_MS).then(|| name.clone()));
         }
         forgotten.iter().for_each(|name| _ = self.remove(name));
+    }
+
+    /// Advances the rollouts. `others` has the status of the other partitions that responded.
+    pub(crate) fn advance_rollouts(&mut self, others: &BTreeMap<u16, PartitionStatus>, now_ms: i64) {
+        let is_complete = self.partitions.handed_over().all(|partition| others.contains_key(&partition));
         for (name, rollout) in &mut self.configs {
-            self.changed.extend(
-                rollout
-                    .advance(self.agents.values().map(|agent| &agent.report), now_ms)
-                    .then(|| format!("configs/{name}")),
-            );
+            let own = rollout.tally(self.agents.values().map(|agent| &*agent.report));
+            let tallies = others.values().filter_map(|status| status.tallies.get(&rollout.latest.id));
+            let tally = tallies.fold(own, |all, tally| all.add(tally));
+            self.changed
+                .extend(rollout.advance(tally, is_complete, now_ms).then(|| format!("configs/{name}")));
         }
     }
 
-    /// The series of all agents, including silent ones, and stale markers for the series that ended since the
-    /// last call.
-    pub(crate) fn samples(&mut self) -> Vec<(Labels, f64)> {
-        let mut samples = Vec::new();
-        for Agent { report, .. } in self.agents.values() {
-            let (AgentReport { heartbeat, last_seen_ms, is_silent, .. }, mut labels) =
-                (report, series_labels(report));
-            samples.push((labels.set(METRIC_NAME, LAST_SEEN).build(), (last_seen_ms / 1000) as f64));
-            if !is_silent && !heartbeat.facts.is_empty() {
-                samples.push((
-                    labels.set(METRIC_NAME, "saturn_agent_clock_offset_seconds").build(),
-                    heartbeat.clock_offset_ms as f64 / 1000.0,
-                ));
-                for (name, value) in ["version", "os", "kernel", "arch"]
-                    .iter()
-                    .filter_map(|name| heartbeat.facts.get_key_value(*name))
-                {
-                    labels.set(name, value);
-                }
-                samples.push((labels.set(METRIC_NAME, "saturn_agent_info").build(), 1.0));
-            }
-        }
-        let before = std::mem::replace(
-            &mut self.written_series,
-            samples.iter().map(|(labels, _)| labels.clone()).collect(),
-        );
-        samples.extend(
-            before
-                .difference(&self.written_series)
-                .map(|labels| (labels.clone(), f64::from_bits(STALE_NAN_BITS))),
-        );
-        samples
+    /// All agents. The copies are shared, so this takes little time.
+    pub(crate) fn snapshot(&self) -> Vec<Arc<AgentReport>> {
+        self.agents.values().map(|agent| Arc::clone(&agent.report)).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use saturn_formats::fleet::RejectedConfig;
+    use saturn_model::STALE_NAN_BITS;
 
     use super::*;
+    use crate::fleet::series::AgentSeries;
 
     fn heartbeat(number: usize) -> Heartbeat {
         Heartbeat {
@@ -411,7 +429,8 @@ mod tests {
                     agent.running = Some(offer.id);
                 }
             }
-            inventory.advance(now_ms);
+            inventory.expire(now_ms);
+            inventory.advance_rollouts(&BTreeMap::new(), now_ms);
             counts.push(agents.iter().filter(|agent| agent.running == id).count());
         }
         counts.dedup();
@@ -437,15 +456,19 @@ mod tests {
             first.heartbeat(heartbeat(number), 2, now_ms).expect("room");
         }
         assert!(first.heartbeat(heartbeat(2), 2, 0).is_err());
-        first.advance(200_000);
+        first.expire(200_000);
         first.take_changes().iter().for_each(|(key, entry)| {
             next.load(key, entry.as_ref().expect("new").as_bytes(), 900_000).expect("valid")
         });
-        assert_eq!(next.samples().iter().map(|(_, seconds)| *seconds).collect::<Vec<_>>(), [5.0, 900.0]);
+        let mut series = AgentSeries::default();
+        assert_eq!(
+            series.samples(&next.snapshot()).iter().map(|(_, seconds)| *seconds).collect::<Vec<_>>(),
+            [5.0, 900.0]
+        );
         next.heartbeat(heartbeat(1), 2, FORGOTTEN_AFTER_MS).expect("known");
-        next.advance(FORGOTTEN_AFTER_MS + 6000);
+        next.expire(FORGOTTEN_AFTER_MS + 6000);
         assert_eq!(next.take_changes(), [("agents/h0".to_owned(), None)]);
-        assert_eq!(next.samples()[1].1.to_bits(), STALE_NAN_BITS);
+        assert_eq!(series.samples(&next.snapshot())[1].1.to_bits(), STALE_NAN_BITS);
     }
 
     #[test]
@@ -454,11 +477,11 @@ mod tests {
         for (number, now_ms) in [(0, 5000), (1, 190_000)] {
             inventory.heartbeat(heartbeat(number), 2, now_ms).expect("room");
         }
-        inventory.advance(200_000);
+        inventory.expire(200_000);
         let values: Vec<_> =
             inventory.bridge(200_000..350_000).into_iter().map(|series| series.values).collect();
         assert_eq!(values, [[5.0, 5.0, 5.0], [200.0, 260.0, 320.0]]);
-        inventory.advance(355_000);
+        inventory.expire(355_000);
         assert_eq!(inventory.report(|_| true, 0).silent, 1);
     }
 }

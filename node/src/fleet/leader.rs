@@ -5,7 +5,10 @@
 //! fleets/TENANT               the last version of a remote configuration; exists for every tenant with a fleet
 //! fleet/TENANT/agents/NAME    an agent
 //! fleet/TENANT/configs/NAME   a remote configuration and its rollout
+//! fleet/TENANT/partitions/state   the partitions that were handed over, or when this one was opened
 //! ```
+//!
+//! Each partition has these entries in its own shard.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,11 +18,13 @@ use anyhow::Result;
 use futures::StreamExt as _;
 use saturn_cluster::{Cluster, EntryKind, Leadership, Serving, StoreEntry};
 use saturn_ingest::AppendError;
-use saturn_model::{TenantId, TimestampMs};
+use saturn_model::{ShardId, TenantId, TimestampMs};
 use saturn_promql::{SampleValue, VectorSample};
 
-use super::{FLEETS, Fleet, LoadedFleet};
+use super::{FLEETS, Fleet, LoadedFleet, PartitionShards};
 use crate::fleet::inventory::{FleetRequest, FleetResponse, Inventory, InventoryError};
+use crate::fleet::partitions::Partitions;
+use crate::fleet::series::AgentSeries;
 
 const TICK_INTERVAL: Duration = Duration::from_secs(5);
 /// Series are written on every third tick.
@@ -38,7 +43,7 @@ fn stored_version(cluster: &Cluster, tenant: &TenantId, leadership: Leadership) 
 
 impl LoadedFleet {
     /// Stores the changed entries.
-    async fn save(&mut self, cluster: &Cluster, tenant: &TenantId) -> Result<()> {
+    pub(super) async fn save(&mut self, cluster: &Cluster, tenant: &TenantId) -> Result<()> {
         let entry =
             |key: String, value: Option<String>| StoreEntry { key: key.into(), value: value.map(Into::into) };
         for changes in self.inventory.take_changes().chunks(ENTRIES_PER_COMMIT) {
@@ -52,14 +57,18 @@ impl LoadedFleet {
 }
 
 impl Fleet {
-    async fn lock(&self, tenant: &TenantId) -> tokio::sync::OwnedMutexGuard<Option<LoadedFleet>> {
-        let cached = Arc::clone(self.loaded.lock().entry(tenant.clone()).or_default());
+    pub(super) async fn lock(
+        &self,
+        tenant: &TenantId,
+        shard: ShardId,
+    ) -> tokio::sync::OwnedMutexGuard<Option<LoadedFleet>> {
+        let cached = Arc::clone(self.loaded.lock().entry((tenant.clone(), shard)).or_default());
         cached.lock_owned().await
     }
 
     /// Takes the fleet out of the cache, or loads it. After an error the caller does not put it back, so that it
     /// is loaded again.
-    async fn take(
+    pub(super) async fn take(
         &self,
         cached: &mut Option<LoadedFleet>,
         tenant: &TenantId,
@@ -70,7 +79,9 @@ impl Fleet {
         }
         let (cluster, prefix) = (self.node.state.cluster()?, format!("fleet/{tenant}/"));
         cluster.confirm_leadership(leadership).await?;
+        let shards = PartitionShards::of(&*self.node.state.serving()?, tenant);
         let mut inventory = Inventory::default();
+        inventory.partitions = Partitions::new(shards.partition(leadership.shard), shards.count());
         inventory.last_version = stored_version(&cluster, tenant, leadership)?;
         for (key, value) in cluster.read_entries(leadership.shard, &prefix)? {
             inventory.load(
@@ -79,9 +90,17 @@ impl Fleet {
                 self.node.clock.now_ms(),
             )?;
         }
+        inventory.remove_moved_agents();
         // The previous leader wrote these series, so they need stale markers when they end.
-        inventory.samples();
-        Ok(LoadedFleet { leadership, inventory, written_at: None, bridged: None })
+        let mut series = AgentSeries::default();
+        series.samples(&inventory.snapshot());
+        Ok(LoadedFleet {
+            leadership,
+            inventory,
+            series: Arc::new(series.into()),
+            written_at: None,
+            bridged: None,
+        })
     }
 
     /// Handles a request. Changes from heartbeats are stored on the next tick, unless the fleet is new.
@@ -93,7 +112,7 @@ impl Fleet {
     ) -> Result<Result<FleetResponse, InventoryError>> {
         let serving = self.node.state.serving()?;
         let can_wait = matches!(&request, FleetRequest::Heartbeat(heartbeat) if !heartbeat.retires);
-        let mut cached = self.lock(tenant).await;
+        let mut cached = self.lock(tenant, leadership.shard).await;
         let mut fleet = self.take(&mut cached, tenant, leadership).await?;
         let limits = &serving.coordinator.tenant(tenant).limits;
         let room = match fleet.inventory.grows_by(&request) {
@@ -112,9 +131,9 @@ impl Fleet {
 
     async fn tick(&self, serving: &Serving, tenant: &TenantId, leadership: Leadership) -> Result<()> {
         let cluster = &serving.cluster;
-        let mut cached = self.lock(tenant).await;
-        let mut fleet = self.take(&mut cached, tenant, leadership).await?;
         cluster.confirm_leadership(leadership).await?;
+        let mut cached = self.lock(tenant, leadership.shard).await;
+        let mut fleet = self.take(&mut cached, tenant, leadership).await?;
         // The agents of a suspended tenant cannot send heartbeats. A different version means that the entries
         // were restored from the archive.
         if serving.coordinator.tenant(tenant).is_suspended
@@ -122,21 +141,24 @@ impl Fleet {
         {
             return Ok(());
         }
-        let (timestamp, mut samples) = (TimestampMs(self.node.clock.now_ms()), Vec::new());
+        let (timestamp, mut agents) = (TimestampMs(self.node.clock.now_ms()), None);
         let outage =
             self.outages.recent(tenant, leadership.shard).filter(|outage| fleet.bridged != Some(*outage));
         let missed =
             outage.map(|outage| fleet.inventory.bridge(outage.start.0..outage.end.0)).unwrap_or_default();
-        fleet.inventory.advance(timestamp.0);
+        fleet.inventory.expire(timestamp.0);
         fleet.save(cluster, tenant).await?;
         if fleet.written_at.is_none_or(|at| at.elapsed() > WRITE_AFTER) {
             fleet.written_at = Some(Instant::now());
-            let sample =
-                |(labels, value)| VectorSample { labels, timestamp, value: SampleValue::Float(value) };
-            samples.extend(fleet.inventory.samples().into_iter().map(sample));
+            agents = Some(fleet.inventory.snapshot());
         }
+        let (series, is_primary) = (Arc::clone(&fleet.series), fleet.inventory.partitions.is_primary());
         *cached = Some(fleet);
         drop(cached);
+        // Building the labels takes long, and heartbeats must not wait for it.
+        let samples = move || agents.map(|agents| series.lock().samples(&agents)).unwrap_or_default();
+        let sample = |(labels, value)| VectorSample { labels, timestamp, value: SampleValue::Float(value) };
+        let samples: Vec<_> = tokio::task::spawn_blocking(samples).await?.into_iter().map(sample).collect();
         let mut outcome = Ok(());
         for samples in samples.chunks(SAMPLES_PER_WRITE) {
             outcome = outcome.and(self.appender.append(tenant, samples).await);
@@ -145,7 +167,10 @@ impl Fleet {
             outcome = outcome.and(self.appender.append_series(tenant, series).await);
         }
         if outage.is_some() && !outcome.as_ref().is_err_and(AppendError::is_retryable) {
-            self.lock(tenant).await.iter_mut().for_each(|fleet| fleet.bridged = outage);
+            self.lock(tenant, leadership.shard).await.iter_mut().for_each(|fleet| fleet.bridged = outage);
+        }
+        if is_primary {
+            self.coordinate(serving, tenant, leadership).await?;
         }
         Ok(outcome?)
     }
@@ -160,14 +185,13 @@ impl Fleet {
             for leadership in serving.cluster.leaderships() {
                 let entries = serving.cluster.read_entries(leadership.shard, FLEETS).unwrap_or_default();
                 led.extend(entries.iter().filter_map(|(key, _)| {
-                    Some((TenantId::new(str::from_utf8(&key[FLEETS.len()..]).ok()?).ok()?, leadership))
+                    let tenant = TenantId::new(str::from_utf8(&key[FLEETS.len()..]).ok()?).ok()?;
+                    Some(((tenant, leadership.shard), leadership))
                 }));
             }
-            self.loaded
-                .lock()
-                .retain(|tenant, cached| led.contains_key(tenant) || Arc::strong_count(cached) > 1);
+            self.loaded.lock().retain(|key, cached| led.contains_key(key) || Arc::strong_count(cached) > 1);
             let (fleet, serving) = (&self, &serving);
-            let tick = |(tenant, leadership)| async move {
+            let tick = |((tenant, _), leadership)| async move {
                 if let Err(error) = fleet.tick(serving, &tenant, leadership).await {
                     tracing::info!(%tenant, %error, "cannot store the state of the agents; retrying");
                 }

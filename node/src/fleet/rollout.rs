@@ -36,7 +36,7 @@ enum State {
 }
 
 /// The state of a configuration's rollout.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Rollout {
     pub(crate) latest: Version,
     /// The last version that reached all agents. Agents that the latest version has not reached run this one.
@@ -44,6 +44,33 @@ pub(crate) struct Rollout {
     state: State,
     /// The first selected agent that sent a heartbeat.
     canary: Option<String>,
+}
+
+/// How a rollout's latest version fares on some agents.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct Tally {
+    /// The agents that were offered the version.
+    reached: usize,
+    /// Those that run it, and have ended its trial period.
+    kept: usize,
+    failed: usize,
+    /// One agent on which it failed, with the reason.
+    failure: Option<String>,
+    /// An agent that can be the canary, if the rollout has none.
+    pub(crate) candidate: Option<String>,
+}
+
+impl Tally {
+    /// Adds the tally of other agents.
+    pub(crate) fn add(self, other: &Self) -> Self {
+        Self {
+            reached: self.reached + other.reached,
+            kept: self.kept + other.kept,
+            failed: self.failed + other.failed,
+            failure: self.failure.or_else(|| other.failure.clone()),
+            candidate: self.candidate.or_else(|| other.candidate.clone()),
+        }
+    }
 }
 
 /// Whether an agent's name (`instance`), tags, labels or facts match a selector.
@@ -93,13 +120,18 @@ impl Rollout {
         Self { latest, proven, state: State::Rolling { step, since_ms: now_ms }, canary: None }
     }
 
-    pub(crate) fn version_for(&self, agent: &AgentReport) -> Option<&Version> {
+    pub(crate) fn needs_canary(&self) -> bool {
+        self.canary.is_none() && matches!(self.state, State::Rolling { .. })
+    }
+
+    /// The version that an agent should run. With `can_be_canary`, it becomes the canary if there is none.
+    pub(crate) fn version_for(&self, agent: &AgentReport, can_be_canary: bool) -> Option<&Version> {
         let name = &agent.heartbeat.name;
         let is_reached = match self.state {
             State::Done => return Some(&self.latest).filter(|latest| latest.is_for(agent)),
             State::Stopped(_) => false,
             State::Rolling { step, .. } => {
-                self.canary.as_ref().is_none_or(|canary| canary == name)
+                self.canary.as_ref().map_or(can_be_canary, |canary| canary == name)
                     || xxh3_64(format!("{name} {}", self.latest.id).as_bytes()) % 100 < PERCENTS[step]
             }
         };
@@ -110,36 +142,41 @@ impl Rollout {
             .find(|version| version.is_for(agent))
     }
 
-    /// Records the version that an agent was offered. Returns whether the state changed.
-    pub(crate) fn record_offer(&mut self, agent: &AgentReport, now_ms: i64) -> bool {
+    /// Makes an agent the canary, unless there is one. Returns whether the state changed.
+    pub(crate) fn set_canary(&mut self, name: &str, now_ms: i64) -> bool {
         let (State::Rolling { since_ms, .. }, None) = (&mut self.state, &self.canary) else { return false };
-        if agent.offered.as_ref() == Some(&self.latest.id) {
-            (self.canary, *since_ms) = (Some(agent.heartbeat.name.clone()), now_ms);
-        }
-        self.canary.is_some()
+        (self.canary, *since_ms) = (Some(name.to_owned()), now_ms);
+        true
     }
 
-    /// Stops the rollout if it failed on over 1% of its agents, or takes the next step. Returns whether the
-    /// state changed.
-    pub(crate) fn advance<'a>(&mut self, agents: impl Iterator<Item = &'a AgentReport>, now_ms: i64) -> bool {
-        let (State::Rolling { step, since_ms }, latest) = (self.state.clone(), &self.latest) else {
-            return false;
-        };
-        let reached: Vec<_> = agents.filter(|agent| agent.offered.as_ref() == Some(&latest.id)).collect();
-        let failures: Vec<_> = reached
-            .iter()
-            .filter_map(|agent| Some((&agent.heartbeat.name, latest.failure(agent)?)))
-            .collect();
-        let kept =
-            reached.iter().filter(|agent| latest.runs_on(agent) && !agent.heartbeat.is_on_probation).count();
-        self.state = match failures.first() {
-            Some((name, reason)) if 100 * failures.len() > reached.len() => {
-                State::Stopped(format!("{name}: {reason}"))
+    /// Counts the agents that the latest version has reached, if the rollout is in progress.
+    pub(crate) fn tally<'a>(&self, agents: impl Iterator<Item = &'a AgentReport>) -> Tally {
+        let (latest, mut tally) = (&self.latest, Tally::default());
+        let agents = agents.take_while(|_| matches!(self.state, State::Rolling { .. }));
+        for agent in agents.filter(|agent| agent.offered.as_ref() == Some(&latest.id)) {
+            tally.reached += 1;
+            tally.kept += usize::from(latest.runs_on(agent) && !agent.heartbeat.is_on_probation);
+            if let Some(reason) = latest.failure(agent) {
+                tally.failed += 1;
+                tally.failure.get_or_insert_with(|| format!("{}: {reason}", agent.heartbeat.name));
             }
-            _ if now_ms - since_ms < latest.spec.step_ms => return false,
+        }
+        tally
+    }
+
+    /// Stops the rollout if it failed on over 1% of its agents. Otherwise takes the next step, if the tally
+    /// `is_complete`. Returns whether the state changed.
+    pub(crate) fn advance(&mut self, tally: Tally, is_complete: bool, now_ms: i64) -> bool {
+        let State::Rolling { step, since_ms } = self.state else { return false };
+        if tally.candidate.is_some_and(|candidate| self.set_canary(&candidate, now_ms)) {
+            return true;
+        }
+        self.state = match tally.failure {
+            Some(failure) if 100 * tally.failed > tally.reached => State::Stopped(failure),
+            _ if !is_complete || now_ms - since_ms < self.latest.spec.step_ms => return false,
             // The canary was retired, or is no longer selected.
-            _ if reached.is_empty() => return self.canary.take().is_some(),
-            _ if 10 * kept < 9 * reached.len() => return false,
+            _ if tally.reached == 0 => return self.canary.take().is_some(),
+            _ if 10 * tally.kept < 9 * tally.reached => return false,
             _ if step + 1 < PERCENTS.len() => State::Rolling { step: step + 1, since_ms: now_ms },
             _ => State::Done,
         };
