@@ -62,6 +62,8 @@ pub(crate) async fn run(api: &ApiClient, output: Output) -> anyhow::Result<Exit>
         locations.extend(node.and_then(|node| Some((node.id, [node.host?, node.zone]))));
     }
     findings.push(replication(&report));
+    findings
+        .extend(ring::cell_advice(&report).map(|advice| finding(Severity::Warn, "cluster", "cells", advice)));
     if report.cluster.is_some() && !locations.is_empty() {
         let shards: Vec<ShardReport> = api.report("/api/v1/status/shards").await?;
         findings.push(placement(shards.iter().map(|shard| &shard.slots[..]), &locations));

@@ -5,7 +5,7 @@ mod recover;
 mod status;
 mod waiting;
 
-use clap::{ArgGroup, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use saturn_proto::report::{HistoryEntry, OwnersReport};
 
 use crate::api::{ApiClient, TenantArg};
@@ -13,6 +13,7 @@ use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
 use crate::terminal::table::format_table;
 use changes::{ChangeOptions, MembershipChange};
+pub(crate) use status::cell_advice;
 use waiting::WaitArgs;
 
 /// The API path of the ring's status.
@@ -90,6 +91,16 @@ which needs a majority of the nodes to be up.")]
         #[command(flatten)]
         how: ChangeOptions,
     },
+    /// Group the nodes into cells, so that fewer pairs of failed nodes can stop a shard.
+    #[command(after_help = "\
+A cell has just enough nodes to hold all replicas of a shard in different zones. Converting a cluster moves most of
+its data. Complete cells stay as they are, and nodes that join later form cells automatically.")]
+    Cells {
+        #[command(flatten)]
+        cells: CellArgs,
+        #[command(flatten)]
+        how: ChangeOptions,
+    },
     /// Remove a drained node from the cluster.
     Forget {
         /// ID of the node.
@@ -125,6 +136,13 @@ lists the data that may be missing. If a lost node can still start with its data
     History,
 }
 
+#[derive(Args)]
+pub(crate) struct CellArgs {
+    /// IDs of the nodes of one cell, separated by commas. Repeatable. The other nodes are grouped automatically.
+    #[arg(long = "cell", value_name = "TEXT")]
+    listed: Vec<String>,
+}
+
 /// A change to preview.
 #[derive(Subcommand)]
 pub(crate) enum PlannedChange {
@@ -150,6 +168,11 @@ pub(crate) enum PlannedChange {
         /// New replication factor.
         factor: u8,
     },
+    /// Show the cells that `ring cells` would form, and what it would move.
+    Cells {
+        #[command(flatten)]
+        cells: CellArgs,
+    },
     /// Show what `ring forget` would do.
     Forget {
         /// ID of the node.
@@ -164,6 +187,7 @@ impl From<PlannedChange> for MembershipChange {
             PlannedChange::Undrain { node } => Self::Undrain(node),
             PlannedChange::Replace { old, new } => Self::Replace { old, new },
             PlannedChange::Replication { factor } => Self::Replication(factor),
+            PlannedChange::Cells { cells } => Self::Cells(cells.listed),
             PlannedChange::Forget { node } => Self::Forget(node),
         }
     }
@@ -184,6 +208,7 @@ pub(crate) async fn run(api: &ApiClient, command: RingCommand, output: Output) -
         RingCommand::Undrain { node, how: options } => (MembershipChange::Undrain(node), options),
         RingCommand::Forget { node, how: options } => (MembershipChange::Forget(node), options),
         RingCommand::Replication { factor, how: options } => (MembershipChange::Replication(factor), options),
+        RingCommand::Cells { cells, how: options } => (MembershipChange::Cells(cells.listed), options),
         RingCommand::Replace { old, new, how: options } => (MembershipChange::Replace { old, new }, options),
         RingCommand::Rebalance { pause: true, how: options, .. } => (MembershipChange::Pause, options),
         RingCommand::Rebalance { pause: false, how: options, .. } => (MembershipChange::Resume, options),

@@ -1,6 +1,8 @@
 //! Commands that change the member list. Each shows its plan, asks for confirmation, and reports what it
 //! started.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use saturn_promql::format_duration;
 use saturn_proto::report::PlanReport;
@@ -11,13 +13,21 @@ use crate::terminal::exit::Exit;
 use crate::terminal::output::{Output, confirm, print, print_error, print_stderr};
 use crate::terminal::table::{format_table, pluralize};
 
+/// Maximum number of pairs of nodes that a plan shows.
+const PLAN_ROWS_MAX: usize = 40;
+
 /// A change of the member list.
 pub(super) enum MembershipChange {
     Drain(String),
     Undrain(String),
-    Replace { old: String, new: String },
+    Replace {
+        old: String,
+        new: String,
+    },
     Forget(String),
     Replication(u8),
+    /// Each item lists the nodes of a cell.
+    Cells(Vec<String>),
     Pause,
     Resume,
 }
@@ -44,6 +54,7 @@ impl MembershipChange {
             Self::Replace { .. } => "replace",
             Self::Forget(_) => "forget",
             Self::Replication(_) => "replication",
+            Self::Cells(_) => "cells",
             Self::Pause => "pause",
             Self::Resume => "resume",
         }
@@ -58,6 +69,7 @@ impl MembershipChange {
             Self::Drain(node) | Self::Undrain(node) | Self::Forget(node) => vec![("node", node.clone())],
             Self::Replace { old, new } => vec![("old", old.clone()), ("new", new.clone())],
             Self::Replication(factor) => vec![("factor", factor.to_string())],
+            Self::Cells(cells) => cells.iter().map(|cell| ("cell", cell.clone())).collect(),
             Self::Pause | Self::Resume => Vec::new(),
         }
     }
@@ -72,6 +84,7 @@ impl MembershipChange {
             Self::Replace { old, new } => format!("Replace {old} with {new}?"),
             Self::Forget(node) => format!("Remove {node} from the cluster?"),
             Self::Replication(factor) => format!("Store {} of each sample?", pluralize(factor, "replica")),
+            Self::Cells(_) => "Form these cells?".to_owned(),
             Self::Pause => "Pause rebalancing?".to_owned(),
             Self::Resume => "Resume rebalancing?".to_owned(),
         }
@@ -90,6 +103,7 @@ impl MembershipChange {
             Self::Replication(factor) => {
                 format!("The cluster now stores {} of each sample.", pluralize(factor, "replica"))
             }
+            Self::Cells(_) => "The nodes are grouped into cells.".to_owned(),
             Self::Pause => "Rebalancing is paused.".to_owned(),
             Self::Resume => "Rebalancing has resumed.".to_owned(),
         }
@@ -101,7 +115,9 @@ pub(super) async fn show_plan(
     change: Option<MembershipChange>,
     output: Output,
 ) -> anyhow::Result<Exit> {
-    output.print(&plan(api, change.as_ref()).await?, describe)?;
+    output.print(&plan(api, change.as_ref()).await?, |plan| {
+        describe_cells(change.as_ref(), plan) + &describe(plan)
+    })?;
     Ok(Exit::Success)
 }
 
@@ -123,7 +139,7 @@ pub(super) async fn apply(
 ) -> anyhow::Result<Exit> {
     let planned = plan(api, Some(change)).await?;
     if change.starts_moves() {
-        print_stderr(&describe(&planned));
+        print_stderr(&(describe_cells(Some(change), &planned) + &describe(&planned)));
     }
     if !planned.losses.is_empty() && !options.force {
         print_error("nothing was changed because of the losses listed above; pass --force to accept them");
@@ -159,20 +175,28 @@ fn outcome(change: &MembershipChange, accepted: &PlanReport) -> String {
     text + "\n"
 }
 
-fn describe(plan: &PlanReport) -> String {
-    let mut pairs: Vec<(String, String, usize)> = Vec::new();
-    for planned in &plan.moves {
-        match pairs.iter_mut().find(|(from, to, _)| *from == planned.from && *to == planned.to) {
-            Some((_, _, count)) => *count += 1,
-            None => pairs.push((planned.from.clone(), planned.to.clone(), 1)),
-        }
+/// The table of cells, for a change that forms them.
+fn describe_cells(change: Option<&MembershipChange>, plan: &PlanReport) -> String {
+    if !matches!(change, Some(MembershipChange::Cells(_))) {
+        return String::new();
     }
-    pairs.sort();
-    let rows: Vec<Vec<String>> =
-        pairs.into_iter().map(|(from, to, count)| vec![from, to, count.to_string()]).collect();
+    let rows: Vec<Vec<String>> = plan.cells.iter().map(|nodes| vec![nodes.join(", ")]).collect();
+    format_table(&["NODES OF EACH CELL"], &rows) + "\n"
+}
+
+fn describe(plan: &PlanReport) -> String {
+    let mut pairs: BTreeMap<(&String, &String), usize> = BTreeMap::new();
+    plan.moves.iter().for_each(|planned| *pairs.entry((&planned.from, &planned.to)).or_default() += 1);
+    let rows: Vec<Vec<String>> = pairs
+        .iter()
+        .map(|((from, to), count)| vec![(*from).clone(), (*to).clone(), count.to_string()])
+        .collect();
     let mut text = "No shards need to move.\n".to_owned();
     if !rows.is_empty() {
-        text = format_table(&["FROM", "TO", "SHARDS"], &rows);
+        text = format_table(&["FROM", "TO", "SHARDS"], &rows[..rows.len().min(PLAN_ROWS_MAX)]);
+        if rows.len() > PLAN_ROWS_MAX {
+            text += &format!("... and {} more rows, which -o json lists\n", rows.len() - PLAN_ROWS_MAX);
+        }
         let size = match plan.bytes >> 20 {
             0 => "less than 1 MiB".to_owned(),
             size => format!("about {size} MiB"),
@@ -200,6 +224,7 @@ mod tests {
             |shard, to: &str| PlannedMoveReport { shard, slot: 0, from: "n1".into(), to: to.into() };
         PlanReport {
             moves: vec![planned(1, "n4"), planned(2, "n5"), planned(3, "n4")],
+            cells: Vec::new(),
             bytes: 5 << 20,
             seconds: Some(2.0),
             risks: vec!["something".into()],
@@ -215,6 +240,17 @@ mod tests {
             "{text}"
         );
         assert!(text.ends_with("Risk: something.\n"), "{text}");
+    }
+
+    #[test]
+    fn long_plan_is_cut_short() {
+        let planned = |shard| PlannedMoveReport { shard, slot: 0, from: format!("n{shard}"), to: "n".into() };
+        let text = describe(&PlanReport { moves: (0..500).map(planned).collect(), ..plan() });
+        assert!(
+            text.lines().count() < 50
+                && text.contains("460 more rows")
+                && text.contains("500 shards to move")
+        );
     }
 
     #[test]

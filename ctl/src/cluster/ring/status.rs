@@ -66,8 +66,15 @@ pub(super) fn describe(report: &RingReport) -> String {
         text += &format!(", leader {leader}");
     }
     text += "\n\n";
-    let header = ["NODE", "ZONE", "HEALTH", "SINCE", "MEMBERSHIP", "SHARDS", "HTTP ADDRESS"];
-    text += &format_table(&header, &report.members.iter().map(row).collect::<Vec<_>>());
+    let mut header = vec!["NODE", "ZONE", "HEALTH", "SINCE", "MEMBERSHIP", "SHARDS", "HTTP ADDRESS"];
+    let mut rows: Vec<Vec<String>> = report.members.iter().map(row).collect();
+    if report.members.iter().any(|member| member.cell > Some(1)) {
+        header.push("CELL");
+        for (row, member) in rows.iter_mut().zip(&report.members) {
+            row.push(member.cell.map_or_else(|| "-".into(), |cell| cell.to_string()));
+        }
+    }
+    text += &format_table(&header, &rows);
     text.push('\n');
     text += &match (report.shards_without_quorum, report.under_replicated_shards) {
         (0, 0) => "All replicas of all shards are up.\n".to_owned(),
@@ -89,10 +96,21 @@ pub(super) fn describe(report: &RingReport) -> String {
         (Some(planned), under_way) => format!("Shard moves: {under_way} in progress, {planned} pending.\n"),
         (None, _) => "Shards cannot move: there are fewer eligible nodes than replicas.\n".to_owned(),
     };
+    text.extend(cell_advice(report).map(|advice| format!("The cluster {advice}\n")));
     if report.is_paused {
         text += "Rebalancing is paused. To resume it, run: saturnctl ring rebalance --resume\n";
     }
     text
+}
+
+/// Describes the missing cells, if the members could form more.
+pub(crate) fn cell_advice(RingReport { cells, possible_cells, .. }: &RingReport) -> Option<String> {
+    (cells < possible_cells).then(|| {
+        format!(
+            "has {cells} of {possible_cells} possible cells, so more pairs of failed nodes can stop a shard than \
+             necessary. Preview the change with: saturnctl ring plan cells"
+        )
+    })
 }
 
 fn row(member: &MemberReport) -> Vec<String> {
@@ -124,6 +142,7 @@ mod tests {
         let member = |id: &str, state: &str| MemberReport {
             id: id.into(),
             zone: "a".into(),
+            cell: Some(1),
             state: state.into(),
             shards_owned: 64,
             shards_coming: 0,
@@ -151,6 +170,8 @@ mod tests {
             is_paused: false,
             leader: Some("n1".into()),
             metadata_voters: vec!["n1".into(), "n2".into()],
+            cells: 1,
+            possible_cells: 1,
             members: vec![member("n1", "alive"), member("n2", "down")],
         }
     }

@@ -181,6 +181,8 @@ mod tests {
             is_paused,
             leader: None,
             metadata_voters: Vec::new(),
+            cells: 1,
+            possible_cells: 1,
             members: Vec::new(),
         }
     }
