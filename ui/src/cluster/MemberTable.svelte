@@ -5,6 +5,7 @@
   import { session } from '../session.svelte';
   import { ago } from '../time.svelte';
   import PlanDialog from './PlanDialog.svelte';
+  import { filterMembers } from './members';
   import type { Member, RingStatus } from './status';
 
   let { ring, onchange }: { ring: RingStatus; onchange: () => void } = $props();
@@ -22,20 +23,53 @@
     pendingAction = { action, title: `${titles[action]} ${member.id}`, parameters: { node: member.id } };
   }
   const candidates = $derived(ring.members.filter(({ standing }) => standing === 'stranger'));
+
+  /** Clusters with more nodes get a filter. */
+  const UNFILTERED_MAX = 12;
+  let filter = $state('');
+  const hasCells = $derived(ring.members.some(({ cell }) => (cell ?? 0) > 1));
+  const shown = $derived(filterMembers(ring.members, filter));
 </script>
 
+{#if ring.cells < ring.possibleCells}
+  <p class="quiet">
+    The cluster has {ring.cells} of {ring.possibleCells} possible cells. With more cells, fewer pairs of failed
+    nodes can stop a shard.
+    {#if session.caller?.operates}
+      <button
+        class="small"
+        onclick={() => (pendingAction = { action: 'cells', title: 'Form cells', parameters: {} })}
+      >
+        Form cells …
+      </button>
+    {/if}
+  </p>
+{/if}
+{#if ring.members.length > UNFILTERED_MAX || filter}
+  <p>
+    <input
+      type="search"
+      aria-label="Filter nodes"
+      placeholder="Node, zone, health or cell"
+      bind:value={filter}
+    />
+    <span class="quiet">{shown.length} of {ring.members.length} nodes</span>
+  </p>
+{/if}
 <!-- svelte-ignore a11y_no_noninteractive_tabindex (scrollable regions must be reachable by keyboard) -->
 <section class="card scroll" aria-label="Nodes" tabindex="0">
   <table>
     <thead>
       <tr>
-        <th>Node</th><th>Zone</th><th>Health</th><th>Membership</th><th class="number">Shards</th><th>
-          Version
-        </th><th>Address</th><th><span class="hidden">Actions</span></th>
+        <th>Node</th><th>Zone</th>{#if hasCells}<th class="number">Cell</th>{/if}<th>Health</th><th>
+          Membership
+        </th><th class="number">Shards</th><th> Version </th><th>Address</th><th>
+          <span class="hidden">Actions</span>
+        </th>
       </tr>
     </thead>
     <tbody>
-      {#each ring.members as member (member.id)}
+      {#each shown as member (member.id)}
         <tr>
           <td>
             <b>{member.id}</b>{#each member.problems as problem (problem)}<div class="problem">
@@ -43,6 +77,7 @@
               </div>{/each}
           </td>
           <td>{member.zone}</td>
+          {#if hasCells}<td class="number">{member.cell ?? '–'}</td>{/if}
           <td>
             <span class="tag {STATE_CLASSES[member.state] ?? ''}">{member.state}</span>
             {#if member.since}<span class="quiet">{ago(member.since)}</span>{/if}

@@ -7,18 +7,22 @@
 
   const SIZE = 300;
   const RADIUS = 96;
-  const GAP = 0.035;
+  const GAP_MAX = 0.035;
+  /** With more nodes, their labels would overlap. */
+  const LABELLED_MAX = 12;
 
   const zones = $derived([...new Set(ring.members.map(({ zone }) => zone))].sort());
   const arcs = $derived.by(() => {
     const members = ring.members.toSorted((a, b) => a.zone.localeCompare(b.zone) || a.id.localeCompare(b.id));
     // The minimum size keeps nodes without shards visible.
-    const sizes = members.map(({ shardsOwned }) => Math.max(shardsOwned, ring.shards * 0.08));
+    const least = ring.shards * Math.min(0.08, 1 / members.length);
+    const sizes = members.map(({ shardsOwned }) => Math.max(shardsOwned, least));
     const total = sizes.reduce((a, b) => a + b, 0);
     let offset = -Math.PI / 2;
     return members.map((member, index) => {
       const angle = ((sizes[index] ?? 0) / total) * 2 * Math.PI;
-      const [from, to] = [offset + GAP, offset + angle - GAP];
+      const gap = Math.min(GAP_MAX, angle / 6);
+      const [from, to] = [offset + gap, offset + angle - gap];
       offset += angle;
       const middle = (from + to) / 2;
       const isRight = Math.cos(middle) >= 0;
@@ -53,11 +57,15 @@
       stroke={colour}
       stroke-dasharray={isUp(member) ? undefined : '4 5'}
       opacity={isUp(member) ? 1 : 0.6}
-    />
-    <text {x} {y} text-anchor={anchor}>{member.id}</text>
-    <text class="quiet" {x} y={y + 15} text-anchor={anchor}>
-      {isUp(member) ? member.zone : member.state}{member.standing === 'draining' ? ', draining' : ''}
-    </text>
+    >
+      <title>{member.id}, {member.zone}, {member.state}</title>
+    </path>
+    {#if arcs.length <= LABELLED_MAX}
+      <text {x} {y} text-anchor={anchor}>{member.id}</text>
+      <text class="quiet" {x} y={y + 15} text-anchor={anchor}>
+        {isUp(member) ? member.zone : member.state}{member.standing === 'draining' ? ', draining' : ''}
+      </text>
+    {/if}
   {/each}
   <text class="large" x={SIZE / 2} y={SIZE / 2 + 2} text-anchor="middle">{ring.shards}</text>
   <text class="quiet" x={SIZE / 2} y={SIZE / 2 + 20} text-anchor="middle">

@@ -3,6 +3,7 @@
 export interface Member {
   id: string;
   zone: string;
+  cell: number | null;
   state: 'alive' | 'suspect' | 'down' | 'unknown';
   shardsOwned: number;
   shardsComing: number;
@@ -23,6 +24,8 @@ export interface RingStatus {
   movesPlanned: number | null;
   isPaused: boolean;
   leader: string | null;
+  cells: number;
+  possibleCells: number;
   members: Member[];
 }
 
