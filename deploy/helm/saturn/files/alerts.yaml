@@ -96,6 +96,15 @@ groups:
           description: A node with replicas of {{ $value }} shards has been down for 15 minutes and is not a Prometheus target. Run `saturnctl ring status` to identify it.
           runbook_url: docs/alerts.md#saturnreplicasmissing
 
+      - alert: SaturnCellsMissing
+        expr: max by (cluster, namespace, job) (saturn_ring_possible_cells - saturn_ring_cells) > 0
+        for: 1d
+        labels: {severity: ticket}
+        annotations:
+          summary: Cluster {{ $labels.job }} could have {{ $value }} more cells
+          description: More pairs of failed nodes can stop writes than necessary. Run `saturnctl ring plan cells` to preview the change.
+          runbook_url: docs/alerts.md#saturncellsmissing
+
       - alert: SaturnMembersUnreachable
         expr: saturn_node_unreachable_members > 0
         for: 15m
