@@ -287,6 +287,14 @@ bench-promql: rocksdb test-deps ## benchmark PromQL evaluation against Prometheu
 bench-ring: build ## measure the idle cost of shards and the time to elect new leaders
 	$(BENCH) ring $(BENCH_FLAGS)
 
+.PHONY: scale
+scale: build ## measure writes and small queries on 3, 12, 30 and 48 nodes (OLD=path of another server binary to compare)
+	$(BENCH) scale $(if $(OLD),--old $(OLD)) $(BENCH_FLAGS)
+
+.PHONY: bench-tenants
+bench-tenants: build ## check three nodes with 10,000 tenants, 100,000 API keys and 250,000 agents
+	$(BENCH) tenants $(BENCH_FLAGS)
+
 .PHONY: bench-credentials
 bench-credentials: build ## measure the CPU time of authentication
 	$(BENCH) credentials $(BENCH_FLAGS)

@@ -31,7 +31,7 @@ pub use downsampling::{DownsamplingResult, QueryCost, measure_downsampling};
 pub use engine::{EngineResult, measure_engine};
 pub use fleet::{Fleet, SERIES_PER_HOST};
 pub use load::{Load, LoadOptions, LoadSource, SCRAPE_INTERVAL_MS};
-pub use load_client::{SendStats, send_all};
+pub use load_client::{SendStats, call_at_rate, send_all};
 pub use peer::{Peer, PeerKind};
 pub use recording::{read_recording, record};
 pub use report::{RunResult, describe_machine, format_table, median};

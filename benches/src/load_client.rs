@@ -83,6 +83,30 @@ async fn run_client(
     Ok((latencies, retries))
 }
 
+/// Starts `count` calls at a constant rate, however slowly they complete. A call's latency counts from the time
+/// at which it was due.
+pub async fn call_at_rate<F>(count: usize, per_second: f64, call: impl Fn(usize) -> F) -> Result<SendStats>
+where
+    F: Future<Output = Result<()>> + Send + 'static,
+{
+    let (started, mut calls) = (tokio::time::Instant::now(), tokio::task::JoinSet::new());
+    let mut latencies = Vec::with_capacity(count);
+    for number in 0..count {
+        let due = started + Duration::from_secs_f64(number as f64 / per_second);
+        tokio::time::sleep_until(due).await;
+        let call = call(number);
+        calls.spawn(async move { call.await.map(|()| due.elapsed()) });
+        while let Some(done) = calls.try_join_next() {
+            latencies.push(done??);
+        }
+    }
+    while let Some(done) = calls.join_next().await {
+        latencies.push(done??);
+    }
+    latencies.sort_unstable();
+    Ok(SendStats { elapsed: started.elapsed(), latencies, retries: 0 })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

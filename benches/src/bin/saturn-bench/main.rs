@@ -16,8 +16,10 @@ mod queries;
 mod query_set;
 mod ring;
 mod rules;
+mod scale;
 mod soak;
 mod storage;
+mod tenants;
 mod viewers;
 mod years;
 
@@ -48,12 +50,16 @@ enum Benchmark {
     Ring(ring::Options),
     /// CPU time of rules, compared with Prometheus.
     Rules(rules::Options),
+    /// Cost of writes and small queries in clusters of 3 to 48 nodes.
+    Scale(scale::Options),
     /// CPU time of a sample in each protocol.
     Senders,
     /// A long run under load, with results compared with a model.
     Soak(soak::Options),
     /// CPU, disk and memory of samples, compared with Prometheus and VictoriaMetrics.
     Storage(storage::Options),
+    /// Three nodes with 10,000 tenants, 100,000 API keys and 250,000 agents.
+    Tenants(tenants::Options),
     /// Latency of a dashboard with many viewers, compared with VictoriaMetrics.
     Viewers(viewers::Options),
     /// Latency of dashboards of up to a year, compared with VictoriaMetrics.
@@ -73,9 +79,11 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Queries(options) => queries::execute(options),
         Benchmark::Ring(options) => ring::execute(options),
         Benchmark::Rules(options) => rules::execute(options),
+        Benchmark::Scale(options) => scale::execute(options),
         Benchmark::Senders => protocols::execute(),
         Benchmark::Soak(options) => soak::execute(options),
         Benchmark::Storage(options) => storage::execute(options),
+        Benchmark::Tenants(options) => tenants::execute(options),
         Benchmark::Viewers(options) => viewers::execute(options),
         Benchmark::Years(options) => years::execute(options),
     }
