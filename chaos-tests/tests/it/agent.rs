@@ -6,6 +6,7 @@ mod delivery;
 mod discovery;
 mod fleet;
 mod host;
+mod partitions;
 mod pushed;
 mod scrapes;
 mod staleness;
