@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, anyhow};
 use futures::future::{join_all, try_join_all};
 use saturn_cluster::{Leadership, Serving};
 use saturn_formats::fleet::FleetReport;
-use saturn_model::TenantId;
+use saturn_model::{ShardId, TenantId};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::{Fleet, PartitionShards};
@@ -17,6 +17,8 @@ use crate::fleet::partitions::PartitionStatus;
 
 /// How long another partition may take to respond.
 const PARTITION_TIMEOUT: Duration = Duration::from_secs(5);
+/// No shard has this number. Its lock keeps a tick from reopening partitions while the inventory is cleared.
+const COORDINATION: ShardId = ShardId(u16::MAX);
 
 /// Adds the listing of another partition.
 fn merge(all: &mut FleetReport, other: FleetReport, limit: usize) {
@@ -94,6 +96,7 @@ impl Fleet {
                 Ok(response)
             }
             FleetRequest::Clear => {
+                let _coordinating = self.lock(tenant, COORDINATION).await;
                 let others = self.with_inventory(tenant, leadership, handed_over).await?.into_iter();
                 try_join_all(others.map(|partition| self.ask::<IgnoredAny>(tenant, partition, &request)))
                     .await?;
@@ -136,6 +139,7 @@ impl Fleet {
         tenant: &TenantId,
         leadership: Leadership,
     ) -> Result<()> {
+        let _coordinating = self.lock(tenant, COORDINATION).await;
         let requests =
             self.with_inventory(tenant, leadership, |inventory| inventory.status_requests()).await?;
         let calls = requests.iter().map(|(partition, request)| self.ask(tenant, *partition, request));
