@@ -37,6 +37,7 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     let mut cluster = Cluster::start_with(ClusterOptions {
         nodes: NODES,
         with_default_shards: true,
+        with_secret: true,
         ..ClusterOptions::default()
     })
     .await?;
@@ -44,23 +45,27 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     let limits = ["hosts_max=unlimited", "series_max=unlimited", "write_rate_max=unlimited"];
     cluster.saturnctl(0, &[&["tenant", "set", "--tenant", TENANT][..], &limits].concat())?;
     let nodes: Vec<Endpoint> = (0..NODES).map(|index| cluster.endpoint(index, TENANT)).collect();
+    let authorization = cluster.operator_authorization()?;
+    let operators: Vec<Endpoint> =
+        nodes.iter().map(|node| node.clone().with_header("Authorization", &authorization)).collect();
 
-    let (before, started) = (bytes_per_change(&cluster, &nodes[0]).await?, Instant::now());
-    for_each(options.tenants, async |number| set_limit(&nodes[number % NODES], number, 1000).await).await?;
+    let (before, started) = (bytes_per_change(&cluster, &operators[0]).await?, Instant::now());
+    for_each(options.tenants, async |number| set_limit(&operators[number % NODES], number, 1000).await)
+        .await?;
     let tokens = for_each(options.keys, async |number| {
         let form = [
             ("name", format!("key {number}")),
             ("scope", "write".into()),
             ("tenant", format!("t{}", number % options.tenants)),
         ];
-        let response = nodes[number % NODES].post_form("/api/v1/admin/keys", &form).await?;
+        let response = operators[number % NODES].post_form("/api/v1/admin/keys", &form).await?;
         response.check(200, "")?;
         let body: Value = serde_json::from_str(&response.text)?;
         Ok(body["data"]["key"].as_str().context("no key")?.to_owned())
     })
     .await?;
     println!("Created {} tenants and {} keys in {:.0?}.", options.tenants, options.keys, started.elapsed());
-    let after = bytes_per_change(&cluster, &nodes[0]).await?;
+    let after = bytes_per_change(&cluster, &operators[0]).await?;
     println!("A change writes {:.0} kB, and wrote {:.0} kB without them.", after / 1e3, before / 1e3);
 
     cluster.kill9(NODES - 1)?;
@@ -89,7 +94,7 @@ async fn for_each<T>(count: usize, call: impl AsyncFn(usize) -> Result<T>) -> Re
 
 async fn set_limit(operator: &Endpoint, tenant: usize, limit: usize) -> Result<()> {
     operator
-        .post_form(&format!("/api/v1/admin/tenants/t{tenant}"), &[("series_max", limit.to_string())])
+        .post_form(&format!("/api/v1/admin/tenants/t{tenant}"), &[("set", format!("series_max={limit}"))])
         .await?
         .check(200, "")
 }
