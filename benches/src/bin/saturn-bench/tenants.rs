@@ -75,7 +75,15 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     let restarted = Endpoint::plain(&cluster.url(NODES - 1));
     for_each(options.tenants.min(options.keys), async |number| {
         let tenant = restarted.clone().with_key(&tokens[options.keys - 1 - number]);
-        tenant.write(&[Series::new(&[("__name__", "up")], &[(now_ms(), 1.0)])]).await?.check(204, "")
+        let write = async || {
+            tenant
+                .write(&[Series::new(&[("__name__", "up")], &[(now_ms(), 1.0)])])
+                .await?
+                .check(204, "")
+                .map(Some)
+        };
+        // So many concurrent writes can fill the node's queue.
+        eventually("the tenant's write is accepted", LIMIT, write).await
     })
     .await?;
     println!("Each tenant wrote a sample with one of its keys.");
