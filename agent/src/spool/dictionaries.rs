@@ -171,12 +171,24 @@ impl Dictionaries {
         if is_unchanged && self.has_file(id) {
             return (collections, 0);
         }
-        let _ = std::fs::remove_file(self.link(source));
-        let _ = std::os::unix::fs::symlink(format!("../dictionaries/{id:032x}"), self.link(source));
+        let written = self.store(dictionary);
+        // The link changes last and atomically, so that after a crash it names a dictionary that exists.
+        let new = self.link(source).with_extension("new");
+        let _ = std::fs::remove_file(&new);
+        let linked = std::os::unix::fs::symlink(format!("../dictionaries/{id:032x}"), &new);
+        if linked.and_then(|()| std::fs::rename(new, self.link(source))).is_err() {
+            let _ = std::fs::remove_file(self.link(source));
+        }
+        (collections, written)
+    }
+
+    /// Gives a dictionary a file. Returns the number of bytes written.
+    fn store(&mut self, dictionary: &Dictionary) -> usize {
+        let id = dictionary.id();
         // Verify an existing file, because a power cut may have corrupted it. Without a file, each record
         // embeds the dictionary.
         if self.has_file(id) && fs_util::read_state(&self.file(id)).is_some() {
-            return (collections, 0);
+            return 0;
         }
         let packed = pack(dictionary);
         match fs_util::write_state(&self.file(id), &packed) {
@@ -186,7 +198,7 @@ impl Dictionaries {
                 self.files.remove(&id)
             }
         };
-        (collections, packed.len())
+        packed.len()
     }
 
     pub(super) fn forget(&mut self, source: u64) {
