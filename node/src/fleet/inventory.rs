@@ -97,6 +97,14 @@ fn encode_agent(agent: &AgentReport) -> String {
     .to_string()
 }
 
+fn decode_agent(name: &str, entry: &[u8], now_ms: i64) -> serde_json::Result<Arc<AgentReport>> {
+    let StoredAgent(labels, tags, last_seen_ms) = serde_json::from_slice(entry)?;
+    let heartbeat =
+        Heartbeat { name: name.to_owned(), labels, interval_ms: INTERVAL_MS, ..Heartbeat::default() };
+    let (is_silent, last_seen_ms) = (last_seen_ms.is_some(), last_seen_ms.unwrap_or(now_ms));
+    Ok(AgentReport { heartbeat, tags, is_silent, last_seen_ms, offered: None }.into())
+}
+
 /// The order of listings: agents that need attention come first.
 pub(crate) fn listing_order(agent: &AgentReport) -> (bool, bool, bool, &str) {
     let Heartbeat { problems, refused, name, .. } = &agent.heartbeat;
@@ -115,6 +123,8 @@ struct Agent {
 #[derive(Default)]
 pub(crate) struct Inventory {
     agents: BTreeMap<String, Agent>,
+    /// Agents as they were before they left or changed their labels, until their series have stale markers.
+    ended: BTreeMap<String, Arc<AgentReport>>,
     configs: BTreeMap<String, Rollout>,
     /// The last version of any configuration. Versions are never reused, because agents remember which ones
     /// they rejected.
@@ -133,21 +143,12 @@ impl Inventory {
                 _ = self.configs.insert(name.to_owned(), serde_json::from_slice(entry)?)
             }
             Some(("agents", name)) => {
-                let StoredAgent(labels, tags, last_seen_ms) = serde_json::from_slice(entry)?;
-                let heartbeat = Heartbeat {
-                    name: name.to_owned(),
-                    labels,
-                    interval_ms: INTERVAL_MS,
-                    ..Heartbeat::default()
-                };
-                let (is_silent, last_seen_ms) = (last_seen_ms.is_some(), last_seen_ms.unwrap_or(now_ms));
-                let (report, bytes) = (
-                    AgentReport { heartbeat, tags, is_silent, last_seen_ms, offered: None },
-                    key.len() + entry.len(),
-                );
-                self.agents
-                    .insert(name.to_owned(), Agent { report: report.into(), bytes, former_boot_id: None });
+                let (report, bytes) = (decode_agent(name, entry, now_ms)?, key.len() + entry.len());
+                self.agents.insert(name.to_owned(), Agent { report, bytes, former_boot_id: None });
                 self.bytes += bytes;
+            }
+            Some(("ended", name)) => {
+                _ = self.ended.insert(name.to_owned(), decode_agent(name, entry, now_ms)?)
             }
             Some(("partitions", _)) => self.partitions.stored = serde_json::from_slice(entry)?,
             _ => {}
@@ -160,6 +161,7 @@ impl Inventory {
         let changed = std::mem::take(&mut self.changed);
         let entry = |key: &str| match key.split_once('/')? {
             ("agents", name) => Some(encode_agent(&self.agents.get(name)?.report)),
+            ("ended", name) => Some(encode_agent(self.ended.get(name)?)),
             ("partitions", _) => self.partitions.encode(),
             (_, name) => Some(json!(self.configs.get(name)?).to_string()),
         };
@@ -213,7 +215,7 @@ impl Inventory {
                 report.tags.retain(|_, value| !value.is_empty());
                 self.put(report)?;
             }
-            FleetRequest::Retire(name) => self.remove(&name).ok_or_else(|| missing("agent", &name))?,
+            FleetRequest::Retire(name) => self.retire(&name).ok_or_else(|| missing("agent", &name))?,
             FleetRequest::SetConfig(name, _)
                 if self.configs.len() >= CONFIGS_MAX && !self.configs.contains_key(&name) =>
             {
@@ -231,6 +233,7 @@ impl Inventory {
             }
             FleetRequest::Clear => {
                 self.remove_agents(|_| true);
+                self.confirm_ended(&self.ended());
                 self.replace_configs(BTreeMap::new());
                 self.forget_partitions();
             }
@@ -257,12 +260,42 @@ impl Inventory {
             ));
         }
         self.changed.extend(before.is_none_or(|before| encode_agent(&before.report) != entry).then_some(key));
+        if before.is_some_and(|Agent { report: before, .. }| {
+            (&before.heartbeat.labels, &before.tags) != (&report.heartbeat.labels, &report.tags)
+        }) {
+            self.end_series(&report.heartbeat.name);
+        }
         let agent = self.agents.entry(report.heartbeat.name.clone()).or_default();
         if agent.report.heartbeat.boot_id != report.heartbeat.boot_id {
             agent.former_boot_id = Some(agent.report.heartbeat.boot_id.clone());
         }
         (agent.report, agent.bytes, self.bytes) = (report.into(), bytes, all_bytes);
         Ok(())
+    }
+
+    /// Records that an agent's series needs a stale marker, in case the leader changes before it is written.
+    fn end_series(&mut self, name: &str) {
+        if let Some(agent) = self.agents.get(name).filter(|_| !self.ended.contains_key(name)) {
+            self.ended.insert(name.to_owned(), Arc::clone(&agent.report));
+            self.changed.insert(format!("ended/{name}"));
+        }
+    }
+
+    /// The former states of agents whose series still need stale markers.
+    pub(crate) fn ended(&self) -> Vec<Arc<AgentReport>> {
+        self.ended.values().cloned().collect()
+    }
+
+    /// Records that the series of these agents have their stale markers.
+    pub(crate) fn confirm_ended(&mut self, ended: &[Arc<AgentReport>]) {
+        for name in ended.iter().map(|agent| &agent.heartbeat.name) {
+            self.changed.extend(self.ended.remove(name).map(|_| format!("ended/{name}")));
+        }
+    }
+
+    fn retire(&mut self, name: &str) -> Option<()> {
+        self.end_series(name);
+        self.remove(name)
     }
 
     fn remove(&mut self, name: &str) -> Option<()> {
@@ -299,7 +332,7 @@ impl Inventory {
         now_ms: i64,
     ) -> Result<HeartbeatResponse, InventoryError> {
         if heartbeat.retires {
-            self.remove(&heartbeat.name);
+            self.retire(&heartbeat.name);
             return Ok(HeartbeatResponse { now_ms, offer: None });
         }
         let known = self.agents.get(&heartbeat.name);
@@ -365,7 +398,7 @@ impl Inventory {
             }
             forgotten.extend((silent_ms > FORGOTTEN_AFTER_MS).then(|| name.clone()));
         }
-        forgotten.iter().for_each(|name| _ = self.remove(name));
+        forgotten.iter().for_each(|name| _ = self.retire(name));
     }
 
     /// Advances the rollouts. `others` has the status of the other partitions that responded.
@@ -467,8 +500,35 @@ mod tests {
         );
         next.heartbeat(heartbeat(1), 2, FORGOTTEN_AFTER_MS).expect("known");
         next.expire(FORGOTTEN_AFTER_MS + 6000);
-        assert_eq!(next.take_changes(), [("agents/h0".to_owned(), None)]);
+        assert_eq!(next.take_changes()[0], ("agents/h0".to_owned(), None));
         assert_eq!(series.samples(&next.snapshot())[1].1.to_bits(), STALE_NAN_BITS);
+    }
+
+    #[test]
+    fn the_next_leader_ends_the_series_of_retired_and_relabeled_agents() {
+        let (mut first, mut next) = <(Inventory, Inventory)>::default();
+        (0..3).for_each(|number| _ = first.heartbeat(heartbeat(number), 3, 0).expect("room"));
+        let tag = FleetRequest::Tag("h1".into(), [("team".into(), "db".into())].into());
+        for request in [FleetRequest::Retire("h0".into()), tag] {
+            first.handle(request, 3, 0).expect("known");
+        }
+        for (key, entry) in first.take_changes() {
+            entry.iter().for_each(|entry| next.load(&key, entry.as_bytes(), 0).expect("valid"));
+        }
+        let mut series = AgentSeries::written_before(&next.snapshot(), &next.ended());
+        // Markers are repeated until a write succeeds.
+        for _ in 0..2 {
+            let mut stale: Vec<_> = (series.samples(&next.snapshot()).iter())
+                .filter(|(_, value)| value.to_bits() == STALE_NAN_BITS)
+                .map(|(labels, _)| (labels.get("instance").map(str::to_owned), labels.get("team").is_some()))
+                .collect();
+            stale.sort();
+            assert_eq!(stale, [(Some("h0".into()), false), (Some("h1".into()), false)]);
+        }
+        series.confirm_written();
+        next.confirm_ended(&next.ended());
+        assert_eq!(series.samples(&next.snapshot()).len(), 2);
+        assert_eq!(next.take_changes(), ["ended/h0", "ended/h1"].map(|key| (key.to_owned(), None)));
     }
 
     #[test]

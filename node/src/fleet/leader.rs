@@ -4,6 +4,7 @@
 //! ```text
 //! fleets/TENANT               the last version of a remote configuration; exists for every tenant with a fleet
 //! fleet/TENANT/agents/NAME    an agent
+//! fleet/TENANT/ended/NAME     an agent's former labels, until its series has a stale marker
 //! fleet/TENANT/configs/NAME   a remote configuration and its rollout
 //! fleet/TENANT/partitions/state   the partitions that were handed over, or when this one was opened
 //! ```
@@ -30,7 +31,9 @@ const TICK_INTERVAL: Duration = Duration::from_secs(5);
 /// Series are written on every third tick.
 const WRITE_AFTER: Duration = Duration::from_secs(14);
 const ENTRIES_PER_COMMIT: usize = 128;
-const SAMPLES_PER_WRITE: usize = 10_000;
+const SAMPLES_PER_WRITE: usize = 2000;
+/// The writes of a large inventory are spread over this time, so that heartbeats do not queue behind them.
+const WRITES_SPREAD_OVER: Duration = Duration::from_secs(4);
 const SERIES_PER_WRITE: usize = 1000;
 const FLEET_CONCURRENCY: usize = 16;
 
@@ -91,9 +94,7 @@ impl Fleet {
             )?;
         }
         inventory.remove_moved_agents();
-        // The previous leader wrote these series, so they need stale markers when they end.
-        let mut series = AgentSeries::default();
-        series.samples(&inventory.snapshot());
+        let series = AgentSeries::written_before(&inventory.snapshot(), &inventory.ended());
         Ok(LoadedFleet {
             leadership,
             inventory,
@@ -152,22 +153,35 @@ impl Fleet {
             fleet.written_at = Some(Instant::now());
             agents = Some(fleet.inventory.snapshot());
         }
+        let ended = agents.as_ref().map(|_| fleet.inventory.ended());
         let (series, is_primary) = (Arc::clone(&fleet.series), fleet.inventory.partitions.is_primary());
         *cached = Some(fleet);
         drop(cached);
+        let written = Arc::clone(&series);
         // Building the labels takes long, and heartbeats must not wait for it.
         let samples = move || agents.map(|agents| series.lock().samples(&agents)).unwrap_or_default();
         let sample = |(labels, value)| VectorSample { labels, timestamp, value: SampleValue::Float(value) };
         let samples: Vec<_> = tokio::task::spawn_blocking(samples).await?.into_iter().map(sample).collect();
         let mut outcome = Ok(());
-        for samples in samples.chunks(SAMPLES_PER_WRITE) {
+        let (mut due, writes) = (tokio::time::Instant::now(), samples.chunks(SAMPLES_PER_WRITE));
+        let pause = WRITES_SPREAD_OVER.div_f64(writes.len().max(1) as f64);
+        for samples in writes {
+            tokio::time::sleep_until(due).await;
+            due += pause;
             outcome = outcome.and(self.appender.append(tenant, samples).await);
         }
         for series in missed.chunks(SERIES_PER_WRITE) {
             outcome = outcome.and(self.appender.append_series(tenant, series).await);
         }
-        if outage.is_some() && !outcome.as_ref().is_err_and(AppendError::is_retryable) {
-            self.lock(tenant, leadership.shard).await.iter_mut().for_each(|fleet| fleet.bridged = outage);
+        if !outcome.as_ref().is_err_and(AppendError::is_retryable)
+            && let Some(fleet) = &mut *self.lock(tenant, leadership.shard).await
+        {
+            fleet.bridged = outage.or(fleet.bridged);
+            // An inventory that was loaded again meanwhile has not written these markers.
+            if let Some(ended) = ended.filter(|_| Arc::ptr_eq(&fleet.series, &written)) {
+                fleet.series.lock().confirm_written();
+                fleet.inventory.confirm_ended(&ended);
+            }
         }
         if is_primary {
             self.coordinate(serving, tenant, leadership).await?;
@@ -178,8 +192,10 @@ impl Fleet {
     /// Maintains the fleets of the shards that this node leads, including those whose agents are all silent.
     /// Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
+        let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + TICK_INTERVAL, TICK_INTERVAL);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            tokio::time::sleep(TICK_INTERVAL).await;
+            ticks.tick().await;
             let Ok(serving) = self.node.state.serving() else { continue };
             let mut led = HashMap::new();
             for leadership in serving.cluster.leaderships() {

@@ -1,6 +1,6 @@
 //! The series that record when each agent was last seen, and what it reported. This module does no I/O.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use saturn_formats::fleet::AgentReport;
@@ -21,38 +21,95 @@ pub(super) fn last_seen_at(agent: &AgentReport, times: &[i64]) -> SeriesColumns 
     SeriesColumns::floats(labels_of(agent).set(METRIC_NAME, LAST_SEEN).build(), times.to_vec(), values)
 }
 
+/// The series of an agent as of a report.
+struct SeriesOfAgent {
+    last_seen: Labels,
+    /// The series of the clock offset and of the facts. Silent agents lack them.
+    details: Option<(Labels, Labels)>,
+    report: Arc<AgentReport>,
+}
+
+impl SeriesOfAgent {
+    fn new(report: &Arc<AgentReport>) -> Self {
+        let (mut labels, facts) = (labels_of(report), &report.heartbeat.facts);
+        let last_seen = labels.set(METRIC_NAME, LAST_SEEN).build();
+        let details = (!report.is_silent && !facts.is_empty()).then(|| {
+            let offset = labels.set(METRIC_NAME, "saturn_agent_clock_offset_seconds").build();
+            let facts = ["version", "os", "kernel", "arch"].map(|name| facts.get_key_value(name));
+            facts.into_iter().flatten().for_each(|(name, value)| _ = labels.set(name, value));
+            (offset, labels.set(METRIC_NAME, "saturn_agent_info").build())
+        });
+        Self { last_seen, details, report: Arc::clone(report) }
+    }
+
+    fn has_labels_of(&self, other: &Arc<AgentReport>) -> bool {
+        let own = &self.report;
+        Arc::ptr_eq(own, other)
+            || (own.is_silent, &own.tags, &own.heartbeat.labels, &own.heartbeat.facts)
+                == (other.is_silent, &other.tags, &other.heartbeat.labels, &other.heartbeat.facts)
+    }
+
+    fn samples(&self) -> impl Iterator<Item = (Labels, f64)> {
+        let offset_seconds = self.report.heartbeat.clock_offset_ms as f64 / 1000.0;
+        let details = self.details.iter().cloned();
+        std::iter::once((self.last_seen.clone(), (self.report.last_seen_ms / 1000) as f64))
+            .chain(details.flat_map(move |(offset, info)| [(offset, offset_seconds), (info, 1.0)]))
+    }
+
+    fn labels(&self) -> impl Iterator<Item = Labels> {
+        self.samples().map(|(labels, _)| labels)
+    }
+}
+
 /// The series that were written last.
 #[derive(Default)]
-pub(super) struct AgentSeries(HashSet<Labels>);
+pub(super) struct AgentSeries {
+    by_agent: HashMap<String, SeriesOfAgent>,
+    /// The series whose stale markers have not been stored.
+    ended: HashSet<Labels>,
+}
 
 impl AgentSeries {
-    /// The samples of all agents, including silent ones, and stale markers for the series that ended since the
-    /// last call.
+    /// The series that the previous leader of an inventory wrote, which need stale markers when they end.
+    pub(super) fn written_before(agents: &[Arc<AgentReport>], ended: &[Arc<AgentReport>]) -> Self {
+        let ended = ended.iter().map(|agent| SeriesOfAgent::new(agent).last_seen).collect();
+        let mut series = Self { by_agent: HashMap::new(), ended };
+        series.samples(agents);
+        series
+    }
+
+    /// The samples of all agents, including silent ones, and stale markers for the series that ended since
+    /// [`AgentSeries::confirm_written`].
     pub(super) fn samples(&mut self, agents: &[Arc<AgentReport>]) -> Vec<(Labels, f64)> {
-        let mut samples = Vec::new();
+        let mut before = std::mem::replace(&mut self.by_agent, HashMap::with_capacity(agents.len()));
+        let mut samples = Vec::with_capacity(3 * agents.len());
         for agent in agents {
-            let (AgentReport { heartbeat, last_seen_ms, is_silent, .. }, mut labels) =
-                (&**agent, labels_of(agent));
-            samples.push((labels.set(METRIC_NAME, LAST_SEEN).build(), (last_seen_ms / 1000) as f64));
-            if !is_silent && !heartbeat.facts.is_empty() {
-                let offset = heartbeat.clock_offset_ms as f64 / 1000.0;
-                samples.push((labels.set(METRIC_NAME, "saturn_agent_clock_offset_seconds").build(), offset));
-                let facts =
-                    ["version", "os", "kernel", "arch"].map(|name| heartbeat.facts.get_key_value(name));
-                facts.into_iter().flatten().for_each(|(name, value)| _ = labels.set(name, value));
-                samples.push((labels.set(METRIC_NAME, "saturn_agent_info").build(), 1.0));
-            }
+            let (name, series) = match before.remove_entry(&agent.heartbeat.name) {
+                Some((name, series)) if series.has_labels_of(agent) => {
+                    (name, SeriesOfAgent { report: Arc::clone(agent), ..series })
+                }
+                former => {
+                    let series = SeriesOfAgent::new(agent);
+                    self.ended.extend(former.iter().flat_map(|(_, former)| former.labels()));
+                    series.labels().for_each(|labels| _ = self.ended.remove(&labels));
+                    (agent.heartbeat.name.clone(), series)
+                }
+            };
+            samples.extend(series.samples());
+            self.by_agent.insert(name, series);
         }
-        let before =
-            std::mem::replace(&mut self.0, samples.iter().map(|(labels, _)| labels.clone()).collect());
-        samples.extend(
-            before.difference(&self.0).map(|labels| (labels.clone(), f64::from_bits(STALE_NAN_BITS))),
-        );
+        self.ended.extend(before.values().flat_map(SeriesOfAgent::labels));
+        samples.extend(self.ended.iter().map(|labels| (labels.clone(), f64::from_bits(STALE_NAN_BITS))));
         samples
+    }
+
+    /// Records that the last samples were stored.
+    pub(super) fn confirm_written(&mut self) {
+        self.ended.clear();
     }
 
     /// Forgets the series of agents that another partition has taken over, so that they get no stale marker.
     pub(super) fn forget(&mut self, is_moved: impl Fn(&str) -> bool) {
-        self.0.retain(|labels| !labels.get("instance").is_some_and(&is_moved));
+        self.by_agent.retain(|name, _| !is_moved(name));
     }
 }
