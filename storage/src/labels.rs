@@ -6,6 +6,7 @@ use std::sync::Arc;
 use roaring::RoaringBitmap;
 use saturn_model::{Labels, LimitedList, Selection, ShardId};
 
+use crate::engine::parallel;
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::shard::Shard;
@@ -16,6 +17,8 @@ use crate::segments::label_lists::ListedDays;
 
 /// A selection that ends at most this long ago reaches the present, and includes every series in memory.
 const PRESENT_MS: i64 = 5 * 60_000;
+/// Fewer label lists are not worth starting a thread.
+const DAYS_PER_THREAD_MIN: usize = if cfg!(test) { 1 } else { 4 };
 
 /// The matching series of a shard that may have samples in the range. `days` groups those that are not in
 /// memory by day.
@@ -138,15 +141,25 @@ impl<'a> DiskRows<'a> {
         })
     }
 
-    /// Passes the label lists to `read`.
+    /// Lets `read` add the strings of the label lists to `found`. Threads share the days of a long range.
     fn read_listed(
         self,
-        mut read: impl FnMut(WantedRows<'_>) -> Result<(), StorageError>,
+        found: &mut BTreeSet<String>,
+        read: impl Fn(WantedRows<'_>, &mut BTreeSet<String>) -> Result<(), StorageError> + Sync,
     ) -> Result<(), StorageError> {
-        self.listed.shards.iter().try_for_each(|(day, wanted)| {
-            let rows = DayRows::new(*day, ALL_SHARDS, &self.selection.tenant);
-            read(WantedRows { store: self.store, snapshot: self.listed.snapshot.as_ref(), rows, wanted })
-        })
+        let (days, threads) = (Vec::from_iter(&self.listed.shards), self.store.options.threads);
+        let parts = Vec::from_iter(days.chunks(days.len().div_ceil(threads.max(1)).max(DAYS_PER_THREAD_MIN)));
+        let parts = parallel::try_map(&parts, threads, |days| {
+            let mut strings = BTreeSet::new();
+            for (day, wanted) in *days {
+                let (rows, snapshot) =
+                    (DayRows::new(**day, ALL_SHARDS, &self.selection.tenant), self.listed.snapshot.as_ref());
+                read(WantedRows { store: self.store, snapshot, rows, wanted }, &mut strings)?;
+            }
+            Ok::<_, StorageError>(strings)
+        })?;
+        parts.into_iter().for_each(|mut strings| found.append(&mut strings));
+        Ok(())
     }
 }
 
@@ -208,7 +221,7 @@ pub(crate) fn label_names(
             break;
         }
     }
-    on_disk.read_listed(|rows| rows.add_names(limit, &mut names))?;
+    on_disk.read_listed(&mut names, |rows, names| rows.add_names(limit, names))?;
     Ok(LimitedList::first_of(names, limit))
 }
 
@@ -237,6 +250,6 @@ pub(crate) fn label_values(
             break;
         }
     }
-    on_disk.read_listed(|rows| rows.add_values(name, limit, &mut values))?;
+    on_disk.read_listed(&mut values, |rows, values| rows.add_values(name, limit, values))?;
     Ok(LimitedList::first_of(values, limit))
 }
