@@ -18,7 +18,7 @@ const FINGERPRINT_KEY: u64 = 0x5361_7475_726e_2046; // "Saturn F"
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Fingerprint(pub u128);
 
-/// A virtual shard: `0 .. shards`, with `shards` fixed when the cluster forms.
+/// A virtual shard: `0 .. shards`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ShardId(pub u16);
 

@@ -290,14 +290,28 @@ impl SeriesColumns {
             &others.omitted,
         );
         if floats.differs || histograms.differs {
+            // Parts from different shard generations follow each other, and so cannot conflict.
+            let differs = !(self.ends_before(other) || other.ends_before(self))
+                || self.has_downsampled_conflict()
+                || other.has_downsampled_conflict();
             self.merge_downsampled(other);
-            self.omitted.differs = true;
+            self.omitted.differs = differs;
             return;
         }
         self.merge(&other.timestamps, &other.values);
         self.merge_histograms(&other.histograms.timestamps, &other.histograms.values);
         (self.omitted, self.histograms.omitted) = (floats, histograms);
         self.pad_omitted();
+    }
+
+    /// Whether both series have samples, and all of this one precede those of `later`, including omitted ones.
+    fn ends_before(&self, later: &Self) -> bool {
+        let last = self.timestamps.last().max(self.histograms.timestamps.last());
+        let first = later.timestamps.first().into_iter().chain(later.histograms.timestamps.first()).min();
+        let begins_with_gap = [&later.omitted, &later.histograms.omitted]
+            .iter()
+            .any(|omitted| omitted.counts.first() > Some(&0));
+        last.is_some() && last < first && !begins_with_gap
     }
 
     /// Whether copies of the series differ in a range with omitted samples.

@@ -33,8 +33,9 @@ pub(crate) fn merge_series(responses: Vec<Vec<SeriesColumns>>) -> Vec<SeriesColu
 pub(crate) fn join_series(shards: Vec<Vec<SeriesColumns>>) -> Vec<SeriesColumns> {
     let mut joined = Vec::with_capacity(shards.iter().map(Vec::len).sum());
     shards.into_iter().for_each(|mut series| joined.append(&mut series));
-    // This moves each series only once, which matters because they are large.
-    joined.sort_by_cached_key(|series| series.labels.clone());
+    // This moves each series only once, which matters because they are large. The parts of a series are joined in
+    // the order of time.
+    joined.sort_by_cached_key(|series| (series.labels.clone(), series.timestamps.first().copied()));
     joined.dedup_by(|later, first| {
         let same = later.labels == first.labels;
         if same {
