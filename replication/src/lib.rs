@@ -13,7 +13,7 @@
 //! Invariants: a write is acknowledged if and only if a quorum of each of its shards' replicas has stored
 //! every series under one epoch; a read reports the shards that it does not cover.
 //!
-//! This crate does not use the storage engine, gRPC, HTTP or configuration. There is no hinted handoff yet: a
+//! This crate does not use the storage engine, gRPC, HTTP or configuration. There is no hinted handoff: a
 //! replica that missed a write catches up when the write is retried, or through repair
 //! (`cluster/src/shards/repair.rs`).
 

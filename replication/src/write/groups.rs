@@ -1,8 +1,9 @@
 //! Write combining: decides which concurrent requests of a tenant are sent together.
 //!
 //! A request is sent at once if no other one of its tenant is in flight. Otherwise it joins the tenant's open
-//! group, which is sent when the earlier requests have completed, when it is full, or after [`WAIT_MAX`]. Tenants
-//! never share a group, so that the limits, durability and slow appends of one do not affect another.
+//! group, which is sent when the earlier requests have completed, when it is full, or after [`WAIT_MAX`]. In a
+//! large cluster, where a group costs a call to each node, it does not leave early when those requests complete.
+//! Tenants never share a group, so that the limits, durability and slow appends of one do not affect another.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -16,6 +17,8 @@ use super::request::{WriteRequest, batch_bytes};
 
 /// Longest time that a request waits for others.
 pub(crate) const WAIT_MAX: Duration = Duration::from_millis(25);
+/// In a cluster with more members, a group always waits for [`WAIT_MAX`].
+const SMALL_CLUSTER_MAX: usize = 6;
 /// Maximum size of the batches of a group: 50,000 series with one sample each.
 const BATCH_BYTES_MAX: usize = 50_000 * 36;
 /// Maximum size of the requests of a group. Their labels may have to fit into one message.
@@ -100,13 +103,15 @@ impl WriteGroups {
         writes.close()
     }
 
-    /// Records that the requests of a group have completed. If it was the last in flight, closes the open group.
+    /// Records that the requests of a group have completed. Returns the open group if it is due.
     pub(crate) fn complete(&self, tenant: &TenantId) -> Option<WriteGroup> {
         let mut tenants = self.0.lock();
         let writes = tenants.get_mut(tenant)?;
         writes.in_flight -= 1;
-        let next = if writes.in_flight == 0 { writes.close() } else { None };
-        if writes.in_flight == 0 {
+        let is_small = |open: &WriteGroup| open.placement.members.len() <= SMALL_CLUSTER_MAX;
+        let is_due = writes.in_flight == 0 && writes.open.as_ref().is_some_and(is_small);
+        let next = if is_due { writes.close() } else { None };
+        if writes.in_flight == 0 && writes.open.is_none() {
             tenants.remove(tenant);
         }
         next
