@@ -221,10 +221,9 @@ impl AlertingClient {
         let request = AlertingRequest::FindRules(RuleSearch { group: group.clone(), keys });
         let (results, _) = self.call_all::<SearchResult>(&request).await.unwrap_or_default();
         let shards: BTreeSet<&ShardId> = results.iter().flat_map(|result| &result.shards).collect();
-        let is_complete = self
-            .state
-            .serving()
-            .is_ok_and(|serving| shards.len() >= serving.shard_count(&group.tenant).into());
+        let is_complete = self.state.serving().is_ok_and(|serving| {
+            (0..serving.initial_shard_count(&group.tenant)).all(|shard| shards.contains(&ShardId(shard)))
+        });
         (results.into_iter().flat_map(|result| result.rules).collect(), is_complete)
     }
 

@@ -43,6 +43,7 @@ use crate::runtime::clock;
 use crate::runtime::intervals::Intervals;
 use crate::runtime::tasks::{TaskGuard, until_ended, until_true};
 use crate::services::quota::StoreUsage;
+use crate::shards::growth;
 use crate::shards::markers::RepairMarkers;
 use crate::shards::moves::Mover;
 use crate::shards::quorum_sync::QuorumChecker;
@@ -233,7 +234,7 @@ impl ClusterInner {
         tracing::warn!("this node was removed from the cluster; restarting to join it as a new node");
         let engine = &self.node.engine;
         let has_samples = engine.stats().head_samples > 0
-            || (0..self.options.shards).any(|shard| !engine.windows_on_disk(ShardId(shard)).is_empty());
+            || (0..saturn_ring::SHARDS_MAX).any(|shard| !engine.windows_on_disk(ShardId(shard)).is_empty());
         self.node.data.record_removal(has_samples).err().unwrap_or_else(|| RestartRequired.into())
     }
 
@@ -371,6 +372,12 @@ impl ClusterInner {
                 stalled_voters::watch(leader_client.clone(), Arc::clone(&self.peer_health)),
             );
             let _mover = TaskGuard::spawn("moves", mover.clone().run());
+            let growing = growth::run(
+                leader_client.clone(),
+                Arc::clone(&self.peer_health),
+                Arc::clone(&self.node.clock),
+            );
+            let _growth = TaskGuard::spawn("new shards", growing);
             let _rebalancer =
                 TaskGuard::spawn("rebalancing", rebalance::run(leader_client.clone(), self.node.started));
             std::future::pending::<anyhow::Result<()>>().await

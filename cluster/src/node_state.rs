@@ -43,14 +43,15 @@ pub struct Serving {
 }
 
 impl Serving {
-    /// The number of shards in the cluster.
-    pub fn shard_count(&self, tenant: &TenantId) -> u16 {
-        self.coordinator.tenant(tenant).write_shards.cluster_shards()
+    /// The number of shards with which the cluster was formed. Only these hold state other than samples, so that
+    /// it never has to move.
+    pub fn initial_shard_count(&self, tenant: &TenantId) -> u16 {
+        self.coordinator.tenant(tenant).write_shards.initial_cluster_shards()
     }
 
     /// The shard whose leader holds a tenant's documents and notification state.
     pub fn tenant_shard(&self, tenant: &TenantId) -> ShardId {
-        Fingerprint::of(tenant, "").shard(self.shard_count(tenant))
+        Fingerprint::of(tenant, "").shard(self.initial_shard_count(tenant))
     }
 }
 

@@ -5,6 +5,7 @@ pub(crate) mod backup;
 pub(crate) mod blocked;
 pub(crate) mod canary;
 pub(crate) mod deletions;
+mod growth;
 pub(crate) mod health;
 pub(crate) mod ignored_flags;
 pub(crate) mod members;

@@ -2,6 +2,7 @@
 
 pub(crate) mod comparison;
 pub(crate) mod deletions;
+pub(crate) mod growth;
 pub(crate) mod markers;
 pub(crate) mod moves;
 pub(crate) mod quorum_sync;

@@ -22,7 +22,7 @@ use saturn_model::{
     TimestampMs, WireError, append_label_pair,
 };
 use saturn_replication::{LabelSource, RejectedNewSeries, ShardWrite, Tenant, WriteError};
-use saturn_ring::ShuffleShard;
+use saturn_ring::WriteShards;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of rejected series that a response names.
@@ -148,15 +148,10 @@ pub(crate) struct BatchBuilder<'a> {
     tenant: &'a TenantId,
     limits: &'a Limits,
     fingerprints: RequestFingerprints<'a>,
-    shards: &'a ShuffleShard,
-    /// The expected number of series per shard, for preallocation.
-    series_of_shard: usize,
+    writes: ShardWrites<'a>,
     /// The accepted range of timestamps.
     timestamps: RangeInclusive<i64>,
     now_ms: i64,
-    /// The index in `writes` of each shard.
-    write_of_shard: Vec<Option<usize>>,
-    writes: Vec<(ShardBatch, Vec<u32>)>,
     /// The number of accepted series.
     series: u32,
     /// Bytes of all labels that were hashed.
@@ -210,26 +205,54 @@ impl Batches {
     }
 }
 
-/// The current series. It is added to the batch of its shard with its first valid sample, histogram or
-/// exemplar.
-struct CurrentSeries<'a> {
-    batch: &'a mut ShardBatch,
-    members: &'a mut Vec<u32>,
+/// The batches of a request, each with the numbers of its series in the request.
+struct ShardWrites<'a> {
+    tenant: &'a TenantId,
+    shards: &'a WriteShards,
+    /// The expected number of series per shard, for preallocation.
+    series_of_shard: usize,
+    /// The index in `batches` of each shard.
+    index_of_shard: Vec<Option<usize>>,
+    batches: Vec<(ShardBatch, Vec<u32>)>,
+}
+
+impl ShardWrites<'_> {
+    fn index_of(&mut self, shard: ShardId) -> usize {
+        *self.index_of_shard[usize::from(shard.0)].get_or_insert_with(|| {
+            let mut batch = ShardBatch::new(self.tenant.clone(), shard);
+            batch.reserve(self.series_of_shard);
+            self.batches.push((batch, Vec::with_capacity(self.series_of_shard)));
+            self.batches.len() - 1
+        })
+    }
+}
+
+/// The current series. It is added to the batch of a shard with its first valid sample, histogram or exemplar
+/// for that shard. Its samples go to several shards if they belong to different shard generations.
+struct CurrentSeries<'a, 'b> {
+    writes: &'b mut ShardWrites<'a>,
     fingerprint: Fingerprint,
     /// The number of the series in the request.
     index: u32,
-    started: bool,
+    /// The time range of the last sample's generation, and the index of its batch.
+    last: Option<(&'a RangeInclusive<i64>, usize)>,
 }
 
-impl CurrentSeries<'_> {
-    /// Returns the batch, after adding the series to it if necessary.
-    fn batch(&mut self) -> &mut ShardBatch {
-        if !self.started {
-            self.started = true;
-            self.batch.push_series(self.fingerprint);
-            self.members.push(self.index);
+impl CurrentSeries<'_, '_> {
+    /// Returns the batch for a timestamp, after adding the series to it if necessary.
+    fn batch(&mut self, time: TimestampMs) -> &mut ShardBatch {
+        if let Some((_, at)) = self.last.filter(|(times, _)| times.contains(&time.0)) {
+            return &mut self.writes.batches[at].0;
         }
-        self.batch
+        let (times, shards) = self.writes.shards.generation_at(time.0);
+        let at = self.writes.index_of(shards.shard_of(self.fingerprint));
+        self.last = Some((times, at));
+        let (batch, members) = &mut self.writes.batches[at];
+        if members.last() != Some(&self.index) {
+            batch.push_series(self.fingerprint);
+            members.push(self.index);
+        }
+        batch
     }
 }
 
@@ -246,12 +269,15 @@ impl<'a> BatchBuilder<'a> {
             tenant: &tenant.id,
             limits,
             fingerprints: cache.for_request(),
-            series_of_shard: request_bytes / SERIES_BYTES / shards.len() + 1,
             timestamps: allowed_times(limits, latest_ms),
             now_ms: latest_ms,
-            write_of_shard: vec![None; usize::from(shards.cluster_shards())],
-            shards,
-            writes: Vec::new(),
+            writes: ShardWrites {
+                tenant: &tenant.id,
+                shards,
+                series_of_shard: request_bytes / SERIES_BYTES / shards.at(latest_ms).len() + 1,
+                index_of_shard: vec![None; usize::from(shards.at(i64::MAX).cluster_shards())],
+                batches: Vec::new(),
+            },
             series: 0,
             label_bytes: 0,
             written: WriteSummary::default(),
@@ -263,7 +289,7 @@ impl<'a> BatchBuilder<'a> {
     pub(crate) fn finish(self) -> Batches {
         self.fingerprints.finish();
         let into_write = |(batch, series)| ShardWrite { batch: Arc::new(batch), series };
-        Batches { shards: self.writes.into_iter().map(into_write).collect(), written: self.written }
+        Batches { shards: self.writes.batches.into_iter().map(into_write).collect(), written: self.written }
     }
 
     /// Like [`Self::add`], but returns `None` and adds nothing unless the series' fingerprint is cached.
@@ -301,10 +327,8 @@ impl<'a> BatchBuilder<'a> {
 
     /// Adds the series' valid samples to the batch of its shard.
     fn admit(&mut self, series: &impl DecodedSeries, fingerprint: Fingerprint) -> Result<bool, WireError> {
-        let write = self.write_of(self.shards.shard_of(fingerprint));
-
-        let (batch, members) = &mut self.writes[write];
-        let mut current = CurrentSeries { batch, members, fingerprint, index: self.series, started: false };
+        let mut current =
+            CurrentSeries { writes: &mut self.writes, fingerprint, index: self.series, last: None };
         let mut out_of_range: Option<(TimestampMs, usize)> = None;
         let mut invalid: Option<(InvalidHistogram, usize)> = None;
         let (range, now_ms) = (&self.timestamps, self.now_ms);
@@ -316,7 +340,7 @@ impl<'a> BatchBuilder<'a> {
                 out_of_range.get_or_insert((sample.timestamp, 0)).1 += 1;
                 return;
             }
-            current.batch().push_sample(sample);
+            current.batch(sample.timestamp).push_sample(sample);
             written.samples += 1;
         })?;
         if contents.histograms > 0 {
@@ -325,7 +349,7 @@ impl<'a> BatchBuilder<'a> {
                     out_of_range.get_or_insert((timestamp, 0)).1 += 1;
                 }
                 Ok(histogram) => {
-                    current.batch().push_histogram(timestamp, Arc::new(histogram));
+                    current.batch(timestamp).push_histogram(timestamp, Arc::new(histogram));
                     written.samples += 1;
                     written.histograms += 1;
                 }
@@ -335,13 +359,13 @@ impl<'a> BatchBuilder<'a> {
         if contents.exemplars > 0 {
             series.walk_exemplars(|exemplar| match exemplar {
                 Some(exemplar) if is_valid(exemplar.timestamp) && !exemplar.is_too_long() => {
-                    current.batch().push_exemplar(exemplar);
+                    current.batch(exemplar.timestamp).push_exemplar(exemplar);
                     written.exemplars += 1;
                 }
                 _ => written.rejected_auxiliary += 1,
             })?;
         }
-        let is_started = current.started;
+        let is_started = current.last.is_some();
         self.series += u32::from(is_started);
         if out_of_range.is_some() || invalid.is_some() {
             let mut labels = Vec::new();
@@ -393,18 +417,9 @@ impl<'a> BatchBuilder<'a> {
             return;
         }
         let fingerprint = ShardBatch::fingerprint_of_metric(self.tenant, &metadata.metric);
-        let write = self.write_of(self.shards.shard_of(fingerprint));
-        self.writes[write].0.metadata.push(metadata);
+        let write = self.writes.index_of(self.writes.shards.at(self.now_ms).shard_of(fingerprint));
+        self.writes.batches[write].0.metadata.push(metadata);
         self.written.metadata += 1;
-    }
-
-    fn write_of(&mut self, shard: ShardId) -> usize {
-        *self.write_of_shard[usize::from(shard.0)].get_or_insert_with(|| {
-            let mut batch = ShardBatch::new(self.tenant.clone(), shard);
-            batch.reserve(self.series_of_shard);
-            self.writes.push((batch, Vec::with_capacity(self.series_of_shard)));
-            self.writes.len() - 1
-        })
     }
 
     fn check_labels<'l>(&self, labels: &[(&'l str, &'l str)]) -> Result<(), LabelError<'l>> {

@@ -148,7 +148,7 @@ pub(crate) async fn send(
     key: Fingerprint,
     request: Bytes,
 ) -> Result<Bytes, IngestError> {
-    let shard = key.shard(writer.tenant.write_shards.cluster_shards());
+    let shard = key.shard(writer.tenant.write_shards.initial_cluster_shards());
     writer.serving.cluster.call_leader(shard, request).await.map_err(IngestError::unavailable)
 }
 

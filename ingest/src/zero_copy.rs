@@ -255,7 +255,7 @@ mod tests {
         let (is_suspended, delays_writes) = (false, false);
         Tenant {
             read_shards: written.clone(),
-            write_shards: written,
+            write_shards: written.into(),
             limits: Limits::default(),
             id,
             is_suspended,

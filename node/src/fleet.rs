@@ -61,7 +61,7 @@ struct PartitionShards {
 
 impl PartitionShards {
     fn of(serving: &Serving, tenant: &TenantId) -> Self {
-        let shards = serving.shard_count(tenant);
+        let shards = serving.initial_shard_count(tenant);
         Self {
             primary: Fingerprint::of(tenant, FLEETS).shard(shards).0.into(),
             cluster_shards: shards.into(),

@@ -57,7 +57,7 @@ async fn delete(serving: &Serving, tenant: &TenantId) -> anyhow::Result<()> {
     let (cluster, request) = (&serving.cluster, &DeletionRequest::PurgeTenant(tenant.clone()));
     // The entries go first, because rules and the agent inventory write samples.
     let purge = |shard| cluster.call_leader_json::<()>(ShardId(shard), request);
-    let purges = futures::stream::iter(0..serving.shard_count(tenant)).map(purge);
+    let purges = futures::stream::iter(0..serving.initial_shard_count(tenant)).map(purge);
     purges
         .buffer_unordered(SHARD_CONCURRENCY)
         .try_collect::<()>()

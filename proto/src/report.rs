@@ -17,6 +17,9 @@ pub struct RingReport {
     pub replication_factor: u8,
     /// Number of virtual shards.
     pub shards: u16,
+    /// The times at which shards were added, oldest first.
+    #[serde(default)]
+    pub shard_generations: Vec<ShardGenerationReport>,
     /// Shards of which at least one replica is not alive, or lacks the state of the shard's Raft group.
     pub under_replicated_shards: usize,
     /// Replicas that are alive, but lack the state of their shard's Raft group.
@@ -45,6 +48,31 @@ pub struct RingReport {
     pub possible_cells: usize,
     /// All nodes in the placement or known to gossip, by id.
     pub members: Vec<MemberReport>,
+}
+
+impl RingReport {
+    /// The number of shards with which the cluster was formed.
+    pub fn initial_shards(&self) -> u16 {
+        self.shard_generations.first().map_or(self.shards, |generation| generation.shards_before)
+    }
+
+    /// The number of added shards that cannot receive samples yet.
+    pub fn pending_shards(&self) -> u16 {
+        let pending = self.shard_generations.iter().filter(|generation| generation.from.is_none());
+        pending.map(|generation| generation.shards - generation.shards_before).sum()
+    }
+}
+
+/// An increase of the number of shards.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ShardGenerationReport {
+    /// The number of shards before.
+    pub shards_before: u16,
+    /// The number of shards afterwards.
+    pub shards: u16,
+    /// The sample time from which they are used (RFC 3339); `None` until all nodes query them.
+    pub from: Option<String>,
 }
 
 /// One member of the ring.
@@ -311,6 +339,9 @@ pub struct PlanReport {
     /// The nodes of each cell after the change.
     #[serde(default)]
     pub cells: Vec<Vec<String>>,
+    /// If the change adds shards: the sample time from which they would be used (RFC 3339).
+    #[serde(default)]
+    pub shards_from: Option<String>,
     /// Estimated bytes to transfer, from the size of shards on the reporting node's disk.
     pub bytes: u64,
     /// Estimated duration at the configured rate; `None` if there is no limit.

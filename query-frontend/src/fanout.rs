@@ -121,9 +121,15 @@ impl SeriesSource for QuorumSource {
         let Some(ShardAssignment { members_version: members, shards }) = readers else {
             return Ok(None);
         };
-        let written = serving.coordinator.tenant(&selection.tenant).write_shards.len();
+        let tenant = serving.coordinator.tenant(&selection.tenant);
+        let (times, written) = tenant.write_shards.generation_at(selection.end.0);
+        // Across the start of a shard generation, most series are in two shards.
+        if !times.contains(&selection.start.0) {
+            return Ok(None);
+        }
         let written_shards =
-            (shards.len() > 1).then(|| u16::try_from(written).expect("shard ids are 16 bits"));
+            (shards.len() > 1).then(|| u16::try_from(written.len()).expect("shard ids are 16 bits"));
+        let cluster_shards = written.cluster_shards();
         let parts = shards.into_iter().map(async |(node, shards)| {
             let (selection, aggregate, age_max) = (selection.clone(), aggregate.clone(), scope.age_max);
             let windows = selection.windows;
@@ -136,6 +142,7 @@ impl SeriesSource for QuorumSource {
                 members,
                 age_max,
                 written_shards,
+                cluster_shards,
             };
             if node == *serving.cluster.id() {
                 self.aggregate_locally(&pushdown, scope).await
@@ -175,10 +182,9 @@ impl QuorumSource {
         let parts = threads.min(shards.len().max(1));
         let mut shares: Vec<Vec<PeerDigests>> = (0..parts).map(|_| Vec::new()).collect();
         shards.into_iter().enumerate().for_each(|(at, shard)| shares[at % parts].push(shard));
-        let tenant = serving.coordinator.tenant(&pushdown.selection.tenant);
         let written = pushdown
             .written_shards
-            .map(|size| ShuffleShard::for_tenant(&tenant.id, size, tenant.read_shards.cluster_shards()));
+            .map(|size| ShuffleShard::for_tenant(&pushdown.selection.tenant, size, pushdown.cluster_shards));
         let tasks = shares.into_iter().map(|shards| {
             let fold = LocalAggregation::new(aggregate.clone(), written.clone());
             let (replica, request) = (serving.replica.clone(), Arc::clone(&request));

@@ -34,6 +34,9 @@ pub(crate) struct PushdownRequest {
     /// fails if it finds a series in a shard that writes would not choose.
     #[serde(default)]
     pub(crate) written_shards: Option<u16>,
+    /// The number of shards in the generation to which `written_shards` applies.
+    #[serde(default)]
+    pub(crate) cluster_shards: u16,
 }
 
 /// The partial aggregate of a [`PushdownRequest`].

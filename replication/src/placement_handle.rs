@@ -113,9 +113,9 @@ impl PlacementHandle {
         self.waiting.lock().extend_from_slice(records);
         let persist = self.persist.lock();
         let mut placement = Placement::clone(&self.load());
-        let mine = merge_newer(&mut placement, records, members)?;
+        let mine = merge_newer(&mut placement, records, members);
         let others = std::mem::take(&mut *self.waiting.lock());
-        let others = merge_newer(&mut placement, &others, None)?;
+        let others = merge_newer(&mut placement, &others, None);
         if mine == Adoption::AlreadyKnown && others == Adoption::AlreadyKnown {
             // Another thread has stored the records in the meantime.
             return Ok(Adoption::Adopted);
@@ -166,12 +166,17 @@ fn is_newer(
     records: &[(ShardId, ShardRecord)],
     members: Option<&MemberList>,
 ) -> Result<bool, AdoptError> {
-    let mut newer = members.is_some_and(|list| list.version > placement.version);
+    let members = members.filter(|list| list.version > placement.version);
+    let mut newer = members.is_some();
     for (shard, record) in records {
-        let mine = placement.record(*shard).ok_or(AdoptError::NoSuchShard(*shard))?;
-        if record.epoch > mine.epoch {
-            placement.validate_record(*shard, record)?;
-            newer = true;
+        let is_added = || members.is_some_and(|list| list.tenants.generations.of_shard(*shard).is_some());
+        match placement.record(*shard) {
+            Some(mine) if record.epoch <= mine.epoch => {}
+            None if !is_added() => return Err(AdoptError::NoSuchShard(*shard)),
+            _ => {
+                placement.validate_record(*shard, record)?;
+                newer = true;
+            }
         }
     }
     Ok(newer)
@@ -182,16 +187,8 @@ fn merge_newer(
     placement: &mut Placement,
     records: &[(ShardId, ShardRecord)],
     members: Option<&MemberList>,
-) -> Result<Adoption, AdoptError> {
+) -> Adoption {
     let mut adoption = Adoption::AlreadyKnown;
-    for (shard, record) in records {
-        let mine = placement.shards.get_mut(usize::from(shard.0));
-        let mine = mine.ok_or(AdoptError::NoSuchShard(*shard))?;
-        if record.epoch > mine.epoch {
-            mine.clone_from(record);
-            adoption = Adoption::Adopted;
-        }
-    }
     if let Some(list) = members.filter(|list| list.version > placement.version) {
         placement.version = list.version;
         placement.replication_factor = list.replication_factor;
@@ -202,9 +199,18 @@ fn merge_newer(
         }
         placement.keys.clone_from(&list.keys);
         placement.settings_log.clone_from(&list.settings_log);
+        placement.add_first_records();
         adoption = Adoption::Adopted;
     }
-    Ok(adoption)
+    for (shard, record) in records {
+        // A waiting record can be for a shard that only its own task's member list has.
+        let mine = placement.shards.get_mut(usize::from(shard.0));
+        if let Some(mine) = mine.filter(|mine| record.epoch > mine.epoch) {
+            mine.clone_from(record);
+            adoption = Adoption::Adopted;
+        }
+    }
+    adoption
 }
 
 impl fmt::Debug for PlacementHandle {

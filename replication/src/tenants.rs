@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use saturn_model::{Limits, TenantId};
-use saturn_ring::{BlockedQuery, DELAY_WRITES, Placement, SUSPENDED, ShuffleShard, TenantConfigs};
+use saturn_ring::{
+    BlockedQuery, DELAY_WRITES, Placement, SUSPENDED, ShuffleShard, TenantConfigs, WriteShards,
+};
 
 /// Maximum number of cached handles.
 const CACHED_TENANTS_MAX: usize = 50_000;
@@ -25,7 +27,7 @@ pub struct Tenant {
     /// The rules that reject its queries.
     pub blocked_queries: Arc<[BlockedQuery]>,
     /// The shards that its series go to.
-    pub write_shards: ShuffleShard,
+    pub write_shards: WriteShards,
     /// The shards that may have series of the tenant. Reads cover all of them.
     pub read_shards: ShuffleShard,
 }
@@ -64,15 +66,24 @@ impl TenantCache {
         if let Some(tenant) = cached.handles.get(id) {
             return Arc::clone(tenant);
         }
-        let (shard_size, shards) = (configs.shard_size(id), placement.shard_count());
+        let (size, initial) = (configs.shard_size(id), placement.initial_shard_count());
+        let mut write_shards = WriteShards::from(ShuffleShard::for_tenant(id, size.written, initial));
+        let mut read_shards = ShuffleShard::for_tenant(id, size.read, initial);
+        for generation in &configs.generations.0 {
+            read_shards =
+                ShuffleShard::for_tenant(id, size.read, generation.shards).with_earlier(&read_shards);
+            if let Some(from_ms) = generation.from_ms {
+                write_shards.push(from_ms, ShuffleShard::for_tenant(id, size.written, generation.shards));
+            }
+        }
         let tenant = Arc::new(Tenant {
             id: id.clone(),
             limits: configs.limits(id),
             is_suspended: configs.is_enabled(id, SUSPENDED),
             delays_writes: configs.is_enabled(id, DELAY_WRITES),
             blocked_queries: configs.blocked_queries(Some(id)).cloned().collect(),
-            write_shards: ShuffleShard::for_tenant(id, shard_size.written, shards),
-            read_shards: ShuffleShard::for_tenant(id, shard_size.read, shards),
+            write_shards,
+            read_shards,
         });
         cached.handles.insert(id.clone(), Arc::clone(&tenant));
         tenant
@@ -99,7 +110,7 @@ mod tests {
         let handles = TenantCache::new(Arc::new(fallback.clone()));
         let first = handles.get(&placement, &tenant);
         assert!(Arc::ptr_eq(&first, &handles.get(&placement.clone(), &tenant)));
-        assert_eq!((first.write_shards.len(), first.read_shards.len()), (16, 16));
+        assert_eq!((first.write_shards.at(0).len(), first.read_shards.len()), (16, 16));
 
         let mut meta = ClusterMeta::default();
         let changes = [(SHARDS.to_owned(), Some(4))].into();
@@ -109,6 +120,6 @@ mod tests {
         }
         placement.tenants = meta.tenants;
         let second = handles.get(&placement, &tenant);
-        assert_eq!((second.write_shards.len(), second.read_shards.len()), (4, 16));
+        assert_eq!((second.write_shards.at(0).len(), second.read_shards.len()), (4, 16));
     }
 }

@@ -46,7 +46,7 @@ pub use ownership::placement::{MemberStatus, Placement, PlacementError, Placemen
 pub use ownership::plan::PlannedMove;
 pub use ownership::rebalance::RebalanceAction;
 pub use ownership::recovery::{RecoveryPlan, Survivor};
-pub use ownership::shuffle_sharding::{ShuffleShard, ShuffleShardSize};
+pub use ownership::shuffle_sharding::{ShuffleShard, ShuffleShardSize, WriteShards};
 pub use ownership::update::PlacementUpdate;
 pub use reconciler::{GroupObservation, RaftReconciler, ReconcileAction, should_bootstrap_group};
 pub use records::api_keys::{AccessScope, ApiKey, ApiKeys, Grant, KeyChange, KeyError, SecretDigest};
@@ -63,6 +63,7 @@ pub use records::record::{
 pub use records::record_step::RecordStep;
 pub use records::repair::{ComparisonOutcome, RepairRound};
 pub use records::settings_log::{SettingsLog, SettingsRow};
+pub use records::shard_generations::{SHARDS_MAX, ShardCountError, ShardGeneration, ShardGenerations};
 pub use records::shard_meta::{RecordChange, SealedWindow, ShardCommand, ShardMeta};
 pub use records::tenant_controls::TenantControl;
 pub use records::tenant_settings::{

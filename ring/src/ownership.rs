@@ -1,6 +1,7 @@
 //! Shard ownership: the desired placement, shuffle sharding, and the planning of moves.
 
 pub(crate) mod cells;
+mod growth;
 mod hash_ring;
 pub(crate) mod placement;
 pub(crate) mod plan;

@@ -10,6 +10,7 @@ pub(crate) mod record;
 pub(crate) mod record_step;
 pub(crate) mod repair;
 pub(crate) mod settings_log;
+pub(crate) mod shard_generations;
 pub(crate) mod shard_meta;
 pub(crate) mod tenant_controls;
 pub(crate) mod tenant_settings;

@@ -146,8 +146,12 @@ impl TenantStore {
             let mut shards: BTreeMap<ShardId, Vec<StoredGroup>> = BTreeMap::new();
             {
                 let state = self.state.lock().await;
-                let count =
-                    self.context.client.state.serving().map(|serving| serving.shard_count(&self.tenant));
+                let count = self
+                    .context
+                    .client
+                    .state
+                    .serving()
+                    .map(|serving| serving.initial_shard_count(&self.tenant));
                 for group_key in &state.unassigned {
                     let stored = self.stored(group_key, &state.rules[group_key]);
                     if let Ok(count) = count {

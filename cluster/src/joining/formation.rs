@@ -49,10 +49,12 @@ pub(crate) async fn establish(
         (Mutex::new(context.data.placement_file()), context.metadata_version.clone());
     let (engine, me) = (engine.clone(), context.me.id.clone());
     let lost_shards = Arc::clone(lost_shards);
-    let append_locks = AppendLocks::new(placement.shard_count());
+    lost_shards.grow_to(placement.shard_count());
+    let append_locks = AppendLocks::new();
     let locks = append_locks.clone();
     let persist = move |placement: &Placement| {
         let mut guard: PersistGuard = None;
+        lost_shards.grow_to(placement.shard_count());
         if deletions::prepare(&engine, &me, placement)? {
             guard = Some(Box::new(locks.lock_all()));
             deletions::apply(&engine, &me, &lost_shards, placement)?;
@@ -65,11 +67,11 @@ pub(crate) async fn establish(
 
 /// A flag cannot change what was fixed when the cluster formed. An error is better than a silently ignored flag.
 fn check_shard_count(placement: &Placement, context: &JoinContext) -> anyhow::Result<()> {
-    let (wanted, formed) = (context.shards, placement.shard_count());
+    let (wanted, formed) = (context.shards, placement.initial_shard_count());
     ensure!(
         wanted == formed,
-        "--cluster.shards is {wanted}, but cluster {} was formed with {formed}, which cannot be changed: \
-         set it to {formed} (err-saturn-shard-count-mismatch)",
+        "--cluster.shards is {wanted}, but cluster {} was formed with {formed}: set it to {formed}, and add \
+         shards with `saturnctl ring shards` (err-saturn-shard-count-mismatch)",
         placement.cluster
     );
     Ok(())

@@ -22,7 +22,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use prometheus_client::metrics::counter::Counter;
@@ -161,7 +161,7 @@ pub(crate) fn position_from(message: &peer::DurablePosition) -> DurablePosition 
 #[derive(Debug, Default)]
 pub(crate) struct LostShards {
     /// Number of shards in the cluster.
-    shard_count: u16,
+    shard_count: AtomicU16,
     shards: RwLock<BTreeSet<ShardId>>,
     left: Gauge,
     losses: Counter,
@@ -171,7 +171,7 @@ pub(crate) struct LostShards {
 impl LostShards {
     /// Creates the set for a node with these disk losses, in a cluster of `shards` shards.
     pub(crate) fn new(losses: DiskLosses, shards: u16, registry: &mut Registry) -> Self {
-        let lost_shards = Self { shard_count: shards, ..Self::default() };
+        let lost_shards = Self { shard_count: shards.into(), ..Self::default() };
         lost_shards.losses.inc_by(u64::from(losses.noticed));
         if losses.needs_repair {
             lost_shards.add_all();
@@ -204,7 +204,17 @@ impl LostShards {
     }
 
     fn add_all(&self) {
-        self.add((0..self.shard_count).map(ShardId));
+        self.add((0..self.shard_count.load(Ordering::Acquire)).map(ShardId));
+    }
+
+    /// Takes note of added shards. During a repair they count as lost too, because the disk may have had them.
+    pub(crate) fn grow_to(&self, shards: u16) {
+        let mut lost_shards = self.shards.write();
+        let before = self.shard_count.fetch_max(shards, Ordering::AcqRel);
+        if !lost_shards.is_empty() {
+            lost_shards.extend((before..shards).map(ShardId));
+            self.left.set(i64::try_from(lost_shards.len()).unwrap_or(i64::MAX));
+        }
     }
 
     /// Stops reads of these shards from this node.

@@ -14,6 +14,7 @@
 mod chunks;
 mod codec;
 pub(crate) mod format;
+mod generation_codec;
 mod handlers;
 mod key_codec;
 mod log;

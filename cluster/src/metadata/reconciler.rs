@@ -49,8 +49,10 @@ pub(crate) struct Reconciler {
     busy: Arc<Mutex<HashSet<GroupId>>>,
     /// The running task that drops applied deletions from the records, if any.
     settling: Option<JoinHandle<()>>,
-    /// Whether this node may create groups.
+    /// Whether this node may create the groups of a new cluster.
     bootstrap_phase: BootstrapPhase,
+    /// The number of shards, and since when this node has known it.
+    shards_known: (u16, Instant),
 }
 
 impl Reconciler {
@@ -62,6 +64,7 @@ impl Reconciler {
             busy: Arc::default(),
             settling: None,
             bootstrap_phase,
+            shards_known: (0, Instant::now()),
         }
     }
 
@@ -75,9 +78,7 @@ impl Reconciler {
                 _ = ticks.tick() => {}
                 changed = view.changed() => if changed.is_err() { return },
             }
-            if self.bootstrap_phase == BootstrapPhase::Possible {
-                self.bootstrap_groups();
-            }
+            self.bootstrap_groups();
             self.settle_deletions();
             for id in self.leader_client.groups.ids() {
                 if let Some(status) = self.leader_client.groups.status(id) {
@@ -119,17 +120,33 @@ impl Reconciler {
             || self.leader_client.groups.control().find(voter).is_some_and(|s| s.liveness == Liveness::Alive)
     }
 
-    /// Creates the groups of a new cluster.
-    fn bootstrap_groups(&self) {
+    /// Creates the groups of a new cluster, and those of added shards.
+    fn bootstrap_groups(&mut self) {
         let placement = self.leader_client.placement.load();
+        if self.shards_known.0 != placement.shard_count() {
+            self.shards_known = (placement.shard_count(), Instant::now());
+        }
+        let initial_voters = |nodes: &[NodeId]| {
+            let may_create =
+                self.bootstrap_phase == BootstrapPhase::Possible && nodes.contains(&self.leader_client.me);
+            may_create.then(|| voters_of(nodes, &placement.members)).flatten()
+        };
         let mut to_bootstrap = Vec::new();
         if placement.version == 1 {
             let metadata_voters = Placement::metadata_voters(&placement.members);
-            to_bootstrap.extend(self.group_to_bootstrap(GroupId::CLUSTER, &metadata_voters, &placement));
+            to_bootstrap
+                .extend(self.group_to_bootstrap(GroupId::CLUSTER, || initial_voters(&metadata_voters)));
         }
         for (shard, record) in (0..).map(ShardId).zip(&placement.shards) {
-            if record.epoch == Epoch::FIRST {
-                to_bootstrap.extend(self.group_to_bootstrap(shard.into(), &record.slots, &placement));
+            // A node that has lost its Raft log since a generation was added is not one of its voters.
+            let voters = || match placement.tenants.generations.of_shard(shard) {
+                Some(added) => {
+                    Some(added.first_nodes(shard)?.map(|(_, directory)| Voter::from(*directory)).collect())
+                }
+                None => initial_voters(&record.slots),
+            };
+            if record.epoch == Epoch::FIRST && record.is_writer(&self.leader_client.me) {
+                to_bootstrap.extend(self.group_to_bootstrap(shard.into(), voters));
             }
         }
         if to_bootstrap.is_empty() {
@@ -150,16 +167,13 @@ impl Reconciler {
     fn group_to_bootstrap(
         &self,
         id: GroupId,
-        nodes: &[NodeId],
-        placement: &Placement,
+        voters: impl FnOnce() -> Option<BTreeSet<Voter>>,
     ) -> Option<(GroupId, BTreeSet<Voter>)> {
-        if !nodes.contains(&self.leader_client.me)
-            || self.leader_client.groups.status(id).is_some_and(|s| s.is_initialized)
-        {
+        if self.leader_client.groups.status(id).is_some_and(|s| s.is_initialized) {
             return None;
         }
-        let voters = voters_of(nodes, &placement.members)?;
-        let (me, waited) = (self.leader_client.voter, self.started.elapsed());
+        let (me, waited) = (self.leader_client.voter, self.shards_known.1.elapsed());
+        let voters = voters().filter(|voters| voters.contains(&me))?;
         is_turn_to_bootstrap(id.0, (me, &voters), waited, |voter| self.is_alive(voter))
             .then_some((id, voters))
     }

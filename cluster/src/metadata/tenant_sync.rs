@@ -36,6 +36,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const PUSH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between checks whether queries can read fewer shards.
 const NARROW_EVERY: Duration = Duration::from_secs(60);
+/// Series limits are divided among a new generation's shards this long after its start. The older shards have
+/// evicted the series that moved by then.
+const SERIES_LIMITS_DELAY_MS: i64 = 86_400_000;
 
 /// A tenant setting that was given as a command-line flag.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -196,8 +199,8 @@ pub(crate) struct TenantSync {
     /// The settings from this node's flags.
     from_flags: Arc<TenantConfigs>,
     selector: fn(&str) -> Result<Vec<Matcher>, String>,
-    /// The settings that were last passed to the storage engine.
-    applied: Option<Arc<TenantConfigs>>,
+    /// The settings that were last passed to the storage engine, with the number of shards.
+    applied: Option<(Arc<TenantConfigs>, u16)>,
     pushed: PushProgress,
     narrowed: Instant,
 }
@@ -232,9 +235,14 @@ impl TenantSync {
             let placement = self.leader_client.placement.load();
             let is_decided = placement.tenants.is_initialized();
             let now = if is_decided { &placement.tenants } else { &self.from_flags };
-            if self.applied.as_ref().is_none_or(|applied| !Arc::ptr_eq(applied, now)) {
-                apply_to_storage(&self.engine, now, placement.shard_count(), self.selector);
-                self.applied = Some(Arc::clone(now));
+            let shards = placement.shard_count_at(self.clock.now_ms() - SERIES_LIMITS_DELAY_MS);
+            if self
+                .applied
+                .as_ref()
+                .is_none_or(|applied| !Arc::ptr_eq(&applied.0, now) || applied.1 != shards)
+            {
+                apply_to_storage(&self.engine, now, shards, self.selector);
+                self.applied = Some((Arc::clone(now), shards));
             }
             let is_leader =
                 self.leader_client.groups.status(GroupId::CLUSTER).is_some_and(|status| status.is_leader);

@@ -16,7 +16,7 @@ use crate::peers::heartbeat::HEARTBEAT_EVERY;
 pub struct ClusterSettings {
     /// The cluster that the settings come from.
     pub cluster: ClusterId,
-    /// The cluster's number of shards.
+    /// The number of shards with which the cluster was formed. `tenants` has the later generations.
     pub shards: u16,
     /// Settings of tenants.
     pub tenants: TenantConfigs,
@@ -34,7 +34,7 @@ impl Cluster {
         let placement = self.leader_client()?.placement.load();
         Ok(ClusterSettings {
             cluster: placement.cluster,
-            shards: u16::try_from(placement.shards.len()).unwrap_or(u16::MAX),
+            shards: placement.initial_shard_count(),
             tenants: (*placement.tenants).clone(),
             keys: (*placement.keys).clone(),
         })

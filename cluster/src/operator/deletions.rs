@@ -22,7 +22,8 @@ impl Cluster {
     pub async fn delete_series(&self, selections: &[Selection]) -> Result<(), ClusterError> {
         let ServingState { leader_client, handles, .. } = &*self.serving()?;
         let length: usize = selections.iter().map(|s| convert::selection_to_message(s).encoded_len()).sum();
-        let length_max = selectors_bytes_max(leader_client.placement.load().shard_count());
+        let placement = leader_client.placement.load();
+        let length_max = selectors_bytes_max(placement.shard_count());
         if length > length_max {
             return Err(ClusterError::Invalid(format!(
                 "the selectors total {}, over the limit of {}: split them into several requests",
@@ -39,10 +40,14 @@ impl Cluster {
             missing = missing.len(),
             "deleted series"
         );
-        if undecided.is_empty() && late.is_empty() {
+        let lacks_shards = records.iter().any(|(_, record)| record.members_version_min > placement.version);
+        if undecided.is_empty() && late.is_empty() && !lacks_shards {
             return Ok(());
         }
         let mut text = "the series are not yet deleted on all replicas; repeat the request".to_owned();
+        if lacks_shards {
+            text += ": shards were added meanwhile";
+        }
         if let Some((shard, why)) = undecided.first() {
             text += &format!(
                 ": {} shards could not commit the deletion, for example shard {shard}: {why}",

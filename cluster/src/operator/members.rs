@@ -42,6 +42,7 @@ impl Cluster {
                 Some((REPLICATION_CHANGE_VERSION, "the replication factor cannot change"))
             }
             MemberChange::FormCells(_) => Some((LARGE_CLUSTER_VERSION, "cells cannot be formed")),
+            MemberChange::AddShards(_) => Some((LARGE_CLUSTER_VERSION, "shards cannot be added")),
             _ => None,
         };
         if let Some((_, what)) =
@@ -101,6 +102,8 @@ impl Cluster {
             seconds: rate.map(|rate| bytes as f64 / rate),
             risks: risks_of(leader_client, &placement, &planned_placement, &moves),
             losses,
+            shards_from: matches!(change, Some(MemberChange::AddShards(_)))
+                .then(|| clock::rfc3339(placement.tenants.next_generation_start(self.0.node.clock.now_ms()))),
             cells: cells_of(&planned_placement),
             moves: moves.into_iter().map(move_report).collect(),
         })
@@ -164,6 +167,7 @@ fn simulate_change(
         version: placement.version,
         replication_factor: placement.replication_factor,
         members: placement.members.clone(),
+        tenants: placement.tenants.clone(),
         ..ClusterMeta::default()
     };
     let losses = match change {
@@ -182,6 +186,8 @@ fn simulate_change(
     meta.apply(ClusterCommand { at_ms: clock::unix_ms(), change: change.clone() }).map_err(invalid)?;
     (planned_placement.members, planned_placement.replication_factor) =
         (meta.members, meta.replication_factor);
+    planned_placement.tenants = meta.tenants;
+    planned_placement.add_first_records();
     Ok((planned_placement, losses))
 }
 

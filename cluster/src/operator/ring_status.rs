@@ -124,7 +124,14 @@ impl RingStatus {
         };
         let (cells, possible_cells) =
             placement.map_or((0, 0), |p| count_cells(&p.members, p.replication_factor));
+        let generations = placement.iter().flat_map(|placement| &placement.tenants.generations.0);
+        let generations = generations.map(|generation| saturn_proto::report::ShardGenerationReport {
+            shards_before: generation.shards_before(),
+            shards: generation.shards,
+            from: generation.from_ms.map(crate::runtime::clock::rfc3339),
+        });
         RingReport {
+            shard_generations: generations.collect(),
             cells,
             possible_cells,
             cluster: placement.map(|p| p.cluster.to_string()),
@@ -311,6 +318,12 @@ impl Collector for RingStatus {
                 report.under_replicated_shards,
             ),
             ("saturn_ring_shards_without_quorum", "Shards without a quorum", report.shards_without_quorum),
+            ("saturn_ring_shards", "Shards in the cluster", report.shards.into()),
+            (
+                "saturn_ring_pending_shards",
+                "Added shards that cannot receive samples yet",
+                report.pending_shards().into(),
+            ),
             ("saturn_ring_cells", "Complete cells; a cluster without cells counts as one", report.cells),
             (
                 "saturn_ring_possible_cells",

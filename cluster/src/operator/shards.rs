@@ -79,7 +79,12 @@ impl Cluster {
         let ServingState { leader_client, handles, .. } = &*self.serving()?;
         let placement = leader_client.placement.load();
         let fingerprint = Fingerprint::of(tenant, labels.as_encoded());
-        let shard = handles.coordinator.tenant(tenant).write_shards.shard_of(fingerprint);
+        let shard = handles
+            .coordinator
+            .tenant(tenant)
+            .write_shards
+            .at(self.0.node.clock.now_ms())
+            .shard_of(fingerprint);
         let record = placement.record(shard).expect("a series goes to a shard of the placement");
         let view = leader_client.groups.control().view();
         let view = view.borrow();
@@ -113,7 +118,7 @@ impl Cluster {
         let shard = |shard| {
             let record = placement.record(shard)?;
             let nodes = record.slots.iter().map(ToString::to_string).collect();
-            let written = handle.write_shards.contains(shard);
+            let written = handle.write_shards.at(self.0.node.clock.now_ms()).contains(shard);
             Some(TenantShard { shard: shard.0, written, epoch: record.epoch.0, nodes })
         };
         Ok(TenantShardsReport {

@@ -16,7 +16,7 @@ use saturn_replication::{
     LabelsResponse, PeerError, PlacementHandle, RejectedNewSeries, ReplicaChanges, ReplicaPosition, Replies,
     ReplyBatcher, SelectRequest, SelectSink, ShardRejection, ShardReply,
 };
-use saturn_ring::{AccessKind, Epoch, FenceDecision, NodeId, TenantSetting};
+use saturn_ring::{AccessKind, Epoch, FenceDecision, NodeId, SHARDS_MAX, TenantSetting};
 use saturn_storage::{AppendOutcome, Engine, ReadLimits, SeriesLimit, SeriesStream, StorageError};
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockReadGuard, mpsc};
 
@@ -46,9 +46,9 @@ pub struct Replica {
 pub(crate) struct AppendLocks(Arc<[Arc<RwLock<()>>]>);
 
 impl AppendLocks {
-    /// Creates the locks for `shards` shards.
-    pub(crate) fn new(shards: u16) -> Self {
-        Self((0..shards).map(|_| Arc::default()).collect())
+    /// Creates the locks for all shards that the cluster can grow to.
+    pub(crate) fn new() -> Self {
+        Self((0..SHARDS_MAX).map(|_| Arc::default()).collect())
     }
 
     /// Waits for all appends that were admitted, and blocks new ones until the returned guard is dropped. Blocks.
@@ -88,8 +88,10 @@ impl Replica {
     }
 
     /// Rejects a query from a node whose member list is too old, because that node may not read all shards.
-    fn check_members_version(&self, members_version: u64) -> Result<(), ShardRejection> {
-        let required = self.placement.load().tenants.required_version;
+    fn check_members_version(&self, shard: ShardId, members_version: u64) -> Result<(), ShardRejection> {
+        let placement = self.placement.load();
+        let of_shard = placement.record(shard).map_or(0, |record| record.members_version_min);
+        let required = placement.tenants.required_version.max(of_shard);
         if members_version < required {
             return Err(ShardRejection::Failed(format!(
                 "the requesting node has version {members_version} of the member list, but {required} is \
@@ -101,8 +103,9 @@ impl Replica {
 
     /// Checks whether a query may read a shard.
     fn admit(&self, (shard, epoch): (ShardId, Epoch), members_version: u64) -> Result<(), ShardRejection> {
-        self.check_members_version(members_version)?;
-        self.check(shard, epoch, AccessKind::Read)
+        // In this order, the required version is at least that of the record with `epoch`.
+        self.check(shard, epoch, AccessKind::Read)?;
+        self.check_members_version(shard, members_version)
     }
 
     fn check(&self, shard: ShardId, epoch: Epoch, access: AccessKind) -> Result<(), ShardRejection> {
@@ -532,14 +535,14 @@ mod tests {
 
     #[tokio::test]
     async fn locked_shard_blocks_only_its_own_appends() {
-        let locks = AppendLocks::new(3);
+        let locks = AppendLocks::new();
         let closed = Arc::clone(&locks.0[1]).write_owned().await;
         let enter = |shards: &[u16]| {
             let shards = shards.iter().copied().map(ShardId).collect();
             let locks = locks.clone();
             async move { locks.lock_shared(shards).await.len() }
         };
-        assert_eq!(enter(&[2, 0, 9]).await, 2);
+        assert_eq!(enter(&[2, 0, SHARDS_MAX]).await, 2);
         let mut waiting = std::pin::pin!(enter(&[2, 1]));
         assert!(futures::poll!(&mut waiting).is_pending());
         drop(closed);

@@ -148,7 +148,14 @@ pub(crate) fn record_message(record: &ShardRecord) -> peer::ShardRecord {
         selections: deletion.selections.iter().map(convert::selection_to_message).collect(),
     };
     let deletions = record.deletions.iter().map(deletion).collect();
-    peer::ShardRecord { epoch: record.epoch.0, slots, moving, deletions, settled: record.settled.0 }
+    peer::ShardRecord {
+        epoch: record.epoch.0,
+        slots,
+        moving,
+        deletions,
+        settled: record.settled.0,
+        members_version_min: record.members_version_min,
+    }
 }
 
 pub(crate) fn record_from(message: peer::ShardRecord) -> Result<ShardRecord, PeerError> {
@@ -161,7 +168,14 @@ pub(crate) fn record_from(message: peer::ShardRecord) -> Result<ShardRecord, Pee
     });
     let (epoch, settled) = (Epoch(message.epoch), Epoch(message.settled));
     let deletions = message.deletions.iter().map(deletion_from).collect::<Result<_, _>>()?;
-    Ok(ShardRecord { epoch, slots, moving: moving.transpose()?, deletions, settled })
+    Ok(ShardRecord {
+        epoch,
+        slots,
+        moving: moving.transpose()?,
+        deletions,
+        settled,
+        members_version_min: message.members_version_min,
+    })
 }
 
 fn deletion_from(message: &peer::Deletion) -> Result<Deletion, PeerError> {

@@ -56,7 +56,10 @@ pub(crate) fn hit_record_step(step: &RecordStep, phase: &str) {
         RecordStep::Begin { .. } => "begin",
         RecordStep::Activate { .. } => "activate",
         RecordStep::Finish { .. } => "finish",
-        RecordStep::Abort | RecordStep::Settle { .. } | RecordStep::Resize { .. } => return,
+        RecordStep::Abort
+        | RecordStep::Settle { .. }
+        | RecordStep::Resize { .. }
+        | RecordStep::RequireMembers { .. } => return,
     };
     if fail::has_failpoints() {
         hit(&format!("{name}: {phase}"));

@@ -31,6 +31,8 @@ pub struct Intervals {
     pub demo_restart: Duration,
     /// Between a node's registration and the moment that it serves. Tests widen this gap.
     pub serving_delay: Duration,
+    /// Added shards start this much earlier, so that tests need not wait for midnight.
+    pub shards_backdating: Duration,
 }
 
 impl Intervals {
@@ -43,6 +45,7 @@ impl Intervals {
         demo_failure: Duration::from_secs(60),
         demo_restart: Duration::from_secs(30),
         serving_delay: Duration::ZERO,
+        shards_backdating: Duration::ZERO,
     };
 
     /// The intervals of this process.
@@ -70,6 +73,7 @@ impl Intervals {
             let interval = match name {
                 "maintenance" => &mut intervals.maintenance,
                 "archive" => &mut intervals.archive,
+                "shards_backdating" => &mut intervals.shards_backdating,
                 "usage" => &mut intervals.usage,
                 "key_cut_off" => &mut intervals.key_cut_off,
                 "rule_balancing" => &mut intervals.rule_balancing,

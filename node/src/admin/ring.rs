@@ -8,19 +8,20 @@ use axum::response::Response;
 use saturn_api::{ApiError, Caller, Params, Permission, Tenant, Warnings, success_of};
 use saturn_cluster::{Force, clock};
 use saturn_model::{Labels, LabelsBuilder, MatchOp, Matcher};
-use saturn_ring::{MemberChange, MemberStatus, NodeId};
+use saturn_ring::{MemberChange, MemberStatus, NodeId, SHARDS_MAX};
 
 use super::AdminState;
 
 /// `POST /api/v1/admin/ring/ACTION`: `drain`, `undrain` and `forget` of `node`, `replace` of `old` by `new`,
-/// `replication` with `factor`, `cells` with any number of `cell`, `pause`, `resume`. Responds with the resulting plan.
+/// `replication` with `factor`, `cells` with any number of `cell`, `shards` with `count`, `pause`, `resume`.
+/// Responds with the resulting plan.
 pub(crate) async fn change(
     State(admin): State<AdminState>,
     path: RawPathParams,
     params: Params,
 ) -> Result<Response, ApiError> {
     let action = path.iter().find(|(name, _)| *name == "action").map_or("", |(_, action)| action);
-    let change = change_from(action, &params)?;
+    let change = change_from(&admin, action, &params)?;
     let force = if params.get("force") == Some("true") { Force::Yes } else { Force::No };
     let report = admin.state.cluster()?.change_members(change, force).await?;
     tracing::info!(action, "changed the cluster membership on operator request");
@@ -59,7 +60,7 @@ fn node(params: &Params, name: &'static str) -> Result<NodeId, ApiError> {
     NodeId::new(text).map_err(|e| ApiError::parameter(name, &e.to_string()))
 }
 
-fn change_from(action: &str, params: &Params) -> Result<MemberChange, ApiError> {
+fn change_from(admin: &AdminState, action: &str, params: &Params) -> Result<MemberChange, ApiError> {
     Ok(match action {
         "drain" => MemberChange::SetStatus(node(params, "node")?, MemberStatus::Draining),
         "undrain" => MemberChange::SetStatus(node(params, "node")?, MemberStatus::Active),
@@ -76,12 +77,18 @@ fn change_from(action: &str, params: &Params) -> Result<MemberChange, ApiError> 
             let cells = params.all("cell").map(|cell| cell.split(',').map(node).collect());
             MemberChange::FormCells(cells.collect::<Result<_, _>>()?)
         }
+        "shards" => {
+            let count = params.get("count").and_then(|count| count.parse().ok());
+            let wrong =
+                || ApiError::parameter("count", &format!("expected a number of shards up to {SHARDS_MAX}"));
+            MemberChange::AddShards(admin.state.cluster()?.plan_generation(count.ok_or_else(wrong)?)?)
+        }
         "pause" => MemberChange::Pause(true),
         "resume" => MemberChange::Pause(false),
         other => {
             return Err(ApiError::not_found(format!(
                 "unknown action {other:?}: expected drain, undrain, forget, replace, replication, cells, \
-                 pause or resume"
+                 shards, pause or resume"
             )));
         }
     })
@@ -90,7 +97,7 @@ fn change_from(action: &str, params: &Params) -> Result<MemberChange, ApiError> 
 /// `GET /api/v1/status/ring/plan`: the moves that have not begun yet; or with `action` and its parameters, the
 /// moves that this action would cause.
 pub(crate) async fn plan(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
-    let change = params.get("action").map(|action| change_from(action, &params)).transpose()?;
+    let change = params.get("action").map(|action| change_from(&admin, action, &params)).transpose()?;
     Ok(success_of(&admin.state.cluster()?.plan(change).await?, &Warnings::default()))
 }
 

@@ -75,6 +75,9 @@ pub(crate) struct RestorePlan {
     /// Whether the cluster lacks the samples until they are restored, so that queries must warn.
     #[serde(default)]
     is_needed: bool,
+    /// The number of shards, which a node must know before it begins.
+    #[serde(default)]
+    shards: u16,
 }
 
 impl RestorePlan {
@@ -110,7 +113,7 @@ impl Archiver {
         })?)?;
         if settings.shards != own.shards {
             bail!(
-                "the archive was written by a cluster with {} shards, but this cluster has {}: form a new \
+                "the archive's cluster was formed with {} shards, but this one with {}: form a new \
                  cluster with --cluster.shards {} (err-saturn-archive-shard-count)",
                 settings.shards,
                 own.shards,
@@ -131,6 +134,7 @@ impl Archiver {
             (true, false) => Some(EntriesAction::TakeBack),
             (true, true) => options.with_settings.then_some(EntriesAction::Replace),
         };
+        serving.cluster.import_generations(&settings.tenants.generations).await?;
         if !has_written || action == Some(EntriesAction::Replace) {
             serving.cluster.import_settings(&settings).await?;
         }
@@ -150,6 +154,7 @@ impl Archiver {
             token,
             other,
             is_needed: !has_written,
+            shards: serving.cluster.shard_count()?,
         })
     }
 
@@ -220,6 +225,9 @@ impl Archiver {
 
     async fn restore(&self, serving: &Serving, mut unfinished: UnfinishedRestore) -> Result<()> {
         let continued = "the restore will resume automatically";
+        while serving.cluster.shard_count()? < unfinished.plan.shards {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
         let (shards, plan) = (serving.cluster.held_shards()?, unfinished.plan.clone());
         if let Some(entries) = plan.entries() {
             let restoring = tokio::time::timeout(

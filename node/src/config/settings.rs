@@ -286,8 +286,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 1,
         max: 4096,
         default: "64",
-        help: "Number of shards that the data is divided into. Cannot be changed after the cluster is \
-               formed.",
+        help: "Number of shards with which the cluster is formed. Keep the value afterwards, and add shards \
+               with `saturnctl ring shards`.",
     },
     Setting {
         flag: CLUSTER_WEIGHT,

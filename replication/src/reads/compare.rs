@@ -145,14 +145,14 @@ pub(crate) async fn select<P: Peers>(
     budget: &Arc<SampleBudget>,
     freshness: Freshness<'_>,
 ) -> Result<ReadResult<Vec<SeriesColumns>>, ReadError> {
-    let result = select_once(core, (selection, series_max), budget, freshness).await?;
+    let result = select_all_shards(core, (selection, series_max), budget, freshness).await?;
     if !differ_in_part(&result.value) {
         return Ok(result);
     }
     // One replica has downsampled a day, and another has not yet.
     let windows = selection.windows.filter(|windows| windows.aggregate == Some(GapAggregate::Values));
     let selection = Selection { windows, ..selection.clone() };
-    let mut raw = select_once(core, (&selection, series_max), budget, freshness).await?;
+    let mut raw = select_all_shards(core, (&selection, series_max), budget, freshness).await?;
     // Where raw samples are gone, the first result is better, because it has the aggregates that the caller
     // requested.
     let mut first: HashMap<Labels, SeriesColumns> =
@@ -168,6 +168,23 @@ pub(crate) async fn select<P: Peers>(
 /// Returns whether replicas have different samples in a range where some samples were omitted.
 fn differ_in_part(series: &[SeriesColumns]) -> bool {
     series.iter().any(SeriesColumns::has_downsampled_conflict)
+}
+
+/// Repeats a read if this node has learned of more shards meanwhile. Its later calls carry the newer version of the
+/// member list, so the replicas would not notice that it missed some.
+async fn select_all_shards<P: Peers>(
+    core: &Arc<CoordinatorContext<P>>,
+    query: (&Selection, usize),
+    budget: &Arc<SampleBudget>,
+    freshness: Freshness<'_>,
+) -> Result<ReadResult<Vec<SeriesColumns>>, ReadError> {
+    loop {
+        let (before, _) = core.tenant(&query.0.tenant);
+        let result = select_once(core, query, budget, freshness).await?;
+        if core.tenant(&query.0.tenant).0.read_shards == before.read_shards {
+            return Ok(result);
+        }
+    }
 }
 
 async fn select_once<P: Peers>(

@@ -420,7 +420,7 @@ async fn only_the_tenants_shards_are_read_and_reported_missing() {
         );
         let subset = ShuffleShard::for_tenant(&tenant(), size, SHARDS);
         let handle = env.coordinator.tenant(&tenant());
-        assert_eq!((&handle.read_shards, handle.write_shards.len()), (&subset, 1));
+        assert_eq!((&handle.read_shards, handle.write_shards.at(0).len()), (&subset, 1));
         env.cluster.kill("d");
         env.cluster.kill("e");
         let placement = env.placement.load();

@@ -13,6 +13,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use saturn_model::ShardId;
@@ -174,32 +175,49 @@ impl Placement {
         shards: u16,
         replication_factor: u8,
     ) -> Result<Self, PlacementError> {
+        Self::form_generations(cluster, members, &[shards], replication_factor)
+    }
+
+    /// Like [`Placement::form`], with the number of shards of each generation. A generation evens out what the
+    /// earlier ones have left uneven, and does not affect where their shards go.
+    pub(crate) fn form_generations(
+        cluster: ClusterId,
+        members: &[PlacementMember],
+        shard_counts: &[u16],
+        replication_factor: u8,
+    ) -> Result<Self, PlacementError> {
         let mut members = members.to_vec();
         members.sort();
         if let Some(pair) = members.windows(2).find(|pair| pair[0].id == pair[1].id) {
             return Err(PlacementError::DuplicateMember { id: pair[0].id.clone() });
         }
-        if shards == 0 || replication_factor == 0 {
+        if shard_counts.first().is_none_or(|shards| *shards == 0) || replication_factor == 0 {
             return Err(PlacementError::Empty);
         }
         let active: Vec<&PlacementMember> = members.iter().filter(|member| member.holds_shards()).collect();
         if active.len() < usize::from(replication_factor) {
             return Err(PlacementError::TooFewNodes { nodes: active.len(), replication_factor });
         }
-        let mut zones = zone_rings(&active, shards);
-        let shards_by_cell = shards_by_cell(&active, shards, replication_factor);
-        if zones.len() > usize::from(replication_factor) {
-            place_on_cells_of_any_zones(&mut zones, &shards_by_cell, replication_factor);
-            allocate_zone_slots(&mut zones, replication_factor);
-            if !shards_by_cell.is_empty() {
-                relieve_overloaded_zones(&mut zones);
+        let (mut zones, mut cells) = (zone_rings(&active), CellRing::new(&active, replication_factor));
+        let (mut slots, mut first) = (Vec::new(), 0);
+        for end in shard_counts.iter().copied() {
+            let shards = std::mem::replace(&mut first, end)..end;
+            zones.iter_mut().for_each(|zone| zone.begin(shards.len()));
+            let shards_by_cell = cells.as_mut().map(|cells| cells.assign(shards.clone())).unwrap_or_default();
+            if zones.len() > usize::from(replication_factor) {
+                place_on_cells_of_any_zones(&mut zones, &shards_by_cell, replication_factor);
+                allocate_zone_slots(&mut zones, replication_factor);
+                if !shards_by_cell.is_empty() {
+                    relieve_overloaded_zones(&mut zones);
+                }
+            } else {
+                allocate_zone_slots(&mut zones, replication_factor);
+                zones.iter_mut().for_each(|zone| zone.place_on_cells(&shards_by_cell));
             }
-        } else {
-            allocate_zone_slots(&mut zones, replication_factor);
-            zones.iter_mut().for_each(|zone| zone.place_on_cells(&shards_by_cell));
+            let mut added = vec![Vec::new(); shards.len()];
+            zones.iter_mut().for_each(|zone| zone.fill_slots(shards.start, &mut added));
+            slots.append(&mut added);
         }
-        let mut slots = vec![Vec::new(); usize::from(shards)];
-        zones.into_iter().for_each(|zone| zone.fill_slots(&mut slots));
         let shards = slots.into_iter().map(|slots| ShardRecord::stable(Epoch::FIRST, slots)).collect();
         let (tenants, keys, settings_log) = Default::default();
         Ok(Self { cluster, version: 1, replication_factor, members, shards, tenants, keys, settings_log })
@@ -232,6 +250,10 @@ impl Placement {
         if self.shards.is_empty() || self.replication_factor == 0 || self.shards.len() > usize::from(u16::MAX)
         {
             return Err(PlacementError::Empty);
+        }
+        if self.shard_counts().last() != Some(&self.shard_count()) {
+            let problem = "the records end here, but the generations have another number of shards";
+            return Err(PlacementError::InvalidShard { shard: ShardId(self.shard_count()), problem });
         }
         let mut ids = BTreeSet::new();
         if let Some(duplicate) = self.members.iter().find(|member| !ids.insert(&member.id)) {
@@ -266,42 +288,50 @@ fn check_record(record: &ShardRecord) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// Assigns the shards to the cells of `holders`.
-fn shards_by_cell(
-    holders: &[&PlacementMember],
-    shards: u16,
-    replication_factor: u8,
-) -> BTreeMap<u16, Vec<usize>> {
-    // All nodes of a cell hold its shards, so the smallest one decides. A missing node does not change that.
-    let mut weights: BTreeMap<u16, u32> = BTreeMap::new();
-    for (cell, weight) in holders.iter().filter_map(|member| Some((member.cell?, member.weight))) {
-        weights.entry(cell).and_modify(|least| *least = weight.min(*least)).or_insert(weight);
+/// The ring that assigns shards to cells.
+struct CellRing {
+    cells: Vec<u16>,
+    ring: BoundedRing,
+}
+
+impl CellRing {
+    /// Returns `None` if `holders` have no cells.
+    fn new(holders: &[&PlacementMember], replication_factor: u8) -> Option<Self> {
+        // All nodes of a cell hold its shards, so the smallest one decides. A missing node does not change that.
+        let mut weights: BTreeMap<u16, u32> = BTreeMap::new();
+        for (cell, weight) in holders.iter().filter_map(|member| Some((member.cell?, member.weight))) {
+            weights.entry(cell).and_modify(|least| *least = weight.min(*least)).or_insert(weight);
+        }
+        (!weights.is_empty() && replication_factor > 1).then(|| Self {
+            ring: BoundedRing::new(weights.iter().map(|(cell, weight)| (format!("cell {cell}"), *weight))),
+            cells: weights.into_keys().collect(),
+        })
     }
-    if weights.is_empty() || replication_factor == 1 {
-        return BTreeMap::new();
+
+    /// Assigns the shards of a generation. The result has their indexes within `shards`.
+    fn assign(&mut self, shards: Range<u16>) -> BTreeMap<u16, Vec<usize>> {
+        self.ring.slots = usize::from(shards.end);
+        let mut assigned = vec![Vec::new(); self.cells.len()];
+        for (index, shard) in shards.enumerate() {
+            let mut chosen = Vec::new();
+            self.ring.pick(shard, 1, &mut chosen);
+            assigned[chosen[0]].push(index);
+        }
+        self.cells.iter().copied().zip(assigned).collect()
     }
-    let mut ring = BoundedRing::new(weights.iter().map(|(cell, weight)| (format!("cell {cell}"), *weight)));
-    ring.slots = usize::from(shards);
-    let mut assigned = vec![Vec::new(); weights.len()];
-    for shard in 0..shards {
-        let mut chosen = Vec::new();
-        ring.pick(shard, 1, &mut chosen);
-        assigned[chosen[0]].push(usize::from(shard));
-    }
-    weights.into_keys().zip(assigned).collect()
 }
 
 /// One zone while a placement is being formed.
 struct ZoneRing<'a> {
     nodes: Vec<&'a PlacementMember>,
     ring: BoundedRing,
-    /// The number of slots that the zone fills in each shard.
+    /// The number of slots that the zone fills in each shard of the current generation.
     counts: Vec<usize>,
     /// The nodes that fill them so far.
     chosen: Vec<Vec<usize>>,
 }
 
-fn zone_rings<'a>(members: &[&'a PlacementMember], shards: u16) -> Vec<ZoneRing<'a>> {
+fn zone_rings<'a>(members: &[&'a PlacementMember]) -> Vec<ZoneRing<'a>> {
     let mut zones: BTreeMap<&Zone, Vec<&PlacementMember>> = BTreeMap::new();
     for member in members {
         zones.entry(&member.zone).or_default().push(member);
@@ -309,8 +339,7 @@ fn zone_rings<'a>(members: &[&'a PlacementMember], shards: u16) -> Vec<ZoneRing<
     let rings = zones.into_values().map(|nodes| {
         let owners =
             nodes.iter().map(|node| (node.replaces.as_ref().unwrap_or(&node.id).as_str(), node.weight));
-        let (counts, chosen) = (vec![0; shards.into()], vec![Vec::new(); shards.into()]);
-        ZoneRing { ring: BoundedRing::new(owners), nodes, counts, chosen }
+        ZoneRing { ring: BoundedRing::new(owners), nodes, counts: Vec::new(), chosen: Vec::new() }
     });
     rings.collect()
 }
@@ -357,11 +386,14 @@ fn place_on_cells_of_any_zones(
     replication_factor: u8,
 ) {
     let mut open_slots = vec![usize::from(replication_factor); zones[0].counts.len()];
-    let (slots, nodes): (usize, usize) =
+    let (added, nodes): (usize, usize) =
         (open_slots.iter().sum(), zones.iter().map(|zone| zone.nodes.len()).sum());
-    let share = |zone: &ZoneRing<'_>, node| zone.ring.share_of(slots * zone.nodes.len(), nodes, node);
+    let slots = added + zones.iter().map(|zone| zone.ring.slots).sum::<usize>();
+    let share = |zone: &ZoneRing<'_>, node| {
+        zone.room(node, zone.ring.share_of(slots * zone.nodes.len(), nodes, node))
+    };
     let rounded_down = zones.iter().flat_map(|zone| (0..zone.nodes.len()).map(|node| share(zone, node).0));
-    let mut remainder = slots - rounded_down.sum::<usize>();
+    let mut remainder = added.saturating_sub(rounded_down.sum());
     for zone in zones {
         for node in 0..zone.nodes.len() {
             let of_cell = zone.nodes[node].cell.and_then(|cell| shards_by_cell.get(&cell));
@@ -400,6 +432,16 @@ fn relieve_overloaded_zones(zones: &mut [ZoneRing<'_>]) {
 }
 
 impl ZoneRing<'_> {
+    /// Prepares for a generation that adds `shards`.
+    fn begin(&mut self, shards: usize) {
+        (self.counts, self.chosen) = (vec![0; shards], vec![Vec::new(); shards]);
+    }
+
+    /// The part of a node's share that it does not fill yet.
+    fn room(&self, node: usize, (least, most): (usize, usize)) -> (usize, usize) {
+        (least.saturating_sub(self.ring.load[node]), most.saturating_sub(self.ring.load[node]))
+    }
+
     fn assign(&mut self, shard: usize, node: usize) {
         self.chosen[shard].push(node);
         self.ring.load[node] += 1;
@@ -408,20 +450,21 @@ impl ZoneRing<'_> {
     /// Gives each node shards of its cell, once the zone's slots are allocated.
     fn place_on_cells(&mut self, shards_by_cell: &BTreeMap<u16, Vec<usize>>) {
         let nodes = 0..self.nodes.len();
-        let mut remainder =
-            self.ring.slots - nodes.clone().map(|node| self.ring.share(node).0).sum::<usize>();
+        let rounded_down = nodes.clone().map(|node| self.room(node, self.ring.share(node)).0).sum();
+        let mut remainder = self.counts.iter().sum::<usize>().saturating_sub(rounded_down);
         for node in nodes {
             let of_cell = self.nodes[node].cell.and_then(|cell| shards_by_cell.get(&cell));
             let open = |shard: usize| self.counts[shard] - self.chosen[shard].len();
-            let taken = take_share(of_cell, open, self.ring.share(node), &mut remainder);
+            let taken = take_share(of_cell, open, self.room(node, self.ring.share(node)), &mut remainder);
             taken.into_iter().for_each(|shard| self.assign(shard, node));
         }
     }
 
-    /// Lets the ring fill the zone's remaining slots, and adds the zone's nodes to the slots of all shards.
-    fn fill_slots(mut self, slots: &mut [Vec<NodeId>]) {
-        for ((shard, mut chosen), slots) in (0_u16..).zip(self.chosen).zip(slots) {
-            self.ring.pick(shard, self.counts[usize::from(shard)], &mut chosen);
+    /// Lets the ring fill the zone's remaining slots, and adds the zone's nodes to the slots of the generation's
+    /// shards, which begin at `first`.
+    fn fill_slots(&mut self, first: u16, slots: &mut [Vec<NodeId>]) {
+        for ((shard, mut chosen), slots) in (first..).zip(std::mem::take(&mut self.chosen)).zip(slots) {
+            self.ring.pick(shard, self.counts[usize::from(shard - first)], &mut chosen);
             slots.extend(chosen.into_iter().map(|index| self.nodes[index].id.clone()));
         }
     }

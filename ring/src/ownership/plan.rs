@@ -35,7 +35,7 @@ impl Placement {
     ///
     /// If fewer nodes can hold shards than there are replicas.
     pub fn desired(&self) -> Result<Self, PlacementError> {
-        Self::form(self.cluster, &self.members, self.shard_count(), self.replication_factor)
+        Self::form_generations(self.cluster, &self.members, &self.shard_counts(), self.replication_factor)
     }
 
     /// The moves that lead to the desired placement, by shard. Moves in progress count as done. Empty if the

@@ -8,6 +8,8 @@
 //! Pure, and all nodes must agree on it: the same tenant, number and fingerprint give the same shard in every
 //! version of Saturn. For tenants that use all shards, this changes nothing.
 
+use std::ops::RangeInclusive;
+
 use saturn_model::{Fingerprint, ShardId, TenantId};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -35,6 +37,46 @@ pub struct ShuffleShard {
     selected: Option<Vec<ShardId>>,
 }
 
+/// The shards to which a tenant's samples go, by sample time.
+#[derive(Clone, Debug)]
+pub struct WriteShards(Vec<(RangeInclusive<i64>, ShuffleShard)>);
+
+impl From<ShuffleShard> for WriteShards {
+    fn from(shards: ShuffleShard) -> Self {
+        Self(vec![(i64::MIN..=i64::MAX, shards)])
+    }
+}
+
+impl WriteShards {
+    /// Adds a generation that starts at `from_ms`, which is not before the last one.
+    pub fn push(&mut self, from_ms: i64, shards: ShuffleShard) {
+        if let Some((times, _)) = self.0.last_mut() {
+            *times = *times.start()..=from_ms.saturating_sub(1);
+        }
+        self.0.push((from_ms..=i64::MAX, shards));
+    }
+
+    /// The generation of a sample time: its time range and its shards.
+    pub fn generation_at(&self, time_ms: i64) -> &(RangeInclusive<i64>, ShuffleShard) {
+        self.0.iter().rfind(|(times, _)| *times.start() <= time_ms).unwrap_or(&self.0[0])
+    }
+
+    /// The shards for samples with this timestamp.
+    pub fn at(&self, time_ms: i64) -> &ShuffleShard {
+        &self.generation_at(time_ms).1
+    }
+
+    /// The number of shards with which the cluster was formed.
+    pub fn initial_cluster_shards(&self) -> u16 {
+        self.0[0].1.shards
+    }
+
+    /// Whether any generation writes to `shard`.
+    pub fn contains(&self, shard: ShardId) -> bool {
+        self.0.iter().any(|(_, shards)| shards.contains(shard))
+    }
+}
+
 impl ShuffleShardSize {
     /// Whether queries read at least the shards that writes use.
     pub fn is_valid(self) -> bool {
@@ -56,6 +98,17 @@ impl ShuffleShard {
             shards,
             selected: Some(order.into_iter().take(usize::from(size)).map(|(_, shard)| shard).collect()),
         }
+    }
+
+    /// Adds the shards of an earlier generation.
+    #[must_use]
+    pub fn with_earlier(mut self, earlier: &Self) -> Self {
+        if let Some(selected) = &mut self.selected {
+            selected.extend(earlier.ids());
+            selected.sort_unstable();
+            selected.dedup();
+        }
+        self
     }
 
     /// The shard of a series. If a subset grows by one shard, a fair share of the series moves to it, and the

@@ -48,6 +48,7 @@ impl PlacementUpdate {
         let Some(since) = since else { return Some(placement) };
         let base = base.filter(|base| base.cluster == placement.cluster)?;
         if base.version >= placement.version {
+            placement.shards.extend(base.shards.iter().skip(placement.shards.len()).cloned());
             return Some(Placement { shards: placement.shards, ..base.clone() });
         }
         if base.version < since {

@@ -13,11 +13,11 @@ use crate::ownership::cells;
 use crate::records::api_keys;
 use crate::{
     ApiKeys, CellError, Generation, KeyChange, KeyError, MemberStatus, NodeId, Placement, PlacementMember,
-    SettingsLog, TenantChanges, TenantConfigs,
+    SettingsLog, ShardCountError, ShardGeneration, TenantChanges, TenantConfigs,
 };
 
-/// The first metadata version with cells, with tenants and keys stored as rows, and with partitioned agent
-/// inventories.
+/// The first metadata version with cells, shard generations, tenants and keys stored as rows, and partitioned
+/// agent inventories.
 pub const LARGE_CLUSTER_VERSION: u32 = 10;
 /// Number of changes of the member list that are kept.
 const HISTORY_MAX: usize = 256;
@@ -139,6 +139,15 @@ pub enum MemberChange {
     ControlTenant(TenantControl),
     /// Groups the nodes into cells: each listed group, and then as many as the other nodes can form.
     FormCells(Vec<Vec<NodeId>>),
+    /// Adds shards, which queries read from now on.
+    AddShards(ShardGeneration),
+    /// Lets writes use the added shards.
+    StartShards {
+        /// The number of shards of the pending generation.
+        shards: u16,
+        /// The first sample time that uses them (Unix milliseconds).
+        from_ms: i64,
+    },
 }
 
 /// The supported replication factors. An even number tolerates no more failures than the odd number below it.
@@ -185,6 +194,9 @@ pub enum MemberError {
     /// The cells are invalid.
     #[error(transparent)]
     Cell(#[from] CellError),
+    /// The number of shards cannot change.
+    #[error(transparent)]
+    ShardCount(#[from] ShardCountError),
 }
 
 impl ClusterMeta {
@@ -288,6 +300,14 @@ impl ClusterMeta {
                 Ok(api_keys::change(Arc::make_mut(&mut self.keys), keys_max, &id, change)?)
             }
             MemberChange::FormCells(listed) => Ok(self.form_cells(&listed)?),
+            MemberChange::AddShards(generation) => {
+                let mut generations = self.tenants.generations.clone();
+                let description = generations.add(generation, self.version + 1, |(id, directory)| {
+                    self.member(id).is_some_and(|member| member.generation == *directory)
+                })?;
+                Arc::make_mut(&mut self.tenants).generations = generations;
+                Ok(description)
+            }
             MemberChange::SetReplicationFactor(to) => self.set_replication_factor(to),
             tenant_change => Ok(self.change_tenants(at_ms, tenant_change)),
         }
@@ -311,6 +331,7 @@ impl ClusterMeta {
                 tenants.control(control, at_ms, version)
             }
             MemberChange::ApplyShardSizes(widened) => tenants.apply_shard_sizes(widened, at_ms),
+            MemberChange::StartShards { shards, from_ms } => tenants.generations.start(shards, from_ms),
             MemberChange::NarrowReads => tenants.narrow_reads(at_ms),
             _ => None,
         }

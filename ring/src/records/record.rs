@@ -49,6 +49,13 @@ pub struct ShardRecord {
     /// The epoch of the last deletion that was dropped from the list; 0 if there was none.
     #[serde(default)]
     pub settled: Epoch,
+    /// The oldest version of the member list with which a node may read the shard, since metadata version 10.
+    #[serde(default, skip_serializing_if = "is_zero", with = "super::json_only")]
+    pub members_version_min: u64,
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 /// Samples that the replicas of a shard agreed to delete.
@@ -158,7 +165,14 @@ pub enum MoveError {
 impl ShardRecord {
     /// A record without a move.
     pub fn stable(epoch: Epoch, slots: Vec<NodeId>) -> Self {
-        Self { epoch, slots, moving: None, deletions: Vec::new(), settled: Epoch::default() }
+        Self {
+            epoch,
+            slots,
+            moving: None,
+            deletions: Vec::new(),
+            settled: Epoch::default(),
+            members_version_min: 0,
+        }
     }
 
     /// Returns the number of slots that must agree before a write or a read is complete.
@@ -250,6 +264,7 @@ impl ShardRecord {
             RecordStep::Abort => self.abort(),
             RecordStep::Settle { known } => self.settle(known),
             RecordStep::Resize { slots } => self.resize(slots),
+            RecordStep::RequireMembers { version } => Ok(self.require_members(*version)),
         }
     }
 
@@ -337,6 +352,16 @@ impl ShardRecord {
         });
         let slots: Vec<NodeId> = holders.iter().cycle().take(wanted).cloned().collect();
         has_same_quorums(&self.slots, &slots).then_some(slots)
+    }
+
+    /// Excludes readers whose member list is older than `version`, because they do not know all shards.
+    #[must_use]
+    pub fn require_members(&self, version: u64) -> Self {
+        Self {
+            epoch: self.epoch.next(),
+            members_version_min: version.max(self.members_version_min),
+            ..self.clone()
+        }
     }
 
     /// The epoch of the last deletion; 0 if there was none.

@@ -40,4 +40,9 @@ pub enum RecordStep {
         /// The nodes of the slots from now on.
         slots: Vec<NodeId>,
     },
+    /// Rejects reads from nodes with an older member list.
+    RequireMembers {
+        /// The oldest accepted version.
+        version: u64,
+    },
 }

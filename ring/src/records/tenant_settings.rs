@@ -2,7 +2,7 @@
 
 use saturn_model::Limits;
 
-pub(super) const DAY_MS: u64 = 24 * 3_600_000;
+pub(crate) const DAY_MS: u64 = 24 * 3_600_000;
 /// The value of a [`SettingUnit::Retention`] setting that means forever.
 pub const FOREVER: u64 = u64::MAX;
 

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::tenant_settings::{
     DAY_MS, FOREVER, RETENTION, RETENTION_5M, RETENTION_SETTINGS, SHARDS, TenantSetting, split_selector,
 };
-use crate::ShuffleShardSize;
+use crate::{ShardGenerations, ShuffleShardSize};
 
 /// Samples are certainly deleted this long after they expire, because retention drops whole days.
 const DELETION_MARGIN_MS: u64 = 2 * DAY_MS;
@@ -40,6 +40,9 @@ pub struct TenantConfigs {
     /// shards.
     #[serde(rename = "required")]
     pub required_version: u64,
+    /// The growth of the number of shards, since metadata version 10.
+    #[serde(default, skip_serializing_if = "ShardGenerations::is_empty", with = "super::json_only")]
+    pub generations: ShardGenerations,
 }
 
 /// The overrides of one tenant, or the defaults.

@@ -12,11 +12,13 @@ use saturn_proto::meta::{
 };
 use saturn_ring::{
     BlockedQuery, ClusterChange, ClusterCommand, ClusterMeta, Epoch, Generation, MemberChange, MemberStatus,
-    NodeId, PlacementMember, RecordChange, RecordStep, SealedWindow, SettingsLog, ShardCommand, ShardMeta,
-    ShardRecord, ShuffleShardSize, TenantConfigs, TenantControl, TenantRecord, TenantShardSize, Zone,
+    NodeId, PlacementMember, RecordChange, RecordStep, SealedWindow, SettingsLog, ShardCommand,
+    ShardGenerations, ShardMeta, ShardRecord, ShuffleShardSize, TenantConfigs, TenantControl, TenantRecord,
+    TenantShardSize, Zone,
 };
 use uuid::Uuid;
 
+use super::generation_codec as generations;
 use super::key_codec::{self as keys, digest};
 use crate::metadata::raft::format::{Result, invalid};
 use crate::metadata::raft::types::{MetaCommand, StoreCommand, StoreEntry};
@@ -157,6 +159,11 @@ fn cluster_message(command: &ClusterCommand) -> ClusterMessage {
         MemberChange::NarrowReads => Change::NarrowReads(true),
         MemberChange::ChangeKey(id, change) => Change::ChangeKey(keys::change_message(id, change)),
         MemberChange::SetReplicationFactor(factor) => Change::Replicate(u32::from(*factor)),
+        MemberChange::AddShards(generation) => Change::AddShards(generations::message(generation)),
+        MemberChange::StartShards { shards, from_ms } => Change::StartShards(cluster_command::StartShards {
+            shards: u32::from(*shards),
+            from_ms: *from_ms,
+        }),
         MemberChange::FormCells(cells) => {
             let cell = |ids: &Vec<NodeId>| shard_command::Nodes {
                 ids: ids.iter().map(ToString::to_string).collect(),
@@ -246,6 +253,11 @@ fn cluster_command(message: ClusterMessage) -> Result<ClusterCommand> {
         Some(Change::Replicate(factor)) => {
             MemberChange::SetReplicationFactor(narrow_number(factor, "replication factor")?)
         }
+        Some(Change::AddShards(message)) => MemberChange::AddShards(generations::generation(message)?),
+        Some(Change::StartShards(start)) => MemberChange::StartShards {
+            shards: narrow_number(start.shards, "shards")?,
+            from_ms: start.from_ms,
+        },
         Some(Change::FormCells(form)) => {
             let cells = form.cells.iter().map(|cell| cell.ids.iter().map(|id| node(id)).collect());
             MemberChange::FormCells(cells.collect::<Result<_>>()?)
@@ -312,6 +324,7 @@ fn step_message(step: &RecordStep) -> shard_command::step::Step {
             Step::Activate(Activate { fenced: node_names(fenced), sources: node_names(sources) })
         }
         RecordStep::Finish { fenced } => Step::Finish(Nodes { ids: node_names(fenced) }),
+        RecordStep::RequireMembers { version } => Step::RequireMembers(*version),
         RecordStep::Abort => Step::Abort(true),
         RecordStep::Settle { known } => Step::Settle(Nodes { ids: node_names(known) }),
         RecordStep::Resize { slots } => {
@@ -330,6 +343,7 @@ fn step(message: Option<shard_command::step::Step>) -> Result<RecordStep> {
             RecordStep::Activate { fenced: nodes(&activate.fenced)?, sources: nodes(&activate.sources)? }
         }
         Some(Step::Finish(fenced)) => RecordStep::Finish { fenced: nodes(&fenced.ids)? },
+        Some(Step::RequireMembers(version)) => RecordStep::RequireMembers { version },
         Some(Step::Abort(_)) => RecordStep::Abort,
         Some(Step::Settle(known)) => RecordStep::Settle { known: nodes(&known.ids)? },
         Some(Step::Resize(slots)) => {
@@ -390,6 +404,7 @@ fn tenants_message(tenants: &TenantConfigs) -> meta::Tenants {
             .collect(),
         widened: tenants.widened_version,
         required: tenants.required_version,
+        generations: tenants.generations.0.iter().map(generations::message).collect(),
     }
 }
 
@@ -403,6 +418,9 @@ fn tenants(message: meta::Tenants) -> Result<TenantConfigs> {
         records: message.records.into_iter().map(own).collect::<Result<_>>()?,
         widened_version: message.widened,
         required_version: message.required,
+        generations: ShardGenerations(
+            message.generations.into_iter().map(generations::generation).collect::<Result<_>>()?,
+        ),
     })
 }
 

@@ -57,7 +57,7 @@ fn placement() -> Placement {
 fn replica(name: &str, dir: &Path) -> Replica {
     let engine = Engine::open(EngineOptions::new(dir.join(name)), &mut Registry::default()).expect("opened");
     let placement = Arc::new(PlacementHandle::new(placement(), |_| Ok(None)));
-    Replica::new(node_id(name), engine, placement, AppendLocks::new(64), Arc::default())
+    Replica::new(node_id(name), engine, placement, AppendLocks::new(), Arc::default())
 }
 
 fn positions(replica: &Replica) -> Arc<DurablePositions> {

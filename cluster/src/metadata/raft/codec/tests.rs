@@ -93,6 +93,18 @@ fn tenants() -> TenantConfigs {
         records: [(demo, own)].into_iter().collect(),
         widened_version: 7,
         required_version: 6,
+        generations: Default::default(),
+    }
+}
+
+fn shard_generation() -> saturn_ring::ShardGeneration {
+    saturn_ring::ShardGeneration {
+        shards: 4,
+        from_ms: Some(-1),
+        restored_from_ms: Some(0),
+        version: 5,
+        nodes: vec![(node("a"), Generation(Uuid::max())), (node("b"), Generation(Uuid::nil()))],
+        slots: vec![vec![1], vec![0]],
     }
 }
 
@@ -169,6 +181,8 @@ fn later_commands(version: u32) -> Vec<MetaCommand> {
         (8, MemberChange::ControlTenant(TenantControl::BeginDeletion(tenant.clone()))),
         (8, MemberChange::ControlTenant(TenantControl::FinishDeletion(tenant))),
         (10, MemberChange::FormCells(vec![vec![node("a"), node("b")], vec![node("c")]])),
+        (10, MemberChange::AddShards(shard_generation())),
+        (10, MemberChange::StartShards { shards: 4, from_ms: -1 }),
         (
             10,
             MemberChange::Bootstrap {
@@ -178,7 +192,15 @@ fn later_commands(version: u32) -> Vec<MetaCommand> {
         ),
     ];
     let known = changes.into_iter().filter(|(since, _)| *since <= version);
-    known.map(|(_, change)| MetaCommand::Cluster(ClusterCommand { at_ms: 9, change })).collect()
+    let about_shards = [
+        ShardCommand::Step { at_ms: 9, epoch: Epoch(4), step: RecordStep::RequireMembers { version: 5 } },
+        ShardCommand::Bootstrap(record().require_members(5)),
+    ];
+    let about_shards = about_shards.into_iter().filter(|_| version >= 10).map(MetaCommand::Shard);
+    known
+        .map(|(_, change)| MetaCommand::Cluster(ClusterCommand { at_ms: 9, change }))
+        .chain(about_shards)
+        .collect()
 }
 
 fn store_entries() -> Vec<StoreEntry> {
@@ -242,6 +264,9 @@ fn states(version: u32) -> [StoredState; 3] {
             2..8 => Arc::new(tenants()),
             _ => Arc::new(TenantConfigs {
                 default: TenantRecord { blocked_queries: vec![blocked_query()], ..tenants().default },
+                generations: saturn_ring::ShardGenerations(Vec::from_iter(
+                    (version >= 10).then(shard_generation),
+                )),
                 ..tenants()
             }),
         },
