@@ -101,6 +101,13 @@ its data. Complete cells stay as they are, and nodes that join later form cells 
         #[command(flatten)]
         how: ChangeOptions,
     },
+    /// Increase the number of shards. New samples use them from a coming midnight on, and no data moves.
+    Shards {
+        /// New number of shards: a multiple of the current one, up to 4096.
+        count: u16,
+        #[command(flatten)]
+        how: ChangeOptions,
+    },
     /// Remove a drained node from the cluster.
     Forget {
         /// ID of the node.
@@ -173,6 +180,11 @@ pub(crate) enum PlannedChange {
         #[command(flatten)]
         cells: CellArgs,
     },
+    /// Show from when `ring shards` would take effect.
+    Shards {
+        /// New number of shards.
+        count: u16,
+    },
     /// Show what `ring forget` would do.
     Forget {
         /// ID of the node.
@@ -188,6 +200,7 @@ impl From<PlannedChange> for MembershipChange {
             PlannedChange::Replace { old, new } => Self::Replace { old, new },
             PlannedChange::Replication { factor } => Self::Replication(factor),
             PlannedChange::Cells { cells } => Self::Cells(cells.listed),
+            PlannedChange::Shards { count } => Self::Shards(count),
             PlannedChange::Forget { node } => Self::Forget(node),
         }
     }
@@ -209,6 +222,7 @@ pub(crate) async fn run(api: &ApiClient, command: RingCommand, output: Output) -
         RingCommand::Forget { node, how: options } => (MembershipChange::Forget(node), options),
         RingCommand::Replication { factor, how: options } => (MembershipChange::Replication(factor), options),
         RingCommand::Cells { cells, how: options } => (MembershipChange::Cells(cells.listed), options),
+        RingCommand::Shards { count, how: options } => (MembershipChange::Shards(count), options),
         RingCommand::Replace { old, new, how: options } => (MembershipChange::Replace { old, new }, options),
         RingCommand::Rebalance { pause: true, how: options, .. } => (MembershipChange::Pause, options),
         RingCommand::Rebalance { pause: false, how: options, .. } => (MembershipChange::Resume, options),

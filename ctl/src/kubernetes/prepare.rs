@@ -105,10 +105,10 @@ async fn prepare_cluster(
         }
     };
     ensure!(
-        ring.cluster.is_none() || ring.shards == release.shards,
-        "shards is {}, but the cluster has {}, and that cannot change",
+        ring.cluster.is_none() || ring.initial_shards() == release.shards,
+        "shards is {}, but the cluster was formed with {}: keep that value, and add shards with `saturnctl ring shards`",
         release.shards,
-        ring.shards
+        ring.initial_shards()
     );
     scaling::wait_for_recovery(&api, &ring).await;
     scaling::drain_surplus(&api, release, &ring)

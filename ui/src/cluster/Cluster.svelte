@@ -41,6 +41,9 @@
     return poll(refresh, POLL_INTERVAL_MS);
   });
 
+  const upcoming = $derived(
+    ring?.shardGenerations.filter(({ from }) => !from || Date.parse(from) > Date.now()) ?? [],
+  );
   const versions = $derived([...new Set(ring?.members.map(({ version }) => version).filter(Boolean))]);
 </script>
 
@@ -65,6 +68,14 @@
         The nodes run different versions: {versions.join(', ')}. Finish the upgrade.
       </Notice>{/if}
     {#if ring.isPaused}<Notice kind="warn">Rebalancing is paused. No new shard moves will start.</Notice>{/if}
+    {#each upcoming as { shardsBefore, shards: count, from } (count)}
+      <Notice>
+        The cluster is growing from {shardsBefore} to {count} shards.
+        {from
+          ? `Samples from ${from} on will use them.`
+          : 'It waits for a quorum of each shard to confirm them.'}
+      </Notice>
+    {/each}
     <ArchiveNotices />
     <div class="top">
       <section class="card" aria-label="Ring"><Ring {ring} /></section>

@@ -18,6 +18,8 @@ export interface Member {
 export interface RingStatus {
   replicationFactor: number;
   shards: number;
+  /** `from` is null until all nodes query the added shards. */
+  shardGenerations: { shardsBefore: number; shards: number; from: string | null }[];
   underReplicatedShards: number;
   shardsWithoutQuorum: number;
   movesUnderWay: number;

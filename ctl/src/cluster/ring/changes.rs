@@ -28,6 +28,7 @@ pub(super) enum MembershipChange {
     Replication(u8),
     /// Each item lists the nodes of a cell.
     Cells(Vec<String>),
+    Shards(u16),
     Pause,
     Resume,
 }
@@ -55,6 +56,7 @@ impl MembershipChange {
             Self::Forget(_) => "forget",
             Self::Replication(_) => "replication",
             Self::Cells(_) => "cells",
+            Self::Shards(_) => "shards",
             Self::Pause => "pause",
             Self::Resume => "resume",
         }
@@ -70,6 +72,7 @@ impl MembershipChange {
             Self::Replace { old, new } => vec![("old", old.clone()), ("new", new.clone())],
             Self::Replication(factor) => vec![("factor", factor.to_string())],
             Self::Cells(cells) => cells.iter().map(|cell| ("cell", cell.clone())).collect(),
+            Self::Shards(count) => vec![("count", count.to_string())],
             Self::Pause | Self::Resume => Vec::new(),
         }
     }
@@ -85,6 +88,7 @@ impl MembershipChange {
             Self::Forget(node) => format!("Remove {node} from the cluster?"),
             Self::Replication(factor) => format!("Store {} of each sample?", pluralize(factor, "replica")),
             Self::Cells(_) => "Form these cells?".to_owned(),
+            Self::Shards(count) => format!("Grow to {count} shards? This cannot be undone."),
             Self::Pause => "Pause rebalancing?".to_owned(),
             Self::Resume => "Resume rebalancing?".to_owned(),
         }
@@ -104,6 +108,7 @@ impl MembershipChange {
                 format!("The cluster now stores {} of each sample.", pluralize(factor, "replica"))
             }
             Self::Cells(_) => "The nodes are grouped into cells.".to_owned(),
+            Self::Shards(count) => format!("The cluster is growing to {count} shards."),
             Self::Pause => "Rebalancing is paused.".to_owned(),
             Self::Resume => "Rebalancing has resumed.".to_owned(),
         }
@@ -116,7 +121,7 @@ pub(super) async fn show_plan(
     output: Output,
 ) -> anyhow::Result<Exit> {
     output.print(&plan(api, change.as_ref()).await?, |plan| {
-        describe_cells(change.as_ref(), plan) + &describe(plan)
+        describe_change(change.as_ref(), plan) + &describe(plan)
     })?;
     Ok(Exit::Success)
 }
@@ -139,7 +144,7 @@ pub(super) async fn apply(
 ) -> anyhow::Result<Exit> {
     let planned = plan(api, Some(change)).await?;
     if change.starts_moves() {
-        print_stderr(&(describe_cells(Some(change), &planned) + &describe(&planned)));
+        print_stderr(&(describe_change(Some(change), &planned) + &describe(&planned)));
     }
     if !planned.losses.is_empty() && !options.force {
         print_error("nothing was changed because of the losses listed above; pass --force to accept them");
@@ -156,7 +161,11 @@ pub(super) async fn apply(
         api.admin_post(&format!("/api/v1/admin/ring/{}", change.action()), &form).await?;
     if options.waiting.wait {
         print_stderr(&format!("{}\n", change.accepted_message()));
-        let goal = if change.starts_moves() { WaitGoal::Placed } else { WaitGoal::NoMoves };
+        let goal = match change {
+            MembershipChange::Shards(count) => WaitGoal::Shards(*count),
+            MembershipChange::Pause => WaitGoal::NoMoves,
+            _ => WaitGoal::Placed,
+        };
         return wait_until(goal, api, &options.waiting, output).await;
     }
     match output {
@@ -175,13 +184,19 @@ fn outcome(change: &MembershipChange, accepted: &PlanReport) -> String {
     text + "\n"
 }
 
-/// The table of cells, for a change that forms them.
-fn describe_cells(change: Option<&MembershipChange>, plan: &PlanReport) -> String {
-    if !matches!(change, Some(MembershipChange::Cells(_))) {
-        return String::new();
+/// The effects of a change other than moves.
+fn describe_change(change: Option<&MembershipChange>, plan: &PlanReport) -> String {
+    match (change, &plan.shards_from) {
+        (Some(MembershipChange::Cells(_)), _) => {
+            let rows: Vec<Vec<String>> = plan.cells.iter().map(|nodes| vec![nodes.join(", ")]).collect();
+            format_table(&["NODES OF EACH CELL"], &rows) + "\n"
+        }
+        (Some(MembershipChange::Shards(count)), Some(from)) => format!(
+            "Samples from {from} on will use {count} shards. Earlier samples stay where they are.\n\
+             After that time, series that change their shard are in memory twice until they become idle.\n"
+        ),
+        _ => String::new(),
     }
-    let rows: Vec<Vec<String>> = plan.cells.iter().map(|nodes| vec![nodes.join(", ")]).collect();
-    format_table(&["NODES OF EACH CELL"], &rows) + "\n"
 }
 
 fn describe(plan: &PlanReport) -> String {
@@ -225,6 +240,7 @@ mod tests {
         PlanReport {
             moves: vec![planned(1, "n4"), planned(2, "n5"), planned(3, "n4")],
             cells: Vec::new(),
+            shards_from: None,
             bytes: 5 << 20,
             seconds: Some(2.0),
             risks: vec!["something".into()],

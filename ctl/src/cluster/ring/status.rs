@@ -96,6 +96,13 @@ pub(super) fn describe(report: &RingReport) -> String {
         (Some(planned), under_way) => format!("Shard moves: {under_way} in progress, {planned} pending.\n"),
         (None, _) => "Shards cannot move: there are fewer eligible nodes than replicas.\n".to_owned(),
     };
+    for generation in &report.shard_generations {
+        let (before, shards) = (generation.shards_before, generation.shards);
+        text += &match &generation.from {
+            Some(from) => format!("Samples from {from} on use {shards} shards instead of {before}.\n"),
+            None => format!("The cluster is growing from {before} to {shards} shards.\n"),
+        };
+    }
     text.extend(cell_advice(report).map(|advice| format!("The cluster {advice}\n")));
     if report.is_paused {
         text += "Rebalancing is paused. To resume it, run: saturnctl ring rebalance --resume\n";
@@ -172,6 +179,7 @@ mod tests {
             metadata_voters: vec!["n1".into(), "n2".into()],
             cells: 1,
             possible_cells: 1,
+            shard_generations: Vec::new(),
             members: vec![member("n1", "alive"), member("n2", "down")],
         }
     }

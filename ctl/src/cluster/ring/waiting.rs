@@ -52,6 +52,8 @@ pub(super) enum WaitGoal<'a> {
     Joined(&'a str),
     /// No shard is moving, regardless of where it belongs.
     NoMoves,
+    /// The cluster has at least this many shards, and all can receive samples.
+    Shards(u16),
 }
 
 impl WaitGoal<'_> {
@@ -59,6 +61,7 @@ impl WaitGoal<'_> {
     fn moves_left(self, report: &RingReport) -> Option<usize> {
         match self {
             Self::NoMoves => Some(report.moves_under_way),
+            Self::Shards(count) => (report.shards >= count).then(|| report.pending_shards().into()),
             Self::Joined(node) if !is_member(report, node) => None,
             Self::Placed | Self::Joined(_) => {
                 Some(report.moves_planned? + report.moves_under_way + report.replicas_without_state)
@@ -69,6 +72,8 @@ impl WaitGoal<'_> {
     /// Describes the progress towards the goal.
     fn describe(self, report: &RingReport) -> String {
         match (self.moves_left(report), self) {
+            (Some(0), Self::Shards(_)) => "the new shards are ready".to_owned(),
+            (_, Self::Shards(_)) => "waiting for a quorum of each shard to confirm the new shards".to_owned(),
             (None, Self::Joined(node)) if !is_member(report, node) => format!("{node} is not a member yet"),
             (None, _) => "there are fewer eligible nodes than replicas".to_owned(),
             (Some(0), Self::NoMoves) => "no shard is moving".to_owned(),
@@ -84,7 +89,7 @@ impl WaitGoal<'_> {
 
     /// The reason why the goal can never be reached, if there is one.
     fn obstacle(self, report: &RingReport) -> Option<&'static str> {
-        let waits = !matches!(self, Self::NoMoves) && report.moves_planned != Some(0);
+        let waits = !matches!(self, Self::NoMoves | Self::Shards(_)) && report.moves_planned != Some(0);
         let is_stuck = report.is_paused && report.moves_under_way == 0 && waits;
         is_stuck.then_some(
             "rebalancing is paused, so the remaining moves cannot start: run `saturnctl ring rebalance \
@@ -183,6 +188,7 @@ mod tests {
             metadata_voters: Vec::new(),
             cells: 1,
             possible_cells: 1,
+            shard_generations: Vec::new(),
             members: Vec::new(),
         }
     }
