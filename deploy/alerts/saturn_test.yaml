@@ -134,6 +134,18 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnCellsMissing", alertstate="firing", severity="ticket", job="s"}', value: 1}
 
+  - name: SaturnNewShardsPending fires for shards that do not start
+    interval: 1m
+    input_series:
+      - {series: 'saturn_ring_pending_shards{job="s", instance="a"}', values: '64x40'}
+      - {series: 'saturn_ring_pending_shards{job="good", instance="a"}', values: '64 0x39'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 25m, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 35m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnNewShardsPending", alertstate="firing", severity="ticket", job="s"}', value: 1}
+
   - name: SaturnReplicasMissing fires for a node that is not scraped but not for a restart
     interval: 1m
     input_series:

@@ -5,7 +5,7 @@ drained: false
 # -- Number of nodes that store each sample: 1, 3 or 5. A higher value is applied. To lower it, also run
 # `saturnctl ring replication`.
 replicationFactor: 3
-# -- Number of shards. Cannot be changed after installation.
+# -- Initial number of shards. Keep the value, and add shards with `saturnctl ring shards`.
 shards: 64
 # -- What keeps the replicas of a shard apart. `auto`: zones if there are at least three, or else hosts; it needs
 # a ClusterRole to list nodes. `host`: hosts. `pod`: only pods.

@@ -105,6 +105,15 @@ groups:
           description: More pairs of failed nodes can stop writes than necessary. Run `saturnctl ring plan cells` to preview the change.
           runbook_url: docs/alerts.md#saturncellsmissing
 
+      - alert: SaturnNewShardsPending
+        expr: min by (cluster, namespace, job) (saturn_ring_pending_shards) > 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $value }} new shards in cluster {{ $labels.job }} cannot receive samples"
+          description: The shards were added 30 minutes ago, but some shard has not confirmed them. Run `saturnctl ring status` to find shards without a quorum.
+          runbook_url: docs/alerts.md#saturnnewshardspending
+
       - alert: SaturnMembersUnreachable
         expr: saturn_node_unreachable_members > 0
         for: 15m
