@@ -1,4 +1,4 @@
-//! A test cluster with one shard on three replicas. Engines and archive are real; the Raft group is a map,
+//! A test cluster with one or two shards on three replicas. Engines and archive are real; a Raft group is a map,
 //! and repair calls the engines directly.
 
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use saturn_archive::{
     ShardDeletions, ShardGroup, StoreWrite,
 };
 use saturn_model::{Selection, ShardId, TimestampMs, WINDOW_MS};
-use saturn_ring::{ArchiveDeletion, ArchiveIndex, ClusterId};
+use saturn_ring::{ArchiveDeletion, ArchivedObject, ClusterId};
 use saturn_storage::{
     AgreedDeletions, Engine, EngineOptions, ExportChunk, ExportScope, KeyValue, PerTenant, ReplicaAgreement,
     Retention, StorageClock,
@@ -26,6 +26,8 @@ use tokio::runtime::Runtime;
 use crate::reference::DAY;
 
 pub(crate) const SHARD: ShardId = ShardId(0);
+/// The shard of the second generation.
+pub(crate) const ADDED_SHARD: ShardId = ShardId(1);
 pub(crate) const REPLICAS: usize = 3;
 /// Longer than any sequence, but shorter than a jump of the clock.
 const ARCHIVE_RETENTION: Duration = Duration::from_secs(200 * 86_400);
@@ -33,21 +35,28 @@ const ARCHIVE_RETENTION: Duration = Duration::from_secs(200 * 86_400);
 /// The engines that are up.
 type Engines = Arc<Mutex<[Option<Engine>; REPLICAS]>>;
 
+/// A defect that the tests must detect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Bug {
+    DeletionMissesAddedShard,
+    RestoreMissesAddedShard,
+}
+
 /// Copies missing samples from one replica to another, as repair does.
-pub(crate) fn repair(to: &Engine, from: &Engine) -> Result<()> {
-    let (mut windows, snapshot) = (Vec::new(), from.snapshot(SHARD));
+pub(crate) fn repair(shard: ShardId, to: &Engine, from: &Engine) -> Result<()> {
+    let (mut windows, snapshot) = (Vec::new(), from.snapshot(shard));
     let is_downsampled = |day| {
         [to, from]
             .iter()
-            .flat_map(|engine| engine.days(SHARD))
+            .flat_map(|engine| engine.days(shard))
             .any(|own| own.start == day && own.is_downsampled)
     };
     for window in snapshot.windows() {
         let day = TimestampMs(window.0 / DAY * DAY);
         let is_same = if is_downsampled(day) {
-            to.day_digest(SHARD, day)?.matches(&from.day_digest(SHARD, day)?)
+            to.day_digest(shard, day)?.matches(&from.day_digest(shard, day)?)
         } else {
-            to.digest(SHARD, window)? == from.digest(SHARD, window)?
+            to.digest(shard, window)? == from.digest(shard, window)?
         };
         windows.extend((!is_same).then_some(window));
     }
@@ -57,7 +66,7 @@ pub(crate) fn repair(to: &Engine, from: &Engine) -> Result<()> {
             chunks.push(ExportChunk::from_bytes(&chunk?.to_bytes())?);
         }
     }
-    to.importer(SHARD, from.deleted_through(SHARD))?.ingest(&chunks)?;
+    to.importer(shard, from.deleted_through(shard))?.ingest(&chunks)?;
     Ok(())
 }
 
@@ -129,9 +138,11 @@ pub(crate) struct Cluster {
     dir: PathBuf,
     engines: Engines,
     pub(crate) views: Vec<Arc<ArchiveView>>,
-    state: Mutex<State>,
-    /// The leader, its term, and its state.
-    leader: (usize, u64, ArchiveLeaderState),
+    pub(crate) shards: Vec<ShardId>,
+    pub(crate) bug: Option<Bug>,
+    states: [Mutex<State>; 2],
+    /// The leader, its term, and its state of each shard.
+    leader: (usize, u64, [ArchiveLeaderState; 2]),
     id: ClusterId,
     pub(crate) now_ms: Arc<AtomicI64>,
     pub(crate) has_archive: bool,
@@ -145,8 +156,10 @@ impl Cluster {
             dir: dir.to_owned(),
             engines: Engines::default(),
             views: Vec::new(),
-            state: Mutex::default(),
-            leader: (0, 1, ArchiveLeaderState::default()),
+            shards: vec![SHARD],
+            bug: None,
+            states: Default::default(),
+            leader: (0, 1, Default::default()),
             id: ClusterId(uuid::Uuid::new_v4()),
             now_ms: Arc::new(AtomicI64::new(now_ms)),
             has_archive,
@@ -176,8 +189,17 @@ impl Cluster {
         (0..REPLICAS).filter_map(|replica| Some((replica, self.engine(replica)?))).collect()
     }
 
-    fn group(&self, own: usize) -> Group<'_> {
-        Group { state: &self.state, peers: Peers { own, engines: Arc::clone(&self.engines) } }
+    /// The shards, without the added one if `bug` is active.
+    fn shards_despite(&self, bug: Bug) -> impl Iterator<Item = ShardId> {
+        self.shards.iter().copied().filter(move |shard| self.bug != Some(bug) || *shard != ADDED_SHARD)
+    }
+
+    fn state(&self, shard: ShardId) -> &Mutex<State> {
+        &self.states[usize::from(shard.0)]
+    }
+
+    fn group(&self, own: usize, shard: ShardId) -> Group<'_> {
+        Group { state: self.state(shard), peers: Peers { own, engines: Arc::clone(&self.engines) } }
     }
 
     /// Stops a replica without a flush. If it was the leader, another one takes over.
@@ -185,7 +207,7 @@ impl Cluster {
         let engine = self.engines.lock()[replica].take();
         drop(engine);
         if self.leader.0 == replica {
-            self.leader = ((replica + 1) % REPLICAS, self.leader.1 + 1, ArchiveLeaderState::default());
+            self.leader = ((replica + 1) % REPLICAS, self.leader.1 + 1, Default::default());
         }
     }
 
@@ -193,12 +215,12 @@ impl Cluster {
         self.stop(replica);
         std::fs::remove_dir_all(self.dir.join(format!("node-{replica}")))?;
         self.start(replica)?;
-        let through = self.state.lock().deleted_through;
-        self.engine(replica).context("started")?.delete_agreed(vec![AgreedDeletions {
-            shard: SHARD,
-            through,
+        let agreed = self.shards.iter().map(|shard| AgreedDeletions {
+            shard: *shard,
+            through: self.state(*shard).lock().deleted_through,
             selections: Vec::new(),
-        }])?;
+        });
+        self.engine(replica).context("started")?.delete_agreed(agreed.collect())?;
         Ok(())
     }
 
@@ -225,8 +247,10 @@ impl Cluster {
     /// Refreshes every node's archive view from the group's entries.
     pub(crate) fn refresh(&self) -> Result<()> {
         for (replica, engine) in self.up() {
-            let group = self.group(replica);
-            self.views[replica].refresh(SHARD, &group.deletions()?, |prefix| group.entries(prefix))?;
+            for shard in &self.shards {
+                let group = self.group(replica, *shard);
+                self.views[replica].refresh(*shard, &group.deletions()?, |prefix| group.entries(prefix))?;
+            }
             self.views[replica].resume();
             engine.recheck_retention();
         }
@@ -241,12 +265,19 @@ impl Cluster {
     }
 
     pub(crate) fn evict(&self, before: i64) {
-        self.views.iter().for_each(|view| view.evict(SHARD, TimestampMs(before)));
+        for shard in &self.shards {
+            self.views.iter().for_each(|view| view.evict(*shard, TimestampMs(before)));
+        }
     }
 
     /// Deletes on all replicas, which must be up.
     pub(crate) fn delete(&self, selection: &Selection) -> Result<()> {
-        let (mut state, selections) = (self.state.lock(), vec![selection.clone()]);
+        self.shards_despite(Bug::DeletionMissesAddedShard)
+            .try_for_each(|shard| self.delete_in(shard, selection))
+    }
+
+    fn delete_in(&self, shard: ShardId, selection: &Selection) -> Result<()> {
+        let (mut state, selections) = (self.state(shard).lock(), vec![selection.clone()]);
         state.deleted_through += 1;
         let deletion =
             ArchiveDeletion { number: state.deleted_through, selections: selections.clone(), objects: None };
@@ -258,7 +289,7 @@ impl Cluster {
         }
         for (_, engine) in self.up() {
             engine.delete_agreed(vec![AgreedDeletions {
-                shard: SHARD,
+                shard,
                 through: deletion.number,
                 selections: selections.clone(),
             }])?;
@@ -272,14 +303,27 @@ impl Cluster {
 
     /// Runs an archiving round on the leader, whose wall clock is ahead by `jump_ms`.
     pub(crate) fn upload(&mut self, jump_ms: i64, accepts_loss: bool) -> Result<Vec<PendingObject>> {
+        let rounds =
+            self.shards.clone().into_iter().map(|shard| self.upload_shard(shard, jump_ms, accepts_loss));
+        Ok(Vec::from_iter(rounds).into_iter().collect::<Result<Vec<_>>>()?.into_iter().flatten().collect())
+    }
+
+    fn upload_shard(
+        &mut self,
+        shard: ShardId,
+        jump_ms: i64,
+        accepts_loss: bool,
+    ) -> Result<Vec<PendingObject>> {
         let (leader, retention_ms) = (self.leader.0, self.now_ms.load(Ordering::Relaxed));
-        let (engine, mut state) =
-            (self.engine(leader).context("the leader is down")?, std::mem::take(&mut self.leader.2));
+        let (engine, mut state) = (
+            self.engine(leader).context("the leader is down")?,
+            std::mem::take(&mut self.leader.2[usize::from(shard.0)]),
+        );
         state.request_listing();
         let round = ArchiveRound {
             view: &self.views[leader],
             engine: &engine,
-            shard: SHARD,
+            shard,
             writer: (self.id, self.leader.1),
             now_ms: retention_ms + jump_ms,
             retention_ms,
@@ -287,30 +331,33 @@ impl Cluster {
             settings: None,
             accepts_loss,
         };
-        let pending = self.runtime.block_on(round.run(&self.group(leader), &mut state));
-        self.leader.2 = state;
+        let pending = self.runtime.block_on(round.run(&self.group(leader, shard), &mut state));
+        self.leader.2[usize::from(shard.0)] = state;
         self.refresh()?;
         pending
     }
 
-    /// The latest catalogue in the bucket.
-    pub(crate) fn catalogue(&self) -> Result<ArchiveIndex> {
-        Ok(self.runtime.block_on(Catalogue::read(&self.views[0], SHARD, None))?.index)
+    /// The objects of the latest catalogues in the bucket, with their keys.
+    pub(crate) fn objects(&self) -> Result<Vec<(String, ArchivedObject)>> {
+        let mut objects = Vec::new();
+        for shard in &self.shards {
+            objects
+                .extend(self.runtime.block_on(Catalogue::read(&self.views[0], *shard, None))?.index.objects);
+        }
+        Ok(objects)
     }
 
     /// Imports the archive on every replica that is up.
     pub(crate) fn restore(&self, raw_from: i64) -> Result<()> {
         self.refresh()?;
         for (replica, engine) in self.up() {
-            let (view, index) = (&self.views[replica], self.views[replica].index(SHARD));
-            for span in restore::spans(&index) {
-                self.runtime.block_on(restore::restore_samples(
-                    view,
-                    &engine,
-                    (SHARD, &index),
-                    span,
-                    TimestampMs(raw_from),
-                ))?;
+            for shard in self.shards_despite(Bug::RestoreMissesAddedShard) {
+                let (view, index) = (&self.views[replica], self.views[replica].index(shard));
+                for span in restore::spans(&index) {
+                    let restoring =
+                        restore::restore_samples(view, &engine, (shard, &index), span, TimestampMs(raw_from));
+                    self.runtime.block_on(restoring)?;
+                }
             }
         }
         Ok(())
@@ -318,13 +365,15 @@ impl Cluster {
 
     /// Loses all nodes, and forms a new cluster that takes the archive over.
     pub(crate) fn recreate(&mut self) -> Result<()> {
-        (self.state, self.id) = (Mutex::default(), ClusterId(uuid::Uuid::new_v4()));
+        (self.states, self.id) = (Default::default(), ClusterId(uuid::Uuid::new_v4()));
         self.views = (0..REPLICAS).map(|replica| self.new_view(replica)).collect::<Result<_>>()?;
         (0..REPLICAS).try_for_each(|replica| self.wipe(replica))?;
         self.runtime.block_on(async {
-            let entries =
-                Catalogue::read(&self.views[0], SHARD, None).await?.store_writes(&self.views[0]).await?;
-            self.group(0).write_entries(entries).await
+            for shard in self.shards_despite(Bug::RestoreMissesAddedShard) {
+                let catalogue = Catalogue::read(&self.views[0], shard, None).await?;
+                self.group(0, shard).write_entries(catalogue.store_writes(&self.views[0]).await?).await?;
+            }
+            Ok(())
         })
     }
 }

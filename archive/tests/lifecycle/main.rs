@@ -14,6 +14,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 
+use cluster::Bug;
 use steps::Sequence;
 
 const SEQUENCES: u64 = 12;
@@ -32,7 +33,7 @@ fn run_every_other(parity: u64) -> Result<()> {
 fn run(seeds: impl IntoIterator<Item = u64>) -> Result<()> {
     let mut failed = Vec::new();
     for seed in seeds {
-        let mut sequence = Sequence::new(seed)?;
+        let mut sequence = Sequence::new(seed, None)?;
         let outcome = catch_unwind(AssertUnwindSafe(|| sequence.run(STEPS)));
         if let Err(error) = outcome.unwrap_or_else(|_| Err(anyhow!("panicked"))) {
             println!("seed {seed}: {error:#}\n  {}", sequence.history.join("\n  "));
@@ -57,4 +58,12 @@ fn old_samples_survive_their_life_cycle_odd_seeds() -> Result<()> {
 #[test]
 fn a_new_replica_reads_no_deleted_samples_from_the_archive() -> Result<()> {
     run([576, 1029])
+}
+
+#[test]
+fn defects_in_added_shards_are_detected() {
+    for bug in [Bug::DeletionMissesAddedShard, Bug::RestoreMissesAddedShard] {
+        let fails = |seed| Sequence::new(seed, Some(bug)).expect("started").run(STEPS).is_err();
+        assert!((0..100).step_by(5).any(fails), "{bug:?} is not detected");
+    }
 }

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_archive::ArchiveSpan;
-use saturn_model::{GapAggregate, QueryWindows, SeriesColumns, TimestampMs};
+use saturn_model::{GapAggregate, QueryWindows, SeriesColumns, ShardBatch, ShardId, TimestampMs};
 use saturn_storage::{Engine, Retention, RetentionPolicy};
 use tempfile::TempDir;
 
-use crate::cluster::{Cluster, REPLICAS, SHARD, repair};
+use crate::cluster::{ADDED_SHARD, Bug, Cluster, REPLICAS, SHARD, repair};
 use crate::reference::{
     DAY, HOUR, MINUTE, ReferenceModel, SERIES, Sample, batch, format_time, selection, tenant,
 };
@@ -33,6 +33,8 @@ enum TenantRetention {
 pub(crate) struct Sequence {
     cluster: Cluster,
     random: u64,
+    /// From this time on, half of the series are in the added shard.
+    added_from: Option<i64>,
     reference: ReferenceModel,
     /// The samples that a restore must and may bring back.
     archived: ReferenceModel,
@@ -52,11 +54,16 @@ pub(crate) struct Sequence {
 }
 
 impl Sequence {
-    pub(crate) fn new(seed: u64) -> Result<Self> {
+    pub(crate) fn new(seed: u64, bug: Option<Bug>) -> Result<Self> {
         // The engines sync often, and no step depends on a real disk.
         let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?;
+        let mut cluster = Cluster::new(dir.path(), (DAYS + 3) * DAY, seed % 4 != 3)?;
+        let added_from = [Some(DAY), None, Some(2 * DAY), None, None][usize::try_from(seed % 5)?];
+        cluster.shards.extend(added_from.map(|_| ADDED_SHARD));
+        cluster.bug = bug;
         Ok(Self {
-            cluster: Cluster::new(dir.path(), (DAYS + 3) * DAY, seed % 4 != 3)?,
+            cluster,
+            added_from,
             random: seed,
             reference: ReferenceModel::default(),
             archived: ReferenceModel::default(),
@@ -123,12 +130,22 @@ impl Sequence {
         self.apply_retention();
         (0..3).try_for_each(|_| self.settle())?;
         for (replica, engine) in self.cluster.up() {
-            let raw: Vec<_> =
-                engine.days(SHARD).into_iter().filter(|day| !day.raw_windows.is_empty()).collect();
+            let raw: Vec<_> = self
+                .cluster
+                .shards
+                .iter()
+                .flat_map(|shard| engine.days(*shard))
+                .filter(|day| !day.raw_windows.is_empty())
+                .collect();
             ensure!(raw.is_empty(), "replica {replica} never drops the raw samples of {raw:?}");
         }
-        let windows: Vec<_> =
-            self.cluster.catalogue()?.objects.into_keys().filter(|key| key.starts_with("window/")).collect();
+        let windows: Vec<_> = self
+            .cluster
+            .objects()?
+            .into_iter()
+            .map(|(key, _)| key)
+            .filter(|key| key.starts_with("window/"))
+            .collect();
         ensure!(windows.is_empty(), "{windows:?} never become objects of days");
         self.check()?;
         self.lose_cluster()?;
@@ -152,9 +169,21 @@ impl Sequence {
         self.write(series, times)
     }
 
-    /// Writes to the replicas that are up. Sometimes one of three misses the write.
     fn write(&mut self, series: usize, times: Vec<i64>) -> Result<()> {
-        let (mut up, batch) = (self.cluster.up(), Arc::new(batch(series, &times)));
+        let added_from = self.added_from.filter(|_| series >= SERIES / 2).unwrap_or(i64::MAX);
+        let (earlier, later) = times.split_at(times.partition_point(|time| *time < added_from));
+        let parts =
+            [(SHARD, earlier), (ADDED_SHARD, later)].into_iter().filter(|(_, times)| !times.is_empty());
+        for (shard, times) in parts {
+            self.write_to(shard, series, times)?;
+        }
+        self.writes.push((series, times));
+        Ok(())
+    }
+
+    /// Writes to the replicas that are up. Sometimes one of three misses the write.
+    fn write_to(&mut self, shard: ShardId, series: usize, times: &[i64]) -> Result<()> {
+        let (mut up, batch) = (self.cluster.up(), Arc::new(ShardBatch { shard, ..batch(series, times) }));
         if up.len() == REPLICAS && self.below(3) == 0 {
             up.remove(self.one_of(REPLICAS));
         }
@@ -177,7 +206,6 @@ impl Sequence {
             self.reference.must.extend(samples());
         }
         self.lagging.extend((0..REPLICAS).filter(|replica| !stored.contains(replica)));
-        self.writes.push((series, times));
         Ok(())
     }
 
@@ -300,7 +328,7 @@ impl Sequence {
         if !pending.is_empty() {
             ensure!(self.cluster.upload(0, true)?.is_empty(), "a loss cannot be accepted");
         }
-        for object in self.cluster.catalogue()?.objects.values() {
+        for (_, object) in self.cluster.objects()? {
             ensure!(
                 self.cluster.bucket().join(&object.name).exists(),
                 "the archive is called up to date, but lacks {}",
@@ -350,7 +378,7 @@ impl Sequence {
         if self.is_archive_unavailable {
             return Ok(());
         }
-        let objects: Vec<_> = self.cluster.catalogue()?.objects.into_iter().collect();
+        let objects = self.cluster.objects()?;
         let chosen = self.one_of(objects.len().max(1));
         let Some((key, object)) = objects.get(chosen) else { return Ok(()) };
         self.log(format!("lose {key}"));
@@ -425,11 +453,9 @@ impl Sequence {
 
     fn repair(&mut self, replica: usize) -> Result<()> {
         let own = self.cluster.engine(replica).context("the replica is down")?;
-        self.cluster
-            .up()
-            .iter()
-            .filter(|(other, _)| *other != replica)
-            .try_for_each(|(_, other)| repair(&own, other))?;
+        self.cluster.up().iter().filter(|(other, _)| *other != replica).try_for_each(|(_, other)| {
+            self.cluster.shards.iter().try_for_each(|shard| repair(*shard, &own, other))
+        })?;
         self.lagging.remove(&replica);
         Ok(())
     }
@@ -458,9 +484,16 @@ impl Sequence {
         ];
         for (series, look) in (0..SERIES).flat_map(|series| looks.map(|look| (series, look))) {
             let read = |engine: &Engine| {
-                Ok(engine.select(SHARD, &selection(series, &ALL, Some(look)), 10)?.pop().unwrap_or_default())
+                let mut parts = Vec::new();
+                for shard in &self.cluster.shards {
+                    parts.extend(engine.select(*shard, &selection(series, &ALL, Some(look)), 10)?);
+                }
+                Ok(parts)
             };
-            let copies = up.iter().map(|(_, engine)| read(engine)).collect::<Result<Vec<SeriesColumns>>>()?;
+            let parts =
+                up.iter().map(|(_, engine)| read(engine)).collect::<Result<Vec<Vec<SeriesColumns>>>>()?;
+            let copies =
+                parts.iter().map(|parts| join_shards(parts)).collect::<Result<Vec<SeriesColumns>>>()?;
             for (at, ((replica, _), copy)) in up.iter().zip(&copies).enumerate() {
                 let context = || format!("replica {replica}, step {}, {:?}", look.step_ms, look.aggregate);
                 if !self.lagging.contains(replica) {
@@ -484,7 +517,7 @@ impl Sequence {
             return Ok(());
         }
         let mut days: BTreeMap<i64, u64> = BTreeMap::new();
-        for (key, object) in self.cluster.catalogue()?.objects {
+        for (key, object) in self.cluster.objects()? {
             *days.entry(ArchiveSpan::of_key(&key).context("a key of samples")?.start.0 / DAY).or_default() +=
                 object.samples;
         }
@@ -499,4 +532,12 @@ impl Sequence {
         self.archive_floor = days;
         Ok(())
     }
+}
+
+/// Joins the parts of a series as the coordinator does.
+fn join_shards(parts: &[SeriesColumns]) -> Result<SeriesColumns> {
+    let mut joined = parts.first().cloned().unwrap_or_default();
+    parts.iter().skip(1).for_each(|part| joined.merge_copy(part));
+    ensure!(!joined.has_downsampled_conflict(), "the shards' parts of a series conflict");
+    Ok(joined)
 }

@@ -3,6 +3,7 @@
 mod backup;
 mod bucket;
 mod crash;
+mod more_shards;
 mod restores;
 mod tenant_deletion;
 

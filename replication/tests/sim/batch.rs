@@ -175,3 +175,13 @@ fn detects_group_that_stays_leaderless() {
 fn detects_deletion_that_does_not_drain_appends() {
     assert_detected(Bug::UndrainedDeletion, 200);
 }
+
+#[test]
+fn detects_shards_that_start_before_they_are_announced() {
+    assert_detected(Bug::UnannouncedShards, 100);
+}
+
+#[test]
+fn detects_reader_that_misses_new_shards() {
+    assert_detected(Bug::OutdatedReaderServed, 300);
+}

@@ -59,11 +59,12 @@ impl World {
         }
         let Some(node) = self.any_node() else { return };
         let time = self.clock_ms(node);
+        let shards = self.nodes[node].placement.load().shard_count_at(time);
         let mut samples: Vec<(ShardId, Sample)> = Vec::new();
         for _ in 0..self.random.client.range(1, 3) {
             // Half of the samples go to one shard, so that one always has writes under way.
             let is_hot = self.random.client.percent(50);
-            let last = if is_hot { 0 } else { u64::from(self.params.shards) - 1 };
+            let last = if is_hot { 0 } else { u64::from(shards) - 1 };
             let shard = self.random.client.range(0, last);
             let times = &mut self.clients.times[shard as usize];
             let shard = ShardId(shard as u16);
@@ -99,7 +100,9 @@ impl World {
     pub(crate) fn client_retry(&mut self, write: usize) {
         if let Some(node) = self.any_node() {
             let samples = self.clients.writes[write].samples.clone();
-            self.begin_write(node, write, samples);
+            if samples.iter().all(|(shard, _)| self.nodes[node].placement.load().record(*shard).is_some()) {
+                self.begin_write(node, write, samples);
+            }
         }
     }
 
@@ -117,6 +120,9 @@ impl World {
             let index = usize::from(shard.0);
             if !self.clients.deletions.requested[index].contains(*sample) {
                 self.clients.acked[index].insert(*sample);
+            }
+            if shard.0 >= self.params.shards {
+                self.cover(Mark::WriteAckedByNewShard);
             }
             let record = self.raft.record(*shard);
             if *epoch < record.epoch {

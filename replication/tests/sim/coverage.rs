@@ -22,7 +22,7 @@ marks! {
     ProposalWithoutAnswer, ProposalRefused, LeaderLost, LeaderReplaced, VotesAskedForInVain, TwoRebalancers,
     ReplicaRepaired,
     NodeCrashed, UnsyncedLost, TargetCrashed, SourceCrashed, NodeLost, NodeLostWhileMoving, NodeReplaced,
-    ReplicationChanged, ShardResized,
+    ReplicationChanged, ShardResized, ShardsAdded, ShardsStarted, ShardAnnouncedWhileMoving, WriteAckedByNewShard,
     NodeJoined, NodeDrained, NodeUndrained, NodeForgotten, MovesPaused,
     DeletionDone, DeletionUndone, DeletionSettled, DeletionWhileMoving, OldCopyDropped, AppendDeletedBeforeItsEnd,
     CopyDropped, DropRefused, Partitioned, CutOneWay, NodeSlow, Healed, ClockJumped, PacketDuplicated,

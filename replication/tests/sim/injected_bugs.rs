@@ -32,4 +32,8 @@ pub(crate) enum Bug {
     RepairWithoutEpochCheck,
     /// A voter that lost an election does not campaign again.
     SingleCampaign,
+    /// Writes use new shards before the records exclude readers that do not know them.
+    UnannouncedShards,
+    /// A replica serves a reader whose member list is older than the record requires.
+    OutdatedReaderServed,
 }

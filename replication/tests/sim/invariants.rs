@@ -74,6 +74,21 @@ impl World {
             self.cover(crate::coverage::Mark::DeletionSettled);
             return self.check_deletion(shard, before, after);
         }
+        if let RecordStep::RequireMembers { version } = step {
+            if before.moving.is_some() {
+                self.cover(crate::coverage::Mark::ShardAnnouncedWhileMoving);
+            }
+            if *after
+                != (ShardRecord {
+                    epoch: before.epoch.next(),
+                    members_version_min: *version,
+                    ..before.clone()
+                })
+            {
+                self.fail(format!("shard {shard}: {after:?} does not follow {before:?}"));
+            }
+            return;
+        }
         if let RecordStep::Resize { slots } = step {
             self.cover(crate::coverage::Mark::ShardResized);
             if before.resize(slots).as_ref() != Ok(after) {
@@ -89,7 +104,9 @@ impl World {
             RecordStep::Activate { .. } => crate::coverage::Mark::MoveActivated,
             RecordStep::Finish { .. } => crate::coverage::Mark::MoveFinished,
             RecordStep::Abort => crate::coverage::Mark::MoveAborted,
-            RecordStep::Settle { .. } | RecordStep::Resize { .. } => return,
+            RecordStep::Settle { .. } | RecordStep::Resize { .. } | RecordStep::RequireMembers { .. } => {
+                return;
+            }
         });
         let step_of = |record: &ShardRecord| record.moving.as_ref().map(|moving| moving.step);
         let path = (step_of(before), step_of(after));
@@ -128,7 +145,10 @@ impl World {
         };
         let moving = placement.shards.iter().filter(|record| record.moving.is_some()).count();
         let (desired, plan) = self.plans.get(&placement);
-        let is_planned = desired.is_some() && plan.is_empty() && placement.shards_to_resize().is_empty();
+        let is_planned = desired.is_some()
+            && plan.is_empty()
+            && placement.shards_to_resize().is_empty()
+            && placement.tenants.generations.pending().is_none();
         let is_still = self.now > crate::world::HEAL_AT + 12 * crate::world::SECOND;
         if moving > 0 || !is_planned || self.has_lost_disk() || !is_still {
             if self.now > CONVERGE_BY && self.bug.is_some_and(|bug| bug != Bug::SingleCampaign) {

@@ -15,8 +15,8 @@ pub(crate) type Sample = usize;
 pub(crate) enum Request {
     /// Store samples.
     Append(Vec<(ShardId, Epoch, Sample)>),
-    /// Read whole shards.
-    Select(Vec<(ShardId, Epoch)>),
+    /// Read whole shards, with this version of the member list.
+    Select(Vec<(ShardId, Epoch)>, u64),
     PushPlacement(Rc<Placement>),
     PushRecord(ShardId, ShardRecord),
     PullPlacement,
@@ -38,7 +38,7 @@ impl Request {
     pub(crate) fn code(&self) -> u64 {
         match self {
             Self::Append(batches) => 100 + batches.len() as u64,
-            Self::Select(shards) => 200 + shards.len() as u64,
+            Self::Select(shards, _) => 200 + shards.len() as u64,
             Self::PushPlacement(_) => 300,
             Self::PushRecord(shard, record) => 400 + u64::from(shard.0) + (record.epoch.0 << 16),
             Self::PullPlacement => 500,
@@ -55,6 +55,7 @@ pub(crate) enum Rejection {
     Stale(ShardRecord),
     Behind,
     NotOwner,
+    OldMemberList,
 }
 
 /// A response from another node.

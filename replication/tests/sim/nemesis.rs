@@ -50,7 +50,12 @@ impl World {
         self.raft.bootstrap(&placement.shards);
         self.decide_members(MemberChange::Bootstrap { replication_factor, members }).expect("the first");
         for index in 0..self.params.nodes {
-            self.nodes.push(Node::new(index, zone(index % self.params.zones), placement.clone()));
+            self.nodes.push(Node::new(
+                index,
+                zone(index % self.params.zones),
+                placement.clone(),
+                self.params.shards_max,
+            ));
         }
         for index in 0..self.params.nodes {
             self.restart(index);
@@ -60,6 +65,9 @@ impl World {
         self.schedule(self.params.fault_every, Event::Fault);
         self.schedule(self.params.change_every, Event::Change);
         self.schedule(HEAL_AT, Event::Heal);
+        if self.params.shards_max > self.params.shards {
+            self.schedule(self.params.change_every, Event::AddShards);
+        }
         if let Some(every) = self.params.delete_every {
             self.schedule(every, Event::Delete);
         }
@@ -114,7 +122,7 @@ impl World {
                 self.raft.cluster_leaders.truncate(2);
             }
             Fault::LoseLeader => {
-                let shard = self.random.nemesis.range(0, u64::from(self.params.shards) - 1);
+                let shard = self.random.nemesis.range(0, u64::from(self.raft.shard_count()) - 1);
                 self.lose_leader(ShardId(shard as u16));
             }
         }
@@ -180,7 +188,7 @@ impl World {
         let state = &mut self.nodes[node];
         state.lost = true;
         state.durable.iter_mut().chain(&mut state.visible).for_each(crate::bitset::BitSet::clear);
-        for shard in (0..self.params.shards).map(ShardId) {
+        for shard in (0..self.raft.shard_count()).map(ShardId) {
             self.check_shard(shard);
         }
         let delay = self.random.nemesis.scale(100 * MS, 5 * SECOND);
@@ -195,7 +203,7 @@ impl World {
         let index = self.nodes.len();
         let member = PlacementMember::new(node_id(index), generation(index), zone.clone());
         self.decide_members(MemberChange::Register(member)).expect("a new name");
-        self.nodes.push(Node::new(index, zone, placement));
+        self.nodes.push(Node::new(index, zone, placement, self.params.shards_max));
         self.restart(index);
         self.cover(Mark::NodeJoined);
         Some(index)

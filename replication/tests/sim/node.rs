@@ -3,6 +3,7 @@
 
 pub(crate) mod coordinator;
 pub(crate) mod deletions;
+pub(crate) mod growth;
 pub(crate) mod liveness;
 pub(crate) mod mover;
 pub(crate) mod raft;
@@ -140,6 +141,8 @@ pub(crate) struct Node {
     pub(crate) fences: BTreeMap<u64, FenceJob>,
     pub(crate) proposals: BTreeMap<u64, Proposal>,
     pub(crate) rebalancing: usize,
+    /// By shard, the oldest member list that its records in force accept, as far as this node has verified.
+    pub(crate) announced: BTreeMap<ShardId, u64>,
     pub(crate) cleaning: Option<CleanupPass>,
     pub(crate) repairs: BTreeMap<ShardId, Repair>,
     pub(crate) reconciler: RaftReconciler,
@@ -167,8 +170,8 @@ pub(crate) fn node_id(node: usize) -> NodeId {
 }
 
 impl Node {
-    pub(crate) fn new(index: usize, zone: Zone, placement: Placement) -> Self {
-        let shards = placement.shards.len();
+    pub(crate) fn new(index: usize, zone: Zone, placement: Placement, shards_max: u16) -> Self {
+        let shards = usize::from(shards_max);
         let disk = Arc::new(Mutex::new(placement));
         Self {
             id: node_id(index),
@@ -197,6 +200,7 @@ impl Node {
             fences: BTreeMap::new(),
             proposals: BTreeMap::new(),
             rebalancing: 0,
+            announced: BTreeMap::new(),
             cleaning: None,
             repairs: BTreeMap::new(),
             reconciler: RaftReconciler::default(),
@@ -214,8 +218,11 @@ impl Node {
         self.placement.load().shards[usize::from(shard.0)].clone()
     }
 
-    /// Adopts a newer record, durably first.
+    /// Adopts a newer record, durably first. Ignores shards that the node does not know yet.
     pub(crate) fn adopt(&mut self, shard: ShardId, record: ShardRecord) {
+        if self.placement.load().record(shard).is_none() {
+            return;
+        }
         self.placement.adopt(shard, record).expect("a decided record is valid");
         self.apply_pending_deletions();
     }
@@ -248,6 +255,7 @@ impl Node {
         self.proposals.clear();
         self.forgetting.clear();
         self.rebalancing = 0;
+        self.announced.clear();
         self.cleaning = None;
         self.repairs.clear();
         self.reconciler = RaftReconciler::default();
@@ -350,7 +358,8 @@ impl World {
             Timer::Drop(shard, epoch) => self.drop_copy(node, shard, epoch),
             Timer::Compare => {
                 let others: Vec<usize> = (0..self.nodes.len()).filter(|other| *other != node).collect();
-                if let Some(other) = self.random.node.pick(&others).copied() {
+                let is_skipped = self.params.rare_comparisons && !self.healed && self.random.node.percent(80);
+                if let Some(other) = self.random.node.pick(&others).copied().filter(|_| !is_skipped) {
                     self.call(node, other, Request::PullPlacement, Continuation::Pull, CALL_TIMEOUT);
                 }
                 self.timer(node, COMPARE_EVERY, Timer::Compare);

@@ -58,6 +58,10 @@ pub(crate) struct Params {
     pub(crate) nodes: usize,
     pub(crate) zones: usize,
     pub(crate) shards: u16,
+    /// The number of shards to which the operator doubles them, step by step.
+    pub(crate) shards_max: u16,
+    /// Whether nodes seldom compare their placements until the faults end, so that they learn of shards late.
+    pub(crate) rare_comparisons: bool,
     pub(crate) replication_factor: u8,
     /// Whether the operator changes the replication factor. With a single replica, no disk may be lost.
     pub(crate) replication_changes: bool,
@@ -119,6 +123,8 @@ impl Params {
             nodes: random.range(3, 7) as usize,
             zones: random.range(1, 3) as usize,
             shards: random.scale(1, 16) as u16,
+            shards_max: 0,
+            rare_comparisons: false,
             replication_factor,
             replication_changes,
             loss_percent: if lossy { random.scale(1, 30) } else { 0 },
@@ -148,6 +154,10 @@ impl Params {
             clean_every: random.scale(300 * MS, 15_000 * MS),
             delete_every: deletes.then_some(delete_every),
         };
+        let mut growth = Random::stream(seed, "growth");
+        let grows = params.shards <= 8 && growth.percent(30);
+        params.shards_max = if grows { 4 * params.shards } else { params.shards };
+        params.rare_comparisons = grows && growth.percent(50);
         // Moves start and end as fast as possible, which exposes the rarest races.
         if random.percent(25) {
             params.loss_percent = 0;

@@ -69,6 +69,8 @@ pub(crate) enum Event {
     Delete,
     Fault,
     Change,
+    /// The operator doubles the number of shards.
+    AddShards,
     Restart(usize),
     Replace(usize),
     Heal,
@@ -161,6 +163,14 @@ impl World {
         }) {
             params.delete_every = None;
         }
+        match bug {
+            Some(Bug::UnannouncedShards | Bug::OutdatedReaderServed) => {
+                params.shards = params.shards.min(2);
+                (params.shards_max, params.rare_comparisons) = (4 * params.shards, true);
+            }
+            Some(_) => (params.shards_max, params.rare_comparisons) = (params.shards, false),
+            None => {}
+        }
         let stream = |name| Random::stream(seed, name);
         let random = Streams {
             network: stream("network"),
@@ -172,7 +182,7 @@ impl World {
             gossip: stream("gossip"),
             deletion: stream("deletion"),
         };
-        let shards = usize::from(params.shards);
+        let shards = usize::from(params.shards_max);
         let mut world = Self {
             params,
             bug,
@@ -246,6 +256,7 @@ impl World {
             Event::Delete => self.client_delete(),
             Event::Fault => self.fault(),
             Event::Change => self.change_members(),
+            Event::AddShards => self.add_shards(),
             Event::Restart(node) => self.restart(node),
             Event::Replace(node) => self.replace_lost(node),
             Event::Heal => self.heal(),

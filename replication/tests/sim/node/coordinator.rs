@@ -39,6 +39,8 @@ pub(crate) struct ReadOp {
     before: Vec<BitSet>,
     /// The samples that were deleted before the read began.
     gone: Vec<BitSet>,
+    /// The version of the member list and the number of shards with which the read began.
+    known: (u64, usize),
     pub(crate) is_final: bool,
 }
 
@@ -207,7 +209,10 @@ impl World {
         let before = self.clients.acked.clone();
         let gone = self.clients.deletions.gone.clone();
         self.trace_action(node, "reads", read, 0);
-        self.nodes[node].reads.insert(read, ReadOp { progress, before, gone, is_final });
+        self.nodes[node].reads.insert(
+            read,
+            ReadOp { progress, before, gone, known: (placement.version, placement.shards.len()), is_final },
+        );
         self.timer(node, READ_TIMEOUT, Timer::ReadTimeout(read));
         self.timer(node, HEDGE_AFTER, Timer::Hedge(read));
         self.advance_read(node, read);
@@ -217,8 +222,12 @@ impl World {
         for ReplicaCall { node: peer, shards } in calls {
             let peer = self.index(&peer);
             let continuation = Continuation::Select { read, shards: shards.clone(), pushed: false };
-            self.call(node, peer, Request::Select(shards), continuation, READ_CALL_TIMEOUT);
+            self.call(node, peer, self.select_request(node, read, shards), continuation, READ_CALL_TIMEOUT);
         }
+    }
+
+    fn select_request(&self, node: usize, read: u64, shards: Vec<(ShardId, Epoch)>) -> Request {
+        Request::Select(shards, self.nodes[node].reads[&read].known.0)
     }
 
     fn advance_read(&mut self, node: usize, read: u64) {
@@ -314,7 +323,13 @@ impl World {
     ) {
         if matches!(response, Some(Response::Adopted)) && self.nodes[node].reads.contains_key(&read) {
             let continuation = Continuation::Select { read, shards: shards.clone(), pushed: true };
-            return self.call(node, peer, Request::Select(shards), continuation, READ_CALL_TIMEOUT);
+            return self.call(
+                node,
+                peer,
+                self.select_request(node, read, shards),
+                continuation,
+                READ_CALL_TIMEOUT,
+            );
         }
         for shard in shards {
             self.read_failed(node, peer, read, shard);
@@ -325,7 +340,8 @@ impl World {
     /// Finishes a read, and checks that each shard that it reports complete has all previously acknowledged
     /// samples.
     pub(crate) fn end_read(&mut self, node: usize, read: u64) {
-        let Some(ReadOp { progress, before, gone, is_final }) = self.nodes[node].reads.remove(&read) else {
+        let Some(ReadOp { progress, before, gone, known, is_final }) = self.nodes[node].reads.remove(&read)
+        else {
             return;
         };
         let (responses, missing) = progress.finish("");
@@ -337,7 +353,8 @@ impl World {
         self.cover(if missing.is_empty() { Mark::ReadComplete } else { Mark::ReadIncomplete });
         for (index, acked) in before.iter().enumerate() {
             let is_missing = missing.iter().any(|shard| usize::from(shard.shard.0) == index);
-            if is_missing {
+            // A result without any warning must also cover the shards that the node does not know.
+            if is_missing || (index >= known.1 && !missing.is_empty()) {
                 continue;
             }
             // Samples with a concurrent deletion may or may not be present.

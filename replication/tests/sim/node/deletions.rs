@@ -93,7 +93,9 @@ impl World {
         }
         let up: Vec<usize> = (0..self.nodes.len()).filter(|node| self.nodes[*node].up).collect();
         let Some(node) = self.random.deletion.pick(&up).copied() else { return };
-        let index = self.random.deletion.range(0, u64::from(self.params.shards) - 1) as usize;
+        let index =
+            self.random.deletion.range(0, u64::from(self.nodes[node].placement.load().shard_count()) - 1)
+                as usize;
         let (shard, count) = (ShardId(index as u16), self.clients.times[index].len() as u64);
         if count == 0 {
             return;

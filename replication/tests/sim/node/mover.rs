@@ -44,6 +44,8 @@ pub(crate) enum FencePurpose {
     Delete(usize),
     /// To drop settled deletions from the record.
     Settle,
+    /// To exclude readers that do not know new shards.
+    Announce,
 }
 
 /// An ongoing push of a record to the shard's nodes.
@@ -163,6 +165,7 @@ impl World {
             FencePurpose::Move(serial) => serial,
             FencePurpose::FinishWithout => return self.finish_without(node, shard, &record, fenced),
             FencePurpose::Delete(deletion) => return self.deletion_pushed(deletion, &record, &fenced),
+            FencePurpose::Announce => return self.announced(node, shard, &record, &fenced),
             FencePurpose::Settle => return self.settle(node, shard, &record, fenced),
         };
         let Some(mover) = self.nodes[node].movers.get_mut(&shard).filter(|mover| mover.serial == serial)

@@ -71,7 +71,11 @@ impl Raft {
             meta.apply(ShardCommand::Bootstrap(record.clone())).expect("the first command");
             Group { meta, leader: None, known: BTreeMap::new() }
         };
-        self.groups = records.iter().map(found).collect();
+        self.groups.extend(records.iter().map(found));
+    }
+
+    pub(crate) fn shard_count(&self) -> u16 {
+        self.groups.len() as u16
     }
 
     /// Returns the committed record of a shard.
@@ -100,7 +104,7 @@ impl World {
 
     /// Runs one reconciliation pass over a node's groups.
     pub(crate) fn reconcile_groups(&mut self, node: usize) {
-        for shard in (0..self.params.shards).map(ShardId) {
+        for shard in (0..self.raft.shard_count()).map(ShardId) {
             let voters = self.raft.record(shard).voters();
             let voters: BTreeSet<usize> = voters.iter().map(crate::world::index_of).collect();
             if !voters.contains(&node) {
@@ -305,7 +309,7 @@ impl World {
     /// Delivers to a starting node the changes that its groups committed while it was down.
     pub(crate) fn catch_up(&mut self, node: usize) {
         let me = self.id(node);
-        for shard in (0..self.params.shards).map(ShardId) {
+        for shard in (0..self.raft.shard_count()).map(ShardId) {
             let record = self.raft.record(shard).clone();
             if record.is_writer(&me) {
                 self.deliver_decision(node, Timer::Apply(shard, record));

@@ -62,6 +62,9 @@ impl World {
             self.cover(Mark::TwoRebalancers);
         }
         let placement = self.nodes[node].placement.load();
+        if self.announce_shards(node, &placement) {
+            return;
+        }
         let (desired, plan) = self.plans.get(&placement);
         let Some(desired) = desired else { return };
         let mut steps = placement.resolve_stuck_moves(&desired, |target| self.sees_gone(node, target));

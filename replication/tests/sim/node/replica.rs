@@ -49,10 +49,16 @@ impl World {
     pub(crate) fn serve(&mut self, from: usize, to: usize, call: CallId, request: Request) {
         match request {
             Request::Append(batches) => self.append(to, (from, call), batches),
-            Request::Select(shards) => {
+            Request::Select(shards, members_version) => {
                 let mut judged = Vec::with_capacity(shards.len());
                 for (shard, epoch) in shards {
-                    judged.push((shard, epoch, self.check_fence(to, shard, epoch, AccessKind::Read).err()));
+                    let rejection =
+                        self.check_fence(to, shard, epoch, AccessKind::Read).err().or_else(|| {
+                            let is_old = members_version < self.nodes[to].record(shard).members_version_min;
+                            (is_old && self.bug != Some(Bug::OutdatedReaderServed))
+                                .then_some(Rejection::OldMemberList)
+                        });
+                    judged.push((shard, epoch, rejection));
                 }
                 let is_refused = judged.iter().all(|(_, _, rejection)| rejection.is_some());
                 let longest = if is_refused { 50 } else { self.params.read_max };
@@ -89,7 +95,7 @@ impl World {
         epoch: Epoch,
         access: AccessKind,
     ) -> Result<(), Rejection> {
-        let record = self.nodes[node].record(shard);
+        let record = self.nodes[node].placement.load().record(shard).cloned().ok_or(Rejection::Behind)?;
         let serves = match access {
             AccessKind::Write => record.is_writer(&self.nodes[node].id),
             AccessKind::Read => record.is_reader(&self.nodes[node].id),
@@ -185,6 +191,9 @@ impl World {
     /// Stores and adopts a pushed record or placement.
     pub(crate) fn adopt_pushed(&mut self, node: usize, (from, call): (usize, CallId), request: Request) {
         match request {
+            Request::PushRecord(shard, _) if self.nodes[node].placement.load().record(shard).is_none() => {
+                return self.reply(node, from, call, Response::Rejected);
+            }
             Request::PushRecord(shard, record) => self.nodes[node].adopt(shard, record),
             Request::PushPlacement(placement) => {
                 self.nodes[node].adopt_placement(&placement);
