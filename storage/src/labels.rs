@@ -9,6 +9,7 @@ use saturn_model::{Labels, LimitedList, Selection, ShardId};
 use crate::engine::parallel;
 use crate::engine::store::Store;
 use crate::error::StorageError;
+use crate::head::index::Strings;
 use crate::head::shard::Shard;
 use crate::rocks::RowSnapshot;
 use crate::segments::day_rows::{self, ALL_SHARDS, Day, DayRows};
@@ -79,7 +80,7 @@ struct WantedRows<'a> {
 
 impl WantedRows<'_> {
     /// Adds their label names, until there are more than `max`.
-    fn add_names(&self, max: usize, names: &mut BTreeSet<String>) -> Result<(), StorageError> {
+    fn add_names(&self, max: usize, names: &mut Strings) -> Result<(), StorageError> {
         let mut next = Some(self.rows.pairs());
         let end = day_rows::prefix_end(&self.rows.pairs());
         while let Some(from) = next.take().filter(|_| names.len() <= max) {
@@ -97,7 +98,7 @@ impl WantedRows<'_> {
     }
 
     /// Adds their values of label `name`, until there are more than `max`.
-    fn add_values(&self, name: &str, max: usize, values: &mut BTreeSet<String>) -> Result<(), StorageError> {
+    fn add_values(&self, name: &str, max: usize, values: &mut Strings) -> Result<(), StorageError> {
         let from = self.rows.pair(name, "");
         self.store.rocks.each_day_row(self.snapshot, (&from, &day_rows::prefix_end(&from)), |key, bitmap| {
             let value = std::str::from_utf8(key.get(from.len()..)?).ok()?;
@@ -141,16 +142,17 @@ impl<'a> DiskRows<'a> {
         })
     }
 
-    /// Lets `read` add the strings of the label lists to `found`. Threads share the days of a long range.
+    /// Returns the sorted union of `found` and of the strings that `read` takes from the label lists. Threads share
+    /// the days of a long range.
     fn read_listed(
         self,
-        found: &mut BTreeSet<String>,
-        read: impl Fn(WantedRows<'_>, &mut BTreeSet<String>) -> Result<(), StorageError> + Sync,
-    ) -> Result<(), StorageError> {
+        mut found: Vec<String>,
+        read: impl Fn(WantedRows<'_>, &mut Strings) -> Result<(), StorageError> + Sync,
+    ) -> Result<Vec<String>, StorageError> {
         let (days, threads) = (Vec::from_iter(&self.listed.shards), self.store.options.threads);
         let parts = Vec::from_iter(days.chunks(days.len().div_ceil(threads.max(1)).max(DAYS_PER_THREAD_MIN)));
         let parts = parallel::try_map(&parts, threads, |days| {
-            let mut strings = BTreeSet::new();
+            let mut strings = Strings::default();
             for (day, wanted) in *days {
                 let (rows, snapshot) =
                     (DayRows::new(**day, ALL_SHARDS, &self.selection.tenant), self.listed.snapshot.as_ref());
@@ -158,8 +160,11 @@ impl<'a> DiskRows<'a> {
             }
             Ok::<_, StorageError>(strings)
         })?;
-        parts.into_iter().for_each(|mut strings| found.append(&mut strings));
-        Ok(())
+        found.extend(parts.into_iter().flatten());
+        // The strings of each day are ascending, so this only merges.
+        found.sort();
+        found.dedup();
+        Ok(found)
     }
 }
 
@@ -199,7 +204,7 @@ pub(crate) fn label_names(
     limit: usize,
 ) -> Result<LimitedList<String>, StorageError> {
     let mut open = store.dictionary.tenant(&selection.tenant).names();
-    let (mut names, mut on_disk) = (BTreeSet::new(), DiskRows::new(store, selection));
+    let (mut names, mut on_disk) = (Strings::default(), DiskRows::new(store, selection));
     for shard in shards {
         open.retain(|name| !names.contains(&**name));
         if open.is_empty() && is_in_memory(store, *shard, selection) {
@@ -221,7 +226,7 @@ pub(crate) fn label_names(
             break;
         }
     }
-    on_disk.read_listed(&mut names, |rows, names| rows.add_names(limit, names))?;
+    let names = on_disk.read_listed(Vec::from_iter(names), |rows, names| rows.add_names(limit, names))?;
     Ok(LimitedList::first_of(names, limit))
 }
 
@@ -235,7 +240,7 @@ pub(crate) fn label_values(
 ) -> Result<LimitedList<String>, StorageError> {
     // Most values occur in many shards, so each is only searched until one shard has it.
     let mut open = store.dictionary.tenant(&selection.tenant).values(name);
-    let (mut values, mut on_disk) = (BTreeSet::new(), DiskRows::new(store, selection));
+    let (mut values, mut on_disk) = (Strings::default(), DiskRows::new(store, selection));
     for shard in shards {
         if open.is_empty() && is_in_memory(store, *shard, selection) {
             continue;
@@ -250,6 +255,7 @@ pub(crate) fn label_values(
             break;
         }
     }
-    on_disk.read_listed(&mut values, |rows, values| rows.add_values(name, limit, values))?;
+    let values =
+        on_disk.read_listed(Vec::from_iter(values), |rows, values| rows.add_values(name, limit, values))?;
     Ok(LimitedList::first_of(values, limit))
 }

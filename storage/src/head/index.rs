@@ -6,7 +6,7 @@
 //! reused.
 
 use std::borrow::Cow;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
@@ -24,7 +24,7 @@ mod tenant;
 mod tests;
 
 use records::{Cursor, Record, Records};
-pub(crate) use symbols::{Dictionary, INSTANCE, host_of};
+pub(crate) use symbols::{Dictionary, INSTANCE, Strings, host_of};
 pub(crate) use tenant::TenantIndex;
 use tenant::is_literal;
 
@@ -147,7 +147,7 @@ impl Index {
     }
 
     /// Adds the label names of those of `series` that are in the index.
-    pub(crate) fn names_of(&self, tenant: &TenantId, series: &RoaringBitmap, names: &mut BTreeSet<String>) {
+    pub(crate) fn names_of(&self, tenant: &TenantId, series: &RoaringBitmap, names: &mut Strings) {
         if let Some(tenant) = self.tenant(tenant) {
             tenant.names_of(series, &self.records, names);
         }

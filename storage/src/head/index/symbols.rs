@@ -7,7 +7,7 @@
 //! The table's lock is only held briefly. A scan of many values releases it between batches, and no matcher
 //! runs under it: an append that waits for this lock blocks its shard for all tenants.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Bound;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -20,6 +20,9 @@ use saturn_model::{BoundedCache, Labels, METRIC_NAME, Matcher, TenantId, append_
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::error::{StorageError, check_cancelled};
+
+/// Distinct label names or values, in the order in which they were found.
+pub(crate) type Strings = indexmap::IndexSet<String, foldhash::fast::RandomState>;
 
 /// The number of values that are examined per lock acquisition.
 const VALUES_PER_LOCK: usize = 1024;
@@ -234,7 +237,7 @@ impl Symbols {
         &self,
         values: &mut Vec<(Arc<str>, PairId)>,
         keep: impl Fn(PairId) -> bool,
-        removed: &mut BTreeSet<String>,
+        removed: &mut Strings,
     ) {
         let state = self.state.read();
         values.retain(|(value, pair)| {
@@ -271,7 +274,7 @@ impl Symbols {
     }
 
     /// Adds the names of these pairs.
-    pub(crate) fn add_names(&self, pairs: &[PairId], names: &mut BTreeSet<String>) {
+    pub(crate) fn add_names(&self, pairs: &[PairId], names: &mut Strings) {
         let state = self.state.read();
         let mut found = vec![false; state.names.len()];
         for pair in pairs {

@@ -1,6 +1,6 @@
 //! The index of one tenant's in-memory series in one shard: evaluates matchers to ordinals, and lists labels.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 use std::hash::BuildHasherDefault;
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use saturn_model::{MatchOp, Matcher, TenantId};
 
 use super::postings::{PairHasher, Posting};
 use super::records::Records;
-use super::symbols::{PairId, Symbols};
+use super::symbols::{PairId, Strings, Symbols};
 
 /// Up to this many candidate series are checked individually, instead of reading the postings of all matching
 /// values.
@@ -140,7 +140,7 @@ impl TenantIndex {
     }
 
     /// Adds the label names of these series.
-    pub(super) fn names_of(&self, series: &RoaringBitmap, records: &Records, names: &mut BTreeSet<String>) {
+    pub(super) fn names_of(&self, series: &RoaringBitmap, records: &Records, names: &mut Strings) {
         let series = series & &self.all;
         if series.len() > CANDIDATES_MAX && self.names_by_postings(&series, names).is_some() {
             return;
@@ -155,7 +155,7 @@ impl TenantIndex {
 
     /// Adds the label names of these series without visiting them. Gives up and returns `None` once that is no
     /// faster, which happens if they lack a label with many values.
-    fn names_by_postings(&self, series: &RoaringBitmap, names: &mut BTreeSet<String>) -> Option<()> {
+    fn names_by_postings(&self, series: &RoaringBitmap, names: &mut Strings) -> Option<()> {
         let occurs = |pair| self.postings.get(&pair).is_some_and(|posting| posting.touches(series));
         let mut tries = series.len();
         for name in self.symbols.names() {
@@ -171,7 +171,7 @@ impl TenantIndex {
         &self,
         series: &RoaringBitmap,
         open: &mut Vec<(Arc<str>, PairId)>,
-        found: &mut BTreeSet<String>,
+        found: &mut Strings,
     ) {
         let everything = self.all.is_subset(series);
         self.symbols.retain_values(

@@ -3,7 +3,6 @@
 use super::*;
 use proptest::prelude::*;
 use saturn_model::MatchOp;
-use std::collections::BTreeSet;
 
 fn demo() -> TenantId {
     TenantId::new("demo").expect("valid")
@@ -95,14 +94,15 @@ fn names_and_values_of_some_series() {
     let index = index(&[vec![pair("a", "1"), pair("b", "2")], vec![pair("a", "3")]]);
     let tenant = &index.tenants[0];
     let names = |series: &[u32]| {
-        let mut names = BTreeSet::new();
+        let mut names = Strings::default();
         index.names_of(&tenant.tenant, &series.iter().copied().collect(), &mut names);
+        names.sort();
         names.into_iter().collect::<String>()
     };
     assert_eq!((names(&[1]), names(&[0]), names(&[0, 1])), ("a".into(), "ab".into(), "ab".into()));
     let mut open = tenant.symbols.values("a");
-    let mut found = BTreeSet::new();
+    let mut found = Strings::default();
     tenant.move_values(&RoaringBitmap::from_iter([1]), &mut open, &mut found);
-    assert_eq!((open.len(), found), (1, BTreeSet::from(["3".to_owned()])));
+    assert_eq!((open.len(), found), (1, Strings::from_iter(["3".to_owned()])));
     assert!(tenant.symbols.values("c").is_empty());
 }
