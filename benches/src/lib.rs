@@ -23,6 +23,7 @@ mod report;
 mod run;
 mod scan;
 mod system_under_test;
+mod unit_costs;
 mod usage;
 mod victoria_metrics_cluster;
 
@@ -38,5 +39,6 @@ pub use report::{RunResult, describe_machine, format_table, median};
 pub use run::{check_count, measure};
 pub use scan::{ScanResult, measure_scan};
 pub use system_under_test::{PeerSystem, SystemUnderTest};
+pub use unit_costs::{Observation, UnitCosts};
 pub use usage::process_cpu_seconds;
 pub use victoria_metrics_cluster::VictoriaMetricsCluster;

@@ -1,24 +1,35 @@
 //! `scale` benchmark: the cost of writes and small queries as the cluster grows, with all nodes on one machine.
 //!
-//! Run it with `make scale`. One node receives all writes, at the rate of a node in a cluster with 100,000 hosts.
-//! CPU times are those of all nodes together, less what they use when idle.
+//! Run it with `make scale`. One node receives all writes. CPU times are those of all nodes together, less what they
+//! use when idle. The unit costs are fitted on the clusters of up to 12 nodes, and must predict the larger ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use saturn_benches::{SCRAPE_INTERVAL_MS, call_at_rate, describe_machine, process_cpu_seconds};
+use saturn_benches::{
+    Observation, SCRAPE_INTERVAL_MS, UnitCosts, call_at_rate, describe_machine, process_cpu_seconds,
+};
 use saturn_chaos_tests::remote_write::{compress, encode_labels, put_series};
 use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, LogTolerance, eventually, now_ms};
+use tokio::sync::Semaphore;
 
 const TENANT: &str = "scale";
 const ZONES: usize = 3;
 const HOSTS: usize = 100;
 /// The number of series in a host's panel.
 const PANEL_SERIES: usize = 16;
-const REQUESTS_PER_SECOND: f64 = 333.0;
+/// The write loads: samples per request, requests per second, and requests per host. The last one is that of a node
+/// in a cluster with 100,000 hosts.
+const LOADS: [(usize, f64, usize); 3] = [(100, 333.0, 24), (1000, 30.0, 3), (1000, 333.0, 20)];
+/// Requests wait for each other beyond this number, so that a machine with few cores slows the load down.
+const REQUESTS_IN_FLIGHT_MAX: usize = 32;
+const DEFAULT_SHARDS: usize = 64;
+/// The unit costs are fitted on clusters up to this size.
+const FITTED_NODES_MAX: usize = 12;
 /// Each host is queried with each of these steps, so that no query hits the results cache.
 const STEPS: [&str; 3] = ["15", "16", "17"];
 const IDLE_TIME: Duration = Duration::from_secs(8);
@@ -28,12 +39,6 @@ pub(crate) struct Options {
     /// Cluster sizes.
     #[arg(long, value_delimiter = ',', default_value = "3,12,30,48")]
     nodes: Vec<usize>,
-    /// Series of each host, which is also the number of samples in a request.
-    #[arg(long, default_value_t = 1000)]
-    series: usize,
-    /// Requests of each host.
-    #[arg(long, default_value_t = 50)]
-    rounds: usize,
     /// Another server binary, which is measured in the same way.
     #[arg(long)]
     old: Option<PathBuf>,
@@ -78,39 +83,95 @@ impl Usage {
         Ok(Self { at: self.at, cpu_seconds, counters })
     }
 
-    /// The sum of counters for each of `operations`, or a dash if the binary lacks one of them.
-    fn per(&self, names: &[&str], operations: usize) -> String {
-        let sum: Option<f64> = names.iter().map(|name| self.counters.get(*name)).sum();
-        sum.map_or_else(|| "-".to_owned(), |sum| format!("{:.1}", sum / operations as f64))
+    /// The sum of a counter over all nodes, or NaN if the binary lacks it.
+    fn sum(&self, name: &str) -> f64 {
+        self.counters.get(name).copied().unwrap_or(f64::NAN)
     }
+}
+
+/// The results of one cluster.
+struct Measured {
+    nodes: usize,
+    is_old: bool,
+    /// The first cells of its table rows.
+    name: String,
+    placement: String,
+    /// The counts are requests, calls, batches and samples. The text has more cells for the table.
+    writes: Vec<(Observation, String)>,
+    /// The counts are queries, calls, partial aggregations and shards.
+    queries: Vec<(Observation, String)>,
 }
 
 #[tokio::main]
 pub(crate) async fn execute(options: Options) -> Result<()> {
     println!("{}.\n", describe_machine());
-    println!(
-        "| Build | Nodes | Critical pairs | Largest share | Idle cores | CPU per sample | Write p99 | Calls per request \
-         | Batches per request | Bytes per sample | One series | Calls | One host | Calls |\n|{}",
-        "---|".repeat(14)
-    );
+    // A second number of shards separates the cost of a shard from that of a query.
+    let mut all = vec![measure((ZONES, 4 * DEFAULT_SHARDS), None).await?];
     for nodes in &options.nodes {
         for binary in options.old.as_deref().map(Some).into_iter().chain([None]) {
-            let build = if binary.is_some() { "old" } else { "this" };
-            println!("| {build} | {nodes} | {} |", measure(&options, *nodes, binary).await?.join(" | "));
+            all.push(measure((*nodes, DEFAULT_SHARDS), binary).await?);
         }
     }
+    println!(
+        "| Build | Nodes | Shards | Critical pairs | Largest share | Idle cores |\n|{}",
+        "---|".repeat(6)
+    );
+    all.iter().for_each(|measured| println!("| {} | {} |", measured.name, measured.placement));
+    let columns = "Samples per request | Requests/s | p99 | Calls per request | Batches per request | Bytes per sample \
+         | CPU per sample";
+    let write_error =
+        report(&all, |measured| &measured.writes, columns, &["request", "call", "batch", "sample"]);
+    let query_error = report(
+        &all,
+        |measured| &measured.queries,
+        "Query | Calls | CPU",
+        &["query", "call", "partial aggregation", "shard"],
+    );
+    let error = write_error.max(query_error);
+    ensure!(
+        error <= 0.2,
+        "the model is off by {:.0}% for a large cluster, but the target is 20%",
+        error * 100.0
+    );
     Ok(())
 }
 
-async fn measure(options: &Options, nodes: usize, binary: Option<&Path>) -> Result<Vec<String>> {
-    let extra_args = vec![format!("--cluster.expect={nodes}")];
-    let mut cluster = Cluster::new(ClusterOptions {
-        nodes,
-        zones: ZONES,
-        extra_args,
-        with_default_shards: true,
-        ..ClusterOptions::default()
-    })?;
+/// Fits unit costs, and prints them with a table. Returns the largest relative error in the other clusters.
+fn report(
+    all: &[Measured],
+    rows: fn(&Measured) -> &Vec<(Observation, String)>,
+    columns: &str,
+    units: &[&str],
+) -> f64 {
+    let fitted = all.iter().filter(|measured| !measured.is_old && measured.nodes <= FITTED_NODES_MAX);
+    let costs = UnitCosts::fit(&Vec::from_iter(fitted.flat_map(rows).map(|(observation, _)| observation)));
+    println!(
+        "\n| Build | Nodes | Shards | {columns} | Model error |\n|{}",
+        "---|".repeat(columns.split('|').count() + 4)
+    );
+    let mut error_max = 0.0_f64;
+    for measured in all {
+        for (observation, cells) in rows(measured) {
+            let error = (!measured.is_old).then(|| costs.relative_error(observation));
+            println!(
+                "| {} | {cells} | {} |",
+                measured.name,
+                error.map_or("-".into(), |error| format!("{:+.0}%", error * 100.0))
+            );
+            error_max =
+                error_max.max(error.filter(|_| measured.nodes > FITTED_NODES_MAX).unwrap_or_default().abs());
+        }
+    }
+    let costs =
+        units.iter().zip(&costs.0).map(|(unit, seconds)| format!("{:.2} µs per {unit}", seconds * 1e6));
+    println!("\nUnit costs: {}.", Vec::from_iter(costs).join(", "));
+    error_max
+}
+
+async fn measure((nodes, shards): (usize, usize), binary: Option<&Path>) -> Result<Measured> {
+    let extra_args = vec![format!("--cluster.expect={nodes}"), format!("--cluster.shards={shards}")];
+    let mut cluster =
+        Cluster::new(ClusterOptions { nodes, zones: ZONES, extra_args, ..ClusterOptions::default() })?;
     (0..nodes).for_each(|index| cluster.set_binary(index, binary));
     // So many processes on a few cores suspect each other while they start.
     cluster.tolerate(LogTolerance::Warnings);
@@ -121,45 +182,88 @@ async fn measure(options: &Options, nodes: usize, binary: Option<&Path>) -> Resu
             .map(Some)
     })
     .await?;
-    let mut row = describe_placement(&cluster).await?.to_vec();
+    let [pairs, share] = describe_placement(&cluster).await?;
 
-    let start_ms = now_ms() - i64::try_from(options.rounds + 1)? * SCRAPE_INTERVAL_MS;
-    let endpoint = cluster.endpoint(0, TENANT);
-    let times = (0..).map(|round| start_ms + round * SCRAPE_INTERVAL_MS).take(options.rounds + 1);
-    let requests: Vec<Vec<u8>> =
-        times.flat_map(|time| (0..HOSTS).map(move |host| request(host, options.series, time))).collect();
-    let (first_round, requests) = requests.split_at(HOSTS);
-    for body in first_round {
-        write(endpoint.clone(), body.clone()).await?;
+    let rounds: usize = LOADS.iter().map(|(_, _, rounds)| rounds).sum();
+    let (end_ms, endpoint) = (now_ms() - SCRAPE_INTERVAL_MS, cluster.endpoint(0, TENANT));
+    let start_ms = end_ms - i64::try_from(rounds)? * SCRAPE_INTERVAL_MS;
+    let mut times = (0..).map(|round| start_ms + round * SCRAPE_INTERVAL_MS);
+    let mut requests = |series: usize, rounds: usize| -> Vec<Vec<u8>> {
+        let times = times.by_ref().take(rounds);
+        times.flat_map(|time| (0..HOSTS).map(move |host| request(host, series, time))).collect()
+    };
+    for body in requests(LOADS.iter().map(|(series, ..)| *series).max().unwrap_or_default(), 1) {
+        endpoint.write_body(body).await?.check(204, "")?;
     }
     tokio::time::sleep(IDLE_TIME).await;
     let idle_since = (Instant::now(), cpu_seconds(&cluster)?);
     tokio::time::sleep(IDLE_TIME).await;
     let idle_cores = (cpu_seconds(&cluster)? - idle_since.1) / idle_since.0.elapsed().as_secs_f64();
 
-    let usage = Usage::begin(&cluster).await?;
-    let send = |number: usize| write(endpoint.clone(), requests[number].clone());
-    let sent = call_at_rate(requests.len(), REQUESTS_PER_SECOND, send).await?;
-    let (usage, samples) = (usage.end(&cluster, idle_cores).await?, requests.len() * options.series);
-    row.extend([
-        format!("{idle_cores:.2}"),
-        format!("{:.1} µs", usage.cpu_seconds * 1e6 / samples as f64),
-        format!("{} ms", sent.latency_percentile(99).as_millis()),
-        usage.per(&["replication_append_calls"], requests.len()),
-        usage.per(&["replication_append_batches"], requests.len()),
-        usage.per(&["replication_append_bytes"], samples),
-    ]);
-    let range_ms = (start_ms, start_ms + i64::try_from(options.rounds)? * SCRAPE_INTERVAL_MS);
-    for query in [r#"panel{instance="HOST",item="0"}"#, r#"sum(rate(panel{instance="HOST"}[1m]))"#] {
+    let (mut writes, mut queries) = (Vec::new(), Vec::new());
+    for (series, per_second, rounds) in LOADS {
+        writes.push(
+            measure_writes(&cluster, idle_cores, &requests(series, rounds), (series, per_second)).await?,
+        );
+    }
+    for (name, query) in [
+        ("One series", r#"panel{instance="HOST",item="0"}"#),
+        ("One host", r#"sum(rate(panel{instance="HOST"}[1m]))"#),
+    ] {
         let usage = Usage::begin(&cluster).await?;
-        let queries = run_queries(&cluster, query, range_ms).await?;
+        let count = run_queries(&cluster, query, (start_ms, end_ms)).await? as f64;
         let usage = usage.end(&cluster, idle_cores).await?;
-        row.push(format!("{:.1} ms", usage.cpu_seconds * 1e3 / queries as f64));
-        row.push(usage.per(&["replication_read_calls", "query_frontend_partial_aggregations"], queries));
+        let (reads, parts) =
+            (usage.sum("replication_read_calls"), usage.sum("query_frontend_partial_aggregations"));
+        let cells =
+            format!("{name} | {:.1} | {:.1} ms", (reads + parts) / count, usage.cpu_seconds * 1e3 / count);
+        queries.push((
+            Observation {
+                counts: vec![count, reads, parts, count * shards as f64],
+                seconds: usage.cpu_seconds,
+            },
+            cells,
+        ));
     }
     cluster.kill9_all()?;
     cluster.finish().await?;
-    Ok(row)
+    let name = format!("{} | {nodes} | {shards}", if binary.is_some() { "old" } else { "this" });
+    let placement = format!("{pairs} | {share} | {idle_cores:.2}");
+    Ok(Measured { nodes, is_old: binary.is_some(), name, placement, writes, queries })
+}
+
+async fn measure_writes(
+    cluster: &Cluster,
+    idle_cores: f64,
+    requests: &[Vec<u8>],
+    (series, per_second): (usize, f64),
+) -> Result<(Observation, String)> {
+    let (endpoint, in_flight) =
+        (cluster.endpoint(0, TENANT), Arc::new(Semaphore::new(REQUESTS_IN_FLIGHT_MAX)));
+    let send = |number: usize| {
+        let (endpoint, in_flight, body) =
+            (endpoint.clone(), Arc::clone(&in_flight), requests[number].clone());
+        async move {
+            let _permit = in_flight.acquire().await?;
+            endpoint.write_body(body).await?.check(204, "")
+        }
+    };
+    let usage = Usage::begin(cluster).await?;
+    let sent = call_at_rate(requests.len(), per_second, send).await?;
+    let usage = usage.end(cluster, idle_cores).await?;
+    let (count, samples) = (requests.len() as f64, (requests.len() * series) as f64);
+    let [calls, batches, bytes] =
+        ["calls", "batches", "bytes"].map(|name| usage.sum(&format!("replication_append_{name}")));
+    let cells = format!(
+        "{series} | {:.0} | {} ms | {:.1} | {:.0} | {:.0} | {:.1} µs",
+        count / sent.elapsed.as_secs_f64(),
+        sent.latency_percentile(99).as_millis(),
+        calls / count,
+        batches / count,
+        bytes / samples,
+        usage.cpu_seconds * 1e6 / samples
+    );
+    Ok((Observation { counts: vec![count, calls, batches, samples], seconds: usage.cpu_seconds }, cells))
 }
 
 /// The pairs of nodes from two zones whose failure stops a shard, and the largest node's share of the shards.
@@ -190,10 +294,6 @@ fn request(host: usize, series: usize, time_ms: i64) -> Vec<u8> {
         put_series(&mut request, &encode_labels(&labels), &[(time_ms, (time_ms / 1000) as f64)]);
     }
     compress(&request)
-}
-
-async fn write(endpoint: Endpoint, body: Vec<u8>) -> Result<()> {
-    endpoint.write_body(body).await?.check(204, "")
 }
 
 /// Runs a query for each host, on one node after the other. Returns the number of queries.
