@@ -288,7 +288,8 @@ bench-ring: build ## measure the idle cost of shards and the time to elect new l
 	$(BENCH) ring $(BENCH_FLAGS)
 
 .PHONY: scale
-scale: build ## measure writes and small queries on 3, 12, 30 and 48 nodes (OLD=path of another server binary to compare)
+scale: build test-binaries ## simulate large clusters, add shards under load, and measure 3 to 48 nodes (OLD=path of another server binary to compare)
+	SATURN_TEST_FULL_SIZE=1 $(LONG_TEST) -E 'binary(scale) | test(shards_are_added_under_load)'
 	$(BENCH) scale $(if $(OLD),--old $(OLD)) $(BENCH_FLAGS)
 
 .PHONY: bench-tenants
