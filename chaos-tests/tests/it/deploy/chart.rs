@@ -142,7 +142,7 @@ fn presets_and_the_global_registry_apply_unless_overridden() -> Result<()> {
     for (values, expected) in [
         ("preset=large", "storage: 3Ti"),
         ("preset=large,storage.size=1Ti", "storage: 1Ti"),
-        ("preset=large,storage.size=1Ti", "memory: 10Gi"),
+        ("preset=large,storage.size=1Ti", "memory: 8Gi"),
         (
             "global.imageRegistry=mirror.example.com,image.repository=example.com/a/b",
             "image: mirror.example.com/a/b:",
