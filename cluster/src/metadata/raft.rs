@@ -306,15 +306,33 @@ impl RaftGroups {
     async fn bootstrap_group(&self, id: GroupId, voters: BTreeSet<Voter>) -> anyhow::Result<()> {
         self.join(id).await?;
         let Some(group) = self.group(id) else { return Ok(()) };
-        let voters: BTreeMap<Voter, EmptyNode> =
-            voters.into_iter().map(|voter| (voter, EmptyNode::new())).collect();
-        match group.raft.initialize(voters).await {
+        let nodes: BTreeMap<Voter, EmptyNode> =
+            voters.iter().map(|voter| (*voter, EmptyNode::new())).collect();
+        match group.raft.initialize(nodes).await {
+            Err(RaftError::APIError(InitializeError::NotAllowed(reason))) if reason.last_log_id.is_none() => {
+                self.bootstrap_after_vote(id, voters).await
+            }
             // Another voter has initialised the group first.
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(error) => {
                 Err(anyhow::Error::new(error).context(format!("cannot create the Raft group of {id}")))
             }
         }
+    }
+
+    /// Creates a group in which this node has voted, but has received no entry. The candidate may have died, and
+    /// openraft does not initialize a node that has voted. All voters write the same first entry, so that is safe.
+    async fn bootstrap_after_vote(&self, id: GroupId, voters: BTreeSet<Voter>) -> anyhow::Result<()> {
+        {
+            let _one_at_a_time = self.starting.lock().await;
+            let running = self.groups.write().remove(&id);
+            if let Some(group) = running {
+                let _ = group.raft.shutdown().await;
+            }
+            let metadata_version = self.control.metadata_version().clone();
+            log::LogStore::new(id, Arc::clone(&self.log), metadata_version).begin_if_empty(voters).await?;
+        }
+        self.join(id).await
     }
 
     /// Starts an election with this node as the candidate.
@@ -488,6 +506,24 @@ mod tests {
 
     fn granted(reply: &[u8]) -> bool {
         format::decode::<VoteResponse<Voter>>(reply).expect("a reply").vote_granted
+    }
+
+    #[tokio::test]
+    async fn group_is_created_although_its_first_candidate_died_after_the_vote() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let [me, other, dead] = [1, 2, 3].map(|number| Voter(Uuid::from_u128(number)));
+        let (groups, voters) = (groups(dir.path(), me).await, BTreeSet::from([me, other, dead]));
+        let vote = async |candidate| {
+            let request = vote_request(me, candidate, 1);
+            granted(&groups.handle_message(&request, BootstrapPhase::Possible).await.expect("answers"))
+        };
+        assert!(vote(dead).await);
+        groups.bootstrap(vec![(GroupId(5), voters.clone())]).await;
+        assert!(!vote(other).await);
+        let group = groups.group(GroupId(5)).expect("it is open");
+        let waiting = group.raft.wait(Some(Duration::from_secs(10)));
+        waiting.voter_ids(voters, "the group has its voters").await.expect("in time");
+        groups.close().await;
     }
 
     #[tokio::test]

@@ -1,12 +1,16 @@
 //! openraft's log storage for one group, on top of the database that all groups share.
 #![expect(clippy::result_large_err, reason = "the errors are openraft's, whose traits ask for them")]
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
 use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::{Entry, LogId, LogState, OptionalSend, RaftLogReader, StorageError, StorageIOError, Vote};
+use openraft::{
+    Entry, EntryPayload, LogId, LogState, Membership, OptionalSend, RaftLogReader, StorageError,
+    StorageIOError, Vote,
+};
 use saturn_storage::{GroupLog, GroupLogChange, SyncMode};
 
 use super::format::{self, ProtoCodec, encode};
@@ -31,6 +35,17 @@ type RaftStorageError = StorageError<Voter>;
 impl LogStore {
     pub(super) fn new(group: GroupId, log: Arc<GroupLog>, metadata_version: MetadataVersion) -> Self {
         Self { group, log, metadata_version }
+    }
+
+    /// Writes the entry with which openraft initializes a group, unless the log has begun. The group must not be
+    /// running.
+    pub(super) async fn begin_if_empty(&mut self, voters: BTreeSet<Voter>) -> Result<(), RaftStorageError> {
+        if self.get_log_state().await?.last_log_id.is_some() {
+            return Ok(());
+        }
+        let payload = EntryPayload::Membership(Membership::new(vec![voters], ()));
+        let entry = encode(&Entry::<Types> { log_id: LogId::default(), payload }, &self.metadata_version);
+        self.write(vec![GroupLogChange::Entry(0, entry)], SyncMode::Now).await
     }
 
     async fn write(&self, changes: Vec<GroupLogChange>, durable: SyncMode) -> Result<(), RaftStorageError> {
