@@ -237,11 +237,12 @@ mod timing {
             endpoint.data("/api/v1/query", &[("query", query)]).await?;
         }
         let groups = (10.0 * 4.0 / began.elapsed().as_secs_f64()) as usize;
+        // Checked before the first group exists, because the handover can begin before the last one does.
+        ensure!(led(&cluster).await? == Some(0), "the restarted node leads a shard without an overload");
         for group in 0..groups {
             let rule = format!("{{record: 'x:count', expr: '{query}'}}");
             set_rules(&endpoint, "ns", &format!("{{name: g{group}, interval: 1s, rules: [{rule}]}}")).await?;
         }
-        ensure!(led(&cluster).await? == Some(0), "the node leads already");
         eventually("the node has taken over rules", 2 * LIMIT, async || {
             Ok(led(&cluster).await?.filter(|led| *led > 0))
         })
