@@ -1,20 +1,21 @@
 //! Fleet management: the inventory of a tenant's agents, and their remote configurations.
 //!
 //! `api.rs` forwards each request to the leader of the tenant's inventory, where `leader.rs` handles it. A large
-//! inventory has several partitions, which `primary.rs` coordinates. `inventory.rs`, `rollout.rs` and `series.rs`
-//! hold the logic, without I/O.
+//! inventory has several partitions, which `primary.rs` coordinates, and `batches.rs` combines its heartbeats.
+//! `inventory.rs`, `rollout.rs` and `series.rs` hold the logic, without I/O.
 
 pub(crate) mod api;
+mod batches;
 mod inventory;
 mod leader;
 mod partitions;
 mod primary;
 mod rollout;
 mod series;
+pub(crate) mod wire;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::time::Instant;
 
 use anyhow::bail;
 use bytes::Bytes;
@@ -22,19 +23,19 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use saturn_alerting::{Outage, Outages};
 use saturn_cluster::{Leadership, NodeContext, Service, ServiceError, ServiceRequest, Serving};
-use saturn_ingest::{Appender, REQUEST_PREFIX};
+use saturn_formats::fleet::Heartbeat;
+use saturn_ingest::Appender;
 use saturn_model::{Fingerprint, ShardId, TenantId};
 use serde::de::DeserializeOwned;
-use serde_json::value::RawValue;
+use serde_json::value::{RawValue, to_raw_value};
 use tokio::runtime::Handle;
 
+use crate::fleet::batches::{Batch, Batches};
 use crate::fleet::inventory::{FleetRequest, Inventory, InventoryError};
 use crate::fleet::partitions::{PARTITIONS_MAX, partition_of};
 use crate::fleet::series::AgentSeries;
+use crate::fleet::wire::{decode_request, decode_response, encode_request, encode_response};
 
-/// A request is [`REQUEST_PREFIX`] followed by the tenant, this number and a JSON string, encoded with postcard.
-/// The response is a JSON string too, so that heartbeats can get new fields.
-pub(crate) const REQUEST_VARIANT: u32 = 2;
 /// The prefix of the keys that list the tenants with a fleet.
 const FLEETS: &str = "fleets/";
 
@@ -48,6 +49,7 @@ pub(crate) struct Fleet {
     loaded: Mutex<HashMap<(TenantId, ShardId), FleetSlot>>,
     /// The partitions that this node calls directly, because their primary has handed them over.
     handed_over: Mutex<HashSet<(TenantId, u16)>>,
+    batches: Batches,
 }
 
 type FleetSlot = Arc<tokio::sync::Mutex<Option<LoadedFleet>>>;
@@ -86,8 +88,8 @@ struct LoadedFleet {
     leadership: Leadership,
     inventory: Inventory,
     series: Arc<Mutex<AgentSeries>>,
-    /// When the agents' series were last written.
-    written_at: Option<Instant>,
+    /// Whether this leader has begun to write the agents' series.
+    has_written: bool,
     /// The last outage whose gap in these series has been filled.
     bridged: Option<Outage>,
 }
@@ -95,7 +97,15 @@ struct LoadedFleet {
 impl Fleet {
     /// Creates the service. Requests are handled on `workers`.
     pub(crate) fn new(node: NodeContext, appender: Appender, outages: Arc<Outages>, workers: Handle) -> Self {
-        Self { node, appender, outages, workers, loaded: Mutex::default(), handed_over: Mutex::default() }
+        Self {
+            node,
+            appender,
+            outages,
+            workers,
+            loaded: Mutex::default(),
+            handed_over: Mutex::default(),
+            batches: Batches::default(),
+        }
     }
 
     /// Sends a request to the partition that has its agent, or else to the primary. Returns the JSON response.
@@ -104,12 +114,19 @@ impl Fleet {
         tenant: &TenantId,
         request: &FleetRequest,
     ) -> anyhow::Result<Result<Box<RawValue>, InventoryError>> {
-        let count = PartitionShards::of(&*self.node.state.serving()?, tenant).count();
-        let key = (tenant.clone(), request.agent().map_or(0, |name| partition_of(name, count)));
+        let shards = PartitionShards::of(&*self.node.state.serving()?, tenant);
+        let key = (tenant.clone(), request.agent().map_or(0, |name| partition_of(name, shards.count())));
         let mut is_handed_over = self.handed_over.lock().contains(&key);
+        if let (true, FleetRequest::Heartbeat(heartbeat)) = (is_handed_over, request)
+            && let Some(response) = self.send_in_batch(tenant, shards.shard(key.1), heartbeat).await
+            && !matches!(response, Err(InventoryError::Moved))
+        {
+            return Ok(response);
+        }
         for _ in 0..3 {
-            let response =
-                self.call_partition(tenant, if is_handed_over { key.1 } else { 0 }, request).await?;
+            // Boxed, so that batched heartbeats do not pay for moving this large future.
+            let partition = if is_handed_over { key.1 } else { 0 };
+            let response = Box::pin(self.call_partition(tenant, partition, request)).await?;
             if !matches!(response, Err(InventoryError::Moved)) {
                 return Ok(response);
             }
@@ -124,6 +141,23 @@ impl Fleet {
         bail!("the agent is moving to another partition of the inventory: try again")
     }
 
+    /// Passes a heartbeat to the leader of `shard`. Returns `None` if it must be sent on its own.
+    async fn send_in_batch(
+        &self,
+        tenant: &TenantId,
+        shard: ShardId,
+        heartbeat: &Heartbeat,
+    ) -> Option<Result<Box<RawValue>, InventoryError>> {
+        let cluster = self.node.state.cluster().ok()?;
+        if cluster.leadership(shard).is_none() {
+            return self.batches.send(cluster, tenant, shard, heartbeat.clone()).await;
+        }
+        match self.try_heartbeat(tenant, shard, heartbeat.clone())? {
+            Ok(response) => to_raw_value(&response).ok().map(Ok),
+            Err(error) => Some(Err(error)),
+        }
+    }
+
     async fn call_partition<T: DeserializeOwned>(
         &self,
         tenant: &TenantId,
@@ -133,30 +167,27 @@ impl Fleet {
         let serving = self.node.state.serving()?;
         let shard = PartitionShards::of(&serving, tenant).shard(partition);
         let response = serving.cluster.call_leader(shard, encode_request(tenant, request)?).await?;
-        Ok(serde_json::from_str(postcard::from_bytes(&response)?)?)
+        decode_response(&response)
     }
-}
-
-fn encode_request(tenant: &TenantId, request: &FleetRequest) -> anyhow::Result<Bytes> {
-    let request = (tenant, REQUEST_VARIANT, serde_json::to_string(request)?);
-    Ok(postcard::to_extend(&request, REQUEST_PREFIX.to_vec())?.into())
 }
 
 impl Service for Fleet {
     fn handle(self: Arc<Self>, request: ServiceRequest) -> BoxFuture<'static, Result<Bytes, ServiceError>> {
         Box::pin(async move {
-            let leadership = self
-                .node
-                .state
-                .cluster()?
-                .leadership(request.leader_shard()?)
-                .ok_or(ServiceError::NotLeader)?;
+            let cluster = self.node.state.cluster()?;
+            let leadership =
+                request.shard.map(|shard| cluster.leadership(shard).ok_or(ServiceError::NotLeader));
+            let leadership = leadership.transpose()?;
             let handling = self.workers.clone().spawn(async move {
-                let body = request.body.strip_prefix(REQUEST_PREFIX).unwrap_or_default();
-                let (tenant, _, json): (TenantId, u32, &str) = postcard::from_bytes(body)?;
-                let response =
-                    self.handle_with_partitions(&tenant, leadership, serde_json::from_str(json)?).await?;
-                anyhow::Ok(postcard::to_allocvec(&serde_json::to_string(&response)?)?.into())
+                let (tenant, json) = decode_request(&request.body)?;
+                let Some(leadership) = leadership else {
+                    let batch = serde_json::from_str::<Batch>(json)?.into_iter();
+                    let handle = |(shard, heartbeat)| self.try_heartbeat(&tenant, ShardId(shard), heartbeat);
+                    return encode_response(&Vec::from_iter(batch.map(handle)));
+                };
+                encode_response(
+                    &self.handle_with_partitions(&tenant, leadership, serde_json::from_str(json)?).await?,
+                )
             });
             handling.await.map_err(ServiceError::failed)?.map_err(ServiceError::failed)
         })

@@ -32,7 +32,8 @@ struct DocumentsRequest<'a> {
 /// Returns the name of the service that handles a request.
 pub(crate) fn route(body: &[u8]) -> &'static str {
     if let Some(body) = body.strip_prefix(REQUEST_PREFIX) {
-        let is_fleet = matches!(postcard::from_bytes::<(&str, u32)>(body), Ok((_, fleet::REQUEST_VARIANT)));
+        let is_fleet =
+            matches!(postcard::from_bytes::<(&str, u32)>(body), Ok((_, fleet::wire::REQUEST_VARIANT)));
         return if is_fleet { FLEET } else { INGEST };
     }
     let prefixes = [

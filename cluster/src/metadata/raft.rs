@@ -59,6 +59,15 @@ struct Group {
     stored: Arc<RwLock<StoredState>>,
 }
 
+impl Group {
+    fn led_term(&self) -> Option<u64> {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow();
+        (metrics.state == ServerState::Leader && metrics.running_state.is_ok())
+            .then_some(metrics.current_term)
+    }
+}
+
 /// The status of a group, as this node sees it.
 #[derive(Clone, Debug)]
 pub(crate) struct GroupStatus {
@@ -240,13 +249,12 @@ impl RaftGroups {
     /// The shards whose groups this node leads, as far as it knows, with their terms.
     pub(crate) fn led_shards(&self) -> Vec<(ShardId, u64)> {
         let groups = self.groups.read();
-        let led = groups.iter().filter_map(|(id, group)| {
-            let metrics = group.raft.metrics();
-            let metrics = metrics.borrow();
-            let is_leader = metrics.state == ServerState::Leader && metrics.running_state.is_ok();
-            Some((id.shard()?, metrics.current_term)).filter(|_| is_leader)
-        });
-        led.collect()
+        groups.iter().filter_map(|(id, group)| id.shard().zip(group.led_term())).collect()
+    }
+
+    /// The term in which this node leads a shard's group, if it does.
+    pub(crate) fn led_term(&self, shard: ShardId) -> Option<u64> {
+        self.group(shard.into())?.led_term()
     }
 
     /// The members of the shard groups that this node leads whose logs are behind, each with the length of

@@ -42,7 +42,13 @@ impl Leadership {
 impl Cluster {
     /// This node's leadership of one shard, as far as it knows.
     pub fn leadership(&self, shard: ShardId) -> Option<Leadership> {
-        self.leaderships().into_iter().find(|leadership| leadership.shard == shard)
+        Some(Leadership { shard, term: self.leader_client().ok()?.groups.led_term(shard)? })
+    }
+
+    /// The leader of a shard's Raft group, as far as this node knows. Only the group's members know it.
+    pub fn known_leader(&self, shard: ShardId) -> Option<NodeId> {
+        let groups = self.leader_client().ok()?.groups;
+        groups.name_of(groups.status(shard.into())?.leader)
     }
 
     /// The shards whose Raft groups this node leads, as far as it knows.
@@ -84,7 +90,7 @@ impl Cluster {
     pub async fn confirm_leadership(&self, leadership: Leadership) -> Result<(), ClusterError> {
         let leader_client = self.leader_client()?;
         leader_client.groups.linearize(leadership.shard.into()).await?;
-        if leader_client.groups.led_shards().contains(&(leadership.shard, leadership.term)) {
+        if self.leadership(leadership.shard) == Some(leadership) {
             return Ok(());
         }
         Err(ClusterError::Unavailable(format!(

@@ -85,20 +85,16 @@ pub(crate) enum InventoryError {
 }
 
 /// The stored entry of an agent: its labels, its tags, and when it was last seen if it is silent.
-#[derive(Serialize, Deserialize)]
-struct StoredAgent(Pairs, Pairs, Option<i64>);
+fn stored(agent: &AgentReport) -> (&Pairs, &Pairs, Option<i64>) {
+    (&agent.heartbeat.labels, &agent.tags, agent.is_silent.then_some(agent.last_seen_ms))
+}
 
 fn encode_agent(agent: &AgentReport) -> String {
-    json!(StoredAgent(
-        agent.heartbeat.labels.clone(),
-        agent.tags.clone(),
-        agent.is_silent.then_some(agent.last_seen_ms)
-    ))
-    .to_string()
+    json!(stored(agent)).to_string()
 }
 
 fn decode_agent(name: &str, entry: &[u8], now_ms: i64) -> serde_json::Result<Arc<AgentReport>> {
-    let StoredAgent(labels, tags, last_seen_ms) = serde_json::from_slice(entry)?;
+    let (labels, tags, last_seen_ms): (Pairs, Pairs, Option<i64>) = serde_json::from_slice(entry)?;
     let heartbeat =
         Heartbeat { name: name.to_owned(), labels, interval_ms: INTERVAL_MS, ..Heartbeat::default() };
     let (is_silent, last_seen_ms) = (last_seen_ms.is_some(), last_seen_ms.unwrap_or(now_ms));
@@ -248,7 +244,7 @@ impl Inventory {
     fn put(&mut self, report: AgentReport) -> Result<(), InventoryError> {
         let (key, entry, before) = (
             format!("agents/{}", report.heartbeat.name),
-            encode_agent(&report),
+            saturn_cluster::encode_json(&stored(&report)),
             self.agents.get(&report.heartbeat.name),
         );
         let bytes = key.len() + entry.len() + saturn_cluster::encode_json(&report).len() / 16;
@@ -259,7 +255,8 @@ impl Inventory {
                 "the tenant's agent inventory is full: retire agents, or reduce their labels".into(),
             ));
         }
-        self.changed.extend(before.is_none_or(|before| encode_agent(&before.report) != entry).then_some(key));
+        self.changed
+            .extend(before.is_none_or(|before| stored(&before.report) != stored(&report)).then_some(key));
         if before.is_some_and(|Agent { report: before, .. }| {
             (&before.heartbeat.labels, &before.tags) != (&report.heartbeat.labels, &report.tags)
         }) {

@@ -13,11 +13,12 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Result;
 use futures::StreamExt as _;
 use saturn_cluster::{Cluster, EntryKind, Leadership, Serving, StoreEntry};
+use saturn_formats::fleet::Heartbeat;
 use saturn_ingest::AppendError;
 use saturn_model::{ShardId, TenantId, TimestampMs};
 use saturn_promql::{SampleValue, VectorSample};
@@ -28,8 +29,8 @@ use crate::fleet::partitions::Partitions;
 use crate::fleet::series::AgentSeries;
 
 const TICK_INTERVAL: Duration = Duration::from_secs(5);
-/// Series are written on every third tick.
-const WRITE_AFTER: Duration = Duration::from_secs(14);
+/// An inventory's series are written on one of this many ticks. Its shard chooses which, to spread the load.
+const TICKS_PER_WRITE: u16 = 3;
 const ENTRIES_PER_COMMIT: usize = 128;
 const SAMPLES_PER_WRITE: usize = 2000;
 /// The writes of a large inventory are spread over this time, so that heartbeats do not queue behind them.
@@ -99,7 +100,7 @@ impl Fleet {
             leadership,
             inventory,
             series: Arc::new(series.into()),
-            written_at: None,
+            has_written: false,
             bridged: None,
         })
     }
@@ -115,22 +116,54 @@ impl Fleet {
         let can_wait = matches!(&request, FleetRequest::Heartbeat(heartbeat) if !heartbeat.retires);
         let mut cached = self.lock(tenant, leadership.shard).await;
         let mut fleet = self.take(&mut cached, tenant, leadership).await?;
-        let limits = &serving.coordinator.tenant(tenant).limits;
-        let room = match fleet.inventory.grows_by(&request) {
-            true => serving.cluster.check_room(leadership, tenant, limits, EntryKind::Agents)?,
-            false => Ok(()),
-        };
-        let response = room
-            .map_err(|error| InventoryError::OverLimit(error.to_string()))
-            .and_then(|()| fleet.inventory.handle(request, limits.hosts_max, self.node.clock.now_ms()));
-        if !can_wait || fleet.written_at.is_none() {
+        let response = self.apply(&serving, tenant, &mut fleet, request)?;
+        if !can_wait || !fleet.has_written {
             fleet.save(&serving.cluster, tenant).await?;
         }
         *cached = Some(fleet);
         Ok(response)
     }
 
-    async fn tick(&self, serving: &Serving, tenant: &TenantId, leadership: Leadership) -> Result<()> {
+    /// Handles a heartbeat, unless that requires waiting or another node leads the shard.
+    pub(super) fn try_heartbeat(
+        &self,
+        tenant: &TenantId,
+        shard: ShardId,
+        heartbeat: Heartbeat,
+    ) -> Option<Result<FleetResponse, InventoryError>> {
+        let serving = self.node.state.serving().ok()?;
+        let leadership = serving.cluster.leadership(shard).filter(|_| !heartbeat.retires)?;
+        let cached = Arc::clone(self.loaded.lock().get(&(tenant.clone(), shard))?);
+        let mut cached = cached.try_lock().ok()?;
+        let fleet = cached.as_mut().filter(|fleet| fleet.leadership == leadership && fleet.has_written)?;
+        self.apply(&serving, tenant, fleet, FleetRequest::Heartbeat(heartbeat.into())).ok()
+    }
+
+    /// Applies a request to the inventory in memory, within the tenant's limits.
+    fn apply(
+        &self,
+        serving: &Serving,
+        tenant: &TenantId,
+        fleet: &mut LoadedFleet,
+        request: FleetRequest,
+    ) -> Result<Result<FleetResponse, InventoryError>> {
+        let limits = &serving.coordinator.tenant(tenant).limits;
+        let room = match fleet.inventory.grows_by(&request) {
+            true => serving.cluster.check_room(fleet.leadership, tenant, limits, EntryKind::Agents)?,
+            false => Ok(()),
+        };
+        Ok(room
+            .map_err(|error| InventoryError::OverLimit(error.to_string()))
+            .and_then(|()| fleet.inventory.handle(request, limits.hosts_max, self.node.clock.now_ms())))
+    }
+
+    async fn tick(
+        &self,
+        serving: &Serving,
+        tenant: &TenantId,
+        leadership: Leadership,
+        phase: u16,
+    ) -> Result<()> {
         let cluster = &serving.cluster;
         cluster.confirm_leadership(leadership).await?;
         let mut cached = self.lock(tenant, leadership.shard).await;
@@ -149,8 +182,8 @@ impl Fleet {
             outage.map(|outage| fleet.inventory.bridge(outage.start.0..outage.end.0)).unwrap_or_default();
         fleet.inventory.expire(timestamp.0);
         fleet.save(cluster, tenant).await?;
-        if fleet.written_at.is_none_or(|at| at.elapsed() > WRITE_AFTER) {
-            fleet.written_at = Some(Instant::now());
+        if !fleet.has_written || leadership.shard.0 % TICKS_PER_WRITE == phase {
+            fleet.has_written = true;
             agents = Some(fleet.inventory.snapshot());
         }
         let ended = agents.as_ref().map(|_| fleet.inventory.ended());
@@ -194,8 +227,9 @@ impl Fleet {
     pub(crate) async fn run(self: Arc<Self>) {
         let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + TICK_INTERVAL, TICK_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        loop {
+        for phase in (0..TICKS_PER_WRITE).cycle() {
             ticks.tick().await;
+            self.batches.remove_idle();
             let Ok(serving) = self.node.state.serving() else { continue };
             let mut led = HashMap::new();
             for leadership in serving.cluster.leaderships() {
@@ -208,7 +242,7 @@ impl Fleet {
             self.loaded.lock().retain(|key, cached| led.contains_key(key) || Arc::strong_count(cached) > 1);
             let (fleet, serving) = (&self, &serving);
             let tick = |((tenant, _), leadership)| async move {
-                if let Err(error) = fleet.tick(serving, &tenant, leadership).await {
+                if let Err(error) = fleet.tick(serving, &tenant, leadership, phase).await {
                     tracing::info!(%tenant, %error, "cannot store the state of the agents; retrying");
                 }
             };

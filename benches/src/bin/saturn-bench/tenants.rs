@@ -2,15 +2,17 @@
 //!
 //! Run it with `make bench-tenants`. It fails if the 99th percentile of heartbeats exceeds 100 ms.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use saturn_benches::{call_at_rate, describe_machine, median};
+use saturn_benches::{PlainClient, call_at_rate, describe_machine, median};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, LogTolerance, eventually, now_ms};
-use serde_json::{Value, json};
+use saturn_formats::fleet::HEARTBEAT_PATH;
+use serde_json::Value;
 
 const NODES: usize = 3;
 const TENANT: &str = "fleet";
@@ -131,20 +133,23 @@ async fn bytes_per_change(cluster: &Cluster, operator: &Endpoint) -> Result<f64>
     Ok(median(bytes))
 }
 
-async fn heartbeat(endpoint: Endpoint, number: usize) -> Result<()> {
-    let heartbeat = json!({
-        "name": format!("host-{number}.example.org"),
-        "intervalMs": HEARTBEAT_INTERVAL_MS,
-        "labels": {"env": "production", "rack": format!("r{}", number / 40), "role": "web"},
-        "facts": {"version": "0.2.0", "os": "linux", "kernel": "6.1.0", "arch": "x86_64"},
-    });
-    endpoint.post_json(saturn_formats::fleet::HEARTBEAT_PATH, &heartbeat).await?.check(200, "")
+async fn heartbeat(client: Arc<PlainClient>, number: usize) -> Result<()> {
+    let rack = number / 40;
+    client
+        .post(&format!(
+            r#"{{"name":"host-{number}.example.org","intervalMs":{HEARTBEAT_INTERVAL_MS},
+"labels":{{"env":"production","rack":"r{rack}","role":"web"}},
+"facts":{{"version":"0.2.0","os":"linux","kernel":"6.1.0","arch":"x86_64"}}}}"#
+        ))
+        .await
 }
 
 /// Sends two heartbeats of each agent. Returns the 99th percentile of the second ones.
 async fn run_agents(endpoints: &[Endpoint], agents: usize) -> Result<Duration> {
     let per_second = agents as f64 * 1e3 / f64::from(HEARTBEAT_INTERVAL_MS);
-    let send = |number: usize| heartbeat(endpoints[number % NODES].clone(), number);
+    let clients = endpoints.iter().map(|node| Arc::new(PlainClient::new(node.url(), HEARTBEAT_PATH, TENANT)));
+    let clients = Vec::from_iter(clients);
+    let send = |number: usize| heartbeat(Arc::clone(&clients[number % NODES]), number);
     let started = Instant::now();
     for_each(agents, async |number| send(number).await).await?;
     println!("Registered {agents} agents in {:.0?}.", started.elapsed());

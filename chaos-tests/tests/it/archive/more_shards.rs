@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use saturn_chaos_tests::placement::{equal_replicas, settled};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{
     Cluster, ClusterOptions, Endpoint, LogTolerance, QueryResponse, Reader, Writer, WriterOptions,
@@ -147,5 +148,41 @@ async fn shards_are_added_under_load_and_restored_from_the_archive() -> Result<(
         Ok(cluster.saturnctl(1, &["rules", "ls", "--tenant", "old"])?.contains("firing").then_some(()))
     })
     .await?;
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn added_shards_survive_a_recovery_and_are_copied_to_empty_nodes() -> Result<()> {
+    let (dir, (_, grown)) = (tempfile::tempdir()?, shard_counts());
+    let mut cluster = start(dir.path(), 3).await?;
+    cluster.saturnctl(0, &["ring", "shards", &grown.to_string(), "--yes"])?;
+    eventually("the shards start", LIMIT, async || {
+        let report = ring(&cluster, 0)?;
+        Ok((report.shards == grown && report.pending_shards() == 0).then_some(()))
+    })
+    .await?;
+    fill(&cluster.endpoint(0, "old")).await?;
+    equal_replicas(&cluster, &[0, 1, 2]).await?;
+    let before = results(&cluster.endpoint(0, "old")).await?;
+
+    for index in [1, 2] {
+        cluster.kill9(index)?;
+        cluster.set_data_dir(index, &cluster.dir().join(format!("empty-{index}")));
+    }
+    eventually("the last node recovers", LIMIT, async || {
+        let plan = cluster.saturnctl(0, &["ring", "recover", "--dry-run"])?;
+        ensure!(plan.contains("Lost: node-2, node-3\n"), "{plan}");
+        cluster.saturnctl(0, &["ring", "recover", "--yes"]).map(Some)
+    })
+    .await?;
+    for index in [1, 2] {
+        cluster.restart(index).await?;
+    }
+    cluster.saturnctl(0, &["ring", "replication", "3", "--yes", "--wait"])?;
+    settled(&cluster, 0, &[0, 1, 2]).await?;
+    cluster.kill9(0)?;
+    ensure!(ring(&cluster, 1)?.shards == grown);
+    let after = results(&cluster.endpoint(1, "old")).await?;
+    ensure!(after == before, "{after:?} instead of {before:?}");
     cluster.finish().await
 }
