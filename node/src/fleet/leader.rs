@@ -25,7 +25,7 @@ use saturn_promql::{SampleValue, VectorSample};
 
 use super::{FLEETS, Fleet, LoadedFleet, PartitionShards};
 use crate::fleet::inventory::{FleetRequest, FleetResponse, Inventory, InventoryError};
-use crate::fleet::partitions::Partitions;
+use crate::fleet::partitions::{PartitionRequest, Partitions};
 use crate::fleet::series::AgentSeries;
 
 const TICK_INTERVAL: Duration = Duration::from_secs(5);
@@ -116,7 +116,12 @@ impl Fleet {
         let can_wait = matches!(&request, FleetRequest::Heartbeat(heartbeat) if !heartbeat.retires);
         let mut cached = self.lock(tenant, leadership.shard).await;
         let mut fleet = self.take(&mut cached, tenant, leadership).await?;
+        let is_handover = matches!(request, FleetRequest::Partition(PartitionRequest::Open { .. }));
         let response = self.apply(&serving, tenant, &mut fleet, request)?;
+        if is_handover {
+            // The primary has written the series of these agents, so they need stale markers when they end.
+            fleet.series.lock().samples(&fleet.inventory.snapshot());
+        }
         if !can_wait || !fleet.has_written {
             fleet.save(&serving.cluster, tenant).await?;
         }
