@@ -12,6 +12,7 @@ use saturn_api::{
 };
 use saturn_cluster::clock;
 use saturn_cluster::documents::Document;
+use saturn_dashboards::{DASHBOARD_BYTES_MAX, InvalidDashboard, Report};
 use saturn_model::{TimestampMs, format_bytes, work};
 use saturn_ring::AccessScope;
 use serde::{Deserialize, Serialize};
@@ -20,11 +21,8 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::Dashboards;
-use crate::dashboards::built_in::{BUILT_IN, summary};
-use crate::dashboards::store::{DASHBOARD_BYTES_MAX, Dashboard, DashboardRequest, compress, decompress};
-
-/// Maximum length of a uid, as in Grafana.
-const UID_BYTES_MAX: usize = 40;
+use crate::dashboards::built_in::{BUILT_IN, BuiltInDashboard, summary};
+use crate::dashboards::store::{Dashboard, DashboardRequest, compress, decompress};
 
 /// The routes of the dashboard API.
 pub(crate) fn routes(dashboards: &Arc<Dashboards>) -> Vec<RouteGroup> {
@@ -38,6 +36,7 @@ pub(crate) fn routes(dashboards: &Arc<Dashboards>) -> Vec<RouteGroup> {
         .route("/api/v1/dashboards/{uid}/versions", routing::get(versions));
     let changes = Router::new()
         .route("/api/v1/dashboards", routing::post(set))
+        .route("/api/v1/check_dashboard", routing::post(check))
         .route("/api/v1/dashboards/{uid}", routing::delete(delete));
     vec![group(AccessScope::Read, reads), group(AccessScope::Rules, changes).body_limit(DASHBOARD_BYTES_MAX)]
 }
@@ -48,11 +47,13 @@ async fn list(State(dashboards): State<Arc<Dashboards>>, tenant: Tenant) -> Resu
     let own: Vec<Dashboard> = reply.0?;
     let built_in = BUILT_IN.iter().filter(|built_in| own.iter().all(|own| own.uid != built_in.uid));
     let built_in = built_in.map(|built_in| {
-        json!({"uid": built_in.uid, "title": built_in.title, "tags": built_in.tags, "version": 0, "needs": built_in.needs})
+        let BuiltInDashboard { uid, title, tags, needs, .. } = built_in;
+        json!({"uid": uid, "title": title, "tags": tags, "folder": "", "version": 0, "needs": needs})
     });
-    let own = own.iter().map(|Dashboard { uid, title, tags, document }| {
+    let own = own.iter().map(|Dashboard { uid, title, tags, folder, document }| {
         let (time, by) = (clock::rfc3339(document.at.0), &document.by);
-        json!({"uid": uid, "title": title, "tags": tags, "version": document.version, "time": time, "by": by})
+        let version = document.version;
+        json!({"uid": uid, "title": title, "tags": tags, "folder": folder, "version": version, "time": time, "by": by})
     });
     let all: Vec<Value> = own.chain(built_in).collect();
     Ok(success_of(&json!({ "dashboards": all }), &warnings))
@@ -71,7 +72,8 @@ struct Shown<'a> {
     version: u64,
 }
 
-/// `GET /api/v1/dashboards/{uid}`: the current version, or the one in the parameter `version`.
+/// `GET /api/v1/dashboards/{uid}`: the current version, or the one in the parameter `version`. With `convert=true`, it
+/// has the schema that the web UI renders.
 async fn show(
     State(dashboards): State<Arc<Dashboards>>,
     tenant: Tenant,
@@ -94,6 +96,11 @@ async fn show(
         },
     };
     work::reserve_bytes(text.len())?;
+    if params.get("convert") == Some("true") {
+        let stored = parse_json(&text).map_err(|error| ApiError::internal(error.to_string()))?;
+        let dashboard = saturn_dashboards::convert(stored).map_err(invalid)?;
+        return Ok(success_of(&json!({"dashboard": dashboard, "version": version}), &warnings));
+    }
     let dashboard = serde_json::from_str(&text).map_err(|error| ApiError::internal(error.to_string()))?;
     Ok(success_of(&Shown { dashboard, version }, &warnings))
 }
@@ -103,8 +110,36 @@ fn version_parameter(params: &Params, name: &'static str) -> Result<Option<u64>,
     number.map_err(|_| ApiError::parameter(name, "expected a version number"))
 }
 
-/// `POST /api/v1/dashboards`: Grafana's JSON, bare or wrapped in `{"dashboard": ...}` as in Grafana's API.
-/// With the parameter `version`, the request fails if the dashboard has changed since that version.
+fn invalid(error: InvalidDashboard) -> ApiError {
+    ApiError::bad_data(error.to_string())
+}
+
+/// Reads the dashboard of a file in any of Grafana's formats.
+fn parse(body: &str) -> Result<Value, ApiError> {
+    let file = parse_json(body)
+        .map_err(|error| ApiError::bad_data(format!("the dashboard is not valid JSON: {error}")))?;
+    saturn_dashboards::unwrap(file).map_err(invalid)
+}
+
+fn import_report(dashboard: Value) -> Result<Report, ApiError> {
+    let report = saturn_dashboards::report(&saturn_dashboards::convert(dashboard).map_err(invalid)?);
+    work::check()?;
+    Ok(report)
+}
+
+/// `POST /api/v1/check_dashboard`: returns the import report, and stores nothing.
+async fn check(TextBody(body): TextBody) -> Result<Response, ApiError> {
+    let dashboard = parse(&body)?;
+    let (uid, title, _) = summary(&dashboard);
+    let Report { panels, issues } = import_report(dashboard)?;
+    Ok(success_of(
+        &json!({"uid": uid, "title": title, "panels": panels, "issues": issues}),
+        &Warnings::default(),
+    ))
+}
+
+/// `POST /api/v1/dashboards`: stores a dashboard, and returns its import report. With the parameter `version`, the
+/// request fails if the dashboard has changed since that version.
 async fn set(
     State(dashboards): State<Arc<Dashboards>>,
     tenant: Tenant,
@@ -112,17 +147,10 @@ async fn set(
     UrlParams(params): UrlParams,
     TextBody(body): TextBody,
 ) -> Result<Response, ApiError> {
-    let mut json: Value = parse_json(&body)
-        .map_err(|error| ApiError::bad_data(format!("the dashboard is not valid JSON: {error}")))?;
-    if json["dashboard"].is_object() {
-        json = json["dashboard"].take();
-    }
-    let (uid, title, tags) = summary(&json)?;
+    let mut json = parse(&body)?;
+    let (uid, title, tags) = summary(&json);
     let uid = uid.unwrap_or_else(|| Uuid::new_v4().simple().to_string());
-    if uid.len() > UID_BYTES_MAX {
-        let text = format!("the uid {uid:?} has {} characters, over the limit of {UID_BYTES_MAX}", uid.len());
-        return Err(ApiError::bad_data(text));
-    }
+    let folder = json["folder"].as_str().unwrap_or_default().to_owned();
     json["uid"] = Value::String(uid.clone());
     // The text can be longer than the request, because numbers such as 1e15 are written out.
     let text = json.to_string();
@@ -130,16 +158,20 @@ async fn set(
         let limit = format_bytes(DASHBOARD_BYTES_MAX as u64);
         return Err(ApiError::bad_data(format!("the dashboard exceeds the limit of {limit}")));
     }
+    let Report { panels, issues } = import_report(json)?;
     let document = Document {
         version: 0,
         at: TimestampMs(0),
         by: caller.name,
         text: Some(compress(&text).map_err(|error| ApiError::internal(error.to_string()))?),
     };
-    let dashboard = Dashboard { uid: uid.clone(), title, tags, document };
+    let dashboard = Dashboard { uid: uid.clone(), title, tags, folder, document };
     let request = DashboardRequest::Set { dashboard, based_on: version_parameter(&params, "version")? };
     let version: u64 = dashboards.call(&tenant.0.id, request).await?;
-    Ok(success_of(&json!({"uid": uid, "version": version}), &Warnings::default()))
+    Ok(success_of(
+        &json!({"uid": uid, "version": version, "panels": panels, "issues": issues}),
+        &Warnings::default(),
+    ))
 }
 
 /// `DELETE /api/v1/dashboards/{uid}`: keeps the version history. A built-in dashboard returns to its original

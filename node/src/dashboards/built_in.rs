@@ -3,7 +3,6 @@
 use std::sync::LazyLock;
 
 use rust_embed::Embed;
-use saturn_api::ApiError;
 use serde_json::Value;
 
 #[derive(Embed)]
@@ -26,7 +25,7 @@ pub(super) static BUILT_IN: LazyLock<Vec<BuiltInDashboard>> = LazyLock::new(|| {
         let file = Files::get(&name)?;
         let text = String::from_utf8_lossy(&file.data).into_owned();
         let json: Value = serde_json::from_str(&text).ok()?;
-        let (uid, title, tags) = summary(&json).ok()?;
+        let (uid, title, tags) = summary(&json);
         Some(BuiltInDashboard {
             uid: uid?,
             title,
@@ -53,14 +52,11 @@ fn required_series(dashboard: &Value) -> Option<String> {
 }
 
 /// The uid, title and tags of a dashboard.
-pub(super) fn summary(dashboard: &Value) -> Result<(Option<String>, String, Vec<String>), ApiError> {
+pub(super) fn summary(dashboard: &Value) -> (Option<String>, String, Vec<String>) {
     let text = |name: &str| dashboard[name].as_str().filter(|text| !text.is_empty()).map(str::to_owned);
-    let title = text("title").ok_or_else(|| {
-        ApiError::bad_data("invalid dashboard: expected a Grafana JSON object with a title and panels")
-    })?;
     let tags = dashboard["tags"].as_array().into_iter().flatten();
     let tags = tags.filter_map(Value::as_str).map(str::to_owned).collect();
-    Ok((text("uid"), title, tags))
+    (text("uid"), text("title").unwrap_or_default(), tags)
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use saturn_cluster::documents::{Document, Documents, RequestError, encode_reply};
 use saturn_cluster::store::{StoreError, key};
+use saturn_dashboards::DASHBOARD_BYTES_MAX;
 use saturn_model::TimestampMs;
 use serde::{Deserialize, Serialize};
 
@@ -13,8 +14,6 @@ use serde::{Deserialize, Serialize};
 const DASHBOARDS_MAX: usize = 1000;
 /// The zstd level of dashboards, which are rarely written.
 const COMPRESSION_LEVEL: i32 = 9;
-/// Maximum size of a dashboard's JSON. TiKV's public dashboard has 3 MB.
-pub(super) const DASHBOARD_BYTES_MAX: usize = 8 << 20;
 
 /// A stored dashboard.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -22,6 +21,8 @@ pub(super) struct Dashboard {
     pub(super) uid: String,
     pub(super) title: String,
     pub(super) tags: Vec<String>,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) folder: String,
     /// The text is the result of [`compress`].
     pub(super) document: Document,
 }
@@ -137,7 +138,7 @@ impl DashboardStore<'_> {
         let mut dashboard = self.show(uid, None)?;
         let old =
             std::mem::replace(&mut dashboard.document, Document { version: 0, at: now, by, text: None });
-        (dashboard.title, dashboard.tags) = Default::default();
+        (dashboard.title, dashboard.tags, dashboard.folder) = Default::default();
         self.store(dashboard, Some(old)).await
     }
 

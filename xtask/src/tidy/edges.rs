@@ -28,9 +28,13 @@ const EDGES: &[(&str, &[&str])] = &[
     // Rule files and Alertmanager configurations use the YAML reader in `formats`.
     ("ruler", &["promql", "formats", "model"]),
     ("alerting", &["ingest", "query-frontend", "api", "cluster", "ruler", "ring", "promql", "tls", "model"]),
+    ("dashboards", &["promql", "model"]),
     ("archive", &["storage", "ring", "model"]),
     ("agent", &["formats", "tls", "model"]),
-    ("ctl", &["promql", "proto", "formats", "tls", "ruler", "storage", "archive", "ring", "model"]),
+    (
+        "ctl",
+        &["promql", "proto", "formats", "tls", "ruler", "dashboards", "storage", "archive", "ring", "model"],
+    ),
     (
         "node",
         &[
@@ -48,6 +52,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "api",
             "ingest",
             "alerting",
+            "dashboards",
         ],
     ),
     ("chaos-tests", &["model", "proto", "formats", "ring", "storage", "replication", "promql"]),
