@@ -8,6 +8,7 @@ mod alertmanager;
 mod backfill;
 mod explain;
 mod history;
+mod receivers;
 mod rules;
 mod test_notification;
 
@@ -53,6 +54,7 @@ fn read_routes() -> Router<Arc<Alerting>> {
         .route("/api/v1/alerts", get(rules::alerts))
         .route("/api/v1/alerts/history", get(history::history))
         .route("/api/v1/alerts/why", get(explain::explain_alert))
+        .route("/api/v1/alerts/receivers", get(receivers::list))
         .route("/api/v1/alerts/route", get(history::route))
         .route("/api/v1/annotations", get(history::annotations))
         .route("/api/v1/marks", get(history::annotations));
@@ -84,6 +86,7 @@ fn management_routes() -> Router<Arc<Alerting>> {
         .route("/rules", get(rules::all_as_cortex))
         .route("/am/api/v1/alerts", alertmanager::configuration())
         .route("/api/v1/alerts/acknowledge", post(history::acknowledge))
+        .route("/api/v1/alerts/check", post(receivers::check))
         .route("/api/v1/alerts/test", post(test_notification::send))
         .route("/api/v1/alerting/backfill", post(backfill::backfill))
         .route("/api/v1/alerting/versions", get(history::versions))

@@ -11,7 +11,8 @@ use saturn_ruler::alertmanager::check::single_alert_delivery;
 use saturn_ruler::alertmanager::matchers::LabelSet;
 use saturn_ruler::alertmanager::payloads::RenderContext;
 use saturn_ruler::alertmanager::state::{Delivery, ReportedAlert};
-use serde_json::json;
+use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
+use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::rpc::TenantRequest;
@@ -38,13 +39,25 @@ pub(super) async fn send(
     caller: Caller,
     params: Params,
 ) -> Result<Response, ApiError> {
+    let document: Option<Document> =
+        alerting.client.call_tenant_store(&tenant.id, TenantRequest::Configuration).await??;
+    let active = work::unmetered(|| active_config(&alerting.notification, &tenant.id, document.as_ref()));
+    let results = deliver(&alerting, &tenant.id, &active, &caller, &params).await?;
+    Ok(success_of(&json!({"results": results}), &Warnings::default()))
+}
+
+/// Sends the notification that `params` describe, and returns the result of each integration.
+pub(super) async fn deliver(
+    alerting: &Alerting,
+    tenant: &TenantId,
+    active: &TenantAlertmanagerConfig,
+    caller: &Caller,
+    params: &Params,
+) -> Result<Vec<Value>, ApiError> {
     let (context, now) = (&alerting.notification, alerting.now());
     let name =
         params.get("receiver").ok_or_else(|| ApiError::parameter("receiver", "a value is required"))?;
-    let alert = alert(&params, &caller, &context.links.external_url, now)?;
-    let document: Option<Document> =
-        alerting.client.call_tenant_store(&tenant.id, TenantRequest::Configuration).await??;
-    let active = work::unmetered(|| active_config(context, &tenant.id, document.as_ref()));
+    let alert = alert(params, caller, &context.links.external_url, now)?;
     let receiver = active.config.receiver(name).ok_or_else(|| {
         let names: Vec<_> = active.config.receivers.iter().take(20).map(|receiver| &receiver.name).collect();
         ApiError::not_found(format!("receiver {name:?} not found: the configuration has {names:?}"))
@@ -55,12 +68,12 @@ pub(super) async fn send(
             "receiver {name:?} has {count} integrations: a test needs 1 to {INTEGRATIONS_MAX}"
         )));
     }
-    if !alerting.running_tests.lock().insert(tenant.id.clone()) {
+    if !alerting.running_tests.lock().insert(tenant.clone()) {
         return Err(ApiError::too_many(
             "another test notification of this tenant is being sent: retry later",
         ));
     }
-    let _running = RunningTest(&alerting, &tenant.id);
+    let _running = RunningTest(alerting, tenant);
     let render = RenderContext {
         templates: &active.templates,
         external_url: &context.links.external_url,
@@ -82,7 +95,7 @@ pub(super) async fn send(
             })
         });
     }
-    Ok(success_of(&json!({"results": futures::future::join_all(tests).await}), &Warnings::default()))
+    Ok(futures::future::join_all(tests).await)
 }
 
 fn alert(

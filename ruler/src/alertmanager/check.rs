@@ -183,6 +183,12 @@ pub fn timeline(
     labels: &LabelSet,
     start: TimestampMs,
 ) -> Vec<TimelineEvent> {
+    let has_integrations =
+        |name: &str| config.receiver(name).is_some_and(|receiver| !receiver.integrations.is_empty());
+    if !RouteTree::new(config).matching(labels).iter().any(|route| has_integrations(&route.receiver)) {
+        let description = "nobody is notified: the receivers have no integrations".to_owned();
+        return vec![TimelineEvent { after_ms: 0, description }];
+    }
     let settings = NotifierSettings::default();
     let notifier = Notifier::new(Arc::clone(config), settings, NotifierState::default());
     let mut simulation = Simulation { notifier, start, now: start, events: Vec::new() };
