@@ -10,6 +10,7 @@ use saturn_formats::fleet::{AgentReport, ConfigReport, FleetReport};
 use serde_json::Value;
 
 use crate::api::ApiClient;
+use crate::terminal::escape;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::{self, Output};
 use crate::terminal::table::{format_table, pluralize};
@@ -114,12 +115,6 @@ fn pairs(pairs: &BTreeMap<String, String>) -> String {
     pairs.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(",")
 }
 
-/// Replaces control characters. Agents supply these strings, and must not be able to control the operator's
-/// terminal.
-fn printable(text: String) -> String {
-    text.replace(|next: char| next.is_control() && next != '\n', " ")
-}
-
 fn problems(agent: &AgentReport) -> impl Iterator<Item = String> {
     let rejected = agent
         .heartbeat
@@ -161,14 +156,16 @@ fn list(FleetReport { agents, total, silent, .. }: &FleetReport) -> String {
     let table = format_table(&COLUMNS, &agents.iter().map(row).collect::<Vec<_>>());
     let problem_lines: String = agents
         .iter()
-        .flat_map(|agent| problems(agent).map(|text| format!("{}: {text}\n", agent.heartbeat.name)))
+        .flat_map(|agent| {
+            problems(agent).map(|text| escape::line(&format!("{}: {text}", agent.heartbeat.name)) + "\n")
+        })
         .collect();
     let cut = if agents.len() < *total {
         format!("; showing {}, filter with --label", agents.len())
     } else {
         String::new()
     };
-    printable(format!("{table}\n{problem_lines}{}, {silent} silent{cut}\n", pluralize(total, "agent")))
+    format!("{table}\n{problem_lines}{}, {silent} silent{cut}\n", pluralize(total, "agent"))
 }
 
 fn show(agent: &AgentReport) -> String {
@@ -176,12 +173,8 @@ fn show(agent: &AgentReport) -> String {
     let lines =
         lines.chain([("labels".into(), pairs(&agent.heartbeat.labels))]).chain(agent.heartbeat.facts.clone());
     let lines = lines.chain(problems(agent).map(|text| ("problem".into(), text)));
-    printable(
-        lines
-            .filter(|(_, value)| !value.is_empty())
-            .map(|(name, value)| format!("{name:16} {value}\n"))
-            .collect(),
-    )
+    let lines = lines.filter(|(_, value)| !value.is_empty());
+    lines.map(|(name, value)| escape::line(&format!("{name:16} {value}")) + "\n").collect()
 }
 
 fn configs(all: &[ConfigReport]) -> String {
@@ -198,14 +191,12 @@ fn configs(all: &[ConfigReport]) -> String {
     };
     let reasons: String = all
         .iter()
-        .filter_map(|one| Some(format!("\nrollout of {} stopped: {}\n", one.id, one.reason.as_ref()?)))
+        .filter_map(|one| {
+            Some(format!("\nrollout of {} stopped: {}\n", one.id, escape::line(one.reason.as_ref()?)))
+        })
         .collect();
-    printable(
-        format_table(
-            &["CONFIGURATION", "SELECTOR", "ROLLOUT", "RUNNING", "FAILED", "BY"],
-            &all.iter().map(row).collect::<Vec<_>>(),
-        ) + &reasons,
-    )
+    let header = ["CONFIGURATION", "SELECTOR", "ROLLOUT", "RUNNING", "FAILED", "BY"];
+    format_table(&header, &all.iter().map(row).collect::<Vec<_>>()) + &reasons
 }
 
 /// Removes an agent from the fleet.
@@ -249,7 +240,7 @@ pub(crate) async fn run(api: &ApiClient, args: &AgentsArgs, output: Output) -> a
             output.print(&report(&[("limit", "1".into())]).await?.configs[..], configs)?
         }
         AgentsCommand::Config(ConfigCommand::Get { name }) => {
-            output::print(
+            output::print_file(
                 send(Method::GET, path("configs", name, &[]), String::new()).await?["data"]["text"]
                     .as_str()
                     .unwrap_or_default(),

@@ -7,9 +7,12 @@ use std::path::PathBuf;
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use reqwest::Method;
+use saturn_dashboards::{Issue, Report};
+use serde::Serialize;
 use serde_json::Value;
 
 use crate::api::{ApiClient, TenantArg};
+use crate::terminal::escape;
 use crate::terminal::exit::{Exit, report_warnings};
 use crate::terminal::output::{self, Output};
 use crate::terminal::table::{format_table, pluralize};
@@ -17,6 +20,8 @@ use crate::time::{self, Time};
 use files::DashboardFile;
 
 pub(crate) const PATH: &str = "/api/v1/dashboards";
+/// The number of panels that are named for each issue.
+const LOCATIONS_SHOWN: usize = 3;
 
 #[derive(Subcommand)]
 pub(crate) enum DashboardCommand {
@@ -32,17 +37,17 @@ pub(crate) enum DashboardCommand {
         #[command(flatten)]
         tenant: TenantArg,
     },
-    /// Upload Grafana dashboard JSON files, replacing dashboards with the same UID. Warns about queries that
-    /// are not valid PromQL.
+    /// Upload Grafana dashboard files, replacing dashboards with the same UID. Lists the queries and options
+    /// that the web UI does not support.
     #[command(after_help = "\
 Example:
   saturnctl dashboard load dashboards/*.json --tenant payments")]
-    Load {
-        /// Dashboard JSON file, ConfigMap manifest, folder, or - for standard input.
+    Load(LoadArgs),
+    /// Validate Grafana dashboard files, and list what the web UI does not support. Needs no server.
+    Check {
+        /// Dashboard JSON file, manifest, folder, or - for standard input.
         #[arg(required = true)]
         files: Vec<PathBuf>,
-        #[command(flatten)]
-        tenant: TenantArg,
     },
     /// Delete a dashboard. Its version history is kept.
     Delete {
@@ -66,6 +71,18 @@ Example:
     Annotate(AnnotationArgs),
     /// Delete the annotations in a time range.
     DeleteAnnotations(AnnotationRange),
+}
+
+#[derive(Args)]
+pub(crate) struct LoadArgs {
+    /// Dashboard JSON file, manifest, folder, or - for standard input.
+    #[arg(required = true)]
+    files: Vec<PathBuf>,
+    /// Folder in the web UI to put the dashboards in.
+    #[arg(long, value_name = "NAME")]
+    folder: Option<String>,
+    #[command(flatten)]
+    tenant: TenantArg,
 }
 
 #[derive(Args)]
@@ -104,43 +121,60 @@ pub(crate) fn path_of(uid: &str) -> String {
     format!("{PATH}/{uid}")
 }
 
-/// The parse errors of the queries of all panels in a part of a dashboard.
-fn query_errors(part: &Value) -> Vec<String> {
-    let is_of_logs = |owner: &Value| owner["datasource"]["type"] == "loki";
-    let targets = part["targets"].as_array().into_iter().flatten();
-    let own = targets.filter(|target| !is_of_logs(part) && !is_of_logs(target)).filter_map(|target| {
-        let query = target["expr"].as_str().filter(|query| !query.trim().is_empty())?;
-        let error = saturn_promql::parse(&with_durations(query)?).err()?;
-        Some(format!("panel {:?} has an invalid query `{query}`: {error}", text(&part["title"])))
-    });
-    let lists = ["panels", "rows"].into_iter().filter_map(|key| part[key].as_array()).flatten();
-    own.chain(lists.chain(part.get("dashboard")).flat_map(query_errors)).collect()
+/// A dashboard in the output of `load` and `check`.
+#[derive(Serialize)]
+struct Imported<'a> {
+    file: &'a str,
+    uid: &'a str,
+    /// `None` if it was only checked.
+    version: Option<u64>,
+    #[serde(flatten)]
+    report: &'a Report,
 }
 
-/// Substitutes a duration for each variable in square brackets. Returns `None` if the query has a variable
-/// that could be anything.
-fn with_durations(query: &str) -> Option<String> {
-    let (mut plain, mut open, mut chars) = (String::new(), None, query.chars().peekable());
-    while let Some(c) = chars.next() {
-        match (open, c) {
-            (None, '$') | (Some(']'), '[') => return None,
-            (Some(']'), '$') => {
-                while chars.next_if(|c| c.is_alphanumeric() || "_{}".contains(*c)).is_some() {}
-                plain.push_str("5m");
-                continue;
-            }
-            (None, '[') => open = Some(']'),
-            (None, '"' | '\'' | '`') => open = Some(c),
-            (Some('"' | '\''), '\\') => {
-                plain.extend([c, chars.next()?]);
-                continue;
-            }
-            (Some(end), _) if c == end => open = None,
-            _ => {}
+fn describe_imports(all: &[Imported<'_>]) -> String {
+    let mut lines = Vec::new();
+    for Imported { file, uid, version, report } in all {
+        let version = version.map(|version| format!(" version {version}")).unwrap_or_default();
+        lines.push(format!("{file}: {uid}{version}, {}", pluralize(report.panels, "panel")));
+        for Issue { message, locations, count } in &report.issues {
+            let more = count
+                .checked_sub(LOCATIONS_SHOWN)
+                .filter(|more| *more > 0)
+                .map(|more| format!(" and {more} more"));
+            let shown = locations[..locations.len().min(LOCATIONS_SHOWN)].join(", ");
+            lines.push(format!("  {message} ({shown}{})", more.unwrap_or_default()));
         }
-        plain.push(c);
     }
-    Some(plain)
+    lines.iter().map(|line| escape::line(line) + "\n").collect()
+}
+
+impl<'a> From<&'a DashboardFile> for Imported<'a> {
+    fn from(file: &'a DashboardFile) -> Self {
+        Self { file: &file.origin, uid: &file.uid, version: None, report: &file.report }
+    }
+}
+
+/// Stores the dashboards, once all of them have been read and validated.
+async fn load(api: &ApiClient, args: &LoadArgs, output: Output) -> anyhow::Result<()> {
+    let mut files = files::load(&args.files)?;
+    if let Some(folder) = &args.folder {
+        files.iter_mut().for_each(|file| file.json["folder"] = folder.clone().into());
+    }
+    let (mut stored, mut outcome) = (Vec::new(), Ok(()));
+    for file in &files {
+        match api.request_plain((Method::POST, PATH), args.tenant.name(), file.json.to_string()).await {
+            Ok(response) => {
+                let version = serde_json::from_str::<Value>(&response)?["data"]["version"].as_u64();
+                stored.push(Imported { version, ..file.into() });
+            }
+            Err(error) => {
+                outcome = Err(error).with_context(|| format!("cannot store {}", file.origin));
+                break;
+            }
+        }
+    }
+    output.print(&stored[..], describe_imports).and(outcome)
 }
 
 pub(crate) async fn run(api: &ApiClient, command: &DashboardCommand, output: Output) -> anyhow::Result<Exit> {
@@ -151,10 +185,18 @@ pub(crate) async fn run(api: &ApiClient, command: &DashboardCommand, output: Out
                 let row = |one: &Value| {
                     let version = one["version"].as_u64().unwrap_or(0);
                     let by = if version == 0 { "built-in".to_owned() } else { text(&one["by"]) };
-                    vec![text(&one["uid"]), text(&one["title"]), version.to_string(), text(&one["time"]), by]
+                    vec![
+                        text(&one["uid"]),
+                        text(&one["title"]),
+                        version.to_string(),
+                        text(&one["time"]),
+                        by,
+                        text(&one["folder"]),
+                    ]
                 };
-                let rows: Vec<_> = dashboards.as_array().into_iter().flatten().map(row).collect();
-                format_table(&["UID", "TITLE", "VERSION", "CHANGED", "BY"], &rows)
+                let mut rows: Vec<_> = dashboards.as_array().into_iter().flatten().map(row).collect();
+                rows.sort_by_cached_key(|row| row[1].to_lowercase());
+                format_table(&["UID", "TITLE", "VERSION", "CHANGED", "BY", "FOLDER"], &rows)
             })?;
             return Ok(report_warnings(&response.warnings));
         }
@@ -164,19 +206,10 @@ pub(crate) async fn run(api: &ApiClient, command: &DashboardCommand, output: Out
             output::print(&(serde_json::to_string_pretty(&response.data["dashboard"])? + "\n"))?;
             return Ok(report_warnings(&response.warnings));
         }
-        DashboardCommand::Load { files, tenant } => {
-            for DashboardFile { origin, json, .. } in files::load(files)? {
-                let stored = api.request_plain((Method::POST, PATH), tenant.name(), json.to_string()).await;
-                let stored: Value =
-                    serde_json::from_str(&stored.with_context(|| format!("cannot store {origin}"))?)?;
-                let (uid, version) = (text(&stored["data"]["uid"]), &stored["data"]["version"]);
-                output::print_stderr(&format!("{origin}: {uid} version {version}\n"));
-                for query_error in query_errors(&json) {
-                    output::print_stderr(&format!(
-                        "warning: {origin}: {query_error}. Rewrite the query in PromQL and load the file again\n"
-                    ));
-                }
-            }
+        DashboardCommand::Load(args) => load(api, args, output).await?,
+        DashboardCommand::Check { files } => {
+            let files = files::load(files)?;
+            output.print(&Vec::from_iter(files.iter().map(Imported::from))[..], describe_imports)?;
         }
         DashboardCommand::Delete { uid, tenant } => {
             api.request_plain((Method::DELETE, &path_of(uid)), tenant.name(), String::new()).await?;
@@ -215,35 +248,4 @@ async fn delete_annotations(api: &ApiClient, range: &AnnotationRange, output: Ou
     let count = usize::try_from(response["data"]["deleted"].as_u64().unwrap_or(0))?;
     output.print(&response["data"], |_| format!("deleted {}\n", pluralize(count, "annotation")))?;
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn only_queries_that_are_invalid_for_all_variable_values_are_reported() {
-        let panel = |title: &str, query: &str| json!({"title": title, "targets": [{"expr": query}]});
-        let errors = query_errors(&json!({"dashboard": {"panels": [
-            panel("good", r#"rate(a{b=~"\"[x]$c"}[$__rate_interval:${step}])"#),
-            panel("unknown", "topk($n, a[[[range]]])"),
-            panel("empty", ""),
-            {"datasource": {"type": "loki"}, "targets": [{"expr": "{a=\"b\"} |= `c`"}]},
-            {"type": "row", "panels": [panel("Orders", r#"sum(rate(a{b="$c"}[$d])) default 0"#)]},
-        ]}}));
-        assert!(
-            matches!(&errors[..], [only] if only.starts_with("panel \"Orders\" has an invalid query")),
-            "{errors:?}"
-        );
-    }
-
-    #[test]
-    fn builtin_dashboards_have_no_query_errors() -> anyhow::Result<()> {
-        for file in std::fs::read_dir("../deploy/helm/saturn/files/dashboards")? {
-            assert_eq!(query_errors(&serde_json::from_slice(&std::fs::read(file?.path())?)?), [""; 0]);
-        }
-        Ok(())
-    }
 }

@@ -137,6 +137,10 @@ fn parse(origin: &str, text: &str) -> Vec<Document> {
     }
     let each = yaml::split(text).into_iter().flat_map(|text| match read_document(&text) {
         Ok(root) if root.is_null() => Vec::new(),
+        Ok(root) if manifests::is_dashboard(&root) => {
+            let json = saturn_formats::yaml::from_str(&text);
+            vec![document(json.map_or(Content::Unknown(text.clone()), Content::Dashboard))]
+        }
         Ok(root) if manifests::is_manifest(&root) => manifests::unwrap(origin, &root),
         Ok(root) => classify(root, text).into_iter().map(document).collect(),
         Err(_) => vec![document(Content::Unknown(text))],
@@ -145,7 +149,9 @@ fn parse(origin: &str, text: &str) -> Vec<Document> {
 }
 
 fn is_dashboard(json: &serde_json::Value) -> bool {
+    let text = |key: &str| json[key].as_str().unwrap_or_default();
     ["panels", "rows", "dashboard", "title", "schemaVersion"].iter().any(|key| json.get(key).is_some())
+        || saturn_dashboards::is_resource(text("apiVersion"), text("kind"))
 }
 
 fn classify(root: Node, text: String) -> Vec<Content> {

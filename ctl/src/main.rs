@@ -12,6 +12,7 @@ mod apply;
 mod cluster;
 mod dashboard;
 mod documents;
+mod hints;
 mod kubernetes;
 mod profile;
 mod promql;
@@ -25,7 +26,8 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
-use clap::{Parser, Subcommand};
+use clap::error::ErrorKind;
+use clap::{CommandFactory as _, Parser, Subcommand};
 use reqwest::header::{HeaderName, HeaderValue};
 use saturn_model::text::Encoding;
 use saturn_proto::report::ReloadReport;
@@ -169,15 +171,46 @@ enum Command {
     /// Run the tasks of the Helm chart in a Kubernetes pod.
     #[command(subcommand)]
     Kubernetes(kubernetes::KubernetesCommand),
+    /// Print the completion script for a shell.
+    #[command(after_help = "\
+Example:
+  source <(saturnctl completion bash)")]
+    Completion {
+        /// Name of the shell.
+        shell: clap_complete::Shell,
+    },
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
-    let exit = run(Cli::parse()).await.unwrap_or_else(|e| {
+    let cli = match Cli::try_parse() {
+        Ok(cli) => cli,
+        Err(error) => return reject(&error).into(),
+    };
+    let exit = run(cli).await.unwrap_or_else(|e| {
         output::print_error(&format!("{e:#}"));
         Exit::from(&e)
     });
     exit.into()
+}
+
+/// Exits with clap's message, unless there is a better hint.
+fn reject(error: &clap::Error) -> Exit {
+    let arguments =
+        Vec::from_iter(std::env::args_os().skip(1).map(|argument| argument.to_string_lossy().into_owned()));
+    let is_unknown = matches!(error.kind(), ErrorKind::InvalidSubcommand | ErrorKind::UnknownArgument);
+    let Some(hint) = hints::hint(&Cli::command(), &arguments).filter(|_| is_unknown) else { error.exit() };
+    output::print_stderr(&format!(
+        "{}\nhint: {hint}\n",
+        error.to_string().lines().next().unwrap_or_default()
+    ));
+    Exit::Usage
+}
+
+fn completion(shell: clap_complete::Shell) -> anyhow::Result<Exit> {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Cli::command(), "saturnctl", &mut script);
+    output::print_file(&String::from_utf8(script)?).map(|()| Exit::Success)
 }
 
 /// Reads a text file in UTF-8 or UTF-16.
@@ -263,6 +296,7 @@ async fn run(cli: Cli) -> anyhow::Result<Exit> {
         Command::Key(command) => key::run(&api?, &command, cli.output).await,
         Command::Apply(args) => apply::run(api, &args, cli.output).await,
         Command::Kubernetes(_) => unreachable!("it is handled above"),
+        Command::Completion { shell } => completion(shell),
         Command::Doctor => doctor::run(&api?, cli.output).await,
         Command::Repair(args) => shard::repair(&api?, &args, cli.output).await,
         Command::Flush(args) => maintenance::run(&api?, "flush", &args, cli.output).await,
@@ -298,7 +332,6 @@ async fn reload(api: &ApiClient, output: Output) -> anyhow::Result<Exit> {
 
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory as _;
     use saturn_test_support::interface;
 
     use super::*;

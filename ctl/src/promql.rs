@@ -18,7 +18,7 @@ use serde_json::Value;
 
 use crate::api::{ApiClient, TenantArg, parse_header};
 use crate::terminal::exit::Exit;
-use crate::terminal::output::Output;
+use crate::terminal::output::{Output, print_error};
 use crate::time::{self, DefaultRange, RangeArgs};
 use expand::ExpandArgs;
 use test::TestArgs;
@@ -141,8 +141,16 @@ async fn diff(api: &ApiClient, args: &DiffArgs, output: Output) -> anyhow::Resul
         comparisons.push(Comparison { expr: query.expr, difference, empty });
     }
     output.print(&comparisons, |comparisons| describe(comparisons))?;
-    let agree = comparisons.iter().all(|comparison| comparison.difference.is_none());
-    Ok(if agree { Exit::Success } else { Exit::Problem })
+    if comparisons.iter().any(|comparison| comparison.difference.is_some()) {
+        return Ok(Exit::Problem);
+    }
+    if comparisons.iter().all(|comparison| comparison.empty) {
+        print_error(
+            "nothing was compared: no query returned data. Check the tenant, the time range and the queries",
+        );
+        return Ok(Exit::Problem);
+    }
+    Ok(Exit::Success)
 }
 
 fn describe(comparisons: &[Comparison]) -> String {
@@ -150,10 +158,12 @@ fn describe(comparisons: &[Comparison]) -> String {
         comparisons.iter().filter_map(|comparison| Some((&comparison.expr, comparison.difference.as_ref()?)));
     let lines: Vec<String> =
         differing.map(|(expr, difference)| format!("DIFFERS  {expr}\n         {difference}\n")).collect();
-    let agreeing = comparisons.len() - lines.len();
-    let empty = comparisons.iter().filter(|comparison| comparison.empty);
-    let empty: String = empty.map(|comparison| format!("EMPTY    {}\n", comparison.expr)).collect();
-    format!("{empty}{}{agreeing} of {} queries agree.\n", lines.concat(), comparisons.len())
+    let empty = comparisons.iter().filter(|comparison| comparison.empty && comparison.difference.is_none());
+    let empty: Vec<String> = empty.map(|comparison| format!("EMPTY    {}\n", comparison.expr)).collect();
+    let agreeing = comparisons.len() - lines.len() - empty.len();
+    let rest =
+        if empty.is_empty() { String::new() } else { format!(", and {} returned no data", empty.len()) };
+    format!("{}{}{agreeing} of {} queries agree{rest}.\n", empty.concat(), lines.concat(), comparisons.len())
 }
 
 /// A series of a matrix: its labels and its samples, floats before histograms.

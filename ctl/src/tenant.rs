@@ -218,8 +218,26 @@ pub(crate) async fn run(api: &ApiClient, command: &TenantCommand, output: Output
             change(api, target, &pairs("unset", settings)).await?
         }
     };
-    output.print(&report, describe_settings)?;
+    output.print(&report, |report| match command {
+        TenantCommand::Set { settings, .. } | TenantCommand::Unset { settings, .. } => {
+            describe_changed(report, settings)
+        }
+        _ => describe_settings(report),
+    })?;
     Ok(Exit::Success)
+}
+
+/// The table of the settings that `changes` name. One retention setting can change the others.
+fn describe_changed(report: &TenantReport, changes: &[String]) -> String {
+    let is_changed = |name: &str| {
+        changes.iter().any(|change| {
+            change.starts_with(name) || (change.starts_with(RETENTION) && name.starts_with(RETENTION))
+        })
+    };
+    let settings = report.settings.iter().filter(|setting| is_changed(&setting.name));
+    let rows =
+        settings.map(|setting| vec![setting.name.clone(), setting.value.clone(), setting.origin.clone()]);
+    format_table(&["SETTING", "VALUE", "SOURCE"], &Vec::from_iter(rows))
 }
 
 /// The settings of a tenant, or the defaults for all tenants.

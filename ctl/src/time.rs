@@ -55,10 +55,10 @@ impl FromStr for Time {
         {
             return Ok(Self::At((seconds * 1000.0).round() as i64));
         }
-        let time: Result<jiff::Timestamp, _> = text.parse();
-        time.map(|time| Self::At(time.as_millisecond())).map_err(|_| {
-            "expected now, a relative time such as -1h or now-1h, Unix seconds, or RFC 3339 such as \
-             2026-01-31T12:00:00Z"
+        let in_utc = |_| jiff::tz::Offset::UTC.to_timestamp(text.parse()?);
+        text.parse::<jiff::Timestamp>().or_else(in_utc).map(|time| Self::At(time.as_millisecond())).map_err(|_| {
+            "expected now, a relative time such as -1h or now-1h, Unix seconds, a date such as 2026-01-31, or \
+             RFC 3339 such as 2026-01-31T12:00:00Z"
                 .to_owned()
         })
     }
@@ -165,6 +165,10 @@ mod tests {
         assert_eq!(parsed("now+5m"), Ok(Time::FromNow(300_000)));
         assert_eq!(parsed("1435781451.781"), Ok(Time::At(1_435_781_451_781)));
         assert_eq!(parsed("2015-07-01T20:10:51.781Z"), Ok(Time::At(1_435_781_451_781)));
+        assert_eq!(
+            ["1970-01-02", "1970-01-02 01:00"].map(parsed),
+            [24, 25].map(|hours| Ok(Time::At(hours * HOUR_MS)))
+        );
         // A negative number without a unit is ambiguous (seconds ago, or before 1970), and milliseconds are
         // rejected.
         for wrong in ["", "1h", "-300", "now-300", "yesterday", "--end", "NaN", "1435781451781"] {

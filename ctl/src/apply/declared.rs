@@ -140,7 +140,7 @@ impl Declared {
                 )?;
             }
         }
-        for DashboardFile { origin, uid, json } in dashboards {
+        for DashboardFile { origin, uid, json, .. } in dashboards {
             self.insert(
                 Object::Dashboard(tenant.to_owned(), uid),
                 Declaration { origin, text: json.to_string() },

@@ -3,19 +3,19 @@
 use std::path::PathBuf;
 
 use anyhow::{Context as _, bail, ensure};
+use saturn_dashboards::{DASHBOARD_BYTES_MAX, Report};
+use saturn_model::format_bytes;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
 use crate::documents::{self, Content, InputFile};
-
-/// Maximum length of a UID, as in Grafana.
-const UID_BYTES_MAX: usize = 40;
 
 /// A dashboard that has a title and a UID.
 pub(crate) struct DashboardFile {
     pub(crate) origin: String,
     pub(crate) uid: String,
     pub(crate) json: Value,
+    pub(crate) report: Report,
 }
 
 impl DashboardFile {
@@ -23,16 +23,13 @@ impl DashboardFile {
     /// already, the hash covers the whole path.
     pub(crate) fn new(
         (file, origin, manifest): (&InputFile, String, Option<String>),
-        mut json: Value,
+        json: Value,
         earlier: &[Self],
     ) -> anyhow::Result<Self> {
-        if json["dashboard"].is_object() {
-            json = json["dashboard"].take();
-        }
+        let mut json = saturn_dashboards::unwrap(json).with_context(|| origin.clone())?;
+        let converted = saturn_dashboards::convert(json.clone()).with_context(|| origin.clone())?;
         let text = |key: &str| json[key].as_str().filter(|text| !text.is_empty()).map(str::to_owned);
-        let title = text("title").with_context(|| {
-            format!("{origin}: invalid dashboard: expected a Grafana JSON object with a title and panels")
-        })?;
+        let title = text("title").unwrap_or_default();
         let hash = |name: &str| -> String {
             Sha256::digest(format!("{title}\0{name}"))[..16]
                 .iter()
@@ -43,13 +40,13 @@ impl DashboardFile {
             let uid = hash(&manifest.unwrap_or_else(|| file.stem()));
             if earlier.iter().any(|other| other.uid == uid) { hash(&origin) } else { uid }
         });
-        ensure!(
-            uid.len() <= UID_BYTES_MAX,
-            "{origin}: the uid {uid:?} has {} characters, over the limit of {UID_BYTES_MAX}",
-            uid.len()
-        );
         json["uid"] = uid.clone().into();
-        Ok(Self { origin, uid, json })
+        let limit = format_bytes(DASHBOARD_BYTES_MAX as u64);
+        ensure!(
+            json.to_string().len() <= DASHBOARD_BYTES_MAX,
+            "{origin}: the dashboard exceeds the limit of {limit}"
+        );
+        Ok(Self { origin, uid, json, report: saturn_dashboards::report(&converted) })
     }
 }
 
@@ -81,10 +78,10 @@ fn not_a_dashboard(file: &InputFile) -> String {
     let text = saturn_model::text::decode(&file.bytes).unwrap_or_default();
     match saturn_formats::json::from_str::<Value>(&text) {
         Err(error) => format!("{}: the dashboard is not valid JSON: {error}", file.name()),
-        Ok(_) => format!(
-            "{}: invalid dashboard: expected a Grafana JSON object with a title and panels",
-            file.name()
-        ),
+        Ok(json) => match saturn_dashboards::unwrap(json) {
+            Err(error) => format!("{}: {error}", file.name()),
+            Ok(_) => format!("{}: expected a Grafana dashboard", file.name()),
+        },
     }
 }
 

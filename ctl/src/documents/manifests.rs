@@ -13,6 +13,10 @@ pub(super) fn is_manifest(root: &Node) -> bool {
     get(root, "apiVersion").is_some() && get(root, "kind").is_some()
 }
 
+pub(super) fn is_dashboard(root: &Node) -> bool {
+    saturn_dashboards::is_resource(text_at(root, &["apiVersion"]), text_at(root, &["kind"]))
+}
+
 pub(super) fn unwrap(origin: &str, manifest: &Node) -> Vec<Document> {
     unwrap_kind(origin, text_at(manifest, &["kind"]), manifest)
 }

@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use crate::api::{ApiClient, Envelope, TenantArg};
 use crate::query::{self, show};
+use crate::terminal::escape;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
 use crate::time::{DefaultRange, RangeArgs, unix_seconds};
@@ -101,7 +102,7 @@ async fn search(
 }
 
 fn lines(data: &Value, line: fn(&Value) -> String) -> String {
-    data.as_array().into_iter().flatten().map(|item| line(item) + "\n").collect()
+    data.as_array().into_iter().flatten().map(|item| escape::line(&line(item)) + "\n").collect()
 }
 
 /// The path of a label's values. A name may hold any character, such as `http.status` or `a/b`.

@@ -6,6 +6,7 @@ use clap::{Args, Subcommand};
 use saturn_proto::report::{CardinalityReport, LabelReport, MetricReport, UnusedReport};
 
 use crate::api::{ApiClient, TenantArg};
+use crate::terminal::escape;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
 use crate::terminal::table::{format_table, pluralize};
@@ -90,7 +91,7 @@ fn describe_unused(report: &UnusedReport, limit: usize) -> String {
          \x20 - action: drop\n\
          \x20   source_labels: [__name__]\n\
          \x20   regex: {}\n",
-        names.join("|")
+        escape::line(&names.join("|"))
     );
     text
 }
@@ -137,12 +138,13 @@ fn describe(report: &CardinalityReport, is_churn: bool) -> String {
         let rejected: u64 = report.refused.metrics.iter().map(|metric| metric.count).sum();
         let label = report.refused.labels.first();
         let label = label.map_or_else(String::new, |label| {
-            format!("; their label {} has {} values", label.name, label.count)
+            format!("; their label {} has {} values", escape::line(&label.name), label.count)
         });
         text += &format!(
             "\nSeries limits rejected about {rejected} new series in the last hour, including {} of \
              {}{label}.\n",
-            metric.count, metric.name
+            metric.count,
+            escape::line(&metric.name)
         );
     }
     let known = report
@@ -155,6 +157,7 @@ fn describe(report: &CardinalityReport, is_churn: bool) -> String {
         Some((cause(&report.refused.labels, metric.count)?, metric.count, &metric.name))
     };
     if let Some((label, series, metric)) = known.or_else(rejected) {
+        let (label, metric) = (escape::line(label), escape::line(metric));
         text += &format!(
             "\nLabel {label} accounts for {series} series of {metric}. If you do not need it, drop it in \
              the scrape configuration in prometheus.yml:\n\n\

@@ -9,6 +9,8 @@ use clap::ValueEnum;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde::Serialize;
 
+use super::escape;
+
 /// How results are printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Output {
@@ -31,8 +33,27 @@ impl Output {
     }
 }
 
-/// Writes to standard output.
+/// Writes to standard output, with control characters escaped.
 pub(crate) fn print(text: &str) -> anyhow::Result<()> {
+    write_stdout(&escape::text(text))
+}
+
+/// Prints the content of a file. It is unchanged unless it goes to a terminal.
+pub(crate) fn print_file(text: &str) -> anyhow::Result<()> {
+    if io::stdout().is_terminal() { print(text) } else { write_stdout(text) }
+}
+
+/// Draws over the previous output from the top left corner, because clearing the screen first would flicker.
+pub(crate) fn redraw_screen(text: &str) -> anyhow::Result<()> {
+    write_stdout(&format!("\x1b[H{}\x1b[J", escape::text(text).replace('\n', "\x1b[K\n")))
+}
+
+/// Replaces the current line of standard error.
+pub(super) fn redraw_line(text: &str) {
+    let _ = write!(io::stderr(), "\r{}\x1b[K", escape::line(text));
+}
+
+fn write_stdout(text: &str) -> anyhow::Result<()> {
     let mut out = io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Err(e) if e.kind() != io::ErrorKind::BrokenPipe => {
@@ -50,9 +71,9 @@ pub(crate) fn is_stdout_closed() -> bool {
     is_polled && polled[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
 }
 
-/// Writes to standard error. A failure is ignored, because it cannot be reported.
+/// Writes to standard error, with control characters escaped. A failure is ignored, because it cannot be reported.
 pub(crate) fn print_stderr(text: &str) {
-    let _ = io::stderr().write_all(text.as_bytes());
+    let _ = io::stderr().write_all(escape::text(text).as_bytes());
 }
 
 /// Writes an error line that explains the exit code.

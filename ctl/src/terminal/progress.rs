@@ -6,7 +6,7 @@
 use std::io::{self, IsTerminal as _};
 use std::time::{Duration, Instant};
 
-use crate::terminal::output::print_stderr;
+use crate::terminal::output::{print_stderr, redraw_line};
 
 /// Interval between two lines in a log.
 const LOG_EVERY: Duration = Duration::from_secs(300);
@@ -29,7 +29,7 @@ impl Progress {
     /// Shows that `done` of `all` items are done, with a description.
     pub(crate) fn show(&mut self, done: usize, all: usize, text: &str) {
         if self.is_terminal {
-            print_stderr(&format!("\r{} {text}\x1b[K", bar(done, all)));
+            redraw_line(&format!("{} {text}", bar(done, all)));
             self.is_line_open = true;
         } else if self.logged.elapsed() >= LOG_EVERY {
             print_stderr(&format!("{text}\n"));
@@ -46,7 +46,7 @@ impl Progress {
     /// Removes the progress line from a terminal, before the result is printed.
     pub(crate) fn clear(mut self) {
         if self.is_line_open {
-            print_stderr("\r\x1b[K");
+            redraw_line("");
             self.is_line_open = false;
         }
     }

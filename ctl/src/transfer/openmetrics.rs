@@ -18,7 +18,7 @@ use super::writer::RemoteWriter;
 use super::{FileExportArgs, FileImportArgs, RetentionCheck, TimeSlices, dedup_series};
 use crate::api::ApiClient;
 use crate::terminal::exit::Exit;
-use crate::terminal::output::{is_stdout_closed, print, print_stderr};
+use crate::terminal::output::{is_stdout_closed, print_file, print_stderr};
 use crate::terminal::progress::Progress;
 use crate::terminal::table::pluralize;
 
@@ -35,7 +35,7 @@ pub(super) async fn export(api: &ApiClient, args: &FileExportArgs) -> anyhow::Re
     let mut file = args.file.as_ref().map(create).transpose()?;
     let mut put = |text: &str| match &mut file {
         Some(file) => file.write_all(text.as_bytes()).context("cannot write the file"),
-        None => print(text),
+        None => print_file(text),
     };
     let (mut progress, mut samples, mut histograms) = (Progress::start(), 0_u64, 0_u64);
     while let Some(series) = read_slice(api, args.tenant.name(), &args.what, &mut slices).await? {

@@ -13,7 +13,7 @@ use crate::alerting::rules::live::{ReadSource, content_of, describe_changes, ver
 use crate::api::{ApiClient, ApiError, TenantArg};
 use crate::terminal::exit::{Exit, UsageError, report_warnings};
 use crate::terminal::output::{self, Output};
-use crate::terminal::table::{format_table, pluralize};
+use crate::terminal::table::{format_number, format_table, pluralize};
 use crate::time::{self, DefaultRange, RangeArgs, now_ms, rfc3339, unix_seconds};
 
 /// The API path of a tenant's Alertmanager configuration.
@@ -104,10 +104,11 @@ pub(crate) struct SilenceArgs {
     #[arg(required = true, value_name = "MATCHER")]
     matchers: Vec<String>,
     /// Reason for the silence.
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long, short, value_name = "TEXT")]
     comment: String,
     /// Duration of the silence.
-    #[arg(long = "for", value_name = "DURATION", value_parser = time::duration, default_value = "1h")]
+    #[arg(long = "for", alias = "duration", short = 'd', value_name = "DURATION")]
+    #[arg(value_parser = time::duration, default_value = "1h")]
     duration: Duration,
     /// Author of the silence. Defaults to the current user.
     #[arg(long, value_name = "NAME", env = "USER", default_value = "saturnctl")]
@@ -164,7 +165,7 @@ pub(crate) async fn run(api: &ApiClient, command: &LiveCommand, output: Output) 
                     vec![
                         text(&alert["state"]),
                         text(&alert["activeAt"]),
-                        text(&alert["value"]),
+                        format_number(&text(&alert["value"])),
                         labels(&alert["labels"]),
                     ]
                 };
@@ -229,7 +230,7 @@ async fn why(api: &ApiClient, args: &WhyArgs, output: Output) -> anyhow::Result<
             vec![
                 time,
                 text(&evaluation["state"]),
-                text(&evaluation["value"]),
+                format_number(&text(&evaluation["value"])),
                 text(&evaluation["series"]),
                 text(&evaluation["reason"]),
             ]
@@ -321,7 +322,7 @@ pub(crate) async fn configure(
                 "the tenant has no Alertmanager configuration: upload one with `saturnctl alerts config \
                  load`"
             );
-            output::print(&text?)?;
+            output::print_file(&text?)?;
         }
         ConfigurationCommand::Load { files, tenant } => {
             let body = serde_saphyr::to_string(&files.read()?.1)?;

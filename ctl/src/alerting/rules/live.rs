@@ -144,7 +144,11 @@ pub(crate) async fn run(api: &ApiClient, command: &LiveCommand, output: Output) 
                 None => ALL_RULES.to_owned(),
             };
             let text = source.get(api, &path).await?;
-            output::print(&if namespace.is_some() && group.is_none() { as_rule_file(&text) } else { text })?;
+            output::print_file(&if namespace.is_some() && group.is_none() {
+                as_rule_file(&text)
+            } else {
+                text
+            })?;
             Ok(Exit::Success)
         }
         LiveCommand::Load(args) => store(api, args, output).await,

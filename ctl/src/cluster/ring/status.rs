@@ -8,7 +8,7 @@ use saturn_proto::report::{MemberReport, RingReport};
 use super::STATUS;
 use crate::api::ApiClient;
 use crate::terminal::exit::Exit;
-use crate::terminal::output::{Output, is_stdout_closed, print, print_error};
+use crate::terminal::output::{Output, is_stdout_closed, print_error, redraw_screen};
 use crate::terminal::table::format_table;
 
 /// Interval between the polls of `--watch`.
@@ -26,10 +26,7 @@ pub(super) async fn watch(api: &ApiClient, output: Output) -> anyhow::Result<Exi
     let mut latest = Some(api.report::<RingReport>(STATUS).await?);
     while let Some(report) = latest {
         if redraws {
-            // Draw over the previous output from the top left corner, because clearing the screen first would
-            // flicker.
-            let lines = describe(&report).replace('\n', "\x1b[K\n");
-            print(&format!("\x1b[H{lines}\x1b[J"))?;
+            redraw_screen(&describe(&report))?;
         } else {
             output.print(&report, describe)?;
         }
