@@ -9,11 +9,13 @@ const PAGES: [string, string][] = [
   ['graph', 'explore?q=sum by (service) (rate(http_requests_total[1m]))'],
   ['table', 'explore?q=up&view=table'],
   ['cost', 'explore?q=up&view=cost'],
+  ['tree', 'explore?q=sum by (job) (up) > 0&view=tree'],
   ['alerts', 'alerts'],
   ['dashboard', 'dashboards/services?from=now-15m'],
   ['rules', 'alerts/rules'],
   ['silences', 'alerts/silences'],
   ['history', 'alerts/history'],
+  ['receivers', 'alerts/receivers'],
   ['routes', 'alerts/routes'],
   ['dashboards', 'dashboards'],
   ['import', 'dashboards/import'],
@@ -22,6 +24,8 @@ const PAGES: [string, string][] = [
   ['usage', 'tenants'],
   ['series', 'tenants/series'],
   ['tenants', 'tenants/all'],
+  ['queries', 'tenants/queries'],
+  ['retention', 'tenants/retention'],
   ['limits', 'tenants/limits'],
   ['keys', 'tenants/keys'],
 ];
@@ -40,6 +44,10 @@ for (const width of [1280, 390]) {
         problems.push(`${name}: ${violation}`);
       const overflow = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
       if (overflow > 0) problems.push(`${name} is ${overflow} pixels wider than the screen`);
+      const cut = await page
+        .locator('[data-cards]')
+        .evaluateAll((tables) => tables.filter((table) => table.scrollWidth > table.clientWidth).length);
+      if (cut && width < 640) problems.push(`${name} has a table that is wider than the screen`);
       if (!SCREENSHOT_DIR) continue;
       for (const colorScheme of ['light', 'dark'] as const) {
         await page.emulateMedia({ colorScheme });

@@ -33,13 +33,13 @@ test('a user graphs a query, zooms in and shares the link', async () => {
   await page.mouse.up();
   await page.waitForURL(/from=20\d\d-/);
   await rangeResponse;
-  await page.getByText('…').waitFor({ state: 'detached' });
+  await page.locator('.loading').waitFor({ state: 'detached' });
 
   const [shared, values] = [page.url(), await page.getByRole('group', { name: 'Series values' }).innerText()];
   await page.goto('about:blank');
   await page.goto(shared);
   await graph.waitFor();
-  await page.getByText('…').waitFor({ state: 'detached' });
+  await page.locator('.loading').waitFor({ state: 'detached' });
   expect(await page.getByRole('group', { name: 'Series values' }).innerText()).toBe(values);
   await close();
 });
@@ -132,4 +132,30 @@ test('the web UI works behind a proxy with a path prefix', async () => {
   expect(page.url()).toBe(`${address}#/explore?q=up&from=now-15m`);
   expect(failedUrls).toEqual([]);
   proxy.close();
+});
+
+test('a user sets the step, the time zone and a date, and has a query explained and corrected', async () => {
+  const { page, open, close } = await newSession();
+  await open('explore?q=sum(rate(http_reqeusts_total[5m]))');
+  await page.getByRole('button', { name: 'http_requests_total', exact: true }).click();
+  await page.getByRole('img', { name: 'Graph of 1 series' }).waitFor();
+  const stepped = page.waitForRequest((request) => /step=420(&|$)/.test(request.postData() ?? ''));
+  await page.getByLabel('Step').fill('7m');
+  await page.getByLabel('Step').press('Enter');
+  await stepped;
+
+  await page.getByRole('button', { name: 'Explain' }).click();
+  const tree = page.getByRole('list', { name: 'Query tree' });
+  await tree.getByRole('link', { name: 'http_requests_total[5m]', exact: true }).waitFor();
+  await tree.getByText('1 series', { exact: true }).waitFor();
+
+  await page.getByRole('button', { name: /^Time:/ }).click();
+  await page.getByLabel('Time zone').selectOption('Asia/Tokyo');
+  await page.getByLabel('Calendar for From').fill('2020-01-02T09:00');
+  await page.getByRole('button', { name: 'Apply' }).click();
+  await page.waitForURL(/from=2020-01-02T00%3A00/);
+
+  await open('tenants/queries');
+  await page.getByRole('group', { name: 'Recent queries' }).getByRole('link').first().waitFor();
+  await close();
 });

@@ -19,7 +19,7 @@ async function readLoadedPanel(
   for (;;) {
     panel.scrollIntoView({ block: 'center' });
     const body = panel.querySelector<HTMLElement>('.body');
-    if (body && body.innerText !== '…') break;
+    if (body && !body.querySelector('.loading')) break;
     if (Date.now() > deadline) throw new Error(`the panel ${label} did not load`);
     await new Promise((resolve) => setTimeout(resolve, 100));
   }

@@ -3,7 +3,8 @@
   import Search from '@lucide/svelte/icons/search';
   import { describeError } from './api/client';
   import icon from './icon.svg';
-  import { PAGES } from './pages';
+  import { PAGES, shortcuts } from './pages';
+  import Loading from './components/Loading.svelte';
   import CommandPalette from './components/CommandPalette.svelte';
   import Notice from './components/Notice.svelte';
   import SessionMenu from './components/SessionMenu.svelte';
@@ -67,6 +68,15 @@
         <Icon size={18} /><span>{name}</span>
       </a>
     {/each}
+    {#each shortcuts() as { path, name } (path)}
+      <a
+        class="page shortcut"
+        href={link(path)}
+        aria-current={route.path.join('/') === path ? 'true' : undefined}
+      >
+        {name}
+      </a>
+    {/each}
     <div class="rest">
       <button class="plain search" onclick={() => (openDialog = 'palette')}>
         <Search size={16} /><span>Search</span><kbd>Ctrl K</kbd>
@@ -76,7 +86,7 @@
   </nav>
   <main tabindex="-1">
     {#await callerLoaded}
-      <p class="quiet">…</p>
+      <Loading />
     {:then}
       {#if !session.caller?.name}
         <SignIn />
@@ -84,7 +94,7 @@
         <!-- Keyed, so that the outgoing page is destroyed before it sees the route of the next page. -->
         {#key page.path}
           {#await pageModule}
-            <p class="quiet">…</p>
+            <Loading />
           {:then { default: Content }}
             {#key `${currentTenant()} ${session.credential}`}<Content />{/key}
           {:catch error}
@@ -164,6 +174,15 @@
     background: var(--accent-ground);
     color: var(--accent);
   }
+  .shortcut {
+    padding: 4px 10px 4px 38px;
+    font-size: 13px;
+  }
+
+  .shortcut[aria-current] {
+    background: none;
+  }
+
   .rest {
     display: flex;
     flex-direction: column;
@@ -206,6 +225,7 @@
       border-top: 1px solid var(--line);
     }
     .brand,
+    .shortcut,
     .search {
       display: none;
     }

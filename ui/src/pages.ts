@@ -7,6 +7,7 @@ import Orbit from '@lucide/svelte/icons/orbit';
 import Server from '@lucide/svelte/icons/server';
 import Users from '@lucide/svelte/icons/users';
 import type { Component } from 'svelte';
+import { canViewCluster, hasScope, session } from './session.svelte';
 
 export interface Page {
   path: string;
@@ -38,3 +39,15 @@ export const PAGES: Page[] = [
   { path: 'cluster', name: 'Cluster', key: 'c', icon: Orbit, load: () => import('./cluster/Cluster.svelte') },
   { path: 'tenants', name: 'Tenants', key: 't', icon: Users, load: () => import('./tenants/Tenants.svelte') },
 ];
+
+/** Tabs that the main navigation links to directly, if the caller may open them. */
+export function shortcuts(): { path: string; name: string }[] {
+  const operates = session.caller?.operates;
+  const all = [
+    { path: 'tenants/series', name: 'Cardinality', isAllowed: hasScope('read') },
+    { path: 'tenants/queries', name: 'Queries', isAllowed: canViewCluster() },
+    { path: 'tenants/retention', name: 'Retention', isAllowed: operates },
+    { path: 'tenants/keys', name: 'API keys', isAllowed: operates },
+  ];
+  return all.filter(({ isAllowed }) => isAllowed);
+}

@@ -3,6 +3,8 @@
  * and the server serves only one HTML page.
  */
 
+import { mayLeave } from './unsaved';
+
 export type QueryParameters = Record<string, string | string[] | undefined>;
 
 interface Route {
@@ -30,7 +32,11 @@ export const route = {
   },
 };
 
-addEventListener('hashchange', () => (current = parseRoute()));
+addEventListener('hashchange', ({ oldURL }) => {
+  const next = parseRoute();
+  if (next.path.join('/') === current.path.join('/') || mayLeave()) current = next;
+  else history.pushState(null, '', oldURL);
+});
 
 function applyParameters(search: URLSearchParams, query: QueryParameters): void {
   for (const [name, value] of Object.entries(query)) {

@@ -1,5 +1,6 @@
 /** The selected time range, and helpers to parse and format times and durations. */
 import { updateQuery, route } from './router.svelte';
+import { fromWallClock, wallClock } from './zone.svelte';
 
 export interface TimeRange {
   /** Unix time in seconds. */
@@ -27,18 +28,21 @@ export function parseTime(text: string, now = Date.now() / 1000): number | undef
     return rounded ? startOf(rounded, moved) : moved;
   }
   if (/^\d{10,}$/.test(text)) return Number(text) / 1000;
-  const time = Date.parse(text);
-  return Number.isNaN(time) ? undefined : time / 1000;
+  const [, day, clock = '00:00'] =
+    /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d)?))?$/.exec(text.trim()) ?? [];
+  const time = Date.parse(day ? `${day}T${clock}Z` : text);
+  if (Number.isNaN(time)) return undefined;
+  return day ? fromWallClock(time) : time / 1000;
 }
 
-/** Rounds a time down to the start of its day, month or other unit, in the browser's time zone. */
+/** Rounds a time down to the start of its day, month or other unit, in the selected time zone. */
 function startOf(unit: string, time: number): number {
-  const date = new Date(time * 1000);
-  const [year, month, day] = [date.getFullYear(), date.getMonth(), date.getDate()];
-  if (unit === 'y') return new Date(year, 0).getTime() / 1000;
-  if (unit === 'M') return new Date(year, month).getTime() / 1000;
-  if (unit === 'w') return new Date(year, month, day - ((date.getDay() + 6) % 7)).getTime() / 1000;
-  if (unit === 'd') return new Date(year, month, day).getTime() / 1000;
+  const date = wallClock(time);
+  const [year, month, day] = [date.getUTCFullYear(), date.getUTCMonth(), date.getUTCDate()];
+  if (unit === 'y') return fromWallClock(Date.UTC(year, 0));
+  if (unit === 'M') return fromWallClock(Date.UTC(year, month));
+  if (unit === 'w') return fromWallClock(Date.UTC(year, month, day - ((date.getUTCDay() + 6) % 7)));
+  if (unit === 'd') return fromWallClock(Date.UTC(year, month, day));
   const seconds = SECONDS[unit] ?? 1;
   return Math.floor(time / seconds) * seconds;
 }
@@ -101,13 +105,12 @@ export function zoom({ start, end }: TimeRange): void {
   setRange(new Date(start * 1000).toISOString(), new Date(end * 1000).toISOString());
 }
 
-const pad = (number: number) => String(number).padStart(2, '0');
-
-/** Formats a time as `YYYY-MM-DD hh:mm:ss` in the browser's time zone. */
+/** Formats a time as `YYYY-MM-DD hh:mm:ss` in the selected time zone. */
 export function localTime(seconds: number, separator = ' '): string {
-  const date = new Date(seconds * 1000);
-  const day = `${date.getFullYear()}-${pad(date.getMonth() + 1)}-${pad(date.getDate())}`;
-  return `${day}${separator}${pad(date.getHours())}:${pad(date.getMinutes())}:${pad(date.getSeconds())}`;
+  const date = wallClock(seconds);
+  return Number.isNaN(date.getTime())
+    ? String(seconds)
+    : date.toISOString().slice(0, -5).replace('T', separator);
 }
 
 /** Formats the time elapsed since `time` in its largest unit, such as `5m`. */

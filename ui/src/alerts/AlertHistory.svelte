@@ -2,6 +2,7 @@
 <script lang="ts">
   import { get, describeError } from '../api/client';
   import { seriesName } from '../charts/series';
+  import Loading from '../components/Loading.svelte';
   import { matchesFilter } from '../components/filter';
   import LabelTags from '../components/LabelTags.svelte';
   import Notice from '../components/Notice.svelte';
@@ -32,7 +33,7 @@
 </script>
 
 {#await request}
-  <p class="quiet">…</p>
+  <Loading />
 {:then { data, warnings }}
   <div class="row"><input bind:value={filter} placeholder="Filter" aria-label="Filter the history" /></div>
   {#each warnings as warning (warning)}<Notice kind="warn">{warning}</Notice>{/each}

@@ -1,9 +1,11 @@
-<!-- Alerts page, with tabs for active alerts, rules, silences, history and routing. -->
+<!-- Alerts page, with tabs for active alerts, rules, silences, history, receivers and routing. -->
 <script lang="ts">
   import Tabs, { currentTab } from '../components/Tabs.svelte';
   import TimePicker from '../components/TimePicker.svelte';
   import AlertTable from './AlertTable.svelte';
   import AlertHistory from './AlertHistory.svelte';
+  import NoReceiverNotice from './NoReceiverNotice.svelte';
+  import Receivers from './Receivers.svelte';
   import Routes from './Routes.svelte';
   import Rules from './Rules.svelte';
   import Silences from './Silences.svelte';
@@ -13,6 +15,7 @@
     { path: 'rules', name: 'Rules', content: Rules },
     { path: 'silences', name: 'Silences', content: Silences },
     { path: 'history', name: 'History', content: AlertHistory },
+    { path: 'receivers', name: 'Receivers', content: Receivers },
     { path: 'routes', name: 'Routing', content: Routes },
   ];
   const tab = $derived(currentTab(TABS));
@@ -21,7 +24,8 @@
 <div class="stack">
   <div class="row spread">
     <h1>Alerts</h1>
-    {#if tab.path !== 'routes' && tab.path !== 'silences'}<TimePicker />{/if}
+    {#if ['', 'rules', 'history'].includes(tab.path)}<TimePicker />{/if}
   </div>
+  {#if tab.path !== 'receivers'}<NoReceiverNotice />{/if}
   <Tabs page="alerts" label="Alerts" tabs={TABS} />
 </div>

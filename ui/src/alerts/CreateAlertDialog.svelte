@@ -7,11 +7,13 @@
   import { canvasColours } from '../charts/colours';
   import { shortNames, toColumns, type Columns } from '../charts/series';
   import StateTimeline, { type TimelineRow } from '../charts/StateTimeline.svelte';
+  import Loading from '../components/Loading.svelte';
   import Dialog from '../components/Dialog.svelte';
   import Notice from '../components/Notice.svelte';
   import { navigate } from '../router.svelte';
   import { formatDuration, parseDuration, type TimeRange } from '../time.svelte';
   import type { RuleGroup } from './alerts';
+  import NoReceiverNotice from './NoReceiverNotice.svelte';
 
   let { query, onclose }: { query: string; onclose: () => void } = $props();
 
@@ -139,7 +141,7 @@
     </div>
     <section class="preview" aria-label="Preview of the last week">
       {#if threshold === ''}<p class="quiet">Enter a threshold to preview when the alert would have fired.</p>
-      {:else if !preview}<p class="quiet">Evaluating the last week …</p>
+      {:else if !preview}<Loading text="Evaluating the last week" />
       {:else}
         <p role="status">
           {#if preview.times}It would have fired {preview.times === 1 ? 'once' : `${preview.times} times`} in the
@@ -158,6 +160,7 @@
     <label class="field">
       Summary <input bind:value={summary} placeholder={'{{ $labels.instance }} is slow: {{ $value }}'} />
     </label>
+    <NoReceiverNotice isInForm />
     {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
     <button class="primary">Create rule</button>
   </form>

@@ -4,6 +4,8 @@
 -->
 <script lang="ts">
   import { get, describeError } from '../api/client';
+  import { asCards } from '../components/cards';
+  import Loading from '../components/Loading.svelte';
   import Dialog from '../components/Dialog.svelte';
   import Notice from '../components/Notice.svelte';
   import { localTime, time } from '../time.svelte';
@@ -59,9 +61,9 @@
 
 <Dialog title="Evaluations of {rule}" isWide {onclose}>
   {#await request}
-    <p class="quiet">Re-evaluating the rule …</p>
+    <Loading text="Re-evaluating the rule" />
   {:then rows}
-    <div class="scroll lines">
+    <div class="scroll lines" {@attach asCards}>
       <table>
         <thead><tr><th>Time</th><th>State</th><th>Series</th><th>Reason</th></tr></thead>
         <tbody>

@@ -1,6 +1,7 @@
 <!-- Routing tab: shows which receivers an alert with the given labels would notify, and when. -->
 <script lang="ts">
   import { get, describeError } from '../api/client';
+  import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import { hasScope } from '../session.svelte';
   import { parseLabelPairs } from './labels';
@@ -29,7 +30,7 @@
   <button class="primary">Test routing</button>
 </form>
 {#await request}
-  <p class="quiet">…</p>
+  <Loading />
 {:then { data }}
   <section class="card stack result">
     <p>
@@ -37,7 +38,8 @@
       {/each}
     </p>
     <p class="quiet">
-      Simulated notifications for two such alerts that fire one after the other and resolve four hours later:
+      Simulated notifications for two such alerts that fire one after the other and resolve after the first
+      repeat:
     </p>
     <pre>{data.timeline.join('\n')}</pre>
     {#if hasScope('rules')}

@@ -28,6 +28,7 @@ rules:
   // svelte-ignore state_referenced_locally (the dialog keeps the group that it was opened with)
   let targetNamespace = $state(namespace);
   let text = $state('');
+  let loadedText = $state('');
   let errorMessage = $state('');
   let versions = $state.raw<Version[]>([]);
   const path = (group?: string) =>
@@ -35,11 +36,11 @@ rules:
 
   async function load(): Promise<void> {
     if (!group) {
-      text = EXAMPLE;
+      text = loadedText = EXAMPLE;
       return;
     }
     try {
-      text = await (await send(path(group))).text();
+      text = loadedText = await (await send(path(group))).text();
       versions = (await get<{ versions: Version[] }>('api/v1/alerting/versions', { namespace, group })).data
         .versions;
     } catch (error) {
@@ -68,7 +69,12 @@ rules:
   }
 </script>
 
-<Dialog title={group ? `${namespace} / ${group}` : 'New rule group'} isWide {onclose}>
+<Dialog
+  title={group ? `${namespace} / ${group}` : 'New rule group'}
+  isWide
+  isChanged={text !== loadedText}
+  {onclose}
+>
   <div class="stack">
     {#if !group}<label class="field">Namespace <input bind:value={targetNamespace} /></label>{/if}
     <label class="field">

@@ -4,6 +4,7 @@
   import Plus from '@lucide/svelte/icons/plus';
   import { describeError } from '../api/client';
   import { formatValue } from '../charts/units';
+  import Loading from '../components/Loading.svelte';
   import { matchesFilter } from '../components/filter';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
@@ -37,7 +38,7 @@
 </script>
 
 {#await request}
-  <p class="quiet">…</p>
+  <Loading />
 {:then { data, warnings }}
   <div class="row">
     <input bind:value={filter} placeholder="Filter" aria-label="Filter the rules" />

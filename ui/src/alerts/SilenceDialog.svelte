@@ -78,15 +78,6 @@
 </Dialog>
 
 <style>
-  fieldset {
-    margin: 0;
-    padding: 6px 12px 10px;
-    border: 1px solid var(--line);
-    border-radius: 8px;
-  }
-  legend {
-    font-weight: 500;
-  }
   ul {
     margin: 4px 0 0;
     padding-left: 18px;

@@ -2,6 +2,7 @@
 <script lang="ts">
   import Plus from '@lucide/svelte/icons/plus';
   import { describeError, sendJson } from '../api/client';
+  import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
   import { hasScope } from '../session.svelte';
@@ -38,7 +39,7 @@
     <button onclick={() => (isCreating = true)}><Plus size={16} /> New silence</button>
   </div>{/if}
 {#await request}
-  <p class="quiet">…</p>
+  <Loading />
 {:then all}
   {#if all.length}
     <ScrollArea label="Silences" isCard>

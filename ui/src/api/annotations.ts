@@ -1,5 +1,5 @@
 /** Fetches graph annotations, such as deployments. */
-import type { Annotation } from '../charts/options';
+import type { Annotation } from '../charts/overlays';
 import type { TimeRange } from '../time.svelte';
 import { get } from './client';
 

@@ -46,3 +46,17 @@ export async function search(
     ? matches
     : requestMatches(target, text, { ...parameters, case_sensitive: 'false' }, signal);
 }
+
+/** Returns the metric names that are the most similar to `name`, or only `name` if it exists. */
+export async function similarMetrics(name: string): Promise<string[]> {
+  const exact = await get<string[]>('api/v1/label/__name__/values', {
+    'match[]': `{__name__=${JSON.stringify(name)}}`,
+  });
+  if (exact.data.length) return exact.data;
+  return requestMatches('metric_names', name, {
+    fuzz_alg: 'jarowinkler',
+    fuzz_threshold: 85,
+    case_sensitive: 'false',
+    limit: 3,
+  });
+}

@@ -4,7 +4,7 @@
   import 'uplot/dist/uPlot.min.css';
   import { localTime, type TimeRange } from '../time.svelte';
   import Tooltip from './Tooltip.svelte';
-  import Legend from './Legend.svelte';
+  import Legend, { type LegendOptions } from './Legend.svelte';
   import { stackedValues, seriesStyle, plotOptions, type GraphOptions } from './options';
   import type { Columns } from './series';
   import { formatValue } from './units';
@@ -14,21 +14,26 @@
     options?: GraphOptions;
     /** Height in pixels. By default, the graph fills the available space. */
     height?: number;
-    legend?: 'table' | 'list' | 'none';
+    legend?: LegendOptions;
     onzoom?: (range: TimeRange) => void;
   }
-  let { data, options = {}, height, legend = 'table', onzoom }: Props = $props();
+  let { data, options = {}, height, legend = { kind: 'table' }, onzoom }: Props = $props();
 
   const TOOLTIP_ROWS_MAX = 12;
+  /** In a narrower graph, the legend is always below. */
+  const BESIDE_WIDTH_MIN = 480;
   /** Maximum distance in pixels between the cursor and an annotation that the tooltip shows. */
   const ANNOTATION_DISTANCE_MAX = 8;
 
   let container: HTMLDivElement;
+  let totalWidth = $state(0);
   let width = $state(0);
+  const isBeside = $derived(Boolean(legend.isRight) && totalWidth >= BESIDE_WIDTH_MIN);
   let availableHeight = $state(0);
   /** Indexes of the series selected in the legend. If empty, all series are shown. */
   let selected = $state<Set<number>>(new Set());
-  const isShown = (index: number) => selected.size === 0 || selected.has(index);
+  const isShown = (index: number) =>
+    selected.size ? selected.has(index) : !options.columns?.[index]?.isHidden;
 
   interface Cursor {
     left: number;
@@ -49,26 +54,25 @@
     };
     const values = stackedValues(data.columns, options, isShown);
     const chart = new uPlot(
-      plotOptions(data, options, size, { onzoom, oncursor: updateTooltip, ondraw }),
+      plotOptions(data, options, size, { isShown, onzoom, oncursor: updateTooltip, ondraw }),
       [data.times, ...values] as uPlot.AlignedData,
       container,
     );
-    data.columns.forEach((_, index) => {
-      if (!isShown(index)) chart.setSeries(index + 1, { show: false });
-    });
     return () => chart.destroy();
   });
 
-  /** Updates the tooltip with the values at the cursor, largest first. */
+  /** Updates the tooltip with the values at the cursor. */
   function updateTooltip(plot: uPlot): void {
     const { left = -1, top = 0, idx: step } = plot.cursor;
-    if (left < 0 || step === null || step === undefined) {
+    const { mode, sort = 'desc', hideZeros } = options.tooltip ?? {};
+    if (mode === 'none' || left < 0 || step === null || step === undefined) {
       cursor = undefined;
       return;
     }
     const rows = data.columns.flatMap(({ values }, index) => {
       const value = values[step];
       if (value === null || value === undefined || !isShown(index)) return [];
+      if (options.columns?.[index]?.isHiddenInTooltip || (hideZeros && value === 0)) return [];
       const drawn = plot.data[index + 1]?.[step] ?? value;
       const y = plot.valToPos(drawn, options.columns?.[index]?.isRight ? 'right' : 'y');
       return [{ index, value, distance: Math.abs(y - top) }];
@@ -77,8 +81,8 @@
       (best, row) => (row.distance < best.distance ? row : best),
       rows[0] ?? { index: -1, distance: 0 },
     );
-    rows.sort((a, b) => b.value - a.value);
-    let shown = rows.slice(0, TOOLTIP_ROWS_MAX);
+    if (sort !== 'none') rows.sort((a, b) => (sort === 'asc' ? a.value - b.value : b.value - a.value));
+    let shown = rows.slice(0, mode === 'single' ? 1 : TOOLTIP_ROWS_MAX);
     const row = rows.find(({ index }) => index === nearest.index);
     if (row && !shown.includes(row)) shown = [...shown.slice(0, -1), row];
     const annotations = (options.annotations ?? []).filter(
@@ -88,7 +92,7 @@
       left: left + plot.bbox.left / devicePixelRatio,
       step,
       rows: shown.map(({ index, value }) => ({ index, value, isNearest: index === nearest.index })),
-      omitted: rows.length - shown.length,
+      omitted: mode === 'single' ? 0 : rows.length - shown.length,
       annotations: annotations.map(({ time, text }) => `${localTime(time)} ${text}`),
     };
   }
@@ -105,14 +109,15 @@
   }
 </script>
 
-<div class="graph" bind:clientWidth={width}>
+<div class={['graph', { beside: isBeside, filling: height === undefined }]} bind:clientWidth={totalWidth}>
   <div
     class="plot"
     style:flex={height === undefined ? undefined : `0 0 ${height}px`}
     bind:this={container}
+    bind:clientWidth={width}
     bind:clientHeight={availableHeight}
     role="img"
-    aria-label="Graph of {data.columns.length} series. {legend === 'none'
+    aria-label="Graph of {data.columns.length} series. {legend.kind === 'none'
       ? ''
       : 'Their values are in the table below.'}"
   >
@@ -124,15 +129,23 @@
           <div class={['value', { nearest: isNearest }]}>
             <i style:background={seriesStyle(options, index).colour}></i>
             <span>{data.columns[index]?.name}</span>
-            <b>{formatValue(value, options.columns?.[index]?.unit ?? options.unit, options.decimals)}</b>
+            <b>
+              {formatValue(
+                value,
+                options.columns?.[index]?.unit ?? options.unit,
+                options.columns?.[index]?.decimals,
+              )}
+            </b>
           </div>
         {/each}
         {#if cursor.omitted > 0}<div class="quiet">and {cursor.omitted} more</div>{/if}
       </Tooltip>
     {/if}
   </div>
-  {#if legend !== 'none'}
-    <Legend {data} {options} kind={legend} {selected} onselect={selectSeries} />
+  {#if legend.kind !== 'none'}
+    <div class="legend" style:width={isBeside && legend.width ? `${legend.width}px` : undefined}>
+      <Legend {data} {options} {legend} {isBeside} {selected} onselect={selectSeries} />
+    </div>
   {/if}
 </div>
 
@@ -143,9 +156,31 @@
     height: 100%;
     min-width: 0;
   }
+  .legend {
+    display: flex;
+    flex: none;
+    max-height: 236px;
+    min-width: 0;
+  }
+
+  /* The legend never takes most of a panel. */
+  .filling .legend {
+    max-height: 35%;
+  }
+
+  .beside {
+    flex-direction: row;
+  }
+
+  .beside .legend {
+    max-width: 48%;
+    max-height: 100%;
+  }
+
   .plot {
     position: relative;
-    flex: 1 0 60px;
+    flex: 1 0 0;
+    min-width: 0;
     min-height: 0;
   }
   .plot :global(.uplot) {

@@ -5,7 +5,7 @@
   import { localTime, type TimeRange } from '../time.svelte';
   import Tooltip from './Tooltip.svelte';
   import { heatmapColour } from './colours';
-  import { axis, timeAxis } from './options';
+  import { axis, timeAxis, zoneOption } from './options';
   import type { HeatmapData } from './series';
   import { formatNumber, formatValue } from './units';
 
@@ -75,6 +75,7 @@
     const plot = new uPlot(
       {
         ...size,
+        ...zoneOption(),
         padding: [10, 12, 0, 0],
         legend: { show: false },
         cursor: { drag: { x: true, y: false, setScale: false }, points: { show: false } },

@@ -38,15 +38,16 @@
   let { rows, range }: { rows: TimelineRow[]; range: TimeRange } = $props();
   const percentOf = (time: number) =>
     Math.min(100, Math.max(0, ((time - range.start) / (range.end - range.start)) * 100));
+  let width = $state(0);
   const ticks = $derived(
-    [0, 0.25, 0.5, 0.75, 1].map((fraction) =>
+    (width < 420 ? [0, 1] : [0, 0.25, 0.5, 0.75, 1]).map((fraction) =>
       localTime(range.start + fraction * (range.end - range.start)).slice(5, 16),
     ),
   );
 </script>
 
 <div class="timeline">
-  {#each rows as { name, spans } (name)}
+  {#each rows as { name, spans }, index (index)}
     <div class="name" title={name}>{name}</div>
     <ul class="bar" aria-label={name}>
       {#each spans as { start, end, colour, text } (start)}
@@ -63,7 +64,7 @@
     </ul>
   {/each}
   <div></div>
-  <div class="ticks quiet">
+  <div class="ticks quiet" bind:clientWidth={width}>
     {#each ticks as tick, index (index)}<span>{tick}</span>{/each}
   </div>
 </div>
@@ -71,7 +72,7 @@
 <style>
   .timeline {
     display: grid;
-    grid-template-columns: minmax(90px, auto) 1fr;
+    grid-template-columns: fit-content(40%) minmax(0, 1fr);
     gap: 4px 10px;
     align-items: center;
     font-size: 12.5px;

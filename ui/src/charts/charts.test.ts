@@ -1,8 +1,14 @@
 /** Tests of value formatting, time parsing and the conversion of query results to chart data. */
 import { expect, it } from 'vitest';
-import { parseDuration, parseTime } from '../time.svelte';
+import { localTime, parseDuration, parseTime } from '../time.svelte';
+import { selectTimeZone } from '../zone.svelte';
+import { namedColour } from './colours';
 import { isolatedPoints, heatmapFromBuckets, shortNames, summarise, toColumns } from './series';
 import { formatValue, inferUnit } from './units';
+
+it('darkens colours that would not show in the light theme', () => {
+  expect(['#fff', '#e02f44'].map(namedColour)).toEqual(['rgb(200, 200, 200)', '#e02f44']);
+});
 
 it('formats values with their unit', () => {
   const cases: [number, string, string][] = [
@@ -17,6 +23,13 @@ it('formats values with their unit', () => {
     [Infinity, 's', '∞'],
     [999_999, 'short', '1 M'],
     [-2048, 'bytes', '-2 KiB'],
+    [1500, 'decmbytes', '1.5 GB'],
+    [0.5, 'GBs', '500 MB/s'],
+    [2048, 'kbytes', '2 MiB'],
+    [-60, 'dBm', '-60 dBm'],
+    [0.02, 'amp', '20 mA'],
+    [90_061, 'dtdurations', '1d1h'],
+    [3, 'constructor', '3 constructor'],
   ];
   for (const [value, unit, text] of cases) expect(formatValue(value, unit)).toBe(text);
 });
@@ -84,4 +97,16 @@ it('converts cumulative buckets to per-bucket counts', () => {
 
 it('finds isolated points', () => {
   expect(isolatedPoints([0, null, 1, 2, null, null, 5])).toEqual([0, 6]);
+});
+
+it('reads and shows times in the selected time zone', () => {
+  const at = (time: string) => Date.parse(time) / 1000;
+  selectTimeZone('Europe/Berlin');
+  expect([localTime(at('2026-07-01T22:30:00Z')), parseTime('2026-01-01 01:00')]).toEqual([
+    '2026-07-02 00:30:00',
+    at('2026-01-01T00:00:00Z'),
+  ]);
+  // Clocks went forward on this day.
+  expect(parseTime('now/d', at('2026-03-29T12:00:00Z'))).toBe(at('2026-03-28T23:00:00Z'));
+  selectTimeZone('');
 });

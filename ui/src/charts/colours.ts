@@ -79,8 +79,59 @@ const NAMED: Record<string, [string, string]> = {
 
 /** Resolves a Grafana colour such as `semi-dark-red`, `#e02f44` or `rgba(...)`. */
 export function namedColour(name: string): string {
-  if (/^(#|rgb|hsl)/.test(name)) return name;
+  if (/^(hsl|transparent$)/.test(name)) return name;
+  if (/^(#|rgb)/.test(name)) return visibleColour(name);
   const base = name.replace(/^(super-light|light|semi-dark|dark)-/, '').replace('grey', 'gray');
   const [light, dark] = NAMED[base] ?? NAMED.gray ?? ['#888', '#888'];
   return isDark() ? dark : light;
+}
+
+export const COLOUR_NAMES = Object.keys(NAMED).filter((name) => name !== 'text');
+
+/** Returns the red, green and blue parts of a colour in hexadecimal or `rgb` notation. */
+function channelsOf(colour: string): number[] {
+  if (!colour.startsWith('#')) return (colour.match(/[\d.]+/g) ?? []).slice(0, 3).map(Number);
+  const digits = colour.length < 7 ? colour.replace(/\w/g, '$&$&') : colour;
+  return [1, 3, 5].map((at) => parseInt(digits.slice(at, at + 2), 16));
+}
+
+/** Dashboards are made for one theme. This moves a colour away from the background if it would not show. */
+function visibleColour(colour: string): string {
+  const channels = channelsOf(colour);
+  const isOpaque = !colour.startsWith('rgba') && !/^#(\w{4}|\w{8})$/.test(colour);
+  const [red = 0, green = 0, blue = 0] = channels;
+  const brightness = 0.299 * red + 0.587 * green + 0.114 * blue;
+  const shift = isDark() ? Math.max(0, 70 - brightness) : Math.min(0, 200 - brightness);
+  if (!shift || !isOpaque) return colour;
+  return `rgb(${channels.map((part) => Math.round(Math.min(255, Math.max(0, part + shift)))).join(', ')})`;
+}
+
+export function withOpacity(colour: string, opacity: number): string {
+  const channels = channelsOf(colour);
+  return channels.length === 3 && !colour.startsWith('hsl')
+    ? `rgba(${channels.join(', ')}, ${opacity})`
+    : 'transparent';
+}
+
+/** Grafana's continuous colour schemes. */
+const SCHEMES: Record<string, string[]> = {
+  'continuous-GrYlRd': ['green', 'yellow', 'red'],
+  'continuous-RdYlGr': ['red', 'yellow', 'green'],
+  'continuous-BlYlRd': ['blue', 'yellow', 'red'],
+  'continuous-YlRd': ['yellow', 'red'],
+  'continuous-BlPu': ['blue', 'purple'],
+  'continuous-YlBl': ['yellow', 'blue'],
+  'continuous-blues': ['gray', 'blue'],
+  'continuous-reds': ['gray', 'red'],
+  'continuous-greens': ['gray', 'green'],
+  'continuous-purples': ['gray', 'purple'],
+};
+
+/** Returns the colour of a continuous scheme for a share from 0 to 1, or nothing for another scheme. */
+export function schemeColour(scheme: string, share: number): string | undefined {
+  const stops = SCHEMES[scheme]?.map((name) => channelsOf(namedColour(name)));
+  if (!stops) return undefined;
+  const position = share * (stops.length - 1);
+  const [from = [], to = []] = [stops[Math.floor(position)], stops[Math.ceil(position)]];
+  return `rgb(${from.map((part, at) => Math.round(part + ((to[at] ?? 0) - part) * (position % 1))).join(', ')})`;
 }

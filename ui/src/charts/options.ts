@@ -1,9 +1,11 @@
 /** Display options of a graph, and their translation to uPlot options. */
 import uPlot from 'uplot';
-import type { TimeRange } from '../time.svelte';
-import { colourOf, dashOf, canvasColours } from './colours';
+import { localTime, type TimeRange } from '../time.svelte';
+import { timeZone } from '../zone.svelte';
+import { colourOf, dashOf, canvasColours, withOpacity } from './colours';
+import { drawOverlays, type Overlays } from './overlays';
 import { isolatedPoints, type Column, type Columns } from './series';
-import { formatValue } from './units';
+import { formatValue, isBinary } from './units';
 
 export interface SeriesStyle {
   colour?: string;
@@ -11,55 +13,65 @@ export interface SeriesStyle {
   width?: number;
   /** Opacity of the area below the line, from 0 to 1. */
   fill?: number;
+  /** Whether that area fades towards the bottom. */
+  isGradient?: boolean;
   unit?: string;
+  decimals?: number;
   /** Whether the series uses the right axis. */
   isRight?: boolean;
+  /** Whether it is drawn below zero, although its values are positive. */
+  isMirrored?: boolean;
   /** Stack group. Series in the same group are stacked. */
   stack?: string;
-  shape?: 'line' | 'bars' | 'steps' | 'points';
+  shape?: 'line' | 'smooth' | 'stepBefore' | 'stepAfter' | 'bars' | 'points';
+  /** Whether all points get a dot. By default, they do if there are few. */
+  hasPoints?: boolean;
+  pointSize?: number;
+  spansGaps?: boolean;
+  isHidden?: boolean;
   isHiddenInLegend?: boolean;
+  isHiddenInTooltip?: boolean;
 }
 
-/** An event that is marked on a graph, such as a deployment. */
-export interface Annotation {
-  time: number;
-  text: string;
-}
-
-export interface Threshold {
-  value: number;
-  colour: string;
-}
-
-export interface GraphOptions {
-  /** Time range of the x axis, which may extend beyond the data. */
-  range?: TimeRange;
+export interface AxisOptions {
   unit?: string;
   decimals?: number;
   min?: number;
   max?: number;
+  /** Values that the axis includes, even if the data does not reach them. */
+  softMin?: number;
+  softMax?: number;
+  isCentered?: boolean;
   isLog?: boolean;
+  isHidden?: boolean;
+  label?: string;
+}
+
+/** The inherited axis options are those of the left axis. */
+export interface GraphOptions extends AxisOptions, Overlays {
+  /** Time range of the x axis, which may extend beyond the data. */
+  range?: TimeRange;
+  right?: AxisOptions;
   columns?: SeriesStyle[];
-  thresholds?: Threshold[];
-  annotations?: Annotation[];
-  /** Whether samples may be missing. */
-  isIncomplete?: boolean;
+  /** By default, the tooltip lists all series, the largest first. */
+  tooltip?: { mode?: string; sort?: string; hideZeros?: boolean };
   /** Graphs with the same key share their cursor. */
   sync?: string;
 }
 
-const pad = (number: number) => String(number).padStart(2, '0');
-
 /** Formats time axis labels in 24-hour format, as briefly as the tick spacing allows. */
 function formatTimeTicks(_: uPlot, times: number[], __: number, ___: number, distance: number): string[] {
   return times.map((time) => {
-    const date = new Date(time * 1000);
-    const day = `${pad(date.getMonth() + 1)}-${pad(date.getDate())}`;
-    const clock = `${pad(date.getHours())}:${pad(date.getMinutes())}`;
-    const isMidnight = clock === '00:00' && date.getSeconds() === 0;
-    if (distance >= 86_400 || (isMidnight && times.length > 1)) return day;
-    return distance < 60 ? `${clock}:${pad(date.getSeconds())}` : clock;
+    const [day = '', clock = ''] = localTime(time).slice(5).split(' ');
+    if (distance >= 86_400 || (clock === '00:00:00' && times.length > 1)) return day;
+    return distance < 60 ? clock : clock.slice(0, 5);
   });
+}
+
+/** The option that places the ticks of a time axis in the selected time zone. */
+export function zoneOption(): Pick<uPlot.Options, 'tzDate'> {
+  const zone = timeZone();
+  return zone ? { tzDate: (time) => uPlot.tzDate(new Date(time * 1000), zone) } : {};
 }
 
 export function seriesStyle(options: GraphOptions, index: number): SeriesStyle & { colour: string } {
@@ -71,99 +83,76 @@ export function seriesStyle(options: GraphOptions, index: number): SeriesStyle &
   };
 }
 
-/**
- * Returns the values to plot, accumulated within each stack. Positive and negative series stack separately.
- */
+/** Identifies the stack of a series. Positive and negative series stack separately, and so do the axes. */
+function stackOf(
+  { values }: Column,
+  style: SeriesStyle = {},
+): { key: string; isNegative: boolean } | undefined {
+  const isNegative = values.some((value) => value !== null && value < 0) !== Boolean(style.isMirrored);
+  return style.stack ? { key: `${style.stack} ${isNegative} ${style.isRight}`, isNegative } : undefined;
+}
+
+/** Returns the values to plot, accumulated within each stack. */
 export function stackedValues(
   columns: Column[],
   options: GraphOptions,
   isShown: (index: number) => boolean,
 ): (number | null)[][] {
   const sums = new Map<string, number[]>();
-  return columns.map(({ values }, index) => {
-    const stack = options.columns?.[index]?.stack;
-    if (!stack || !isShown(index)) return values;
-    const isNegative = values.some((value) => value !== null && value < 0);
-    const key = `${stack} ${isNegative}`;
-    const sum = sums.get(key) ?? new Array<number>(values.length).fill(0);
-    sums.set(key, sum);
-    return values.map((value, step) => {
-      if (value === null || Number.isNaN(value)) return null;
-      return (sum[step] = (sum[step] ?? 0) + value);
-    });
+  return columns.map((column, index) => {
+    const style = options.columns?.[index];
+    const sign = style?.isMirrored ? -1 : 1;
+    const values = column.values.map((value) =>
+      value !== null && Number.isFinite(value) ? sign * value : null,
+    );
+    const stack = isShown(index) && stackOf(column, style);
+    if (!stack) return values;
+    const sum = sums.get(stack.key) ?? new Array<number>(values.length).fill(0);
+    sums.set(stack.key, sum);
+    return values.map((value, step) => (value === null ? null : (sum[step] = (sum[step] ?? 0) + value)));
   });
 }
 
 /** Returns the bands between the lines of each stack, so that their fills do not overlap. */
-function bands(options: GraphOptions, count: number): uPlot.Band[] {
+function bands(columns: Column[], options: GraphOptions, isShown: (index: number) => boolean): uPlot.Band[] {
   const last = new Map<string, number>();
-  const bands: uPlot.Band[] = [];
-  for (let index = 0; index < count; index += 1) {
-    const stack = options.columns?.[index]?.stack;
-    if (!stack) continue;
-    const below = last.get(stack);
-    if (below !== undefined) bands.push({ series: [index + 1, below + 1] });
-    last.set(stack, index);
-  }
-  return bands;
+  return columns.flatMap((column, index): uPlot.Band[] => {
+    const stack = isShown(index) && stackOf(column, options.columns?.[index]);
+    if (!stack) return [];
+    const inner = last.get(stack.key);
+    last.set(stack.key, index);
+    return inner === undefined ? [] : [{ series: [index + 1, inner + 1], dir: stack.isNegative ? 1 : -1 }];
+  });
 }
 
 function pathsOf(shape: SeriesStyle['shape']): uPlot.Series.PathBuilder | undefined {
   if (shape === 'bars') return uPlot.paths.bars?.({ size: [0.8, 60] });
-  if (shape === 'steps') return uPlot.paths.stepped?.({ align: 1 });
+  if (shape === 'smooth') return uPlot.paths.spline?.();
+  if (shape?.startsWith('step')) return uPlot.paths.stepped?.({ align: shape === 'stepBefore' ? -1 : 1 });
   return shape === 'points' ? () => null : undefined;
+}
+
+function fillOf({
+  colour,
+  fill,
+  isGradient,
+  isMirrored,
+}: SeriesStyle & { colour: string }): uPlot.Series.Fill | undefined {
+  if (!fill || !isGradient) return fill ? withOpacity(colour, fill) : undefined;
+  return ({ ctx, bbox }) => {
+    const gradient = ctx.createLinearGradient(0, bbox.top, 0, bbox.top + bbox.height);
+    gradient.addColorStop(Number(Boolean(isMirrored)), withOpacity(colour, fill));
+    gradient.addColorStop(Number(!isMirrored), withOpacity(colour, 0));
+    return gradient;
+  };
 }
 
 /** Selects the points that get a dot: all of them, or only isolated points, which a line does not show. */
 const pointFilter: uPlot.Series.Points.Filter = (plot, column, areAllShown) =>
   areAllShown ? null : isolatedPoints(plot.data[column] ?? []);
 
-/** Draws thresholds, annotations, and hatching if samples may be missing. */
-function drawOverlays(plot: uPlot, options: GraphOptions): void {
-  const { ctx, bbox } = plot;
-  const colours = canvasColours();
-  ctx.save();
-  ctx.beginPath();
-  ctx.rect(bbox.left, bbox.top, bbox.width, bbox.height);
-  ctx.clip();
-  ctx.lineWidth = devicePixelRatio * 1.5;
-  for (const { value, colour } of options.thresholds ?? []) {
-    const y = plot.valToPos(value, 'y', true);
-    ctx.strokeStyle = colour;
-    ctx.setLineDash([8, 6]);
-    drawLine(ctx, bbox.left, y, bbox.left + bbox.width, y);
-  }
-  ctx.strokeStyle = ctx.fillStyle = colours.annotation;
-  ctx.setLineDash([3, 3]);
-  for (const { time } of options.annotations ?? []) {
-    const x = plot.valToPos(time, 'x', true);
-    drawLine(ctx, x, bbox.top, x, bbox.top + bbox.height);
-    const size = 5 * devicePixelRatio;
-    ctx.beginPath();
-    ctx.moveTo(x - size, bbox.top);
-    ctx.lineTo(x + size, bbox.top);
-    ctx.lineTo(x, bbox.top + size * 1.4);
-    ctx.fill();
-  }
-  if (options.isIncomplete) {
-    ctx.strokeStyle = colours.warn;
-    ctx.setLineDash([]);
-    ctx.globalAlpha = 0.16;
-    for (let x = -bbox.height; x < bbox.width; x += 14 * devicePixelRatio) {
-      drawLine(ctx, bbox.left + x, bbox.top + bbox.height, bbox.left + x + bbox.height, bbox.top);
-    }
-  }
-  ctx.restore();
-}
-
-function drawLine(ctx: CanvasRenderingContext2D, x1: number, y1: number, x2: number, y2: number): void {
-  ctx.beginPath();
-  ctx.moveTo(x1, y1);
-  ctx.lineTo(x2, y2);
-  ctx.stroke();
-}
-
 export interface PlotCallbacks {
+  isShown: (index: number) => boolean;
   onzoom?: (range: TimeRange) => void;
   oncursor: (plot: uPlot) => void;
   ondraw: () => void;
@@ -190,6 +179,46 @@ function axisSize(plot: uPlot, labels: string[] | null): number {
   return Math.ceil(plot.ctx.measureText(longest).width / devicePixelRatio) + 16;
 }
 
+/** Tick distances that give round labels with binary prefixes. */
+const POWERS_OF_TWO = Array.from({ length: 80 }, (_, index) => 2 ** (index - 10));
+
+function valueAxis(scale: 'y' | 'right', { unit, decimals, label, isHidden }: AxisOptions): uPlot.Axis {
+  const format = (values: (number | null)[], digits?: number) =>
+    values.map((value) => (value === null ? '' : formatValue(value, unit, digits)));
+  return axis({
+    scale,
+    show: !isHidden,
+    side: scale === 'y' ? 3 : 1,
+    size: axisSize,
+    space: 24,
+    ...(isBinary(unit) && { incrs: POWERS_OF_TWO }),
+    label: label || undefined,
+    labelSize: 14,
+    labelFont: '11px system-ui, sans-serif',
+    grid: { show: scale === 'y', stroke: canvasColours().grid, width: 1 },
+    // More digits are used if labels would repeat.
+    values: (_, values) => {
+      const isDistinct = (labels: string[]) => labels.every((text, at) => !text || text !== labels[at - 1]);
+      const candidates = [decimals, undefined, 2, 3, 4].map((digits) => format(values, digits));
+      return candidates.find(isDistinct) ?? candidates[0]!;
+    },
+  });
+}
+
+function valueScale({ min, max, softMin, softMax, isCentered, isLog }: AxisOptions): uPlot.Scale {
+  const range: uPlot.Range.Function = (_, least, most) => {
+    if ((min ?? least) === null || (max ?? most) === null) return [0, 1];
+    let [low, high] = [min ?? Math.min(least, softMin ?? least), max ?? Math.max(most, softMax ?? most)];
+    if (isCentered) [low, high] = [-Math.max(-low, high), Math.max(-low, high)];
+    if (low >= high) [low, high] = low === 0 ? [0, 1] : [Math.min(0, low * 1.5), Math.max(0, low * 1.5)];
+    // Start the axis at zero if the data comes close to it.
+    if (min === undefined && low > 0 && low < high * 0.6) low = 0;
+    const padding = (high - low) * 0.06;
+    return [min ?? (low === 0 ? 0 : low - padding), max ?? (high === softMax ? high : high + padding)];
+  };
+  return isLog ? { distr: 3 } : { range };
+}
+
 /** Builds the uPlot options for a graph. */
 export function plotOptions(
   data: Columns,
@@ -198,29 +227,11 @@ export function plotOptions(
   callbacks: PlotCallbacks,
 ): uPlot.Options {
   const styles = data.columns.map((_, index) => seriesStyle(options, index));
-  const valueAxis = (scale: string, unit: string | undefined, side: 1 | 3) =>
-    axis({
-      scale,
-      side,
-      size: axisSize,
-      grid: { show: side === 3, stroke: canvasColours().grid, width: 1 },
-      values: (_, values) =>
-        values.map((value) => (value === null ? '' : formatValue(value, unit, options.decimals))),
-    });
-  const right = styles.find((style) => style.isRight);
-  const range: uPlot.Range.Function = (_, min, max) => {
-    let [low, high] = [options.min ?? min, options.max ?? max];
-    if (low === null || high === null) return [0, 1];
-    if (low === high) [low, high] = low === 0 ? [0, 1] : [Math.min(0, low * 1.5), Math.max(0, high * 1.5)];
-    // Start the axis at zero if the data comes close to it.
-    if (options.min === undefined && low > 0 && low < high * 0.6) low = 0;
-    const padding = (high - low) * 0.06;
-    return [options.min ?? (low === 0 ? 0 : low - padding), options.max ?? high + padding];
-  };
-  const scale: uPlot.Scale = options.isLog ? { distr: 3 } : { range };
+  const { right } = options;
   return {
     ...size,
-    padding: [10, right ? 0 : 12, 0, 0],
+    ...zoneOption(),
+    padding: [10, right && !right.isHidden ? 0 : 16, 0, options.isHidden ? 16 : 0],
     legend: { show: false },
     cursor: {
       drag: { x: true, y: false, setScale: false },
@@ -236,35 +247,30 @@ export function plotOptions(
           options.range?.end ?? data.times.at(-1) ?? 1,
         ],
       },
-      y: scale,
-      right: scale,
+      y: valueScale(options),
+      right: valueScale(right ?? {}),
     },
-    axes: [
-      timeAxis(),
-      valueAxis('y', options.unit, 3),
-      ...(right ? [valueAxis('right', right.unit, 1)] : []),
-    ],
-    bands: bands(options, data.columns.length),
+    axes: [timeAxis(), valueAxis('y', options), ...(right ? [valueAxis('right', right)] : [])],
+    bands: bands(data.columns, options, callbacks.isShown),
     series: [
       {},
-      ...styles.map(({ colour, dash, width, fill, isRight, shape }, index) => ({
+      ...styles.map((style, index) => ({
         label: data.columns[index]?.name,
-        scale: isRight ? 'right' : 'y',
-        stroke: colour,
-        width: width ?? 1.6,
-        dash,
-        fill: fill
-          ? colour +
-            Math.round(Math.min(1, fill) * 255)
-              .toString(16)
-              .padStart(2, '0')
-          : undefined,
-        paths: pathsOf(shape),
+        show: callbacks.isShown(index),
+        scale: style.isRight ? 'right' : 'y',
+        stroke: style.colour,
+        width: style.width ?? 1.6,
+        dash: style.dash,
+        fill: fillOf(style),
+        spanGaps: style.spansGaps,
+        paths: pathsOf(style.shape),
         points: {
-          show: shape === 'points' ? true : undefined,
-          filter: shape === 'bars' ? undefined : pointFilter,
-          size: 5,
-          fill: colour,
+          ...((style.shape === 'points' || style.hasPoints !== undefined) && {
+            show: style.shape === 'points' || style.hasPoints,
+          }),
+          filter: style.shape === 'bars' ? undefined : pointFilter,
+          size: style.pointSize ?? 5,
+          fill: style.colour,
         },
       })),
     ],

@@ -6,25 +6,27 @@ type Format = (value: number, decimals?: number) => string;
 /** Formats a number with the given decimals, or by default with about three significant digits. */
 export function formatNumber(value: number, decimals?: number): string {
   if (!Number.isFinite(value)) return Number.isNaN(value) ? 'NaN' : value > 0 ? '∞' : '-∞';
-  if (decimals !== undefined) return value.toFixed(Math.min(20, decimals));
+  if (decimals !== undefined) return value.toFixed(Math.min(20, Math.max(0, decimals)));
   const size = Math.abs(value);
   if (size !== 0 && size < 1e-6) return value.toExponential(2);
   return String(Number(value.toPrecision(size >= 1000 ? Math.ceil(Math.log10(size + 1)) : 3)));
 }
 
-/** Returns a formatter that scales values with a prefix, such as 1.5 k or 1.5 Ki. */
-function scaled(unit: string, base: number, prefixes: string[], space = ' '): Format {
+const SI = ['f', 'p', 'n', 'µ', 'm', '', 'k', 'M', 'G', 'T', 'P', 'E', 'Z', 'Y'];
+const IEC = ['', 'Ki', 'Mi', 'Gi', 'Ti', 'Pi', 'Ei'];
+
+/** Returns a formatter that scales values with a prefix, such as 1.5 k. The values have the prefix `from`. */
+function scaled(unit: string, from = '', prefixes = SI.slice(SI.indexOf(''))): Format {
+  const base = prefixes === IEC ? 1024 : 1000;
   return (value, decimals) => {
-    let [rest, power] = [value, 0];
-    while (Math.abs(rest) >= base * 0.9995 && power < prefixes.length)
+    let [rest, power] = [value, prefixes.indexOf(from)];
+    while (Math.abs(rest) >= base * 0.9995 && power < prefixes.length - 1)
       [rest, power] = [rest / base, power + 1];
-    const suffix = (power ? (prefixes[power - 1] ?? '') : '') + unit;
-    return suffix ? `${formatNumber(rest, decimals)}${space}${suffix}` : formatNumber(rest, decimals);
+    while (rest !== 0 && Math.abs(rest) < 0.9995 && power > 0) [rest, power] = [rest * base, power - 1];
+    return `${formatNumber(rest, decimals)} ${prefixes[power] ?? ''}${unit}`.trimEnd();
   };
 }
 
-const SI = ['k', 'M', 'G', 'T', 'P', 'E'];
-const IEC = ['Ki', 'Mi', 'Gi', 'Ti', 'Pi', 'Ei'];
 const suffix =
   (text: string): Format =>
   (value, decimals) =>
@@ -51,99 +53,116 @@ const yesNo =
   (value) =>
     value === 0 ? no : yes;
 
-const perSecond = (noun: string): Format => scaled(`${noun}/s`, 1000, SI);
+/** Expands a list of `name:text` words to formats. */
+function table(list: string, format: (text: string) => Format): Record<string, Format> {
+  const pairs = list
+    .trim()
+    .split(/\s+/)
+    .map((word) => word.split(':') as [string, string]);
+  return Object.fromEntries(pairs.map(([name, text]) => [name, format(text)]));
+}
+
+/** A unit such as `k.W` has its prefix before the dot. */
+const withPrefixes = (prefixes?: string[]) => (text: string) => {
+  const [unit = '', from = ''] = text.split('.').reverse();
+  return scaled(unit, from, prefixes);
+};
+
+const currency =
+  (symbol: string): Format =>
+  (value, decimals) =>
+    symbol + scaled('')(value, decimals);
+
+/** Formats a duration with its two largest units. */
+const longDuration = (seconds: number) =>
+  /^(\d+[a-z]+){1,2}/.exec(formatDuration(Math.abs(seconds)))?.[0] ?? '';
+const dateTime: Format = (value) => localTime(value / 1000);
+
+const BINARY_FORMATS = table(
+  `bytes:B bits:b kbytes:Ki.B mbytes:Mi.B gbytes:Gi.B tbytes:Ti.B pbytes:Pi.B binBps:B/s binbps:b/s
+  KiBs:Ki.B/s MiBs:Mi.B/s GiBs:Gi.B/s TiBs:Ti.B/s PiBs:Pi.B/s
+  Kibits:Ki.b/s Mibits:Mi.b/s Gibits:Gi.b/s Tibits:Ti.b/s Pibits:Pi.b/s`,
+  withPrefixes(IEC),
+);
+
+/** Whether the prefixes of a unit are powers of 1024. */
+export const isBinary = (unit = ''): boolean => Object.hasOwn(BINARY_FORMATS, unit);
 
 const FORMATS: Record<string, Format> = {
-  none: (value, decimals) => formatNumber(value, decimals),
-  short: scaled('', 1000, SI),
-  sishort: scaled('', 1000, SI),
-  percent: suffix(' %'),
+  ...BINARY_FORMATS,
+  ...table(
+    `short: sishort: decbytes:B decbits:b deckbytes:k.B decmbytes:M.B decgbytes:G.B dectbytes:T.B decpbytes:P.B
+    Bps:B/s KBs:k.B/s MBs:M.B/s GBs:G.B/s TBs:T.B/s PBs:P.B/s
+    bps:b/s Kbits:k.b/s Mbits:M.b/s Gbits:G.b/s Tbits:T.b/s Pbits:P.b/s
+    pps:p/s cps:c/s ops:ops/s reqps:req/s rps:rd/s wps:wr/s iops:io/s eps:events/s mps:msg/s recps:rec/s
+    rowsps:rows/s cpm:c/min opm:ops/min reqpm:req/min rpm:rd/min wpm:wr/min epm:events/min mpm:msg/min
+    recpm:rec/min rowspm:rows/min hertz:Hz rothz:Hz rotkhz:k.Hz rotmhz:M.Hz rotghz:G.Hz
+    flops:FLOPS mflops:M.FLOPS gflops:G.FLOPS tflops:T.FLOPS pflops:P.FLOPS eflops:E.FLOPS zflops:Z.FLOPS
+    yflops:Y.FLOPS Hs:H/s KHs:k.H/s MHs:M.H/s GHs:G.H/s THs:T.H/s PHs:P.H/s EHs:E.H/s`,
+    withPrefixes(),
+  ),
+  ...table(
+    `watt:W kwatt:k.W megwatt:M.W gwatt:G.W mwatt:m.W voltamp:VA kvoltamp:k.VA voltampreact:VAr
+    kvoltampreact:k.VAr watth:Wh watthperkg:Wh/kg kwatth:k.Wh kwattm:k.Wmin mwatth:M.Wh amph:Ah kamph:k.Ah
+    mamph:m.Ah joule:J ev:eV amp:A kamp:k.A mamp:m.A volt:V kvolt:k.V mvolt:m.V mohm:m.Ω ohm:Ω kohm:k.Ω Mohm:M.Ω
+    farad:F µfarad:µ.F nfarad:n.F pfarad:p.F ffarad:f.F henry:H mhenry:m.H µhenry:µ.H lumens:lm candela:cd
+    forceNm:Nm forcekNm:k.Nm forceN:N forcekN:k.N massmg:m.g massg:g masskg:k.g lengthmm:m.m lengthm:m
+    lengthkm:k.m pressurembar:m.bar pressurebar:bar pressurekbar:k.bar pressurepa:Pa radbq:Bq radci:Ci radgy:Gy
+    radrad:rad radsv:Sv radmsv:m.Sv radusv:µ.Sv radrem:rem radexpckg:C/kg radr:R radsvh:Sv/h radmsvh:m.Sv/h
+    radusvh:µ.Sv/h mlitre:m.L litre:L`,
+    withPrefixes(SI),
+  ),
+  ...table(
+    `percent:% humidity:%H dB:dB dBm:dBm pixel:px celsius:°C fahrenheit:°F kelvin:K accMS2:m/s² accFS2:ft/s² accG:g
+    degree:° radian:rad grad:grad arcmin:arcmin arcsec:arcsec areaM2:m² areaF2:ft² areaMI2:mi² acres:ac
+    hectares:ha ppm:ppm conppb:ppb conngm3:ng/m³ conngNm3:ng/Nm³ conμgm3:µg/m³ conμgNm3:µg/Nm³ conmgm3:mg/m³
+    conmgNm3:mg/Nm³ congm3:g/m³ congNm3:g/Nm³ conmgdL:mg/dL conmmolL:mmol/L Wm2:W/m² flowgpm:gpm flowcms:cms
+    flowcfs:cfs flowcfm:cfm litreh:L/h flowlpm:L/min flowmlpm:mL/min lux:lux masslb:lb masst:t lengthin:in
+    lengthft:ft lengthmi:mi pressurehpa:hPa pressurekpa:kPa pressurehg:inHg pressurepsi:psi rotrpm:rpm
+    rotrads:rad/s rotdegs:°/s velocityms:m/s velocitykmh:km/h velocitymph:mph velocityknot:kn m3:m³ Nm3:Nm³
+    dm3:dm³ gallons:gal`,
+    (text) => suffix(` ${text}`),
+  ),
+  ...table('currencyUSD:$ currencyEUR:€ currencyGBP:£ currencyJPY:¥ currencyINR:₹', currency),
+  ...table('ns:1e-9 µs:1e-6 ms:1e-3 timeticks:0.01 s:1 m:60 h:3600 d:86400', (seconds) =>
+    duration(Number(seconds)),
+  ),
+  ...table('dtdurations:1 dtdurationms:1e-3', (unit) => (value) => longDuration(value * Number(unit))),
+  ...table(
+    'dthms:1 dtdhms:1 clocks:1 clockms:1e-3',
+    (unit) => (value) => formatDuration(value * Number(unit)),
+  ),
+  none: formatNumber,
   percentunit: (value, decimals) => `${formatNumber(value * 100, decimals)} %`,
-  humidity: suffix(' %H'),
-  bytes: scaled('B', 1024, IEC),
-  decbytes: scaled('B', 1000, SI),
-  bits: scaled('b', 1024, IEC),
-  decbits: scaled('b', 1000, SI),
-  kbytes: (value, decimals) => scaled('B', 1024, IEC)(value * 1024, decimals),
-  mbytes: (value, decimals) => scaled('B', 1024, IEC)(value * 1024 ** 2, decimals),
-  gbytes: (value, decimals) => scaled('B', 1024, IEC)(value * 1024 ** 3, decimals),
-  Bps: scaled('B/s', 1000, SI),
-  binBps: scaled('B/s', 1024, IEC),
-  KBs: (value, decimals) => scaled('B/s', 1000, SI)(value * 1000, decimals),
-  MBs: (value, decimals) => scaled('B/s', 1000, SI)(value * 1e6, decimals),
-  bps: scaled('b/s', 1000, SI),
-  binbps: scaled('b/s', 1024, IEC),
-  Kbits: (value, decimals) => scaled('b/s', 1000, SI)(value * 1000, decimals),
-  Mbits: (value, decimals) => scaled('b/s', 1000, SI)(value * 1e6, decimals),
-  pps: perSecond('p'),
-  cps: perSecond('c'),
-  ops: perSecond('ops'),
-  reqps: perSecond('req'),
-  rps: perSecond('rd'),
-  wps: perSecond('wr'),
-  eps: perSecond('events'),
-  mps: perSecond('msg'),
-  recps: perSecond('rec'),
-  iops: perSecond('io'),
-  opm: suffix(' ops/min'),
-  reqpm: suffix(' req/min'),
-  hertz: scaled('Hz', 1000, SI),
-  rothz: scaled('Hz', 1000, SI),
-  rotrpm: suffix(' rpm'),
-  ns: duration(1e-9),
-  µs: duration(1e-6),
-  ms: duration(1e-3),
-  s: duration(1),
-  m: duration(60),
-  h: duration(3600),
-  d: duration(86_400),
-  dtdurations: (value) => formatDuration(value),
-  dtdurationms: (value) => formatDuration(value / 1000),
-  dthms: (value) => formatDuration(value),
-  clocks: (value) => formatDuration(value),
-  clockms: (value) => formatDuration(value / 1000),
-  timeticks: duration(0.01),
-  celsius: suffix(' °C'),
-  fahrenheit: suffix(' °F'),
-  kelvin: suffix(' K'),
-  volt: scaled('V', 1000, SI),
-  amp: scaled('A', 1000, SI),
-  watt: scaled('W', 1000, SI),
-  watth: scaled('Wh', 1000, SI),
-  joule: scaled('J', 1000, SI),
-  lengthm: scaled('m', 1000, ['k']),
-  currencyUSD: (value, decimals) => `$${scaled('', 1000, SI)(value, decimals)}`,
-  currencyEUR: (value, decimals) => `€${scaled('', 1000, SI)(value, decimals)}`,
-  currencyGBP: (value, decimals) => `£${scaled('', 1000, SI)(value, decimals)}`,
   bool: yesNo('false', 'true'),
   bool_yes_no: yesNo('no', 'yes'),
   bool_on_off: yesNo('off', 'on'),
-  dateTimeAsIso: (value) => localTime(value / 1000),
-  dateTimeAsIsoNoDateIfToday: (value) => localTime(value / 1000),
-  dateTimeAsUS: (value) => localTime(value / 1000),
-  dateTimeAsLocal: (value) => localTime(value / 1000),
-  dateTimeFromNow: (value) => `${formatDuration(Math.max(0, Date.now() / 1000 - value / 1000))} ago`,
+  dateTimeFromNow: (value) => {
+    const seconds = (Date.now() - value) / 1000;
+    return seconds < 0 ? `in ${longDuration(seconds)}` : `${longDuration(seconds)} ago`;
+  },
   string: (value) => String(value),
   locale: (value) => value.toLocaleString('en'),
+  sci: (value, decimals) => value.toExponential(decimals ?? 2),
   hex: (value) => value.toString(16),
   hex0x: (value) => `0x${value.toString(16)}`,
 };
 
-/** Returns whether the unit has a formatter. Other units are appended to the value by name. */
-export function isSupportedUnit(unit: string): boolean {
-  return unit === '' || unit in FORMATS || /^(suffix|prefix|time|si|count|currency):/.test(unit);
-}
-
+/** Formats a value. As in Grafana, a unit that is not known is appended as text. */
 export function formatValue(value: number, unit = '', decimals?: number): string {
-  const [kind, rest = ''] = unit.split(/:(.*)/s);
-  const format = FORMATS[unit];
   if (!Number.isFinite(value)) return formatNumber(value);
-  if (format) return format(value, decimals);
-  if (unit === '') return FORMATS.short?.(value, decimals) ?? formatNumber(value, decimals);
+  if (Object.hasOwn(FORMATS, unit)) return FORMATS[unit]!(value, decimals);
+  const [kind, rest = ''] = unit.split(/:(.*)/s);
+  if (unit === '' || kind === 'count') return scaled(rest)(value, decimals);
+  if (unit.startsWith('dateTimeAs') || kind === 'time') return dateTime(value);
   if (kind === 'prefix') return rest + formatNumber(value, decimals);
-  if (kind === 'si') return scaled(rest.slice(1), 1000, SI)(value, decimals);
-  if (kind === 'time') return localTime(value / 1000);
-  return `${formatNumber(value, decimals)} ${kind === 'suffix' || kind === 'count' || kind === 'currency' ? rest : unit}`;
+  if (kind === 'currency') return currency(rest)(value, decimals);
+  if (/^currency\w+$/.test(unit)) return `${scaled('')(value, decimals)} ${unit.slice('currency'.length)}`;
+  if (kind === 'si') {
+    const from = rest.length > 1 && SI.includes(rest[0]!) ? rest[0]! : '';
+    return scaled(rest.slice(from.length), from, SI)(value, decimals);
+  }
+  return `${formatNumber(value, decimals)} ${(kind === 'suffix' ? rest : unit).trimStart()}`;
 }
 
 /** Infers the unit of an ad hoc query from its metric name. */

@@ -42,7 +42,7 @@
   });
 
   const upcoming = $derived(
-    ring?.shardGenerations.filter(({ from }) => !from || Date.parse(from) > Date.now()) ?? [],
+    ring?.shardGenerations?.filter(({ from }) => !from || Date.parse(from) > Date.now()) ?? [],
   );
   const versions = $derived([...new Set(ring?.members.map(({ version }) => version).filter(Boolean))]);
 </script>

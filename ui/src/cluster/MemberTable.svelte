@@ -1,6 +1,7 @@
 <!-- Table of cluster members with their actions. Every action shows its plan before it runs. -->
 <script lang="ts">
   import Ellipsis from '@lucide/svelte/icons/ellipsis';
+  import { asCards } from '../components/cards';
   import Menu from '../components/Menu.svelte';
   import { session } from '../session.svelte';
   import { ago } from '../time.svelte';
@@ -57,7 +58,7 @@
   </p>
 {/if}
 <!-- svelte-ignore a11y_no_noninteractive_tabindex (scrollable regions must be reachable by keyboard) -->
-<section class="card scroll" aria-label="Nodes" tabindex="0">
+<section class="card scroll" aria-label="Nodes" tabindex="0" {@attach asCards}>
   <table>
     <thead>
       <tr>
@@ -146,7 +147,7 @@
   section {
     overflow: visible;
   }
-  @media (max-width: 820px) {
+  @media (min-width: 641px) and (max-width: 820px) {
     section {
       overflow: auto;
     }

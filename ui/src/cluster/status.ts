@@ -19,7 +19,7 @@ export interface RingStatus {
   replicationFactor: number;
   shards: number;
   /** `from` is null until all nodes query the added shards. */
-  shardGenerations: { shardsBefore: number; shards: number; from: string | null }[];
+  shardGenerations?: { shardsBefore: number; shards: number; from: string | null }[];
   underReplicatedShards: number;
   shardsWithoutQuorum: number;
   movesUnderWay: number;

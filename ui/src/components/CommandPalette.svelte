@@ -2,7 +2,7 @@
 <script lang="ts">
   import { get } from '../api/client';
   import { search } from '../api/search';
-  import { PAGES } from '../pages';
+  import { PAGES, shortcuts } from '../pages';
   import { navigate, link } from '../router.svelte';
   import { selectTheme, isDark, hasScope } from '../session.svelte';
   import { matchesFilter } from './filter';
@@ -23,8 +23,13 @@
   let dashboards = $state<{ uid: string; title: string }[]>([]);
 
   const builtIn: Command[] = [
-    ...PAGES.map(({ name, path }) => ({ name, kind: 'page', run: () => navigate(path) })),
+    ...[...PAGES, ...shortcuts()].map(({ name, path }) => ({
+      name,
+      kind: 'page',
+      run: () => navigate(path),
+    })),
     { name: 'Alert history', kind: 'page', run: () => navigate('alerts/history') },
+    { name: 'Receivers', kind: 'page', run: () => navigate('alerts/receivers') },
     { name: 'Silences', kind: 'page', run: () => navigate('alerts/silences') },
     { name: 'Import a Grafana dashboard', kind: 'action', run: () => navigate('dashboards/import') },
     {

@@ -2,19 +2,25 @@
 <script lang="ts">
   import X from '@lucide/svelte/icons/x';
   import type { Snippet } from 'svelte';
+  import { confirmDiscard, guardChanges } from '../unsaved';
 
   interface Props {
     title: string;
     onclose: () => void;
     isWide?: boolean;
+    /** Whether closing the dialog would discard changes. */
+    isChanged?: boolean;
     children: Snippet;
   }
-  let { title, onclose, isWide = false, children }: Props = $props();
+  let { title, onclose, isWide = false, isChanged = false, children }: Props = $props();
 
   let dialog: HTMLDialogElement;
   const id = $props.id();
 
   $effect(() => dialog.showModal());
+  $effect(() => guardChanges(() => isChanged));
+
+  const mayClose = () => !isChanged || confirmDiscard();
 </script>
 
 <dialog
@@ -22,12 +28,15 @@
   class={{ wide: isWide }}
   aria-labelledby={id}
   {onclose}
-  onclick={(event) => event.target === dialog && dialog.close()}
+  onclick={(event) => event.target === dialog && mayClose() && dialog.close()}
+  oncancel={(event) => mayClose() || event.preventDefault()}
 >
   <div class="inside">
     <header>
       <h2 {id}>{title}</h2>
-      <button class="plain icon" aria-label="Close" onclick={() => dialog.close()}><X size={17} /></button>
+      <button class="plain icon" aria-label="Close" onclick={() => mayClose() && dialog.close()}>
+        <X size={17} />
+      </button>
     </header>
     {@render children()}
   </div>

@@ -16,6 +16,12 @@
   let root: HTMLDivElement;
   let opener: HTMLButtonElement;
 
+  function keepOnScreen(panel: HTMLElement): void {
+    const [{ left, right }, margin] = [panel.getBoundingClientRect(), 8];
+    const shift = Math.max(margin - left, Math.min(0, document.documentElement.clientWidth - margin - right));
+    panel.style.translate = `${shift}px`;
+  }
+
   function close(): void {
     isOpen = false;
     opener.focus();
@@ -44,7 +50,7 @@
     {@render button()}
   </button>
   {#if isOpen}
-    <div class="panel {side}">{@render children(close)}</div>
+    <div class="panel {side}" {@attach keepOnScreen}>{@render children(close)}</div>
   {/if}
 </div>
 

@@ -2,6 +2,8 @@
 <script lang="ts">
   import CircleUser from '@lucide/svelte/icons/circle-user';
   import { get } from '../api/client';
+  import { shortcuts } from '../pages';
+  import { link } from '../router.svelte';
   import {
     selectTenant,
     selectTheme,
@@ -11,6 +13,7 @@
     signOut,
     type Theme,
   } from '../session.svelte';
+  import { mayLeave } from '../unsaved';
   import Menu from './Menu.svelte';
 
   let { onsignin }: { onsignin: () => void } = $props();
@@ -47,14 +50,20 @@
       <b>{currentTenant() || '–'}</b><span>{session.caller?.name ?? 'not signed in'}</span>
     </span>
   {/snippet}
-  {#snippet children()}
+  {#snippet children(close)}
     <div class="stack panel" {@attach () => void loadTenants()}>
+      <div class="shortcuts">
+        {#each shortcuts() as { path, name } (path)}<a class="button" href={link(path)} onclick={close}>
+            {name}
+          </a>{/each}
+      </div>
       <label class="field">
         Tenant
         <input
           list="tenants"
           value={currentTenant()}
-          onchange={(event) => selectTenant(event.currentTarget.value.trim())}
+          onchange={({ currentTarget: input }) =>
+            mayLeave() ? selectTenant(input.value.trim()) : (input.value = currentTenant())}
         />
         <datalist id="tenants">
           {#each tenants as tenant (tenant)}<option value={tenant}></option>{/each}
@@ -82,6 +91,11 @@
     width: 220px;
     padding: 6px;
   }
+  /* On large screens, the navigation has these links. */
+  .shortcuts {
+    display: none;
+  }
+
   .who {
     display: flex;
     flex-direction: column;
@@ -104,6 +118,12 @@
     bottom: calc(100% + 5px);
   }
   @media (max-width: 820px) {
+    .shortcuts {
+      display: grid;
+      grid-template-columns: 1fr 1fr;
+      gap: 6px;
+    }
+
     .who {
       display: none;
     }

@@ -45,7 +45,7 @@
     {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
     <button class="primary">Sign in</button>
     <p class="quiet">
-      Administrators create API keys with <code>saturnctl key create</code> or on the Tenants page. Your credentials
+      Administrators create API keys with <code>saturnctl key create</code> or on the API keys page. Your credentials
       are kept until you close this tab.
     </p>
   </form>

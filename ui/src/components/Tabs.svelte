@@ -30,9 +30,9 @@
 <style>
   nav {
     display: flex;
-    gap: 4px;
+    flex-wrap: wrap;
+    gap: 0 4px;
     border-bottom: 1px solid var(--line);
-    overflow-x: auto;
   }
   a {
     padding: 7px 12px;

@@ -8,7 +8,9 @@
   import ZoomOut from '@lucide/svelte/icons/zoom-out';
   import { updateQuery, route } from '../router.svelte';
   import { formatDuration, localTime, parseTime, poll, setRange, tick, time, zoom } from '../time.svelte';
+  import { selectTimeZone, timeZone } from '../zone.svelte';
   import Menu from './Menu.svelte';
+  import TimeField from './TimeField.svelte';
 
   const QUICK_RANGES: [string, string][] = [
     ['now-5m', '5 minutes'],
@@ -28,8 +30,9 @@
     QUICK_RANGES.find(([from]) => from === time.from && time.to === 'now')?.[1],
   );
   const rangeLabel = $derived(quickRangeName ? `Last ${quickRangeName}` : rangeText());
-  let from = $state('');
-  let to = $state('');
+  const asInput = (text: string) => (text.startsWith('now') ? text : localTime(parseTime(text) ?? 0));
+  let from = $derived(asInput(time.from));
+  let to = $derived(asInput(time.to));
   let errorMessage = $state('');
 
   function rangeText(): string {
@@ -75,7 +78,10 @@
     <ChevronLeft size={16} />
   </button>
   <Menu label="Time: {rangeLabel}" side="right">
-    {#snippet button()}<Clock size={15} /> {rangeLabel} <ChevronDown size={14} />{/snippet}
+    {#snippet button()}<Clock size={15} />
+      {rangeLabel}
+      {#if timeZone()}<span class="quiet">{timeZone()}</span>{/if}
+      <ChevronDown size={14} />{/snippet}
     {#snippet children(close)}
       <div class="panel">
         <div>
@@ -99,10 +105,19 @@
             applyCustomRange(close);
           }}
         >
-          <label class="field">From <input bind:value={from} placeholder="now-2h" /></label>
-          <label class="field">To <input bind:value={to} placeholder="now" /></label>
+          <TimeField label="From" bind:text={from} />
+          <TimeField label="To" bind:text={to} />
           {#if errorMessage}<p class="error" role="alert">{errorMessage}</p>{/if}
           <button class="primary">Apply</button>
+          <label class="field">
+            Time zone
+            <select value={timeZone()} onchange={(event) => selectTimeZone(event.currentTarget.value)}>
+              <option value="">Browser time</option>
+              {#each new Set( ['UTC', timeZone() || 'UTC', ...Intl.supportedValuesOf('timeZone')] ) as zone (zone)}<option>
+                  {zone}
+                </option>{/each}
+            </select>
+          </label>
         </form>
       </div>
     {/snippet}
@@ -133,7 +148,7 @@
   }
   .panel {
     display: grid;
-    grid-template-columns: 150px 200px;
+    grid-template-columns: 140px 215px;
     gap: 12px;
     padding: 4px;
   }
@@ -154,7 +169,7 @@
   }
   @media (max-width: 480px) {
     .panel {
-      grid-template-columns: 1fr;
+      grid-template-columns: 130px 195px;
     }
   }
 </style>

@@ -1,91 +1,97 @@
 <!-- Dashboard viewer and editor. Changes are kept in a draft until they are saved. -->
 <script lang="ts">
   import ChevronDown from '@lucide/svelte/icons/chevron-down';
-  import ChevronRight from '@lucide/svelte/icons/chevron-right';
-  import Grip from '@lucide/svelte/icons/grip';
   import Pencil from '@lucide/svelte/icons/pencil';
   import Plus from '@lucide/svelte/icons/plus';
+  import Settings from '@lucide/svelte/icons/settings';
+  import { untrack } from 'svelte';
   import { describeError } from '../api/client';
-  import type { Annotation } from '../charts/options';
+  import type { Annotation } from '../charts/overlays';
   import { download } from '../explore/share';
+  import Loading from '../components/Loading.svelte';
   import Menu from '../components/Menu.svelte';
   import Notice from '../components/Notice.svelte';
   import TimePicker from '../components/TimePicker.svelte';
-  import { updateQuery, navigate, link, route } from '../router.svelte';
+  import { updateQuery, navigate, route } from '../router.svelte';
   import { hasScope } from '../session.svelte';
   import { localTime, time } from '../time.svelte';
+  import { guardChanges, mayLeave } from '../unsaved';
+  import { timeZone } from '../zone.svelte';
   import { loadAnnotations } from './data/annotations';
+  import PanelEditor from './editor/PanelEditor.svelte';
+  import RowEditor from './editor/RowEditor.svelte';
+  import SettingsEditor from './editor/SettingsEditor.svelte';
+  import Grid from './Grid.svelte';
+  import Links from './Links.svelte';
   import {
     fetchDashboard,
+    fetchOriginal,
     deleteDashboard,
     saveDashboard,
     type DashboardVersion,
     fetchVersions,
+    type StoredDashboard,
   } from './model/api';
-  import { asList, type DashboardJson, type PanelJson, type GridPos } from './model/grafana';
-  import { arrange, type LayoutItem, layout, gridPosOf } from './model/layout';
-  import { migratePanel } from './model/legacy';
-  import Panel from './Panel.svelte';
-  import PanelEditor from './PanelEditor.svelte';
-  import { interpolate, resolveVariables, type VariableValues } from './model/variables';
+  import { asList, type DashboardJson, type PanelJson } from './model/grafana';
+  import { expandRows, nestCollapsedRows, withPanel } from './model/layout';
+  import { resolveVariables, type VariableValues } from './model/variables';
   import VariableBar from './VariableBar.svelte';
 
   let { uid }: { uid: string } = $props();
 
-  /** Height of a grid cell including the gap below it, in pixels. */
-  const CELL_HEIGHT = 38;
-  const KEY_OFFSETS: Record<string, [number, number]> = {
-    ArrowLeft: [-1, 0],
-    ArrowRight: [1, 0],
-    ArrowUp: [0, -1],
-    ArrowDown: [0, 1],
-  };
-
-  let saved = $state.raw<{ dashboard: DashboardJson; version: number }>();
+  let saved = $state.raw<StoredDashboard>();
   let draft = $state.raw<DashboardJson>();
+  let isChanged = $state(false);
   let values = $state.raw<VariableValues>();
   let annotations = $state.raw<Annotation[]>([]);
   let history = $state.raw<DashboardVersion[]>([]);
-  let toggled = $state(new Set<string>());
-  let edited = $state.raw<{ index: number; panel: PanelJson }>();
+  /** The panel or row in the editor. A new one has no id. */
+  let edited = $state.raw<PanelJson>();
+  let hasSettingsOpen = $state(false);
   let errorMessage = $state('');
-  let grid = $state<HTMLDivElement>();
 
   const dashboard = $derived(draft ?? saved?.dashboard);
-  const panels = $derived(asList(dashboard?.panels).map(migratePanel));
-  const items = $derived(values ? layout(panels, values, toggled) : []);
+  const panels = $derived(asList(dashboard?.panels));
   const isEditing = $derived(draft !== undefined);
+  const isStored = $derived((saved?.version ?? 0) > 0);
 
-  async function load(version?: number): Promise<void> {
+  $effect(() => guardChanges(() => isChanged));
+
+  async function attempt(action: () => Promise<unknown>): Promise<void> {
     try {
-      const opened = await fetchDashboard(uid, version);
-      const { time, refresh } = opened.dashboard;
-      if (!route.query.has('from') && time?.from)
-        updateQuery({ from: time.from, to: time.to === 'now' ? undefined : time.to });
-      if (!route.query.has('refresh') && typeof refresh === 'string') updateQuery({ refresh });
-      if (version === undefined) saved = opened;
-      else draft = opened.dashboard;
-      if (route.query.has('edit') && hasScope('rules')) draft = opened.dashboard;
+      await action();
+      errorMessage = '';
     } catch (error) {
       errorMessage = describeError(error);
     }
   }
-  void load();
+
+  void attempt(async () => {
+    const opened = await fetchDashboard(uid);
+    const { time, refresh, timezone } = opened.dashboard;
+    if (!route.query.has('from') && time?.from)
+      updateQuery({ from: time.from, to: time.to === 'now' ? undefined : time.to });
+    if (!route.query.has('refresh') && typeof refresh === 'string') updateQuery({ refresh });
+    if (!timeZone() && typeof timezone === 'string' && timezone !== 'browser')
+      updateQuery({ tz: timezone.replace(/^utc$/, 'UTC') });
+    saved = opened;
+    if (route.query.has('edit') && hasScope('rules')) startEditing(opened.dashboard);
+  });
 
   const hasDashboard = $derived(dashboard !== undefined);
   const variables = $derived(dashboard?.templating?.list);
   const annotationConfig = $derived(dashboard?.annotations);
   // Variables are resolved again when their selection or the time range changes, not on every refresh.
   const variablesKey = $derived(
-    `${time.from} ${time.to} ${route.query.toString().replace(/(^|&)(from|to|refresh|edit)=[^&]*/g, '')}`,
+    `${time.from} ${time.to} ${route.query.toString().replace(/(^|&)(from|to|refresh|edit|tz)=[^&]*/g, '')}`,
   );
   $effect(() => {
     void variablesKey;
     if (!hasDashboard) return;
     let isStale = false;
-    resolveVariables(asList(variables), time.range, (name) => route.query.getAll(`var-${name}`)).then(
+    const list = asList(variables);
+    void untrack(() => resolveVariables(list, time.range, (name) => route.query.getAll(`var-${name}`))).then(
       (result) => isStale || (values = result),
-      (error) => isStale || ([errorMessage, values] = [describeError(error), {}]),
     );
     return () => (isStale = true);
   });
@@ -98,144 +104,99 @@
     return () => (isStale = true);
   });
 
-  function update(panels: PanelJson[]): void {
-    draft = { ...dashboard, panels };
-  }
-  function move(item: LayoutItem, target: GridPos): void {
-    const all = asList(dashboard?.panels);
-    const index = panels.indexOf(item.panel);
-    const positions = arrange(all.map(gridPosOf), index, target);
-    // Unmoved panels keep their identity, so that they do not repeat their queries.
-    const isSame = (a?: GridPos, b?: GridPos) =>
-      a?.x === b?.x && a?.y === b?.y && a?.w === b?.w && a?.h === b?.h;
-    update(
-      all.map((panel, other) =>
-        isSame(panel.gridPos, positions[other]) ? panel : { ...panel, gridPos: positions[other] },
-      ),
-    );
+  function startEditing(from: DashboardJson): void {
+    draft = { ...from, panels: expandRows(asList(from.panels)) };
   }
 
-  /** Arrow keys move a panel. With Shift, they resize it. */
-  function handleKeydown(event: KeyboardEvent, item: LayoutItem): void {
-    const [x, y] = KEY_OFFSETS[event.key] ?? [];
-    if (x === undefined || y === undefined) return;
-    event.preventDefault();
-    const current = gridPosOf(item.panel);
-    move(
-      item,
-      event.shiftKey
-        ? { ...current, w: current.w + x, h: current.h + y }
-        : { ...current, x: current.x + x, y: current.y + y },
-    );
+  function stopEditing(): void {
+    [draft, isChanged] = [undefined, false];
+    updateQuery({ edit: undefined });
   }
-  /** Dragging moves a panel. Dragging its corner resizes it. */
-  function drag(event: PointerEvent, item: LayoutItem, isCorner: boolean): void {
-    event.preventDefault();
-    const [start, cellWidth] = [gridPosOf(item.panel), (grid?.clientWidth ?? 1) / 24];
-    const [x, y] = [event.clientX, event.clientY];
-    const end = (event: PointerEvent) => {
-      removeEventListener('pointerup', end);
-      const [right, down] = [
-        Math.round((event.clientX - x) / cellWidth),
-        Math.round((event.clientY - y) / CELL_HEIGHT),
-      ];
-      move(
-        item,
-        isCorner
-          ? { ...start, w: start.w + right, h: start.h + down }
-          : { ...start, x: start.x + right, y: start.y + down },
-      );
-    };
-    addEventListener('pointerup', end);
+
+  function change(changes: DashboardJson): void {
+    [draft, isChanged] = [{ ...draft, ...changes }, true];
   }
+
   function applyPanel(panel: PanelJson): void {
-    const all = asList(dashboard?.panels);
-    const { index = -1 } = edited ?? {};
+    const { id, gridPos } = edited ?? {};
     edited = undefined;
-    if (index >= 0) return update(all.map((old, other) => (other === index ? panel : old)));
-    const bottom = Math.max(0, ...all.map(gridPosOf).map(({ y, h }) => y + h));
-    const id = Math.max(0, ...all.map(({ id }) => id ?? 0)) + 1;
-    update([...all, { ...panel, id, gridPos: { x: 0, y: bottom, w: 12, h: 8 } }]);
+    change({
+      panels:
+        id === undefined
+          ? withPanel(panels, panel)
+          : panels.map((old) => (old.id === id ? { ...panel, id, gridPos } : old)),
+    });
   }
-  async function saveDraft(): Promise<void> {
-    if (!draft) return;
-    try {
-      const { version } = await saveDashboard({ ...draft, uid }, saved?.version || undefined);
-      [saved, draft, errorMessage] = [{ dashboard: draft, version }, undefined, ''];
-      updateQuery({ edit: undefined });
-    } catch (error) {
-      errorMessage = describeError(error);
-    }
+
+  async function save(): Promise<void> {
+    await saveDashboard({ ...draft, panels: nestCollapsedRows(panels), uid }, saved?.version || undefined);
+    saved = await fetchDashboard(uid);
+    stopEditing();
   }
+
+  async function restore(version: number): Promise<void> {
+    startEditing((await fetchDashboard(uid, version)).dashboard);
+    isChanged = true;
+  }
+
   async function confirmDelete(): Promise<void> {
     if (!confirm(`Delete the dashboard ${dashboard?.title}? Its version history is kept.`)) return;
-    try {
-      await deleteDashboard(uid);
-      navigate('dashboards');
-    } catch (error) {
-      errorMessage = describeError(error);
-    }
+    await deleteDashboard(uid);
+    navigate('dashboards');
   }
-  /** Dashboard links, which lead to an external URL or to the dashboards with a tag. */
-  const links = $derived(
-    asList(dashboard?.links).flatMap(({ type, title, url, tags }) => {
-      const [tag] = asList(tags as string[]);
-      if (type === 'dashboards')
-        return [{ title: String(title || tag), href: link('dashboards', { filter: tag }) }];
-      return /^https?:/.test(String(url)) ? [{ title: String(title || url), href: String(url) }] : [];
-    }),
-  );
-  const isStored = $derived((saved?.version ?? 0) > 0);
+
+  const exportJson = async () => download(`${uid}.json`, JSON.stringify(await fetchOriginal(uid), null, 2));
 </script>
 
 <div class="stack">
   <div class="row spread">
     {#if isEditing}
-      <input
-        class="title"
-        aria-label="Title"
-        value={dashboard?.title}
-        onchange={(event) => (draft = { ...draft, title: event.currentTarget.value })}
-      />
-    {:else}<h1>{dashboard?.title ?? ''}</h1>{/if}
+      <h1>
+        <span class="hidden">Edit dashboard</span><input
+          aria-label="Title"
+          value={dashboard?.title}
+          oninput={(event) => change({ title: event.currentTarget.value })}
+        />
+      </h1>
+    {:else}<h1 title={dashboard?.description}>{dashboard?.title ?? ''}</h1>{/if}
     <div class="row">
       <TimePicker />
       {#if isEditing}
-        <button
-          onclick={() =>
-            (edited = { index: -1, panel: { type: 'timeseries', targets: [{ refId: 'A', expr: '' }] } })}
-        >
+        <button onclick={() => (edited = { type: 'timeseries', targets: [{ refId: 'A', expr: '' }] })}>
           <Plus size={16} /> Add panel
         </button>
-        <button class="primary" onclick={saveDraft}>Save</button>
-        <button onclick={() => ((draft = undefined), updateQuery({ edit: undefined }))}>Cancel</button>
+        <button onclick={() => (edited = { type: 'row', panels: [] })}><Plus size={16} /> Add row</button>
+        <button onclick={() => (hasSettingsOpen = true)}>
+          <Settings size={15} /> Settings and variables
+        </button>
+        <button class="primary" onclick={() => attempt(save)}>Save</button>
+        <button onclick={() => mayLeave() && stopEditing()}>Cancel</button>
       {:else if dashboard}
-        {#if hasScope('rules')}<button onclick={() => (draft = dashboard)}>
+        {#if hasScope('rules')}<button onclick={() => startEditing(dashboard)}>
             <Pencil size={15} /> Edit
           </button>{/if}
         <Menu label="More dashboard actions" side="right">
           {#snippet button()}More <ChevronDown size={14} />{/snippet}
           {#snippet children(close)}
-            <button
-              class="item"
-              onclick={() => (download(`${uid}.json`, JSON.stringify(dashboard, null, 2)), close())}
-            >
+            <button class="item" onclick={() => (void attempt(exportJson), close())}>
               Export as Grafana JSON
             </button>
             {#if isStored}
-              <button class="item" onclick={async () => (history = await fetchVersions(uid))}>
+              <button class="item" onclick={() => attempt(async () => (history = await fetchVersions(uid)))}>
                 Versions …
               </button>
               {#each history as { version, time, by, isDeleted } (version)}
                 <button
                   class="item"
                   disabled={isDeleted || version === saved?.version}
-                  onclick={() => (void load(version), close())}
+                  onclick={() => (void attempt(() => restore(version)), close())}
                 >
                   {localTime(Date.parse(time) / 1000)} by {by}
                 </button>
               {/each}
-              {#if hasScope('rules')}<button class="item" onclick={confirmDelete}>Delete …</button>{/if}
+              {#if hasScope('rules')}<button class="item" onclick={() => attempt(confirmDelete)}>
+                  Delete …
+                </button>{/if}
             {/if}
           {/snippet}
         </Menu>
@@ -246,120 +207,31 @@
   {#if isEditing}<p class="quiet">
       Drag a panel by its handle, or move it with the arrow keys. Hold Shift to resize it.
     </p>{/if}
-  <div class="row spread">
-    {#if values}<VariableBar {values} />{/if}
-    <div class="row">
-      {#each links as { title, href }, index (index)}<a {href}>{title}</a>{/each}
+  {#if values}
+    <div class="row spread">
+      <VariableBar {values} />
+      <Links links={asList(dashboard?.links)} {values} />
     </div>
-  </div>
-  {#if dashboard && !panels.length && !isEditing}<Notice>This dashboard has no panels yet.</Notice>{/if}
-  <div class="grid" bind:this={grid}>
-    {#each items as item (item.key)}
-      {const { panel, position, isCollapsed } = $derived(item)}
-      <div
-        class="cell"
-        style:--x={position.x + 1}
-        style:--y={position.y + 1}
-        style:--w={position.w}
-        style:--h={position.h}
-      >
-        {#if panel.type === 'row'}
-          <button
-            class="plain heading"
-            aria-expanded={!isCollapsed}
-            onclick={() => {
-              const next = new Set(toggled);
-              if (!next.delete(item.key)) next.add(item.key);
-              toggled = next;
-            }}
-          >
-            {#if isCollapsed}<ChevronRight size={16} />{:else}<ChevronDown size={16} />{/if}
-            {interpolate(panel.title ?? '', item.values, 'text')}
-            {#if isCollapsed}<span class="quiet">{asList(panel.panels).length || ''}</span>{/if}
-          </button>
-        {:else}
-          <Panel
-            {panel}
-            values={item.values}
-            {annotations}
-            onedit={isEditing ? () => (edited = { index: panels.indexOf(panel), panel }) : undefined}
-            onremove={isEditing
-              ? () => update(asList(dashboard?.panels).filter((_, index) => index !== panels.indexOf(panel)))
-              : undefined}
-          />
-        {/if}
-        {#if isEditing && panels.includes(panel)}
-          <button
-            class="grip small icon"
-            aria-label="Move {panel.title || 'the panel'}"
-            onpointerdown={(event) => drag(event, item, false)}
-            onkeydown={(event) => handleKeydown(event, item)}
-          >
-            <Grip size={15} />
-          </button>
-          <div class="corner" role="presentation" onpointerdown={(event) => drag(event, item, true)}></div>
-        {/if}
-      </div>
-    {/each}
-  </div>
+    {#if !panels.length && !isEditing}<Notice>This dashboard has no panels yet.</Notice>{/if}
+    <Grid
+      {panels}
+      {values}
+      {annotations}
+      {isEditing}
+      onchange={(panels) => change({ panels })}
+      onedit={(panel) => (edited = panel)}
+    />
+  {:else if !errorMessage}<Loading />{/if}
 </div>
-{#if edited && values}<PanelEditor
-    panel={edited.panel}
-    {values}
-    onsave={applyPanel}
-    onclose={() => (edited = undefined)}
-  />{/if}
 
-<style>
-  .title {
-    font-size: 18px;
-    font-weight: 650;
-  }
-  .grid {
-    display: grid;
-    grid-template-columns: repeat(24, minmax(0, 1fr));
-    grid-auto-rows: 30px;
-    gap: 8px;
-  }
-  .cell {
-    position: relative;
-    grid-row: var(--y) / span var(--h);
-    grid-column: var(--x) / span var(--w);
-    min-width: 0;
-  }
-  .heading {
-    justify-content: flex-start;
-    width: 100%;
-    min-height: 30px;
-    font-weight: 650;
-  }
-  .grip {
-    position: absolute;
-    top: 4px;
-    right: 36px;
-    cursor: move;
-    touch-action: none;
-  }
-  .corner {
-    position: absolute;
-    right: 0;
-    bottom: 0;
-    width: 16px;
-    height: 16px;
-    border-right: 3px solid var(--accent);
-    border-bottom: 3px solid var(--accent);
-    border-radius: 0 0 8px;
-    cursor: nwse-resize;
-    touch-action: none;
-  }
-  @media (max-width: 820px) {
-    .grid {
-      display: flex;
-      flex-direction: column;
-    }
-    .cell {
-      height: calc(var(--h) * 38px - 8px);
-      min-height: 30px;
-    }
-  }
-</style>
+{#if edited && values}
+  {const Editor = $derived(edited.type === 'row' ? RowEditor : PanelEditor)}
+  <Editor panel={edited} {values} onsave={applyPanel} onclose={() => (edited = undefined)} />
+{/if}
+{#if hasSettingsOpen && draft}
+  <SettingsEditor
+    dashboard={draft}
+    onsave={(changes) => (change(changes), (hasSettingsOpen = false))}
+    onclose={() => (hasSettingsOpen = false)}
+  />
+{/if}

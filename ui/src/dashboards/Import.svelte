@@ -2,59 +2,52 @@
 <script lang="ts">
   import Upload from '@lucide/svelte/icons/upload';
   import { describeError } from '../api/client';
+  import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import { link } from '../router.svelte';
   import { hasScope } from '../session.svelte';
-  import { saveDashboard } from './model/api';
-  import { allPanels, type DashboardJson, type CompatibilityIssue, parseDashboard } from './model/grafana';
-  import { checkCompatibility } from './model/compatibility';
-  import { decodeText } from './model/text';
+  import { checkFile, importFile, type ImportReport } from './model/api';
 
   interface ImportItem {
     name: string;
-    dashboard?: DashboardJson;
-    issues: CompatibilityIssue[];
-    errorMessage: string;
-    uid: string;
+    file: Blob;
+    report?: ImportReport & { title: string };
+    errorMessage?: string;
+    /** Set once the dashboard is saved. */
+    uid?: string;
   }
-  let imports = $state.raw<ImportItem[]>([]);
+
+  let imports = $state<ImportItem[]>([]);
   let text = $state('');
   let isDragOver = $state(false);
 
-  function parseImport(name: string, content: string | Uint8Array): ImportItem {
-    try {
-      const dashboard = parseDashboard(typeof content === 'string' ? content : decodeText(content));
-      return { name, dashboard, issues: checkCompatibility(dashboard), errorMessage: '', uid: '' };
-    } catch (error) {
-      return { name, issues: [], errorMessage: describeError(error), uid: '' };
-    }
-  }
-  async function importFiles(files: FileList | null | undefined): Promise<void> {
-    const parsed = [...(files ?? [])].map(async (file) =>
-      parseImport(file.name, new Uint8Array(await file.arrayBuffer())),
+  async function update(item: ImportItem, request: Promise<Partial<ImportItem>>): Promise<void> {
+    Object.assign(
+      item,
+      await request.then(
+        (changes) => ({ ...changes, errorMessage: '' }),
+        (error) => ({ errorMessage: describeError(error) }),
+      ),
     );
-    imports = [...imports, ...(await Promise.all(parsed))];
   }
-  function updateItem(old: ImportItem, change: Partial<ImportItem>): void {
-    imports = imports.map((item) => (item === old ? { ...item, ...change } : item));
+
+  async function check(name: string, file: Blob): Promise<void> {
+    imports.push({ name, file });
+    await update(
+      imports.at(-1)!,
+      checkFile(file).then((report) => ({ report })),
+    );
   }
-  async function saveImport(item: ImportItem): Promise<void> {
-    if (!item.dashboard) return;
-    try {
-      // The id and version belong to the Grafana server that exported the dashboard.
-      const { id: _, version: __, ...dashboard } = item.dashboard;
-      updateItem(item, { uid: (await saveDashboard(dashboard)).uid, errorMessage: '' });
-    } catch (error) {
-      updateItem(item, { errorMessage: describeError(error) });
-    }
+
+  async function importFiles(files: FileList | null | undefined): Promise<void> {
+    for (const file of [...(files ?? [])]) await check(file.name, file);
   }
-  /** Groups issues by message, so that an issue shared by many panels takes one line. */
-  function groupByMessage(issues: CompatibilityIssue[]): [string, string[]][] {
-    const groups = new Map<string, string[]>();
-    for (const { location, message } of issues)
-      groups.set(message, [...(groups.get(message) ?? []), location]);
-    return [...groups];
-  }
+
+  const save = (item: ImportItem) =>
+    update(
+      item,
+      importFile(item.file).then(({ uid }) => ({ uid })),
+    );
 </script>
 
 <div class="stack">
@@ -84,46 +77,44 @@
     <div class="stack paste">
       <textarea class="mono" rows="8" aria-label="Dashboard JSON" bind:value={text}></textarea>
       <div>
-        <button
-          disabled={!text.trim()}
-          onclick={() => ((imports = [...imports, parseImport('Pasted', text)]), (text = ''))}
-        >
+        <button disabled={!text.trim()} onclick={() => (void check('Pasted', new Blob([text])), (text = ''))}>
           Load
         </button>
       </div>
     </div>
   </details>
   {#each imports as item, index (index)}
-    <section class="card stack imported" aria-label={item.dashboard?.title ?? item.name}>
-      {#if item.dashboard}
-        {const panels = $derived(allPanels(item.dashboard).filter(({ type }) => type !== 'row').length)}
+    <section class="card stack imported" aria-label={item.report?.title ?? item.name}>
+      {#if item.report}
         <div class="row spread">
-          <h2>{item.dashboard.title} <span class="quiet">{panels} panels</span></h2>
+          <h2>{item.report.title} <span class="quiet">{item.report.panels} panels</span></h2>
           {#if item.uid}<a class="button primary" href={link(`dashboards/${encodeURIComponent(item.uid)}`)}>
               Open
             </a>
-          {:else}<button class="primary" disabled={!hasScope('rules')} onclick={() => saveImport(item)}>
+          {:else}<button class="primary" disabled={!hasScope('rules')} onclick={() => save(item)}>
               Save
             </button>{/if}
         </div>
-        {#if item.issues.length}
+        {#if item.report.issues.length}
           <p>
-            The features below are not supported. They stay in the dashboard JSON and are included in exports.
+            This dashboard differs from Grafana in the following ways. The file is stored unchanged, so
+            exports keep everything.
           </p>
           <ul>
-            {#each groupByMessage(item.issues) as [message, locations] (message)}
+            {#each item.report.issues as { message, locations, count } (message)}
               <li>
                 {message}
                 <span class="quiet">
-                  {locations.slice(0, 5).join(', ')}{locations.length > 5
-                    ? ` and ${locations.length - 5} more`
+                  {locations.join(', ')}{count > locations.length
+                    ? ` and ${count - locations.length} more`
                     : ''}
                 </span>
               </li>
             {/each}
           </ul>
-        {:else}<p>All features of this dashboard are supported.</p>{/if}
-      {:else}<h2>{item.name}</h2>{/if}
+        {:else}<p>Saturn supports all panels, queries and options of this dashboard.</p>{/if}
+      {:else}<h2>{item.name}</h2>
+        {#if !item.errorMessage}<Loading />{/if}{/if}
       {#if item.errorMessage}<Notice kind="bad">{item.errorMessage}</Notice>{/if}
     </section>
   {/each}
@@ -153,5 +144,6 @@
   ul {
     margin: 0;
     padding-left: 20px;
+    overflow-wrap: anywhere;
   }
 </style>

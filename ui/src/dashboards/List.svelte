@@ -3,12 +3,13 @@
   import Import from '@lucide/svelte/icons/import';
   import Plus from '@lucide/svelte/icons/plus';
   import { get, describeError } from '../api/client';
+  import Loading from '../components/Loading.svelte';
   import { matchesFilter } from '../components/filter';
   import Notice from '../components/Notice.svelte';
   import { navigate, link, route } from '../router.svelte';
   import { hasScope } from '../session.svelte';
   import { ago } from '../time.svelte';
-  import { type DashboardSummary, listDashboards, saveDashboard } from './model/api';
+  import { type DashboardSummary, listDashboards, newDashboard, saveDashboard } from './model/api';
 
   let errorMessage = $state('');
   let filter = $state(route.query.get('filter') ?? '');
@@ -33,17 +34,14 @@
     };
   }
 
-  const isShown = ({ title, tags }: DashboardSummary) => matchesFilter(`${title} ${tags.join(' ')}`, filter);
+  const isShown = ({ title, tags, folder = '' }: DashboardSummary) =>
+    matchesFilter(`${title} ${folder} ${tags.join(' ')}`, filter);
+  const foldersOf = (all: DashboardSummary[]) =>
+    [...new Set(all.map(({ folder = '' }) => folder))].sort((a, b) => a.localeCompare(b));
 
   async function create(): Promise<void> {
     try {
-      const { uid } = await saveDashboard({
-        title: 'New dashboard',
-        tags: [],
-        panels: [],
-        time: { from: 'now-1h', to: 'now' },
-        schemaVersion: 39,
-      });
+      const { uid } = await saveDashboard(newDashboard('New dashboard'));
       navigate(`dashboards/${uid}`, { edit: 'yes' });
     } catch (error) {
       errorMessage = describeError(error);
@@ -61,7 +59,7 @@
           <li class="card">
             <a href={link(`dashboards/${encodeURIComponent(uid)}`)}>{title}</a>
             <div class="row">
-              {#each tags as tag (tag)}<span class="tag">{tag}</span>{/each}
+              {#each new Set(tags) as tag (tag)}<span class="tag">{tag}</span>{/each}
               {#if time}<span class="quiet">{ago(time)} ago by {by}</span>{/if}
             </div>
           </li>
@@ -82,11 +80,18 @@
     {/if}
   </div>
   {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
-  <input bind:value={filter} placeholder="Filter by title or tag" aria-label="Filter the dashboards" />
+  <input
+    bind:value={filter}
+    placeholder="Filter by title, folder or tag"
+    aria-label="Filter the dashboards"
+  />
   {#await request}
-    <p class="quiet">…</p>
+    <Loading />
   {:then { own, ready, others }}
-    {@render entries('Your dashboards', own)}
+    {#each foldersOf(own) as name (name)}{@render entries(
+        name || 'Your dashboards',
+        own.filter(({ folder = '' }) => folder === name),
+      )}{/each}
     {@render entries('Built-in dashboards', ready)}
     {#if others.length}
       <details>

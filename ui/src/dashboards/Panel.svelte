@@ -7,17 +7,22 @@
   import { expandTimeVariables } from '../api/query';
   import Graph from '../charts/Graph.svelte';
   import Heatmap from '../charts/Heatmap.svelte';
-  import type { Annotation } from '../charts/options';
+  import type { Annotation } from '../charts/overlays';
+  import Loading from '../components/Loading.svelte';
   import Menu from '../components/Menu.svelte';
-  import { navigate, link } from '../router.svelte';
+  import { navigate } from '../router.svelte';
   import { hasScope } from '../session.svelte';
   import { time, zoom } from '../time.svelte';
   import { loadPanelData, type PanelData } from './data/data';
-  import { asList, asObject, isKnownType, kindOf, type PanelJson } from './model/grafana';
+  import { asList, atPath, isKnownType, type Json, kindOf, type PanelJson } from './model/grafana';
+  import { resolveLink } from './model/links';
+  import { displayValue } from './data/fields';
   import { graphOf } from './data/graph';
   import { interpolate, type VariableValues } from './model/variables';
   import Alerts from './views/Alerts.svelte';
   import Bars from './views/Bars.svelte';
+  import DashboardLinks from './views/DashboardLinks.svelte';
+  import { textWidth } from './views/fit';
   import Gauges from './views/Gauges.svelte';
   import Histogram from './views/Histogram.svelte';
   import Pie from './views/Pie.svelte';
@@ -42,6 +47,7 @@
   let width = $state(0);
   let isVisible = $state(false);
   let isTable = $state(false);
+  let isLoading = $state(false);
   let data = $state.raw<PanelData>();
   let errorMessage = $state('');
 
@@ -49,9 +55,10 @@
     const range = time.range;
     if (!isVisible || width === 0 || !targets.length) return;
     const controller = new AbortController();
+    isLoading = true;
     loadPanelData(panel, values, range, width, controller.signal).then(
-      (loaded) => ([data, errorMessage] = [loaded, '']),
-      (error) => controller.signal.aborted || (errorMessage = describeError(error)),
+      (loaded) => ([data, errorMessage, isLoading] = [loaded, '', false]),
+      (error) => controller.signal.aborted || ([errorMessage, isLoading] = [describeError(error), false]),
     );
     return () => controller.abort();
   });
@@ -71,18 +78,22 @@
       !data.heatmap?.bounds.length,
   );
   const graph = $derived(data && kind === 'graph' ? graphOf(data.frames, panel) : undefined);
-  const legend = $derived(asObject(asObject(panel.options).legend));
-  const legendKind = $derived(
-    legend.showLegend === false || legend.displayMode === 'hidden'
-      ? 'none'
-      : legend.displayMode === 'table'
-        ? 'table'
-        : 'list',
+  const unit = $derived(atPath(panel, 'options.yAxis.unit') ?? atPath(panel, 'fieldConfig.defaults.unit'));
+  const links = $derived(asList(panel.links as Json[]).flatMap((json) => resolveLink(json, values) ?? []));
+  const ownTime = $derived(
+    [panel.timeFrom && `Last ${panel.timeFrom}`, panel.timeShift && `${panel.timeShift} earlier`]
+      .filter(Boolean)
+      .join(', '),
   );
-  const unit = $derived(
-    asObject(asObject(panel.options).yAxis).unit ??
-      asObject(panel.yAxis).format ??
-      asObject(panel.fieldConfig?.defaults).unit,
+  /** What a panel without data shows: its text for that case, or else that of a mapping of null. */
+  const emptyText = $derived(
+    displayValue(null, {
+      name: '',
+      kind: 'number',
+      values: [],
+      labels: {},
+      config: { ...panel.fieldConfig?.defaults, noValue: panel.fieldConfig?.defaults?.noValue || 'No data' },
+    }).text,
   );
 
   let isCreatingAlert = $state(false);
@@ -99,14 +110,26 @@
 </script>
 
 <section
-  class="card panel"
+  class={['card panel', { transparent: panel.transparent }]}
   role="group"
   aria-label={title || 'Panel'}
   bind:clientWidth={width}
   {@attach observeVisibility}
 >
-  <header>
-    <h2 {title}>{title}</h2>
+  <header class={{ untitled: !title }}>
+    {#if title}<h2
+        {title}
+        style:--title-size="{Math.max(
+          10.5,
+          Math.min(13, (width - (panel.description ? 34 : 14)) / textWidth(title)),
+        )}px"
+      >
+        {title}
+      </h2>{/if}
+    {#if isLoading && data && isVisible}<Loading text="" />{/if}
+    {#if ownTime && !panel.hideTimeOverride}<span class="quiet note">
+        {interpolate(ownTime, values, 'text')}
+      </span>{/if}
     {#if panel.description}<span class="quiet" title={interpolate(panel.description, values, 'text')}>
         <Info size={14} />
       </span>{/if}
@@ -125,6 +148,9 @@
               {isTable ? 'Show visualization' : 'Show as table'}
             </button>{/if}
         {/if}
+        {#each links as { title, href, target }, index (index)}<a class="button item" {href} {target}>
+            {title}
+          </a>{/each}
         {#if onedit}<button class="item" onclick={() => (close(), onedit())}>Edit</button>{/if}
         {#if onremove}<button class="item" onclick={() => (close(), onremove())}>Remove</button>{/if}
       {/snippet}
@@ -133,14 +159,18 @@
   <div class="body">
     {#if kind === 'text'}<Text {panel} {values} />
     {:else if kind === 'alerts'}<Alerts />
-    {:else if kind === 'links'}<a href={link('dashboards')}>All dashboards</a>
+    {:else if kind === 'links'}<DashboardLinks options={panel.options ?? {}} {values} />
     {:else if errorMessage}<p class="error" role="alert">{errorMessage}</p>
-    {:else if kind === 'unknown'}<p class="quiet">Unsupported panel type: {panel.type}</p>
+    {:else if kind === 'unknown'}<p class="quiet">
+        {panel.libraryPanel && !panel.type
+          ? 'The file did not contain this library panel.'
+          : `Unsupported panel type: ${panel.type}`}
+      </p>
     {:else if !targets.length}<p class="quiet">This panel has no PromQL queries.</p>
-    {:else if !data}<p class="quiet">…</p>
-    {:else if isEmpty}<p class="quiet">No data</p>
+    {:else if !data}<Loading />
+    {:else if isEmpty}<p class="quiet">{emptyText}</p>
     {:else if isTable || kind === 'table'}<Table {data} {panel} {values} />
-    {:else if kind === 'stat'}<Stats {data} {panel} />
+    {:else if kind === 'stat'}<Stats {data} {panel} {values} />
     {:else if kind === 'gauge'}<Gauges {data} {panel} />
     {:else if kind === 'bars'}<Bars {data} {panel} />
     {:else if kind === 'pie'}<Pie {data} {panel} />
@@ -161,7 +191,7 @@
           isIncomplete: data.isIncomplete,
           sync: 'dashboard',
         }}
-        legend={legendKind}
+        legend={graph.legend}
         onzoom={zoom}
       />
     {/if}
@@ -183,7 +213,12 @@
     position: relative;
     height: 100%;
     min-width: 0;
-    padding: 4px 8px 8px;
+    padding: 2px 6px 5px;
+  }
+
+  .transparent {
+    border-color: transparent;
+    background: none;
   }
   header {
     display: flex;
@@ -191,9 +226,13 @@
     align-items: center;
     min-height: 26px;
   }
+  .untitled {
+    min-height: 3px;
+  }
+
   h2 {
     flex: 1;
-    font-size: 13px;
+    font-size: var(--title-size);
     overflow: hidden;
     text-overflow: ellipsis;
     white-space: nowrap;

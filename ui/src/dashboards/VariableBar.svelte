@@ -3,6 +3,8 @@
   import ChevronDown from '@lucide/svelte/icons/chevron-down';
   import Menu from '../components/Menu.svelte';
   import { updateQuery } from '../router.svelte';
+  import Notice from '../components/Notice.svelte';
+  import FilterBar from './FilterBar.svelte';
   import { ALL, isFixed, type VariableValues, type Variable } from './model/variables';
 
   let { values }: { values: VariableValues } = $props();
@@ -11,7 +13,6 @@
   let filter = $state('');
   const shown = $derived(Object.values(values).filter((variable) => !isFixed(variable)));
   const title = ({ json }: Variable) => (json.hide === 1 ? '' : json.label || json.name);
-  const textOf = (value: string) => (value === ALL ? 'All' : value);
 
   function select({ json }: Variable, selected: string[]): void {
     updateQuery({ [`var-${json.name}`]: selected }, true);
@@ -29,8 +30,15 @@
 <div class="row bar">
   {#each shown as variable (variable.json.name)}
     {const { json, options, selected } = $derived(variable)}
-    <div class="row variable">
-      {#if json.type === 'textbox'}
+    {const textOf = (value: string) => (value === ALL ? 'All' : (variable.texts?.get(value) ?? value))}
+    <div class="row variable" title={json.description ? String(json.description) : undefined}>
+      {#if json.type === 'adhoc'}
+        <FilterBar
+          label={json.label || json.name}
+          {selected}
+          onchange={(filters) => select(variable, filters)}
+        />
+      {:else if json.type === 'textbox'}
         <label class="row">
           {title(variable)}
           <input
@@ -77,6 +85,9 @@
       {/if}
     </div>
   {/each}
+  {#each Object.values(values).filter(({ error }) => error) as { json, error } (json.name)}<Notice kind="bad">
+      Variable {json.name}: {error}
+    </Notice>{/each}
 </div>
 
 <style>

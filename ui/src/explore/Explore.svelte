@@ -5,7 +5,7 @@
   import { updateQuery, route } from '../router.svelte';
   import Panel from './Panel.svelte';
 
-  /** The URL holds the queries in `q`, `q2`, `q3` and their views in `view`, `view2`, `view3`. */
+  /** The URL holds the queries in `q`, `q2`, `q3` and likewise their `view` and `step`. */
   const suffix = (index: number) => (index === 0 ? '' : String(index + 1));
   const panelIndexes = $derived.by(() => {
     const used = [...route.query.keys()]
@@ -24,12 +24,14 @@
     <Panel
       query={route.query.get(`q${suffix(panelIndex)}`) ?? ''}
       view={route.query.get(`view${suffix(panelIndex)}`) ?? 'graph'}
+      step={route.query.get(`step${suffix(panelIndex)}`) ?? ''}
+      onstep={(step) => updateQuery({ [`step${suffix(panelIndex)}`]: step })}
       onquery={(text) => updateQuery({ [`q${suffix(panelIndex)}`]: text || ' ' }, true)}
       onview={(view) => updateQuery({ [`view${suffix(panelIndex)}`]: view === 'graph' ? undefined : view })}
       onremove={panelIndexes.length > 1
         ? () =>
             updateQuery(
-              { [`q${suffix(panelIndex)}`]: undefined, [`view${suffix(panelIndex)}`]: undefined },
+              Object.fromEntries(['q', 'view', 'step'].map((name) => [name + suffix(panelIndex), undefined])),
               true,
             )
         : undefined}

@@ -3,6 +3,7 @@
   import BellPlus from '@lucide/svelte/icons/bell-plus';
   import Copy from '@lucide/svelte/icons/copy';
   import History from '@lucide/svelte/icons/history';
+  import LayoutDashboard from '@lucide/svelte/icons/layout-dashboard';
   import Play from '@lucide/svelte/icons/play';
   import Trash2 from '@lucide/svelte/icons/trash-2';
   import CreateAlertDialog from '../alerts/CreateAlertDialog.svelte';
@@ -11,7 +12,7 @@
   import { type Matrix, queryInstant, queryRange, stepFor } from '../api/query';
   import Graph from '../charts/Graph.svelte';
   import Heatmap from '../charts/Heatmap.svelte';
-  import type { Annotation } from '../charts/options';
+  import type { Annotation } from '../charts/overlays';
   import {
     heatmapFromBuckets,
     heatmapFromHistograms,
@@ -20,39 +21,49 @@
     type Series,
   } from '../charts/series';
   import { inferUnit } from '../charts/units';
+  import Loading from '../components/Loading.svelte';
   import Menu from '../components/Menu.svelte';
   import Notice from '../components/Notice.svelte';
   import { hasScope } from '../session.svelte';
-  import { time, zoom } from '../time.svelte';
+  import { formatDuration, parseDuration, time, zoom } from '../time.svelte';
   import MetricFinder from './MetricFinder.svelte';
   import QueryField from './QueryField.svelte';
+  import QueryTree from './QueryTree.svelte';
   import ResultTable from './ResultTable.svelte';
   import Statistics from './Statistics.svelte';
+  import Suggestions from './Suggestions.svelte';
   import { asCurl, asCsv, copy, download, addToHistory, queryHistory } from './share';
 
   interface Props {
     query: string;
     view: string;
+    /** The step that the user has entered. If empty, it follows from the time range. */
+    step: string;
+    onstep: (step: string) => void;
     onquery: (text: string) => void;
     onview: (view: string) => void;
     onremove?: () => void;
   }
-  let { query, view, onquery, onview, onremove }: Props = $props();
+  let { query, view, step, onstep, onquery, onview, onremove }: Props = $props();
 
   const VIEWS = [
     ['graph', 'Graph'],
     ['heatmap', 'Heatmap'],
     ['table', 'Table'],
+    ['tree', 'Explain'],
     ['cost', 'Query stats'],
   ];
   /** More lines make a graph slow and unreadable. */
   const LINES_MAX = 500;
 
   const expr = $derived(query.trim());
+  const hasResult = $derived(view !== 'cost' && view !== 'tree');
+  const stepSeconds = $derived(parseDuration(step) ?? Number(step));
   let field: QueryField;
   let width = $state(0);
   let isStacked = $state(false);
   let isCreatingAlert = $state(false);
+  let isAddingPanel = $state(false);
   let isBusy = $state(false);
   let seconds = $state(0);
   let errorMessage = $state('');
@@ -63,7 +74,7 @@
 
   $effect(() => {
     const range = time.range;
-    if (!expr || view === 'cost' || width === 0) return;
+    if (!expr || !hasResult || width === 0) return;
     const controller = new AbortController();
     void runQuery(range, controller.signal);
     return () => controller.abort();
@@ -82,9 +93,10 @@
             : [{ metric: {}, value: result as unknown as [number, string] }];
         warnings = response.warnings;
       } else {
-        const step = stepFor(range, Math.min(1000, width / 2));
+        if (step && !(stepSeconds > 0))
+          throw new Error(`Invalid step "${step}". Use a duration such as 30s or 5m.`);
         const [response, loadedAnnotations] = await Promise.all([
-          queryRange(expr, range, step, signal),
+          queryRange(expr, range, stepSeconds || stepFor(range, Math.min(1000, width / 2)), signal),
           fetchAnnotations(range, signal),
         ]);
         [matrix, annotations, warnings] = [response, loadedAnnotations, response.warnings];
@@ -132,6 +144,25 @@
     columns: isStacked ? columns.columns.map(() => ({ stack: 'all', fill: 0.35 })) : undefined,
   });
 
+  /** The current view as a dashboard panel. */
+  const panel = $derived({
+    type: shownView === 'heatmap' || shownView === 'table' ? shownView : 'timeseries',
+    targets: [
+      {
+        refId: 'A',
+        expr,
+        interval: step || undefined,
+        ...(shownView === 'table' && { instant: true, format: 'table' }),
+      },
+    ],
+    fieldConfig: {
+      defaults: {
+        unit: inferUnit(expr),
+        ...(isStacked ? { custom: { stacking: { mode: 'normal' }, fillOpacity: 35 } } : {}),
+      },
+    },
+  });
+
   async function format(): Promise<void> {
     try {
       onquery((await get<string>('api/v1/format_query', { query: expr })).data);
@@ -177,16 +208,28 @@
           >
             Stacked
           </button>{/if}
+        {#if shownView === 'graph' || shownView === 'heatmap'}
+          <label class="row step">
+            Step <input
+              value={step}
+              placeholder={matrix && !step ? formatDuration(matrix.step) : 'auto'}
+              onchange={(event) => onstep(event.currentTarget.value.trim())}
+            />
+          </label>
+        {/if}
       </div>
       <div class="row">
         <span class="quiet" role="status">
-          {#if isBusy}…{:else if view !== 'cost' && !errorMessage}{view === 'table'
+          {#if isBusy && hasResult}<Loading />{:else if hasResult && !errorMessage}{view === 'table'
               ? (vector?.length ?? 0)
               : series.length} series in {seconds.toFixed(2)} s{/if}
         </span>
         <button class="small" onclick={format}>Format</button>
         {#if hasScope('rules')}<button class="small" onclick={() => (isCreatingAlert = true)}>
             <BellPlus size={14} /> Create alert rule
+          </button>
+          <button class="small" onclick={() => (isAddingPanel = true)}>
+            <LayoutDashboard size={14} /> Add to dashboard
           </button>{/if}
         <Menu label="Share" side="right" kind="small">
           {#snippet button()}<Copy size={14} /> Share{/snippet}
@@ -206,18 +249,16 @@
         </Menu>
       </div>
     </div>
-    {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
+    {#if errorMessage && hasResult}<Notice kind="bad">{errorMessage}</Notice>{/if}
     {#each warnings as warning (warning)}<Notice kind="warn">{warning}</Notice>{/each}
     {#if view === 'cost'}
       <Statistics query={expr} />
+    {:else if view === 'tree'}
+      <QueryTree query={expr} />
+    {:else if !errorMessage && !isBusy && (view === 'table' ? vector?.length === 0 : matrix && !series.length)}
+      <Suggestions query={expr} onselect={onquery} />
     {:else if shownView === 'table'}
       {#if vector}<ResultTable series={vector} />{/if}
-    {:else if matrix && !series.length && !errorMessage}
-      <Notice>No data. Try a longer time range, or search for a metric below.</Notice>
-      <MetricFinder
-        onselect={onquery}
-        text={/[a-zA-Z_:][\w:]{3,}/.exec(expr.replace(/\w+\s*\(/g, ''))?.[0] ?? ''}
-      />
     {:else if shownView === 'heatmap'}
       {#if heatmap}
         <Heatmap
@@ -243,6 +284,12 @@
   {/if}
 </section>
 {#if isCreatingAlert}<CreateAlertDialog query={expr} onclose={() => (isCreatingAlert = false)} />{/if}
+{#if isAddingPanel}
+  {#await import('../dashboards/AddPanelDialog.svelte') then { default: AddPanelDialog }}<AddPanelDialog
+      {panel}
+      onclose={() => (isAddingPanel = false)}
+    />{/await}
+{/if}
 
 <style>
   .panel {
@@ -267,6 +314,17 @@
     white-space: normal;
     overflow-wrap: anywhere;
   }
+  .step {
+    margin-left: 8px;
+    font-size: 12.5px;
+  }
+
+  .step input {
+    width: 64px;
+    min-height: 26px;
+    padding-block: 0;
+  }
+
   .tabs {
     gap: 4px;
   }

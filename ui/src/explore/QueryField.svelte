@@ -5,9 +5,11 @@
   interface Props {
     text: string;
     label?: string;
+    /** Whether leaving the field also applies a changed query. */
+    runsOnBlur?: boolean;
     onrun: (text: string) => void;
   }
-  let { text, label = 'PromQL query', onrun }: Props = $props();
+  let { text, label = 'PromQL query', runsOnBlur = false, onrun }: Props = $props();
 
   let draft = $derived(text);
   let host: HTMLDivElement;
@@ -42,7 +44,7 @@
   }
 </script>
 
-<div class="field">
+<div class="field" onfocusout={() => runsOnBlur && draft !== text && run()}>
   <div bind:this={host}></div>
   {#if !editor}
     <textarea

@@ -3,6 +3,7 @@
   import { post, describeError, type Span } from '../api/client';
   import { queryRange, stepFor, expandTimeVariables } from '../api/query';
   import { formatNumber, formatValue } from '../charts/units';
+  import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
   import { time } from '../time.svelte';
@@ -55,7 +56,7 @@
 {/snippet}
 
 {#await request}
-  <p class="quiet">Running the query without the results cache …</p>
+  <Loading text="Running the query without the results cache" />
 {:then { reads, stats, trace }}
   <p>
     Total time: {formatValue(stats.timings.execTotalTime ?? 0, 's')}. Queue time: {formatValue(

@@ -35,14 +35,17 @@ export function asCurl(query: string, { start, end }: TimeRange): string {
 
 /** Formats the data as CSV, with a column for each series and a row for each step. */
 export function asCsv({ times, columns }: Columns): string {
-  const cell = (text: string) => (/[",\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text);
-  const header = ['time', ...columns.map(({ name }) => cell(name))].join(',');
-  const rows = times.map((time, step) =>
-    [new Date(time * 1000).toISOString(), ...columns.map(({ values }) => String(values[step] ?? ''))].join(
-      ',',
-    ),
-  );
-  return [header, ...rows, ''].join('\n');
+  // Spreadsheets run text with these first characters as a formula, unless an apostrophe precedes it.
+  const asText = (text: string) => (/^\s*[=+\-@]|^[\t\r]/.test(text) ? `'${text}` : text);
+  const quoted = (text: string) => (/[",;\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text);
+  const number = (value?: number | null) =>
+    Number.isFinite(value) ? String(value) : asText(String(value ?? ''));
+  const header = ['time', ...columns.map(({ name }) => quoted(asText(name)))];
+  const rows = times.map((time, step) => [
+    new Date(time * 1000).toISOString(),
+    ...columns.map(({ values }) => number(values[step])),
+  ]);
+  return [header, ...rows].map((cells) => `${cells.join(',')}\n`).join('');
 }
 
 export function download(name: string, text: string): void {

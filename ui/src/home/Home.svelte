@@ -37,7 +37,10 @@
     return poll(refresh, POLL_INTERVAL_MS);
   });
   void get<{ dashboards: typeof dashboards }>('api/v1/dashboards').then(
-    ({ data }) => (dashboards = data.dashboards),
+    ({ data }) =>
+      (dashboards = data.dashboards.sort(
+        (a, b) => Number(Boolean(a.needs)) - Number(Boolean(b.needs)) || a.title.localeCompare(b.title),
+      )),
     () => {},
   );
 

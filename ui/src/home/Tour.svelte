@@ -4,7 +4,7 @@
   import { fetchAnnotations } from '../api/annotations';
   import { queryRange } from '../api/query';
   import Graph from '../charts/Graph.svelte';
-  import type { Annotation } from '../charts/options';
+  import type { Annotation } from '../charts/overlays';
   import { toColumns, type Columns } from '../charts/series';
   import Notice from '../components/Notice.svelte';
   import { link } from '../router.svelte';
@@ -80,7 +80,7 @@
         <Graph
           data={errors}
           options={{ unit: 'percent', min: 0, annotations, isIncomplete: !isComplete }}
-          legend="list"
+          legend={{ kind: 'list', summaries: [] }}
         />
       </div>{/if}
     <div class="row">

@@ -3,6 +3,7 @@
   import { describeError } from '../api/client';
   import { stepFor } from '../api/query';
   import { formatValue } from '../charts/units';
+  import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
   import { link } from '../router.svelte';
@@ -39,7 +40,7 @@
 </script>
 
 {#await request}
-  <p class="quiet">…</p>
+  <Loading />
 {:then all}
   <ScrollArea label="All tenants" isCard>
     <table>

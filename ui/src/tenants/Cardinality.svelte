@@ -3,6 +3,7 @@
 -->
 <script lang="ts">
   import { get, describeError } from '../api/client';
+  import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
   import { link } from '../router.svelte';
@@ -46,7 +47,7 @@
 </script>
 
 {#await cardinality}
-  <p class="quiet">…</p>
+  <Loading />
 {:then { data }}
   <p>
     <b>{data.series.toLocaleString('en')}</b> active series{#if data.seriesMax}, out of a limit of {data.seriesMax.toLocaleString(
@@ -67,6 +68,7 @@
       The label <code>{label}</code> has high cardinality. If you do not need it, drop it in the scrape
       configuration:
       <pre>{dropLabel(label)}</pre>
+      If that would give several series the same labels, drop the metric instead.
     </Notice>
   {/if}
   <ScrollArea label="Metrics with the most series" isCard>

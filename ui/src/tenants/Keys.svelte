@@ -7,6 +7,7 @@
   import ScrollArea from '../components/ScrollArea.svelte';
   import { currentTenant } from '../session.svelte';
   import { ago } from '../time.svelte';
+  import KeySnippets from './KeySnippets.svelte';
 
   interface ApiKey {
     id: string;
@@ -17,14 +18,19 @@
     expires: string | null;
     lastUsed: string | null;
   }
-  const SCOPES = ['read', 'write', 'rules', 'admin'];
+  const SCOPES = {
+    read: 'query data, as Grafana does',
+    write: 'send samples, as Prometheus does',
+    rules: 'edit rules, silences and dashboards',
+    admin: 'manage agents and delete data',
+  };
 
   let keys = $state.raw<ApiKey[]>([]);
   let errorMessage = $state('');
   let isCreating = $state(false);
   let createdKey = $state('');
   let name = $state('');
-  let scopes = $state(['read']);
+  let scopes = $state(['read', 'write']);
   let tenant = $state(currentTenant());
   let expires = $state('365d');
   let selector = $state('');
@@ -112,19 +118,18 @@
     {#if createdKey}
       <div class="stack">
         <Notice kind="good">Copy the key now. It will not be shown again.</Notice>
-        <pre class="card created">{createdKey}</pre>
-        <button onclick={() => navigator.clipboard.writeText(createdKey)}>Copy</button>
+        <KeySnippets secret={createdKey} {scopes} tenant={tenant || currentTenant()} />
       </div>
     {:else}
       <form class="stack" onsubmit={create}>
         <label class="field">
           Name <input bind:value={name} required placeholder="payments-prometheus" />
         </label>
-        <fieldset class="row">
+        <fieldset class="field">
           <legend>Scopes</legend>
-          {#each SCOPES as scope (scope)}<label class="row">
+          {#each Object.entries(SCOPES) as [scope, help] (scope)}<label class="row">
               <input type="checkbox" bind:group={scopes} value={scope} />
-              {scope}
+              {scope} <span class="quiet">{help}</span>
             </label>{/each}
         </fieldset>
         <label class="field">Tenant (empty: all) <input bind:value={tenant} /></label>
@@ -145,18 +150,3 @@
     {/if}
   </Dialog>
 {/if}
-
-<style>
-  fieldset {
-    gap: 16px;
-    margin: 0;
-    padding: 6px 12px 10px;
-    border: 1px solid var(--line);
-    border-radius: 8px;
-  }
-  .created {
-    padding: 12px;
-    white-space: pre-wrap;
-    overflow-wrap: anywhere;
-  }
-</style>

@@ -1,4 +1,4 @@
-<!-- Tenants page, with tabs for usage, cardinality, limits and API keys. -->
+<!-- Tenants page, with tabs for usage, cardinality, queries, retention, limits and API keys. -->
 <script lang="ts">
   import Tabs, { currentTab } from '../components/Tabs.svelte';
   import TimePicker from '../components/TimePicker.svelte';
@@ -7,14 +7,22 @@
   import Cardinality from './Cardinality.svelte';
   import Keys from './Keys.svelte';
   import Limits from './Limits.svelte';
+  import Queries from './Queries.svelte';
+  import Retention from './Retention.svelte';
   import Usage from './Usage.svelte';
 
   const tabs = $derived([
     { path: '', name: 'Usage', content: Usage },
     { path: 'series', name: 'Cardinality', content: Cardinality },
-    ...(canViewCluster() ? [{ path: 'all', name: 'All tenants', content: AllTenants }] : []),
+    ...(canViewCluster()
+      ? [
+          { path: 'queries', name: 'Queries', content: Queries },
+          { path: 'all', name: 'All tenants', content: AllTenants },
+        ]
+      : []),
     ...(session.caller?.operates
       ? [
+          { path: 'retention', name: 'Retention', content: Retention },
           { path: 'limits', name: 'Limits', content: Limits },
           { path: 'keys', name: 'API keys', content: Keys },
         ]
@@ -25,7 +33,7 @@
 
 <div class="stack">
   <div class="row spread">
-    <h1>{['all', 'keys'].includes(tab.path) ? 'Tenants' : `Tenant ${currentTenant()}`}</h1>
+    <h1>{['all', 'keys', 'queries'].includes(tab.path) ? tab.name : `Tenant ${currentTenant()}`}</h1>
     {#if ['', 'all'].includes(tab.path)}<TimePicker />{/if}
   </div>
   <Tabs page="tenants" label="Tenants" {tabs} />

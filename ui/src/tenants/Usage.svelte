@@ -4,6 +4,7 @@
   import { stepFor } from '../api/query';
   import Graph from '../charts/Graph.svelte';
   import type { Columns } from '../charts/series';
+  import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import { time, zoom } from '../time.svelte';
   import { sumRejections, formatRejections, STEP_MIN, type Usage, fetchUsage } from './usage';
@@ -48,7 +49,7 @@
 </script>
 
 {#await result}
-  <p class="quiet">…</p>
+  <Loading />
 {:then result}
   {#if !result.usage.length}
     <Notice>No data in this time range. Usage is recorded once a minute.</Notice>

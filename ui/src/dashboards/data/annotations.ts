@@ -1,7 +1,7 @@
 /** Runs a dashboard's annotation queries, which find events such as restarts. */
 import { fetchAnnotations } from '../../api/annotations';
 import { queryRange, stepFor } from '../../api/query';
-import type { Annotation } from '../../charts/options';
+import type { Annotation } from '../../charts/overlays';
 import { type Series, parseValue } from '../../charts/series';
 import type { TimeRange } from '../../time.svelte';
 import { asList, asObject, type DashboardJson, type Json } from '../model/grafana';

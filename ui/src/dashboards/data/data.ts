@@ -2,10 +2,11 @@
 import { type Matrix, queryInstant, queryRange, stepFor } from '../../api/query';
 import type { HeatmapData, Series } from '../../charts/series';
 import { heatmapFromBuckets, heatmapFromHistograms, toColumns } from '../../charts/series';
-import { parseDuration, type TimeRange } from '../../time.svelte';
+import { parseDuration, parseTime, type TimeRange } from '../../time.svelte';
 import { withConfig } from './fields';
 import { type Frame, framesOfSeries, tableOfSeries } from './frames';
-import { asList, asObject, kindOf, type PanelJson, type Target } from '../model/grafana';
+import { asList, kindOf, type PanelJson, type Target } from '../model/grafana';
+import { applyFilters, decodeFilters } from '../model/filters';
 import { transform } from './transform';
 import { interpolate, type VariableValues } from '../model/variables';
 
@@ -20,10 +21,11 @@ export interface PanelData {
 const POINTS_MAX = 600;
 
 /** Applies a panel's relative time and time shift to the dashboard's time range. */
-export function rangeOf(panel: PanelJson, { start, end }: TimeRange): TimeRange {
-  const relativeSeconds = parseDuration((panel.timeFrom ?? '').replace(/^now-/, ''));
-  const shift = parseDuration(panel.timeShift ?? '') ?? 0;
-  return { start: (relativeSeconds ? end - relativeSeconds : start) - shift, end: end - shift };
+export function rangeOf(panel: PanelJson, values: VariableValues, { start, end }: TimeRange): TimeRange {
+  const from = interpolate(panel.timeFrom ?? '', values, 'raw');
+  const own = from ? parseTime(from.startsWith('now') ? from : `now-${from}`, end) : undefined;
+  const shift = parseDuration(interpolate(panel.timeShift ?? '', values, 'raw')) ?? 0;
+  return { start: (own ?? start) - shift, end: end - shift };
 }
 
 const isEnabled = (target: Target) => Boolean(target.expr) && !target.hide;
@@ -35,7 +37,7 @@ export async function loadPanelData(
   width: number,
   signal: AbortSignal,
 ): Promise<PanelData> {
-  const range = rangeOf(panel, dashboardRange);
+  const range = rangeOf(panel, values, dashboardRange);
   const kind = kindOf(panel);
   // Tables distinguish value columns by `refId`, so every query needs one.
   const allTargets = asList(panel.targets).map((target, index) => ({
@@ -45,9 +47,12 @@ export async function loadPanelData(
   const targets = allTargets.filter(isEnabled);
   const tables = targets.filter(({ format }) => format === 'table');
   const warnings: string[] = [];
+  const filters = decodeFilters(
+    Object.values(values).flatMap(({ json, selected }) => (json.type === 'adhoc' ? selected : [])),
+  );
   let [isIncomplete, heatmap]: [boolean, HeatmapData | undefined] = [false, undefined];
   const requests = targets.map(async (target): Promise<Frame[]> => {
-    const expr = interpolate(target.expr ?? '', values);
+    const expr = await applyFilters(interpolate(target.expr ?? '', values), filters);
     const interpolated = {
       ...target,
       expr,
@@ -59,10 +64,11 @@ export async function loadPanelData(
       ) ?? 0;
     const points = Math.min(POINTS_MAX, panel.maxDataPoints || POINTS_MAX, Math.max(30, width / 2));
     const isTable = target.format === 'table';
-    const isInstant = target.instant || (kind === 'table' && target.range !== true);
+    const isInstant = target.instant && !(target.range && kind === 'graph');
+    const step = Math.max(stepMin, stepFor(range, points / (target.intervalFactor || 1)));
     const response = isInstant
       ? await queryInstant(expr, range, signal)
-      : await queryRange(expr, range, Math.max(stepMin, stepFor(range, points)), signal);
+      : await queryRange(expr, range, step, signal);
     warnings.push(...response.warnings);
     isIncomplete ||= response.isIncomplete;
     const { result, resultType } = response.data;
@@ -71,19 +77,18 @@ export async function loadPanelData(
     if (kind === 'heatmap' && 'step' in response) heatmap ??= toHeatmap(series, response as Matrix);
     return isTable
       ? [tableOfSeries(series, interpolated, tables.length === 1)]
-      : framesOfSeries(series, interpolated);
+      : framesOfSeries(series, interpolated, isInstant ? undefined : step);
   });
   const frames = (await Promise.all(requests)).flat();
-  const configured = withConfig(
-    transform(withDisplayNames(frames, panel), panel.transformations),
-    panel.fieldConfig,
-  );
+  // Variables may be used in names, patterns and options.
+  const expand = <T>(json: T): T =>
+    json &&
+    JSON.parse(JSON.stringify(json), (key, value) =>
+      typeof value === 'string' && key !== 'url' ? interpolate(value, values, 'text') : value,
+    );
+  const configured = withConfig(transform(frames, expand(panel.transformations)), expand(panel.fieldConfig));
   return { frames: configured, heatmap, range, warnings: [...new Set(warnings)], isIncomplete };
 }
-
-/** Applies a configured display name first, so that transformations can refer to it. */
-const withDisplayNames = (frames: Frame[], panel: PanelJson) =>
-  asObject(panel.fieldConfig?.defaults).displayName ? withConfig(frames, panel.fieldConfig) : frames;
 
 function toHeatmap(
   series: Series[],

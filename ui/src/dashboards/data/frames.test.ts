@@ -2,6 +2,8 @@
 import { expect, it } from 'vitest';
 import { displayValue, withConfig } from './fields';
 import { framesOfSeries, reduce, tableOfSeries, titleOf } from './frames';
+import { graphOf } from './graph';
+import { dataLink, resolveLink } from '../model/links';
 import { transform } from './transform';
 import { filterOptions, interpolate, type VariableValues } from '../model/variables';
 
@@ -117,4 +119,65 @@ it('filters variable options by a regular expression', () => {
     'b:1',
   ]);
   expect(filterOptions(['sda', 'sda1'], 'sd[a-z]')).toEqual(['sda']);
+});
+
+it('maps values by regular expressions, and keeps the format if a mapping has only a colour', () => {
+  const mappings = [
+    { type: 'regex', options: { pattern: '(.*):\\d+', result: { text: '$1' } } },
+    { type: 'range', options: { from: 1000, result: { color: '#123456' } } },
+  ];
+  const table = tableOfSeries([series({ instance: 'db:9100' }, '2048')], {}, true);
+  const [, instance, value] = withConfig([table], { defaults: { unit: 'bytes', mappings } })[0]!.fields;
+  expect([displayValue('db:9100', instance!).text, displayValue(2048, value!)]).toEqual([
+    'db',
+    { text: '2 KiB', colour: '#123456' },
+  ]);
+});
+
+it('gives a second unit its own axis, aligns different steps, and keeps gaps', () => {
+  const frames = (name: string, step: number, times: number[]) =>
+    framesOfSeries(
+      [{ metric: {}, values: times.map((time) => [time, String(time)]) }],
+      { legendFormat: name },
+      step,
+    );
+  const overrides = [
+    {
+      matcher: { id: 'byName', options: 'b' },
+      properties: [
+        { id: 'unit', value: 'percent' },
+        { id: 'max', value: 100 },
+      ],
+    },
+  ];
+  const configured = withConfig([...frames('a', 10, [0, 10, 20, 60]), ...frames('b', 20, [0, 20])], {
+    defaults: { unit: 'bytes' },
+    overrides,
+  });
+  const { data, options, legend } = graphOf(configured, {
+    options: { legend: { placement: 'right', calcs: ['max'] } },
+  });
+  expect([data.times, ...data.columns.map(({ values }) => values)]).toEqual([
+    [0, 10, 20, 30, 60],
+    [0, 10, 20, null, 60],
+    [0, 10, 20, null, null],
+  ]);
+  expect(options).toMatchObject({ unit: 'bytes', max: undefined, right: { unit: 'percent', max: 100 } });
+  expect(legend).toMatchObject({ isRight: true, summaries: [{ title: 'Max', values: [60, 20] }] });
+});
+
+it('resolves links to dashboards and web pages, and no others', () => {
+  const values: VariableValues = {
+    job: { json: { name: 'job', type: 'query' }, options: [], selected: ['a b'] },
+  };
+  const frame = withConfig([tableOfSeries([series({ pod: 'x&y' }, '1')], {}, true)], {
+    defaults: { links: [{ url: '/d/pods/name?var-job=$job&var-pod=${__data.fields.pod}&cell=${__cell_1}' }] },
+  })[0]!;
+  expect(dataLink(frame.fields[2]!, 1, values, { frame, index: 0 })?.href).toBe(
+    '#/dashboards/pods?var-job=a%20b&var-pod=x%26y&cell=x%26y',
+  );
+  expect(resolveLink({ url: 'https://example.com/', includeVars: true }, values)?.href).toBe(
+    'https://example.com/?var-job=a%20b',
+  );
+  expect(resolveLink({ url: 'javascript:alert(1)' }, values)).toBeUndefined();
 });

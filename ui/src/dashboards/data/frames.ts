@@ -13,11 +13,16 @@ export interface Field {
   display?: string;
   /** Field configuration, set by `withConfig`. */
   config?: Json;
+  /** The least and the greatest number of the panel's fields, and the field's position, set by `withConfig`. */
+  extent?: { min: number; max: number };
+  index?: number;
 }
 
 export interface Frame {
   refId: string;
   fields: Field[];
+  /** The step of a range query, in seconds. */
+  step?: number;
 }
 
 export const titleOf = (field: Field) =>
@@ -35,6 +40,8 @@ export const expandLabels = (text: string, labels: Labels) =>
 /** Returns the legend name of each series. */
 function legendNames(series: Series[], target: Target): string[] {
   const format = target.legendFormat;
+  const labels = [...new Set(series.flatMap(({ metric }) => Object.keys(metric)))];
+  if (format === '__auto' && labels.length === 1) return series.map(({ metric }) => metric[labels[0]!] ?? '');
   if (!format || format === '__auto')
     return shortNames(
       series.map(({ metric }) => metric),
@@ -44,7 +51,7 @@ function legendNames(series: Series[], target: Target): string[] {
 }
 
 /** Converts series to one frame each, as graphs expect. */
-export function framesOfSeries(series: Series[], target: Target): Frame[] {
+export function framesOfSeries(series: Series[], target: Target, step?: number): Frame[] {
   const names = legendNames(series, target);
   return series.map(({ metric, values, value }, index) => {
     const samples = values ?? (value ? [value] : []);
@@ -55,9 +62,9 @@ export function framesOfSeries(series: Series[], target: Target): Frame[] {
       kind: 'number',
       values: numbers,
       labels: metric,
-      display: names[index] ?? seriesName(metric),
+      display: names[index] === '{}' ? 'Value' : names[index] || seriesName(metric),
     };
-    return { refId: target.refId ?? 'A', fields: [timeField(times), field] };
+    return { refId: target.refId ?? 'A', fields: [timeField(times), field], step };
   });
 }
 
@@ -150,6 +157,8 @@ export const REDUCERS: Record<string, Reducer> = {
   distinctCount: (values) => new Set(values).size,
   changeCount: (values) => values.filter((value, index) => index > 0 && value !== values[index - 1]).length,
   uniqueValues: (values) => [...new Set(values)].join(', '),
+  allIsNull: (values) => Number(values.every((value) => value === null)),
+  allIsZero: (values) => Number(values.every((value) => !value)),
   allValues: (values) => values.join(', '),
 };
 for (let percent = 1; percent < 100; percent += 1)
@@ -157,3 +166,14 @@ for (let percent = 1; percent < 100; percent += 1)
 
 export const reduce = (values: Cell[], name = 'lastNotNull'): Cell =>
   (REDUCERS[name] ?? REDUCERS.lastNotNull!)(values);
+
+const REDUCER_TITLES: Record<string, string> = {
+  lastNotNull: 'Last *',
+  firstNotNull: 'First *',
+  sum: 'Total',
+  stdDev: 'StdDev',
+};
+
+/** Returns the title that Grafana gives a reducer. Overrides and sort orders refer to it. */
+export const reducerTitle = (name: string): string =>
+  REDUCER_TITLES[name] ?? name.charAt(0).toUpperCase() + name.slice(1);

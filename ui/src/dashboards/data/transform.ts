@@ -1,5 +1,14 @@
 /** Grafana's transformations, which reshape frames before a panel displays them. */
-import { type Cell, type Field, fieldNamed, type Frame, lengthOf, reduce, titleOf } from './frames';
+import {
+  type Cell,
+  type Field,
+  fieldNamed,
+  type Frame,
+  lengthOf,
+  reduce,
+  reducerTitle,
+  titleOf,
+} from './frames';
 import { asList, asObject, type Json, regexOf, type Transformation } from '../model/grafana';
 
 type Transform = (frames: Frame[], options: Json) => Frame[];
@@ -54,7 +63,8 @@ function join(frames: Frame[], options: Json): Frame[] {
 }
 
 /** Merges frames into one table. Rows whose shared fields are equal are combined. */
-function merge(frames: Frame[]): Frame[] {
+function merge(all: Frame[]): Frame[] {
+  const frames = all.filter(lengthOf);
   const names = [...new Set(frames.flatMap(({ fields }) => fields.map(({ name }) => name)))];
   const shared = names.filter((name) =>
     frames.every(({ fields }) => fields.some((field) => field.name === name)),
@@ -132,15 +142,18 @@ const calculate: Transform = (frames, options) => {
     let name = asString(options.alias);
     if (mode === 'binary') {
       const { left, right, operator } = asObject(options.binary);
+      const nameOf = (part: unknown) =>
+        asString(part) ||
+        asString(asObject(asObject(part).matcher).options) ||
+        asString(asObject(part).fixed);
       const operand = (part: unknown) => {
-        const fixed = asObject(part);
-        const named = asString(part) || asString(asObject(fixed.matcher).options) || asString(fixed.fixed);
+        const named = nameOf(part);
         const field = fieldNamed(frame, named);
         return (row: number) => Number(field ? field.values[row] : named);
       };
       const [a, b, operation] = [operand(left), operand(right), BINARY[asString(operator)] ?? BINARY['+']!];
       values = rows.map((row) => operation(a(row), b(row)));
-      name ||= `${asString(left)} ${asString(operator)} ${asString(right)}`;
+      name ||= `${nameOf(left)} ${asString(operator)} ${nameOf(right)}`;
     } else {
       const { reducer, include } = asObject(options.reduce);
       const included = asList(include as string[]);
@@ -263,17 +276,8 @@ const reduceFrames: Transform = (frames, options) => {
     }));
   }
   const names: Field = { name: 'Field', kind: 'text', labels: {}, values: fields.map(titleOf) };
-  const titles: Record<string, string> = {
-    lastNotNull: 'Last *',
-    last: 'Last',
-    max: 'Max',
-    min: 'Min',
-    mean: 'Mean',
-    sum: 'Total',
-    count: 'Count',
-  };
   const columns = reducers.map((reducer): Field => ({
-    name: titles[reducer] ?? reducer,
+    name: reducerTitle(reducer),
     kind: 'number',
     labels: {},
     values: fields.map((field) => reduce(field.values, reducer)),
@@ -373,7 +377,6 @@ const TRANSFORMS: Record<string, Transform> = {
   filterFieldsByName: filterFields,
   filterByRefId: (frames, { include }) =>
     frames.filter(({ refId }) => regexOf(asString(include), false).test(refId)),
-  filterFrames: (frames) => frames,
   renameByRegex: rename,
   reduce: reduceFrames,
   labelsToFields,
@@ -389,10 +392,7 @@ const TRANSFORMS: Record<string, Transform> = {
       ),
     ),
   prepareTimeSeries: (frames) => frames,
-  convertFieldType: (frames) => frames,
 };
-
-export const isSupportedTransformation = (id: string) => id in TRANSFORMS;
 
 export function transform(frames: Frame[], transformations: Transformation[] | undefined): Frame[] {
   return asList(transformations)

@@ -1,5 +1,5 @@
 /** Reduces frames to the single values that stat, gauge, bar and pie panels display. */
-import { thresholdColour, fixedColour, displayValue } from './fields';
+import { displayValue } from './fields';
 import { type Field, type Frame, lengthOf, reduce, titleOf } from './frames';
 import { asList, asObject, type PanelJson, regexOf } from '../model/grafana';
 
@@ -19,7 +19,13 @@ export function statValuesOf(frames: Frame[], panel: PanelJson): StatValue[] {
     const isShown = (field: Field) => (pattern ? pattern.test(titleOf(field)) : field.kind === 'number');
     const shown = frame.fields.filter(isShown);
     if (!values)
-      return shown.map((field) => toStatValue(titleOf(field), reduce(field.values, reducer), field));
+      return shown.map((field) =>
+        toStatValue(
+          titleOf(field),
+          reduce(field.values, field.kind === 'number' ? reducer : 'lastNotNull'),
+          field,
+        ),
+      );
     // One value for each row, named after the row's string fields.
     const names = frame.fields.filter(({ kind }) => kind === 'text');
     const rows = Array.from({ length: Math.min(lengthOf(frame), Number(limit ?? 100)) }, (_, row) => row);
@@ -32,24 +38,5 @@ export function statValuesOf(frames: Frame[], panel: PanelJson): StatValue[] {
 }
 
 function toStatValue(title: string, value: string | number | null, field: Field): StatValue {
-  const { text, colour } = displayValue(value, field);
-  const number = typeof value === 'number' ? value : null;
-  return {
-    title,
-    text,
-    number,
-    colour: colour ?? fixedColour(field) ?? thresholdColour(value, field.config),
-    field,
-  };
-}
-
-/** Returns the position of a value between the minimum and the maximum, from 0 to 1. */
-export function fractionOf({ number, field }: StatValue, all: StatValue[]): number {
-  const { min, max } = field.config ?? {};
-  const numbers = all.map(({ number }) => number ?? 0);
-  const low = typeof min === 'number' ? min : Math.min(0, ...numbers);
-  const isPercent = field.config?.unit === 'percent' || field.config?.unit === 'percentunit';
-  const defaultMax = isPercent ? (field.config?.unit === 'percent' ? 100 : 1) : Math.max(...numbers);
-  const high = typeof max === 'number' ? max : defaultMax;
-  return Math.min(1, Math.max(0, ((number ?? low) - low) / (high - low || 1)));
+  return { title, ...displayValue(value, field), number: typeof value === 'number' ? value : null, field };
 }

@@ -1,11 +1,12 @@
 /** API calls for the tenant's stored dashboards and the built-in ones. */
-import { get, sendJson } from '../../api/client';
+import { get, send, sendJson } from '../../api/client';
 import type { DashboardJson } from './grafana';
 
 export interface DashboardSummary {
   uid: string;
   title: string;
   tags: string[];
+  folder?: string;
   /** 0 for a built-in dashboard that has not been modified. */
   version: number;
   time?: string;
@@ -23,16 +24,40 @@ export interface DashboardVersion {
 
 const path = (uid: string) => `api/v1/dashboards/${encodeURIComponent(uid)}`;
 
-export const listDashboards = async () =>
-  (await get<{ dashboards: DashboardSummary[] }>('api/v1/dashboards')).data.dashboards;
-
-export async function fetchDashboard(
-  uid: string,
-  version?: number,
-): Promise<{ dashboard: DashboardJson; version: number }> {
-  const { data } = await get<{ dashboard: DashboardJson; version: number }>(path(uid), { version });
-  return { dashboard: data.dashboard, version: data.version };
+/** What the server says about an imported file. */
+export interface ImportReport {
+  uid: string | null;
+  panels: number;
+  issues: { message: string; locations: string[]; count: number }[];
 }
+
+/** Returns the dashboards in the order of their titles. */
+export async function listDashboards(): Promise<DashboardSummary[]> {
+  const { dashboards } = (await get<{ dashboards: DashboardSummary[] }>('api/v1/dashboards')).data;
+  return dashboards.sort((a, b) => a.title.localeCompare(b.title, 'en', { numeric: true }));
+}
+
+export interface StoredDashboard {
+  dashboard: DashboardJson;
+  version: number;
+}
+
+/** Fetches a dashboard in the schema that the web UI renders. */
+export const fetchDashboard = async (uid: string, version?: number): Promise<StoredDashboard> =>
+  (await get<StoredDashboard>(path(uid), { version, convert: 'true' })).data;
+
+/** Fetches a dashboard as it was saved. */
+export const fetchOriginal = async (uid: string): Promise<unknown> =>
+  (await get<{ dashboard: unknown }>(path(uid))).data.dashboard;
+
+async function postFile<T>(path: string, body: Blob): Promise<T> {
+  return ((await (await send(path, { method: 'POST', body })).json()) as { data: T }).data;
+}
+
+export const checkFile = (file: Blob) =>
+  postFile<ImportReport & { title: string }>('api/v1/check_dashboard', file);
+
+export const importFile = (file: Blob) => postFile<ImportReport & { uid: string }>('api/v1/dashboards', file);
 
 export const fetchVersions = async (uid: string) =>
   (await get<{ versions: DashboardVersion[] }>(`${path(uid)}/versions`)).data.versions;
@@ -47,5 +72,13 @@ export async function saveDashboard(
     await sendJson<{ data: { uid: string; version: number } }>('POST', `api/v1/dashboards${query}`, dashboard)
   ).data;
 }
+
+export const newDashboard = (title: string): DashboardJson => ({
+  title,
+  tags: [],
+  panels: [],
+  time: { from: 'now-1h', to: 'now' },
+  schemaVersion: 39,
+});
 
 export const deleteDashboard = (uid: string) => sendJson('DELETE', path(uid));

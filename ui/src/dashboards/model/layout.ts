@@ -38,62 +38,84 @@ function repeatValues(values: VariableValues, name: string | null | undefined): 
   const variable = name ? values[name] : undefined;
   if (!name || !variable) return [values];
   const selected = variable.selected.includes(ALL) ? variable.options : variable.selected;
+  if (!selected.length) return [values];
   return selected.map((value) => ({ ...values, [name]: { ...variable, selected: [value] } }));
 }
 
-const startsCollapsed = (row: PanelJson) => Boolean(row.collapsed);
-
-export function layout(panels: PanelJson[], values: VariableValues, toggled: Set<string>): LayoutItem[] {
+/** Positions the panels. `toggled` has the keys of the rows that the user has toggled, or is null to open all. */
+export function layout(
+  panels: PanelJson[],
+  values: VariableValues,
+  toggled: Set<string> | null,
+): LayoutItem[] {
   const items: LayoutItem[] = [];
   let top = 0;
   sectionsOf(panels).forEach(({ row, panels }, sectionIndex) => {
-    repeatValues(values, row?.repeat).forEach((values, copy) => {
-      const key = `${sectionIndex}-${copy}`;
-      const isCollapsed = row ? startsCollapsed(row) !== toggled.has(key) : false;
+    repeatValues(values, row?.repeat).forEach((values, rowCopy) => {
+      const key = `row-${row?.id ?? sectionIndex}-${rowCopy}`;
+      const isCollapsed = row && toggled ? Boolean(row.collapsed) !== toggled.has(key) : false;
       if (row)
         items.push({ key, panel: row, position: { x: 0, y: top++, w: COLUMNS, h: 1 }, values, isCollapsed });
       if (isCollapsed || !panels.length) return;
-      const first = Math.min(...panels.map((panel) => gridPosOf(panel).y));
-      let bottom = top;
-      /** Vertical offsets that make space for repeated panels. */
-      const shifts: { below: number; by: number }[] = [];
+      /** The lowest used line of each column. As in Grafana, a panel goes as far up as it can. */
+      const bottoms = new Array<number>(COLUMNS).fill(top);
       panels.forEach((panel, index) => {
         const position = gridPosOf(panel);
-        const offset = shifts.filter(({ below }) => position.y >= below).reduce((sum, { by }) => sum + by, 0);
         const copies = repeatValues(values, panel.repeat);
         const perRow =
           !panel.repeat || panel.repeatDirection === 'v'
             ? 1
-            : Math.min(copies.length, Number(panel.maxPerRow ?? 4));
+            : Math.min(copies.length, Number(panel.maxPerRow) || 4);
         const width =
           panel.repeat && panel.repeatDirection !== 'v'
             ? Math.floor(COLUMNS / Math.max(1, perRow))
             : position.w;
         copies.forEach((values, copy) => {
-          const [column, line] = [copy % perRow, Math.floor(copy / perRow)];
-          const copyPosition = {
-            x: position.x + column * width,
-            y: top + position.y - first + offset + line * position.h,
-            w: width,
-            h: position.h,
-          };
-          if (panel.repeat && panel.repeatDirection !== 'v') copyPosition.x = column * width;
+          const x = panel.repeat && panel.repeatDirection !== 'v' ? (copy % perRow) * width : position.x;
+          const y = Math.max(top, ...bottoms.slice(x, x + width));
+          bottoms.fill(y + position.h, x, x + width);
           items.push({
-            key: `${key}-${panel.id ?? index}-${copy}`,
+            key: `panel-${panel.id ?? index}-${rowCopy}-${copy}`,
             panel,
-            position: copyPosition,
+            position: { x, y, w: width, h: position.h },
             values,
             isCollapsed: false,
           });
-          bottom = Math.max(bottom, copyPosition.y + copyPosition.h);
         });
-        const lines = Math.ceil(copies.length / perRow);
-        if (lines > 1) shifts.push({ below: position.y + position.h, by: (lines - 1) * position.h });
       });
-      top = bottom;
+      top = Math.max(...bottoms);
     });
   });
   return items;
+}
+
+/** Takes the panels out of collapsed rows and gives them room, so that all can be edited. */
+export function expandRows(panels: PanelJson[]): PanelJson[] {
+  let top = 0;
+  return sectionsOf(panels).flatMap(({ row, panels }) => {
+    const header = row ? [{ ...row, panels: [], gridPos: { x: 0, y: top++, w: COLUMNS, h: 1 } }] : [];
+    const shift = top - Math.min(...panels.map((panel) => gridPosOf(panel).y));
+    const moved = panels.map((panel) => ({
+      ...panel,
+      gridPos: { ...gridPosOf(panel), y: gridPosOf(panel).y + shift },
+    }));
+    top = Math.max(top, ...moved.map(({ gridPos }) => gridPos.y + gridPos.h));
+    return [...header, ...moved];
+  });
+}
+
+/** Puts the panels of collapsed rows into them, as Grafana saves them. */
+export const nestCollapsedRows = (panels: PanelJson[]): PanelJson[] =>
+  sectionsOf(panels).flatMap(({ row, panels }) =>
+    row?.collapsed ? [{ ...row, panels }] : [...(row ? [row] : []), ...panels],
+  );
+
+/** Adds a panel or a row at the bottom of expanded panels. */
+export function withPanel(panels: PanelJson[], panel: PanelJson): PanelJson[] {
+  const y = Math.max(0, ...panels.map(gridPosOf).map(({ y, h }) => y + h));
+  const id = Math.max(0, ...panels.map(({ id }) => id ?? 0)) + 1;
+  const size = panel.type === 'row' ? { w: COLUMNS, h: 1 } : { w: 12, h: 8 };
+  return [...panels, { ...panel, id, gridPos: { x: 0, y, ...size } }];
 }
 
 const overlap = (a: GridPos, b: GridPos) =>

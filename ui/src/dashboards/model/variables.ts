@@ -1,9 +1,10 @@
 /** Dashboard variables: resolves their options and interpolates them into queries. */
-import { get, post } from '../../api/client';
-import { expandTimeVariables } from '../../api/query';
+import { describeError, get, post } from '../../api/client';
+import { expandTimeVariables, stepFor } from '../../api/query';
 import { seriesName, type Series } from '../../charts/series';
-import type { TimeRange } from '../../time.svelte';
-import { asList, asObject, regexOf, type VariableJson } from './grafana';
+import { formatDuration, parseDuration, type TimeRange } from '../../time.svelte';
+import { encodeFilter, type Filter } from './filters';
+import { asList, asObject, escapeRegex, regexOf, type VariableJson } from './grafana';
 
 /** The value of the "All" option. */
 export const ALL = '$__all';
@@ -13,11 +14,16 @@ export interface Variable {
   json: VariableJson;
   options: string[];
   selected: string[];
+  /** The display texts of the options that have one. */
+  texts?: Map<string, string>;
+  /** The duration that the option `auto` of an interval variable stands for. */
+  auto?: string;
+  /** The reason why the options could not be loaded. */
+  error?: string;
 }
 
 export type VariableValues = Record<string, Variable>;
 
-const escapeRegex = (text: string) => text.replace(/[\\^$*+?.()|[\]{}]/g, '\\$&');
 /** Escapes a value for a quoted PromQL string. */
 const escapeQuoted = (text: string) => text.replace(/\\/g, '\\\\').replace(/"/g, '\\"');
 const escapeQuotedRegex = (text: string) => escapeRegex(text).replace(/\\/g, '\\\\').replace(/"/g, '\\"');
@@ -26,10 +32,13 @@ const escapeQuotedRegex = (text: string) => escapeRegex(text).replace(/\\/g, '\\
 function formatVariable(variable: Variable, format: string): string {
   const { json, options, selected } = variable;
   const isAll = selected.includes(ALL);
+  if (format === 'queryparam')
+    return selected.map((value) => `var-${json.name}=${encodeURIComponent(value)}`).join('&');
+  if (isAll && format === 'text') return 'All';
   if (isAll && json.allValue) return json.allValue;
-  const values = isAll ? options.filter((option) => option !== ALL) : selected;
-  // An automatic interval depends on the step, so it is expanded when the query is sent.
-  const [first = ''] = json.type === 'interval' && values[0] === 'auto' ? ['$__interval'] : values;
+  const listed = isAll ? options : selected;
+  const values = listed.map((value) => (value === 'auto' && variable.auto) || value);
+  const [first = ''] = values;
   switch (format) {
     case 'query': {
       if (!json.multi && !json.includeAll)
@@ -54,10 +63,8 @@ function formatVariable(variable: Variable, format: string): string {
       return values.map((value) => `'${value}'`).join(',');
     case 'percentencode':
       return values.map(encodeURIComponent).join(',');
-    case 'queryparam':
-      return values.map((value) => `var-${json.name}=${encodeURIComponent(value)}`).join('&');
     default:
-      return values.join(' + ');
+      return values.map((value) => variable.texts?.get(value) ?? value).join(' + ');
   }
 }
 
@@ -103,7 +110,7 @@ async function optionsOfQuery(
   values: VariableValues,
   range: TimeRange,
 ): Promise<string[]> {
-  const parsed = parseVariableQuery(interpolate(queryText(json), values));
+  const parsed = parseVariableQuery(interpolate(queryText(json), values).trim());
   if (!parsed) return [];
   const { kind, selector, label } = parsed;
   const bounds = { start: range.start, end: range.end, limit: OPTIONS_MAX };
@@ -117,7 +124,8 @@ async function optionsOfQuery(
     const match = `{__name__=~${JSON.stringify(selector || '.+')}}`;
     return (await get<string[]>('api/v1/label/__name__/values', { 'match[]': match, ...bounds })).data;
   }
-  if (kind === 'names') return (await get<string[]>('api/v1/labels', bounds)).data;
+  if (kind === 'names')
+    return (await get<string[]>('api/v1/labels', { 'match[]': selector || undefined, ...bounds })).data;
   const query = expandTimeVariables(selector ?? '', 60, range);
   const { data } = await post<{ result: Series[] }>('api/v1/query', { query, time: range.end });
   return data.result.map(
@@ -125,18 +133,18 @@ async function optionsOfQuery(
   );
 }
 
-/** Keeps the options that match the regular expression, reduced to its capture group if it has one. */
-export function filterOptions(options: string[], regex = ''): string[] {
-  if (!regex) return options;
-  let pattern: RegExp;
-  try {
-    pattern = regexOf(regex);
-  } catch {
-    return options;
-  }
+/**
+ * Keeps the options that match the regular expression, reduced to its capture group if it has one. A group named
+ * `text` is added to `texts`.
+ */
+export function filterOptions(options: string[], regex = '', texts = new Map<string, string>()): string[] {
+  const pattern = regexOf(regex || '/^/');
   const matches = options.flatMap((option) => {
     const match = pattern.exec(option);
-    return match ? [match.groups?.value ?? match[1] ?? option] : [];
+    if (!match) return [];
+    const value = match.groups?.value ?? match[1] ?? option;
+    if (match.groups?.text) texts.set(value, match.groups.text);
+    return [value];
   });
   return [...new Set(matches)];
 }
@@ -155,32 +163,45 @@ function sortOptions(options: string[], order = 0): string[] {
   return order % 2 === 0 ? all.reverse() : all;
 }
 
-/** Parses the options of a custom variable. `a, b : c` has the values `a` and `c`. */
-const customOptions = (text: string) =>
-  text
-    .split(/(?<!\\),/)
-    .map((option) => (option.split(/\s+:\s+/).at(-1) ?? '').replace(/\\,/g, ',').trim())
-    .filter(Boolean);
+/** Parses the options of a custom variable. `a, b : c` has the values `a` and `c`, and `b` is the text of `c`. */
+function customOptions(list: string, texts: Map<string, string>): string[] {
+  const values = list.split(/(?<!\\),/).map((option) => {
+    const [text = '', value = text] = option
+      .replace(/\\,/g, ',')
+      .trim()
+      .split(/\s+:\s+/);
+    texts.set(value, text);
+    return value;
+  });
+  return [...new Set(values)].filter(Boolean);
+}
 
-async function optionsOf(json: VariableJson, values: VariableValues, range: TimeRange): Promise<string[]> {
+async function optionsOf(
+  json: VariableJson,
+  values: VariableValues,
+  range: TimeRange,
+  texts: Map<string, string>,
+): Promise<string[]> {
   switch (json.type) {
-    case 'query':
+    case 'query': {
+      const all = await optionsOfQuery(json, values, range);
       return sortOptions(
-        filterOptions(
-          await optionsOfQuery(json, values, range),
-          interpolate(json.regex ?? '', values, 'regex'),
-        ),
+        filterOptions(all, interpolate(json.regex ?? '', values, 'regex'), texts),
         json.sort,
       );
+    }
     case 'custom':
-      return customOptions(queryText(json));
+      return customOptions(queryText(json), texts);
     case 'interval':
-      return [...(json.auto ? ['auto'] : []), ...customOptions(queryText(json))];
+      return [...(json.auto ? ['auto'] : []), ...customOptions(queryText(json), texts)];
     case 'constant':
+      return [interpolate(queryText(json), values, 'raw')];
     case 'textbox':
-      return [queryText(json)];
+      return [asStrings(json.current?.value)[0] ?? queryText(json)];
     case 'datasource':
       return ['Saturn'];
+    case 'adhoc':
+      return asList(json.filters as Filter[]).map(encodeFilter);
     default:
       return asList(json.options).map(({ value }) => String(value));
   }
@@ -191,7 +212,7 @@ const asStrings = (value: unknown): string[] =>
 
 /** Selects the valid values from the URL, else those saved in the JSON, else "All" or the first option. */
 function selectValues(json: VariableJson, options: string[], fromUrl: string[]): string[] {
-  if (json.type === 'textbox') return fromUrl.length ? fromUrl : options;
+  if (json.type === 'textbox' || json.type === 'adhoc') return fromUrl.length ? fromUrl : options;
   const isValid = (value: string) => options.includes(value) || (value === ALL && json.includeAll);
   for (const values of [fromUrl, asStrings(json.current?.value)]) {
     const valid = values.filter(isValid);
@@ -210,9 +231,18 @@ export async function resolveVariables(
 ): Promise<VariableValues> {
   const values: VariableValues = {};
   for (const json of list) {
-    if (json.type === 'adhoc') continue;
-    const options = await optionsOf(json, values, range);
-    values[json.name] = { json, options, selected: selectValues(json, options, fromUrl(json.name)) };
+    const variable: Variable = { json, options: [], selected: [], texts: new Map() };
+    try {
+      variable.options = await optionsOf(json, values, range, variable.texts!);
+    } catch (error) {
+      variable.error = describeError(error);
+    }
+    variable.selected = selectValues(json, variable.options, fromUrl(json.name));
+    if (json.type === 'interval') {
+      const least = parseDuration(String(json.auto_min ?? '10s')) ?? 0;
+      variable.auto = formatDuration(Math.max(least, stepFor(range, Number(json.auto_count) || 30)));
+    }
+    values[json.name] = variable;
   }
   return values;
 }

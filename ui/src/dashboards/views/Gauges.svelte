@@ -1,63 +1,75 @@
 <!-- Gauge panel: shows each value between its minimum and maximum. -->
 <script lang="ts">
   import type { PanelData } from '../data/data';
+  import { fractionOf, thresholdsOf } from '../data/fields';
   import type { PanelJson } from '../model/grafana';
-  import { fractionOf, statValuesOf } from '../data/values';
+  import { statValuesOf } from '../data/values';
+  import { textWidth } from './fit';
+  import Tiles from './Tiles.svelte';
 
   let { data, panel }: { data: PanelData; panel: PanelJson } = $props();
 
-  const GAUGES_MAX = 24;
   const statValues = $derived(statValuesOf(data.frames, panel));
-  const ARC_LENGTH = Math.PI * 40;
 </script>
 
-<div class="gauges">
-  {#each statValues.slice(0, GAUGES_MAX) as stat, index (index)}
+{#snippet arc(radius: number, width: number, colour: string, from: number, to: number)}
+  <path
+    d="M {50 - radius} 52 A {radius} {radius} 0 0 1 {50 + radius} 52"
+    pathLength="1"
+    style:stroke={colour}
+    stroke-width={width}
+    stroke-dasharray="0 {from} {to - from} 1"
+  />
+{/snippet}
+
+<Tiles stats={statValues} orientation={panel.options?.orientation} aspect={1.5}>
+  {#snippet tile(stat)}
     <div class="gauge">
       <svg viewBox="0 0 100 56" role="img" aria-label="{stat.title}: {stat.text}">
-        <path class="whole" d="M 10 52 A 40 40 0 0 1 90 52" />
-        <path
-          d="M 10 52 A 40 40 0 0 1 90 52"
-          stroke={stat.colour ?? 'var(--accent)'}
-          stroke-dasharray="{fractionOf(stat, statValues) * ARC_LENGTH} {ARC_LENGTH}"
-        />
-        <text x="50" y="50" text-anchor="middle">{stat.text}</text>
+        {@render arc(40, 9, 'var(--hover)', 0, 1)}
+        {@render arc(40, 9, stat.colour ?? 'var(--accent)', 0, fractionOf(stat.number, stat.field))}
+        {#each panel.options?.showThresholdMarkers === false ? [] : thresholdsOf(stat.field) as { value, colour }, index (index)}
+          {@render arc(47.5, 2, colour, fractionOf(value, stat.field), 1)}
+        {/each}
+        <text x="50" y="50" text-anchor="middle" font-size={Math.min(16, 60 / textWidth(stat.text))}>
+          {stat.text}
+        </text>
       </svg>
-      {#if statValues.length > 1}<span class="quiet">{stat.title}</span>{/if}
+      {#if statValues.length > 1}<span class="quiet" title={stat.title}>{stat.title}</span>{/if}
     </div>
-  {/each}
-</div>
+  {/snippet}
+</Tiles>
 
 <style>
-  .gauges {
-    display: grid;
-    grid-template-columns: repeat(auto-fit, minmax(min(90px, 100%), 1fr));
-    gap: 6px;
-    align-items: center;
-    height: 100%;
-    overflow: auto;
-  }
   .gauge {
     display: flex;
     flex-direction: column;
     align-items: center;
-    min-width: 0;
-    font-size: 12px;
+    justify-content: center;
+    height: 100%;
   }
+
   svg {
     width: 100%;
-    max-height: 150px;
+    min-height: 0;
+    max-height: 170px;
   }
+
+  span {
+    flex: none;
+    max-width: 100%;
+    font-size: 12px;
+    overflow: hidden;
+    text-overflow: ellipsis;
+    white-space: nowrap;
+  }
+
   path {
     fill: none;
-    stroke-width: 9;
   }
-  .whole {
-    stroke: var(--hover);
-  }
+
   text {
     fill: var(--text);
-    font-size: 13px;
     font-weight: 650;
   }
 </style>

@@ -2,13 +2,16 @@
 <script lang="ts">
   import { colourOf } from '../../charts/colours';
   import type { PanelData } from '../data/data';
-  import { fixedColour } from '../data/fields';
-  import type { PanelJson } from '../model/grafana';
+  import { asList, asObject, atPath, type PanelJson } from '../model/grafana';
   import { statValuesOf } from '../data/values';
 
   let { data, panel }: { data: PanelData; panel: PanelJson } = $props();
 
-  const CIRCUMFERENCE = 2 * Math.PI * 34;
+  const legend = $derived(asObject(panel.options?.legend));
+  const shownValues = $derived(legend.values ? asList(legend.values as string[]) : ['value', 'percent']);
+  /** Slices are drawn as strokes of a circle with this radius. */
+  const radius = $derived(panel.options?.pieType === 'pie' ? 22 : 34);
+  const circumference = $derived(2 * Math.PI * radius);
   const statValues = $derived(
     statValuesOf(data.frames, panel).filter(({ number }) => number !== null && number > 0),
   );
@@ -17,33 +20,35 @@
     let offset = 0;
     return statValues.map((stat, index) => {
       const share = (stat.number ?? 0) / total;
-      const slice = { ...stat, share, offset, colour: fixedColour(stat.field) ?? colourOf(index) };
+      const isFixed = atPath(stat.field.config, 'color.mode') === 'fixed';
+      const slice = { ...stat, share, offset, colour: (isFixed && stat.colour) || colourOf(index) };
       offset += share;
       return slice;
     });
   });
 </script>
 
-<div class="pie">
+<div class={['pie', { below: legend.placement === 'bottom' }]}>
   <svg viewBox="0 0 100 100" role="img" aria-label="Pie chart with {slices.length} slices">
     {#each slices as { share, offset, colour }, index (index)}
       <circle
         cx="50"
         cy="50"
-        r="34"
+        r={radius}
+        stroke-width={2 * (44 - radius)}
         stroke={colour}
-        stroke-dasharray="{Math.max(0, share * CIRCUMFERENCE - 0.8)} {CIRCUMFERENCE}"
-        stroke-dashoffset={-offset * CIRCUMFERENCE}
+        stroke-dasharray="{Math.max(0, share * circumference - 0.8)} {circumference}"
+        stroke-dashoffset={-offset * circumference}
         transform="rotate(-90 50 50)"
       />
     {/each}
   </svg>
-  <ul>
+  <ul class={{ hidden: legend.showLegend === false || legend.displayMode === 'hidden' }}>
     {#each slices as { title, text, share, colour }, index (index)}
       <li>
-        <i style:background={colour}></i><span>{title}</span><b>{text}</b><span class="quiet">
-          {(share * 100).toFixed(0)} %
-        </span>
+        <i style:background={colour}></i><span>{title}</span>
+        {#if shownValues.includes('value')}<b>{text}</b>{/if}
+        {#if shownValues.includes('percent')}<span class="quiet">{(share * 100).toFixed(0)} %</span>{/if}
       </li>
     {/each}
   </ul>
@@ -57,14 +62,26 @@
     height: 100%;
     overflow: auto;
   }
+  .below {
+    flex-direction: column;
+  }
+
+  .below ul {
+    display: flex;
+    flex: none;
+    flex-wrap: wrap;
+    gap: 0 12px;
+    max-height: 35%;
+  }
+
   svg {
     flex: 1;
+    min-height: 0;
     min-width: 90px;
     max-height: 100%;
   }
   circle {
     fill: none;
-    stroke-width: 20;
   }
   ul {
     flex: 1;
@@ -78,13 +95,16 @@
   li {
     display: flex;
     gap: 6px;
+    white-space: nowrap;
     align-items: center;
   }
   li span:first-of-type {
     flex: 1;
-    overflow-wrap: anywhere;
+    overflow: hidden;
+    text-overflow: ellipsis;
   }
   i {
+    flex: none;
     width: 10px;
     height: 10px;
     border-radius: 3px;

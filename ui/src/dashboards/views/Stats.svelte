@@ -1,20 +1,24 @@
 <!-- Stat panel: large values, each with a sparkline. -->
 <script lang="ts">
-  import { asObject, type PanelJson } from '../model/grafana';
+  import { asNumber, asObject, type PanelJson } from '../model/grafana';
+  import { dataLink } from '../model/links';
+  import type { VariableValues } from '../model/variables';
+  import { textWidth } from './fit';
+  import Tiles from './Tiles.svelte';
   import type { PanelData } from '../data/data';
   import { statValuesOf, type StatValue } from '../data/values';
 
-  let { data, panel }: { data: PanelData; panel: PanelJson } = $props();
+  let { data, panel, values }: { data: PanelData; panel: PanelJson; values: VariableValues } = $props();
 
-  const STATS_MAX = 60;
   const options = $derived(asObject(panel.options));
   const statValues = $derived(statValuesOf(data.frames, panel));
   const isFilled = $derived(options.colorMode === 'background' || options.colorMode === 'background_solid');
-  const hasTitles = $derived(
-    statValues.length > 1
-      ? options.textMode !== 'value'
-      : ['name', 'value_and_name'].includes(String(options.textMode)),
-  );
+  const mode = $derived(String(options.textMode ?? 'auto'));
+  const hasTitles = $derived(mode === 'value_and_name' || (mode === 'auto' && statValues.length > 1));
+  const textOf = ({ text, title }: StatValue) => (mode === 'none' ? '' : mode === 'name' ? title : text);
+  /** All values get the size that fits the longest one. */
+  const widest = $derived(Math.max(1, ...statValues.slice(0, 100).map((stat) => textWidth(textOf(stat)))));
+  const pixels = (size: unknown) => (asNumber(size) ? `${size}px` : undefined);
 
   /** Returns the points of a sparkline for a 100 by 30 view box. */
   function sparkline({ field }: StatValue): string {
@@ -30,77 +34,116 @@
   }
 </script>
 
-<div class="stats">
-  {#each statValues.slice(0, STATS_MAX) as stat, index (index)}
+<Tiles stats={statValues} orientation={options.orientation} aspect={2.5}>
+  {#snippet tile(stat)}
     {const line = $derived(sparkline(stat))}
-    <div class={['stat', { filled: isFilled && stat.colour }]} style:--own={stat.colour}>
-      {#if hasTitles}<span class="title">{stat.title}</span>{/if}
-      {#if options.textMode !== 'name'}<b>{stat.text}</b>{/if}
+    {const link = $derived(dataLink(stat.field, stat.number, values))}
+    <div
+      class={[
+        'stat',
+        {
+          filled: isFilled && stat.colour,
+          titled: hasTitles,
+          coloured: !isFilled && options.colorMode !== 'none' && stat.colour,
+        },
+      ]}
+      style:--own={stat.colour}
+      style:--widest={widest}
+      style:--value-size={pixels(asObject(options.text).valueSize)}
+      style:--title-size={pixels(asObject(options.text).titleSize)}
+    >
+      {#if hasTitles}<span class="title" title={stat.title}>{stat.title}</span>{/if}
+      <b>
+        {#if link}<a href={link.href} target={link.target} title={link.title}>
+            {textOf(stat)}
+          </a>{:else}{textOf(stat)}{/if}
+      </b>
       {#if line}
         <svg viewBox="0 0 100 30" preserveAspectRatio="none" aria-hidden="true">
           <polyline points={line} />
         </svg>
       {/if}
     </div>
-  {/each}
-</div>
+  {/snippet}
+</Tiles>
 
 <style>
-  .stats {
-    display: grid;
-    grid-template-columns: repeat(auto-fit, minmax(min(110px, 100%), 1fr));
-    gap: 6px;
-    height: 100%;
-    overflow: auto;
-  }
   .stat {
+    --room: 90cqw;
+    --height: max(50cqh, min(80cqh, 24px));
     position: relative;
     display: flex;
     flex-direction: column;
     align-items: center;
     justify-content: center;
-    min-height: 44px;
+    height: 100%;
     border-radius: 7px;
-    container-type: size;
     overflow: hidden;
   }
+
+  .titled {
+    --height: 42cqh;
+  }
+
+  @container (max-height: 44px) {
+    .titled {
+      --room: 48cqw;
+      --height: 72cqh;
+      flex-direction: row;
+      justify-content: space-between;
+      padding: 0 6px;
+    }
+  }
+
   .filled {
     background: color-mix(in srgb, var(--own) 20%, var(--surface));
     box-shadow: inset 4px 0 0 var(--own);
   }
+
   b {
     z-index: 1;
-    max-width: 100%;
-    font-size: clamp(13px, min(46cqh, 17cqw), 44px);
+    flex: none;
+    font-size: min(var(--value-size, 44px), var(--height), var(--room) / var(--widest));
     line-height: 1.15;
-    letter-spacing: -0.02em;
-    text-align: center;
-    overflow-wrap: anywhere;
+    white-space: nowrap;
   }
+
+  /* The text colour keeps the contrast of any configured colour high. */
+  .coloured b {
+    color: color-mix(in srgb, var(--own) 75%, var(--text));
+  }
+
+  a {
+    color: inherit;
+  }
+
   .title {
     z-index: 1;
     max-width: 100%;
-    padding: 0 6px;
+    padding: 0 4px;
     color: var(--quiet);
-    font-size: 12px;
+    font-size: var(--title-size, 12px);
     overflow: hidden;
     text-overflow: ellipsis;
     white-space: nowrap;
   }
+
   .filled .title {
     color: var(--text);
   }
+
   svg {
     position: absolute;
     inset: auto 0 0;
     width: 100%;
-    height: 34%;
+    height: 26%;
   }
+
   polyline {
     fill: none;
     stroke: var(--own, var(--accent));
     stroke-width: 1.5;
-    opacity: 0.55;
+    opacity: 0.4;
     vector-effect: non-scaling-stroke;
   }
 </style>

@@ -1,10 +1,11 @@
 <!-- Table panel. Clicking a column header sorts the rows. -->
 <script lang="ts">
   import type { PanelData } from '../data/data';
-  import { customOf, displayValue } from '../data/fields';
+  import { customOf, displayValue, fractionOf } from '../data/fields';
   import { type Field, type Frame, lengthOf, titleOf } from '../data/frames';
-  import { asList, asObject, type PanelJson } from '../model/grafana';
-  import { interpolate, type VariableValues } from '../model/variables';
+  import { asList, asNumber, asObject, type PanelJson } from '../model/grafana';
+  import { dataLink } from '../model/links';
+  import type { VariableValues } from '../model/variables';
 
   let { data, panel, values }: { data: PanelData; panel: PanelJson; values: VariableValues } = $props();
 
@@ -14,7 +15,7 @@
 
   /** Time series frames are combined into one table, with the last value of each series. */
   const tables = $derived.by((): Frame[] => {
-    const { frames } = data;
+    const frames = data.frames.filter(lengthOf);
     if (frames.length < 2 || frames.some(({ fields }) => fields.some(({ kind }) => kind === 'text')))
       return frames;
     const numbers = frames.flatMap(({ fields }) => fields.filter(({ kind }) => kind === 'number'));
@@ -55,26 +56,14 @@
     return String(asObject(cellOptions).type ?? displayMode ?? '');
   };
 
-  /** Returns the data link of a cell, with the values of its row filled in. */
-  function linkOf(field: Field, row: number): string | undefined {
-    const [link] = asList(field.config?.links as { url?: string }[]);
-    if (!link?.url || !frame) return undefined;
-    const cell = (name: string) =>
-      String(frame.fields.find((other) => other.name === name || titleOf(other) === name)?.values[row] ?? '');
-    const text = link.url
-      .replace(
-        /\$\{__value\.(text|raw|numeric)\}|\$\{__cell\}|\$__cell\b/g,
-        encodeURIComponent(String(field.values[row] ?? '')),
-      )
-      .replace(/\$\{__data\.fields(?:\.([\w-]+)|\["?(.+?)"?\])\}/g, (_, plain?: string, quoted?: string) =>
-        encodeURIComponent(cell(plain ?? quoted ?? '')),
-      )
-      .replace(/\$\{__url_time_range\}|\$\{__all_variables\}/g, '');
-    const url = interpolate(text, values, 'queryparam');
-    const dashboard = /^\/?d\/([^/?]+)(?:\/[^?]*)?\??(.*)$/.exec(url);
-    if (dashboard) return `#/dashboards/${dashboard[1]}?${dashboard[2]}`;
-    return /^https?:\/\//.test(url) ? url : undefined;
-  }
+  const alignmentOf = (field: Field) => {
+    const align = String(customOf(field).align ?? 'auto');
+    return align === 'auto' ? undefined : align;
+  };
+  const widthOf = (field: Field) => {
+    const width = asNumber(customOf(field).width) ?? asNumber(customOf(field).minWidth);
+    return width ? `${width}px` : undefined;
+  };
 </script>
 
 {#if tables.length > 1}
@@ -85,12 +74,14 @@
 <!-- svelte-ignore a11y_no_noninteractive_tabindex (scrollable regions must be reachable by keyboard) -->
 <div class="frame" tabindex="0" role="group" aria-label={panel.title || 'Table'}>
   <table>
-    <thead>
+    <thead class={{ hidden: panel.options?.showHeader === false }}>
       <tr>
         {#each fields as field, column (column)}
           {const sort = $derived(order ?? defaultOrder)}
           <th
             class={{ number: field.kind === 'number' }}
+            style:text-align={alignmentOf(field)}
+            style:width={widthOf(field)}
             aria-sort={sort?.column === column ? (sort.isDescending ? 'descending' : 'ascending') : undefined}
           >
             <button
@@ -109,18 +100,25 @@
         <tr>
           {#each fields as field, column (column)}
             {const display = $derived(displayValue(field.values[row] ?? null, field))}
-            {const href = $derived(linkOf(field, row))}
+            {const value = $derived(field.values[row] ?? null)}
+            {const link = $derived(dataLink(field, value, values, frame && { frame, index: row }))}
             <td
               class={[
                 {
                   number: field.kind === 'number',
                   filled: modeOf(field).startsWith('color-background') && display.colour,
-                  coloured: modeOf(field).startsWith('color-') && display.colour,
+                  coloured: modeOf(field) === 'color-text' && display.colour,
+                  gauge: /gauge|basic/.test(modeOf(field)) && typeof value === 'number',
+                  wrapped: customOf(field).wrapText,
                 },
               ]}
-              style:--own={display.colour}
+              style:--own={display.colour ?? 'var(--accent)'}
+              style:--share="{fractionOf(asNumber(value) ?? null, field) * 100}%"
+              style:text-align={alignmentOf(field)}
             >
-              {#if href}<a {href}>{display.text}</a>{:else}{display.text}{/if}
+              {#if link}<a href={link.href} target={link.target} title={link.title}>
+                  {display.text}
+                </a>{:else}{display.text}{/if}
             </td>
           {/each}
         </tr>
@@ -132,6 +130,7 @@
 
 <style>
   .frame {
+    position: relative;
     height: 100%;
     overflow: auto;
   }
@@ -149,7 +148,20 @@
     font-size: 12.5px;
     white-space: nowrap;
   }
+  .wrapped {
+    white-space: normal;
+  }
+
+  .gauge {
+    background: linear-gradient(
+      to right,
+      color-mix(in srgb, var(--own) 35%, transparent) var(--share),
+      transparent 0
+    );
+  }
+
   .coloured {
+    color: color-mix(in srgb, var(--own) 75%, var(--text));
     font-weight: 650;
   }
   .filled {

@@ -5,7 +5,7 @@
 
   let { panel, values }: { panel: PanelJson; values: VariableValues } = $props();
 
-  const options = $derived({ content: panel.content, mode: panel.mode, ...asObject(panel.options) });
+  const options = $derived(asObject(panel.options));
   const text = $derived(interpolate(String(options.content ?? ''), values, 'text'));
   const html = $derived(render(text, String(options.mode ?? 'markdown')));
 

@@ -1,0 +1,50 @@
+/** Tests the changes that the receiver forms make to an Alertmanager configuration. */
+import { expect, it } from 'vitest';
+import { parse } from 'yaml';
+import { addReceiver, decodeBundle, encodeBundle, removeReceiver } from './config';
+
+const hook = (name: string) => ({ name, webhook_configs: [{ url: 'http://example.com/' }] });
+const EXISTING = `# Paged at night.
+route:
+  receiver: mail
+  routes:
+    - receiver: pager # keep this
+      matchers: [severity="critical"]
+receivers:
+  - {name: mail, email_configs: [{to: a@example.com}]}
+  - {name: pager, pagerduty_configs: [{routing_key: k}]}
+`;
+
+it('makes the first receiver the default one', () => {
+  const text = addReceiver(decodeBundle().alertmanager_config, hook('on'), []);
+  expect(parse(text, { version: '1.1' })).toMatchObject({
+    route: { receiver: 'on' },
+    receivers: [hook('on')],
+  });
+  expect(parse(removeReceiver(text, 'on'))).toMatchObject({
+    route: { receiver: 'nobody' },
+    receivers: [{ name: 'nobody' }],
+  });
+  expect(() => addReceiver(text, hook('on'), [])).toThrow('exists already');
+});
+
+it('keeps the routes and comments of an existing configuration', () => {
+  const text = addReceiver(addReceiver(EXISTING, hook('db'), ['team="db"']), hook('all'), []);
+  const former = { receiver: 'mail', routes: [{ receiver: 'pager', matchers: ['severity="critical"'] }] };
+  expect(parse(text).route.routes).toEqual([
+    { receiver: 'all', continue: true },
+    { receiver: 'db', matchers: ['team="db"'], continue: true },
+    former,
+  ]);
+  expect(text).toMatch(/# Paged at night.*# keep this/s);
+  expect(parse(removeReceiver(removeReceiver(text, 'all'), 'db')).route.routes).toEqual([former]);
+  expect(parse(removeReceiver(EXISTING, 'pager')).route.routes[0].receiver).toBe('nobody');
+});
+
+it('keeps the templates', () => {
+  const bundle = {
+    alertmanager_config: EXISTING,
+    template_files: { 'a.tmpl': '{{ define "a" }}\n x {{ end }}' },
+  };
+  expect(decodeBundle(encodeBundle(bundle))).toEqual(bundle);
+});

@@ -1,0 +1,51 @@
+/** API calls for receivers and the Alertmanager configuration. */
+
+import { get, send } from '../api/client';
+
+export interface Receivers {
+  receivers: { name: string; integrations: string[]; isRouted: boolean }[];
+  /** Whether the tenant uses the cluster's default configuration. */
+  isDefault: boolean;
+  hasExternalAlertmanagers: boolean;
+}
+
+export interface TestResult {
+  integration: string;
+  delivered: boolean;
+  response: string;
+}
+
+/** A version of the configuration. `text` is null for a deletion. */
+export interface ConfigVersion {
+  version: number;
+  time: string;
+  by: string;
+  text: string | null;
+}
+
+export const fetchReceivers = async (): Promise<Receivers> =>
+  (await get<Receivers>('api/v1/alerts/receivers')).data;
+
+export const notifiesAnyone = ({ receivers, hasExternalAlertmanagers }: Receivers): boolean =>
+  hasExternalAlertmanagers || receivers.some(({ integrations, isRouted }) => isRouted && integrations.length);
+
+/** Returns the versions, the current one first. */
+export const fetchConfigVersions = async (): Promise<ConfigVersion[]> =>
+  (await get<{ versions: ConfigVersion[] }>('api/v1/alerting/versions')).data.versions;
+
+const upload = (path: string, body: string) =>
+  send(path, { method: 'POST', body, headers: { 'Content-Type': 'application/yaml' } });
+
+/** Validates an upload without storing it. With `receiver`, it also sends a test notification. */
+export async function checkConfig(
+  text: string,
+  receiver?: string,
+): Promise<{ warnings: string[]; results: TestResult[] }> {
+  const response = await upload(
+    `api/v1/alerts/check${receiver ? `?receiver=${encodeURIComponent(receiver)}` : ''}`,
+    text,
+  );
+  return ((await response.json()) as { data: { warnings: string[]; results: TestResult[] } }).data;
+}
+
+export const saveConfig = (text: string): Promise<unknown> => upload('am/api/v1/alerts', text);

@@ -1,0 +1,18 @@
+<!-- Input for a relative or absolute time, with the browser's calendar. -->
+<script lang="ts">
+  import { localTime, parseTime } from '../time.svelte';
+
+  let { label, text = $bindable() }: { label: string; text: string } = $props();
+
+  const seconds = $derived(parseTime(text));
+</script>
+
+<div class="field">
+  <label class="field">{label} <input bind:value={text} /></label>
+  <input
+    type="datetime-local"
+    aria-label="Calendar for {label}"
+    value={seconds === undefined ? '' : localTime(seconds, 'T').slice(0, 16)}
+    onchange={({ currentTarget: { value } }) => value && (text = value.replace('T', ' '))}
+  />
+</div>

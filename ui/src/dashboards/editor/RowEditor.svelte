@@ -1,0 +1,30 @@
+<!-- Dialog that edits a row, which groups the panels below it. -->
+<script lang="ts">
+  import Dialog from '../../components/Dialog.svelte';
+  import type { PanelJson } from '../model/grafana';
+  import type { VariableValues } from '../model/variables';
+  import RepeatSelect from './RepeatSelect.svelte';
+
+  interface Props {
+    panel: PanelJson;
+    values: VariableValues;
+    onsave: (panel: PanelJson) => void;
+    onclose: () => void;
+  }
+
+  let { panel, values, onsave, onclose }: Props = $props();
+
+  // svelte-ignore state_referenced_locally (the dialog keeps the row that it was opened with)
+  let draft = $state({ title: panel.title ?? '', collapsed: Boolean(panel.collapsed), repeat: panel.repeat });
+</script>
+
+<Dialog title={panel.id === undefined ? 'New row' : 'Edit row'} {onclose}>
+  <form class="stack" onsubmit={(event) => (event.preventDefault(), onsave({ ...panel, ...draft }))}>
+    <label class="field">Title <input bind:value={draft.title} required /></label>
+    <label class="row">
+      <input type="checkbox" bind:checked={draft.collapsed} /> Collapsed when the dashboard opens
+    </label>
+    <RepeatSelect {values} repeat={draft.repeat} onchange={(name) => (draft.repeat = name)} />
+    <button class="primary">Done</button>
+  </form>
+</Dialog>

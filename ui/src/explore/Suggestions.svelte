@@ -1,0 +1,48 @@
+<!-- Explains an empty result: it offers similar names for each metric of the query that does not exist. -->
+<script lang="ts">
+  import { similarMetrics } from '../api/search';
+  import Loading from '../components/Loading.svelte';
+  import Notice from '../components/Notice.svelte';
+  import MetricFinder from './MetricFinder.svelte';
+
+  let { query, onselect }: { query: string; onselect: (query: string) => void } = $props();
+
+  const METRICS_MAX = 5;
+
+  async function check(query: string) {
+    const metrics = (await import('./syntax')).metricNames(query).slice(0, METRICS_MAX);
+    const checked = await Promise.all(
+      metrics.map(async (metric) => ({
+        ...metric,
+        similar: await similarMetrics(metric.name).catch((): string[] => []),
+      })),
+    );
+    return {
+      first: metrics[0]?.name,
+      misspelt: checked.filter(({ name, similar }) => similar.length && !similar.includes(name)),
+    };
+  }
+</script>
+
+{#await check(query)}
+  <Loading />
+{:then { first, misspelt }}
+  {#each misspelt as { name, from, similar } (from)}
+    <Notice kind="warn">
+      <div class="row">
+        <span>There is no metric <code>{name}</code>. Did you mean</span>
+        {#each similar as other (other)}
+          <button
+            class="small mono"
+            onclick={() => onselect(query.slice(0, from) + other + query.slice(from + name.length))}
+          >
+            {other}
+          </button>
+        {/each}
+      </div>
+    </Notice>
+  {:else}
+    <Notice>No data. Check the label matchers, try a longer time range, or search for a metric below.</Notice>
+    <MetricFinder {onselect} text={first} />
+  {/each}
+{/await}

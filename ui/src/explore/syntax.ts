@@ -1,0 +1,104 @@
+/** Reads the structure of PromQL queries. The parser is large, so this module is loaded on demand. */
+
+import type { SyntaxNode } from '@lezer/common';
+import { parser } from '@prometheus-io/lezer-promql';
+
+/** A subexpression. */
+export interface Expression {
+  text: string;
+  /** What it does, in a sentence. */
+  description: string;
+  /** Whether it returns series with one value each, which can be counted. */
+  isCountable: boolean;
+  children: Expression[];
+}
+
+/** Built-in variables such as `$__rate_interval` become numbers of the same length, which keeps all positions. */
+const parse = (query: string) =>
+  parser.parse(query.replace(/\$__\w+|\$\{__\w+\}/g, (name) => '1'.repeat(name.length)));
+
+function selectorsOf(query: string): SyntaxNode[] {
+  const selectors: SyntaxNode[] = [];
+  parse(query).iterate({
+    enter: ({ name, node }) => void (name === 'VectorSelector' && selectors.push(node)),
+  });
+  return selectors;
+}
+
+/** Returns the metric names with their positions. */
+export function metricNames(query: string): { name: string; from: number }[] {
+  const names = selectorsOf(query).flatMap((selector) => selector.getChild('Identifier') ?? []);
+  return names.map(({ from, to }) => ({ name: query.slice(from, to), from }));
+}
+
+/** Adds label matchers to every selector. */
+export function addMatchers(query: string, matchers: string): string {
+  return selectorsOf(query).reduceRight((text, selector) => {
+    const existing = selector.getChild('LabelMatchers');
+    const [at, added] = existing
+      ? [existing.from + 1, existing.firstChild ? `${matchers}, ` : matchers]
+      : [selector.to, `{${matchers}}`];
+    return text.slice(0, at) + added + text.slice(at);
+  }, query);
+}
+
+const OPERATORS: Record<string, string> = {
+  and: 'Keeps the series on the left that have a match on the right',
+  or: 'Returns the series on the left, and those on the right that have no match on the left',
+  unless: 'Keeps the series on the left that have no match on the right',
+};
+
+function describe(node: SyntaxNode, textOf: (node: SyntaxNode | null) => string): string {
+  switch (node.name) {
+    case 'VectorSelector':
+      return 'Selects the latest sample of each matching series.';
+    case 'MatrixSelector':
+      return `Selects the samples of the last ${/\[([^[]*)\]$/.exec(textOf(node))?.[1]}.`;
+    case 'SubqueryExpr':
+      return 'Evaluates the inner query at each step of a time range.';
+    case 'OffsetExpr':
+    case 'StepInvariantExpr':
+      return 'Evaluates the inner query at another time.';
+    case 'AggregateExpr': {
+      const grouping = textOf(node.getChild('AggregateModifier'));
+      return `Aggregates with ${textOf(node.firstChild)}, ${grouping ? `in groups ${grouping}` : 'over all series'}.`;
+    }
+    case 'FunctionCall':
+      return `Applies the function ${textOf(node.firstChild)}.`;
+    case 'BinaryExpr': {
+      const operator = textOf(node.firstChild?.nextSibling ?? null).toLowerCase();
+      const isFilter = /^([<>]=?|[=!]=)$/.test(operator) && !node.getChild('BoolModifier');
+      const action =
+        OPERATORS[operator] ??
+        (isFilter ? `Keeps the series for which ${operator} holds` : `Applies ${operator} to both sides`);
+      const matching = textOf(node.getChild('MatchingModifierClause'));
+      return `${action}. Series are matched ${matching || 'by all their labels'}.`;
+    }
+    case 'UnaryExpr':
+      return 'Applies a sign.';
+    default:
+      return 'A constant.';
+  }
+}
+
+/** Returns the tree of subexpressions. */
+export function explain(query: string): Expression | undefined {
+  const textOf = (node: SyntaxNode | null) => (node ? query.slice(node.from, node.to) : '');
+  const operandsOf = (node: SyntaxNode) => (node.getChild('FunctionCallBody') ?? node).getChildren('Expr');
+  const isRange = (node: SyntaxNode): boolean =>
+    /^(Matrix|Subquery)/.test(node.name) ||
+    (/^(Offset|StepInvariant)/.test(node.name) && isRange(node.firstChild!));
+  const build = (node: SyntaxNode): Expression => {
+    const operands = operandsOf(node);
+    if (node.name === 'ParenExpr' && operands[0]) return build(operands[0]);
+    const isCountable = !isRange(node) && !node.name.endsWith('Literal');
+    return {
+      text: textOf(node),
+      description: describe(node, textOf),
+      isCountable,
+      children: operands.map(build),
+    };
+  };
+  const [root] = operandsOf(parse(query).topNode);
+  return root && build(root);
+}

@@ -1,0 +1,145 @@
+<!-- Queries tab: the running queries of all nodes, and the slowest recent ones. -->
+<script lang="ts">
+  import { get, post, describeError } from '../api/client';
+  import { formatValue } from '../charts/units';
+  import type { RingStatus } from '../cluster/status';
+  import Loading from '../components/Loading.svelte';
+  import Notice from '../components/Notice.svelte';
+  import ScrollArea from '../components/ScrollArea.svelte';
+  import { link } from '../router.svelte';
+  import { selectTenant, session } from '../session.svelte';
+  import { localTime, poll } from '../time.svelte';
+
+  interface Query {
+    /** The node and a number. */
+    id: string;
+    by: string;
+    tenants: string[];
+    query: string;
+    began: string;
+    seconds: number;
+    isRunning: boolean;
+    samples: number;
+    error: string | null;
+  }
+
+  const POLL_INTERVAL_MS = 5000;
+  const ROWS_MAX = 50;
+  const ORDERS = { seconds: 'Slowest', samples: 'Most samples', began: 'Newest' };
+
+  let queries = $state.raw<Query[]>();
+  let order = $state<keyof typeof ORDERS>('seconds');
+  let warnings = $state.raw<string[]>([]);
+  let errorMessage = $state('');
+
+  async function refresh(): Promise<void> {
+    try {
+      const { members } = (await get<RingStatus>('api/v1/status/ring')).data;
+      const failures: string[] = [];
+      const list = (node: string) =>
+        get<Query[]>('api/v1/status/queries', { node }).then(
+          ({ data }) => data,
+          (error) => (failures.push(`${node}: ${describeError(error)}`), []),
+        );
+      const lists = await Promise.all(
+        members.filter(({ state }) => state !== 'down').map(({ id }) => list(id)),
+      );
+      [queries, warnings, errorMessage] = [lists.flat(), failures, ''];
+    } catch (error) {
+      errorMessage = describeError(error);
+    }
+  }
+
+  $effect(() => {
+    void refresh();
+    return poll(refresh, POLL_INTERVAL_MS);
+  });
+
+  async function cancel({ id }: Query): Promise<void> {
+    const node = encodeURIComponent(id.slice(0, id.lastIndexOf('.')));
+    await post(`api/v1/admin/queries/${encodeURIComponent(id)}/kill?node=${node}`).then(
+      refresh,
+      (error) => (errorMessage = describeError(error)),
+    );
+  }
+
+  const rank = (query: Query) => (order === 'began' ? Date.parse(query.began) : query[order]);
+  const sorted = (isRunning: boolean) =>
+    (queries ?? [])
+      .filter((query) => query.isRunning === isRunning)
+      .sort((a, b) => rank(b) - rank(a))
+      .slice(0, ROWS_MAX);
+</script>
+
+{#snippet table(label: string, rows: Query[])}
+  <ScrollArea {label} isCard>
+    <table>
+      <thead>
+        <tr>
+          <th>Query</th><th class="number">Duration</th><th class="number">Samples</th><th>Started</th><th>
+            Tenant
+          </th><th>By</th><th><span class="hidden">Actions</span></th>
+        </tr>
+      </thead>
+      <tbody>
+        {#each rows as query (query.id)}
+          <tr>
+            <td class="mono query">
+              <a
+                href={link('explore', { q: query.query })}
+                onclick={() => selectTenant(query.tenants.join('|'))}
+              >
+                {query.query}
+              </a>
+              {#if query.error}<div class="quiet">{query.error}</div>{/if}
+            </td>
+            <td class="number">{formatValue(query.seconds, 's')}</td>
+            <td class="number">{query.isRunning ? '–' : formatValue(query.samples)}</td>
+            <td>{localTime(Date.parse(query.began) / 1000).slice(5)}</td>
+            <td>{query.tenants.join(', ')}</td>
+            <td>{query.by}</td>
+            <td>
+              {#if query.isRunning && session.caller?.operates}<button
+                  class="small danger"
+                  onclick={() => cancel(query)}
+                >
+                  Cancel
+                </button>{/if}
+            </td>
+          </tr>
+        {:else}<tr><td colspan="7">No {label.toLowerCase()}.</td></tr>{/each}
+      </tbody>
+    </table>
+  </ScrollArea>
+{/snippet}
+
+{#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
+{#each warnings as warning (warning)}<Notice kind="warn">{warning}</Notice>{/each}
+{#if queries}
+  <h2>Running queries</h2>
+  {@render table('Running queries', sorted(true))}
+  <div class="row spread">
+    <h2>Recent queries</h2>
+    <select aria-label="Order" bind:value={order}>
+      {#each Object.entries(ORDERS) as [key, name] (key)}<option value={key}>{name} first</option>{/each}
+    </select>
+  </div>
+  {@render table('Recent queries', sorted(false))}
+{:else if !errorMessage}<Loading />{/if}
+
+<style>
+  td {
+    white-space: nowrap;
+  }
+
+  .query {
+    white-space: normal;
+    overflow-wrap: anywhere;
+  }
+
+  a {
+    display: inline-block;
+    min-width: 24px;
+    padding: 3px 0;
+  }
+</style>

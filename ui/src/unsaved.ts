@@ -1,0 +1,17 @@
+/** Asks before unsaved changes are lost. */
+
+const guards = new Set<() => boolean>();
+const hasChanges = () => [...guards].some((isChanged) => isChanged());
+
+addEventListener('beforeunload', (event) => hasChanges() && event.preventDefault());
+
+/** Protects an editor while `isChanged` returns true. Returns a function that ends the protection. */
+export function guardChanges(isChanged: () => boolean): () => void {
+  guards.add(isChanged);
+  return () => guards.delete(isChanged);
+}
+
+export const confirmDiscard = (): boolean => confirm('Discard your unsaved changes?');
+
+/** Returns whether the current page may be replaced. */
+export const mayLeave = (): boolean => !hasChanges() || confirmDiscard();
