@@ -2,6 +2,7 @@
 
 mod apply;
 pub(crate) mod command_line;
+mod dashboards;
 pub(crate) mod demo;
 pub(crate) mod harness;
 mod import_export;
@@ -9,4 +10,5 @@ pub(crate) mod offline;
 mod one_address;
 pub(crate) mod operator;
 pub(crate) mod readme;
+mod terminal;
 pub(crate) mod web_ui;

@@ -27,7 +27,7 @@ fn the_commands_of_the_installation_work() -> Result<()> {
     let (install, security) = (for_this_machine(page("docs/install.md")?), page("docs/operate/security.md")?);
     let [_dist, package, make_secret, copy_secret, start, check, single, key, by_hand, _compose] =
         all(&install, "sh")?;
-    let [settings, remote_write] = all(&install, "yaml")?;
+    let [users, settings, remote_write] = all(&install, "yaml")?;
     let dir = tempfile::tempdir()?;
     let packages = packages::make()?;
     in_network_of_hosts(|| {
@@ -36,7 +36,6 @@ fn the_commands_of_the_installation_work() -> Result<()> {
         hosts.iter().try_for_each(|host| host.run(package).map(drop))?;
         let certificates = beginning_with(&security, "$ saturnctl certificate create")?.lines().next();
         hosts[0].run(&format!("{make_secret}\n{}", &certificates.unwrap_or_default()[2..]))?;
-        let users = beginning_with(&security, "# /etc/saturn/web.yml\ntls_server_config")?;
         let users = users.replace("$2y$10$...", &bcrypt::hash(PASSWORD, 4)?);
         for (host, (number, id)) in hosts.iter().zip([(1, "a"), (2, "b"), (3, "c")]) {
             let made = hosts[0].file("/root");

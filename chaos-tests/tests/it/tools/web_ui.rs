@@ -62,6 +62,14 @@ async fn conformance_dashboards_of_grafana_are_drawn() -> Result<()> {
     run_on_demo(&["grafana"], &[("GRAFANA_DASHBOARDS", &dir.to_string_lossy())]).await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_user_gets_notified_and_builds_dashboards_without_a_terminal() -> Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    cluster.tolerate(LogTolerance::Warnings);
+    run_browser_tests("first-hour", &cluster.url(0), &[]).await?;
+    cluster.finish().await
+}
+
 async fn run_on_demo(names: &[&str], environment: &[(&str, &str)]) -> Result<()> {
     let dir = tempfile::tempdir()?;
     let (mut demo, url) = demo::start(&dir.path().join("data"), &[]).await?;
