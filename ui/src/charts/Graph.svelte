@@ -173,7 +173,7 @@
   }
 
   .beside .legend {
-    max-width: 48%;
+    max-width: 56%;
     max-height: 100%;
   }
 

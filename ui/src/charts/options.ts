@@ -5,7 +5,7 @@ import { timeZone } from '../zone.svelte';
 import { colourOf, dashOf, canvasColours, withOpacity } from './colours';
 import { drawOverlays, type Overlays } from './overlays';
 import { isolatedPoints, type Column, type Columns } from './series';
-import { formatValue, isBinary } from './units';
+import { formatValue, tickDistances } from './units';
 
 export interface SeriesStyle {
   colour?: string;
@@ -179,19 +179,17 @@ function axisSize(plot: uPlot, labels: string[] | null): number {
   return Math.ceil(plot.ctx.measureText(longest).width / devicePixelRatio) + 16;
 }
 
-/** Tick distances that give round labels with binary prefixes. */
-const POWERS_OF_TWO = Array.from({ length: 80 }, (_, index) => 2 ** (index - 10));
-
 function valueAxis(scale: 'y' | 'right', { unit, decimals, label, isHidden }: AxisOptions): uPlot.Axis {
   const format = (values: (number | null)[], digits?: number) =>
     values.map((value) => (value === null ? '' : formatValue(value, unit, digits)));
+  const incrs = tickDistances(unit);
   return axis({
     scale,
     show: !isHidden,
     side: scale === 'y' ? 3 : 1,
     size: axisSize,
     space: 24,
-    ...(isBinary(unit) && { incrs: POWERS_OF_TWO }),
+    ...(incrs && { incrs }),
     label: label || undefined,
     labelSize: 14,
     labelFont: '11px system-ui, sans-serif',

@@ -85,8 +85,22 @@ const BINARY_FORMATS = table(
   withPrefixes(IEC),
 );
 
-/** Whether the prefixes of a unit are powers of 1024. */
-export const isBinary = (unit = ''): boolean => Object.hasOwn(BINARY_FORMATS, unit);
+const POWERS_OF_TWO = Array.from({ length: 80 }, (_, index) => 2 ** (index - 10));
+const decimalSteps = (from: number, to: number) =>
+  Array.from({ length: to - from }, (_, index) =>
+    [1, 2, 5].map((digit) => Number(`${digit}e${from + index}`)),
+  ).flat();
+const ROUND_SECONDS = [
+  ...decimalSteps(-12, 1),
+  ...[10, 20, 30, 60, 120, 300, 600, 1200, 1800, 3600, 7200, 21_600, 43_200],
+  ...decimalSteps(0, 12).map((days) => days * 86_400),
+];
+
+/** Returns the distances between axis ticks that give round labels, unless they are the decimal ones. */
+export function tickDistances(unit = ''): number[] | undefined {
+  if (Object.hasOwn(BINARY_FORMATS, unit)) return POWERS_OF_TWO;
+  return unit === 's' ? ROUND_SECONDS : undefined;
+}
 
 const FORMATS: Record<string, Format> = {
   ...BINARY_FORMATS,

@@ -168,7 +168,7 @@
       </p>
     {:else if !targets.length}<p class="quiet">This panel has no PromQL queries.</p>
     {:else if !data}<Loading />
-    {:else if isEmpty}<p class="quiet">{emptyText}</p>
+    {:else if isEmpty}<p class={['quiet', { value: kind === 'stat' || kind === 'gauge' }]}>{emptyText}</p>
     {:else if isTable || kind === 'table'}<Table {data} {panel} {values} />
     {:else if kind === 'stat'}<Stats {data} {panel} {values} />
     {:else if kind === 'gauge'}<Gauges {data} {panel} />
@@ -264,6 +264,14 @@
   .body {
     flex: 1;
     min-height: 0;
+  }
+  .value {
+    display: grid;
+    place-items: center;
+    height: 100%;
+    margin: 0;
+    font-size: 20px;
+    font-weight: 600;
   }
   .error {
     max-height: 100%;

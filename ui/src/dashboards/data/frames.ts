@@ -47,7 +47,9 @@ function legendNames(series: Series[], target: Target): string[] {
       series.map(({ metric }) => metric),
       target.expr ?? '',
     );
-  return series.map(({ metric }) => expandLabels(format, metric));
+  return series.map(
+    ({ metric }) => expandLabels(format, metric) || (labels.length ? '' : (target.expr ?? '')),
+  );
 }
 
 /** Converts series to one frame each, as graphs expect. */
