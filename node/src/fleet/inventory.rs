@@ -529,6 +529,21 @@ mod tests {
     }
 
     #[test]
+    fn a_large_inventory_repeats_unchanged_samples_on_every_fourth_write() {
+        let (mut inventory, mut series) = <(Inventory, AgentSeries)>::default();
+        (0..1000).for_each(|number| _ = inventory.heartbeat(heartbeat(number), 1000, 0).expect("room"));
+        let counts = [true, true, true, true, true, false, true, true].map(|is_stored| {
+            inventory.heartbeat(heartbeat(0), 1000, 1000).expect("known");
+            let count = series.samples(&inventory.snapshot()).len();
+            if is_stored {
+                series.confirm_written();
+            }
+            count
+        });
+        assert_eq!(counts, [1000, 1, 1, 1, 1000, 1, 1000, 1]);
+    }
+
+    #[test]
     fn an_outage_neither_silences_nor_revives_an_agent() {
         let mut inventory = Inventory::default();
         for (number, now_ms) in [(0, 5000), (1, 190_000)] {

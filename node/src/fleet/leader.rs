@@ -25,12 +25,14 @@ use saturn_promql::{SampleValue, VectorSample};
 
 use super::{FLEETS, Fleet, LoadedFleet, PartitionShards};
 use crate::fleet::inventory::{FleetRequest, FleetResponse, Inventory, InventoryError};
-use crate::fleet::partitions::{PartitionRequest, Partitions};
+use crate::fleet::partitions::{PARTITIONS_MAX, PartitionRequest, Partitions};
 use crate::fleet::series::AgentSeries;
 
 const TICK_INTERVAL: Duration = Duration::from_secs(5);
 /// An inventory's series are written on one of this many ticks. Its shard chooses which, to spread the load.
 const TICKS_PER_WRITE: u16 = 3;
+/// The partitions of an inventory start their ticks this far apart, so that they do not occupy all cores at once.
+const PARTITION_OFFSET: Duration = Duration::from_millis(1000 / PARTITIONS_MAX as u64);
 const ENTRIES_PER_COMMIT: usize = 128;
 const SAMPLES_PER_WRITE: usize = 2000;
 /// The writes of a large inventory are spread over this time, so that heartbeats do not queue behind them.
@@ -233,7 +235,7 @@ impl Fleet {
         let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + TICK_INTERVAL, TICK_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         for phase in (0..TICKS_PER_WRITE).cycle() {
-            ticks.tick().await;
+            let started = ticks.tick().await;
             self.batches.remove_idle();
             let Ok(serving) = self.node.state.serving() else { continue };
             let mut led = HashMap::new();
@@ -246,7 +248,9 @@ impl Fleet {
             }
             self.loaded.lock().retain(|key, cached| led.contains_key(key) || Arc::strong_count(cached) > 1);
             let (fleet, serving) = (&self, &serving);
-            let tick = |((tenant, _), leadership)| async move {
+            let tick = |((tenant, shard), leadership)| async move {
+                let partition = PartitionShards::of(serving, &tenant).partition(shard);
+                tokio::time::sleep_until(started + PARTITION_OFFSET * u32::from(partition)).await;
                 if let Err(error) = fleet.tick(serving, &tenant, leadership, phase).await {
                     tracing::info!(%tenant, %error, "cannot store the state of the agents; retrying");
                 }

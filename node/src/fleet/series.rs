@@ -7,6 +7,10 @@ use saturn_formats::fleet::AgentReport;
 use saturn_model::{Labels, LabelsBuilder, METRIC_NAME, STALE_NAN_BITS, SeriesColumns};
 
 const LAST_SEEN: &str = "saturn_agent_last_seen_timestamp_seconds";
+/// From this number of agents on, an agent whose report has not changed is left out of some writes.
+const LARGE_AGENTS_MIN: usize = 1000;
+/// How many writes in a row leave out such an agent.
+const SKIPPED_WRITES_MAX: u8 = 3;
 
 fn labels_of(agent: &AgentReport) -> LabelsBuilder {
     let mut labels = LabelsBuilder::new();
@@ -27,6 +31,7 @@ struct SeriesOfAgent {
     /// The series of the clock offset and of the facts. Silent agents lack them.
     details: Option<(Labels, Labels)>,
     report: Arc<AgentReport>,
+    skipped_writes: u8,
 }
 
 impl SeriesOfAgent {
@@ -39,7 +44,7 @@ impl SeriesOfAgent {
             facts.into_iter().flatten().for_each(|(name, value)| _ = labels.set(name, value));
             (offset, labels.set(METRIC_NAME, "saturn_agent_info").build())
         });
-        Self { last_seen, details, report: Arc::clone(report) }
+        Self { last_seen, details, report: Arc::clone(report), skipped_writes: 0 }
     }
 
     fn has_labels_of(&self, other: &Arc<AgentReport>) -> bool {
@@ -67,26 +72,33 @@ pub(super) struct AgentSeries {
     by_agent: HashMap<String, SeriesOfAgent>,
     /// The series whose stale markers have not been stored.
     ended: HashSet<Labels>,
+    /// Whether the last samples were stored.
+    is_written: bool,
 }
 
 impl AgentSeries {
     /// The series that the previous leader of an inventory wrote, which need stale markers when they end.
     pub(super) fn written_before(agents: &[Arc<AgentReport>], ended: &[Arc<AgentReport>]) -> Self {
         let ended = ended.iter().map(|agent| SeriesOfAgent::new(agent).last_seen).collect();
-        let mut series = Self { by_agent: HashMap::new(), ended };
+        let mut series = Self { ended, ..Self::default() };
         series.samples(agents);
         series
     }
 
     /// The samples of all agents, including silent ones, and stale markers for the series that ended since
-    /// [`AgentSeries::confirm_written`].
+    /// [`AgentSeries::confirm_written`]. A large inventory repeats unchanged samples less often.
     pub(super) fn samples(&mut self, agents: &[Arc<AgentReport>]) -> Vec<(Labels, f64)> {
         let mut before = std::mem::replace(&mut self.by_agent, HashMap::with_capacity(agents.len()));
-        let mut samples = Vec::with_capacity(3 * agents.len());
+        let may_skip = std::mem::take(&mut self.is_written) && agents.len() >= LARGE_AGENTS_MIN;
+        let mut samples = Vec::new();
         for agent in agents {
             let (name, series) = match before.remove_entry(&agent.heartbeat.name) {
                 Some((name, series)) if series.has_labels_of(agent) => {
-                    (name, SeriesOfAgent { report: Arc::clone(agent), ..series })
+                    let skips = may_skip
+                        && Arc::ptr_eq(&series.report, agent)
+                        && series.skipped_writes < SKIPPED_WRITES_MAX;
+                    let skipped_writes = if skips { series.skipped_writes + 1 } else { 0 };
+                    (name, SeriesOfAgent { report: Arc::clone(agent), skipped_writes, ..series })
                 }
                 former => {
                     let series = SeriesOfAgent::new(agent);
@@ -95,7 +107,9 @@ impl AgentSeries {
                     (agent.heartbeat.name.clone(), series)
                 }
             };
-            samples.extend(series.samples());
+            if series.skipped_writes == 0 {
+                samples.extend(series.samples());
+            }
             self.by_agent.insert(name, series);
         }
         self.ended.extend(before.values().flat_map(SeriesOfAgent::labels));
@@ -106,6 +120,7 @@ impl AgentSeries {
     /// Records that the last samples were stored.
     pub(super) fn confirm_written(&mut self) {
         self.ended.clear();
+        self.is_written = true;
     }
 
     /// Forgets the series of agents that another partition has taken over, so that they get no stale marker.
