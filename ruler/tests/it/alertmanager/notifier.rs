@@ -190,6 +190,13 @@ fn alert_resolves_after_resolve_timeout() {
 }
 
 #[test]
+fn config_check_says_if_nobody_is_notified() {
+    let config = AlertmanagerConfig::parse("{route: {receiver: a}, receivers: [{name: a}]}").expect("valid");
+    let events = timeline(&Arc::new(config), &LabelSet::new(), at(0.0));
+    assert!(matches!(&events[..], [only] if only.description.starts_with("nobody is notified")));
+}
+
+#[test]
 fn config_check_shows_the_notification_timeline() {
     let config = Arc::new(AlertmanagerConfig::parse(CONFIG).expect("valid"));
     let labels = LabelSet::from([("alertname".to_owned(), "X".to_owned())]);
