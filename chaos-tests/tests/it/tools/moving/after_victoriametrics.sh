@@ -6,4 +6,4 @@ until amtool --alertmanager.url http://127.0.0.1:9090/t/vm alert | grep OnlyTher
 saturnctl rules ls --tenant vm | grep web
 saturnctl dashboard ls --tenant vm | grep Web
 sed 's/"up"/"up default 0"/' dashboards/web.json > metricsql.json
-saturnctl dashboard load metricsql.json --tenant vm 2>&1 | grep 'warning: metricsql.json: panel "Up"'
+saturnctl dashboard load metricsql.json --tenant vm | grep 'is not valid PromQL: .* (Up)$'
