@@ -13,7 +13,7 @@ const LOCATIONS_MAX: usize = 10;
 /// Later queries are not parsed, which bounds the work.
 const PARSED_QUERIES_MAX: usize = 2000;
 
-/// What an import says about a dashboard.
+/// The import report of a dashboard: its panels, and the features that are not supported.
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
     /// The number of panels, without rows.

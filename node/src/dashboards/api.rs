@@ -36,9 +36,13 @@ pub(crate) fn routes(dashboards: &Arc<Dashboards>) -> Vec<RouteGroup> {
         .route("/api/v1/dashboards/{uid}/versions", routing::get(versions));
     let changes = Router::new()
         .route("/api/v1/dashboards", routing::post(set))
-        .route("/api/v1/check_dashboard", routing::post(check))
         .route("/api/v1/dashboards/{uid}", routing::delete(delete));
-    vec![group(AccessScope::Read, reads), group(AccessScope::Rules, changes).body_limit(DASHBOARD_BYTES_MAX)]
+    let checks = Router::new().route("/api/v1/check_dashboard", routing::post(check));
+    vec![
+        group(AccessScope::Read, reads),
+        group(AccessScope::Read, checks).body_limit(DASHBOARD_BYTES_MAX),
+        group(AccessScope::Rules, changes).body_limit(DASHBOARD_BYTES_MAX),
+    ]
 }
 
 /// `GET /api/v1/dashboards`: all dashboards, without their JSON.

@@ -157,7 +157,7 @@ const FORMATS: Record<string, Format> = {
   },
   string: (value) => String(value),
   locale: (value) => value.toLocaleString('en'),
-  sci: (value, decimals) => value.toExponential(decimals ?? 2),
+  sci: (value, decimals) => value.toExponential(Math.min(20, Math.max(0, decimals ?? 2))),
   hex: (value) => value.toString(16),
   hex0x: (value) => `0x${value.toString(16)}`,
 };

@@ -24,7 +24,7 @@ export interface DashboardVersion {
 
 const path = (uid: string) => `api/v1/dashboards/${encodeURIComponent(uid)}`;
 
-/** What the server says about an imported file. */
+/** The import report of a dashboard file. */
 export interface ImportReport {
   uid: string | null;
   panels: number;
