@@ -14,7 +14,7 @@ use saturn_model::work::CancelOnDrop;
 use saturn_model::{MemoryPool, OutOfMemory, TenantId, WireError};
 use saturn_proto::peer::peer_server::{Peer, PeerServer};
 use saturn_proto::{convert, peer};
-use saturn_replication::{PlacementHandle, ReplicaChanges, SelectRequest};
+use saturn_replication::{LabelsResponse, PlacementHandle, ReplicaChanges, Replies, SelectRequest};
 use saturn_ring::{ClusterId, Epoch, Generation, Member, NodeId, Placement};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -302,8 +302,19 @@ impl Peer for PeerService {
         let is_together = message.together;
         let has_regex = message.selection.as_ref().is_some_and(|selection| has_regex(&selection.matchers));
         let request = decode_read(has_regex, move || wire::labels_request_from(&message)).await?;
-        let (replies, responses) = mpsc::channel(LABELS_WAITING_MAX);
         let position = replica.position();
+        let encode = move |replies: Replies<LabelsResponse>| {
+            let mut responses: Vec<_> = replies.into_iter().map(wire::shard_labels_message).collect();
+            if is_together && let Some(last) = responses.pop() {
+                responses = vec![peer::ShardLabels { others: responses, ..last }];
+            }
+            stream::iter(responses.into_iter().map(Ok))
+        };
+        // A response that is complete before its headers are sent takes one packet.
+        if let Some(compared) = replica.compare_hashes(&request) {
+            return Ok(wire::response_at(position, encode(compared).boxed()));
+        }
+        let (replies, responses) = mpsc::channel(LABELS_WAITING_MAX);
         let responding = async move {
             let outcome = tokio::select! {
                 outcome = replica.labels(request, replies.clone()) => outcome,
@@ -315,14 +326,7 @@ impl Peer for PeerService {
             }
         };
         tokio::spawn(responding.in_current_span());
-        let messages = ReceiverStream::new(responses).flat_map(move |replies| {
-            let mut responses: Vec<_> = replies.into_iter().map(wire::shard_labels_message).collect();
-            if is_together && let Some(last) = responses.pop() {
-                responses = vec![peer::ShardLabels { others: responses, ..last }];
-            }
-            stream::iter(responses.into_iter().map(Ok))
-        });
-        Ok(wire::response_at(position, messages.boxed()))
+        Ok(wire::response_at(position, ReceiverStream::new(responses).flat_map(encode).boxed()))
     }
 
     async fn count(

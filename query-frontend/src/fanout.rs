@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use saturn_cluster::tasks::read_blocking;
+use saturn_cluster::tasks::{Pace, read_parts};
 use saturn_cluster::{Cluster, NodeState, NotReady, Replica};
 use saturn_model::{
     Fingerprint, OverBudget, Selection, SelectionEstimate, SeriesColumns, ShardId, TenantId, TimestampMs,
@@ -188,9 +188,9 @@ impl QuorumSource {
         let tasks = shares.into_iter().map(|shards| {
             let fold = LocalAggregation::new(aggregate.clone(), written.clone());
             let (replica, request) = (serving.replica.clone(), Arc::clone(&request));
-            read_blocking(move || fold.read(&replica, &request, shards))
+            move |pace: &Pace| fold.read((&replica, pace), &request, shards)
         });
-        let tasks = futures::future::try_join_all(tasks);
+        let tasks = read_parts(tasks.collect(), serving.replica.needs_archive(&pushdown.selection));
         let folded = tasks.instrument(tracing::info_span!("aggregate locally")).await;
         let folded = folded.map_err(|e| FetchError::Unavailable(format!("aggregation failed: {e}")))?;
         let Some(mut whole) = folded.into_iter().reduce(LocalAggregation::join).flatten() else {
@@ -247,10 +247,17 @@ impl LocalAggregation {
     }
 
     /// Reads and aggregates shards of this node. Returns `None` if they cannot be aggregated this way.
-    fn read(mut self, replica: &Replica, request: &SelectRequest, shards: Vec<PeerDigests>) -> Option<Self> {
+    fn read(
+        mut self,
+        (replica, pace): (&Replica, &Pace),
+        request: &SelectRequest,
+        shards: Vec<PeerDigests>,
+    ) -> Option<Self> {
         for mut others in shards {
+            pace.check();
             let mut proceeds = true;
             let read = replica.read_shard((others.shard, others.epoch), request, |fingerprint, series| {
+                pace.check();
                 let metric = series.labels.metric_name();
                 if !self.metrics.contains(metric) {
                     self.metrics.insert(metric.to_owned());

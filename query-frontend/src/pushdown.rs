@@ -17,6 +17,8 @@ use tracing::{Instrument as _, info_span};
 
 /// Chunk size of a response.
 const CHUNK_BYTES: usize = 1 << 20;
+/// Larger requests are decoded on a blocking thread.
+const INLINE_BYTES_MAX: usize = 16 << 10;
 
 /// A request to aggregate the selected series of some shards.
 #[derive(Serialize, Deserialize)]
@@ -81,6 +83,18 @@ pub(crate) async fn call(
         }
     }
     PartialAggregate::from_bytes(&groups, &request.aggregate)
+}
+
+/// Decodes a request. Regular expressions can take long to compile, so that happens off the async threads.
+pub(crate) async fn decode(request: Bytes) -> Option<PushdownRequest> {
+    // The operators are encoded as "regex" and "not_regex".
+    let is_quick =
+        request.len() <= INLINE_BYTES_MAX && !std::str::from_utf8(&request).ok()?.contains("regex\"");
+    let decode = move || serde_json::from_slice::<PushdownRequest>(&request);
+    let mut request =
+        if is_quick { decode() } else { tokio::task::spawn_blocking(decode).await.ok()? }.ok()?;
+    request.selection.windows = request.windows;
+    Some(request)
 }
 
 /// Encodes the response to a request.

@@ -22,7 +22,7 @@ use tracing::{Instrument as _, info_span};
 use crate::admission::QueryContext;
 use crate::api::{QueryApi, query};
 use crate::frontend::ReadScope;
-use crate::pushdown::{self, PushdownRequest};
+use crate::pushdown;
 
 /// Parameters that ask for the cost of a query. Such queries bypass the cache, and are not forwarded.
 const COST_PARAMETERS: [&str; 3] = ["trace", "stats", "nocache"];
@@ -78,10 +78,7 @@ impl PeerQueryHandler for QueryApi {
 
 /// Computes a partial aggregate for another node. `None` makes that node read the series instead.
 async fn serve_pushdown(api: &QueryApi, pushdown: Bytes) -> Option<PeerResponse> {
-    // Decoding compiles the tenant's regular expressions.
-    let decoding = tokio::task::spawn_blocking(move || serde_json::from_slice(&pushdown));
-    let mut pushdown: PushdownRequest = decoding.await.ok()?.ok()?;
-    pushdown.selection.windows = pushdown.windows;
+    let pushdown = pushdown::decode(pushdown).await?;
     let serving = api.state.serving().ok()?;
     let tenant = serving.coordinator.tenant(&pushdown.selection.tenant);
     // Only rules accept stale data, and they go ahead of dashboards.

@@ -237,13 +237,14 @@ impl Replica {
         (name, text)
     }
 
+    /// Whether a read may wait for the archive.
+    pub fn needs_archive(&self, selection: &Selection) -> bool {
+        self.engine.needs_archive(selection)
+    }
+
     /// How many threads should share the shards of a read.
     pub fn threads(&self, selection: &Selection) -> usize {
-        if self.engine.needs_archive(selection) {
-            ARCHIVE_THREADS.max(tasks::cores())
-        } else {
-            tasks::cores()
-        }
+        if self.needs_archive(selection) { ARCHIVE_THREADS.max(tasks::cores()) } else { tasks::cores() }
     }
 
     /// Reads shards as long as the sink wants more. Blocking work: runs off the async threads.
@@ -318,6 +319,25 @@ impl Replica {
         stream.map_err(rejection_of)
     }
 
+    /// Answers a request from the checksums in memory, if that needs no samples. Does not block.
+    pub(crate) fn compare_hashes(&self, request: &LabelsRequest) -> Option<Replies<LabelsResponse>> {
+        let (hashes, needs_digests) = match &request.query {
+            LabelsQuery::CompareHashes(hashes) => (hashes, false),
+            LabelsQuery::Digests(hashes) if !hashes.is_empty() => (hashes, true),
+            _ => return None,
+        };
+        let compare = |(shard, epoch): &(ShardId, Epoch)| {
+            let admitted = self.admit((*shard, *epoch), request.members_version);
+            let from_ms = self.same_before(*shard, &request.selection, hashes.get(shard));
+            let items = LabelItems::Digests { from_ms, series: Vec::new() };
+            let admitted = admitted.and_then(|()| self.check(*shard, *epoch, AccessKind::Read));
+            let result = admitted.map(|()| LabelsResponse { items, truncated: false });
+            (!needs_digests || from_ms > request.selection.end.0)
+                .then_some(ShardReply { shard: *shard, result })
+        };
+        request.shards.iter().map(compare).collect()
+    }
+
     /// Reads label names, values or sets, shard after shard, until the receiver is gone. Blocking work: runs off
     /// the async threads.
     pub(crate) async fn labels(
@@ -325,18 +345,8 @@ impl Replica {
         request: LabelsRequest,
         replies: mpsc::Sender<Replies<LabelsResponse>>,
     ) -> Result<(), PeerError> {
-        if let LabelsQuery::CompareHashes(hashes) = &request.query {
-            let same = request.shards.iter().map(|(shard, epoch)| {
-                let result = self.admit((*shard, *epoch), request.members_version).map(|()| {
-                    let from_ms = self.same_before(*shard, &request.selection, hashes.get(shard));
-                    LabelsResponse {
-                        items: LabelItems::Digests { from_ms, series: Vec::new() },
-                        truncated: false,
-                    }
-                });
-                ShardReply { shard: *shard, result }
-            });
-            let _ = replies.send(same.collect()).await;
+        if let Some(compared) = self.compare_hashes(&request) {
+            let _ = replies.send(compared).await;
             return Ok(());
         }
         // Without a selector, the first shards and the label lists have most strings. Each thread would read those.
