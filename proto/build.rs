@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    for file in ["peer", "meta"] {
+    for file in ["peer", "meta", "region"] {
         println!("cargo:rerun-if-changed=schema/{file}.proto");
     }
     let files = protox::compile(["schema/peer.proto"], ["schema"])?;
@@ -19,5 +19,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .btree_map(".saturn.meta.v1")
         .extern_path(".saturn.peer.v1", "crate::peer")
         .compile_fds(files)?;
+    let dir = PathBuf::from(std::env::var("OUT_DIR")?).join("region");
+    std::fs::create_dir_all(&dir)?;
+    tonic_prost_build::configure()
+        .out_dir(dir)
+        .btree_map(".saturn.region.v1")
+        .extern_path(".saturn.peer.v1", "crate::peer")
+        .extern_path(".saturn.meta.v1", "crate::meta")
+        .compile_fds(protox::compile(["schema/region.proto"], ["schema"])?)?;
     Ok(())
 }

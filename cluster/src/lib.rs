@@ -36,6 +36,7 @@ pub use membership::data_dir::{DataDir, NodeRole};
 pub use membership::peer_health::SettingText;
 pub use membership::secret_file::{SecretFile, SecretFileError, Secrets};
 pub use metadata::raft::StoreEntry;
+pub use metadata::raft::region_codec::{replication_from_message, replication_message};
 pub use metadata::tenant_sync::TenantFlag;
 pub use node_state::{Lifecycle, NodeContext, NodeState, NotReady, Serving};
 pub use operator::api_keys::{IssuedKey, is_api_key};

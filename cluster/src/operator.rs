@@ -10,6 +10,7 @@ pub(crate) mod health;
 pub(crate) mod ignored_flags;
 pub(crate) mod members;
 pub(crate) mod recovery;
+mod regions;
 pub(crate) mod ring_status;
 pub(crate) mod shards;
 pub(crate) mod spans;

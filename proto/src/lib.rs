@@ -2,12 +2,14 @@
 //!
 //! - [`peer`]: the gRPC messages between nodes. [`convert`] converts them to the types of `saturn_model`.
 //! - [`meta`]: the metadata of the Raft groups, on disk and between nodes.
+//! - [`region`]: the messages between regions. [`region_report`]: the status of regions, for operators.
 //! - [`report`]: the JSON reports of the status API. [`operator`]: how operators authenticate.
 //! - [`audit`]: the format of the audit log.
 
 pub mod audit;
 pub mod convert;
 pub mod operator;
+pub mod region_report;
 pub mod report;
 
 /// Generated messages, client and server of the internal service (`schema/peer.proto`).
@@ -32,4 +34,16 @@ pub mod peer {
 )]
 pub mod meta {
     include!(concat!(env!("OUT_DIR"), "/meta/saturn.meta.v1.rs"));
+}
+
+/// Generated messages of the protocol between regions (`schema/region.proto`).
+#[allow(
+    missing_docs,
+    unreachable_pub,
+    clippy::allow_attributes_without_reason,
+    clippy::large_enum_variant,
+    reason = "generated code"
+)]
+pub mod region {
+    include!(concat!(env!("OUT_DIR"), "/region/saturn.region.v1.rs"));
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use saturn_model::{Limits, TenantId};
 use saturn_ring::{
-    BlockedQuery, DELAY_WRITES, Placement, SUSPENDED, ShuffleShard, TenantConfigs, WriteShards,
+    BlockedQuery, DELAY_WRITES, Placement, Replication, SUSPENDED, ShuffleShard, TenantConfigs, WriteShards,
 };
 
 /// Maximum number of cached handles.
@@ -26,10 +26,19 @@ pub struct Tenant {
     pub delays_writes: bool,
     /// The rules that reject its queries.
     pub blocked_queries: Arc<[BlockedQuery]>,
+    /// Its replication to or from another region.
+    pub replication: Option<Replication>,
     /// The shards that its series go to.
     pub write_shards: WriteShards,
     /// The shards that may have series of the tenant. Reads cover all of them.
     pub read_shards: ShuffleShard,
+}
+
+impl Tenant {
+    /// The error for any change of the tenant's data, if this region is its standby.
+    pub fn standby_error(&self) -> Option<String> {
+        self.replication.as_ref()?.standby_error(&self.id)
+    }
 }
 
 /// Creates and caches [`Tenant`] handles.
@@ -82,6 +91,7 @@ impl TenantCache {
             is_suspended: configs.is_enabled(id, SUSPENDED),
             delays_writes: configs.is_enabled(id, DELAY_WRITES),
             blocked_queries: configs.blocked_queries(Some(id)).cloned().collect(),
+            replication: configs.replication(id).cloned(),
             write_shards,
             read_shards,
         });

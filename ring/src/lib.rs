@@ -61,6 +61,8 @@ pub use records::record::{
     SlotMove, fence,
 };
 pub use records::record_step::RecordStep;
+pub use records::region_changes::RegionChange;
+pub use records::regions::{Promotion, REGIONS_VERSION, Region, Replication, ReplicationRole};
 pub use records::repair::{ComparisonOutcome, RepairRound};
 pub use records::settings_log::{SettingsLog, SettingsRow};
 pub use records::shard_generations::{SHARDS_MAX, ShardCountError, ShardGeneration, ShardGenerations};

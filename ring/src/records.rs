@@ -8,6 +8,8 @@ pub(crate) mod json_only;
 pub(crate) mod moves;
 pub(crate) mod record;
 pub(crate) mod record_step;
+pub(crate) mod region_changes;
+pub(crate) mod regions;
 pub(crate) mod repair;
 pub(crate) mod settings_log;
 pub(crate) mod shard_generations;

@@ -73,6 +73,7 @@ pub use exchange::archived::{ArchivedRow, ArchivedStats, check_archived, has_sel
 pub use exchange::checksums::WindowChecksums;
 pub use exchange::day_cache::DayDigest;
 pub use exchange::export_format::{EXPORT_BYTES_MAX, EXPORT_CHUNK_BYTES_MAX};
+pub use exchange::hash::sample_hashes;
 pub use exchange::import::{ImportStats, Importer};
 pub use exchange::snapshot::{
     ExportChunk, ExportCursor, ExportScope, ExportedSeries, LogPosition, ShardExport, ShardSnapshot,

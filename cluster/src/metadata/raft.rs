@@ -20,6 +20,7 @@ mod key_codec;
 mod log;
 mod meta_codec;
 mod network;
+pub(crate) mod region_codec;
 pub(crate) mod reseed;
 mod settings_rows;
 mod state_machine;

@@ -1,6 +1,8 @@
 //! Cluster operations for backup and restore: exporting and importing settings, and announcing a restore in
 //! progress.
 
+use std::collections::BTreeMap;
+
 use saturn_model::{ShardId, TimestampMs};
 use saturn_ring::{
     ApiKeys, ClusterId, Deletion, KeyChange, MemberChange, SHARDS, TenantChanges, TenantConfigs,
@@ -35,7 +37,8 @@ impl Cluster {
         Ok(ClusterSettings {
             cluster: placement.cluster,
             shards: placement.initial_shard_count(),
-            tenants: (*placement.tenants).clone(),
+            // The keys of other regions are secrets, and a restored cluster must not act as this region.
+            tenants: TenantConfigs { regions: BTreeMap::new(), ..(*placement.tenants).clone() },
             keys: (*placement.keys).clone(),
         })
     }
@@ -65,6 +68,9 @@ impl Cluster {
             for rule in &record.blocked_queries {
                 let control = TenantControl::BlockQuery(tenant.clone(), rule.clone());
                 leader_client.change_members(MemberChange::ControlTenant(control)).await?;
+            }
+            if let Some(tenant) = tenant.as_ref().filter(|_| !record.rule_sources.is_empty()) {
+                self.set_rule_sources(tenant, record.rule_sources.clone()).await?;
             }
             let changes = changes(record);
             if !changes.is_empty() {

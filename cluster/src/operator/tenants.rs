@@ -154,7 +154,7 @@ impl Cluster {
         }
     }
 
-    async fn commit_and_wait(
+    pub(super) async fn commit_and_wait(
         &self,
         change: MemberChange,
         is_done: impl Fn(&TenantConfigs) -> bool,

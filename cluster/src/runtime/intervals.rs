@@ -33,6 +33,12 @@ pub struct Intervals {
     pub serving_delay: Duration,
     /// Added shards start this much earlier, so that tests need not wait for midnight.
     pub shards_backdating: Duration,
+    /// Between two checks of another region, and two exchanges of a replicated tenant's state.
+    pub region_poll: Duration,
+    /// Between two rounds in which a shard sends its new samples to a standby.
+    pub replication: Duration,
+    /// After a failover, firing alerts do not resolve for this long.
+    pub failover_hold: Duration,
 }
 
 impl Intervals {
@@ -46,6 +52,9 @@ impl Intervals {
         demo_restart: Duration::from_secs(30),
         serving_delay: Duration::ZERO,
         shards_backdating: Duration::ZERO,
+        region_poll: Duration::from_secs(5),
+        replication: Duration::from_secs(20),
+        failover_hold: Duration::from_secs(300),
     };
 
     /// The intervals of this process.
@@ -74,6 +83,9 @@ impl Intervals {
                 "maintenance" => &mut intervals.maintenance,
                 "archive" => &mut intervals.archive,
                 "shards_backdating" => &mut intervals.shards_backdating,
+                "region_poll" => &mut intervals.region_poll,
+                "replication" => &mut intervals.replication,
+                "failover_hold" => &mut intervals.failover_hold,
                 "usage" => &mut intervals.usage,
                 "key_cut_off" => &mut intervals.key_cut_off,
                 "rule_balancing" => &mut intervals.rule_balancing,

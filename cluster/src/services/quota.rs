@@ -14,8 +14,8 @@ use serde::Deserialize;
 use crate::metadata::raft::StoreEntry;
 
 /// The first segments of the keys whose second segment is a tenant.
-const TENANT_ROOTS: [&str; 9] =
-    ["desk", "past", "group", "event", "fleet", "fleets", "pairs", "pushed", "deltas"];
+const TENANT_ROOTS: [&str; 10] =
+    ["desk", "past", "group", "event", "fleet", "fleets", "pairs", "pushed", "deltas", "standby"];
 /// Maximum size of a tenant's delta journal per shard.
 const DELTA_JOURNAL_BYTES_MAX: u64 = 8 << 20;
 /// When old entries are deleted, this part of the limit is freed, so that it happens rarely.

@@ -148,6 +148,27 @@ impl Cluster {
     ///
     /// If too few replicas respond.
     pub async fn sync_missed_from_quorum(&self, shard: ShardId, until: TimestampMs) -> anyhow::Result<()> {
+        self.sync_changed(shard, |start, was_repaired| was_repaired && start.0 + WINDOW_MS <= until.0).await
+    }
+
+    /// Makes sure that this node's replica of a shard has all writes that it is known to have missed. Unlike a
+    /// repair, this needs only a quorum of the replicas.
+    ///
+    /// # Errors
+    ///
+    /// If this node has no complete replica, or too few others respond.
+    pub async fn catch_up_with_quorum(&self, shard: ShardId) -> anyhow::Result<()> {
+        self.quorum_progress(shard)?;
+        if self.is_catching_up() { self.sync_changed(shard, |_, _| true).await } else { Ok(()) }
+    }
+
+    /// Copies from the windows that have changed on other replicas since their last repair. `is_wanted` gets the start
+    /// of a window, and whether there has been such a repair.
+    async fn sync_changed(
+        &self,
+        shard: ShardId,
+        is_wanted: impl Fn(TimestampMs, bool) -> bool,
+    ) -> anyhow::Result<()> {
         let (transfers, mut quorum) = (self.serving()?.mover.transfers(), self.quorum_progress(shard)?);
         let mut changed = BTreeSet::new();
         while let Some(node) = quorum.next() {
@@ -155,12 +176,7 @@ impl Cluster {
             if let Ok(theirs) =
                 transfers.remote_windows((shard, quorum.record.epoch), &node, since.unwrap_or(0)).await
             {
-                changed.extend(
-                    theirs
-                        .changed
-                        .into_iter()
-                        .filter(|start| since.is_some() && start.0 + WINDOW_MS <= until.0),
-                );
+                changed.extend(theirs.changed.into_iter().filter(|start| is_wanted(*start, since.is_some())));
                 quorum.count(&node);
             }
         }

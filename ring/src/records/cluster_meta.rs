@@ -8,6 +8,7 @@ use std::sync::Arc;
 use saturn_model::TenantId;
 use serde::{Deserialize, Serialize};
 
+use super::region_changes::RegionChange;
 use super::tenant_controls::TenantControl;
 use crate::ownership::cells;
 use crate::records::api_keys;
@@ -148,6 +149,8 @@ pub enum MemberChange {
         /// The first sample time that uses them (Unix milliseconds).
         from_ms: i64,
     },
+    /// Changes the regions, or a tenant's replication.
+    ChangeRegions(RegionChange),
 }
 
 /// The supported replication factors. An even number tolerates no more failures than the odd number below it.
@@ -332,6 +335,7 @@ impl ClusterMeta {
             }
             MemberChange::ApplyShardSizes(widened) => tenants.apply_shard_sizes(widened, at_ms),
             MemberChange::StartShards { shards, from_ms } => tenants.generations.start(shards, from_ms),
+            MemberChange::ChangeRegions(change) => tenants.change_regions(change),
             MemberChange::NarrowReads => tenants.narrow_reads(at_ms),
             _ => None,
         }

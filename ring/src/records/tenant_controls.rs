@@ -69,6 +69,7 @@ impl TenantConfigs {
                 (removed > 0).then(|| format!("{}: a query is unblocked", describe_tenant(tenant.as_ref())))
             }
             TenantControl::BeginDeletion(tenant) => {
+                self.remove_rule_source(&tenant);
                 self.set(Some(&tenant), &[(SHARDS.to_owned(), None)].into(), version);
                 let record = self.record_mut(Some(&tenant));
                 let mut settings = BTreeMap::from([SUSPENDED, DELETING].map(|name| (name.to_owned(), 1)));

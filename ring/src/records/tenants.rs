@@ -15,6 +15,7 @@ use imbl::OrdMap;
 use saturn_model::{Limits, TenantId};
 use serde::{Deserialize, Serialize};
 
+use super::regions::{Region, Replication};
 use super::tenant_settings::{
     DAY_MS, FOREVER, RETENTION, RETENTION_5M, RETENTION_SETTINGS, SHARDS, TenantSetting, split_selector,
 };
@@ -43,6 +44,9 @@ pub struct TenantConfigs {
     /// The growth of the number of shards, since metadata version 10.
     #[serde(default, skip_serializing_if = "ShardGenerations::is_empty", with = "super::json_only")]
     pub generations: ShardGenerations,
+    /// The other regions by name, since metadata version 11.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty", with = "super::json_only")]
+    pub regions: BTreeMap<String, Region>,
 }
 
 /// The overrides of one tenant, or the defaults.
@@ -60,6 +64,12 @@ pub struct TenantRecord {
     /// Queries that are rejected, since metadata version 8. Those of the default apply to all tenants.
     #[serde(default, skip_serializing_if = "Vec::is_empty", with = "super::json_only")]
     pub blocked_queries: Vec<BlockedQuery>,
+    /// The replication to or from another region, since metadata version 11.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "super::json_only")]
+    pub replication: Option<Box<Replication>>,
+    /// The other tenants that this tenant's rules may query, since metadata version 11.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty", with = "super::json_only")]
+    pub rule_sources: BTreeSet<TenantId>,
 }
 
 /// A rule that rejects queries.

@@ -1,8 +1,8 @@
-//! The sample hash whose sums replicas compare. It is part of the protocol between replicas.
+//! The sample hash whose sums replicas compare. It is part of the protocols between replicas and regions.
 
 use std::sync::Arc;
 
-use saturn_model::{Fingerprint, Histogram};
+use saturn_model::{Fingerprint, Histogram, SeriesColumns};
 
 /// Hashes the samples of a series: two rounds of the SplitMix64 finaliser. Part of the protocol between replicas.
 #[derive(Clone, Copy, Debug)]
@@ -31,6 +31,13 @@ impl SeriesHash {
     ) -> impl Iterator<Item = (i64, u64)> {
         times.iter().zip(values).map(move |(time, value)| (*time, self.sample(*time, histogram_bits(value))))
     }
+}
+
+/// The timestamp and the hash of each sample of a series.
+pub fn sample_hashes(fingerprint: Fingerprint, series: &SeriesColumns) -> impl Iterator<Item = (i64, u64)> {
+    let (hash, histograms) = (SeriesHash::of(fingerprint), &series.histograms);
+    let floats = hash.floats((&series.timestamps, &series.values));
+    floats.chain(hash.histograms((&histograms.timestamps, &histograms.values)))
 }
 
 /// The digest bucket of a series: the highest byte of its fingerprint, because the lowest bytes determine the

@@ -20,6 +20,7 @@ use uuid::Uuid;
 
 use super::generation_codec as generations;
 use super::key_codec::{self as keys, digest};
+use super::region_codec as regions;
 use crate::metadata::raft::format::{Result, invalid};
 use crate::metadata::raft::types::{MetaCommand, StoreCommand, StoreEntry};
 use crate::peers::wire;
@@ -157,6 +158,7 @@ fn cluster_message(command: &ClusterCommand) -> ClusterMessage {
         }),
         MemberChange::ControlTenant(control) => control_message(control),
         MemberChange::NarrowReads => Change::NarrowReads(true),
+        MemberChange::ChangeRegions(change) => regions::change_message(change),
         MemberChange::ChangeKey(id, change) => Change::ChangeKey(keys::change_message(id, change)),
         MemberChange::SetReplicationFactor(factor) => Change::Replicate(u32::from(*factor)),
         MemberChange::AddShards(generation) => Change::AddShards(generations::message(generation)),
@@ -252,6 +254,13 @@ fn cluster_command(message: ClusterMessage) -> Result<ClusterCommand> {
         }
         Some(Change::Replicate(factor)) => {
             MemberChange::SetReplicationFactor(narrow_number(factor, "replication factor")?)
+        }
+        Some(Change::SetRegion(message)) => MemberChange::ChangeRegions(regions::set_region(message)),
+        Some(Change::SetReplication(message)) => {
+            MemberChange::ChangeRegions(regions::set_replication(message)?)
+        }
+        Some(Change::SetRuleSources(message)) => {
+            MemberChange::ChangeRegions(regions::set_rule_sources(&message)?)
         }
         Some(Change::AddShards(message)) => MemberChange::AddShards(generations::generation(message)?),
         Some(Change::StartShards(start)) => MemberChange::StartShards {
@@ -373,6 +382,8 @@ pub(super) fn tenant_record_message(record: &TenantRecord) -> meta::TenantRecord
         spread: record.shard_size.as_ref().map(spread),
         ingest: record.ingest.clone(),
         blocked_queries: record.blocked_queries.iter().map(blocked_query_message).collect(),
+        replication: record.replication.as_deref().map(regions::replication_message),
+        rule_sources: record.rule_sources.iter().map(ToString::to_string).collect(),
     }
 }
 
@@ -390,6 +401,8 @@ pub(super) fn tenant_record(record: meta::TenantRecord) -> Result<TenantRecord> 
         shard_size: record.spread.map(spread).transpose()?,
         ingest: record.ingest,
         blocked_queries: record.blocked_queries.into_iter().map(blocked_query).collect(),
+        replication: record.replication.map(regions::replication_from_message).transpose()?.map(Box::new),
+        rule_sources: regions::tenant_names(&record.rule_sources)?,
     })
 }
 
@@ -405,6 +418,11 @@ fn tenants_message(tenants: &TenantConfigs) -> meta::Tenants {
         widened: tenants.widened_version,
         required: tenants.required_version,
         generations: tenants.generations.0.iter().map(generations::message).collect(),
+        regions: tenants
+            .regions
+            .iter()
+            .map(|(name, own)| (name.clone(), regions::region_message(own)))
+            .collect(),
     }
 }
 
@@ -418,6 +436,7 @@ fn tenants(message: meta::Tenants) -> Result<TenantConfigs> {
         records: message.records.into_iter().map(own).collect::<Result<_>>()?,
         widened_version: message.widened,
         required_version: message.required,
+        regions: message.regions.into_iter().map(|(name, own)| (name, regions::region(own))).collect(),
         generations: ShardGenerations(
             message.generations.into_iter().map(generations::generation).collect::<Result<_>>()?,
         ),

@@ -4,7 +4,7 @@
 //! every visible sample, and no deleted one. So replicas with equal checksums have equal samples, whereas replicas
 //! with different checksums must read the samples to find out.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -106,6 +106,43 @@ impl Head {
             .zip(periods.is_known)
             .map(|(sum, is_known)| is_known.then_some(sum))
             .collect()
+    }
+
+    /// See `Engine::change_sums`.
+    pub(crate) fn change_sums(&self) -> Vec<(Range<i64>, u64)> {
+        let mut periods: BTreeMap<i64, (i64, u64)> = BTreeMap::new();
+        let of_segments = self.segments.iter().map(|segment| {
+            let sums = segment.timed_checksums().map(|(_, sum)| sum);
+            let sum =
+                if segment.checksums.is_some() { sums.fold(0, u64::wrapping_add) } else { segment.samples };
+            (segment.key.window.start()..segment.end(), sum)
+        });
+        let heads = self.flushing.as_deref().into_iter().chain([&self.samples]);
+        let of_heads = heads.flat_map(|samples| samples.sums.iter());
+        let of_heads =
+            of_heads.filter_map(|(minute, sum)| Window::of(minute).map(|at| (at.start()..at.end(), sum)));
+        for (range, sum) in of_segments.chain(of_heads) {
+            let (end, all) = periods.entry(range.start).or_insert((range.end, 0));
+            (*end, *all) = (range.end.max(*end), all.wrapping_add(sum));
+        }
+        let mut merged: Vec<(Range<i64>, u64)> = Vec::new();
+        for (start, (end, sum)) in periods {
+            match merged.last_mut() {
+                Some((day, all)) if start < day.end => *all = all.wrapping_add(sum),
+                _ => merged.push((start..end, sum)),
+            }
+        }
+        merged
+    }
+
+    /// See `Engine::change_sums_by_minute`.
+    pub(crate) fn change_sums_by_minute(&self, window: Window) -> Option<Vec<u64>> {
+        let mut segments =
+            self.segments.iter().filter(|segment| segment.touches(window.start(), window.end() - 1));
+        let has_minutes = segments.all(|segment| {
+            segment.checksums.is_some() && !segment.is_downsampled && segment.span.checksum_ms() == MINUTE_MS
+        });
+        has_minutes.then(|| self.periods(window.start()..window.end(), MINUTE_MS).sums)
     }
 
     /// The windows that have samples in memory.

@@ -8,8 +8,8 @@ use saturn_model::{MatchOp, Matcher, Selection, TenantId, TimestampMs};
 use saturn_ring::{
     AccessScope, ApiKey, ApiKeys, BlockedQuery, ClusterChange, ClusterCommand, ClusterMeta, Epoch,
     Generation, Grant, KeyChange, MemberChange, MemberStatus, NodeId, PlacementMember, RecordChange,
-    RecordStep, SealedWindow, ShardCommand, ShardMeta, ShardRecord, ShuffleShardSize, TenantChanges,
-    TenantConfigs, TenantControl, TenantRecord, TenantShardSize, Zone,
+    RecordStep, Region, RegionChange, Replication, SealedWindow, ShardCommand, ShardMeta, ShardRecord,
+    ShuffleShardSize, TenantChanges, TenantConfigs, TenantControl, TenantRecord, TenantShardSize, Zone,
 };
 use uuid::Uuid;
 
@@ -20,7 +20,7 @@ use crate::membership::metadata_version::MetadataVersion;
 
 /// The golden file of each metadata version, which every later release must read. Each line has a name and
 /// the encoded bytes.
-const GOLDEN: [&str; 11] = [
+const GOLDEN: [&str; 12] = [
     "testdata/metadata/level-0.txt",
     "testdata/metadata/level-1.txt",
     "testdata/metadata/level-2.txt",
@@ -32,6 +32,7 @@ const GOLDEN: [&str; 11] = [
     "testdata/metadata/level-8.txt",
     "testdata/metadata/level-9.txt",
     "testdata/metadata/level-10.txt",
+    "testdata/metadata/level-11.txt",
 ];
 
 fn node(name: &str) -> NodeId {
@@ -94,7 +95,21 @@ fn tenants() -> TenantConfigs {
         widened_version: 7,
         required_version: 6,
         generations: Default::default(),
+        regions: Default::default(),
     }
+}
+
+fn region() -> Region {
+    let [key, ca, client_identity] = ["key", "ca", "identity"].map(str::to_owned);
+    Region { urls: vec!["https://us".into()], key, ca, client_identity, timeout_ms: 30_000 }
+}
+
+fn replication() -> Option<Box<Replication>> {
+    let (home, peer) = ("eu".to_owned(), "us".to_owned());
+    let standby =
+        Replication { revision: 2, pair_id: 3, id: 4, peer_id: 5, home, peer, ..Replication::default() };
+    let deleted = saturn_model::Selection::whole_tenant(tenants().default_tenant?);
+    Some(Box::new(Replication { is_returning: true, ..standby.promoted(7, 6).with_deletion(vec![deleted]) }))
 }
 
 fn shard_generation() -> saturn_ring::ShardGeneration {
@@ -179,7 +194,13 @@ fn later_commands(version: u32) -> Vec<MetaCommand> {
         (8, MemberChange::ControlTenant(TenantControl::BlockQuery(None, blocked_query()))),
         (8, MemberChange::ControlTenant(TenantControl::UnblockQuery(Some(tenant.clone()), "a.*".into()))),
         (8, MemberChange::ControlTenant(TenantControl::BeginDeletion(tenant.clone()))),
-        (8, MemberChange::ControlTenant(TenantControl::FinishDeletion(tenant))),
+        (8, MemberChange::ControlTenant(TenantControl::FinishDeletion(tenant.clone()))),
+        (11, MemberChange::ChangeRegions(RegionChange::SetRegion("us".into(), Some(region())))),
+        (
+            11,
+            MemberChange::ChangeRegions(RegionChange::SetReplication(tenant.clone(), Some(1), replication())),
+        ),
+        (11, MemberChange::ChangeRegions(RegionChange::SetRuleSources(tenant.clone(), [tenant].into()))),
         (10, MemberChange::FormCells(vec![vec![node("a"), node("b")], vec![node("c")]])),
         (10, MemberChange::AddShards(shard_generation())),
         (10, MemberChange::StartShards { shards: 4, from_ms: -1 }),
@@ -263,7 +284,13 @@ fn states(version: u32) -> [StoredState; 3] {
             0..2 => Arc::default(),
             2..8 => Arc::new(tenants()),
             _ => Arc::new(TenantConfigs {
-                default: TenantRecord { blocked_queries: vec![blocked_query()], ..tenants().default },
+                default: TenantRecord {
+                    blocked_queries: vec![blocked_query()],
+                    replication: replication().filter(|_| version >= 11),
+                    rule_sources: tenants().default_tenant.into_iter().filter(|_| version >= 11).collect(),
+                    ..tenants().default
+                },
+                regions: (version >= 11).then(|| ("us".to_owned(), region())).into_iter().collect(),
                 generations: saturn_ring::ShardGenerations(Vec::from_iter(
                     (version >= 10).then(shard_generation),
                 )),

@@ -1,0 +1,128 @@
+//! Converts regions and the state of replicated tenants to and from their messages in `proto/schema/meta.proto`.
+
+use std::collections::BTreeSet;
+
+use saturn_model::{Selection, TenantId};
+use saturn_proto::convert;
+use saturn_proto::meta::cluster_command::{Change, SetRegion, SetReplication, SetRuleSources};
+use saturn_proto::meta::{self, replication};
+use saturn_ring::{Promotion, Region, RegionChange, Replication, ReplicationRole};
+
+use super::format::{Result, invalid};
+
+pub(super) fn region_message(region: &Region) -> meta::Region {
+    let Region { urls, key, ca, client_identity, timeout_ms } = region.clone();
+    meta::Region { urls, key, ca, client_identity, timeout_ms }
+}
+
+pub(super) fn region(message: meta::Region) -> Region {
+    let meta::Region { urls, key, ca, client_identity, timeout_ms } = message;
+    Region { urls, key, ca, client_identity, timeout_ms }
+}
+
+/// Encodes the state of a tenant's replication.
+pub fn replication_message(state: &Replication) -> meta::Replication {
+    let role = match state.role {
+        ReplicationRole::Primary => replication::Role::Primary,
+        ReplicationRole::Standby => replication::Role::Standby,
+        ReplicationRole::Promoting => replication::Role::Promoting,
+    };
+    let promotion = |Promotion { at_ms, received_ms, deletions }| replication::Promotion {
+        at_ms,
+        received_ms,
+        deletions,
+    };
+    let deletion = |selections: &Vec<Selection>| replication::Deletion {
+        selections: selections.iter().map(convert::selection_to_message).collect(),
+    };
+    meta::Replication {
+        revision: state.revision,
+        pair_id: state.pair_id,
+        id: state.id,
+        peer_id: state.peer_id,
+        home: state.home.clone(),
+        peer: state.peer.clone(),
+        role: role.into(),
+        term: state.term,
+        since_ms: state.since_ms,
+        is_returning: state.is_returning,
+        promotion: state.promotion.map(promotion),
+        deletions: state.deletions,
+        deletions_done: state.deletions_done,
+        recent_deletions: state.recent_deletions.iter().map(deletion).collect(),
+    }
+}
+
+/// Decodes the state of a tenant's replication.
+///
+/// # Errors
+///
+/// If a deletion is invalid.
+pub fn replication_from_message(message: meta::Replication) -> Result<Replication> {
+    let role = match message.role() {
+        replication::Role::Primary => ReplicationRole::Primary,
+        replication::Role::Standby => ReplicationRole::Standby,
+        replication::Role::Promoting => ReplicationRole::Promoting,
+    };
+    let promotion = |replication::Promotion { at_ms, received_ms, deletions }| Promotion {
+        at_ms,
+        received_ms,
+        deletions,
+    };
+    let deletion = |deletion: &replication::Deletion| {
+        deletion.selections.iter().map(convert::selection_from_message).collect()
+    };
+    Ok(Replication {
+        revision: message.revision,
+        pair_id: message.pair_id,
+        id: message.id,
+        peer_id: message.peer_id,
+        home: message.home,
+        peer: message.peer,
+        role,
+        term: message.term,
+        since_ms: message.since_ms,
+        is_returning: message.is_returning,
+        promotion: message.promotion.map(promotion),
+        deletions: message.deletions,
+        deletions_done: message.deletions_done.min(message.deletions),
+        recent_deletions: message.recent_deletions.iter().map(deletion).collect::<Result<_>>()?,
+    })
+}
+
+pub(super) fn tenant_names(names: &[String]) -> Result<BTreeSet<TenantId>> {
+    names.iter().map(|name| TenantId::new(name).map_err(invalid)).collect()
+}
+
+pub(super) fn change_message(change: &RegionChange) -> Change {
+    match change {
+        RegionChange::SetRegion(name, region) => {
+            Change::SetRegion(SetRegion { name: name.clone(), region: region.as_ref().map(region_message) })
+        }
+        RegionChange::SetReplication(tenant, revision, state) => Change::SetReplication(SetReplication {
+            tenant: tenant.to_string(),
+            revision: *revision,
+            replication: state.as_deref().map(replication_message),
+        }),
+        RegionChange::SetRuleSources(tenant, sources) => Change::SetRuleSources(SetRuleSources {
+            tenant: tenant.to_string(),
+            sources: sources.iter().map(ToString::to_string).collect(),
+        }),
+    }
+}
+
+pub(super) fn set_region(message: SetRegion) -> RegionChange {
+    RegionChange::SetRegion(message.name, message.region.map(region))
+}
+
+pub(super) fn set_replication(message: SetReplication) -> Result<RegionChange> {
+    let state = message.replication.map(replication_from_message).transpose()?.map(Box::new);
+    Ok(RegionChange::SetReplication(convert::tenant_from_text(&message.tenant)?, message.revision, state))
+}
+
+pub(super) fn set_rule_sources(message: &SetRuleSources) -> Result<RegionChange> {
+    Ok(RegionChange::SetRuleSources(
+        convert::tenant_from_text(&message.tenant)?,
+        tenant_names(&message.sources)?,
+    ))
+}
