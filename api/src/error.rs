@@ -58,7 +58,7 @@ impl ApiError {
     }
 
     /// 409: the change conflicts with the current state, or is unsafe and was not forced.
-    pub(crate) fn conflict(message: impl Into<String>) -> Self {
+    pub fn conflict(message: impl Into<String>) -> Self {
         Self::new(StatusCode::CONFLICT, "conflict", message)
     }
 

@@ -34,6 +34,11 @@ impl LabelFilters {
         })
     }
 
+    /// The alternatives, of which a series must match one.
+    pub fn alternatives(&self) -> &[Vec<Matcher>] {
+        &self.alternatives
+    }
+
     /// Whether all series pass.
     pub fn is_unrestricted(&self) -> bool {
         self.alternatives.iter().any(Vec::is_empty)

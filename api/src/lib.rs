@@ -3,7 +3,7 @@
 //! A request passes [`HttpListener`] (connections, TLS and timeouts), and then the layers of the [`Pipeline`]
 //! (tracing, authentication, tenants, work budget, audit log, rate limits). Its handler reads [`Params`], and
 //! responds with [`success`] or an [`ApiError`]. [`FairQueue`] shares a node's capacity among tenants,
-//! and [`WorkPool`] runs their CPU-heavy work.
+//! and [`WorkPool`] runs their CPU-heavy work. [`Regions`] is the client for other regions.
 
 mod auth;
 mod body;
@@ -22,6 +22,7 @@ mod listener;
 mod metering;
 mod params;
 mod pipeline;
+mod regions;
 mod response;
 mod sampling;
 mod text_body;
@@ -54,6 +55,9 @@ pub use listener::HttpListener;
 pub use metering::is_simple;
 pub use params::{Params, UrlParams, form_routes};
 pub use pipeline::{AdminApi, Pipeline, RouteGroup};
+pub use regions::link::{RegionCall, RegionError, RegionLink};
+pub use regions::wire::{check_region_request, decode_message, encode_message, message_response};
+pub use regions::{REGION_LABEL, Regions, check_region_name, describe_replication};
 pub use response::{
     CHUNK_BYTES, ListFrame, Warnings, forwarded, success, success_of, success_streamed, to_json,
 };

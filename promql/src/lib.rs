@@ -38,10 +38,10 @@ pub use annotations::{Annotation, Annotations, RenderedAnnotations};
 pub use duration::{InvalidDuration, format_duration, parse_duration};
 pub use error::{EvalError, ParseError, ParseErrorKind};
 pub use eval::{
-    DataRequest, EvalParams, Executor, NameRemoval, PartialAggregate, PushdownUnsupported, QueryResult,
-    Queryable, SampleStats, SampleValue, SelectorAggregate, SelectorHints, SelectorRequest,
-    SequentialExecutor, SeriesAggregator, SourceError, StartTimestamps, Value, VectorSample, data_requests,
-    evaluate, evaluate_on, is_range_independent, selector_requests,
+    DataRequest, EvalParams, Executor, NameRemoval, PartialAggregate, PushdownUnsupported, QueryPart,
+    QueryResult, Queryable, SampleStats, SampleValue, SelectorAggregate, SelectorHints, SelectorRequest,
+    SequentialExecutor, SeriesAggregator, SourceError, SplitQuery, StartTimestamps, Value, VectorSample,
+    data_requests, evaluate, evaluate_on, is_range_independent, selector_requests, without_source_labels,
 };
 pub use functions::{Function, FunctionId, Variadic, function_named};
 pub use go_compat::{format_value, is_printable, push_value, quote, quote_as};

@@ -6,6 +6,7 @@ pub(crate) mod export;
 pub(crate) mod federate;
 pub(crate) mod lists;
 pub(crate) mod query;
+pub(crate) mod regions;
 pub(crate) mod remote_read;
 mod results;
 mod scan;
@@ -16,12 +17,13 @@ pub(crate) mod user_limits;
 use std::sync::Arc;
 
 use prometheus_client::registry::Registry;
-use saturn_api::{Limiter, WorkPool};
+use saturn_api::{Limiter, Regions, WorkPool};
 use saturn_cluster::{Clock, NodeContext, NodeState};
 use saturn_model::TenantId;
 
 use crate::fanout::QuorumSource;
 use crate::frontend::{Frontend, FrontendConfig};
+use crate::global::GlobalView;
 use crate::queried_metrics::QueriedMetrics;
 
 /// The query frontend over the replicas of the cluster.
@@ -35,6 +37,7 @@ pub struct QueryApi {
     pub(crate) pool: WorkPool,
     pub(crate) limiter: Arc<Limiter>,
     pub(crate) frontend: Arc<QueryFrontend>,
+    pub(crate) view: Arc<GlobalView>,
 }
 
 impl QueryApi {
@@ -42,15 +45,21 @@ impl QueryApi {
     pub fn new(
         node: NodeContext,
         config: FrontendConfig,
-        limiter: Arc<Limiter>,
-        pool: WorkPool,
+        (limiter, pool): (Arc<Limiter>, WorkPool),
+        regions: Arc<Regions>,
         registry: &mut Registry,
     ) -> Self {
         let NodeContext { state, clock, memory } = node;
         let source =
             Arc::new(QuorumSource { state: state.clone(), queried_metrics: QueriedMetrics::default() });
         let frontend = Arc::new(Frontend::new(source, config, &memory, registry));
-        Self { state, clock, pool, limiter, frontend }
+        let view = Arc::new(GlobalView { state: state.clone(), frontend: Arc::clone(&frontend), regions });
+        Self { state, clock, pool, limiter, frontend, view }
+    }
+
+    /// The entry point for queries that may span regions.
+    pub fn global_view(&self) -> &Arc<GlobalView> {
+        &self.view
     }
 
     /// The frontend, for the queries of rules and other services.

@@ -178,6 +178,7 @@ mod tests {
             age_max: Duration::ZERO,
             resolution: ReadResolution::Auto,
             filters: LabelFilters::default(),
+            is_part: false,
         };
         let end_others = async {
             tokio::time::sleep(Duration::from_millis(300)).await;

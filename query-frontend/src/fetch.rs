@@ -9,9 +9,8 @@ use saturn_promql::{DataRequest, EvalParams, PartialAggregate, SelectorRequest, 
 use tracing::{Instrument as _, info_span};
 
 use crate::error::QueryError;
-use crate::frontend::{
-    FetchError, FetchedSeries, Frontend, Prefetched, QueryRequest, ReadScope, SeriesSource, too_many_samples,
-};
+use crate::evaluation::{Prefetched, too_many_samples};
+use crate::frontend::{FetchError, FetchedSeries, Frontend, QueryRequest, ReadScope, SeriesSource};
 use crate::tenants;
 
 /// The result of one data request.

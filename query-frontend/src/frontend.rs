@@ -6,28 +6,27 @@
 
 use std::future::Future;
 use std::num::NonZero;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use prometheus_client::registry::Registry;
 use saturn_api::{LabelFilters, QueueLimits};
-use saturn_model::work::{self, CancelOnDrop, WorkBudget};
+use saturn_model::work;
 use saturn_model::{
-    GapAggregate, Limits, MemoryPool, MemoryReservation, OutOfMemory, QueryWindows, Resolutions,
-    SampleBudget, Selection, SelectionEstimate, SeriesColumns, TenantId, TimestampMs, format_duration,
+    GapAggregate, Limits, MemoryPool, MemoryReservation, OutOfMemory, QueryWindows, SampleBudget, Selection,
+    SelectionEstimate, SeriesColumns, TenantId, TimestampMs, format_duration,
 };
-use saturn_promql::ast::{Expr, ExprKind};
+use saturn_promql::ast::Expr;
 use saturn_promql::{
-    Annotations, EvalError, EvalParams, FunctionId, ParseLimits, PartialAggregate, QueryResult, Queryable,
-    RenderedAnnotations, SampleStats, SelectorAggregate, SelectorHints, SelectorRequest, SourceError, Value,
-    evaluate_on, is_range_independent, parse_with_limits,
+    Annotations, EvalParams, ParseLimits, PartialAggregate, QueryResult, RenderedAnnotations, SampleStats,
+    SelectorAggregate, SelectorHints, Value, is_range_independent, parse_with_limits,
 };
 use tracing::{Instrument as _, info_span};
 
 use crate::admission::{Admission, QueryContext, QueryPermit};
 use crate::blocked;
 use crate::error::QueryError;
+use crate::evaluation::evaluate;
 use crate::executor::ParallelExecutor;
 use crate::metrics::{Metrics, Outcome};
 use crate::query_log::{QueryLog, QueryLogEntry};
@@ -35,14 +34,12 @@ use crate::results_cache::{self, CacheKey, ResultsCache, StepResults};
 
 /// Maximum number of steps of a range query, as in Prometheus.
 const STEPS_MAX: i128 = 11_000;
+const PART_STEPS_MAX: i128 = 1_000_000;
 /// Maximum number of warnings, and of infos, in a response, as in Prometheus.
-const ANNOTATIONS_MAX: usize = 10;
+pub(crate) const ANNOTATIONS_MAX: usize = 10;
 
 /// Samples younger than this are never downsampled, whatever the retention.
 const RAW_AGE_MIN_MS: i64 = 24 * 3_600_000;
-
-/// An evaluation of this many values takes less than 0.1 ms.
-const COST_QUICK: u64 = 10_000;
 
 /// Prometheus's error message.
 const TOO_MANY_SAMPLES: &str = "query processing would load too many samples into memory in query execution";
@@ -177,6 +174,8 @@ pub struct QueryRequest {
     pub resolution: ReadResolution,
     /// Restricts every selector of the query.
     pub filters: LabelFilters,
+    /// Whether this is a part of a query across regions, which may have the many steps of a subquery.
+    pub is_part: bool,
 }
 
 /// The choice between downsampled data and raw samples.
@@ -266,41 +265,9 @@ pub struct Frontend<S: SeriesSource> {
     results_cache: ResultsCache<S::Position>,
     pub(crate) memory: MemoryPool,
     admission: Admission,
-    executor: Arc<ParallelExecutor>,
+    pub(crate) executor: Arc<ParallelExecutor>,
     pub(crate) metrics: Metrics,
     pub(crate) query_log: QueryLog,
-}
-
-/// The fetched data of each request, as the evaluation reads it.
-pub(crate) struct Prefetched {
-    /// The memory reservation of the series.
-    pub(crate) _budget: Arc<SampleBudget>,
-    pub(crate) series: Vec<(SelectorRequest, Arc<[SeriesColumns]>)>,
-    pub(crate) aggregates: Vec<(SelectorAggregate, Arc<PartialAggregate>)>,
-}
-
-impl Queryable for Prefetched {
-    fn select(&self, request: &SelectorRequest) -> Result<Arc<[SeriesColumns]>, SourceError> {
-        let found = self.series.iter().find(|(fetched, _)| fetched == request);
-        found.map(|(_, series)| Arc::clone(series)).ok_or_else(|| {
-            SourceError::new(format!("the plan does not cover the selector {:?}", request.matchers))
-        })
-    }
-
-    fn aggregate(&self, aggregate: &SelectorAggregate) -> Result<Option<Arc<PartialAggregate>>, SourceError> {
-        let found = self.aggregates.iter().find(|(fetched, _)| fetched == aggregate);
-        Ok(found.map(|(_, groups)| Arc::clone(groups)))
-    }
-}
-
-impl Prefetched {
-    /// The time ranges that have only downsampled data, and their resolutions.
-    fn resolutions(&self) -> Resolutions {
-        let mut all = Resolutions::NONE;
-        let series = self.series.iter().flat_map(|(_, series)| series.iter());
-        series.for_each(|series| all.join(&series.resolutions()));
-        all
-    }
 }
 
 /// A parsed and validated query.
@@ -346,6 +313,7 @@ fn cache_key(request: &QueryRequest, expr: &Expr, params: &EvalParams) -> Option
         lookback_ms: _,
         timeout: _,
         cache: _,
+        is_part: _,
     } = request;
     (params.step_ms > 0 && is_range_independent(expr)).then(|| CacheKey {
         tenants: context.tenants.clone(),
@@ -585,87 +553,13 @@ impl<S: SeriesSource> Frontend<S> {
             params.resolutions.join(&resolutions);
         };
         let (prepared, is_approximate) = (tokio::time::Instant::now(), !params.resolutions.is_empty());
-        let evaluation = self.evaluate(query.expr.clone(), params, source).instrument(info_span!("evaluate"));
+        let evaluation =
+            evaluate(&self.executor, query.expr.clone(), params, source).instrument(info_span!("evaluate"));
         let evaluating = tokio::time::timeout_at(deadline, evaluation);
         let result =
             evaluating.await.map_err(|_| QueryError::Timeout { stage: "expression evaluation" })??;
         Ok(Evaluation { result, missing, is_approximate, prepared })
     }
-
-    /// Evaluates the expression, off the async threads unless it is cheap. Dropping the future cancels the
-    /// evaluation.
-    async fn evaluate(
-        &self,
-        expr: Expr,
-        params: EvalParams,
-        source: Prefetched,
-    ) -> Result<QueryResult, QueryError> {
-        let cancel = CancelOnDrop::default();
-        let token = cancel.token();
-        let executor = Arc::clone(&self.executor);
-        let is_quick = cost_of(&expr, &params, &source) <= COST_QUICK;
-        let budget = WorkBudget::current();
-        let evaluation = move || {
-            let is_cancelled = || token.is_cancelled();
-            work::within(budget, || {
-                let result =
-                    work::temporarily(|| evaluate_on(&*executor, &expr, &params, &source, &is_cancelled));
-                // A result that the budget has cut short must reach neither a rule nor the cache.
-                work::check()?;
-                result
-            })
-        };
-        // Waking another thread takes longer than most evaluations.
-        let result = if is_quick {
-            catch_unwind(AssertUnwindSafe(evaluation)).map_err(|_| "internal error (panic)".to_owned())
-        } else {
-            tokio::task::spawn_blocking(evaluation).await.map_err(|error| error.to_string())
-        };
-        let result = result.map_err(|e| QueryError::Internal(format!("evaluation failed: {e}")))?;
-        match result {
-            Ok(result) => Ok(result),
-            Err(e @ EvalError::Invalid(_)) => {
-                Err(QueryError::Invalid { parameter: "query", reason: e.to_string() })
-            }
-            Err(EvalError::OutOfMemory(e)) => Err(QueryError::OutOfMemory(e)),
-            Err(EvalError::Cancelled) => Err(QueryError::Timeout { stage: "expression evaluation" }),
-            Err(e @ EvalError::TooManySamples { limit }) => Err(too_many_samples(&e, limit)),
-            Err(e) => Err(QueryError::Execution(e.to_string())),
-        }
-    }
-}
-
-/// Approximate number of values that an evaluation processes.
-fn cost_of(expr: &Expr, params: &EvalParams, source: &Prefetched) -> u64 {
-    fn node_count(expr: &Expr) -> u64 {
-        let own = match &expr.kind {
-            // A subquery has its own steps.
-            ExprKind::Subquery(_) => u64::MAX,
-            // These may compile a large regular expression, or create long labels.
-            ExprKind::Call(call)
-                if matches!(call.function.id, FunctionId::LabelReplace | FunctionId::LabelJoin) =>
-            {
-                u64::MAX
-            }
-            _ => 1,
-        };
-        expr.children().into_iter().map(node_count).fold(own, u64::saturating_add)
-    }
-    let series = source.series.iter().map(|(_, series)| series.len()).sum::<usize>();
-    let samples =
-        source.series.iter().flat_map(|(_, series)| series.iter()).map(SeriesColumns::weight).sum::<usize>();
-    let groups = source.aggregates.iter().map(|(_, groups)| groups.len()).sum::<usize>();
-    let steps = if params.step_ms > 0 { step_count(steps(params), params.step_ms) } else { 1 };
-    let vectors = steps.saturating_mul((series + groups + 1) as u64);
-    node_count(expr).saturating_mul(vectors.saturating_add(samples as u64))
-}
-
-/// Adds the name and value of the limit to Prometheus's error message.
-pub(crate) fn too_many_samples(error: &impl std::fmt::Display, max: usize) -> QueryError {
-    QueryError::Execution(format!(
-        "{error}: the limit is {max} (tenant setting query_samples_max); select fewer series or a shorter \
-         time range (err-saturn-query-samples-limit)"
-    ))
 }
 
 pub(crate) fn parse(request: &QueryRequest) -> Result<Expr, QueryError> {
@@ -711,7 +605,8 @@ pub(crate) fn params(request: &QueryRequest) -> Result<EvalParams, QueryError> {
                               Try a positive integer";
                 return Err(QueryError::Invalid { parameter: "step", reason: reason.into() });
             }
-            if (i128::from(end.0) - i128::from(start.0)) / i128::from(step_ms) > STEPS_MAX {
+            let steps_max = if request.is_part { PART_STEPS_MAX } else { STEPS_MAX };
+            if (i128::from(end.0) - i128::from(start.0)) / i128::from(step_ms) > steps_max {
                 return Err(QueryError::InvalidRange(
                     "exceeded maximum resolution of 11,000 points per timeseries. \
                      Try decreasing the query resolution (?step=XX)"
@@ -732,7 +627,7 @@ pub(crate) fn params(request: &QueryRequest) -> Result<EvalParams, QueryError> {
 }
 
 /// Approximate memory size of a result.
-fn bytes_of(value: &Value) -> usize {
+pub(crate) fn bytes_of(value: &Value) -> usize {
     match value {
         Value::Scalar { .. } => 0,
         Value::String { value, .. } => value.len(),
@@ -768,6 +663,7 @@ mod tests {
             age_max: Duration::ZERO,
             resolution: ReadResolution::Auto,
             filters: LabelFilters::default(),
+            is_part: false,
         };
         let key = |request: &QueryRequest| {
             cache_key(request, &parse(request).expect("valid"), &params(request).expect("valid"))

@@ -2,7 +2,8 @@
 //!
 //! - `routes.rs` and `api/`: the HTTP endpoints. `routing.rs` forwards a range query to the node that caches it.
 //! - `frontend.rs`: [`Frontend::query`] admits, plans, fetches and evaluates a query, with `admission.rs`,
-//!   `results_cache.rs`, `estimate.rs`, `fetch.rs` and `executor.rs`.
+//!   `results_cache.rs`, `estimate.rs`, `fetch.rs`, `evaluation.rs` and `executor.rs`.
+//! - `global.rs`: queries across regions.
 //! - `fanout.rs`: reads series from a quorum of replicas, as the frontend's [`SeriesSource`]. `pushdown.rs`
 //!   aggregates on the nodes that store the samples.
 //!
@@ -13,10 +14,12 @@ mod api;
 mod blocked;
 mod error;
 mod estimate;
+mod evaluation;
 mod executor;
 mod fanout;
 mod fetch;
 mod frontend;
+mod global;
 mod metrics;
 mod pushdown;
 mod queried_metrics;
@@ -31,4 +34,5 @@ pub use api::{QueryApi, QueryFrontend};
 pub use blocked::blocked_query;
 pub use error::QueryError;
 pub use frontend::{CacheMode, FrontendConfig, QueryRequest, QueryResponse, QueryTime, ReadResolution};
+pub use global::GlobalView;
 pub use query_log::QueryLogEntry;

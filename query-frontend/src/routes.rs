@@ -7,7 +7,9 @@ use saturn_ring::AccessScope;
 
 use super::routing;
 use crate::api::lists::{active_series, cardinality, metadata, search};
-use crate::api::{QueryApi, exemplars, export, federate, query, remote_read, unsupported, user_limits};
+use crate::api::{
+    QueryApi, exemplars, export, federate, query, regions, remote_read, unsupported, user_limits,
+};
 
 impl QueryApi {
     /// The routes of the query API.
@@ -18,10 +20,16 @@ impl QueryApi {
             .route("/api/v1/parse_query", get(query::parse).post(query::parse));
         // This report covers a whole tenant, such as its rejected series, which label filters cannot restrict.
         let report = Router::new().route("/api/v1/cardinality/metrics", get(cardinality::metrics));
+        let of_regions = Router::new()
+            .route("/api/v1/region/query", post(regions::serve_query))
+            .route("/api/v1/region/list", post(regions::serve_list));
         vec![
             RouteGroup::new(read, Filtering::Applied, read_routes().with_state(self.clone()))
                 .rate_limited()
                 .light(),
+            RouteGroup::new(read, Filtering::Applied, of_regions.with_state(self.clone()))
+                .root_only()
+                .rate_limited(),
             RouteGroup::new(read, Filtering::Applied, form_routes(syntax)),
             RouteGroup::new(read, Filtering::Rejected, form_routes(report).with_state(self.clone()))
                 .rate_limited(),

@@ -44,6 +44,10 @@ async fn forward(api: &QueryApi, tenants: &Tenants, params: &Params) -> Option<R
     if COST_PARAMETERS.iter().any(|name| params.get(name).is_some()) {
         return None;
     }
+    // A query across regions is not cached as a whole.
+    if params.all("regions").next().is_some() {
+        return None;
+    }
     // The other node may run version 0.2.0, which ignores label filters.
     if params.is_restricted() || params.pairs().any(|(name, _)| is_filter(name)) {
         return None;

@@ -108,6 +108,11 @@ impl Caller {
         Some(all)
     }
 
+    /// Whether the caller may read all series of a tenant.
+    pub fn reads_all_of(&self, tenant: &TenantId) -> bool {
+        self.grant_for(AccessScope::Read, true).is_some_and(|grant| grant.covers(tenant))
+    }
+
     /// The caller's scopes, each with its tenants. `None` means all tenants.
     pub(crate) fn scopes(&self) -> BTreeMap<&'static str, Option<BTreeSet<TenantId>>> {
         let of = |scope: AccessScope| Some((scope.name(), self.grant_for(scope, false)?.tenants));
@@ -117,13 +122,15 @@ impl Caller {
     /// Checks a permission. Returns the grant that gives it, which names the allowed tenants.
     pub fn check(&self, permission: Permission) -> Result<Grant, ApiError> {
         let Some(scope) = permission.scope() else { return Ok(Grant::everything()) };
-        let is_for_all = !matches!(permission, Permission::Tenant(_));
+        let is_for_all = !matches!(permission, Permission::Tenant(_) | Permission::AnyTenant(_));
         let grant = self.grant_for(scope, is_for_all).filter(|grant| !is_for_all || grant.covers_all());
         // Without this rule, a web page on the same host could change the cluster on behalf of its visitor.
         let is_enough = permission != Permission::Operate || self.authentication != Authentication::None;
         grant.filter(|_| is_enough).ok_or_else(|| {
             let needs = match permission {
-                Permission::Public | Permission::Tenant(_) => format!("the scope {}", scope.name()),
+                Permission::Public | Permission::Tenant(_) | Permission::AnyTenant(_) => {
+                    format!("the scope {}", scope.name())
+                }
                 Permission::Cluster(_) if self.has_selectors() => {
                     format!("the scope {} for all tenants, without selectors", scope.name())
                 }

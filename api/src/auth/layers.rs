@@ -57,6 +57,10 @@ pub(crate) async fn resolve_tenants(
     let (mut parts, body) = request.into_parts();
     let Authorization { caller, grant, user_tenant } =
         parts.extensions.remove().expect("the authentication layer comes first");
+    if matches!(permission, Permission::AnyTenant(_)) {
+        parts.extensions.insert(caller);
+        return Ok(next.run(Request::from_parts(parts, body)).await);
+    }
     let names = tenant::requested_names(&mut parts, &grant, user_tenant).await;
     let names = names.inspect_err(|error| authenticator.record_denial(&caller, &parts, error))?;
     // Operators can still work with suspended tenants.

@@ -9,6 +9,8 @@ pub enum Permission {
     Public,
     /// A scope for the tenant of the request.
     Tenant(AccessScope),
+    /// A scope for at least one tenant. The request has no tenant.
+    AnyTenant(AccessScope),
     /// A scope for all tenants.
     Cluster(AccessScope),
     /// Permission to change the cluster.
@@ -20,7 +22,7 @@ impl Permission {
     pub(crate) fn scope(self) -> Option<AccessScope> {
         match self {
             Self::Public => None,
-            Self::Tenant(scope) | Self::Cluster(scope) => Some(scope),
+            Self::Tenant(scope) | Self::AnyTenant(scope) | Self::Cluster(scope) => Some(scope),
             Self::Operate => Some(AccessScope::Admin),
         }
     }

@@ -154,6 +154,7 @@ async fn whoami(
         "scopes": caller.as_ref().map(Caller::scopes).unwrap_or_default(),
         "operates": caller.as_ref().is_some_and(|caller| caller.check(Permission::Operate).is_ok()),
         "defaultTenant": authenticator.state.serving().ok().and_then(|serving| serving.coordinator.tenants().default_tenant.clone()),
+        "hasRegions": caller.is_some() && authenticator.state.serving().is_ok_and(|serving| !serving.coordinator.tenants().regions.is_empty()),
         "canSignIn": authenticator.web.current().provider.is_some(),
         "version": env!("CARGO_PKG_VERSION"),
     });

@@ -37,7 +37,7 @@ pub struct Tenants {
 }
 
 impl Tenants {
-    /// The tenants of a query that another node forwarded.
+    /// The tenants of a query that another node forwarded, or of a rule.
     pub fn forwarded(
         all: Vec<Arc<saturn_replication::Tenant>>,
         caller_name: String,

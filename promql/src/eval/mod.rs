@@ -22,6 +22,7 @@ mod pushdown;
 mod requests;
 mod select;
 mod sort;
+mod split;
 
 pub use base::params::{
     EvalParams, NameRemoval, QueryResult, Queryable, SampleStats, SampleValue, SelectorHints,
@@ -33,3 +34,4 @@ pub(crate) use functions::calendar::format_rfc3339;
 pub use invariance::is_range_independent;
 pub use pushdown::{PartialAggregate, PushdownUnsupported, SelectorAggregate, SeriesAggregator};
 pub use requests::{DataRequest, data_requests, selector_requests};
+pub use split::{QueryPart, SplitQuery, without_source_labels};

@@ -9,11 +9,13 @@ use saturn_api::{ApiError, Params, Tenants, Warnings, success};
 use saturn_cluster::Serving;
 use saturn_model::{Exemplar, Labels, TimestampMs};
 use saturn_promql::{ParseLimits, parse_with_limits};
+use saturn_proto::region::list_request::Kind;
 
-use super::QueryApi;
 use super::query::{missing, select_in_tenants};
 use super::results::{write_exemplar, write_labels};
+use super::{QueryApi, regions};
 use crate::admission::QueryContext;
+use crate::global::lists::{ListQuery, Lists};
 use crate::tenants::with_tenant_label;
 
 /// `GET` and `POST /api/v1/query_exemplars`
@@ -36,6 +38,19 @@ pub(crate) async fn query(
     selectors.dedup();
     if selectors.is_empty() {
         return Ok(StatusCode::NO_CONTENT.into_response());
+    }
+    let list = || {
+        let selectors = selectors.iter().flat_map(|selector| filters.apply(selector)).collect();
+        Ok(ListQuery {
+            kind: Kind::Exemplars,
+            name: String::new(),
+            selectors,
+            range: (start, end),
+            limit: usize::MAX,
+        })
+    };
+    if let Some(Lists { series, missing, .. }) = regions::list(&api, (&tenants, &params), list).await? {
+        return Ok(success(&write_results(&series), &Warnings { missing, ..Warnings::default() }));
     }
     let Serving { coordinator, .. } = &*api.state.serving()?;
     let (_permit, budget) = (api.frontend.admit(&context).await?, api.frontend.budget(&context.limits));

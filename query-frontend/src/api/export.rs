@@ -12,9 +12,9 @@ use saturn_model::{Labels, SeriesColumns, is_stale_nan};
 use saturn_promql::{parse_duration, push_value};
 use serde_json::json;
 
-use super::QueryApi;
 use super::results::write_labels;
 use super::scan::{Scan, ScanPart};
+use super::{QueryApi, regions};
 use crate::frontend::check_range;
 
 /// Maximum number of samples per line, which keeps lines below the size that VictoriaMetrics imports.
@@ -28,6 +28,7 @@ pub(crate) async fn export(
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
+    regions::reject(&params)?;
     if let Some(format) = params.get("format") {
         return Err(ApiError::parameter(
             "format",

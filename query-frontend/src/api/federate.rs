@@ -12,8 +12,8 @@ use saturn_cluster::Serving;
 use saturn_model::{Labels, METRIC_NAME, Selection, TimestampMs, is_stale_nan, work};
 use saturn_replication::Freshness;
 
-use super::QueryApi;
 use super::lists::names::{Escaping, NameKind};
+use super::{QueryApi, regions};
 use crate::admission::QueryContext;
 use crate::fanout::describe_missing;
 
@@ -27,6 +27,7 @@ pub(crate) async fn federate(
     headers: HeaderMap,
     params: Params,
 ) -> Result<Response, ApiError> {
+    regions::reject(&params)?;
     let Serving { coordinator, .. } = &*api.state.serving()?;
     let (_permit, budget) =
         (api.frontend.admit(&QueryContext::of_tenant(&tenant)).await?, api.frontend.budget(&tenant.limits));

@@ -12,17 +12,20 @@ use saturn_api::{
 use saturn_cluster::{Cluster, Serving};
 use saturn_model::{Labels, LimitedList, Matcher, SampleBudget, Selection, TenantId, TimestampMs};
 use saturn_promql::{SampleStats, Value};
+use saturn_proto::region::list_request::Kind;
 use saturn_proto::report::{QueryPlanReport, ReadReport};
 use saturn_replication::{Completeness, ListBounds, ReadError, ReadResult};
 use tracing::{Instrument as _, Span};
 
 use super::QueryApi;
+use super::regions::{self, check_partial_response};
 use super::results::{query_response, write_labels, write_string};
 use super::trace::Trace;
 use crate::admission::QueryContext;
 use crate::estimate::PlannedRead;
 use crate::fanout::{describe_missing, describe_restore, no_shard_responded};
 use crate::frontend::{CacheMode, QueryRequest, QueryResponse, QueryTime, QueryTimings, ReadResolution};
+use crate::global::lists::{ListQuery, Lists};
 use crate::tenants::{self, OWN_TENANT_LABEL, TENANT_LABEL};
 
 const TRUNCATED: &str = "results truncated due to limit";
@@ -67,6 +70,7 @@ fn request(tenants: &Tenants, params: &Params, time: QueryTime) -> Result<QueryR
         },
         age_max: Duration::ZERO,
         filters: params.filters()?,
+        is_part: false,
         resolution: match params.get("max_source_resolution") {
             None | Some("auto") => ReadResolution::Auto,
             Some(_) => match params.duration_ms("max_source_resolution")? {
@@ -90,7 +94,7 @@ async fn run(
     let (serving, traced) = (api.state.serving()?, Trace::if_wanted(params)?);
     let span = traced.as_ref().map_or_else(Span::current, |trace| trace.span.clone());
     let QueryResponse { mut value, mut warnings, infos, missing, timings, samples, memory } =
-        api.frontend.query(request).instrument(span).await?;
+        api.view.query(request, &regions::selected(api, params)?).instrument(span).await?;
     if let Some(tenant) = tenants.iter().next() {
         api.limiter.count_read(&tenant.id, samples.read());
     }
@@ -152,6 +156,7 @@ pub(crate) async fn explain(
     tenants: Tenants,
     params: Params,
 ) -> Result<Response, ApiError> {
+    regions::reject(&params)?;
     let time = match params.get("step") {
         Some(_) => range_of(&params)?,
         None => QueryTime::Instant(params.time("time")?.unwrap_or(TimestampMs(api.clock.now_ms()))),
@@ -204,6 +209,14 @@ pub(crate) fn selections(
     params: &Params,
     without_match: WithoutMatch,
 ) -> Result<Vec<Selection>, ApiError> {
+    let (selectors, range) = selectors(params, without_match)?;
+    select_in_tenants(tenants, &selectors, range)
+}
+
+/// The selectors of a label endpoint, and its time range.
+type Selectors = (Vec<Vec<Matcher>>, (TimestampMs, TimestampMs));
+
+fn selectors(params: &Params, without_match: WithoutMatch) -> Result<Selectors, ApiError> {
     let start = params.time("start")?.unwrap_or(TimestampMs(0));
     let end = params.time("end")?.unwrap_or(TimestampMs(i64::MAX));
     if end < start {
@@ -216,7 +229,7 @@ pub(crate) fn selections(
             WithoutMatch::Reject => return Err(ApiError::bad_data("no match[] parameter provided")),
         }
     }
-    select_in_tenants(tenants, &selectors, (start, end))
+    Ok((selectors, (start, end)))
 }
 
 /// One selection for each selector and each tenant that it selects.
@@ -316,12 +329,37 @@ pub(crate) fn missing(
     Ok(missing)
 }
 
-/// With `partial_response=false`, an incomplete result is an error, as in Thanos.
-fn check_partial_response(params: &Params, missing: &[String]) -> Result<(), ApiError> {
-    if missing.is_empty() || params.get("partial_response") != Some("false") {
-        return Ok(());
-    }
-    Err(ApiError::unavailable(missing.join("; ")))
+/// The query of a label endpoint across regions.
+fn list_query(params: &Params, kind: Kind, name: &str) -> Result<ListQuery, ApiError> {
+    let without_match = if kind == Kind::Series { WithoutMatch::Reject } else { WithoutMatch::MatchAll };
+    let ((selectors, range), limit) =
+        (selectors(params, without_match)?, params.limit()?.unwrap_or(usize::MAX));
+    Ok(ListQuery { kind, name: name.to_owned(), selectors, range, limit })
+}
+
+/// Serves a label endpoint, if the request names regions.
+async fn list_regions(
+    api: &QueryApi,
+    (tenants, params): (&Tenants, &Params),
+    (kind, name): (Kind, &str),
+) -> Result<Option<Response>, ApiError> {
+    let Some(lists) = regions::list(api, (tenants, params), || list_query(params, kind, name)).await? else {
+        return Ok(None);
+    };
+    let Lists { strings, series, is_truncated: truncated, missing, .. } = lists;
+    let (budget, missing) =
+        (api.frontend.budget(&QueryContext::of_request(tenants).limits), missing.into_iter().collect());
+    Ok(Some(match kind {
+        Kind::Series => Listing {
+            items: series.into_keys().collect(),
+            missing,
+            truncated,
+            ..Listing::new(params, budget)?
+        }
+        .finish(write_labels),
+        _ => Listing { items: strings, missing, truncated, ..Listing::new(params, budget)? }
+            .finish(write_string),
+    }))
 }
 
 /// `/api/v1/series`
@@ -330,6 +368,9 @@ pub(crate) async fn series(
     tenants: Tenants,
     params: Params,
 ) -> Result<Response, ApiError> {
+    if let Some(response) = list_regions(&api, (&tenants, &params), (Kind::Series, "")).await? {
+        return Ok(response);
+    }
     let (selections, context) =
         (selections(&tenants, &params, WithoutMatch::Reject)?, QueryContext::of_request(&tenants));
     let Serving { cluster, coordinator, .. } = &*api.state.serving()?;
@@ -356,6 +397,9 @@ pub(crate) async fn labels(
     tenants: Tenants,
     params: Params,
 ) -> Result<Response, ApiError> {
+    if let Some(response) = list_regions(&api, (&tenants, &params), (Kind::LabelNames, "")).await? {
+        return Ok(response);
+    }
     let (selections, context) =
         (selections(&tenants, &params, WithoutMatch::MatchAll)?, QueryContext::of_request(&tenants));
     let Serving { cluster, coordinator, .. } = &*api.state.serving()?;
@@ -387,6 +431,9 @@ pub(crate) async fn label_values(
     let name = super::lists::names::unescape(name);
     if name.is_empty() {
         return Err(ApiError::bad_data(format!("invalid label name: {name:?}")));
+    }
+    if let Some(response) = list_regions(&api, (&tenants, &params), (Kind::LabelValues, &name)).await? {
+        return Ok(response);
     }
     let (selections, context) =
         (selections(&tenants, &params, WithoutMatch::MatchAll)?, QueryContext::of_request(&tenants));

@@ -22,7 +22,7 @@ use saturn_model::{
 };
 use saturn_replication::{Freshness, ReadError};
 
-use super::QueryApi;
+use super::{QueryApi, regions};
 use crate::admission::QueryContext;
 use crate::fanout::{describe_missing, describe_restore, describe_unread};
 
@@ -44,6 +44,7 @@ pub(crate) async fn read(
     UrlParams(params): UrlParams,
     body: Bytes,
 ) -> Result<Response, ApiError> {
+    regions::reject(&params)?;
     let serving = api.state.serving()?;
 
     let decoded = snappy::decompress(&body, REQUEST_BYTES_MAX);

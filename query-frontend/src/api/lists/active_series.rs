@@ -10,9 +10,9 @@ use axum::response::{IntoResponse as _, Response};
 use saturn_api::{ApiError, Params, Tenant};
 use saturn_model::Labels;
 
-use crate::api::QueryApi;
 use crate::api::results::write_labels;
 use crate::api::scan::Scan;
+use crate::api::{QueryApi, regions};
 use crate::error::QueryError;
 
 /// A series is active for this long after its last sample: Mimir's default.
@@ -26,6 +26,7 @@ pub(crate) async fn active_series(
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
+    regions::reject(&params)?;
     let selector =
         params.get("selector").ok_or_else(|| ApiError::parameter("selector", "a value is required"))?;
     let selector = saturn_promql::parse_label_filter(selector)

@@ -20,8 +20,8 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::admission::QueryContext;
-use crate::api::QueryApi;
 use crate::api::query::missing;
+use crate::api::{QueryApi, regions};
 
 /// The default and the maximum of `limit`, as in Prometheus.
 const ENTRIES_DEFAULT: usize = 10;
@@ -205,6 +205,7 @@ async fn count(
     counted: &CardinalityFilter,
     top: usize,
 ) -> Result<Cardinality, ApiError> {
+    regions::reject(params)?;
     let Serving { coordinator, .. } = &*api.state.serving()?;
     let _permit = api.frontend.admit(&QueryContext::of_tenant(tenant)).await?;
     let response = coordinator.cardinality(&tenant.id, counted, top).await?;

@@ -7,12 +7,14 @@ use axum::response::Response;
 use saturn_api::{ApiError, Params, Tenants, Warnings, success_of};
 use saturn_cluster::Serving;
 use saturn_model::{METRIC_NAME, MetricMetadata, Selection, TimestampMs};
+use saturn_proto::region::list_request::Kind;
 use saturn_replication::ListBounds;
 use serde::Serialize;
 
 use crate::admission::QueryContext;
-use crate::api::QueryApi;
 use crate::api::query::{missing, select_in_tenants};
+use crate::api::{QueryApi, regions};
+use crate::global::lists::ListQuery;
 
 /// The suffixes that the series of a metric family can have.
 const SUFFIXES: [&str; 8] = ["", "_total", "_bucket", "_sum", "_count", "_gsum", "_gcount", "_info"];
@@ -34,8 +36,23 @@ pub(crate) async fn metadata(
     let limit = number(&params, "limit")?;
     let per_metric = number(&params, "limit_per_metric")?.filter(|limit| *limit > 0);
     let (context, limit) = (QueryContext::of_request(&tenants), limit.unwrap_or(usize::MAX));
-    let _permit = api.frontend.admit(&context).await?;
-    let (all, incomplete) = visible_metadata(&api, &tenants, &params, (params.get("metric"), limit)).await?;
+    let list = || {
+        let (name, selectors) =
+            (params.get("metric").unwrap_or_default().to_owned(), params.filters()?.apply(&[]).collect());
+        Ok(ListQuery {
+            kind: Kind::Metadata,
+            name,
+            selectors,
+            range: (TimestampMs(0), TimestampMs(i64::MAX)),
+            limit,
+        })
+    };
+    let (all, incomplete) = if let Some(lists) = regions::list(&api, (&tenants, &params), list).await? {
+        (lists.metadata, lists.missing)
+    } else {
+        let _permit = api.frontend.admit(&context).await?;
+        visible_metadata(&api, &tenants, &params, (params.get("metric"), limit)).await?
+    };
     let metrics = by_metric(all, limit, per_metric.unwrap_or(usize::MAX));
     Ok(success_of(&metrics, &Warnings { missing: incomplete, ..Warnings::default() }))
 }

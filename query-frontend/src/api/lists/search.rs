@@ -15,8 +15,8 @@ use serde_json::{Map, Value, json};
 
 use super::metadata::visible_metadata;
 use crate::admission::QueryContext;
-use crate::api::QueryApi;
 use crate::api::query::{WithoutMatch, missing, selections};
+use crate::api::{QueryApi, regions};
 
 /// The default number of results, and of results per line.
 const RESULTS: usize = 100;
@@ -216,6 +216,7 @@ async fn search(
     label: Option<&str>,
     key: &str,
 ) -> Result<(Results, Value), ApiError> {
+    regions::reject(params)?;
     let (search, order, scored) =
         (Search::new(params)?, order(params)?, flag(params, "include_score", false)?);
     let limit = number(params, "limit")?.unwrap_or(RESULTS).max(1);
