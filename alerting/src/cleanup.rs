@@ -19,10 +19,8 @@ use crate::error::AlertingError;
 use crate::evaluator::context::{EvaluationContext, TenantShare};
 use crate::querier::RuleQuery;
 use crate::rule_index::{FoundRule, GroupProgress, IndexedGroup, Registration};
-use crate::stored::GroupName;
+use crate::stored::{GroupName, REMOVED_PREFIX};
 
-/// The prefix of the removed rules among a group's state entries.
-pub(crate) const REMOVED_PREFIX: &str = "removed/";
 const TEXT_KEY: &str = "text";
 /// The time that a client has to add a rule elsewhere after it has removed it.
 const GRACE: Duration = Duration::from_secs(30);

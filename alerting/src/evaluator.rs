@@ -1,11 +1,12 @@
 //! Evaluates a rule group at each of its scheduled times. State changes are committed before alerts are sent.
 //!
 //! `scheduler` decides when, `recovery` bridges the time after an outage, and `handover` continues rules that
-//! come from other groups.
+//! come from other groups. `failover` continues those of another region.
 
 mod catch_up;
 pub(crate) mod context;
 pub(crate) mod crash_log;
+mod failover;
 mod handover;
 pub(crate) mod quarantine;
 mod recovery;
@@ -188,6 +189,9 @@ impl Evaluator {
 
     /// How long the next evaluation is overdue, in milliseconds.
     pub(crate) fn lag_ms(&self, now: TimestampMs) -> i64 {
+        if self.is_standby() {
+            return 0;
+        }
         (now.0 - self.group.schedule.next_after(self.evaluated_until()).0).max(0)
     }
 
@@ -232,7 +236,8 @@ impl Evaluator {
         }
         let before = self.state();
         let mut evaluation = GroupEvaluation::new(&self.group.rules, &before, at, 0, context.server())
-            .with_memory(&self.memory);
+            .with_memory(&self.memory)
+            .holding_alerts(self.is_holding_alerts(at));
         let timings = self.run_rules(&mut evaluation, prefetched, quarantine, limits.work()).await?;
         if work::is_cancelled() {
             return Err(AlertingError::IncompleteResults);
@@ -334,7 +339,13 @@ impl Evaluator {
                             let age_max = if reads_own_output(text) { Duration::ZERO } else { AGE_MAX };
                             context
                                 .querier
-                                .query(self.tenant(), RuleQuery { age_max, ..RuleQuery::instant(text, time) })
+                                .query(
+                                    self.tenant(),
+                                    RuleQuery {
+                                        age_max,
+                                        ..RuleQuery::instant(text, time).of_group(&self.group.rules)
+                                    },
+                                )
                                 .await
                         }
                     };

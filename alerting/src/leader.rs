@@ -13,10 +13,10 @@ use saturn_model::work::{self, OverWork};
 use saturn_model::{ShardId, TenantId, TimestampMs};
 use saturn_ruler::rules::{GroupState, RemovedRules, RuleGroup, parse_group};
 
-use super::cleanup::{self, Cleanup, REMOVED_PREFIX};
+use super::cleanup::{self, Cleanup};
 use super::evaluator::Evaluator;
 use super::rpc::GroupReport;
-use super::stored::{GroupName, StoredGroup, state_key};
+use super::stored::{GroupName, REMOVED_PREFIX, StoredGroup, state_key};
 use super::tenant_store::TenantStore;
 use crate::error::AlertingError;
 use crate::evaluator::BusyTime;

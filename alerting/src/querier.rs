@@ -1,16 +1,16 @@
 //! Runs the queries of rules.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use saturn_api::{Caller, LabelFilters, WorkPool};
-use saturn_cluster::NodeState;
+use saturn_api::{Caller, LabelFilters, Tenants, WorkPool};
+use saturn_cluster::{NodeState, Serving};
 use saturn_model::{TenantId, TimestampMs};
 use saturn_query_frontend::{
-    CacheMode, QueryContext, QueryError, QueryFrontend, QueryRequest, QueryResponse, QueryTime,
-    ReadResolution,
+    CacheMode, GlobalView, QueryContext, QueryError, QueryRequest, QueryResponse, QueryTime, ReadResolution,
 };
-use saturn_ruler::rules::RuleQueryResult;
+use saturn_ruler::rules::{RuleGroup, RuleQueryResult};
 
 /// A query of a rule.
 pub(crate) struct RuleQuery<'a> {
@@ -22,12 +22,19 @@ pub(crate) struct RuleQuery<'a> {
     pub(crate) age_max: Duration,
     /// The user on whose behalf the query runs, if it is not part of a scheduled evaluation.
     pub(crate) caller: Option<&'a Caller>,
+    /// The group whose source tenants and regions are queried. With `None`, the query reads the tenant's own data.
+    pub(crate) sources: Option<&'a RuleGroup>,
 }
 
 impl<'a> RuleQuery<'a> {
     /// A query that sees all acknowledged samples, with the default lookback.
     pub(crate) fn new(text: &'a str, time: QueryTime) -> Self {
-        Self { text, time, lookback_ms: None, age_max: Duration::ZERO, caller: None }
+        Self { text, time, lookback_ms: None, age_max: Duration::ZERO, caller: None, sources: None }
+    }
+
+    /// Makes the query read the sources of a group.
+    pub(crate) fn of_group(self, group: &'a RuleGroup) -> Self {
+        Self { sources: Some(group), ..self }
     }
 
     pub(crate) fn instant(text: &'a str, time: TimestampMs) -> Self {
@@ -38,26 +45,66 @@ impl<'a> RuleQuery<'a> {
 /// Runs rule queries through the query frontend.
 pub(crate) struct Querier {
     pub(crate) state: NodeState,
-    pub(crate) frontend: Arc<QueryFrontend>,
+    pub(crate) view: Arc<GlobalView>,
     pub(crate) pool: WorkPool,
 }
 
 impl Querier {
+    /// The tenants and regions that a group queries. Fails unless its tenant is allowed to query them.
+    pub(crate) fn sources(
+        &self,
+        serving: &Serving,
+        tenant: &TenantId,
+        group: &RuleGroup,
+    ) -> Result<(BTreeSet<TenantId>, BTreeSet<String>), String> {
+        let tenants: Result<BTreeSet<_>, _> =
+            group.source_tenants.iter().map(|name| TenantId::new(name)).collect();
+        let mut tenants = tenants.map_err(|error| format!("source_tenants: {error}"))?;
+        let configs = serving.coordinator.tenants();
+        let is_allowed = |source: &TenantId| {
+            source == tenant || configs.rule_sources(tenant).any(|allowed| allowed == source)
+        };
+        if let Some(source) = tenants.iter().find(|source| !is_allowed(source)) {
+            return Err(format!(
+                "source_tenants: the rules of tenant {tenant} may not query tenant {source}: an operator can allow \
+                 that with `saturnctl tenant rule-sources {tenant} --add {source}` (err-saturn-rule-source-forbidden)"
+            ));
+        }
+        if tenants.is_empty() {
+            tenants.insert(tenant.clone());
+        }
+        let regions = self.view.regions.select(group.source_regions.iter().map(String::as_str));
+        Ok((tenants, regions.map_err(|reason| format!("source_regions: {reason}"))?))
+    }
+
     pub(crate) async fn query(&self, tenant: &TenantId, query: RuleQuery<'_>) -> RuleQueryResult {
-        let tenant = match self.state.serving() {
-            Ok(serving) => serving.coordinator.tenant(tenant),
+        let serving = match self.state.serving() {
+            Ok(serving) => serving,
             Err(error) => return RuleQueryResult::Incomplete(error.to_string()),
         };
-        if tenant.is_suspended {
-            return RuleQueryResult::Failed(format!("tenant {} is suspended", tenant.id));
-        }
-        let request = QueryRequest {
-            // Rules go ahead of dashboards in the query queue, because a missed alert is worse than a slow graph.
-            context: QueryContext {
-                is_critical: query.caller.is_none_or(Caller::is_critical),
-                caller: query.caller.map_or("rules", |caller| &caller.name).to_owned(),
-                ..QueryContext::of_tenant(&tenant)
+        let (sources, regions) = match query.sources.filter(|group| group.has_sources()) {
+            None => ([tenant.clone()].into(), BTreeSet::new()),
+            Some(group) => match self.sources(&serving, tenant, group) {
+                Ok(sources) => sources,
+                Err(reason) => return RuleQueryResult::Failed(reason),
             },
+        };
+        let sources: Vec<_> = sources.iter().map(|source| serving.coordinator.tenant(source)).collect();
+        let tenant = serving.coordinator.tenant(tenant);
+        if let Some(suspended) = sources.iter().chain([&tenant]).find(|tenant| tenant.is_suspended) {
+            return RuleQueryResult::Failed(format!("tenant {} is suspended", suspended.id));
+        }
+        // A standby lacks the latest samples.
+        if let Some(reason) =
+            sources.iter().find_map(|source| source.standby_error()).filter(|_| regions.is_empty())
+        {
+            return RuleQueryResult::Incomplete(reason);
+        }
+        // Rules go ahead of dashboards in the query queue, because a missed alert is worse than a slow graph.
+        let is_critical = query.caller.is_none_or(Caller::is_critical);
+        let caller = query.caller.map_or("rules", |caller| &caller.name).to_owned();
+        let request = QueryRequest {
+            context: QueryContext::of_request(&Tenants::forwarded(sources, caller, is_critical)),
             text: query.text.to_owned(),
             time: query.time,
             timeout: None,
@@ -66,9 +113,10 @@ impl Querier {
             age_max: query.age_max,
             resolution: ReadResolution::Auto,
             filters: LabelFilters::default(),
+            is_part: false,
         };
         let budget = self.pool.budget(&tenant.id, tenant.limits.work());
-        let response = Arc::clone(&budget).scope(self.frontend.query(request)).await;
+        let response = Arc::clone(&budget).scope(self.view.query(request, &regions)).await;
         if let Some(setting) = budget.exceeded().and_then(|error| error.setting()) {
             self.state.record_blocked(setting, &format!("rules of tenant {}", tenant.id));
         }

@@ -129,7 +129,9 @@ impl IndexedGroup {
     fn found(&self, key: RuleKey, index: usize, searching: &GroupName) -> FoundRule {
         let (rule, interval_ms) = (&self.rules.rules[index], self.schedule.interval_ms);
         let GroupProgress { state, cursor, is_sent } = self.progress.lock().clone();
-        let definition = (matches!(key, RuleKey::Output(_)) && rule.kind == RuleKind::Recording).then(|| {
+        // Other groups cannot compute a rule that has its own sources.
+        let is_computable = rule.kind == RuleKind::Recording && !self.rules.has_sources();
+        let definition = (matches!(key, RuleKey::Output(_)) && is_computable).then(|| {
             let labels = self
                 .rules
                 .labels_of(rule)

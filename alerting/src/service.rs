@@ -16,7 +16,7 @@ use saturn_cluster::{
 };
 use saturn_ingest::{Appender, IngestDelays, rule_wait_ms};
 use saturn_model::{ShardId, TenantId, TimestampMs};
-use saturn_query_frontend::QueryFrontend;
+use saturn_query_frontend::GlobalView;
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
 use serde::Serialize;
 
@@ -36,6 +36,7 @@ use crate::rpc::{AlertingClient, AlertingRequest, EVENTS_MAX, EventQuery};
 use crate::rule_index::SearchResult;
 use crate::sender::NotificationSender;
 use crate::stored::{self, Event, EventKind, GroupName};
+use crate::tenant_store::TenantStore;
 use crate::tenant_store::context::NotificationContext;
 
 /// How often the node checks which shards it leads.
@@ -57,7 +58,7 @@ const INLINE_BYTES_MAX: usize = 64 << 10;
 /// The parts of the read and write paths that rules use.
 pub struct DataPaths {
     /// Runs the queries of rules.
-    pub frontend: Arc<QueryFrontend>,
+    pub view: Arc<GlobalView>,
     /// Stores the results of rules.
     pub appender: Appender,
     /// Tells rules how long to wait for late samples.
@@ -100,7 +101,7 @@ impl Alerting {
             Arc::new(Outages::new(&config, client.clone(), Arc::clone(&clock), Arc::clone(&paths.delays)));
         let metrics = Arc::new(AlertingMetrics::new(registry));
         let evaluation = EvaluationContext {
-            querier: Querier { state: state.clone(), frontend: paths.frontend, pool: paths.pool.clone() },
+            querier: Querier { state: state.clone(), view: paths.view, pool: paths.pool.clone() },
             appender: paths.appender,
             notifier: AlertNotifier::new(config.alertmanagers, client.clone())?,
             client: client.clone(),
@@ -186,6 +187,39 @@ impl Alerting {
             ))
         };
         groups.into_iter().filter_map(describe).collect()
+    }
+
+    /// Returns the documents of a tenant that follow it to its standby, by their paths. This node must lead
+    /// the tenant's shard.
+    ///
+    /// # Errors
+    ///
+    /// If this node does not lead it.
+    pub async fn export(&self, tenant: &TenantId) -> Result<BTreeMap<String, String>, ServiceError> {
+        Ok(self.own_tenant_store(tenant)?.export().await)
+    }
+
+    /// Stores or removes documents that [`Alerting::export`] has returned in the tenant's primary region.
+    ///
+    /// # Errors
+    ///
+    /// If this node does not lead the tenant's shard, or a document is invalid or exceeds a limit.
+    pub async fn import(
+        &self,
+        tenant: &TenantId,
+        changes: Vec<(String, Option<String>)>,
+    ) -> Result<(), ServiceError> {
+        let store = self.own_tenant_store(tenant)?;
+        self.evaluation
+            .pool
+            .run(tenant, async move { store.import(changes).await })
+            .await
+            .map_err(ServiceError::failed)
+    }
+
+    fn own_tenant_store(&self, tenant: &TenantId) -> Result<Arc<TenantStore>, ServiceError> {
+        let shard = self.client.state.serving()?.tenant_shard(tenant);
+        Ok(self.led_shards.get(shard).ok_or(AlertingError::Loading(shard))?.tenant_store(tenant)?)
     }
 
     pub(crate) fn now(&self) -> TimestampMs {

@@ -21,6 +21,8 @@ use saturn_model::{Fingerprint, ShardId, TenantId, TimestampMs};
 use saturn_ruler::rules::GroupStateEntry;
 use serde::{Deserialize, Serialize};
 
+/// The prefix of the removed rules among a group's state entries.
+pub(crate) const REMOVED_PREFIX: &str = "removed/";
 /// How long a deletion is remembered, so that a late message cannot undo it.
 const DELETED_FOR_MS: i64 = 30 * 86_400_000;
 

@@ -9,6 +9,7 @@ pub(crate) mod context;
 mod notifications;
 pub(crate) mod replica;
 mod rules;
+mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -195,6 +196,7 @@ impl TenantStore {
     ) -> Result<Bytes, RequestError> {
         let state = &mut *self.state.lock().await;
         let now = self.context.now();
+        self.check_writable(request)?;
         match request {
             TenantRequest::Rules => {
                 let live = state.rules.iter().filter(|(_, document)| document.text.is_some());

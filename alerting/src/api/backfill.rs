@@ -136,7 +136,10 @@ impl Backfill<'_> {
         end: TimestampMs,
     ) -> Result<Vec<SeriesColumns>, ApiError> {
         let time = QueryTime::Range { start, end, step_ms: self.step_ms };
-        let query = RuleQuery { caller: Some(self.caller), ..RuleQuery::new(&rule.query, time) };
+        let query = RuleQuery {
+            caller: Some(self.caller),
+            ..RuleQuery::new(&rule.query, time).of_group(&self.group)
+        };
         let labels: usize =
             self.group.labels_of(rule).iter().map(|(name, value)| name.len() + value.len()).sum();
         let bytes = |series: &SeriesColumns| {

@@ -8,6 +8,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodRouter, get};
 use saturn_api::{ApiError, Caller, Params, Tenant, Tenants, TextBody, Warnings, success_of};
+use saturn_cluster::Rejection;
 use saturn_ingest::{DelayHistogram, late_percent};
 use saturn_model::{TenantId, work};
 use saturn_ruler::rules::{
@@ -235,12 +236,43 @@ async fn set_group(
     caller: Caller,
     TextBody(text): TextBody,
 ) -> Result<Response, ApiError> {
+    if let Err(rejection) = check_sources(&alerting, &tenant.id, &caller, &text)? {
+        return Ok(error_response(rejection));
+    }
     let request = TenantRequest::SetRules { namespace, text, by: caller.name };
     Ok(alerting
         .client
         .call_tenant_store(&tenant.id, request)
         .await?
         .map_or_else(error_response, |()| accepted()))
+}
+
+/// Checks that both the tenant and the caller may query the sources of a group. The tenant store reports other errors.
+fn check_sources(
+    alerting: &Alerting,
+    tenant: &TenantId,
+    caller: &Caller,
+    text: &str,
+) -> Result<Result<(), Rejection>, ApiError> {
+    // A key can only be spelled differently with an escape sequence.
+    let may_have_sources = text.contains("source_") || text.contains('\\');
+    let Some(group) = may_have_sources.then(|| parse_group(text).ok()).flatten() else { return Ok(Ok(())) };
+    let rejected = |status, message| Ok(Err(Rejection { status, message }));
+    match alerting.evaluation.querier.sources(&*alerting.client.state.serving()?, tenant, &group) {
+        Err(message) => rejected(400, message),
+        Ok((sources, _)) => {
+            match sources.iter().find(|source| *source != tenant && !caller.reads_all_of(source)) {
+                Some(source) => rejected(
+                    403,
+                    format!(
+                        "source_tenants: {} may not read all series of tenant {source} (err-saturn-rule-source-forbidden)",
+                        caller.name
+                    ),
+                ),
+                None => Ok(Ok(())),
+            }
+        }
+    }
 }
 
 async fn delete_namespace(

@@ -48,7 +48,7 @@ impl PrefetchedResults {
         let mut bytes = 0;
         for text in group.prefetchable_queries() {
             if let RuleQueryResult::Complete(Value::Matrix(series)) =
-                querier.query(tenant, RuleQuery::new(text, time)).await
+                querier.query(tenant, RuleQuery::new(text, time).of_group(group)).await
             {
                 bytes +=
                     series.iter().map(|series| series.weight() * size_of::<VectorSample>()).sum::<usize>();

@@ -49,6 +49,10 @@ impl Evaluator {
     /// Returns the provisional query of each rule, and whether all nodes have named their recording rules.
     async fn fresh_queries(&self) -> (Arc<[Option<String>]>, bool) {
         let rules = &self.group.rules.rules;
+        // The recording rules of other tenants and regions are not known here.
+        if self.group.rules.has_sources() {
+            return (vec![None; rules.len()].into(), true);
+        }
         let alerting = rules.iter().filter(|rule| rule.kind != RuleKind::Recording);
         let mut open: BTreeSet<String> = alerting.flat_map(|rule| metrics_of(&rule.query)).collect();
         let (mut recorded, mut are_all_known) = (RecordedMetrics::new(), true);
@@ -134,7 +138,7 @@ impl Evaluator {
                 EvaluationStep::Done => break,
             };
             let result = match query {
-                Some(query) => context.querier.query(self.tenant(), query).await,
+                Some(query) => context.querier.query(self.tenant(), query.of_group(&self.group.rules)).await,
                 None => RuleQueryResult::Incomplete(reason.to_owned()),
             };
             budget.enter(|| evaluation.complete_query(result));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use saturn_model::{Labels, METRIC_NAME, TenantId, TimestampMs};
 use saturn_promql::{SampleValue, Value};
-use saturn_ruler::rules::{AlertState, GroupChanges, GroupState, RuleGroup, RuleKind, RuleQueryResult};
+use saturn_ruler::rules::{AlertState, GroupChanges, GroupState, Rule, RuleGroup, RuleKind, RuleQueryResult};
 
 use crate::querier::{Querier, RuleQuery};
 
@@ -25,17 +25,19 @@ pub(crate) async fn from_series(
         if !state.alerts.values().any(|alert| alert.state == AlertState::Pending) {
             continue;
         }
-        let series = format!("ALERTS_FOR_STATE{{alertname={:?}}}", rule.name);
         // This evaluation has already written its own sample.
         let before = TimestampMs(changes.eval_time.0 - 1);
-        let began = values(querier, tenant, &series, before).await;
-        let seen = values(querier, tenant, &format!("timestamp({series})"), before).await;
+        // If a query fails, the alerts start again.
+        let began = active_since(querier, tenant, rule, before).await.unwrap_or_default();
+        let seen = times(querier, tenant, &format!("timestamp({})", series_of(rule)), before)
+            .await
+            .unwrap_or_default();
         let of_rule = changes.alerts.iter_mut().filter(|change| change.rule == index);
         let mut changed: BTreeMap<Labels, _> =
             of_rule.map(|change| (change.labels.clone(), change)).collect();
         for (labels, alert) in &mut state.alerts {
             let Some((began, seen)) = began.get(labels).zip(seen.get(labels)) else { continue };
-            alert.restore(alerting, milliseconds(*began), milliseconds(*seen), changes.eval_time);
+            alert.restore(alerting, *began, *seen, changes.eval_time);
             if let Some(change) = changed.get_mut(labels) {
                 change.after = Some(alert.clone());
             }
@@ -43,29 +45,38 @@ pub(crate) async fn from_series(
     }
 }
 
-/// The values of an instant query, by labels without the metric name. Empty if the query fails; the alerts
-/// then start again.
-async fn values(
+fn series_of(rule: &Rule) -> String {
+    format!("ALERTS_FOR_STATE{{alertname={:?}}}", rule.name)
+}
+
+/// The alerts of a rule that were active at a time, with their activation times. `None` if the query fails.
+pub(super) async fn active_since(
+    querier: &Querier,
+    tenant: &TenantId,
+    rule: &Rule,
+    time: TimestampMs,
+) -> Option<BTreeMap<Labels, TimestampMs>> {
+    times(querier, tenant, &series_of(rule), time).await
+}
+
+/// The values of an instant query as times, by labels without the metric name.
+async fn times(
     querier: &Querier,
     tenant: &TenantId,
     text: &str,
     time: TimestampMs,
-) -> BTreeMap<Labels, f64> {
+) -> Option<BTreeMap<Labels, TimestampMs>> {
     let RuleQueryResult::Complete(Value::Vector(samples)) = querier
         .query(tenant, RuleQuery { lookback_ms: Some(LOOKBACK_MS), ..RuleQuery::instant(text, time) })
         .await
     else {
-        return BTreeMap::new();
+        return None;
     };
     let values = samples.into_iter().filter_map(|sample| {
         let SampleValue::Float(value) = sample.value else { return None };
         let mut labels = sample.labels.to_builder();
         labels.remove(METRIC_NAME);
-        Some((labels.build(), value))
+        Some((labels.build(), TimestampMs((value * 1000.0) as i64)))
     });
-    values.collect()
-}
-
-fn milliseconds(seconds: f64) -> TimestampMs {
-    TimestampMs((seconds * 1000.0) as i64)
+    Some(values.collect())
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use saturn_api::Requester;
 use saturn_model::TimestampMs;
+use saturn_ring::Promotion;
 use saturn_ruler::rules::RuleState;
 
 use super::Evaluator;
@@ -33,6 +34,8 @@ struct Scheduler {
     /// The last period in which writes failed, such as with full disks.
     write_outage: Option<Outage>,
     is_sending_failing: bool,
+    /// The last promotion of this region that the loop has seen.
+    promotion: Option<Promotion>,
 }
 
 impl Evaluator {
@@ -55,6 +58,7 @@ impl Evaluator {
             unwritten_since: None,
             write_outage: None,
             is_sending_failing: false,
+            promotion: None,
         };
         loop {
             let pause = scheduler.step().await.unwrap_or_else(|error| {
@@ -103,6 +107,10 @@ impl Scheduler {
     async fn step(&mut self) -> Result<Duration, AlertingError> {
         let evaluator = Arc::clone(&self.evaluator);
         let (context, schedule) = (&evaluator.context, evaluator.group.schedule);
+        if evaluator.is_standby() {
+            return Ok(RETRY_INTERVAL);
+        }
+        self.follow_promotion().await?;
         // A group with a query offset need not wait for the newest samples.
         let wait_ms =
             (context.wait_ms(evaluator.tenant()) - evaluator.group.rules.query_offset_ms.unwrap_or(0)).max(0);
@@ -144,6 +152,19 @@ impl Scheduler {
         Ok(if self.is_sending_failing { next.min(RETRY_INTERVAL) } else { next })
     }
 
+    /// After a promotion, continues the group of the former primary. Clients have buffered their samples
+    /// meanwhile, as in an outage.
+    async fn follow_promotion(&mut self) -> Result<(), AlertingError> {
+        let evaluator = &self.evaluator;
+        let promotion = evaluator.replication().and_then(|replication| replication.promotion);
+        if let Some(new) = promotion.filter(|new| self.promotion != Some(*new) && evaluator.predates(*new)) {
+            evaluator.take_over(new).await?;
+            self.write_outage = Some(Outage::before(new, evaluator.context.outages.wait_ms_max));
+        }
+        self.promotion = promotion;
+        Ok(())
+    }
+
     /// The outage whose wait ends last: that of the cluster, or that of this group's writes.
     fn recovery(&self) -> Option<Recovery> {
         let own = self.write_outage.map(|outage| Recovery { outage, wait_end: Some(outage.wait_end(None)) });
@@ -175,7 +196,7 @@ impl Scheduler {
             if self.incomplete_since.or(self.unwritten_since).is_some() { 1 } else { EVALUATIONS_MAX };
         let due: Vec<_> = missed.times.into_iter().take_while(|at| *at <= until).take(count).collect();
         let mut prefetched = PrefetchedResults::new(&due);
-        for at in due {
+        for at in due.into_iter().take_while(|_| !evaluator.is_standby()) {
             let (this, now) = (Arc::clone(&evaluator), context.now());
             let needs_complete =
                 self.incomplete_since.is_none_or(|since| now.0 - since.0 < COMPLETE_WITHIN_MS);

@@ -4,6 +4,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use saturn_model::{ShardId, TenantId, TimestampMs};
+use saturn_ring::Promotion;
 use serde::{Deserialize, Serialize};
 
 /// A longer gap between two observations means that the process was suspended.
@@ -31,6 +32,12 @@ impl Outage {
     pub(crate) fn new(start: TimestampMs, end: TimestampMs, wait_ms_max: i64) -> Self {
         let quiet_ms = end.0.saturating_sub(start.0).clamp(QUIET_MS_MIN, QUIET_MS_MAX);
         Self { start, end, quiet_ms, deadline: TimestampMs(end.0 + wait_ms_max) }
+    }
+
+    /// The time between the last replicated sample and the promotion of a standby.
+    pub(crate) fn before(promotion: Promotion, wait_ms_max: i64) -> Self {
+        let start = if promotion.received_ms > 0 { promotion.received_ms } else { promotion.at_ms };
+        Self::new(TimestampMs(start), TimestampMs(promotion.at_ms), wait_ms_max)
     }
 
     /// The end of the wait, if part of the backlog last arrived at `backlog`.

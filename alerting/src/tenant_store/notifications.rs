@@ -19,6 +19,7 @@ use tokio::sync::Semaphore;
 use super::{SENDING_MAX, TenantState, TenantStore, for_stored_state};
 use crate::config::RETRY_INTERVAL;
 use crate::networks::PRIVATE_ADDRESS_ERROR;
+use crate::outages::tracker::Outage;
 use crate::sender::SendReport;
 use crate::stored::{Event, EventKind};
 use crate::tenant_store::context::NotificationContext;
@@ -29,15 +30,16 @@ const SENDING_PER_TARGET_MAX: usize = SENDING_MAX / 4;
 impl TenantStore {
     /// Sends notifications when they are due. Returns when this node no longer leads the shard.
     pub(super) async fn notify(self: &Arc<Self>) {
-        {
-            // This node's settings may differ from those of the previous leader.
-            let mut state = self.state.lock().await;
-            let changes = state.notifier.regroup(self.context.now());
-            if self.change(&mut state, changes, Vec::new()).await.is_err() {
+        let mut has_taken_over = false;
+        loop {
+            if self.standby_error().is_some() {
+                has_taken_over = false;
+                tokio::time::sleep(RETRY_INTERVAL).await;
+                continue;
+            }
+            if !std::mem::replace(&mut has_taken_over, true) && self.take_over().await.is_err() {
                 return;
             }
-        }
-        loop {
             let next = self.state.lock().await.notifier.next_wake();
             let pause = next.map(|time| u64::try_from(time.0 - self.context.now().0).unwrap_or(0));
             let sleep = async {
@@ -60,6 +62,19 @@ impl TenantStore {
         }
     }
 
+    /// Continues the work of the previous leader, or of the former primary region.
+    async fn take_over(&self) -> Result<(), StoreError> {
+        let mut state = self.state.lock().await;
+        if let Some(promotion) = self.replication().and_then(|replication| replication.promotion) {
+            let outage = Outage::before(promotion, self.context.outages.wait_ms_max);
+            let changes = state.notifier.extend_alerts(outage.start..outage.end, outage.deadline);
+            self.change(&mut state, changes, Vec::new()).await?;
+        }
+        // This node's settings may differ from those of the previous leader.
+        let changes = state.notifier.regroup(self.context.now());
+        self.change(&mut state, changes, Vec::new()).await
+    }
+
     /// Keeps alerts from expiring because their senders could not renew them.
     pub(super) async fn extend_alerts_after_outage(&self, state: &mut TenantState) -> Result<(), StoreError> {
         let outage = self.context.outages.recent(&self.tenant, self.store.shard());
@@ -73,6 +88,9 @@ impl TenantStore {
 
     async fn flush(self: &Arc<Self>) -> Result<(), StoreError> {
         let mut state = self.state.lock().await;
+        if self.standby_error().is_some() {
+            return Ok(());
+        }
         self.extend_alerts_after_outage(&mut state).await?;
         let now = self.context.now();
         let limits = self.store.limits(&self.tenant)?;

@@ -48,8 +48,11 @@ impl TenantStore {
             );
             RequestError::rejected(400, texts.join(", "))
         })?;
-        if let Some(other) = group.source_tenants.iter().find(|tenant| **tenant != *self.tenant.as_str()) {
-            let text = format!("source_tenants contains {other:?}: rules can only query their own tenant");
+        // Nodes of earlier releases would query the wrong data.
+        let reads_others = !group.source_regions.is_empty()
+            || group.source_tenants.iter().any(|tenant| *tenant != self.tenant.as_str());
+        if reads_others && !self.context.client.state.cluster().is_ok_and(|cluster| cluster.has_regions()) {
+            let text = "source_tenants and source_regions require that all nodes are upgraded (err-saturn-upgrade-incomplete)";
             return Err(RequestError::rejected(400, text));
         }
         // Nodes of earlier releases could not parse the stored group.

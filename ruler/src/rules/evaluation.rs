@@ -116,6 +116,7 @@ pub struct GroupEvaluation<'a> {
     template_results: BTreeMap<String, Result<Vec<QueriedSample>, String>>,
     /// The memory of the group's state, if it is limited.
     memory: Option<&'a MemoryReservation>,
+    holds_alerts: bool,
 }
 
 /// The progress of the current rule.
@@ -169,6 +170,7 @@ impl<'a> GroupEvaluation<'a> {
             stage,
             template_results,
             memory: None,
+            holds_alerts: false,
         };
         new.begin_rule();
         new
@@ -179,6 +181,12 @@ impl<'a> GroupEvaluation<'a> {
     #[must_use]
     pub fn with_memory(self, memory: &'a MemoryReservation) -> Self {
         Self { memory: Some(memory), ..self }
+    }
+
+    /// With `true`, firing alerts keep firing even if their condition no longer holds.
+    #[must_use]
+    pub fn holding_alerts(self, holds_alerts: bool) -> Self {
+        Self { holds_alerts, ..self }
     }
 
     /// The index of the rule that the next step belongs to, for timing. After the last rule, one more step
@@ -356,7 +364,10 @@ impl<'a> GroupEvaluation<'a> {
         let state = &mut self.after.rules[self.rule];
         state.confirm_provisional(self.eval_time, |labels| result.contains_key(labels));
         let active_since = std::mem::take(&mut state.active_since);
-        let after: RuleAlerts = advance(&state.alerts, &active_since, result, self.eval_time, rule);
+        let held =
+            self.holds_alerts.then(|| AlertingOptions { keep_firing_for_ms: i64::MAX, ..rule.clone() });
+        let after: RuleAlerts =
+            advance(&state.alerts, &active_since, result, self.eval_time, held.as_ref().unwrap_or(rule));
         self.check_limit(after.values().filter(|alert| alert.state.is_active()).count(), "alerts")?;
         self.grow_state_to(alerts_bytes(&after))?;
         let sample =

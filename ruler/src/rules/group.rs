@@ -30,6 +30,9 @@ pub struct RuleGroup {
     /// The tenants whose data the rules query (a Mimir option); empty for the group's own tenant.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub source_tenants: Vec<String>,
+    /// The regions whose data the rules query, or `*` for all; empty for a local query.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub source_regions: Vec<String>,
     /// Whether evaluation times are exact multiples of the interval, without a phase (a Mimir option).
     #[serde(rename = "align_evaluation_time_on_interval", skip_serializing_if = "is_false")]
     pub is_aligned: bool,
@@ -88,6 +91,11 @@ impl Rule {
 }
 
 impl RuleGroup {
+    /// Whether the rules name the tenants or regions that they query.
+    pub fn has_sources(&self) -> bool {
+        !self.source_tenants.is_empty() || !self.source_regions.is_empty()
+    }
+
     /// The labels that a rule adds to its result: its own, and those of the group that it does not set.
     pub fn labels_of<'a>(&'a self, rule: &'a Rule) -> BTreeMap<&'a str, &'a str> {
         let pairs = self.labels.iter().chain(&rule.labels);

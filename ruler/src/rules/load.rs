@@ -21,7 +21,7 @@ const RULE_BYTES: usize = 2 << 10;
 /// Names in errors are shortened to this number of characters, because each error repeats them.
 const NAME_CHARS_MAX: usize = 200;
 
-const GROUP_KEYS: [&str; 10] = [
+const GROUP_KEYS: [&str; 11] = [
     "name",
     "interval",
     "query_offset",
@@ -29,6 +29,7 @@ const GROUP_KEYS: [&str; 10] = [
     "labels",
     "rules",
     "source_tenants",
+    "source_regions",
     "align_evaluation_time_on_interval",
     "evaluation_delay",
     "partial_response_strategy",
@@ -299,6 +300,10 @@ impl Decoder {
                 "source_tenants" => {
                     group.source_tenants =
                         self.list(value).iter().map(|tenant| self.string(tenant)).collect();
+                }
+                "source_regions" => {
+                    group.source_regions =
+                        self.list(value).iter().map(|region| self.string(region)).collect();
                 }
                 "align_evaluation_time_on_interval" => group.is_aligned = self.flag(value),
                 "partial_response_strategy" => {

@@ -118,6 +118,11 @@ pub struct SeriesChange {
 }
 
 impl RuleState {
+    /// The state of a rule whose alerts with these labels have been active elsewhere since these times.
+    pub fn active_since(active_since: BTreeMap<Labels, TimestampMs>) -> Self {
+        Self { active_since, ..Self::default() }
+    }
+
     /// Approximate memory of the rule's alerts and series.
     pub fn bytes(&self) -> usize {
         let series: usize = self.series.iter().chain(self.active_since.keys()).map(series_bytes).sum();
