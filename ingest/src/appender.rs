@@ -9,7 +9,7 @@ use saturn_model::{
     TimestampMs, WireError,
 };
 use saturn_promql::{SampleValue, VectorSample};
-use saturn_replication::{LabelSource, WriteError};
+use saturn_replication::{LabelSource, RejectedNewSeries, WriteError};
 
 use super::batch_builder::{BatchBuilder, DecodedSeries};
 
@@ -83,6 +83,13 @@ impl DecodedSeries for SeriesColumns {
     }
 }
 
+/// Where the samples of a write were first accepted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    ThisRegion,
+    OtherRegion,
+}
+
 struct SampleLabels(Vec<Labels>);
 
 impl LabelSource for SampleLabels {
@@ -103,6 +110,9 @@ pub enum AppendError {
     /// A shard has no quorum.
     #[error(transparent)]
     Write(#[from] WriteError),
+    /// This region is the tenant's standby.
+    #[error("{0}")]
+    Standby(String),
     /// Some samples were invalid, or over a limit. The others were stored.
     #[error("{0}")]
     Rejected(String),
@@ -111,7 +121,7 @@ pub enum AppendError {
 impl AppendError {
     /// Whether the same write may succeed later.
     pub fn is_retryable(&self) -> bool {
-        matches!(self, Self::NotReady(_) | Self::Write(_))
+        matches!(self, Self::NotReady(_) | Self::Write(_) | Self::Standby(_))
     }
 }
 
@@ -130,7 +140,7 @@ impl Appender {
     ///
     /// If a sample was rejected, or a shard has no quorum.
     pub async fn append(&self, tenant: &TenantId, samples: &[VectorSample]) -> Result<(), AppendError> {
-        self.write(tenant, samples, |sample| &sample.labels).await
+        self.write(tenant, (samples, Origin::ThisRegion), |sample| &sample.labels).await
     }
 
     /// Like [`Appender::append`], with any number of samples for each series.
@@ -143,22 +153,42 @@ impl Appender {
         tenant: &TenantId,
         series: &[SeriesColumns],
     ) -> Result<(), AppendError> {
-        self.write(tenant, series, |series| &series.labels).await
+        self.write(tenant, (series, Origin::ThisRegion), |series| &series.labels).await
+    }
+
+    /// Stores samples that the tenant's other region has accepted, however old they are. Samples of days that are
+    /// already downsampled here are skipped.
+    ///
+    /// # Errors
+    ///
+    /// If a sample was rejected, or a shard has no quorum.
+    pub async fn append_replicated(
+        &self,
+        tenant: &TenantId,
+        series: &[SeriesColumns],
+    ) -> Result<(), AppendError> {
+        self.write(tenant, (series, Origin::OtherRegion), |series| &series.labels).await
     }
 
     async fn write<S: DecodedSeries + Sync>(
         &self,
         tenant: &TenantId,
-        all: &[S],
+        (all, origin): (&[S], Origin),
         labels_of: fn(&S) -> &Labels,
     ) -> Result<(), AppendError> {
         let serving = self.state.serving()?;
         let _in_flight = serving.cluster.client_write();
         let (batches, labels) = {
             let tenant = serving.coordinator.tenant(tenant);
+            if let Some(error) = tenant.standby_error().filter(|_| origin == Origin::ThisRegion) {
+                return Err(AppendError::Standby(error));
+            }
             let latest_ms = self.clock.latest_ms();
             let cache = self.fingerprints.for_tenant(&tenant.id, &tenant.limits);
             let mut builder = BatchBuilder::new(&tenant, &cache, latest_ms, all.len() * SAMPLE_BYTES);
+            if origin == Origin::OtherRegion {
+                builder.accept_old_samples();
+            }
             let mut labels = Vec::with_capacity(all.len());
             for series in all {
                 if builder.add(series)? {
@@ -167,7 +197,15 @@ impl Appender {
             }
             (builder.finish(), SampleLabels(labels))
         };
-        let rejects = batches.write(&serving.coordinator, Arc::new(labels)).await?.0.rejects;
-        if rejects.series == 0 { Ok(()) } else { Err(AppendError::Rejected(rejects.describe())) }
+        let (written, new_series) = batches.write(&serving.coordinator, Arc::new(labels)).await?;
+        let is_skipped = |rejected: &&RejectedNewSeries| {
+            origin == Origin::OtherRegion && rejected.limit == RejectedNewSeries::DOWNSAMPLED
+        };
+        let skipped: usize = new_series.iter().filter(is_skipped).map(|rejected| rejected.series).sum();
+        if written.rejects.series == skipped {
+            Ok(())
+        } else {
+            Err(AppendError::Rejected(written.rejects.describe()))
+        }
     }
 }

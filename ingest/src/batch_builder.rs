@@ -285,6 +285,11 @@ impl<'a> BatchBuilder<'a> {
         }
     }
 
+    /// Lifts the limit on the age of samples.
+    pub(crate) fn accept_old_samples(&mut self) {
+        self.timestamps = 0..=*self.timestamps.end();
+    }
+
     /// Returns the batches.
     pub(crate) fn finish(self) -> Batches {
         self.fingerprints.finish();

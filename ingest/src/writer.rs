@@ -38,8 +38,11 @@ impl TenantWriter {
         Ok(Self { ingest: ingest.clone(), tenant: serving.coordinator.tenant(tenant), serving, settings })
     }
 
-    /// Rejects a tenant or API key that is over its rate or storage limit.
+    /// Rejects a tenant or API key that is over its rate or storage limit, and a tenant whose standby this is.
     pub(crate) fn admit(&self, charge: &Charge) -> Result<(), IngestError> {
+        if let Some(error) = self.tenant.standby_error() {
+            return Err(IngestError::unavailable(error));
+        }
         let limits = &self.ingest.limits;
         limits.admit(charge).and_then(|()| limits.check_stored(&self.tenant)).map_err(|error| {
             let (status, text) = if self.tenant.delays_writes {
@@ -149,9 +152,11 @@ impl TenantWriter {
         self.charge(&Charge::of_tenant(&self.tenant, Resource::Samples), written);
     }
 
-    /// Whether the tenant must get no new samples, because it is suspended or being deleted.
+    /// Whether the tenant must get no new samples, because it is suspended, being deleted, or a standby.
     pub(crate) fn is_closed(&self) -> bool {
-        self.tenant.is_suspended || self.serving.cluster.is_deleting(&self.tenant.id)
+        self.tenant.is_suspended
+            || self.tenant.standby_error().is_some()
+            || self.serving.cluster.is_deleting(&self.tenant.id)
     }
 }
 

@@ -257,6 +257,7 @@ mod tests {
             read_shards: written.clone(),
             write_shards: written.into(),
             limits: Limits::default(),
+            replication: None,
             id,
             is_suspended,
             delays_writes,

@@ -19,6 +19,7 @@ use saturn_alerting::Alerting;
 use saturn_api::{ApiError, Authenticator};
 use saturn_cluster::{Clock, NodeState};
 use saturn_query_frontend::QueryFrontend;
+use saturn_regions::Replicator;
 use saturn_ring::{NodeId, Zone};
 
 use crate::archiver::Archiver;
@@ -28,6 +29,7 @@ use crate::reload::Reloader;
 #[derive(Clone)]
 pub(crate) struct AdminState {
     pub(crate) alerting: Arc<Alerting>,
+    pub(crate) replicator: Arc<Replicator>,
     pub(crate) state: NodeState,
     pub(crate) authenticator: Arc<Authenticator>,
     pub(crate) frontend: Arc<QueryFrontend>,

@@ -91,6 +91,8 @@ pub(crate) struct Config {
     /// Number of shards.
     pub(crate) shards: u16,
     pub(crate) weight: u32,
+    /// The name of this cluster among several regions.
+    pub(crate) region: Option<String>,
     /// The cluster's secret. Without one, all addresses above are loopback.
     pub(crate) secret: Option<SecretFile>,
     /// Certificates for connections with other nodes.
@@ -268,6 +270,7 @@ impl Config {
             expected: raw.value(settings::CLUSTER_EXPECT).integer()?,
             shards: raw.value(settings::CLUSTER_SHARDS).integer()?,
             weight: raw.value(settings::CLUSTER_WEIGHT).integer()?,
+            region: raw.explicit(settings::CLUSTER_REGION).map(Value::region).transpose()?,
             secret,
             tls: read_tls(&raw)?,
             tenants: tenants::read(&raw)?,

@@ -64,6 +64,10 @@ impl Dashboards {
         request: DashboardRequest,
     ) -> Result<Reply<T>, ApiError> {
         let serving = self.node.state.serving()?;
+        let is_change = matches!(request, DashboardRequest::Set { .. } | DashboardRequest::Delete { .. });
+        if let Some(error) = serving.coordinator.tenant(tenant).standby_error().filter(|_| is_change) {
+            return Err(ApiError::conflict(error));
+        }
         let request = LeaderRequest::Documents {
             tenant: tenant.clone(),
             request: DocumentsRequest::Dashboards(request),

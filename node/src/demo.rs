@@ -5,6 +5,7 @@ mod agent;
 mod inbox;
 mod load_balancer;
 mod nodes;
+mod regions;
 mod samples;
 mod shop;
 
@@ -34,6 +35,7 @@ const SUPERVISE_INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct Options {
     keep: Option<PathBuf>,
     http_port: u16,
+    has_standby: bool,
 }
 
 /// The subcommand's command line.
@@ -55,6 +57,14 @@ pub(crate) fn command() -> Command {
                 .value_parser(value_parser!(u16).range(1..65_000))
                 .help("Port of the web UI and the API; the nodes use the next free ports"),
         )
+        .arg(
+            Arg::new("regions")
+                .long("regions")
+                .value_name("COUNT")
+                .default_value("1")
+                .value_parser(value_parser!(u8).range(1..=2))
+                .help("Number of regions; with 2, a second cluster is the standby of the first"),
+        )
 }
 
 impl Options {
@@ -62,6 +72,7 @@ impl Options {
         Self {
             keep: matches.get_one("keep").cloned(),
             http_port: *matches.get_one("http-port").expect("it has a default"),
+            has_standby: matches.get_one::<u8>("regions") == Some(&2),
         }
     }
 }
@@ -69,6 +80,8 @@ impl Options {
 /// The processes and the shared state of the demo.
 struct Demo {
     nodes: Mutex<Nodes>,
+    /// The nodes of the second region. Empty if there is none.
+    standby: Mutex<Nodes>,
     agent: Mutex<Option<tokio::process::Child>>,
     shop: Mutex<Shop>,
     messages: Messages,
@@ -90,12 +103,15 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
             temporary.path()
         }
     };
-    let (address, configs) = plan(dir, options.http_port)?;
+    let (address, mut configs) = plan(dir, options.http_port, options.has_standby)?;
     let is_new = !configs[0].data_dir.exists();
-    print_line(&format!("Starting {NODES} nodes with data under {} ...", dir.display()));
+    print_line(&format!("Starting {} nodes with data under {} ...", configs.len(), dir.display()));
+    let standby = configs.split_off(NODES.into());
+    let standby_url = standby.first().map(|node| format!("http://{}", node.http)).unwrap_or_default();
     let http = reqwest::Client::builder().timeout(Duration::from_secs(120)).build();
     let demo = Arc::new(Demo {
         nodes: Mutex::new(Nodes::start(configs, &format!("http://{address}"))?),
+        standby: Mutex::new(Nodes::start(standby, &standby_url)?),
         shop: Mutex::new(Shop::new(clock::unix_ms())),
         agent: Mutex::default(),
         messages: Messages::default(),
@@ -109,7 +125,8 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     print_line("\nStopping ...");
     let agent = demo.agent.lock().take();
     nodes::stop(agent.into_iter().collect()).await;
-    let children = demo.nodes.lock().take_children();
+    let children =
+        [&demo.nodes, &demo.standby].into_iter().flat_map(|nodes| nodes.lock().take_children()).collect();
     nodes::stop(children).await;
     if options.keep.is_some() {
         print_line(&format!(
@@ -130,7 +147,7 @@ fn print_line(text: &str) {
 
 /// Chooses the address of the load balancer, and the names and ports of the nodes. Ports may differ between
 /// runs, because the cluster in a kept directory identifies nodes by id.
-fn plan(dir: &Path, http_port: u16) -> anyhow::Result<(SocketAddr, Vec<NodeConfig>)> {
+fn plan(dir: &Path, http_port: u16, has_standby: bool) -> anyhow::Result<(SocketAddr, Vec<NodeConfig>)> {
     let mut taken = Vec::new();
     let mut port = |wanted: u16| free_port(wanted, &mut taken);
     let address = port(http_port)?;
@@ -138,10 +155,12 @@ fn plan(dir: &Path, http_port: u16) -> anyhow::Result<(SocketAddr, Vec<NodeConfi
     let (grpc_port, gossip_port) =
         if http_port == 9090 { (9095, 7946) } else { (http_port + NODES + 1, http_port + 2 * NODES + 1) };
     let mut configs = Vec::new();
-    for i in 1..=NODES {
+    for i in 1..=if has_standby { 2 * NODES } else { NODES } {
         configs.push(NodeConfig {
             id: format!("demo-{i}"),
-            zone: format!("zone-{}", char::from(b'a' + u8::try_from(i - 1).expect("few nodes"))),
+            zone: format!("zone-{}", char::from(b'a' + u8::try_from((i - 1) % NODES).expect("few nodes"))),
+            region: regions::NAMES[usize::from(i > NODES)],
+            archive: if i > NODES { "standby-archive" } else { "archive" },
             http: port(http_port + i)?,
             grpc: port(grpc_port + i - 1)?,
             gossip: port(gossip_port + i - 1)?,
@@ -167,7 +186,9 @@ fn free_port(wanted: u16, taken: &mut Vec<u16>) -> anyhow::Result<SocketAddr> {
 /// Sets the demo up, prints the introduction, and then restarts nodes that die. Returns only on an error.
 async fn supervise(demo: &Demo, address: SocketAddr, dir: &Path, is_new: bool) -> anyhow::Error {
     let began = async {
-        nodes::wait_until_ready(demo).await?;
+        nodes::wait_until_ready(demo, &demo.nodes).await?;
+        nodes::wait_until_ready(demo, &demo.standby).await?;
+        regions::connect(demo).await?;
         if is_new {
             samples::backfill(demo).await.context("cannot backfill the demo data")?;
         }
@@ -177,12 +198,15 @@ async fn supervise(demo: &Demo, address: SocketAddr, dir: &Path, is_new: bool) -
     if let Err(error) = began.await {
         return error;
     }
-    print_line(&introduction(&demo.nodes.lock(), address));
+    let about_regions = regions::introduction(&demo.standby.lock(), address);
+    print_line(&introduction(&demo.nodes.lock(), address, &about_regions));
     let breaks_at = Instant::now() + Intervals::get().demo_failure;
     let mut has_broken = false;
     loop {
         tokio::time::sleep(SUPERVISE_INTERVAL).await;
-        if let Err(error) = demo.nodes.lock().restart_dead() {
+        if let Err(error) =
+            [&demo.nodes, &demo.standby].iter().try_for_each(|nodes| nodes.lock().restart_dead())
+        {
             return error;
         }
         if !has_broken && Instant::now() > breaks_at {
@@ -200,7 +224,7 @@ fn sibling_program(name: &str) -> String {
     beside.map_or_else(|| name.into(), |path| path.display().to_string())
 }
 
-fn introduction(nodes: &Nodes, address: SocketAddr) -> String {
+fn introduction(nodes: &Nodes, address: SocketAddr, about_regions: &str) -> String {
     let list: String = nodes
         .configs()
         .map(|node| {
@@ -234,7 +258,7 @@ Commands to try:
   kill -9 $(pgrep -f 'node.id {victim}')
 
 Query results stay complete without {victim}, which restarts after {restart}s.
-
+{about_regions}
 Press Ctrl-C to stop the demo.
 "#,
         ctl = sibling_program("saturnctl"),
@@ -258,7 +282,7 @@ mod tests {
     #[test]
     fn demos_with_different_http_ports_plan_different_ports() {
         let ports = |http_port| {
-            let (_, nodes) = super::plan("demo".as_ref(), http_port).expect("free ports");
+            let (_, nodes) = super::plan("demo".as_ref(), http_port, true).expect("free ports");
             nodes.into_iter().flat_map(|node| [node.http, node.grpc, node.gossip]).collect::<Vec<_>>()
         };
         let (first, second) = (ports(31_000), ports(31_500));

@@ -15,6 +15,7 @@ pub(crate) fn groups(services: &NodeServices) -> Vec<RouteGroup> {
         admin::routes::routes(&services.admin),
         dashboards::api::routes(&services.dashboards),
         fleet::api::routes(&services.fleet),
+        services.admin.replicator.routes(),
         usage::api::routes(&services.usage),
         vec![RouteGroup::new(Permission::Public, Filtering::Applied, ui::routes()).root_only()],
     ];
@@ -33,6 +34,7 @@ pub(crate) async fn table(services: &NodeServices) -> String {
         let needs = match permission {
             Permission::Public => "nothing".to_owned(),
             Permission::Tenant(scope) => format!("`{}`", scope.name()),
+            Permission::AnyTenant(scope) => format!("`{}` for any tenant", scope.name()),
             Permission::Cluster(scope) => format!("`{}` for all tenants", scope.name()),
             Permission::Operate => "the cluster secret, or `admin` for all tenants".to_owned(),
         };

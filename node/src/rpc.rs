@@ -20,6 +20,7 @@ pub(crate) const FLEET: &str = "fleet";
 pub(crate) const INGEST: &str = "ingest";
 pub(crate) const INVENTORIES: &str = "inventories";
 pub(crate) const RATE_LIMITS: &str = "rate limits";
+pub(crate) const REGIONS: &str = "regions";
 pub(crate) const TENANT_DELETION: &str = "tenant deletion";
 
 /// The part of a request about a tenant's documents that says which documents.
@@ -40,6 +41,7 @@ pub(crate) fn route(body: &[u8]) -> &'static str {
         (GROUP_REQUEST_PREFIX, INGEST),
         (forwarding::REQUEST_PREFIX, ADMIN),
         (inventories::REQUEST_PREFIX, INVENTORIES),
+        (saturn_regions::REQUEST_PREFIX, REGIONS),
     ];
     if let Some((_, service)) = prefixes.into_iter().find(|(prefix, _)| body.starts_with(prefix)) {
         return service;

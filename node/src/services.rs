@@ -5,11 +5,12 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use saturn_alerting::{Alerting, DataPaths};
-use saturn_api::{AuditLog, Authenticator, Limiter, Pipeline, RateLimitService, WorkPool};
+use saturn_api::{AuditLog, Authenticator, Limiter, Pipeline, RateLimitService, Regions, WorkPool};
 use saturn_cluster::tasks::TaskGuard;
 use saturn_cluster::{NodeContext, Services};
 use saturn_ingest::{Ingest, IngestConfig};
 use saturn_query_frontend::{FrontendConfig, QueryApi};
+use saturn_regions::Replicator;
 use saturn_ring::Member;
 use tokio::runtime::Handle;
 
@@ -65,23 +66,19 @@ impl NodeServices {
             Arc::new(Authenticator::new(state.clone(), has_secret, config.allows_anonymous, web, audit));
         let limiter = Arc::new(Limiter::new(registry));
         let pool = WorkPool::new(context.memory.low_priority(), registry);
-        let ingest_config = IngestConfig {
-            fingerprints_max: config.fingerprints_max(),
-            dictionaries_bytes_max: config.dictionaries_bytes_max(),
-            ha_series_max: config.ha_series_max(),
-            ha_deferred_bytes_max: config.ha_deferred_bytes_max(),
-            workers: workers.clone(),
-        };
-        let ingest = Ingest::new(context.clone(), ingest_config, Arc::clone(&limiter), registry);
-        let frontend_config = FrontendConfig {
-            results_cache_bytes_max: config.results_cache_bytes_max(),
-            ..FrontendConfig::default()
-        };
+        let ingest = Ingest::new(
+            context.clone(),
+            ingest_config(config, workers.clone()),
+            Arc::clone(&limiter),
+            registry,
+        );
+        let regions = Arc::new(Regions::new(config.region.clone(), state.clone(), registry));
+        let shared = (Arc::clone(&limiter), pool.clone());
         let queries =
-            QueryApi::new(context.clone(), frontend_config, Arc::clone(&limiter), pool.clone(), registry);
+            QueryApi::new(context.clone(), frontend_config(config), shared, Arc::clone(&regions), registry);
         let (frontend, appender) = (queries.frontend(), ingest.appender());
         let paths = DataPaths {
-            frontend: Arc::clone(frontend),
+            view: Arc::clone(queries.global_view()),
             appender: appender.clone(),
             delays: ingest.delays(),
             pool: pool.with_memory(context.memory.clone()),
@@ -101,7 +98,10 @@ impl NodeServices {
         let archiver = archiver.transpose()?;
         let canary = |tenant| Arc::new(Canary::new(tenant, state.clone(), appender.clone(), registry));
         let canary = config.canary.clone().map(canary);
+        let replicator =
+            Replicator::new(context.clone(), regions, Arc::clone(&alerting), appender.clone(), registry);
         let admin = AdminState {
+            replicator: Arc::new(replicator),
             alerting: Arc::clone(&alerting),
             state: state.clone(),
             authenticator: Arc::clone(&authenticator),
@@ -149,6 +149,7 @@ impl NodeServices {
         services.register(rpc::DASHBOARDS, Arc::clone(&self.dashboards) as _);
         services.register(rpc::FLEET, Arc::clone(&self.fleet) as _);
         services.register(rpc::INGEST, Arc::new(self.ingest.clone()));
+        services.register(rpc::REGIONS, Arc::clone(&self.admin.replicator) as _);
         services.register(rpc::RATE_LIMITS, Arc::clone(&self.rate_limits) as _);
         services.register(rpc::TENANT_DELETION, Arc::clone(&self.tenant_deletion) as _);
         services.register(rpc::ARCHIVER, Arc::new(ArchiveService(self.archiver.clone())));
@@ -163,10 +164,26 @@ impl NodeServices {
             TaskGuard::spawn("rate limits", Arc::clone(&self.rate_limits).run()),
             TaskGuard::spawn("tenant deletion", Arc::clone(&self.tenant_deletion).run()),
             TaskGuard::spawn("fleet", Arc::clone(&self.fleet).run()),
+            TaskGuard::spawn("region checks", Arc::clone(&self.queries.global_view().regions).run()),
+            TaskGuard::spawn("regions", Arc::clone(&self.admin.replicator).run()),
             TaskGuard::spawn("usage", Arc::clone(&self.usage).run()),
         ];
         tasks.extend(self.archiver.clone().map(|archiver| TaskGuard::spawn("archive", archiver.run())));
         tasks.extend(self.canary.clone().map(|canary| TaskGuard::spawn("canary", canary.run())));
         tasks
+    }
+}
+
+fn frontend_config(config: &Config) -> FrontendConfig {
+    FrontendConfig { results_cache_bytes_max: config.results_cache_bytes_max(), ..FrontendConfig::default() }
+}
+
+fn ingest_config(config: &Config, workers: Handle) -> IngestConfig {
+    IngestConfig {
+        fingerprints_max: config.fingerprints_max(),
+        dictionaries_bytes_max: config.dictionaries_bytes_max(),
+        ha_series_max: config.ha_series_max(),
+        ha_deferred_bytes_max: config.ha_deferred_bytes_max(),
+        workers,
     }
 }

@@ -182,6 +182,7 @@ impl UsageRecorder {
             age_max: Duration::ZERO,
             resolution: ReadResolution::Auto,
             filters: LabelFilters::default(),
+            is_part: false,
         };
         let response = self
             .queries

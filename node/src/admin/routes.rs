@@ -99,6 +99,10 @@ fn changes(admin: AdminState) -> Router {
         .route("/api/v1/admin/ingest/{name}", get(tenants::ingest).post(tenants::set_ingest))
         .route("/api/v1/admin/tenants", get(tenants::list).post(tenants::change))
         .route("/api/v1/admin/tenants/{name}", get(tenants::show).post(tenants::change))
+        .route(
+            "/api/v1/admin/tenants/{name}/rule_sources",
+            get(tenants::rule_sources).post(tenants::change_rule_sources),
+        )
         .route("/api/v1/admin/blocked_queries/{action}", post(tenants::change_blocked_queries))
         .route("/api/v1/admin/inventories/{name}", get(inventories::show).post(inventories::change))
         .route("/api/v1/admin/keys/{id}/{action}", post(keys::change))

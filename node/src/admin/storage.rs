@@ -29,7 +29,7 @@ pub(crate) async fn delete_series(
     }
     let selection = |matchers| Selection { tenant: tenant.id.clone(), matchers, start, end, windows: None };
     let selections: Vec<Selection> = selectors.into_iter().map(selection).collect();
-    admin.state.cluster()?.delete_series(&selections).await?;
+    admin.replicator.delete_series(&tenant.id, &selections).await?;
     let warning = is_widened(&admin, start, end).then_some([(WARNING, WIDENED)]);
     Ok((StatusCode::NO_CONTENT, warning, ()).into_response())
 }

@@ -3,6 +3,7 @@
 //! `/api/v1/admin/tenants` has the defaults for all tenants, and `/api/v1/admin/tenants/NAME` the settings of
 //! one.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use axum::extract::{Path, RawPathParams, State};
@@ -20,6 +21,7 @@ use crate::tenant_deletion;
 const DELETION_WAIT_MAX: Duration = Duration::from_secs(100);
 /// Maximum size of a rule that blocks queries. Every node holds those of all tenants.
 const BLOCKED_QUERY_BYTES_MAX: usize = 20 << 10;
+const RULE_SOURCES_MAX: usize = 2000;
 
 /// `GET /api/v1/admin/tenants`: the defaults, and then the tenants with their own values.
 pub(crate) async fn list(State(admin): State<AdminState>) -> Result<Response, ApiError> {
@@ -57,6 +59,14 @@ pub(crate) async fn delete(
 ) -> Result<Response, ApiError> {
     let (tenant, cluster) = (tenant_in(&path)?.expect("the route has a name"), admin.state.cluster()?);
     cluster.check_tenant_deletion()?;
+    let configs = admin.state.serving()?.coordinator.tenants();
+    if let Some(state) = configs.replication(&tenant).filter(|state| state.is_primary()) {
+        return Err(ApiError::conflict(format!(
+            "tenant {tenant} has a standby in region {}: run `saturnctl region replicate {tenant} --stop`, and then \
+             delete the tenant in both regions",
+            state.peer
+        )));
+    }
     if params.get("dry_run") != Some("true") {
         if !cluster.is_deleting(&tenant) {
             cluster.begin_tenant_deletion(&tenant).await?;
@@ -108,6 +118,42 @@ pub(crate) async fn change_blocked_queries(
         }
     }
     Ok(success_of(&cluster.tenant(tenant.as_ref())?, &Warnings::default()))
+}
+
+/// `GET /api/v1/admin/tenants/NAME/rule_sources`: the other tenants that the tenant's rules may query.
+pub(crate) async fn rule_sources(
+    State(admin): State<AdminState>,
+    path: RawPathParams,
+) -> Result<Response, ApiError> {
+    let (tenant, configs) =
+        (tenant_in(&path)?.expect("the route has a name"), admin.state.serving()?.coordinator.tenants());
+    Ok(success_of(&Vec::from_iter(configs.rule_sources(&tenant)), &Warnings::default()))
+}
+
+/// `POST` to the same path: `add=TENANT` and `remove=TENANT` change them.
+pub(crate) async fn change_rule_sources(
+    State(admin): State<AdminState>,
+    path: RawPathParams,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let (tenant, serving) = (tenant_in(&path)?.expect("the route has a name"), admin.state.serving()?);
+    let named = |name| {
+        params
+            .all(name)
+            .map(TenantId::new)
+            .collect::<Result<BTreeSet<_>, _>>()
+            .map_err(|error| ApiError::parameter(name, &error.to_string()))
+    };
+    let (mut sources, removed) = (named("add")?, named("remove")?);
+    sources.extend(serving.coordinator.tenants().rule_sources(&tenant).cloned());
+    sources.retain(|source| *source != tenant && !removed.contains(source));
+    if sources.len() > RULE_SOURCES_MAX {
+        return Err(ApiError::bad_data(format!(
+            "the rules of a tenant can query at most {RULE_SOURCES_MAX} other tenants"
+        )));
+    }
+    serving.cluster.set_rule_sources(&tenant, sources).await?;
+    rule_sources(State(admin), path).await
 }
 
 /// `GET /api/v1/admin/ingest[/NAME]`: the effective ingest settings, as YAML.

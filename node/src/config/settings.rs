@@ -4,8 +4,10 @@
 //! The YAML path and the environment variable of a setting are derived from its flag:
 //! `--cluster.replication-factor`, `cluster.replication_factor`, `SATURN_CLUSTER_REPLICATION_FACTOR`.
 
+mod flags;
 mod setting;
 
+pub(crate) use flags::*;
 pub(crate) use setting::{CONFIG_FILE, Kind, Setting};
 
 /// Maximum number of entries in a list of addresses.
@@ -13,75 +15,6 @@ const JOIN_ENTRIES_MAX: u64 = 64;
 
 /// Maximum number of entries in a list of pairs.
 const PAIRS_MAX: u64 = 10_000;
-
-pub(super) const DATA_DIR: &str = "data-dir";
-pub(super) const ROLES: &str = "roles";
-pub(super) const NODE_ID: &str = "node.id";
-pub(super) const NODE_ZONE: &str = "node.zone";
-pub(super) const NODE_ZONE_FILE: &str = "node.zone-file";
-pub(super) const NODE_HOST: &str = "node.host";
-pub(super) const HTTP_LISTEN: &str = "http.listen";
-pub(super) const CONNECTIONS_MAX: &str = "http.max-connections";
-pub(super) const ALLOW_ANONYMOUS: &str = "http.allow-anonymous";
-pub(super) const ALLOWED_HOSTS: &str = "http.allowed-hosts";
-pub(super) const ALLOWED_ORIGINS: &str = "http.allowed-origins";
-pub(super) const GRPC_LISTEN: &str = "grpc.listen";
-pub(super) const GOSSIP_LISTEN: &str = "gossip.listen";
-pub(super) const CLUSTER_JOIN: &str = "cluster.join";
-pub(super) const CLUSTER_ADVERTISE: &str = "cluster.advertise";
-pub(super) const CLUSTER_EXPECT: &str = "cluster.expect";
-pub(super) const CLUSTER_REPLICATION_FACTOR: &str = "cluster.replication-factor";
-pub(super) const CLUSTER_SHARDS: &str = "cluster.shards";
-pub(super) const CLUSTER_WEIGHT: &str = "cluster.weight";
-pub(super) const CLUSTER_SECRET_FILE: &str = "cluster.secret-file";
-pub(super) const CLUSTER_TLS_DIR: &str = "cluster.tls-dir";
-pub(super) const CLUSTER_TLS_OPTIONAL: &str = "cluster.tls-optional";
-pub(super) const CLUSTER_REJOIN: &str = "cluster.rejoin";
-pub(super) const MEMORY_MAX: &str = "memory.max";
-pub(super) const RETENTION_TIME: &str = "storage.tsdb.retention.time";
-pub(super) const RETENTION_30M_TIME: &str = "storage.retention.half-hours";
-pub(super) const RETENTION_6H_TIME: &str = "storage.retention.quarter-days";
-pub(super) const RETENTION_CLASSES: &str = "storage.retention.classes";
-pub(super) const RETENTION_TENANTS: &str = "storage.retention.tenants";
-pub(super) const DURABILITY_MODE: &str = "storage.durability.mode";
-pub(super) const DURABILITY_TENANTS: &str = "storage.durability.tenants";
-pub(super) const DURABILITY_INTERVAL: &str = "storage.durability.interval";
-pub(super) const SERIES_IDLE: &str = "storage.series-idle";
-pub(super) const SERIES_MAX: &str = "storage.max-series";
-pub(super) const INDEX_CACHE: &str = "storage.index-cache";
-pub(super) const SCRUB_INTERVAL: &str = "storage.scrub.interval";
-pub(super) const SCRUB_RATE: &str = "storage.scrub.rate";
-pub(super) const EXEMPLARS_MAX: &str = "storage.exemplars.max-exemplars";
-pub(super) const METADATA_METRICS_MAX: &str = "storage.metadata.max-metrics";
-pub(super) const SHARDS_PER_TENANT: &str = "shuffle-sharding.shards-per-tenant";
-pub(super) const SHARDS_OF_TENANTS: &str = "shuffle-sharding.tenants";
-pub(super) const MOVES_RATE: &str = "moves.bytes-per-second";
-pub(super) const WEB_CONFIG_FILE: &str = "web.config.file";
-pub(super) const WEB_TLS_OPTIONAL: &str = "web.tls-optional";
-pub(super) const CORS_ORIGIN: &str = "web.cors.origin";
-pub(super) const ENABLE_ADMIN_API: &str = "web.enable-admin-api";
-pub(super) const SHUTDOWN_DELAY: &str = "shutdown.delay";
-pub(super) const CANARY_TENANT: &str = "canary.tenant";
-pub(super) const ALERTING_CONFIG_FILE: &str = "alerting.config-file";
-pub(super) const ALERTING_ALERTMANAGERS: &str = "alerting.alertmanagers";
-pub(super) const ALERTING_EXTERNAL_LABELS: &str = "alerting.external-labels";
-pub(super) const ALERTING_BACKLOG_WAIT: &str = "alerting.backlog-wait";
-pub(super) const ALERTING_EXTERNAL_URL: &str = "alerting.external-url";
-pub(super) const ALERTING_CONCURRENCY: &str = "alerting.evaluations";
-pub(super) const ALERTING_EVALUATE_RULES: &str = "alerting.evaluate-rules";
-pub(super) const ALERTING_PRIVATE_NETWORKS: &str = "alerting.private-networks";
-pub(super) const ARCHIVE_URL: &str = "archive.url";
-pub(super) const ARCHIVE_KEY_FILE: &str = "archive.key-file";
-pub(super) const ARCHIVE_ALLOW_UNENCRYPTED: &str = "archive.allow-unencrypted";
-pub(super) const ARCHIVE_RETENTION: &str = "archive.retention";
-pub(super) const ARCHIVE_CACHE: &str = "archive.cache";
-pub(super) const ARCHIVE_RELEASE_ABOVE: &str = "archive.release-above";
-pub(super) const SOURCES_FILE: &str = "sources.file";
-pub(super) const LOG_LEVEL: &str = "log.level";
-pub(super) const LOG_FORMAT: &str = "log.format";
-pub(super) const TRACING_ENDPOINT: &str = "tracing.endpoint";
-pub(super) const TRACING_ONE_IN: &str = "tracing.one-in";
-pub(super) const TENANT_DEFAULT: &str = "tenant.default";
 
 /// Settings that older versions expect to be equal on all nodes. They apply until the cluster has stored its
 /// tenant settings.
@@ -297,6 +230,15 @@ pub(super) const SETTINGS: &[Setting] = &[
         max: 10_000,
         default: "100",
         help: "Relative share of its zone's data that this node stores. 0: the node stores no samples.",
+    },
+    Setting {
+        flag: CLUSTER_REGION,
+        kind: Kind::Name,
+        unit: "",
+        min: 0,
+        max: 0,
+        default: "",
+        help: "Name of this cluster among several regions, the same on all its nodes. Unset: the cluster cannot use other regions.",
     },
     Setting {
         flag: CLUSTER_SECRET_FILE,

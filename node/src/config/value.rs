@@ -102,6 +102,13 @@ impl Value {
         }
     }
 
+    pub(super) fn region(&self) -> Result<String, ConfigError> {
+        let expected = "up to 63 letters, digits, \"-\", \"_\" or \".\"";
+        saturn_api::check_region_name(&self.text)
+            .map(|()| self.text.clone())
+            .map_err(|_| self.invalid(expected))
+    }
+
     pub(super) fn tenant(&self) -> Result<TenantId, ConfigError> {
         TenantId::new(&self.text).map_err(|_| self.invalid(self.setting.expected()))
     }

@@ -16,9 +16,18 @@ const FIRST_SAMPLES_TIMEOUT: Duration = Duration::from_secs(60);
 /// Starts the agent, and waits until each of its targets has a sample.
 pub(super) async fn start(demo: &Demo, address: SocketAddr, dir: &Path) -> anyhow::Result<()> {
     let describe = |node: &super::NodeConfig| {
-        (format!("http://{}", node.http), json!({"targets": [node.http], "labels": {"zone": node.zone}}))
+        (
+            json!(format!("http://{}", node.http)),
+            json!({"targets": [node.http], "labels": {"zone": node.zone}}),
+        )
     };
-    let (endpoints, nodes): (Vec<_>, Vec<_>) = demo.nodes.lock().configs().map(describe).unzip();
+    let (mut endpoints, nodes): (Vec<_>, Vec<_>) = demo.nodes.lock().configs().map(describe).unzip();
+    endpoints.extend(
+        demo.standby
+            .lock()
+            .configs()
+            .map(|node| json!({"url": format!("http://{}", node.http), "priority": 1})),
+    );
     let config = json!({
         "agent": {
             "endpoints": endpoints, "tenant": TENANT, "interval": "5s", "heartbeat_interval": "15s",

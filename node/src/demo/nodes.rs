@@ -7,6 +7,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
+use parking_lot::Mutex;
 use saturn_cluster::Intervals;
 use saturn_model::format_duration;
 use serde_json::{Value, json};
@@ -14,7 +15,7 @@ use tokio::process::Child;
 
 use super::{Demo, TENANT, print_line};
 
-const CANARY_TENANT: &str = "canary";
+pub(super) const CANARY_TENANT: &str = "canary";
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Some Raft groups of a new cluster need a few seconds to elect a leader.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -40,6 +41,9 @@ pub(crate) fn die_with_parent_if_child() {
 pub(super) struct NodeConfig {
     pub(super) id: String,
     pub(super) zone: String,
+    pub(super) region: &'static str,
+    /// The name of the region's archive, which lies beside the data directories.
+    pub(super) archive: &'static str,
     pub(super) http: SocketAddr,
     pub(super) grpc: SocketAddr,
     pub(super) gossip: SocketAddr,
@@ -74,9 +78,9 @@ impl Node {
             .args(["--http.listen", &config.http.to_string(), "--grpc.listen", &config.grpc.to_string()])
             .args(["--gossip.listen", &config.gossip.to_string(), "--cluster.join", &self.join])
             .args(["--cluster.replication-factor", "3", "--tenant.default", TENANT])
-            .args(["--canary.tenant", CANARY_TENANT])
+            .args(["--canary.tenant", CANARY_TENANT, "--cluster.region", config.region])
             .arg("--archive.url")
-            .arg(std::path::absolute(config.data_dir.with_file_name("archive"))?)
+            .arg(std::path::absolute(config.data_dir.with_file_name(config.archive))?)
             .args(["--alerting.external-url", &self.url])
             .env(CHILD_VARIABLE, "1")
             .stdin(Stdio::null())
@@ -160,9 +164,9 @@ impl Nodes {
 }
 
 /// Waits until all nodes can serve.
-pub(super) async fn wait_until_ready(demo: &Demo) -> anyhow::Result<()> {
+pub(super) async fn wait_until_ready(demo: &Demo, nodes: &Mutex<Nodes>) -> anyhow::Result<()> {
     let deadline = tokio::time::Instant::now() + READY_TIMEOUT;
-    let configs: Vec<NodeConfig> = demo.nodes.lock().configs().cloned().collect();
+    let configs: Vec<NodeConfig> = nodes.lock().configs().cloned().collect();
     for config in configs {
         loop {
             let ready = demo.http.get(format!("http://{}/-/ready", config.http)).send().await;
@@ -170,8 +174,8 @@ pub(super) async fn wait_until_ready(demo: &Demo) -> anyhow::Result<()> {
                 break;
             }
             let log = config.log.display();
-            demo.nodes.lock().0.iter_mut().try_for_each(Node::check_exit)?;
-            if demo.nodes.lock().0.iter().any(|node| node.child.is_none()) {
+            nodes.lock().0.iter_mut().try_for_each(Node::check_exit)?;
+            if nodes.lock().0.iter().any(|node| node.child.is_none()) {
                 bail!("a node exited during startup: see the logs in the same directory as {log}");
             }
             if tokio::time::Instant::now() > deadline {

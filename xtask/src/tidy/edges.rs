@@ -28,6 +28,10 @@ const EDGES: &[(&str, &[&str])] = &[
     // Rule files and Alertmanager configurations use the YAML reader in `formats`.
     ("ruler", &["promql", "formats", "model"]),
     ("alerting", &["ingest", "query-frontend", "api", "cluster", "ruler", "ring", "promql", "tls", "model"]),
+    (
+        "regions",
+        &["alerting", "ingest", "api", "cluster", "replication", "ring", "storage", "proto", "model"],
+    ),
     ("dashboards", &["promql", "model"]),
     ("archive", &["storage", "ring", "model"]),
     ("agent", &["formats", "tls", "model"]),
@@ -52,6 +56,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "api",
             "ingest",
             "alerting",
+            "regions",
             "dashboards",
         ],
     ),
@@ -73,7 +78,7 @@ const ONLY_IN: &[(&str, &[&str])] = &[
     ("object_store", &["archive"]),
     ("foca", &["ring"]),
     ("consistent_hash_ring", &["ring"]),
-    ("axum", &["api", "ingest", "query-frontend", "alerting", "node", "benches", "chaos-tests"]),
+    ("axum", &["api", "ingest", "query-frontend", "alerting", "regions", "node", "benches", "chaos-tests"]),
 ];
 
 /// External crates, each with the workspace crates that must not use it.

@@ -1,0 +1,189 @@
+//! The background tasks of the replication, and the requests of other nodes.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use prost::Message as _;
+use saturn_cluster::tasks::TaskGuard;
+use saturn_cluster::{Intervals, Leadership, Service, ServiceError, ServiceRequest, Serving};
+use saturn_model::{ShardId, TenantId, WireError};
+use saturn_proto::convert;
+use saturn_proto::region::node_request::Request;
+use saturn_proto::region::{NodeRequest, NodeResponse, node_report};
+use tokio::time::Instant;
+
+use crate::error::Result;
+use crate::sender::{Round, ShardSender};
+use crate::state::{
+    KEY_ROOT, REQUEST_PREFIX, Replicator, open_store, progress_id, random_id, replication_of,
+};
+use crate::{documents, receiver};
+
+/// A background task for a tenant.
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum Job {
+    /// Follows the peer, on the leader of the tenant's shard.
+    Pair(TenantId, Leadership),
+    /// Sends the samples of a shard.
+    Send(TenantId, Leadership),
+}
+
+impl Replicator {
+    /// Runs the tasks for the shards that this node leads. Never returns.
+    pub async fn run(self: Arc<Self>) {
+        let mut running: HashMap<Job, TaskGuard> = HashMap::new();
+        loop {
+            tokio::time::sleep(Intervals::get().region_poll / 5).await;
+            let Ok(serving) = self.node.state.serving() else { continue };
+            let mut before = std::mem::take(&mut running);
+            for job in jobs(&serving) {
+                let start = || {
+                    TaskGuard::spawn(
+                        "replication to another region",
+                        Arc::clone(&self).run_job(Arc::clone(&serving), job.clone()),
+                    )
+                };
+                let task = before.remove(&job).unwrap_or_else(start);
+                running.insert(job, task);
+            }
+            for job in before.into_keys() {
+                match job {
+                    Job::Send(tenant, leadership) => {
+                        _ = self.senders.lock().remove(&(tenant, leadership.shard))
+                    }
+                    Job::Pair(tenant, _) => _ = self.pairs.lock().remove(&tenant),
+                }
+            }
+            self.drop_idle_sessions();
+            self.measure_lag(&serving);
+        }
+    }
+
+    async fn run_job(self: Arc<Self>, serving: Arc<Serving>, job: Job) {
+        match job {
+            Job::Send(tenant, leadership) => self.send_shard(serving, tenant, leadership.shard).await,
+            Job::Pair(tenant, _) => loop {
+                // The status report shows the error.
+                let _ = self.follow_peer(&serving, &tenant).await;
+                tokio::time::sleep(Intervals::get().region_poll).await;
+            },
+        }
+    }
+
+    /// Runs the rounds of a shard's sender.
+    async fn send_shard(self: Arc<Self>, serving: Arc<Serving>, tenant: TenantId, shard: ShardId) {
+        let Intervals { replication: interval, region_poll, .. } = *Intervals::get();
+        let mut sender = ShardSender::new(Arc::clone(&self), Arc::clone(&serving), tenant.clone(), shard);
+        let mut report =
+            node_report::Sender { tenant: tenant.to_string(), shard: shard.0.into(), ..Default::default() };
+        // After the first round, the shards spread over the interval.
+        let mut first_pause = Some(interval.mul_f64((random_id() % 1000) as f64 / 1000.0));
+        while let Ok(state) = replication_of(&serving, &tenant) {
+            if report.progress_id != progress_id(&state) {
+                (report.progress_id, report.sent_ms) = (progress_id(&state), 0);
+            }
+            let (began, permit) = (Instant::now(), self.sending.acquire().await);
+            let outcome = sender.round(&state).await;
+            drop(permit);
+            report.problem = outcome.as_ref().err().map(ToString::to_string).unwrap_or_default();
+            let pause = match outcome {
+                Ok(Round::Complete(sent_ms)) => {
+                    report.sent_ms = sent_ms;
+                    if state.is_returning { region_poll / 2 } else { first_pause.take().unwrap_or(interval) }
+                }
+                Ok(Round::Backlog) => Duration::ZERO,
+                Ok(Round::Paused) | Err(_) => region_poll,
+            };
+            self.senders.lock().insert((tenant.clone(), shard), report.clone());
+            // A change of the state, such as a promotion, ends the pause.
+            let is_unchanged =
+                || replication_of(&serving, &tenant).is_ok_and(|now| now.revision == state.revision);
+            while began.elapsed() < pause && is_unchanged() {
+                tokio::time::sleep(pause.saturating_sub(began.elapsed()).min(region_poll / 5)).await;
+            }
+        }
+    }
+
+    /// Handles a request, and returns the encoded message of the response.
+    async fn execute(&self, call: &ServiceRequest) -> Result<Vec<u8>> {
+        let body = call.body.strip_prefix(REQUEST_PREFIX).unwrap_or_default();
+        let NodeRequest { tenant, request } =
+            NodeRequest::decode(body).map_err(|error| WireError::Invalid(error.to_string()))?;
+        let (serving, tenant) = (&*self.node.state.serving()?, || convert::tenant_from_text(&tenant));
+        Ok(
+            match request.ok_or_else(|| {
+                WireError::Invalid("unknown request; a newer version of saturn may have sent it".into())
+            })? {
+                Request::Report(_) => self.node_report(serving).encode_to_vec(),
+                Request::State(_) => self.state(serving, &tenant()?).await?.encode_to_vec(),
+                Request::Samples(batch) => self.receive(serving, &tenant()?, batch).await?.encode_to_vec(),
+                Request::Sums(request) => {
+                    receiver::sums(serving, (&tenant()?, call.leader_shard()?), request)
+                        .await?
+                        .encode_to_vec()
+                }
+                Request::Documents(hashes) => {
+                    let (tenant, store) = (tenant()?, open_store(serving, call.leader_shard()?).await?);
+                    // A region that was rebuilt has no documents, and must not make its standby delete them.
+                    replication_of(serving, &tenant)?;
+                    documents::differing(self.documents(&store, &tenant).await?, &hashes.sums).encode_to_vec()
+                }
+                Request::Refresh(refresh) => {
+                    self.refresh(serving, &tenant()?, &refresh.from).await.map(|()| Vec::new())?
+                }
+                Request::Drain(number) => {
+                    self.drain(serving, &tenant()?, number).await.map(|()| Vec::new())?
+                }
+            },
+        )
+    }
+}
+
+/// The tasks that this node must run.
+fn jobs(serving: &Serving) -> Vec<Job> {
+    let (configs, mut jobs) = (serving.coordinator.tenants(), Vec::new());
+    let leaderships = std::cell::LazyCell::new(|| serving.cluster.leaderships());
+    for (tenant, state) in configs.replications() {
+        let shards: BTreeSet<ShardId> =
+            serving.coordinator.tenant(tenant).read_shards.ids().into_iter().collect();
+        for leadership in leaderships.iter() {
+            if leadership.shard == serving.tenant_shard(tenant) {
+                jobs.push(Job::Pair(tenant.clone(), *leadership));
+            }
+            if (state.is_primary() || state.is_returning) && shards.contains(&leadership.shard) {
+                jobs.push(Job::Send(tenant.clone(), *leadership));
+            }
+        }
+    }
+    jobs
+}
+
+impl Service for Replicator {
+    fn handle(
+        self: Arc<Self>,
+        call: ServiceRequest,
+    ) -> BoxFuture<'static, std::result::Result<Bytes, ServiceError>> {
+        Box::pin(async move {
+            let response = match self.execute(&call).await {
+                Ok(message) => NodeResponse { message, ..NodeResponse::default() },
+                Err(error) => NodeResponse {
+                    status: error.status().as_u16().into(),
+                    error: error.to_string(),
+                    message: Vec::new(),
+                },
+            };
+            Ok(response.encode_to_vec().into())
+        })
+    }
+
+    fn changes_often(&self, key: &str) -> bool {
+        key.split('/').next() == Some(KEY_ROOT)
+    }
+
+    fn tenant_deleted(&self, tenant: &TenantId) {
+        self.sessions.lock().retain(|(own, _), _| own != tenant);
+    }
+}

@@ -1,0 +1,175 @@
+//! The state that the parts of the replication service share, and its requests to other nodes.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use prometheus_client::registry::Registry;
+use prost::Message;
+use saturn_alerting::Alerting;
+use saturn_api::Regions;
+use saturn_cluster::store::ShardStore;
+use saturn_cluster::{NodeContext, ServiceError, Serving};
+use saturn_ingest::Appender;
+use saturn_model::{MemoryReservation, ShardId, TenantId, WireError};
+use saturn_proto::region::node_request::Request;
+use saturn_proto::region::{NodeReport, NodeRequest, NodeResponse, node_report};
+use saturn_ring::Replication;
+use tokio::sync::{RwLock, Semaphore};
+use tokio::time::Instant;
+use uuid::Uuid;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::codec::Decoder;
+use crate::error::{ReplicationError, Result};
+use crate::metrics::Metrics;
+
+/// The first bytes of a request to the replication service of a node.
+pub const REQUEST_PREFIX: &[u8] = b"regions 1\n";
+/// The first segment of the keys of the service's entries in the shard stores.
+pub(crate) const KEY_ROOT: &str = "standby";
+/// The timeout of a request to the peer of a tenant.
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(15);
+/// Number of shards from which a node sends samples concurrently.
+const SENDING_MAX: usize = 8;
+
+/// The replication service of a node.
+pub struct Replicator {
+    pub(crate) node: NodeContext,
+    pub(crate) regions: Arc<Regions>,
+    pub(crate) alerting: Arc<Alerting>,
+    pub(crate) appender: Appender,
+    pub(crate) metrics: Metrics,
+    pub(crate) sending: Semaphore,
+    /// The progress of the shards that this node sends.
+    pub(crate) senders: Mutex<HashMap<(TenantId, ShardId), node_report::Sender>>,
+    /// The replicated tenants whose shards this node leads.
+    pub(crate) pairs: Mutex<HashMap<TenantId, Arc<Pair>>>,
+    /// The sessions that this node receives, by the tenant and the sender's shard.
+    pub(crate) sessions: Mutex<HashMap<(TenantId, u32), Session>>,
+    /// Held shared from the check of a batch's fence until it is stored.
+    pub(crate) receiving: RwLock<()>,
+    /// The last reports of all members, and their time.
+    pub(crate) reports: tokio::sync::Mutex<Option<(Instant, Arc<[NodeReport]>)>>,
+}
+
+/// What the leader of a tenant's shard knows about its replication.
+#[derive(Default)]
+pub(crate) struct Pair {
+    /// Held while the state of the peer is read and followed.
+    pub(crate) following: tokio::sync::Mutex<()>,
+    pub(crate) problem: Mutex<String>,
+}
+
+/// The receiving end of a stream of batches.
+pub(crate) struct Session {
+    pub(crate) id: u64,
+    pub(crate) next_sequence: u64,
+    pub(crate) decoder: Decoder,
+    pub(crate) used: Instant,
+    pub(crate) memory: MemoryReservation,
+}
+
+pub(crate) fn random_id() -> u64 {
+    Uuid::new_v4().as_u64_pair().0
+}
+
+/// Identifies what a sender knows about its peer. That knowledge is void once either copy is replaced, or once this
+/// region was promoted and may have samples that the former primary has deleted.
+pub(crate) fn progress_id(state: &Replication) -> u64 {
+    let promoted_ms = state.promotion.map_or(0, |promotion| promotion.at_ms.cast_unsigned());
+    xxh3_64([state.id, state.peer_id, promoted_ms].map(u64::to_le_bytes).as_flattened())
+}
+
+/// The state of a tenant that must be replicated.
+pub(crate) fn replication_of(serving: &Serving, tenant: &TenantId) -> Result<Replication> {
+    let state = serving.coordinator.tenant(tenant).replication.clone();
+    state.ok_or_else(|| {
+        ReplicationError::Conflict(format!("tenant {tenant} is not replicated in this region"))
+    })
+}
+
+/// Opens the store of a shard that this node leads.
+pub(crate) async fn open_store(serving: &Serving, shard: ShardId) -> Result<ShardStore> {
+    let leadership = serving.cluster.leadership(shard).ok_or(ServiceError::NotLeader)?;
+    Ok(ShardStore::open(serving.cluster.clone(), leadership).await?)
+}
+
+fn encode(tenant: Option<&TenantId>, request: Request) -> bytes::Bytes {
+    let request =
+        NodeRequest { tenant: tenant.map(ToString::to_string).unwrap_or_default(), request: Some(request) };
+    [REQUEST_PREFIX, &request.encode_to_vec()].concat().into()
+}
+
+fn decode<M: Message + Default>(bytes: &[u8]) -> Result<M> {
+    let invalid = |error: prost::DecodeError| WireError::Invalid(error.to_string());
+    let NodeResponse { status, error, message } = NodeResponse::decode(bytes).map_err(invalid)?;
+    if error.is_empty() {
+        Ok(M::decode(&*message).map_err(invalid)?)
+    } else {
+        Err(ReplicationError::of_node(status, error))
+    }
+}
+
+/// Sends a request to the leader of a shard. It may arrive twice.
+pub(crate) async fn call_leader<M: Message + Default>(
+    serving: &Serving,
+    (tenant, shard): (&TenantId, ShardId),
+    request: Request,
+) -> Result<M> {
+    decode(&serving.cluster.call_leader(shard, encode(Some(tenant), request)).await?)
+}
+
+/// Sends a request to the leader of a tenant's shard.
+pub(crate) async fn call_tenant_leader<M: Message + Default>(
+    serving: &Serving,
+    tenant: &TenantId,
+    request: Request,
+) -> Result<M> {
+    call_leader(serving, (tenant, serving.tenant_shard(tenant)), request).await
+}
+
+/// Sends a request to all live members.
+pub(crate) async fn call_members<M: Message + Default>(
+    serving: &Serving,
+    tenant: Option<&TenantId>,
+    request: Request,
+) -> Result<Vec<Result<M>>> {
+    let responses = serving.cluster.call_members(encode(tenant, request)).await?;
+    Ok(responses.into_iter().map(|(_, response)| decode(&response?)).collect())
+}
+
+impl Replicator {
+    /// Creates the service. It does nothing until [`Replicator::run`] is called.
+    pub fn new(
+        node: NodeContext,
+        regions: Arc<Regions>,
+        alerting: Arc<Alerting>,
+        appender: Appender,
+        registry: &mut Registry,
+    ) -> Self {
+        Self {
+            node,
+            regions,
+            alerting,
+            appender,
+            metrics: Metrics::new(registry),
+            sending: Semaphore::new(SENDING_MAX),
+            senders: Mutex::default(),
+            pairs: Mutex::default(),
+            sessions: Mutex::default(),
+            receiving: RwLock::default(),
+            reports: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// The name of this region.
+    pub(crate) fn name(&self) -> Result<&str> {
+        self.regions.name().map_err(|error| ReplicationError::Conflict(error.into_plain().1))
+    }
+
+    pub(crate) fn pair(&self, tenant: &TenantId) -> Arc<Pair> {
+        Arc::clone(self.pairs.lock().entry(tenant.clone()).or_default())
+    }
+}
