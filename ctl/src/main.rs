@@ -17,6 +17,7 @@ mod kubernetes;
 mod profile;
 mod promql;
 mod query;
+mod region;
 mod tenant;
 mod terminal;
 mod time;
@@ -107,6 +108,9 @@ enum Command {
     /// Show cluster membership, and add, drain, replace or remove nodes.
     #[command(subcommand)]
     Ring(ring::RingCommand),
+    /// Register other regions, replicate tenants to a standby region, and fail over.
+    #[command(subcommand)]
+    Region(region::RegionCommand),
     /// Show shards and their replicas.
     #[command(subcommand)]
     Shard(shard::ShardCommand),
@@ -290,6 +294,7 @@ async fn run(cli: Cli) -> anyhow::Result<Exit> {
         Command::Series(args) => series::series(&api?, &args, cli.output).await,
         Command::Labels(args) => series::labels(&api?, &args, cli.output).await,
         Command::Ring(command) => ring::run(&api?, command, cli.output).await,
+        Command::Region(command) => region::run(&api?, &command, cli.output).await,
         Command::Shard(command) => shard::run(&api?, &command, cli.output).await,
         Command::Metrics(command) => metrics::run(&api?, &command, cli.output).await,
         Command::Tenant(command) => tenant::run(&api?, &command, cli.output).await,

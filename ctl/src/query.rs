@@ -56,6 +56,9 @@ pub(crate) struct InstantQuery {
     /// Print a trace of the query across all nodes to standard error. Spans can overlap in time.
     #[arg(long)]
     trace: bool,
+    /// Query these regions: names separated by commas, or '*' for all. Series get the label __region__.
+    #[arg(long, value_name = "NAME")]
+    regions: Option<String>,
     #[command(flatten)]
     tenant: TenantArg,
 }
@@ -75,6 +78,9 @@ pub(crate) struct RangeQuery {
     /// Print a trace of the query across all nodes to standard error. Spans can overlap in time.
     #[arg(long)]
     trace: bool,
+    /// Query these regions: names separated by commas, or '*' for all. Series get the label __region__.
+    #[arg(long, value_name = "NAME")]
+    regions: Option<String>,
     #[command(flatten)]
     tenant: TenantArg,
 }
@@ -101,6 +107,7 @@ async fn instant(api: &ApiClient, args: &InstantQuery, output: Output) -> anyhow
     let mut form = vec![("query", args.query.clone())];
     form.extend(args.time.map(|time| ("time", time::unix_seconds(time.unix_ms(time::now_ms())))));
     form.extend(args.trace.then(|| ("trace", "1".to_owned())));
+    form.extend(args.regions.clone().map(|regions| ("regions", regions)));
     let response = api.query("/api/v1/query", args.tenant.name(), &form).await?;
     show(&response, &args.tenant, output, describe)
 }
@@ -115,6 +122,7 @@ async fn range(api: &ApiClient, args: &RangeQuery, output: Output) -> anyhow::Re
         ("step", step.as_secs_f64().to_string()),
     ];
     form.extend(args.trace.then(|| ("trace", "1".to_owned())));
+    form.extend(args.regions.clone().map(|regions| ("regions", regions)));
     let response = api.query("/api/v1/query_range", args.tenant.name(), &form).await?;
     let default = if std::io::stdout().is_terminal() { RangeFormat::Graph } else { RangeFormat::Values };
     let describe = match args.form.unwrap_or(default) {

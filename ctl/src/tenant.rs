@@ -110,6 +110,21 @@ Examples:
     },
     /// Allow blocked queries again. `saturnctl tenant show` lists them.
     UnblockQuery(QueryPattern),
+    /// Show or change the other tenants that a tenant's rules may query with source_tenants.
+    #[command(after_help = "\
+Example:
+  saturnctl tenant rule-sources platform --add payments --add search")]
+    RuleSources {
+        /// Name of the tenant that owns the rules.
+        #[arg(value_name = "TENANT")]
+        name: String,
+        /// Allow its rules to query this tenant. Repeatable.
+        #[arg(long, value_name = "NAME")]
+        add: Vec<String>,
+        /// Withdraw that permission. Repeatable.
+        #[arg(long, value_name = "NAME")]
+        remove: Vec<String>,
+    },
     /// Show which shards hold a tenant's series. The node needs --web.enable-admin-api.
     Shards {
         /// Name of the tenant.
@@ -185,6 +200,10 @@ pub(crate) async fn run(api: &ApiClient, command: &TenantCommand, output: Output
         }
         TenantCommand::UnblockQuery(rule) => {
             return print_blocked(&rule.change(api, "remove", None).await?, output);
+        }
+        TenantCommand::RuleSources { name, add, remove } => {
+            return rule_sources(api, name, &[pairs("add", add), pairs("remove", remove)].concat(), output)
+                .await;
         }
         TenantCommand::Ls => return list(api, output).await,
         TenantCommand::Shards { name } => return shards(api, name, output).await,
@@ -329,6 +348,23 @@ pub(crate) async fn change_settings(
 fn path_of(name: &str) -> Result<String, UsageError> {
     let tenant = TenantId::new(name).map_err(|error| UsageError(error.to_string()))?;
     Ok(format!("{TENANTS}/{tenant}"))
+}
+
+async fn rule_sources(
+    api: &ApiClient,
+    name: &str,
+    changes: &[(&str, String)],
+    output: Output,
+) -> anyhow::Result<Exit> {
+    let path = format!("{}/rule_sources", path_of(name)?);
+    let sources: Vec<String> = if changes.is_empty() {
+        api.admin_report(&path, &[]).await?
+    } else {
+        api.admin_post(&path, changes).await?
+    };
+    let others = if sources.is_empty() { "no other tenant".to_owned() } else { sources.join(", ") };
+    output.print(&sources, |_| format!("The rules of {name} may query {others}.\n"))?;
+    Ok(Exit::Success)
 }
 
 async fn list(api: &ApiClient, output: Output) -> anyhow::Result<Exit> {

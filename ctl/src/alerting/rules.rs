@@ -114,13 +114,7 @@ pub(crate) fn describe(checked: &CheckedRuleFile) -> String {
         )
     });
     let summary = format!("{file}: {} in {}\n", pluralize(rules, "rule"), pluralize(groups.len(), "group"));
-    let federated = groups_of(checked).filter(|group| !group.source_tenants.is_empty()).map(|group| {
-        format!(
-            "{file}: warning: group {:?} sets source_tenants, but rules can query only their own tenant\n",
-            group.name
-        )
-    });
-    ignored.into_iter().chain(federated).chain([summary]).collect()
+    ignored.into_iter().chain([summary]).collect()
 }
 
 fn groups_of(file: &CheckedRuleFile) -> impl Iterator<Item = &RuleGroup> + Clone {

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use saturn_model::format_duration;
+use saturn_proto::region_report::{LAG_SECONDS_MAX, RegionsReport};
 use saturn_proto::report::{
     ArchiveNodeReport, ArchiveReport, BlockedReport, MemberReport, NodeReport, RingReport, ShardReport,
 };
@@ -15,6 +16,7 @@ use serde::Serialize;
 
 use crate::api::ApiClient;
 use crate::cluster::{archive, ring};
+use crate::region;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
 use crate::terminal::table::{format_table, pluralize};
@@ -72,9 +74,40 @@ pub(crate) async fn run(api: &ApiClient, output: Output) -> anyhow::Result<Exit>
     if let Ok(archive) = api.report::<ArchiveReport>(archive::STATUS).await {
         findings.extend(archive.nodes.iter().flat_map(archive_findings));
     }
+    // Older releases do not have this endpoint.
+    if let Ok(regions) = api.report(region::STATUS).await {
+        findings.extend(region_findings(&regions));
+    }
     output.print(&findings, |findings| describe(findings))?;
     let is_broken = findings.iter().any(|finding| finding.verdict == Severity::Fail);
     Ok(if is_broken { Exit::Problem } else { Exit::Success })
+}
+
+/// Findings about the other regions, and about the standbys of tenants.
+fn region_findings(report: &RegionsReport) -> Vec<Finding> {
+    let problems =
+        report.problems.iter().map(|problem| finding(Severity::Fail, "cluster", "regions", problem));
+    let regions = report.regions.iter().map(|region| match &region.error {
+        Some(error) => finding(Severity::Warn, &format!("region {}", region.name), "reachable", error),
+        None => finding(Severity::Ok, &format!("region {}", region.name), "reachable", "responds"),
+    });
+    let tenants = report.tenants.iter().map(|tenant| {
+        let is_late = tenant.lag_seconds > LAG_SECONDS_MAX;
+        let verdict = match (&tenant.problem, is_late) {
+            (Some(_), true) => Severity::Fail,
+            (None, false) if tenant.role != "promoting" => Severity::Ok,
+            _ => Severity::Warn,
+        };
+        let problem = tenant.problem.as_ref().map(|problem| format!(": {problem}")).unwrap_or_default();
+        let detail = format!(
+            "{} here, paired with region {}; lag: {}{problem}",
+            tenant.role,
+            tenant.peer,
+            region::describe_lag(tenant)
+        );
+        finding(verdict, &format!("tenant {}", tenant.tenant), "standby", detail)
+    });
+    problems.chain(regions).chain(tenants).collect()
 }
 
 /// Findings about a node's archiving: lost objects, failed uploads, and a restore that is not done.
