@@ -10,6 +10,8 @@ interface Caller {
   /** Whether the caller may change the cluster. */
   operates: boolean;
   defaultTenant: string | null;
+  /** Whether the cluster has registered other regions. */
+  hasRegions: boolean;
   /** Whether single sign-on is available. */
   canSignIn: boolean;
   version: string;
@@ -27,6 +29,8 @@ export const session = $state({
   credential: sessionStorage.getItem('saturn.credential') ?? '',
   /** Selected tenant. If empty, the server uses its default tenant. */
   tenant: storedSetting('tenant'),
+  /** Whether queries cover all regions. */
+  readsAllRegions: storedSetting('regions') === '*',
   theme: (storedSetting('theme') || 'system') as Theme,
 });
 
@@ -77,6 +81,16 @@ export function currentTenant(): string {
 export function selectTenant(tenant: string): void {
   session.tenant = tenant;
   localStorage.setItem('saturn.tenant', tenant);
+}
+
+/** Returns whether queries cover all regions instead of only this one. */
+export function isGlobal(): boolean {
+  return session.readsAllRegions && (session.caller?.hasRegions ?? false);
+}
+
+export function selectRegions(readsAllRegions: boolean): void {
+  session.readsAllRegions = readsAllRegions;
+  localStorage.setItem('saturn.regions', readsAllRegions ? '*' : '');
 }
 
 export function selectTheme(theme: Theme): void {

@@ -1,5 +1,5 @@
 /** HTTP client for the Saturn API. It adds the session's credential and tenant to every request. */
-import { session } from '../session.svelte';
+import { isGlobal, session } from '../session.svelte';
 
 /** Response data with its warnings and trace. */
 export interface ApiResponse<T> {
@@ -44,14 +44,20 @@ function encodeForm(parameters: Parameters): URLSearchParams {
   return form;
 }
 
+/** The endpoints that can read across regions. */
+const GLOBAL_PATHS =
+  /^api\/v1\/(query|query_range|query_exemplars|series|labels|label\/.+\/values|metadata)(\?|$)/;
+
 /** Sends a request. Paths are relative to the page, so they work behind a proxy with a path prefix. */
 export async function send(path: string, options: RequestInit = {}): Promise<Response> {
   const headers = new Headers(options.headers);
   if (session.tenant) headers.set('X-Scope-OrgID', session.tenant);
   if (session.credential) headers.set('Authorization', session.credential);
+  const url = new URL(path, new URL('.', document.baseURI));
+  if (isGlobal() && GLOBAL_PATHS.test(path)) url.searchParams.set('regions', '*');
   let response: Response;
   try {
-    response = await fetch(new URL(path, new URL('.', document.baseURI)), { ...options, headers });
+    response = await fetch(url, { ...options, headers });
   } catch (error) {
     if (error instanceof DOMException && error.name === 'AbortError') throw error;
     throw new ApiError(0, 'Cannot reach Saturn. Check that the server is running.');

@@ -8,6 +8,7 @@
   import { formatDuration, localTime, poll } from '../time.svelte';
   import ArchiveNotices from './ArchiveNotices.svelte';
   import MemberTable from './MemberTable.svelte';
+  import Regions from './Regions.svelte';
   import Ring from './Ring.svelte';
   import type { RingChange, RingStatus, Shard } from './status';
 
@@ -109,6 +110,7 @@
       </section>
     </div>
     <MemberTable {ring} onchange={refresh} />
+    <Regions />
     {#if shards.length}
       <section class="card moves" aria-label="Moves">
         <h2>Shard moves</h2>

@@ -62,3 +62,35 @@ export interface ArchiveNode {
   pending?: { isLoss: boolean }[];
   restore: { isRunning: boolean; objects: number; done: number; error: string | null } | null;
 }
+
+/** This region's side of a tenant's replication. */
+export interface ReplicatedTenant {
+  tenant: string;
+  role: 'primary' | 'standby' | 'promoting';
+  peer: string;
+  home: string;
+  lagSeconds: number;
+  isFirstCopy: boolean;
+  isReturning: boolean;
+  problem: string | null;
+}
+
+export interface RegionsStatus {
+  name: string | null;
+  regions: {
+    name: string;
+    urls: string[];
+    version: string | null;
+    roundTripSeconds: number | null;
+    error: string | null;
+  }[];
+  tenants: ReplicatedTenant[];
+  problems: string[];
+}
+
+/** The plan of a failover or failback. */
+export interface PromotionPlan {
+  region: string;
+  replication: ReplicatedTenant;
+  risks: string[];
+}

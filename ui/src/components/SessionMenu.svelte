@@ -5,6 +5,8 @@
   import { shortcuts } from '../pages';
   import { link } from '../router.svelte';
   import {
+    isGlobal,
+    selectRegions,
     selectTenant,
     selectTheme,
     currentTenant,
@@ -47,7 +49,9 @@
 >
   {#snippet button()}
     <CircleUser size={18} /><span class="who">
-      <b>{currentTenant() || '–'}</b><span>{session.caller?.name ?? 'not signed in'}</span>
+      <b>{currentTenant() || '–'}{isGlobal() ? ', all regions' : ''}</b><span>
+        {session.caller?.name ?? 'not signed in'}
+      </span>
     </span>
   {/snippet}
   {#snippet children(close)}
@@ -69,6 +73,16 @@
           {#each tenants as tenant (tenant)}<option value={tenant}></option>{/each}
         </datalist>
       </label>
+      {#if session.caller?.hasRegions}
+        <label class="row">
+          <input
+            type="checkbox"
+            checked={isGlobal()}
+            onchange={({ currentTarget: input }) =>
+              mayLeave() ? selectRegions(input.checked) : (input.checked = isGlobal())}
+          /> Query all regions
+        </label>
+      {/if}
       <label class="field">
         Theme
         <select value={session.theme} onchange={(event) => selectTheme(event.currentTarget.value as Theme)}>

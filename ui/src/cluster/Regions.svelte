@@ -1,0 +1,112 @@
+<!-- The other regions and the replicated tenants. Renders nothing if no region is registered. -->
+<script lang="ts">
+  import { get, describeError } from '../api/client';
+  import Notice from '../components/Notice.svelte';
+  import ScrollArea from '../components/ScrollArea.svelte';
+  import { session } from '../session.svelte';
+  import { formatDuration, poll } from '../time.svelte';
+  import PromotionDialog from './PromotionDialog.svelte';
+  import type { RegionsStatus } from './status';
+
+  const POLL_INTERVAL_MS = 5000;
+
+  let status = $state.raw<RegionsStatus>();
+  let errorMessage = $state('');
+  let promotion = $state.raw<{ tenant: string; action: 'failover' | 'failback' }>();
+
+  async function refresh(): Promise<void> {
+    try {
+      [status, errorMessage] = [(await get<RegionsStatus>('api/v1/status/regions')).data, ''];
+    } catch (error) {
+      errorMessage = describeError(error);
+    }
+  }
+
+  $effect(() => {
+    void refresh();
+    return poll(refresh, POLL_INTERVAL_MS);
+  });
+</script>
+
+{#if status?.regions.length}
+  <section class="card stack" aria-label="Regions">
+    <h2>Regions</h2>
+    {#if errorMessage}<Notice kind="warn">
+        Failed to load the status of the regions: {errorMessage}
+      </Notice>{/if}
+    {#each status.problems as problem (problem)}<Notice kind="bad">{problem}</Notice>{/each}
+    <p class="quiet">This is region <b>{status.name}</b>.</p>
+    <ScrollArea label="Other regions">
+      <table>
+        <thead>
+          <tr>
+            <th>Region</th><th>URLs</th><th>Version</th><th class="number">Round trip</th><th>State</th>
+          </tr>
+        </thead>
+        <tbody>
+          {#each status.regions as { name, urls, version, roundTripSeconds, error } (name)}
+            <tr>
+              <td>{name}</td>
+              <td class="mono">{urls.join(', ')}</td>
+              <td>{version ?? '–'}</td>
+              <td class="number">
+                {error || roundTripSeconds === null ? '–' : `${Math.round(roundTripSeconds * 1000)} ms`}
+              </td>
+              <td class={{ bad: error }}>{error ?? 'Reachable'}</td>
+            </tr>
+          {/each}
+        </tbody>
+      </table>
+    </ScrollArea>
+    {#if status.tenants.length}
+      <ScrollArea label="Replicated tenants">
+        <table>
+          <thead>
+            <tr>
+              <th>Tenant</th><th>Role here</th><th>Peer</th><th class="number">Lag</th><th>State</th><th>
+                Action
+              </th>
+            </tr>
+          </thead>
+          <tbody>
+            {#each status.tenants as { tenant, role, peer, home, lagSeconds, isFirstCopy, isReturning, problem } (tenant)}
+              <tr>
+                <td>{tenant}</td>
+                <td>{role}</td>
+                <td>{peer}</td>
+                <td class="number">{formatDuration(Math.ceil(lagSeconds))}</td>
+                <td class={{ bad: problem }}>
+                  {problem ??
+                    (isReturning ? 'Sending its last samples' : isFirstCopy ? 'First copy' : 'Replicating')}
+                </td>
+                <td>
+                  {#if role !== 'primary' && session.caller?.operates}
+                    <button
+                      onclick={() =>
+                        (promotion = { tenant, action: home === peer ? 'failover' : 'failback' })}
+                    >
+                      {home === peer ? 'Fail over' : 'Fail back'}
+                    </button>
+                  {/if}
+                </td>
+              </tr>
+            {/each}
+          </tbody>
+        </table>
+      </ScrollArea>
+    {/if}
+  </section>
+{/if}
+{#if promotion}<PromotionDialog
+    {...promotion}
+    onclose={() => ((promotion = undefined), void refresh())}
+  />{/if}
+
+<style>
+  section {
+    padding: 12px;
+  }
+  td.bad {
+    color: var(--bad);
+  }
+</style>
