@@ -475,6 +475,21 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnNotificationsFail", alertstate="firing", severity="page", job="s", integration="webhook"}', value: 1}
 
+  - name: SaturnRegionUnreachable and SaturnStandbyLagging ignore a short partition
+    interval: 1m
+    input_series:
+      - {series: 'saturn_region_up{job="s", instance="a", peer="us"}', values: '0x20'}
+      - {series: 'saturn_region_up{job="s", instance="b", peer="us"}', values: '1x20'}
+      - {series: 'saturn_region_up{job="s", instance="a", peer="ap"}', values: '1x15 0x4'}
+      - {series: 'saturn_region_replication_lag_seconds{job="s", instance="a", tenant="t", peer="us", role="primary"}', values: '30+60x20'}
+      - {series: 'saturn_region_replication_lag_seconds{job="s", instance="a", tenant="u", peer="ap", role="primary"}', values: '30x15 90+60x4'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 20m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnRegionUnreachable", alertstate="firing", severity="page", job="s", peer="us"}', value: 1}
+          - {labels: 'ALERTS{alertname="SaturnStandbyLagging", alertstate="firing", severity="ticket", job="s", peer="us", tenant="t"}', value: 1}
+
   - name: SaturnFlagIgnored waits for a change to be applied
     interval: 1m
     input_series:

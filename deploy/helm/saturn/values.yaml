@@ -7,6 +7,8 @@ drained: false
 replicationFactor: 3
 # -- Initial number of shards. Keep the value, and add shards with `saturnctl ring shards`.
 shards: 64
+# -- Name of this cluster among several regions. Register the others with `saturnctl region add`.
+region: ""
 # -- What keeps the replicas of a shard apart. `auto`: zones if there are at least three, or else hosts; it needs
 # a ClusterRole to list nodes. `host`: hosts. `pod`: only pods.
 topology: auto

@@ -1,5 +1,6 @@
 replicas: 5
 zones: true
+region: eu
 config: {memory: {max: 4096}, log: {format: json}}
 webConfig:
   roles: [{role: admin, all_tenants: true, groups: [sre]}]

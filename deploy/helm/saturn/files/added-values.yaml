@@ -1,6 +1,7 @@
 # The defaults of the values that version 0.2.0 of the chart lacks. `helm upgrade --reuse-values` does not read
 # values.yaml, so the templates take them from here.
 topology: auto
+region: ''
 preset: ''
 server: {enabled: true}
 webConfigSecret: ''

@@ -394,6 +394,24 @@ groups:
           description: "{{ $value | humanizePercentage }} of notification attempts via {{ $labels.integration }} failed in the last 10 minutes."
           runbook_url: docs/alerts.md#saturnnotificationsfail
 
+      - alert: SaturnRegionUnreachable
+        expr: min by (cluster, namespace, job, peer) (saturn_region_up) == 0
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: Cluster {{ $labels.job }} cannot reach region {{ $labels.peer }}
+          description: At least one node has been unable to reach region {{ $labels.peer }} for 5 minutes. Queries across regions are incomplete, and their rules fail.
+          runbook_url: docs/alerts.md#saturnregionunreachable
+
+      - alert: SaturnStandbyLagging
+        expr: max by (cluster, namespace, job, tenant, peer) (saturn_region_replication_lag_seconds) > 300
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: The standby of tenant {{ $labels.tenant }} is behind
+          description: A failover of tenant {{ $labels.tenant }} would lose the last {{ $value | humanizeDuration }} of its data.
+          runbook_url: docs/alerts.md#saturnstandbylagging
+
       - alert: SaturnFlagIgnored
         expr: max by (cluster, namespace, job) (saturn_node_ignored_flags) > 0
         for: 1h

@@ -143,6 +143,7 @@ subjects:
 {{- $_ := set $cluster "tls_dir" "/etc/saturn/tls" -}}
 {{- $_ := set $cluster "tls_optional" .Values.tls.optional -}}
 {{- end -}}
+{{- with .Values.region }}{{ $_ := set $cluster "region" . }}{{ end -}}
 {{- $alerting := dict -}}
 {{- if not (hasKey .Values.config "alerting.external_url") }}{{ $_ := set $alerting "external_url" (include "saturn.externalUrl" .) }}{{ end -}}
 {{- with (.Values.alerting).privateNetworks }}{{ $_ := set $alerting "private_networks" (join "," .) }}{{ end -}}
