@@ -296,6 +296,10 @@ scale: build test-binaries ## simulate large clusters, add shards under load, an
 bench-tenants: build ## check three nodes with 10,000 tenants, 100,000 API keys and 250,000 agents
 	$(BENCH) tenants $(BENCH_FLAGS)
 
+.PHONY: bench-regions
+bench-regions: build ## measure a standby region and queries across regions, over a slow link (needs root)
+	$(BENCH) regions $(BENCH_FLAGS)
+
 .PHONY: bench-credentials
 bench-credentials: build ## measure the CPU time of authentication
 	$(BENCH) credentials $(BENCH_FLAGS)

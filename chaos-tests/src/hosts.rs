@@ -5,3 +5,4 @@ mod mounts;
 pub mod network;
 pub(crate) mod ports;
 pub(crate) mod power_cut;
+pub(crate) mod wide_area;

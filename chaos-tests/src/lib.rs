@@ -8,6 +8,7 @@
 //! - [`PowerCutDisk`]: a disk that loses everything unsynced.
 //! - [`Faults`]: clock jumps and disk failures in running servers.
 //! - [`PrivateNetwork`]: packet loss between nodes, and DNS under the test's control.
+//! - [`TwoRegions`]: two clusters with a slow link between them, in a [`WideAreaNetwork`].
 //! - [`Endpoint`], [`QueryResponse`]: a client for the HTTP API. [`compare`] compares two query results.
 //! - [`crash`]: the workload and the check of the storage engine's crash tests.
 //! - [`fixture`]: the stored data of a release, which later versions must open.
@@ -41,6 +42,7 @@ pub use hosts::faults::Faults;
 pub use hosts::network::{self, NameServer, PrivateNetwork, in_private_network};
 pub use hosts::ports::free_ports;
 pub use hosts::power_cut::PowerCutDisk;
+pub use hosts::wide_area::{Site, WideAreaNetwork};
 pub use load::history::{Discrepancies, History, WriteOutcome};
 pub use load::reader::Reader;
 pub use load::writer::{Writer, WriterOptions};
@@ -54,4 +56,5 @@ pub use servers::logs::LogTolerance;
 pub use servers::object_store::ObjectStore;
 pub use servers::process::{Process, Signal, peak_bytes, resident_bytes};
 pub use servers::reference::{Alertmanager, NodeExporter, Prometheus, PrometheusOptions, external_binary};
+pub use servers::regions::{REGION_NAMES, TwoRegions};
 pub use wait::{eventually, now_ms};

@@ -9,3 +9,4 @@ pub(crate) mod logs;
 pub(crate) mod object_store;
 pub(crate) mod process;
 pub(crate) mod reference;
+pub(crate) mod regions;

@@ -42,14 +42,7 @@ impl PrivateNetwork {
 
     /// Moves the calling thread. To be called before any other thread is started.
     pub fn enter() -> Result<Self> {
-        #[expect(unsafe_code, reason = "the standard library has no namespaces")]
-        // SAFETY: the call touches no memory.
-        let result = unsafe { libc::unshare(libc::CLONE_NEWNET) };
-        ensure!(
-            result == 0,
-            "tests of networks need a namespace of their own, which root may have: {}",
-            io::Error::last_os_error()
-        );
+        unshare_network()?;
         enter_private_mounts()?;
         run("ip", &["link", "set", "lo", "up"])?;
         let network = Self(());
@@ -155,13 +148,26 @@ fn dns_response(query: &[u8], addresses: &[Ipv4Addr]) -> Vec<u8> {
     response
 }
 
+/// Moves the calling thread into a new network namespace.
+pub(super) fn unshare_network() -> Result<()> {
+    #[expect(unsafe_code, reason = "the standard library has no namespaces")]
+    // SAFETY: the call touches no memory.
+    let result = unsafe { libc::unshare(libc::CLONE_NEWNET) };
+    ensure!(
+        result == 0,
+        "tests of networks need a namespace of their own, which root may have: {}",
+        io::Error::last_os_error()
+    );
+    Ok(())
+}
+
 fn with_sbin(program: &str) -> Command {
     let mut command = Command::new(program);
     command.env("PATH", format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default()));
     command
 }
 
-fn run(program: &str, args: &[&str]) -> Result<()> {
+pub(super) fn run(program: &str, args: &[&str]) -> Result<()> {
     let mut command = with_sbin(program);
     let output = command.args(args).output().with_context(|| format!("{command:?}"))?;
     ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr).trim());

@@ -180,7 +180,8 @@ pub struct PinnedNode {
     pid: u32,
 }
 
-fn pin(pid: u32, core: usize) -> Result<()> {
+/// Pins all threads of a process to one core.
+pub fn pin(pid: u32, core: usize) -> Result<()> {
     let output =
         Command::new("taskset").args(["-a", "-c", "-p", &core.to_string(), &pid.to_string()]).output()?;
     ensure!(output.status.success(), "taskset: {}", String::from_utf8_lossy(&output.stderr));

@@ -18,7 +18,7 @@ use crate::hosts::ports::free_ports;
 use crate::servers::logs::unexpected;
 use crate::servers::process::{MemoryLimit, Process};
 use crate::wait::eventually;
-use crate::{Endpoint, Faults, LogTolerance, PrivateNetwork, SaturnBinaries, Signal};
+use crate::{Endpoint, Faults, LogTolerance, PrivateNetwork, SaturnBinaries, Signal, Site};
 
 /// How long a node may take from its start until it can serve.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -50,6 +50,8 @@ pub struct ClusterOptions {
     pub with_faults: bool,
     /// Whether each node has an address of its own, as [`PrivateNetwork::address`] says.
     pub own_addresses: bool,
+    /// The network namespace of the nodes, if it is not the test's. They serve HTTP on all its addresses.
+    pub site: Option<Site>,
     /// The value of `--cluster.join`, instead of the list of all nodes.
     pub join: Option<String>,
     /// Whether the cluster has a secret.
@@ -89,6 +91,7 @@ pub struct Cluster {
     /// The library that is preloaded for fault injection.
     fault_library: Option<PathBuf>,
     memory_limit: Option<MemoryLimit>,
+    site: Option<Site>,
     environment: Vec<(String, String)>,
     /// The file with the cluster's secret, if it has one.
     secret: Option<PathBuf>,
@@ -131,6 +134,14 @@ impl Node {
         args.extend(more);
         let (process, logs) = (None, Vec::new());
         Self { id, data_dir, http, args, process, logs, faults: None, source: None, binary: None }
+    }
+
+    fn move_to(&mut self, site: &Site) {
+        let loopback = Ipv4Addr::LOCALHOST.to_string();
+        for arg in self.args.iter_mut().filter(|arg| arg.starts_with("--http.listen=")) {
+            *arg = arg.replace(&loopback, "0.0.0.0");
+        }
+        self.http = self.http.replace(&loopback, &site.address.to_string());
     }
 }
 
@@ -196,6 +207,7 @@ impl Cluster {
             Node { source, ..Node::new(id, &zone, data_dir, node_addresses, args) }
         });
         let mut nodes: Vec<Node> = nodes.collect();
+        options.site.iter().for_each(|site| nodes.iter_mut().for_each(|node| node.move_to(site)));
         let needs_library = with_faults || own_addresses;
         let fault_library = needs_library.then(|| faults::compile(dir.path())).transpose()?;
         for node in nodes.iter_mut().filter(|_| needs_library) {
@@ -210,6 +222,7 @@ impl Cluster {
             tolerance,
             fault_library,
             memory_limit,
+            site: options.site,
             environment,
             secret,
             dir,
@@ -392,7 +405,11 @@ impl Cluster {
         let node = &mut self.nodes[index];
         ensure!(node.process.is_none(), "{} runs already", node.id);
         let log = dir.join(format!("{}.{}.log", node.id, node.logs.len() + 1));
-        let mut command = saturn_command(node.binary.as_ref().unwrap_or(&self.binaries.saturn));
+        let binary = node.binary.as_ref().unwrap_or(&self.binaries.saturn);
+        let mut command = saturn_command(if self.site.is_some() { Path::new("nsenter") } else { binary });
+        if let Some(site) = &self.site {
+            command.arg(format!("--net={}", site.namespace.display())).arg(binary);
+        }
         command.arg("--data-dir").arg(&node.data_dir).args(&node.args);
         command.envs(self.environment.iter().cloned());
         command.envs(dies_at.map(|step| (DIE_AT, step)));

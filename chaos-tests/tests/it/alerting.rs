@@ -49,7 +49,11 @@ pub(crate) struct WebhookReceiver {
 
 impl WebhookReceiver {
     pub(crate) async fn start() -> Result<Self> {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+        Self::start_at(std::net::Ipv4Addr::LOCALHOST).await
+    }
+
+    pub(crate) async fn start_at(address: std::net::Ipv4Addr) -> Result<Self> {
+        let listener = tokio::net::TcpListener::bind((address, 0)).await?;
         let webhook =
             Self { url: format!("http://{}/hook", listener.local_addr()?), received: Arc::default() };
         let routes = Router::new().route("/hook", post(Self::handle)).with_state(webhook.clone());

@@ -12,6 +12,7 @@ mod faults;
 mod markdown;
 mod members;
 mod protocols;
+mod regions;
 mod retention;
 mod routes;
 mod tenants;

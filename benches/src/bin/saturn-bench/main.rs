@@ -14,6 +14,7 @@ mod promql;
 mod protocols;
 mod queries;
 mod query_set;
+mod regions;
 mod ring;
 mod rules;
 mod scale;
@@ -46,6 +47,8 @@ enum Benchmark {
     Promql(promql::Options),
     /// Latency of dashboards and listings, compared with VictoriaMetrics.
     Queries(queries::Options),
+    /// Lag and cost of a standby region, and latency of queries across regions.
+    Regions(regions::Options),
     /// Idle cost of many shards, and time to elect new leaders.
     Ring(ring::Options),
     /// CPU time of rules, compared with Prometheus.
@@ -77,6 +80,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Node(options) => node::execute(options),
         Benchmark::Promql(options) => promql::execute(options),
         Benchmark::Queries(options) => queries::execute(options),
+        Benchmark::Regions(options) => regions::execute(options),
         Benchmark::Ring(options) => ring::execute(options),
         Benchmark::Rules(options) => rules::execute(options),
         Benchmark::Scale(options) => scale::execute(options),

@@ -13,16 +13,16 @@ pub(super) const LIMIT: Duration = Duration::from_secs(30);
 /// Minimum bcrypt cost, which keeps the tests fast.
 const COST: u32 = 4;
 
-pub(super) type Authority = CertifiedIssuer<'static, KeyPair>;
+pub(crate) type Authority = CertifiedIssuer<'static, KeyPair>;
 
-pub(super) fn authority() -> Result<Authority> {
+pub(crate) fn authority() -> Result<Authority> {
     let mut params = CertificateParams::new(Vec::new())?;
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     Ok(CertifiedIssuer::self_signed(params, KeyPair::generate()?)?)
 }
 
 /// Returns a certificate for a name, and its private key.
-pub(super) fn certificate(name: &str, authority: &Authority) -> Result<[String; 2]> {
+pub(crate) fn certificate(name: &str, authority: &Authority) -> Result<[String; 2]> {
     let key = KeyPair::generate()?;
     let certificate = CertificateParams::new([name.to_owned()])?.signed_by(&key, authority)?;
     Ok([certificate.pem(), key.serialize_pem()])

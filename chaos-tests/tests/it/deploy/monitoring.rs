@@ -239,7 +239,7 @@ fn panels_are_explained_and_leave_no_gap() -> Result<()> {
 async fn nodes_have_the_metrics_of_rules_and_panels_and_the_reference_has_every_metric() -> Result<()> {
     let mut cluster = Cluster::new(ClusterOptions { nodes: 3, ..ClusterOptions::default() })?;
     cluster.tolerate(LogTolerance::Warnings);
-    // Some metrics exist only if certificates, a file with users or an archive are configured.
+    // Some metrics exist only if certificates, a file with users, an archive or a standby are configured.
     let certificates = cluster.dir().join("certificates").display().to_string();
     cluster.saturnctl(0, &["certificate", "create", &certificates])?;
     let users = cluster.dir().join("web.yml");
@@ -248,10 +248,12 @@ async fn nodes_have_the_metrics_of_rules_and_panels_and_the_reference_has_every_
         cluster.add_arg(index, format!("--cluster.tls-dir={certificates}"));
         cluster.add_arg(index, format!("--web.config.file={}", users.display()));
         cluster.add_arg(index, "--canary.tenant=canary".to_owned());
+        cluster.add_arg(index, "--cluster.region=eu".to_owned());
         cluster.add_arg(index, format!("--archive.url={}", cluster.dir().join("archive").display()));
         cluster.spawn(index)?;
     }
     cluster.wait_ready().await?;
+    let standby = crate::regions::start_standby(&cluster).await?;
 
     let mut queries: Vec<String> = panel_queries()?.into_iter().map(|(_, query)| query).collect();
     queries.extend(rules()?.iter().filter_map(|rule| rule["expr"].as_str().map(str::to_owned)));
@@ -307,15 +309,15 @@ async fn nodes_have_the_metrics_of_rules_and_panels_and_the_reference_has_every_
     let file = tempfile::NamedTempFile::new()?;
     std::fs::write(file.path(), &exposition)?;
     succeeds(promtool(["check", "metrics"])?.stdin(File::open(file.path())?))?;
-    cluster.finish().await
+    tokio::try_join!(cluster.finish(), standby.finish()).map(drop)
 }
 
 #[tokio::test]
 async fn each_panel_shows_something_on_the_demo() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let intervals =
-        ["usage", "maintenance", "archive", "demo_failure"].map(|name| (name, Duration::from_secs(5)));
-    let (mut demo, url) = demo::start(&dir.path().join("data"), &intervals).await?;
+    let intervals = ["usage", "maintenance", "archive", "demo_failure", "replication"]
+        .map(|name| (name, Duration::from_secs(5)));
+    let (mut demo, url) = demo::start_with(&dir.path().join("data"), &["--regions=2"], &intervals).await?;
     let endpoint = Endpoint::for_tenant(&url, "demo");
     // The demo runs without Kubernetes, so `make test-kubernetes` checks those panels and metrics.
     for (panel, query) in panel_queries()?.into_iter().filter(|(panel, _)| !panel.starts_with("kubernetes-"))

@@ -42,11 +42,21 @@ fn url_in(text: &str) -> Option<String> {
 /// Starts `saturn demo` with its data in a directory that does not exist yet, and waits for its URL. For
 /// `intervals`, see `ClusterOptions`.
 pub(crate) async fn start(data: &Path, intervals: &[(&str, Duration)]) -> Result<(Process, String)> {
+    start_with(data, &[], intervals).await
+}
+
+/// Like [`start`], with more flags.
+pub(crate) async fn start_with(
+    data: &Path,
+    flags: &[&str],
+    intervals: &[(&str, Duration)],
+) -> Result<(Process, String)> {
     let port = free_ports(1)[0];
     let mut command = Command::new(SaturnBinaries::locate().saturn);
     command
         .args(["demo", "--http-port", &port.to_string(), "--keep"])
         .arg(data)
+        .args(flags)
         .envs(short_intervals(intervals));
     let mut demo = Process::spawn("saturn demo", &mut command, &data.with_extension("log"))?;
     let url = eventually("the demo prints its URL", DEMO_LIMIT, async || {

@@ -70,6 +70,20 @@ async fn a_new_user_gets_notified_and_builds_dashboards_without_a_terminal() -> 
     cluster.finish().await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn regions_are_queried_and_promoted() -> Result<()> {
+    let extra_args = vec!["--cluster.region=eu".to_owned()];
+    let eu =
+        Cluster::start_with(ClusterOptions { nodes: 1, extra_args, ..ClusterOptions::default() }).await?;
+    let us = crate::regions::start_standby(&eu).await?;
+    for (cluster, value) in [(&eu, 1.0), (&us, 20.0)] {
+        let series = Series::new(&[("__name__", "weight")], &[(now_ms() - 60_000, value)]);
+        Endpoint::plain(&cluster.url(0)).write(&[series]).await?.check(204, "")?;
+    }
+    run_browser_tests("regions", &us.url(0), &[]).await?;
+    tokio::try_join!(eu.finish(), us.finish()).map(drop)
+}
+
 async fn run_on_demo(names: &[&str], environment: &[(&str, &str)]) -> Result<()> {
     let dir = tempfile::tempdir()?;
     let (mut demo, url) = demo::start(&dir.path().join("data"), &[]).await?;
