@@ -256,7 +256,10 @@ fn check_sources(
 ) -> Result<Result<(), Rejection>, ApiError> {
     // A key can only be spelled differently with an escape sequence.
     let may_have_sources = text.contains("source_") || text.contains('\\');
-    let Some(group) = may_have_sources.then(|| parse_group(text).ok()).flatten() else { return Ok(Ok(())) };
+    let group = may_have_sources.then(|| parse_group(text).ok()).flatten();
+    // The tenant store has its own budget, and could accept a group that was too expensive to check.
+    work::check()?;
+    let Some(group) = group else { return Ok(Ok(())) };
     let rejected = |status, message| Ok(Err(Rejection { status, message }));
     match alerting.evaluation.querier.sources(&*alerting.client.state.serving()?, tenant, &group) {
         Err(message) => rejected(400, message),
