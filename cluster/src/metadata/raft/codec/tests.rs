@@ -184,7 +184,7 @@ fn blocked_query() -> BlockedQuery {
     BlockedQuery { pattern: "a.*".into(), is_regex: true, reason: "b".into() }
 }
 
-/// The commands that versions 7 to 10 added.
+/// The commands that versions 7 to 11 added.
 fn later_commands(version: u32) -> Vec<MetaCommand> {
     let tenant = TenantId::new("demo").expect("valid");
     let restricted = ApiKey { grant: Grant { selectors: vec!["{a='b'}".into()], ..key().grant }, ..key() };
