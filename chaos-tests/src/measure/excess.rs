@@ -180,10 +180,10 @@ pub struct PinnedNode {
     pid: u32,
 }
 
-/// Pins all threads of a process to one core.
-pub fn pin(pid: u32, core: usize) -> Result<()> {
+/// Pins all threads of a process to a core, or to a list such as `0,1`.
+pub fn pin(pid: u32, cores: impl std::fmt::Display) -> Result<()> {
     let output =
-        Command::new("taskset").args(["-a", "-c", "-p", &core.to_string(), &pid.to_string()]).output()?;
+        Command::new("taskset").args(["-a", "-c", "-p", &cores.to_string(), &pid.to_string()]).output()?;
     ensure!(output.status.success(), "taskset: {}", String::from_utf8_lossy(&output.stderr));
     Ok(())
 }

@@ -120,7 +120,11 @@ async fn measure_standby(
         })
     };
     tokio::time::sleep(Duration::from_millis((start_ms - now_ms()).try_into().unwrap_or(0))).await;
+    // Creating all series within one scrape interval needs more than one core.
+    let pin_origin = |cores| (0..origin.size()).try_for_each(|node| pin(origin.pid(node)?, cores));
+    pin_origin("0,1")?;
     send(WARM_UP_ROUNDS).await?;
+    pin_origin("0")?;
     let mut alone = send(rounds / 2).await?;
     let starting = origin.spawn_saturnctl(0, &["region", "replicate", TENANT, "--to", "us"]);
     send(FIRST_COPY_ROUNDS).await?;
