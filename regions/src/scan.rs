@@ -11,6 +11,9 @@ use crate::error::{ReplicationError, Result};
 
 pub(crate) const MINUTE_MS: i64 = WindowChecksums::MINUTE_MS;
 const NICENESS: i32 = 15;
+/// Linux lets even a thread with a low priority finish its time slice, which would delay a write by milliseconds.
+/// So a scan yields the CPU after this many series.
+const SERIES_PER_YIELD: usize = 16;
 
 /// Runs `work` on a new thread with a low priority.
 pub(crate) async fn in_background<T: Send + 'static>(
@@ -47,12 +50,19 @@ impl Scan {
     /// Passes each series to `each`. Blocks.
     pub(crate) fn for_each(
         &self,
-        each: impl FnMut(Fingerprint, &SeriesColumns) -> ControlFlow<()>,
+        mut each: impl FnMut(Fingerprint, &SeriesColumns) -> ControlFlow<()>,
     ) -> Result<()> {
         let (start, end) = (TimestampMs(self.range.start), TimestampMs(self.range.end - 1));
         let selection = Selection { start, end, ..Selection::whole_tenant(self.tenant.clone()) };
         let limits = ReadLimits { series_max: usize::MAX, bytes_max: u64::MAX };
-        self.engine.select_stream(self.shard, &selection, limits)?.for_each(each)?;
+        let mut count = 0;
+        self.engine.select_stream(self.shard, &selection, limits)?.for_each(|fingerprint, series| {
+            if count % SERIES_PER_YIELD == 0 {
+                std::thread::yield_now();
+            }
+            count += 1;
+            each(fingerprint, series)
+        })?;
         Ok(())
     }
 
