@@ -19,7 +19,6 @@ pub struct TwoRegions {
     pub clusters: [Cluster; 2],
     /// The link between them.
     pub network: WideAreaNetwork,
-    options: fn() -> ClusterOptions,
 }
 
 async fn start_region(network: &WideAreaNetwork, index: u8, mut options: ClusterOptions) -> Result<Cluster> {
@@ -42,12 +41,11 @@ async fn start_region(network: &WideAreaNetwork, index: u8, mut options: Cluster
 }
 
 impl TwoRegions {
-    /// Starts both regions with these options.
-    pub async fn start(network: &PrivateNetwork, options: fn() -> ClusterOptions) -> Result<Self> {
+    /// Starts both regions, each with its options.
+    pub async fn start(network: &PrivateNetwork, [first, second]: [ClusterOptions; 2]) -> Result<Self> {
         let network = WideAreaNetwork::new(network, ROUND_TRIP)?;
-        let clusters =
-            tokio::try_join!(start_region(&network, 0, options()), start_region(&network, 1, options()))?;
-        let regions = Self { clusters: clusters.into(), network, options };
+        let clusters = tokio::try_join!(start_region(&network, 0, first), start_region(&network, 1, second))?;
+        let regions = Self { clusters: clusters.into(), network };
         regions.register().await.map(|()| regions)
     }
 
@@ -88,8 +86,8 @@ impl TwoRegions {
     }
 
     /// Replaces a region by an empty one with the same name.
-    pub async fn rebuild(&mut self, index: u8) -> Result<()> {
-        let new = start_region(&self.network, index, (self.options)()).await?;
+    pub async fn rebuild(&mut self, index: u8, options: ClusterOptions) -> Result<()> {
+        let new = start_region(&self.network, index, options).await?;
         std::mem::replace(&mut self.clusters[usize::from(index)], new).finish().await?;
         self.register().await
     }

@@ -1,7 +1,8 @@
 //! `regions` benchmark: the cost of a standby, and the latency of queries across regions.
 //!
 //! Run it with `make bench-regions`. Two regions of three nodes have 100 ms of round-trip delay between them, and one
-//! core each. The load generator shares the core of the standby.
+//! core each. The load generator shares the core of the standby. The standby stores its data in memory, because regions
+//! do not share a disk.
 
 use std::time::{Duration, Instant};
 
@@ -37,11 +38,11 @@ pub(crate) struct Options {
 pub(crate) fn execute(options: Options) -> Result<()> {
     println!("{}.\n", describe_machine());
     in_private_network(async |network| {
-        let regions = TwoRegions::start(&network, || ClusterOptions {
-            with_default_shards: true,
-            ..ClusterOptions::default()
-        })
-        .await?;
+        let memory = tempfile::tempdir_in("/dev/shm")?;
+        let standby_dirs = (0..3).map(|node| memory.path().join(node.to_string())).collect();
+        let region =
+            |data_dirs| ClusterOptions { with_default_shards: true, data_dirs, ..ClusterOptions::default() };
+        let regions = TwoRegions::start(&network, [Vec::new(), standby_dirs].map(region)).await?;
         for (core, cluster) in regions.clusters.iter().enumerate() {
             cluster.saturnctl(
                 0,

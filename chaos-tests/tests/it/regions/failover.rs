@@ -71,7 +71,7 @@ async fn wait_until_firing_at(endpoint: &Endpoint, time_ms: i64) -> Result<()> {
 #[test]
 fn alerts_keep_firing_through_the_loss_of_a_region_and_the_failback() -> Result<()> {
     in_private_network(async |network| {
-        let mut regions = TwoRegions::start(&network, options).await?;
+        let mut regions = TwoRegions::start(&network, [options(), options()]).await?;
         let endpoints =
             |regions: &TwoRegions| regions.clusters.each_ref().map(|cluster| cluster.endpoint(0, TENANT));
         let ([eu, us], webhook) =
@@ -126,7 +126,7 @@ fn alerts_keep_firing_through_the_loss_of_a_region_and_the_failback() -> Result<
         drop(agent);
         wait_until_firing_at(&us, promoted + 16_000).await?;
 
-        regions.rebuild(0).await?;
+        regions.rebuild(0, options()).await?;
         let [eu, _] = endpoints(&regions);
         regions.clusters[0].spawn_saturnctl(0, &["tenant", "set", "--all", "rule_interval_min=1s"]).await??;
         regions.wait_until_replicated(0).await?;

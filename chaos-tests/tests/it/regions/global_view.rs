@@ -195,7 +195,8 @@ async fn check_lists(endpoint: &Endpoint, reference: &Endpoint) -> Result<()> {
 #[test]
 fn queries_across_regions_equal_those_of_one_cluster() -> Result<()> {
     in_private_network(async |network| {
-        let (regions, reference) = tokio::try_join!(TwoRegions::start(&network, options), Cluster::start(1))?;
+        let (regions, reference) =
+            tokio::try_join!(TwoRegions::start(&network, [options(), options()]), Cluster::start(1))?;
         let (mut rng, start_ms, expected) =
             (fastrand::Rng::with_seed(51), now_ms() - SPAN_MS - 20_000, reference.endpoint(0, TENANT));
         for (name, cluster) in REGION_NAMES.into_iter().zip(&regions.clusters) {

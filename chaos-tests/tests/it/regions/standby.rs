@@ -68,7 +68,7 @@ async fn kill_each_node(
 #[test]
 fn the_standby_equals_its_primary_after_a_partition() -> Result<()> {
     in_private_network(async |network| {
-        let mut regions = TwoRegions::start(&network, options).await?;
+        let mut regions = TwoRegions::start(&network, [options(), options()]).await?;
         let ([eu, us], began) =
             (regions.clusters.each_ref().map(|cluster| cluster.endpoint(0, TENANT)), now_ms());
         write(&eu, &samples(&[began - 50 * HOUR_MS, began - 5 * HOUR_MS, began - 1000])).await?;
@@ -151,7 +151,7 @@ fn the_standby_equals_its_primary_after_a_partition() -> Result<()> {
 fn two_primaries_with_different_shards_merge_their_samples() -> Result<()> {
     in_private_network(async |network| {
         let few_shards = || ClusterOptions { extra_args: vec!["--cluster.shards=4".into()], ..options() };
-        let regions = TwoRegions::start(&network, few_shards).await?;
+        let regions = TwoRegions::start(&network, [few_shards(), few_shards()]).await?;
         let ([eu, us], began) =
             (regions.clusters.each_ref().map(|cluster| cluster.endpoint(0, TENANT)), now_ms());
         regions.clusters[1].saturnctl(0, &["tenant", "set", "--tenant", TENANT, "shards=2"])?;
