@@ -25,6 +25,10 @@ const PANEL_SERIES: usize = 16;
 /// The write loads: samples per request, requests per second, and requests per host. The last one is that of a node
 /// in a cluster with 100,000 hosts.
 const LOADS: [(usize, f64, usize); 3] = [(100, 333.0, 24), (1000, 30.0, 3), (1000, 333.0, 20)];
+const QUERIES: [(&str, &str); 2] = [
+    ("One series", r#"panel{instance="HOST",item="0"}"#),
+    ("One host", r#"sum(rate(panel{instance="HOST"}[1m]))"#),
+];
 /// Requests wait for each other beyond this number, so that a machine with few cores slows the load down.
 const REQUESTS_IN_FLIGHT_MAX: usize = 32;
 const DEFAULT_SHARDS: usize = 64;
@@ -42,6 +46,10 @@ pub(crate) struct Options {
     /// Another server binary, which is measured in the same way.
     #[arg(long)]
     old: Option<PathBuf>,
+    /// How often each cluster is measured. The runs alternate and are summed, because the speed of a shared machine
+    /// varies within minutes.
+    #[arg(long, default_value_t = 3)]
+    runs: usize,
 }
 
 /// The CPU time and the counters of all nodes, or their increase.
@@ -96,20 +104,74 @@ struct Measured {
     /// The first cells of its table rows.
     name: String,
     placement: String,
-    /// The counts are requests, calls, batches and samples. The text has more cells for the table.
-    writes: Vec<(Observation, String)>,
-    /// The counts are queries, calls, partial aggregations and shards.
-    queries: Vec<(Observation, String)>,
+    /// One row for each of the [`LOADS`]. The counts are requests, calls, batches and samples.
+    writes: Vec<Row>,
+    /// One row for each of the [`QUERIES`]. The counts are queries, calls, partial aggregations and shards.
+    queries: Vec<Row>,
+}
+
+/// The work of one load or query, summed over the runs.
+struct Row {
+    observation: Observation,
+    elapsed_seconds: f64,
+    bytes: f64,
+}
+
+impl Measured {
+    fn add(&mut self, run: Self) {
+        for (sum, row) in
+            self.writes.iter_mut().zip(run.writes).chain(self.queries.iter_mut().zip(run.queries))
+        {
+            sum.observation
+                .counts
+                .iter_mut()
+                .zip(row.observation.counts)
+                .for_each(|(sum, count)| *sum += count);
+            sum.observation.seconds += row.observation.seconds;
+            sum.elapsed_seconds += row.elapsed_seconds;
+            sum.bytes += row.bytes;
+        }
+    }
+}
+
+fn describe_write(load: usize, Row { observation, elapsed_seconds, bytes }: &Row) -> String {
+    let [requests, calls, batches, samples] = [0, 1, 2, 3].map(|kind| observation.counts[kind]);
+    format!(
+        "{} | {:.0} | {:.1} | {:.0} | {:.0} | {:.1} µs",
+        LOADS[load].0,
+        requests / elapsed_seconds,
+        calls / requests,
+        batches / requests,
+        bytes / samples,
+        observation.seconds * 1e6 / samples
+    )
+}
+
+fn describe_query(query: usize, Row { observation, .. }: &Row) -> String {
+    let [count, reads, parts] = [0, 1, 2].map(|kind| observation.counts[kind]);
+    format!(
+        "{} | {:.1} | {:.1} ms",
+        QUERIES[query].0,
+        (reads + parts) / count,
+        observation.seconds * 1e3 / count
+    )
 }
 
 #[tokio::main]
 pub(crate) async fn execute(options: Options) -> Result<()> {
     println!("{}.\n", describe_machine());
     // A second number of shards separates the cost of a shard from that of a query.
-    let mut all = vec![measure((ZONES, 4 * DEFAULT_SHARDS), None).await?];
+    let mut clusters = vec![((ZONES, 4 * DEFAULT_SHARDS), None)];
     for nodes in &options.nodes {
-        for binary in options.old.as_deref().map(Some).into_iter().chain([None]) {
-            all.push(measure((*nodes, DEFAULT_SHARDS), binary).await?);
+        let binaries = options.old.as_deref().map(Some).into_iter().chain([None]);
+        clusters.extend(binaries.map(|binary| ((*nodes, DEFAULT_SHARDS), binary)));
+    }
+    let mut all: Vec<Measured> = Vec::new();
+    for (at, (size, binary)) in (0..options.runs).flat_map(|_| clusters.iter().enumerate()) {
+        let run = measure(*size, *binary).await?;
+        match all.get_mut(at) {
+            Some(earlier) => earlier.add(run),
+            None => all.push(run),
         }
     }
     println!(
@@ -117,14 +179,18 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
         "---|".repeat(6)
     );
     all.iter().for_each(|measured| println!("| {} | {} |", measured.name, measured.placement));
-    let columns = "Samples per request | Requests/s | p99 | Calls per request | Batches per request | Bytes per sample \
+    let columns = "Samples per request | Requests/s | Calls per request | Batches per request | Bytes per sample \
          | CPU per sample";
-    let write_error =
-        report(&all, |measured| &measured.writes, columns, &["request", "call", "batch", "sample"]);
+    let write_error = report(
+        &all,
+        |measured| &measured.writes,
+        (columns, describe_write),
+        &["request", "call", "batch", "sample"],
+    );
     let query_error = report(
         &all,
         |measured| &measured.queries,
-        "Query | Calls | CPU",
+        ("Query | Calls | CPU", describe_query),
         &["query", "call", "partial aggregation", "shard"],
     );
     let error = write_error.max(query_error);
@@ -139,20 +205,21 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
 /// Fits unit costs, and prints them with a table. Returns the largest relative error in the other clusters.
 fn report(
     all: &[Measured],
-    rows: fn(&Measured) -> &Vec<(Observation, String)>,
-    columns: &str,
+    rows: fn(&Measured) -> &Vec<Row>,
+    (columns, describe): (&str, fn(usize, &Row) -> String),
     units: &[&str],
 ) -> f64 {
     let fitted = all.iter().filter(|measured| !measured.is_old && measured.nodes <= FITTED_NODES_MAX);
-    let costs = UnitCosts::fit(&Vec::from_iter(fitted.flat_map(rows).map(|(observation, _)| observation)));
+    let costs = UnitCosts::fit(&Vec::from_iter(fitted.flat_map(rows).map(|row| &row.observation)));
     println!(
         "\n| Build | Nodes | Shards | {columns} | Model error |\n|{}",
         "---|".repeat(columns.split('|').count() + 4)
     );
     let mut error_max = 0.0_f64;
     for measured in all {
-        for (observation, cells) in rows(measured) {
-            let error = (!measured.is_old).then(|| costs.relative_error(observation));
+        for (at, row) in rows(measured).iter().enumerate() {
+            let (cells, error) =
+                (describe(at, row), (!measured.is_old).then(|| costs.relative_error(&row.observation)));
             println!(
                 "| {} | {cells} | {} |",
                 measured.name,
@@ -206,24 +273,17 @@ async fn measure((nodes, shards): (usize, usize), binary: Option<&Path>) -> Resu
             measure_writes(&cluster, idle_cores, &requests(series, rounds), (series, per_second)).await?,
         );
     }
-    for (name, query) in [
-        ("One series", r#"panel{instance="HOST",item="0"}"#),
-        ("One host", r#"sum(rate(panel{instance="HOST"}[1m]))"#),
-    ] {
+    for (_, query) in QUERIES {
         let usage = Usage::begin(&cluster).await?;
         let count = run_queries(&cluster, query, (start_ms, end_ms)).await? as f64;
         let usage = usage.end(&cluster, idle_cores).await?;
         let (reads, parts) =
             (usage.sum("replication_read_calls"), usage.sum("query_frontend_partial_aggregations"));
-        let cells =
-            format!("{name} | {:.1} | {:.1} ms", (reads + parts) / count, usage.cpu_seconds * 1e3 / count);
-        queries.push((
-            Observation {
-                counts: vec![count, reads, parts, count * shards as f64],
-                seconds: usage.cpu_seconds,
-            },
-            cells,
-        ));
+        let observation = Observation {
+            counts: vec![count, reads, parts, count * shards as f64],
+            seconds: usage.cpu_seconds,
+        };
+        queries.push(Row { observation, elapsed_seconds: usage.at.elapsed().as_secs_f64(), bytes: 0.0 });
     }
     cluster.kill9_all()?;
     cluster.finish().await?;
@@ -237,7 +297,7 @@ async fn measure_writes(
     idle_cores: f64,
     requests: &[Vec<u8>],
     (series, per_second): (usize, f64),
-) -> Result<(Observation, String)> {
+) -> Result<Row> {
     let (endpoint, in_flight) =
         (cluster.endpoint(0, TENANT), Arc::new(Semaphore::new(REQUESTS_IN_FLIGHT_MAX)));
     let send = |number: usize| {
@@ -254,16 +314,9 @@ async fn measure_writes(
     let (count, samples) = (requests.len() as f64, (requests.len() * series) as f64);
     let [calls, batches, bytes] =
         ["calls", "batches", "bytes"].map(|name| usage.sum(&format!("replication_append_{name}")));
-    let cells = format!(
-        "{series} | {:.0} | {} ms | {:.1} | {:.0} | {:.0} | {:.1} µs",
-        count / sent.elapsed.as_secs_f64(),
-        sent.latency_percentile(99).as_millis(),
-        calls / count,
-        batches / count,
-        bytes / samples,
-        usage.cpu_seconds * 1e6 / samples
-    );
-    Ok((Observation { counts: vec![count, calls, batches, samples], seconds: usage.cpu_seconds }, cells))
+    let observation =
+        Observation { counts: vec![count, calls, batches, samples], seconds: usage.cpu_seconds };
+    Ok(Row { observation, elapsed_seconds: sent.elapsed.as_secs_f64(), bytes })
 }
 
 /// The pairs of nodes from two zones whose failure stops a shard, and the largest node's share of the shards.
