@@ -193,9 +193,14 @@ impl Limiter {
         *self.stored.lock() = stored;
     }
 
-    /// Deducts an amount from all subjects of a charge.
+    /// Deducts an amount from all subjects of a charge, and counts it as the tenant's usage.
     pub fn charge(&self, charge: &Charge, amount: usize) {
         self.metrics.count(&charge.tenant, charge.resource, amount as u64);
+        self.charge_rate(charge, amount);
+    }
+
+    /// Deducts an amount from all subjects of a charge, without counting it as usage.
+    pub fn charge_rate(&self, charge: &Charge, amount: usize) {
         let mut buckets = self.buckets.lock();
         for (subject, _) in &charge.subjects {
             if let Some(bucket) = buckets.get_mut(&(subject.clone(), charge.resource)) {

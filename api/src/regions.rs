@@ -143,7 +143,7 @@ impl Regions {
         holders
     }
 
-    /// What this region holds of a tenant's data of the region `home`.
+    /// The role of this region for a tenant's data of the region `home`.
     pub fn holding(&self, tenant: &saturn_replication::Tenant, home: &str) -> Holding {
         match &tenant.replication {
             Some(state) if state.home == home && state.is_primary() => Holding::Primary,

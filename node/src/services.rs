@@ -98,8 +98,8 @@ impl NodeServices {
         let archiver = archiver.transpose()?;
         let canary = |tenant| Arc::new(Canary::new(tenant, state.clone(), appender.clone(), registry));
         let canary = config.canary.clone().map(canary);
-        let replicator =
-            Replicator::new(context.clone(), regions, Arc::clone(&alerting), appender.clone(), registry);
+        let writes = (appender.clone(), Arc::clone(&limiter));
+        let replicator = Replicator::new(context.clone(), regions, Arc::clone(&alerting), writes, registry);
         let admin = AdminState {
             replicator: Arc::new(replicator),
             alerting: Arc::clone(&alerting),

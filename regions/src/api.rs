@@ -4,14 +4,15 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::body::Body;
-use axum::extract::State;
+use axum::extract::{FromRequestParts, State};
+use axum::http::request::Parts;
 use axum::response::Response;
 use axum::routing::{get, post};
 use bytes::Bytes;
 use prost::Message as _;
 use saturn_api::{
-    ApiError, Caller, Filtering, Permission, RouteGroup, Tenant, UrlParams, check_region_request,
-    decode_message, describe_replication, message_response, read_body,
+    ApiError, Caller, Charge, Filtering, Params, Permission, Resource, RouteGroup, Tenant, UrlParams,
+    check_region_request, decode_message, describe_replication, message_response, read_body,
 };
 use saturn_model::ShardId;
 use saturn_proto::region::node_request::Request;
@@ -27,6 +28,19 @@ const BATCH_BYTES_MAX: usize = 32 << 20;
 const REQUEST_BYTES_MAX: usize = 4 << 10;
 
 type Service = State<Arc<Replicator>>;
+
+/// Extractor for the URL parameters of a request. It checks that the request is meant for this region.
+struct RegionParams(Params);
+
+impl FromRequestParts<Arc<Replicator>> for RegionParams {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, this: &Arc<Replicator>) -> Result<Self, ApiError> {
+        let UrlParams(params) = UrlParams::from_request_parts(parts, this).await?;
+        check_region_request(&params, this.regions.name()?)?;
+        Ok(Self(params))
+    }
+}
 
 /// The routes for other regions.
 pub(crate) fn routes(replicator: &Arc<Replicator>) -> Vec<RouteGroup> {
@@ -57,10 +71,9 @@ pub(crate) fn routes(replicator: &Arc<Replicator>) -> Vec<RouteGroup> {
 async fn status(
     State(this): Service,
     caller: Caller,
-    UrlParams(params): UrlParams,
+    RegionParams(params): RegionParams,
 ) -> Result<Response, ApiError> {
     let (name, serving) = (this.regions.name()?, this.node.state.serving()?);
-    check_region_request(&params, name)?;
     let (grant, configs) =
         (caller.check(Permission::AnyTenant(AccessScope::Read))?, serving.coordinator.tenants());
     let readable = configs.replications().filter(|(tenant, _)| grant.covers(tenant));
@@ -76,12 +89,7 @@ async fn status(
     Ok(message_response(&Status { region: name.to_owned(), cluster, version, ..status }))
 }
 
-async fn state(
-    State(this): Service,
-    Tenant(tenant): Tenant,
-    UrlParams(params): UrlParams,
-) -> Result<Response, ApiError> {
-    check_region_request(&params, this.regions.name()?)?;
+async fn state(State(this): Service, Tenant(tenant): Tenant, _: RegionParams) -> Result<Response, ApiError> {
     let state: region::State =
         call_tenant_leader(&*this.node.state.serving()?, &tenant.id, Request::State(Empty {})).await?;
     Ok(message_response(&state))
@@ -90,9 +98,8 @@ async fn state(
 async fn documents(
     State(this): Service,
     Tenant(tenant): Tenant,
-    UrlParams(params): UrlParams,
+    RegionParams(params): RegionParams,
 ) -> Result<Response, ApiError> {
-    check_region_request(&params, this.regions.name()?)?;
     let hashes =
         params.get("hashes").unwrap_or_default().split('-').map(|hash| u64::from_str_radix(hash, 16));
     let sums = hashes
@@ -107,10 +114,9 @@ async fn documents(
 async fn refresh(
     State(this): Service,
     Tenant(tenant): Tenant,
-    UrlParams(params): UrlParams,
+    _: RegionParams,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    check_region_request(&params, this.regions.name()?)?;
     let request = Request::Refresh(decode_message(&body, REQUEST_BYTES_MAX)?);
     Ok(message_response(
         &call_tenant_leader::<Empty>(&*this.node.state.serving()?, &tenant.id, request).await?,
@@ -120,10 +126,9 @@ async fn refresh(
 async fn sums(
     State(this): Service,
     Tenant(tenant): Tenant,
-    UrlParams(params): UrlParams,
+    _: RegionParams,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    check_region_request(&params, this.regions.name()?)?;
     let request: SumsRequest = decode_message(&body, REQUEST_BYTES_MAX)?;
     let sums = match tenant.read_shards.ids().into_iter().find(|shard| u32::from(shard.0) == request.shard) {
         Some(shard) => {
@@ -137,11 +142,15 @@ async fn sums(
 async fn samples(
     State(this): Service,
     Tenant(tenant): Tenant,
-    UrlParams(params): UrlParams,
+    caller: Caller,
+    _: RegionParams,
     body: Body,
 ) -> Result<Response, ApiError> {
-    check_region_request(&params, this.regions.name()?)?;
     let serving = this.node.state.serving()?;
+    // Otherwise a tenant could bypass its rate limit with its own key.
+    let is_limited = caller.check(Permission::Cluster(AccessScope::Write)).is_err();
+    let charge = is_limited.then(|| Charge::new(&tenant, &caller, Resource::Samples));
+    charge.iter().try_for_each(|charge| this.limiter.admit(charge))?;
     let (body, memory) = read_body(body, BATCH_BYTES_MAX, &this.node.memory).await?;
     memory.grow(BATCH_BYTES_MAX.min(20 * body.len()))?;
     let decoding = tokio::task::spawn_blocking(move || decode_message::<Samples>(&body, BATCH_BYTES_MAX));
@@ -151,7 +160,9 @@ async fn samples(
         .filter(|shard| *shard < SHARDS_MAX)
         .ok_or_else(|| ApiError::bad_data("invalid shard"))?;
     let shard = ShardId(shard % serving.initial_shard_count(&tenant.id));
+    let count = batch.timestamps.len();
     let response: SamplesResponse =
         call_leader(&serving, (&tenant.id, shard), Request::Samples(batch)).await?;
+    charge.iter().for_each(|charge| this.limiter.charge_rate(charge, count));
     Ok(message_response(&response))
 }

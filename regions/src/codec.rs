@@ -34,7 +34,7 @@ const DIGITS_MAX: f64 = 9_007_199_254_740_992.0;
 /// Maximum number of samples in a batch. It bounds the memory of a decoded one.
 const BATCH_SAMPLES_MAX: usize = 2_000_000;
 
-/// What both ends know about the last sample of a series.
+/// The last sample of a series, as both ends know it.
 #[derive(Clone, Copy, Default)]
 struct Previous {
     timestamp: i64,

@@ -12,6 +12,7 @@ use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use saturn_api::{RegionCall, RegionLink, encode_message};
 use saturn_cluster::store::{ShardStore, key, put};
 use saturn_cluster::{Intervals, Serving};
@@ -41,6 +42,9 @@ const COMPARED_MS: i64 = 30 * MINUTE_MS;
 /// A session ends after this time, or with this many series, so that it forgets the series that have ended.
 const SESSION_TIME_MAX: Duration = Duration::from_secs(3600);
 const SESSION_SERIES_MAX: usize = 2_000_000;
+/// How long and how often a batch is retried while the peer limits the rate.
+const RATE_LIMIT_WAIT_MAX: Duration = Duration::from_secs(240);
+const RATE_LIMIT_PAUSE: Duration = Duration::from_secs(1);
 /// Minimum time between two saves of the progress.
 const SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
@@ -114,6 +118,24 @@ pub(crate) struct ShardSender {
 struct Peer {
     link: Arc<RegionLink>,
     fence: Fence,
+}
+
+impl Peer {
+    /// Waits while the peer limits the rate. A new session would only send the same samples again.
+    async fn post_samples(&self, tenant: &TenantId, body: Vec<u8>) -> Result<SamplesResponse> {
+        let began = Instant::now();
+        loop {
+            match self.link.call(RegionCall::post("samples", tenant, body.clone(), CALL_TIMEOUT)).await {
+                Err(error)
+                    if error.status == Some(StatusCode::TOO_MANY_REQUESTS)
+                        && began.elapsed() < RATE_LIMIT_WAIT_MAX =>
+                {
+                    tokio::time::sleep(RATE_LIMIT_PAUSE).await;
+                }
+                outcome => return Ok(outcome?),
+            }
+        }
+    }
 }
 
 impl ShardSender {
@@ -383,8 +405,7 @@ impl ShardSender {
         });
         let sending = async {
             while let Some((body, samples)) = encoded.recv().await {
-                let call = RegionCall::post("samples", &self.tenant, body, CALL_TIMEOUT);
-                let SamplesResponse { rejection } = peer.link.call(call).await?;
+                let SamplesResponse { rejection } = peer.post_samples(&self.tenant, body).await?;
                 self.replicator.metrics.sent_samples.inc_by(samples as u64);
                 self.rejection = self.rejection.take().or((!rejection.is_empty()).then_some(rejection));
                 sequence += 1;

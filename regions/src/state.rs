@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use prost::Message;
 use saturn_alerting::Alerting;
-use saturn_api::Regions;
+use saturn_api::{Limiter, Regions};
 use saturn_cluster::store::ShardStore;
 use saturn_cluster::{NodeContext, ServiceError, Serving};
 use saturn_ingest::Appender;
@@ -40,6 +40,7 @@ pub struct Replicator {
     pub(crate) regions: Arc<Regions>,
     pub(crate) alerting: Arc<Alerting>,
     pub(crate) appender: Appender,
+    pub(crate) limiter: Arc<Limiter>,
     pub(crate) metrics: Metrics,
     pub(crate) sending: Semaphore,
     /// The progress of the shards that this node sends.
@@ -54,7 +55,7 @@ pub struct Replicator {
     pub(crate) reports: tokio::sync::Mutex<Option<(Instant, Arc<[NodeReport]>)>>,
 }
 
-/// What the leader of a tenant's shard knows about its replication.
+/// The state of a tenant's replication on the leader of its shard.
 #[derive(Default)]
 pub(crate) struct Pair {
     /// Held while the state of the peer is read and followed.
@@ -146,7 +147,7 @@ impl Replicator {
         node: NodeContext,
         regions: Arc<Regions>,
         alerting: Arc<Alerting>,
-        appender: Appender,
+        (appender, limiter): (Appender, Arc<Limiter>),
         registry: &mut Registry,
     ) -> Self {
         Self {
@@ -154,6 +155,7 @@ impl Replicator {
             regions,
             alerting,
             appender,
+            limiter,
             metrics: Metrics::new(registry),
             sending: Semaphore::new(SENDING_MAX),
             senders: Mutex::default(),

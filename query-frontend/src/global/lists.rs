@@ -17,7 +17,7 @@ use crate::error::QueryError;
 use crate::fanout::{QuorumSource, describe_missing, describe_restore, no_shard_responded};
 use crate::frontend::Frontend;
 
-/// What a request lists.
+/// The kind of list that a request asks for.
 pub(crate) struct ListQuery {
     pub(crate) kind: Kind,
     /// The name of the label, or of the metric whose metadata is wanted.

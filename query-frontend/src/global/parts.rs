@@ -20,7 +20,7 @@ pub(super) const PARTS_MAX: usize = 100;
 /// Number of parts of a query that run concurrently. Each takes a place in the query queue.
 const CONCURRENCY: usize = 4;
 
-/// Who reads a tenant's data for a request across regions.
+/// The caller on whose behalf a request across regions reads a tenant's data.
 pub(crate) struct LocalRead {
     pub(crate) tenant: Arc<Tenant>,
     pub(crate) context: QueryContext,

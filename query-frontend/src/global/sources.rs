@@ -78,7 +78,7 @@ pub(super) enum SourceError {
 
 /// A region's response to a read.
 pub(super) trait Reply: Message + Default {
-    /// What the region holds, and the reasons why the response is incomplete.
+    /// The region's role for the data, and the reasons why the response is incomplete.
     fn status(&mut self) -> (Holding, &mut Vec<String>);
 }
 

@@ -1,11 +1,16 @@
 //! Tests that a standby becomes equal to its primary, whatever happens to either of them.
 
+use std::time::{Duration, Instant};
+
 use anyhow::{Result, ensure};
+use saturn_chaos_tests::placement::settled;
 use saturn_chaos_tests::remote_write::{NativeHistogram, Series, compress, put_histograms};
-use saturn_chaos_tests::{ClusterOptions, Endpoint, TwoRegions, eventually, in_private_network, now_ms};
+use saturn_chaos_tests::{
+    Cluster, ClusterOptions, Endpoint, LogTolerance, TwoRegions, eventually, in_private_network, now_ms,
+};
 use serde_json::{Value, json};
 
-use super::{EVERYTHING, LIMIT, TENANT, check_equal, options, query_all, write};
+use super::{EVERYTHING, LIMIT, TENANT, check_equal, options, query_all, start_standby, write};
 use crate::alerting::set_rules;
 
 const HOUR_MS: i64 = 3_600_000;
@@ -63,6 +68,11 @@ async fn kill_each_node(
         tokio::try_join!(eu.restart(node), us.restart(node))?;
     }
     Ok(())
+}
+
+/// How much longer the partition lasts. `SATURN_PARTITION_SECONDS` sets it for a long run.
+fn extra_partition_time() -> Result<Duration> {
+    Ok(Duration::from_secs(std::env::var("SATURN_PARTITION_SECONDS").map_or(Ok(0), |text| text.parse())?))
 }
 
 #[test]
@@ -126,6 +136,12 @@ fn the_standby_equals_its_primary_after_a_partition() -> Result<()> {
                 .await
         };
         kill_each_node(&mut regions, late).await?;
+        let (cut_at, mut rounds) = (Instant::now(), 4);
+        while cut_at.elapsed() < extra_partition_time()? {
+            late(eu.clone()).await?;
+            rounds += 1;
+            tokio::time::sleep(Duration::from_secs(15)).await;
+        }
         delete(&regions, r#"load{id="3"}"#).await?;
         regions.clusters[0].flush_and_compact().await?;
         regions.network.set_cut(false);
@@ -134,9 +150,9 @@ fn the_standby_equals_its_primary_after_a_partition() -> Result<()> {
         regions.clusters.iter_mut().try_for_each(|cluster| cluster.kill9(1))?;
         late(eu.clone()).await?;
         regions.wait_until_replicated(1).await?;
-        // 28 series keep their 5 samples, 2 are written again, and 28 get 3 samples in each of 4 rounds.
+        // 28 series keep their 5 samples, 2 are written again, and 28 get 3 samples in each round.
         let count = check_equal(&eu, &us, EVERYTHING).await?;
-        ensure!(count == 2 + 28 * 5 + 2 * 2 + 28 * 3 * 4, "{count} samples");
+        ensure!(count == 2 + 28 * 5 + 2 * 2 + 28 * 3 * rounds, "{count} samples");
         let copied = documents(&us).await?;
         ensure!(
             copied == documents(&eu).await? && copied.0.contains("second") && !copied.0.contains("first"),
@@ -184,4 +200,82 @@ fn two_primaries_with_different_shards_merge_their_samples() -> Result<()> {
         ensure!(counted.complete()?.single()? == "78", "the series keep their region");
         regions.finish().await
     })
+}
+
+async fn start_primary(nodes: usize) -> Result<Cluster> {
+    let extra_args =
+        ["--cluster.region=eu", "--web.enable-admin-api", "--cluster.shards=4"].map(str::to_owned).into();
+    let mut options = ClusterOptions { nodes, extra_args, ..options() };
+    // Added shards then get the samples of today.
+    options.intervals.push(("shards_backdating", Duration::from_hours(48)));
+    let mut eu = Cluster::start_with(options).await?;
+    eu.tolerate(LogTolerance::Warnings);
+    Ok(eu)
+}
+
+async fn wait_until_equal(
+    primary: &Endpoint,
+    standby: &Endpoint,
+    selector: &str,
+    count: usize,
+) -> Result<()> {
+    eventually("the standby has all samples", LIMIT, async || {
+        Ok((check_equal(primary, standby, selector).await? == count).then_some(()))
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replication_continues_through_downsampling_moves_and_new_shards() -> Result<()> {
+    let mut eu = start_primary(3).await?;
+    let us = start_standby(&eu).await?;
+    let ([primary, standby], began) = ([&eu, &us].map(|cluster| cluster.endpoint(0, "replicated")), now_ms());
+    let old: Vec<i64> = (0..100).map(|minute| (began / HOUR_MS - 240) * HOUR_MS + minute * 60_000).collect();
+    write(&primary, &samples(&old)).await?;
+    wait_until_equal(&primary, &standby, EVERYTHING, 4000).await?;
+
+    eu.saturnctl(0, &["tenant", "set", "--tenant", "replicated", "retention=3d", "retention_30m=30d"])?;
+    eventually("the primary has only downsampled data", LIMIT, async || {
+        eu.flush_and_compact().await?;
+        let response = primary.query("sum(rate(load[5m]))", old[17] + 123).await?;
+        Ok(response.warnings.concat().contains("approximate").then_some(()))
+    })
+    .await?;
+    let added = eu.add("zone-1");
+    eu.restart(added).await?;
+    write(&primary, &samples(&[began - HOUR_MS])).await?;
+    settled(&eu, 0, &[0, 1, 2, 3]).await?;
+    eu.saturnctl(0, &["ring", "shards", "8", "--yes"])?;
+    settled(&eu, 0, &[0, 1, 2, 3]).await?;
+    write(&primary, &samples(&[began - 60 * HOUR_MS, began])).await?;
+    eventually("the standby has the new samples, and still the old ones", LIMIT, async || {
+        let count = standby.query("sum(count_over_time(load[20d]))", began + HOUR_MS).await?;
+        Ok((count.single()? == "4120").then_some(()))
+    })
+    .await?;
+    us.finish().await?;
+    eu.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_key_for_one_tenant_replicates_within_its_rate_limit() -> Result<()> {
+    let eu = start_primary(1).await?;
+    let us = start_standby(&eu).await?;
+    let scopes = ["--scope=read", "--scope=write", "--scope=rules"];
+    let key = us.saturnctl(0, &[&["key", "create", "eu", "--tenant=replicated"], &scopes[..]].concat())?;
+    let file = eu.dir().join("us.key");
+    std::fs::write(&file, key)?;
+    eu.saturnctl(
+        0,
+        &["region", "add", "us", "--url", &us.url(0), &format!("--region-key-file={}", file.display())],
+    )?;
+    us.saturnctl(0, &["tenant", "set", "--tenant=replicated", "write_rate_max=500", "write_burst_max=500"])?;
+    let [primary, standby] = [&eu, &us].map(|cluster| cluster.endpoint(0, "replicated"));
+    let times: Vec<i64> = (1..=50).map(|minute| now_ms() - minute * 60_000).collect();
+    write(&primary, &samples(&times)).await?;
+    wait_until_equal(&primary, &standby, EVERYTHING, 2000).await?;
+    let metrics = standby.get("/metrics", &[]).await?.text;
+    ensure!(metrics.contains(r#"tenant="replicated",limit="write_rate_max""#), "no batch was delayed");
+    us.finish().await?;
+    eu.finish().await
 }
