@@ -10,6 +10,7 @@ mod explain;
 mod history;
 mod receivers;
 mod rules;
+mod slos;
 mod test_notification;
 
 use std::sync::Arc;
@@ -56,6 +57,8 @@ fn read_routes() -> Router<Arc<Alerting>> {
         .route("/api/v1/alerts/why", get(explain::explain_alert))
         .route("/api/v1/alerts/receivers", get(receivers::list))
         .route("/api/v1/alerts/route", get(history::route))
+        .route("/api/v1/slos", get(slos::list))
+        .route("/api/v1/slos/{service}/{name}", get(slos::show))
         .route("/api/v1/annotations", get(history::annotations))
         .route("/api/v1/marks", get(history::annotations));
     for prefix in ALERTMANAGER_PREFIXES {
@@ -90,6 +93,8 @@ fn management_routes() -> Router<Arc<Alerting>> {
         .route("/api/v1/alerts/test", post(test_notification::send))
         .route("/api/v1/alerting/backfill", post(backfill::backfill))
         .route("/api/v1/alerting/versions", get(history::versions))
+        .route("/api/v1/slos", post(slos::set))
+        .route("/api/v1/slos/{service}/{name}", delete(slos::delete))
         .route("/api/v1/annotations", post(history::annotate).delete(history::delete_annotations))
         .route("/api/v1/marks", post(history::annotate).delete(history::delete_annotations));
     for prefix in ["/config/v1/rules", "/rules", "/api/v1/rules"] {

@@ -1,7 +1,7 @@
 //! Evaluates a rule group at each of its scheduled times. State changes are committed before alerts are sent.
 //!
 //! `scheduler` decides when, `recovery` bridges the time after an outage, and `handover` continues rules that
-//! come from other groups. `failover` continues those of another region.
+//! come from other groups. `failover` continues those of another region. `slo_history` backfills an SLO.
 
 mod catch_up;
 pub(crate) mod context;
@@ -13,6 +13,7 @@ mod recovery;
 mod restore;
 mod rule_health;
 mod scheduler;
+pub(crate) mod slo_history;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -93,6 +94,7 @@ struct Status {
     /// The unsent ends of alerts that are pending again, because their `for` was raised.
     withdrawn: Vec<OutgoingAlert>,
     provisional: Option<recovery::Provisional>,
+    history: Option<slo_history::HistoryProgress>,
 }
 
 /// Rules wait at least this long for samples, so more recent writes are later than the evaluation time.
@@ -203,6 +205,7 @@ impl Evaluator {
             version: self.stored.document.version,
             state: provisional.unwrap_or_else(|| (*state).clone()),
             timings: status.timings.clone(),
+            history: status.history.clone(),
         }
     }
 

@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::FutureExt as _;
+use futures::future::join;
 use parking_lot::Mutex;
 use saturn_cluster::store::{ShardStore, parts, put, read, remove};
 use saturn_cluster::tasks::TaskGuard;
@@ -12,6 +14,7 @@ use saturn_cluster::{Cluster, Leadership, StoreEntry};
 use saturn_model::work::{self, OverWork};
 use saturn_model::{ShardId, TenantId, TimestampMs};
 use saturn_ruler::rules::{GroupState, RemovedRules, RuleGroup, parse_group};
+use serde::de::DeserializeOwned;
 
 use super::cleanup::{self, Cleanup};
 use super::evaluator::Evaluator;
@@ -22,6 +25,7 @@ use crate::error::AlertingError;
 use crate::evaluator::BusyTime;
 use crate::evaluator::context::EvaluationContext;
 use crate::evaluator::quarantine::QUARANTINE_KEY;
+use crate::evaluator::slo_history::HISTORY_KEY;
 use crate::tenant_store::context::NotificationContext;
 
 /// Retention of history events.
@@ -33,6 +37,10 @@ const EVALUATION_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// The state entries of a group, by their keys relative to the group.
 type StateEntries = Vec<(String, Vec<u8>)>;
+
+fn state_entry<T: DeserializeOwned>(state: &[(String, Vec<u8>)], wanted: &str) -> Option<T> {
+    state.iter().find(|(key, _)| key == wanted).and_then(|(key, value)| read(key, value).ok())
+}
 
 /// The shards that this node leads and has loaded.
 #[derive(Default)]
@@ -307,10 +315,7 @@ impl ShardLeader {
 
     /// Starts to evaluate a group from its stored state.
     fn start_group(self: &Arc<Self>, stored: StoredGroup, state: &[(String, Vec<u8>)]) {
-        let quarantine = state
-            .iter()
-            .find(|(key, _)| key == QUARANTINE_KEY)
-            .and_then(|(key, value)| read(key, value).ok());
+        let (quarantine, history) = (state_entry(state, QUARANTINE_KEY), state_entry(state, HISTORY_KEY));
         let (name, version) = (stored.name.clone(), stored.document.version);
         let Some(text) = &stored.document.text else {
             self.groups.lock().insert(name, AssignedGroup { version, work: None });
@@ -339,7 +344,8 @@ impl ShardLeader {
         evaluator.quarantined_until_ms.store(quarantine.unwrap_or(0), Ordering::Relaxed);
         let mut groups = self.groups.lock();
         if !self.is_stopped.load(Ordering::Relaxed) && !self.store.is_deleting(&name.tenant) {
-            let task = TaskGuard::spawn("rule evaluation", Arc::clone(&evaluator).run());
+            let work = join(Arc::clone(&evaluator).run(), Arc::clone(&evaluator).backfill_history(history));
+            let task = TaskGuard::spawn("rule evaluation", work.map(drop));
             groups.insert(name, AssignedGroup { version, work: Some((evaluator, task)) });
         }
     }

@@ -15,6 +15,7 @@
 
 mod ack_link;
 mod api;
+mod backfill;
 mod balancer;
 mod cleanup;
 mod config;

@@ -36,6 +36,7 @@ pub(crate) struct AlertingMetrics {
     busy: Gauge<f64, AtomicU64>,
     quarantined: Family<TenantLabel, Gauge>,
     recovering: Family<TenantLabel, Gauge>,
+    failing_backfills: Family<TenantLabel, Gauge>,
 }
 
 /// The number of rules in one evaluation of a group, by outcome.
@@ -47,6 +48,13 @@ pub(crate) struct RuleCounts {
 
 fn tenant_label(tenant: &TenantId) -> TenantLabel {
     TenantLabel { tenant: tenant.to_string() }
+}
+
+fn set_counts(family: &Family<TenantLabel, Gauge>, counts: &BTreeMap<TenantId, i64>) {
+    family.clear();
+    for (tenant, count) in counts {
+        family.get_or_create(&tenant_label(tenant)).set(*count);
+    }
 }
 
 impl AlertingMetrics {
@@ -63,6 +71,7 @@ impl AlertingMetrics {
             busy: Gauge::default(),
             quarantined: Family::default(),
             recovering: Family::default(),
+            failing_backfills: Family::default(),
         };
         let mut register = |name: &str, help: &str, counter: &Family<TenantLabel, Counter>| {
             registry.register(name, help, counter.clone());
@@ -96,6 +105,8 @@ impl AlertingMetrics {
         let help =
             "Rule groups that wait for an outage to end, or for the samples that clients buffered during it";
         registry.register("saturn_rule_groups_recovering", help, metrics.recovering.clone());
+        let help = "SLOs whose history cannot be backfilled";
+        registry.register("saturn_slo_backfills_failing", help, metrics.failing_backfills.clone());
         metrics
     }
 
@@ -127,12 +138,12 @@ impl AlertingMetrics {
         quarantined: &BTreeMap<TenantId, i64>,
         recovering: &BTreeMap<TenantId, i64>,
     ) {
-        for (family, counts) in [(&self.quarantined, quarantined), (&self.recovering, recovering)] {
-            family.clear();
-            for (tenant, count) in counts {
-                family.get_or_create(&tenant_label(tenant)).set(*count);
-            }
-        }
+        set_counts(&self.quarantined, quarantined);
+        set_counts(&self.recovering, recovering);
+    }
+
+    pub(crate) fn set_failing_backfills(&self, counts: &BTreeMap<TenantId, i64>) {
+        set_counts(&self.failing_backfills, counts);
     }
 
     pub(crate) fn set_busy(&self, share: f64) {

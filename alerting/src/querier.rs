@@ -22,6 +22,8 @@ pub(crate) struct RuleQuery<'a> {
     pub(crate) age_max: Duration,
     /// The user on whose behalf the query runs, if it is not part of a scheduled evaluation.
     pub(crate) caller: Option<&'a Caller>,
+    /// Whether nobody waits for the result, so that the query needs no priority.
+    pub(crate) is_background: bool,
     /// The group whose source tenants and regions are queried. With `None`, the query reads the tenant's own data.
     pub(crate) sources: Option<&'a RuleGroup>,
 }
@@ -29,7 +31,15 @@ pub(crate) struct RuleQuery<'a> {
 impl<'a> RuleQuery<'a> {
     /// A query that sees all acknowledged samples, with the default lookback.
     pub(crate) fn new(text: &'a str, time: QueryTime) -> Self {
-        Self { text, time, lookback_ms: None, age_max: Duration::ZERO, caller: None, sources: None }
+        Self {
+            text,
+            time,
+            lookback_ms: None,
+            age_max: Duration::ZERO,
+            caller: None,
+            is_background: false,
+            sources: None,
+        }
     }
 
     /// Makes the query read the sources of a group.
@@ -101,7 +111,7 @@ impl Querier {
             return RuleQueryResult::Incomplete(reason);
         }
         // Rules go ahead of dashboards in the query queue, because a missed alert is worse than a slow graph.
-        let is_critical = query.caller.is_none_or(Caller::is_critical);
+        let is_critical = !query.is_background && query.caller.is_none_or(Caller::is_critical);
         let caller = query.caller.map_or("rules", |caller| &caller.name).to_owned();
         let request = QueryRequest {
             context: QueryContext::of_request(&Tenants::forwarded(sources, caller, is_critical)),

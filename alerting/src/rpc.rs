@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::evaluator::slo_history::HistoryProgress;
 use crate::rule_index::{FoundRule, RuleSearch, SearchResult};
 use crate::stored::{Event, GroupName, StoredGroup};
 
@@ -141,6 +142,9 @@ pub(crate) struct GroupReport {
     pub(crate) version: u64,
     pub(crate) state: GroupState,
     pub(crate) timings: Vec<EvaluationTiming>,
+    /// The progress of the backfill, for the group of an SLO.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) history: Option<HistoryProgress>,
 }
 
 /// Calls the alerting services of the cluster.

@@ -75,7 +75,6 @@ pub struct Alerting {
     pub(crate) evaluation: Arc<EvaluationContext>,
     pub(crate) notification: Arc<NotificationContext>,
     led_shards: Arc<LedShards>,
-    pub(crate) limiter: Arc<Limiter>,
     /// The tenants for which this node is sending a test notification.
     pub(crate) running_tests: Mutex<BTreeSet<TenantId>>,
     balancer: Balancer,
@@ -126,6 +125,8 @@ impl Alerting {
             crashes: CrashLog::open(&config.crash_log),
             suspects: tokio::sync::Mutex::default(),
             waits_ms: Mutex::default(),
+            limiter: paths.limiter,
+            backfilling: tokio::sync::Mutex::default(),
         };
         let notification = NotificationContext {
             pool: paths.pool,
@@ -145,7 +146,6 @@ impl Alerting {
             balancer: Balancer::new(state, Arc::clone(&led_shards), metrics, config.concurrency),
             led_shards,
             delays: paths.delays,
-            limiter: paths.limiter,
             running_tests: Mutex::default(),
         })
     }
@@ -259,6 +259,9 @@ impl Alerting {
                 self.evaluation
                     .metrics
                     .set_group_counts(&quarantined, &self.led_shards.count_groups(Evaluator::is_recovering));
+                self.evaluation
+                    .metrics
+                    .set_failing_backfills(&self.led_shards.count_groups(Evaluator::is_backfill_failing));
                 self.led_shards.all().iter().for_each(|leader| leader.unload_empty_tenant_stores());
             }
             if cleaned.elapsed() > CLEANUP_INTERVAL {

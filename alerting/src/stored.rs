@@ -19,6 +19,7 @@ use saturn_cluster::documents::Document;
 use saturn_cluster::store::{key, put};
 use saturn_model::{Fingerprint, ShardId, TenantId, TimestampMs};
 use saturn_ruler::rules::GroupStateEntry;
+use saturn_ruler::slo::{SLO_NAMESPACE, Slo};
 use serde::{Deserialize, Serialize};
 
 /// The prefix of the removed rules among a group's state entries.
@@ -88,6 +89,11 @@ pub(crate) enum EventKind {
 pub(crate) const CONFIGURATION_PATH: &str = "alertmanager";
 
 impl StoredGroup {
+    /// The SLO from which the group was generated, if any.
+    pub(crate) fn slo(&self) -> Option<Slo> {
+        Slo::of_stored_group(self.document.text.as_deref().filter(|_| self.name.namespace == SLO_NAMESPACE)?)
+    }
+
     /// Whether this is a deletion that no longer needs to be remembered.
     pub(crate) fn is_expired_deletion(&self, now: TimestampMs) -> bool {
         self.document.text.is_none() && now.0 - self.document.at.0 > DELETED_FOR_MS

@@ -26,7 +26,7 @@ use plan::{Plan, PlanOptions, Prune};
 
 #[derive(Args)]
 #[command(after_help = "\
-Reads cluster settings, rule files, Alertmanager configurations and dashboards, also in Kubernetes manifests.
+Reads cluster settings, rule files, SLOs, Alertmanager configurations and dashboards, also in Kubernetes manifests.
 Files below tenants/NAME/ in a folder belong to that tenant.
 
 Examples:

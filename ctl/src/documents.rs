@@ -4,15 +4,16 @@
 //! (`documents/manifests.rs`). The kind of a document follows from its keys, not from the name of its file.
 
 mod manifests;
-pub(crate) mod yaml;
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
+pub(crate) use saturn_formats::yaml::documents as yaml;
 use saturn_formats::yaml::read_document;
 use saturn_formats::yaml::tree::{Node, Value};
 use saturn_model::text::{self, TextError};
+use saturn_ruler::slo::is_slo_document;
 
 /// The extensions of the files that are read from a folder.
 const EXTENSIONS: [&str; 4] = ["yml", "yaml", "json", "rules"];
@@ -43,6 +44,8 @@ pub(crate) enum Content {
     /// A tree in the form of a rule file, and the namespace if it comes from a listing of several.
     Rules(Node, Option<String>),
     Dashboard(serde_json::Value),
+    /// A file for Sloth, or an object of Sloth or OpenSLO.
+    Slo(Node),
     /// A configuration, and its templates if they came in the same manifest.
     Alertmanager(String, Option<Vec<(String, String)>>),
     /// The cluster settings of `saturnctl apply`.
@@ -58,7 +61,7 @@ impl Content {
     pub(crate) fn text(&self) -> Option<&str> {
         match self {
             Self::Alertmanager(text, _) | Self::Settings(text) | Self::Unknown(text) => Some(text),
-            Self::Rules(..) | Self::Dashboard(_) | Self::Foreign(_) => None,
+            Self::Rules(..) | Self::Dashboard(_) | Self::Slo(_) | Self::Foreign(_) => None,
         }
     }
 }
@@ -158,6 +161,8 @@ fn classify(root: Node, text: String) -> Vec<Content> {
     let has = |key: &str| yaml::get(&root, key).is_some();
     let content = if let Some(namespaces) = rule_listing(&root) {
         return namespaces;
+    } else if is_slo_document(&root) {
+        Content::Slo(root)
     } else if has("groups") || matches!(&root.value, Value::Map(entries) if entries.is_empty()) {
         Content::Rules(root, None)
     } else if is_group(&root) {
@@ -211,6 +216,7 @@ mod tests {
                 Content::Alertmanager(_, templates) => {
                     format!("alertmanager {}", templates.unwrap_or_default().len())
                 }
+                Content::Slo(_) => "slo".into(),
                 Content::Settings(_) => "settings".into(),
                 Content::Foreign(what) => what,
                 Content::Unknown(_) => "unknown".into(),
@@ -232,6 +238,7 @@ mod tests {
             ("group: [{name: a, rules: []}]", &["f - unknown"]),
             ("name: a\nrules: []", &["f - rules"]),
             ("tenants: {a: {}}", &["f - settings"]),
+            ("{service: a, slos: []}\n---\n{apiVersion: openslo/v1, kind: SLI}", &["f - slo", "f - slo"]),
             ("rule_files: [a]\ntests: []", &["f - a rule test"]),
             (r#"{"dashboard": {"title": "a"}}"#, &["f - dashboard"]),
             ("a: [", &["f - unknown"]),

@@ -18,6 +18,7 @@ mod profile;
 mod promql;
 mod query;
 mod region;
+mod slo;
 mod tenant;
 mod terminal;
 mod time;
@@ -123,7 +124,7 @@ enum Command {
     /// Create, list, rotate and revoke API keys.
     #[command(subcommand)]
     Key(key::KeyCommand),
-    /// Make the cluster match files: replication factor, tenants, keys, rules, Alertmanager configurations and
+    /// Make the cluster match files: replication factor, tenants, keys, rules, SLOs, Alertmanager configurations and
     /// dashboards.
     Apply(apply::ApplyArgs),
     /// Check the health of all nodes: reachability, clocks, disks and replication.
@@ -160,6 +161,9 @@ enum Command {
     /// Check and test rule files, and manage the rules of a cluster.
     #[command(subcommand)]
     Rules(rules::RulesCommand),
+    /// Manage service level objectives, and show their error budgets.
+    #[command(subcommand)]
+    Slo(slo::SloCommand),
     /// Show, verify and restore the archive (the backup in object storage).
     #[command(subcommand)]
     Archive(archive::ArchiveCommand),
@@ -315,6 +319,7 @@ async fn run(cli: Cli) -> anyhow::Result<Exit> {
         Command::Agents(args) => agents::run(&api?, &args, cli.output).await,
         Command::Dashboard(command) => dashboard::run(&api?, &command, cli.output).await,
         Command::Rules(command) => rules::run(&api?, &command, cli.output).await,
+        Command::Slo(command) => slo::run(api, &command, cli.output).await,
         Command::Archive(command) => archive::run(&api?, &command, cli.output).await,
         Command::Export(command) => transfer::export(&api?, &command).await,
         Command::Import(command) => transfer::import(&api?, &command, cli.output).await,

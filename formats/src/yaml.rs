@@ -4,6 +4,7 @@
 //! empty string. No-break spaces count as white space outside values.
 
 mod deserializer;
+pub mod documents;
 mod spaces;
 pub mod tree;
 
@@ -51,8 +52,16 @@ impl std::error::Error for YamlError {}
 ///
 /// If the text is not valid YAML or does not match `T`.
 pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, YamlError> {
-    let root = read_document(text)?;
-    let read = |hidden| T::deserialize(NodeReader { node: &root, hidden });
+    from_node(&read_document(text)?)
+}
+
+/// Deserializes a part of a document.
+///
+/// # Errors
+///
+/// If it does not match `T`.
+pub fn from_node<T: DeserializeOwned>(root: &Node) -> Result<T, YamlError> {
+    let read = |hidden| T::deserialize(NodeReader { node: root, hidden });
     read(None).map_err(|error| {
         let is_cause = |key: &Node| {
             read(Some(key.id)).err().is_none_or(|other| {
@@ -61,7 +70,7 @@ pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, YamlError> {
                     && (other.message != error.message || other.key != error.key)
             })
         };
-        locate(&root, &error, &is_cause)
+        locate(root, &error, &is_cause)
     })
 }
 

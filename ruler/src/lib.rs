@@ -3,10 +3,13 @@
 //!
 //! - `template`: Go templates, as used in rules and notifications.
 //! - `rules`: rule files, the alert lifecycle and rule tests.
+//! - `slo`: service level objectives, and the rules that are generated from them.
 //! - `alertmanager`: configuration, routing, silences, inhibition, grouping and timing of notifications.
 //! - `fuzz`: the fuzz targets.
 
 pub mod alertmanager;
+mod duration;
 pub mod fuzz;
 pub mod rules;
+pub mod slo;
 pub mod template;

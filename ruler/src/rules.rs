@@ -48,6 +48,7 @@ pub use error::RuleFileError;
 pub use evaluation::{EvaluationStep, GroupEvaluation, RuleQueryResult, ServerContext};
 pub use explain::{AlertCondition, Explanation};
 pub use fresh_query::{RecordedMetrics, RecordingDefinition, fresh_query};
+pub(crate) use group::to_yaml;
 pub use group::{AlertingOptions, Rule, RuleGroup, RuleKind, namespaces_to_yaml};
 pub use handover::{RemovedRules, RuleKey, RuleSnapshot};
 pub use lint::{LintWarning, RuleLinter};

@@ -66,14 +66,14 @@ pub(crate) async fn explain_alert(
     }
 
     let (charge, began) = (Charge::new(&tenant, &caller, Resource::Queries), Instant::now());
-    alerting.limiter.admit(&charge)?;
+    alerting.evaluation.limiter.admit(&charge)?;
     let (mut state, mut at, mut explained) = (GroupState::new(&group), first, Vec::new());
     while at <= end {
         if began.elapsed() > tenant.limits.query_timeout {
             return Err(QueryError::Timeout { stage: "expression evaluation" }.into());
         }
         // An evaluation runs the rule's query and that of its operand.
-        alerting.limiter.charge(&charge, 2);
+        alerting.evaluation.limiter.charge(&charge, 2);
         let explaining = explain(&alerting.evaluation, (&tenant.id, &caller), &group, &state, at);
         let (next, reasons) =
             alerting.evaluation.pool.budget(&tenant.id, tenant.limits.work()).scope(explaining).await?;

@@ -15,6 +15,7 @@ use saturn_ruler::rules::{
     EvaluationTiming, GroupState, GroupView, RuleGroup, RulesFilter, Schedule, alerts_response,
     namespaces_to_yaml, parse_group, rules_response,
 };
+use saturn_ruler::slo::SLO_NAMESPACE;
 use serde::Deserialize;
 
 use super::{error_response, plain, yaml, yaml_consistency};
@@ -168,7 +169,10 @@ async fn listed(
     let groups = alerting.stored_groups(tenant, yaml_consistency(params)).await?;
     let mut namespaces: BTreeMap<&str, Vec<&RuleGroup>> = BTreeMap::new();
     for (stored, group) in &groups {
-        if namespace.is_none_or(|wanted| wanted == stored.name.namespace) {
+        // Tools that sync all namespaces would delete the generated groups.
+        if namespace
+            .map_or(generator_of(&stored.name.namespace).is_none(), |wanted| wanted == stored.name.namespace)
+        {
             namespaces.entry(&stored.name.namespace).or_default().push(group);
         }
     }
@@ -192,6 +196,19 @@ pub(crate) async fn all_as_cortex(
     params: Params,
 ) -> Result<Response, ApiError> {
     Ok(listed(&alerting, &tenant.id, None, &params).await?.unwrap_or_else(no_groups))
+}
+
+/// The command that manages a namespace of generated groups.
+fn generator_of(namespace: &str) -> Option<&'static str> {
+    (namespace == SLO_NAMESPACE).then_some("saturnctl slo")
+}
+
+fn check_editable(namespace: &str) -> Result<(), ApiError> {
+    generator_of(namespace).map_or(Ok(()), |command| {
+        Err(ApiError::bad_data(format!(
+            "the groups in namespace {namespace} are generated: change them with `{command}`"
+        )))
+    })
 }
 
 fn no_groups() -> Response {
@@ -236,6 +253,7 @@ async fn set_group(
     caller: Caller,
     TextBody(text): TextBody,
 ) -> Result<Response, ApiError> {
+    check_editable(&namespace)?;
     if let Err(rejection) = check_sources(&alerting, &tenant.id, &caller, &text)? {
         return Ok(error_response(rejection));
     }
@@ -284,6 +302,7 @@ async fn delete_namespace(
     Path(NamespacePath { namespace }): Path<NamespacePath>,
     caller: Caller,
 ) -> Result<Response, ApiError> {
+    check_editable(&namespace)?;
     let request = TenantRequest::DeleteRules { namespace, group: None, by: caller.name };
     let deleted: usize = alerting.client.call_tenant_store(&tenant.id, request).await??;
     Ok(if deleted > 0 { accepted() } else { plain(StatusCode::NOT_FOUND, "group namespace does not exist") })
@@ -313,6 +332,7 @@ async fn delete_group(
     Path(GroupPath { namespace, group }): Path<GroupPath>,
     caller: Caller,
 ) -> Result<Response, ApiError> {
+    check_editable(&namespace)?;
     let request = TenantRequest::DeleteRules { namespace, group: Some(group), by: caller.name };
     alerting.client.call_tenant_store::<usize>(&tenant.id, request).await??;
     Ok(accepted())

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
-use saturn_api::{FairQueue, WorkPool};
+use saturn_api::{FairQueue, Limiter, WorkPool};
 use saturn_cluster::Clock;
 use saturn_ingest::{Appender, DelayHistogram, rule_wait_ms};
 use saturn_model::{Labels, MemoryPool, TenantId, TimestampMs};
@@ -43,6 +43,10 @@ pub(crate) struct EvaluationContext {
     pub(crate) suspects: tokio::sync::Mutex<()>,
     /// How long each tenant's rules wait for late samples.
     pub(crate) waits_ms: Mutex<HashMap<TenantId, i64>>,
+    /// Limits backfills, and the queries that run on behalf of users.
+    pub(crate) limiter: Arc<Limiter>,
+    /// Held during a batch of the backfill of an SLO.
+    pub(crate) backfilling: tokio::sync::Mutex<()>,
 }
 
 /// The resources that the groups of one tenant share on this node.

@@ -16,6 +16,7 @@ use crate::alerting::alerts::files::ConfigBundle;
 use crate::alerting::rules::{self, files::CheckedRuleFile};
 use crate::dashboard::files::DashboardFile;
 use crate::documents::{self, Content, Document, InputFile};
+use crate::slo;
 
 /// Stands for the tenant of the command until that is known. No tenant has this name.
 const UNSET_TENANT: &str = "";
@@ -43,6 +44,8 @@ pub(crate) struct Declared {
 struct TenantFiles {
     rules: Vec<CheckedRuleFile>,
     dashboards: Vec<DashboardFile>,
+    /// The documents about SLOs, each with its origin.
+    slos: Vec<(String, Node)>,
 }
 
 /// The tenant of a file below `tenants/NAME/`.
@@ -96,6 +99,7 @@ impl Declared {
                     &files.dashboards,
                 )?);
             }
+            Content::Slo(root) => files.slos.push((origin, root)),
             Content::Alertmanager(text, templates) => {
                 let (_, mut bundle) = ConfigBundle::new((&origin, &file.path), text, templates)?;
                 // Its position in the file is no change.
@@ -112,7 +116,7 @@ impl Declared {
                     .first()
                     .map(|(key, _)| format!("unknown key {:?}: ", key.text()));
                 bail!(
-                    "{origin}: line {}: {}expected rule groups, an Alertmanager configuration, a dashboard, a \
+                    "{origin}: line {}: {}expected rule groups, SLOs, an Alertmanager configuration, a dashboard, a \
                      Kubernetes manifest, or the keys replication_factor, defaults, tenants or keys",
                     root.at.line,
                     key.unwrap_or_default()
@@ -125,7 +129,7 @@ impl Declared {
     fn add_tenant(
         &mut self,
         tenant: &str,
-        TenantFiles { mut rules, dashboards }: TenantFiles,
+        TenantFiles { mut rules, dashboards, slos }: TenantFiles,
     ) -> anyhow::Result<()> {
         let errors: String =
             rules.iter().filter(|file| !file.mistakes.is_empty()).map(rules::describe).collect();
@@ -139,6 +143,10 @@ impl Declared {
                     declaration,
                 )?;
             }
+        }
+        for (origin, slo) in slo::convert(&slos)? {
+            let declaration = Declaration { origin: origin.to_owned(), text: slo.to_yaml() };
+            self.insert(Object::Slo(tenant.to_owned(), slo.id()), declaration)?;
         }
         for DashboardFile { origin, uid, json, .. } in dashboards {
             self.insert(
@@ -231,9 +239,10 @@ impl Declared {
 
 fn tenant_field(object: &mut Object) -> Option<&mut String> {
     match object {
-        Object::Alertmanager(tenant) | Object::RuleGroup(tenant, ..) | Object::Dashboard(tenant, _) => {
-            Some(tenant)
-        }
+        Object::Alertmanager(tenant)
+        | Object::RuleGroup(tenant, ..)
+        | Object::Slo(tenant, _)
+        | Object::Dashboard(tenant, _) => Some(tenant),
         Object::Setting(..) | Object::Ingest(_) | Object::Key(_) => None,
     }
 }

@@ -18,6 +18,8 @@ pub(crate) enum Object {
     Alertmanager(String),
     /// A group by its namespace and name.
     RuleGroup(String, String, String),
+    /// An SLO by `SERVICE/NAME`.
+    Slo(String, String),
     Dashboard(String, String),
 }
 
@@ -33,6 +35,7 @@ impl Object {
             Self::Key(id) => vec!["key", id],
             Self::Alertmanager(tenant) => vec!["alertmanager", tenant],
             Self::RuleGroup(tenant, namespace, name) => vec!["rules", tenant, namespace, name],
+            Self::Slo(tenant, id) => vec!["slo", tenant, id],
             Self::Dashboard(tenant, uid) => vec!["dashboard", tenant, uid],
         };
         serde_json::Value::from(parts).to_string()
@@ -51,6 +54,7 @@ impl Object {
             ("rules", [tenant, namespace, name]) => {
                 Self::RuleGroup(tenant.clone(), namespace.clone(), name.clone())
             }
+            ("slo", [tenant, id]) => Self::Slo(tenant.clone(), id.clone()),
             ("dashboard", [tenant, uid]) => Self::Dashboard(tenant.clone(), uid.clone()),
             _ => return None,
         })
@@ -72,6 +76,7 @@ impl fmt::Display for Object {
             Self::RuleGroup(tenant, namespace, name) => {
                 write!(f, "rule group {namespace}/{name} of tenant {tenant}")
             }
+            Self::Slo(tenant, id) => write!(f, "SLO {id} of tenant {tenant}"),
             Self::Dashboard(tenant, uid) => write!(f, "dashboard {uid} of tenant {tenant}"),
         }
     }
@@ -124,6 +129,7 @@ mod tests {
             r#"["key","1f"]"#,
             r#"["alertmanager","a"]"#,
             r#"["rules","a","b/c","d"]"#,
+            r#"["slo","a","b/c"]"#,
             r#"["dashboard","a","u"]"#,
         ] {
             assert_eq!(Object::decode(entry).expect(entry).encode(), entry);

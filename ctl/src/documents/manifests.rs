@@ -1,10 +1,11 @@
-//! Finds the documents in Kubernetes manifests: PrometheusRule objects, the entries of ConfigMaps and Secrets,
+//! Finds the documents in Kubernetes manifests: PrometheusRule objects, SLOs, the entries of ConfigMaps and Secrets,
 //! and lists of those.
 
 use std::path::Path;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use saturn_formats::yaml::tree::Node;
+use saturn_ruler::slo::is_slo_document;
 
 use super::yaml::{entries, get, items, text_at};
 use super::{Content, Document, has_known_extension, parse};
@@ -38,6 +39,7 @@ fn unwrap_kind(origin: &str, kind: &str, manifest: &Node) -> Vec<Document> {
     }
     let content = match get(manifest, "spec").filter(|_| kind == "PrometheusRule") {
         Some(spec) => Content::Rules(spec.clone(), None),
+        None if is_slo_document(manifest) => Content::Slo(manifest.clone()),
         None => Content::Foreign(format!("{kind} {name}")),
     };
     vec![Document {
@@ -60,7 +62,7 @@ fn files(kind: &str, manifest: &Node) -> Vec<(String, String)> {
     files
 }
 
-/// ConfigMaps hold the files of any program, so only rules, dashboards and files named after the Alertmanager
+/// ConfigMaps hold the files of any program, so only rules, SLOs, dashboards and files named after the Alertmanager
 /// count.
 fn unwrap_entries(origin: &str, manifest: &str, files: &[(String, String)]) -> Vec<Document> {
     let templates: Vec<_> = files.iter().filter(|(name, _)| name.ends_with(".tmpl")).cloned().collect();
@@ -72,7 +74,7 @@ fn unwrap_entries(origin: &str, manifest: &str, files: &[(String, String)]) -> V
                 Content::Alertmanager(text, _) if stem == "alertmanager" => {
                     Content::Alertmanager(text, Some(templates.clone()))
                 }
-                content @ (Content::Rules(..) | Content::Dashboard(_)) => content,
+                content @ (Content::Rules(..) | Content::Dashboard(_) | Content::Slo(_)) => content,
                 _ => continue,
             };
             documents.push(Document { manifest: Some(format!("{manifest}/{stem}")), content, ..document });

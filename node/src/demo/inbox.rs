@@ -64,7 +64,7 @@ pub(super) async fn receive(State(demo): State<Arc<Demo>>, Json(notification): J
     }
 }
 
-/// Stores the rules in the cluster, and configures the inbox as the receiver of their alerts.
+/// Stores the rules and SLOs in the cluster, and configures the inbox as the receiver of their alerts.
 pub(super) async fn connect(demo: &Demo, inbox: &str) -> anyhow::Result<()> {
     let config = format!(
         "{{route: {{receiver: inbox, group_by: [alertname], group_wait: 1s, group_interval: 5s}}, \
@@ -72,5 +72,6 @@ pub(super) async fn connect(demo: &Demo, inbox: &str) -> anyhow::Result<()> {
     );
     let config = json!({ "alertmanager_config": config }).to_string();
     send(demo, |http, url| http.post(format!("{url}/am/api/v1/alerts")).body(config.clone())).await?;
+    send(demo, |http, url| http.post(format!("{url}/api/v1/slos")).body(include_str!("slos.yml"))).await?;
     send(demo, |http, url| http.post(format!("{url}/config/v1/rules/demo")).body(RULES)).await
 }

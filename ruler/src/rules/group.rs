@@ -80,6 +80,11 @@ pub struct AlertingOptions {
 }
 
 impl Rule {
+    /// Creates a generated rule.
+    pub(crate) fn new(name: &str, expr: String, labels: BTreeMap<String, String>, kind: RuleKind) -> Self {
+        Self { name: name.to_owned(), query: expr.clone(), expr, labels, kind, at: Position::default() }
+    }
+
     /// The labels of the series that a recording rule writes for a result. `added` is
     /// [`RuleGroup::labels_of`] the rule.
     pub(super) fn recorded_labels(&self, result: &Labels, added: &BTreeMap<&str, &str>) -> Labels {
@@ -113,7 +118,7 @@ pub fn namespaces_to_yaml(namespaces: &BTreeMap<&str, Vec<&RuleGroup>>) -> Strin
     to_yaml(namespaces)
 }
 
-fn to_yaml(value: &impl Serialize) -> String {
+pub(crate) fn to_yaml(value: &impl Serialize) -> String {
     let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
     serde_saphyr::to_string_with_options(value, options)
         .expect("texts, numbers, lists and maps can be written")

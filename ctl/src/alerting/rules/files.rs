@@ -63,7 +63,9 @@ pub(crate) fn add_document(checked: &mut Vec<CheckedRuleFile>, file: &InputFile,
         Content::Unknown(text) | Content::Settings(text) | Content::Alertmanager(text, _) => {
             (parse_rule_file(&text), None)
         }
-        Content::Dashboard(_) | Content::Foreign(_) => (parse_rule_bytes(&file.bytes), None),
+        Content::Dashboard(_) | Content::Slo(_) | Content::Foreign(_) => {
+            (parse_rule_bytes(&file.bytes), None)
+        }
     };
     if checked.last().is_none_or(|last| last.file != document.origin) {
         checked.push(CheckedRuleFile::new(document.origin, file));

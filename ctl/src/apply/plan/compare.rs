@@ -18,7 +18,7 @@ use crate::apply::declared::Declared;
 use crate::apply::inventory::{Object, owner};
 use crate::apply::settings::KeyForm;
 use crate::cluster::ring;
-use crate::{dashboard, documents, tenant};
+use crate::{dashboard, documents, slo, tenant};
 
 /// The diff hides the values of Alertmanager keys that contain one of these words.
 const SECRET_WORDS: [&str; 8] =
@@ -176,7 +176,7 @@ impl Plan {
         Ok(())
     }
 
-    /// Compares Alertmanager configurations, rule groups and dashboards. Deletions come last, so that the alerts
+    /// Compares Alertmanager configurations, rule groups, SLOs and dashboards. Deletions come last, so that the alerts
     /// of a renamed group keep firing.
     pub(super) async fn compare_documents(
         &mut self,
@@ -219,6 +219,11 @@ impl Plan {
                     let paths =
                         [rules::live::path(namespace, None)?, rules::live::path(namespace, Some(name))?];
                     (tenant, paths, groups.remove(object))
+                }
+                Object::Slo(tenant, id) => {
+                    let path = format!("{}/{id}", slo::PATH);
+                    let old = get(&path, tenant).await?;
+                    (tenant, [slo::PATH.to_owned(), path], old)
                 }
                 Object::Dashboard(tenant, uid) => {
                     let path = dashboard::path_of(uid);

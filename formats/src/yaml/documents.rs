@@ -1,9 +1,9 @@
-//! Helpers for YAML texts and trees.
+//! Splits YAML texts into documents, and reads and formats their trees.
 
-use saturn_formats::yaml::tree::{Node, Value};
+use super::tree::{Node, Value};
 
 /// Splits a text into its documents. Each begins with as many line breaks as came before it.
-pub(super) fn split(text: &str) -> Vec<String> {
+pub fn split(text: &str) -> Vec<String> {
     let (mut documents, mut current, mut has_content) = (Vec::new(), String::new(), false);
     for (number, line) in text.split_inclusive('\n').enumerate() {
         let is_marker =
@@ -19,26 +19,29 @@ pub(super) fn split(text: &str) -> Vec<String> {
     documents
 }
 
-pub(crate) fn entries(node: &Node) -> &[(Node, Node)] {
+/// The entries of a mapping, or none.
+pub fn entries(node: &Node) -> &[(Node, Node)] {
     if let Value::Map(entries) = &node.value { entries } else { &[] }
 }
 
-pub(crate) fn items(node: &Node) -> &[Node] {
+/// The items of a list, or none.
+pub fn items(node: &Node) -> &[Node] {
     if let Value::List(items) = &node.value { items } else { &[] }
 }
 
-pub(crate) fn get<'a>(node: &'a Node, key: &str) -> Option<&'a Node> {
+/// The value of a key of a mapping.
+pub fn get<'a>(node: &'a Node, key: &str) -> Option<&'a Node> {
     entries(node).iter().find(|(name, _)| name.text() == key).map(|(_, value)| value)
 }
 
 /// The scalar at a path of keys, or the empty string.
-pub(super) fn text_at<'a>(node: &'a Node, path: &[&str]) -> &'a str {
+pub fn text_at<'a>(node: &'a Node, path: &[&str]) -> &'a str {
     path.iter().try_fold(node, |node, key| get(node, key)).map_or("", Node::text)
 }
 
 /// Formats a tree in block style. Scalars keep their spelling, so `1.10` does not become `1.1`. The values of
 /// keys for which `is_hidden` is true are left out.
-pub(crate) fn format(node: &Node, is_hidden: fn(&str) -> bool) -> String {
+pub fn format(node: &Node, is_hidden: fn(&str) -> bool) -> String {
     let mut text = String::new();
     match &node.value {
         Value::Map(entries) if !entries.is_empty() => {
@@ -68,7 +71,7 @@ fn indented(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use saturn_formats::yaml::read_document;
+    use crate::yaml::read_document;
 
     use super::*;
 

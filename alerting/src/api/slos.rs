@@ -1,0 +1,240 @@
+//! HTTP API of service level objectives. Each is stored as a generated rule group.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::extract::{Path, State};
+use axum::response::Response;
+use futures::StreamExt as _;
+use saturn_api::{ApiError, Caller, Charge, Params, Resource, Tenant, TextBody, Warnings, success_of};
+use saturn_model::{TenantId, TimestampMs, work};
+use saturn_promql::{SampleValue, Value, format_duration};
+use saturn_ruler::rules::{RuleHealth, RuleQueryResult};
+use saturn_ruler::slo::{SLI_LABEL, SLO_NAMESPACE, Slo, parse_slos};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::yaml;
+use crate::querier::RuleQuery;
+use crate::rpc::{AlertingRequest, GroupReport, TenantRequest};
+use crate::service::Alerting;
+use crate::stored::StoredGroup;
+use crate::tenant_store::replica::{ReadConsistency, read_tenant_store};
+
+/// Number of SLOs that a request queries concurrently.
+const QUERY_CONCURRENCY: usize = 4;
+/// The window of the reported burn rate.
+const BURN_RATE_WINDOW: &str = "1h";
+/// The labels that identify the recorded series of an SLO.
+const OWN_LABELS: [&str; 4] = ["sloth_id", "sloth_service", "sloth_slo", SLI_LABEL];
+
+type LabelMap = BTreeMap<String, String>;
+
+/// An SLO with its current state.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct SloStatus {
+    service: String,
+    name: String,
+    description: String,
+    labels: LabelMap,
+    objective: f64,
+    period_seconds: i64,
+    interval_seconds: i64,
+    /// One entry for each series of the SLI that had events in the period.
+    series: Vec<SeriesStatus>,
+    /// The values of `sloth_severity` of the firing alerts.
+    firing: Vec<String>,
+    /// The fraction of the history that is backfilled. `None` if no node evaluates the SLO at the moment.
+    backfilled: Option<f64>,
+    error: Option<String>,
+    /// `$window` stands for a range.
+    error_ratio_query: String,
+    exemplar_query: String,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct SeriesStatus {
+    labels: LabelMap,
+    attainment: f64,
+    budget_remaining: f64,
+    /// `None` without events in the window.
+    burn_rate: Option<f64>,
+}
+
+/// The SLO in a path, which may also contain the tenant.
+#[derive(Deserialize)]
+pub(super) struct SloPath {
+    service: String,
+    name: String,
+}
+
+impl SloPath {
+    fn id(&self) -> String {
+        format!("{}/{}", self.service, self.name)
+    }
+
+    fn not_found(&self) -> ApiError {
+        ApiError::not_found(format!("SLO {} not found", self.id()))
+    }
+}
+
+impl Alerting {
+    /// The tenant's SLOs whose groups are wanted.
+    async fn slos(&self, tenant: &TenantId, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Slo>, ApiError> {
+        let consistency = ReadConsistency::LeaderOrReplica;
+        let groups: Vec<StoredGroup> =
+            read_tenant_store(&self.notification, tenant, TenantRequest::Rules, consistency).await?;
+        let wanted = groups.iter().filter(|stored| is_wanted(&stored.name.group));
+        Ok(wanted.filter_map(|stored| work::unmetered(|| stored.slo())).collect())
+    }
+
+    /// The fraction of bad events of each series of an SLO in a window.
+    async fn error_ratios(
+        &self,
+        (tenant, caller): (&TenantId, &Caller),
+        text: &str,
+        time: TimestampMs,
+    ) -> Result<BTreeMap<LabelMap, f64>, String> {
+        let query = RuleQuery { caller: Some(caller), ..RuleQuery::instant(text, time) };
+        let samples = match self.evaluation.querier.query(tenant, query).await {
+            RuleQueryResult::Complete(Value::Vector(samples)) => samples,
+            RuleQueryResult::Complete(_) => Vec::new(),
+            RuleQueryResult::Incomplete(reason) | RuleQueryResult::Failed(reason) => return Err(reason),
+        };
+        let ratios = samples.into_iter().filter_map(|sample| {
+            let SampleValue::Float(ratio) = sample.value else { return None };
+            let labels = sample.labels.iter().filter(|(name, _)| !OWN_LABELS.contains(name));
+            Some((labels.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(), ratio))
+        });
+        Ok(ratios.collect())
+    }
+
+    async fn slo_status(
+        &self,
+        reader: (&TenantId, &Caller),
+        (slo, report): (&Slo, Option<&GroupReport>),
+        time: TimestampMs,
+    ) -> SloStatus {
+        let [period, recent] =
+            [&format_duration(slo.period_ms()), BURN_RATE_WINDOW].map(|window| slo.error_ratio_query(window));
+        let ratios = tokio::try_join!(
+            self.error_ratios(reader, &period, time),
+            self.error_ratios(reader, &recent, time)
+        );
+        let (query_error, (period, recent)) = (ratios.as_ref().err().cloned(), ratios.unwrap_or_default());
+        let series = period.into_iter().map(|(labels, ratio)| SeriesStatus {
+            attainment: 1.0 - ratio,
+            budget_remaining: 1.0 - ratio / slo.error_budget(),
+            burn_rate: recent.get(&labels).map(|ratio| ratio / slo.error_budget()),
+            labels,
+        });
+        let (rules, history) = (
+            report.map_or(&[][..], |report| &report.state.rules),
+            report.and_then(|report| report.history.as_ref()),
+        );
+        let alerts =
+            rules.iter().flat_map(|rule| rule.alerts.values()).filter(|alert| alert.state.is_firing());
+        let mut firing: Vec<String> =
+            alerts.filter_map(|alert| Some(alert.labels.get("sloth_severity")?.to_owned())).collect();
+        firing.dedup();
+        let rule_error = rules.iter().find_map(|rule| match &rule.health {
+            RuleHealth::Failed(reason) => Some(reason.clone()),
+            _ => None,
+        });
+        let history_error = || Some(format!("cannot backfill the history: {}", history?.error.as_ref()?));
+        SloStatus {
+            service: slo.service().to_owned(),
+            name: slo.name().to_owned(),
+            description: slo.description().to_owned(),
+            labels: slo.labels().clone(),
+            objective: slo.objective(),
+            period_seconds: slo.period_ms() / 1000,
+            interval_seconds: slo.interval_ms() / 1000,
+            series: series.collect(),
+            firing,
+            backfilled: history
+                .map(|left| 1.0 - (left.end.0 - left.start.0).max(0) as f64 / slo.period_ms() as f64),
+            error: query_error.or(rule_error).or_else(history_error),
+            error_ratio_query: slo.error_ratio_query("$window"),
+            exemplar_query: work::unmetered(|| slo.exemplar_query()),
+        }
+    }
+}
+
+/// `GET /api/v1/slos`: the state of all SLOs, or of those with this `service` and `name`, now or at `time`.
+pub(super) async fn list(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    caller: Caller,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let (charge, time) = (Charge::new(&tenant, &caller, Resource::Queries), params.time("time")?);
+    alerting.evaluation.limiter.admit(&charge)?;
+    let wanted = ["service", "name"].map(|name| params.get(name));
+    let is_wanted =
+        |id: &str| id.split('/').zip(wanted).all(|(part, wanted)| wanted.is_none_or(|wanted| wanted == part));
+    let slos = alerting.slos(&tenant.id, is_wanted).await?;
+    alerting.evaluation.limiter.charge(&charge, slos.len());
+    let (reports, _) =
+        alerting.client.call_all::<Vec<GroupReport>>(&AlertingRequest::States(tenant.id.clone())).await?;
+    let reports = reports.iter().flatten().filter(|report| report.name.namespace == SLO_NAMESPACE);
+    let reports: BTreeMap<&str, &GroupReport> = reports.map(|report| (&*report.name.group, report)).collect();
+    let time = time.unwrap_or_else(|| alerting.now());
+    let statuses: Vec<_> = slos
+        .iter()
+        .map(|slo| alerting.slo_status((&tenant.id, &caller), (slo, reports.get(&*slo.id()).copied()), time))
+        .collect();
+    let slos: Vec<SloStatus> = futures::stream::iter(statuses).buffered(QUERY_CONCURRENCY).collect().await;
+    Ok(success_of(&json!({ "slos": slos }), &Warnings::default()))
+}
+
+/// `GET /api/v1/slos/{service}/{name}`: the definition, in Sloth's format.
+pub(super) async fn show(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    Path(path): Path<SloPath>,
+) -> Result<Response, ApiError> {
+    let id = path.id();
+    let slo = alerting.slos(&tenant.id, |group| group == id).await?.pop();
+    Ok(yaml(slo.ok_or_else(|| path.not_found())?.to_yaml()))
+}
+
+/// `POST /api/v1/slos`: stores the SLOs of the YAML documents in the body. If one is invalid, none is stored.
+pub(super) async fn set(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    caller: Caller,
+    TextBody(text): TextBody,
+) -> Result<Response, ApiError> {
+    let slos = parse_slos(&text);
+    work::check()?;
+    let mut stored = Vec::new();
+    for slo in slos.map_err(ApiError::bad_data)? {
+        let (namespace, text) = (SLO_NAMESPACE.to_owned(), slo.stored_group());
+        work::check()?;
+        let request = TenantRequest::SetRules { namespace, text, by: caller.name.clone() };
+        alerting.client.call_tenant_store::<()>(&tenant.id, request).await??;
+        stored.push(slo.id());
+    }
+    Ok(success_of(&json!({ "slos": stored }), &Warnings::default()))
+}
+
+/// `DELETE /api/v1/slos/{service}/{name}`: keeps the recorded series.
+pub(super) async fn delete(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    Path(path): Path<SloPath>,
+    caller: Caller,
+) -> Result<Response, ApiError> {
+    let request = TenantRequest::DeleteRules {
+        namespace: SLO_NAMESPACE.to_owned(),
+        group: Some(path.id()),
+        by: caller.name,
+    };
+    match alerting.client.call_tenant_store::<usize>(&tenant.id, request).await?? {
+        0 => Err(path.not_found()),
+        _ => Ok(success_of(&json!({ "slos": [path.id()] }), &Warnings::default())),
+    }
+}

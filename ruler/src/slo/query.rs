@@ -1,0 +1,119 @@
+//! The queries of an SLI, in which `{{.window}}` stands for a range.
+
+use std::sync::LazyLock;
+
+use regex::Regex;
+use saturn_promql::ast::{DurationSetting, Expr, ExprKind, Extension, ValueType};
+use saturn_promql::{FunctionId, format_duration, parse};
+use serde::{Deserialize, Serialize};
+
+use super::definition::MINUTE_MS;
+
+const WINDOW: &str = "{{.window}}";
+static WINDOW_PATTERN: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r"\{\{-?\s*\.window\s*-?\}\}").expect("a valid pattern"));
+
+/// How a query measures the increase of a counter within an interval.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Increases {
+    /// From the last sample before the interval. Consecutive intervals then add up exactly.
+    Anchored,
+    /// As written. On downsampled data, this interpolates between the stored samples.
+    AsWritten,
+}
+
+/// A valid query.
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
+#[serde(try_from = "String")]
+pub(super) struct IndicatorQuery(String);
+
+impl TryFrom<String> for IndicatorQuery {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        let query = Self(WINDOW_PATTERN.replace_all(text.trim(), WINDOW).into_owned());
+        match query.parse(MINUTE_MS)?.value_type() {
+            ValueType::Vector => Ok(query),
+            _ => Err(
+                "invalid query: expected an instant vector, such as sum(rate(requests_total[{{.window}}]))"
+                    .into(),
+            ),
+        }
+    }
+}
+
+impl IndicatorQuery {
+    fn parse(&self, window_ms: i64) -> Result<Expr, String> {
+        parse(&self.0.replace(WINDOW, &format_duration(window_ms)))
+            .map_err(|error| format!("invalid query: {error}"))
+    }
+
+    /// The PromQL for one interval.
+    pub(super) fn for_interval(&self, interval_ms: i64, increases: Increases) -> String {
+        // The rule group reports the error.
+        let Ok(mut expr) = self.parse(interval_ms) else { return self.0.clone() };
+        if increases == Increases::Anchored {
+            anchor(&mut expr, interval_ms);
+        }
+        expr.to_string()
+    }
+
+    /// The query in parentheses, as a part of another.
+    pub(super) fn operand(&self) -> String {
+        // A comment would swallow the parenthesis.
+        format!("({}{})", self.0, if self.0.contains('#') { "\n" } else { "" })
+    }
+
+    /// Converts a query of OpenSLO to a rate of events: it takes the rate of counters, and sums the series unless
+    /// the query aggregates them.
+    pub(super) fn as_events(&self, is_counter: bool) -> Result<Self, String> {
+        let expr = self.parse(MINUTE_MS)?;
+        let (mut nodes, mut open) = (Vec::new(), vec![&expr]);
+        while let Some(node) = open.pop() {
+            open.extend(node.children());
+            nodes.push(node);
+        }
+        let has = |is_kind: fn(&ExprKind) -> bool| nodes.iter().any(|node| is_kind(&node.kind));
+        let mut query = self.clone();
+        if is_counter && !has(|kind| matches!(kind, ExprKind::MatrixSelector(_) | ExprKind::Subquery(_))) {
+            // The nodes are ordered from right to left, so the remaining spans stay valid.
+            for node in nodes.iter().filter(|node| matches!(node.kind, ExprKind::VectorSelector(_))) {
+                let span = node.span.start..node.span.end;
+                let selector =
+                    self.0.get(span.clone()).ok_or("invalid query: {{.window}} must be a range")?;
+                query.0.replace_range(span, &format!("rate({selector}[{WINDOW}])"));
+            }
+        }
+        if has(|kind| matches!(kind, ExprKind::Aggregate(_))) {
+            query.0
+        } else {
+            format!("sum{}", query.operand())
+        }
+        .try_into()
+    }
+}
+
+/// Adds `anchored` to the ranges of `rate` and `increase` that have this length.
+fn anchor(expr: &mut Expr, range_ms: i64) {
+    match &mut expr.kind {
+        ExprKind::Call(call) => {
+            let is_increase = matches!(call.function.id, FunctionId::Rate | FunctionId::Increase);
+            for arg in &mut call.args {
+                match &mut arg.kind {
+                    ExprKind::MatrixSelector(matrix)
+                        if is_increase && matrix.range == DurationSetting::Fixed(range_ms) =>
+                    {
+                        matrix.selector.extension.get_or_insert(Extension::Anchored);
+                    }
+                    _ => anchor(arg, range_ms),
+                }
+            }
+        }
+        ExprKind::Aggregate(aggregate) => anchor(&mut aggregate.expr, range_ms),
+        ExprKind::Binary(binary) => {
+            [&mut binary.left, &mut binary.right].into_iter().for_each(|side| anchor(side, range_ms))
+        }
+        ExprKind::Unary(_, inner) | ExprKind::Paren(inner) => anchor(inner, range_ms),
+        _ => {}
+    }
+}
