@@ -267,6 +267,16 @@ impl ShardLeader {
         self.tenant_stores.lock().is_empty()
     }
 
+    /// The tenants whose stores may have groups of aggregation rules.
+    pub(crate) fn tenants_with_aggregation_groups(&self) -> Vec<TenantId> {
+        let stores = self.tenant_stores.lock();
+        stores
+            .iter()
+            .filter(|(_, (store, _))| store.may_have_aggregation_groups())
+            .map(|(tenant, _)| tenant.clone())
+            .collect()
+    }
+
     /// The seconds spent evaluating rules since the last call.
     pub(crate) fn take_busy_seconds(&self) -> f64 {
         self.busy.take_seconds()

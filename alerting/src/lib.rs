@@ -14,6 +14,7 @@
 //! Any node serves the HTTP API (`api/`). It calls the leaders through `rpc.rs`, and `service.rs` handles the calls.
 
 mod ack_link;
+mod aggregation;
 mod api;
 mod backfill;
 mod balancer;

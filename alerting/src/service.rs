@@ -74,7 +74,9 @@ pub struct Alerting {
     pub(crate) client: AlertingClient,
     pub(crate) evaluation: Arc<EvaluationContext>,
     pub(crate) notification: Arc<NotificationContext>,
-    led_shards: Arc<LedShards>,
+    pub(crate) led_shards: Arc<LedShards>,
+    /// The tenants whose aggregation rules could not be stored as rule groups.
+    pub(crate) aggregation_errors: Mutex<BTreeMap<TenantId, String>>,
     /// The tenants for which this node is sending a test notification.
     pub(crate) running_tests: Mutex<BTreeSet<TenantId>>,
     balancer: Balancer,
@@ -147,6 +149,7 @@ impl Alerting {
             led_shards,
             delays: paths.delays,
             running_tests: Mutex::default(),
+            aggregation_errors: Mutex::default(),
         })
     }
 
@@ -160,6 +163,7 @@ impl Alerting {
         tokio::join!(
             self.follow_leadership(),
             self.track_delays(),
+            self.sync_aggregation_rules(),
             self.balancer.run(),
             self.evaluation.outages.run(),
             check_fallback
@@ -186,7 +190,10 @@ impl Alerting {
                 name.tenant, name.namespace, name.group, reason?
             ))
         };
-        groups.into_iter().filter_map(describe).collect()
+        let errors = self.aggregation_errors.lock();
+        let errors =
+            errors.iter().map(|(tenant, error)| format!("tenant {tenant}, aggregation rules: {error}"));
+        groups.into_iter().filter_map(describe).chain(errors).collect()
     }
 
     /// Returns the documents of a tenant that follow it to its standby, by their paths. This node must lead

@@ -189,7 +189,10 @@ pub(crate) async fn run(api: &ApiClient, command: &TenantCommand, output: Output
         TenantCommand::Delete(args) => return lifecycle::delete(api, args).await,
         TenantCommand::Ingest { whose: target, file, reset } => {
             let text = file.as_deref().map(crate::read).transpose()?.or(reset.then(String::new));
-            let in_force = ingest(api, target.tenant.as_deref(), text).await?;
+            let in_force = match (ingest(api, target.tenant.as_deref(), text).await, file) {
+                (Err(error), Some(file)) => return Err(error.context(file.display().to_string())),
+                (in_force, _) => in_force?,
+            };
             output.print(&in_force, |text| {
                 if text.is_empty() { "# Nothing is set.\n".to_owned() } else { text.clone() }
             })?;

@@ -72,6 +72,9 @@ pub(crate) struct WriteSummary {
     pub(crate) rejected_auxiliary: usize,
     /// Samples that were dropped on purpose: by a relabel rule, or because they came from an HA standby.
     pub(crate) dropped: usize,
+    /// The number of `samples` that went to aggregation rules instead of the storage.
+    #[serde(skip)]
+    pub(crate) aggregated: usize,
 }
 
 impl WriteSummary {

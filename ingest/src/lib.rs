@@ -5,13 +5,15 @@
 //! 3. `zero_copy.rs` decodes remote write. All other formats become points, which `pipeline.rs` passes through
 //!    relabeling and the conversion of deltas (`deltas.rs`).
 //! 4. `batch_builder.rs` validates the series and splits them by shard. `ha_tracker.rs` removes the duplicates of
-//!    HA pairs from the batches, and `writer.rs` writes them.
+//!    HA pairs from the batches, `aggregation.rs` takes out the input of aggregation rules, and `writer.rs`
+//!    writes them.
 //!
 //! Delta totals, HA pairs and Pushgateway groups (`pushgateway.rs`) live on shard leaders: `rpc.rs` calls them,
 //! `service.rs` handles the calls, and `leader_state/` has their state.
 //! [`Appender`] writes the samples that a node produces itself.
 
 mod admission;
+mod aggregation;
 mod appender;
 mod batch_builder;
 mod delays;
@@ -36,7 +38,7 @@ mod zero_copy;
 
 pub use appender::{AppendError, Appender};
 pub use delays::{DelayHistogram, IngestDelays, add_delays, late_percent, rule_wait_ms};
-pub use rpc::{GROUP_REQUEST_PREFIX, REQUEST_PREFIX};
+pub use rpc::{AGGREGATION_REQUEST_PREFIX, GROUP_REQUEST_PREFIX, REQUEST_PREFIX};
 pub use settings::parse_settings;
 pub use sources::Sources;
 pub use sources::config::SourcesConfig;

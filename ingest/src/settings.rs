@@ -5,8 +5,12 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use saturn_formats::decoders::IngestSettings;
+use saturn_formats::yaml;
 use saturn_model::{TenantId, format_bytes};
 use saturn_ring::TenantConfigs;
+use saturn_ruler::aggregation::{AggregationRule, read_aggregation_rules};
+
+use crate::aggregation::DroppingRules;
 
 /// Size limit of one tenant's YAML, because every node holds that of all tenants.
 const TEXT_BYTES_MAX: usize = 64 << 10;
@@ -15,7 +19,8 @@ const TEXT_BYTES_MAX: usize = 64 << 10;
 #[derive(Default)]
 pub(crate) struct SettingsCache(Mutex<(Arc<TenantConfigs>, ByText)>);
 
-type ByText = HashMap<String, Arc<IngestSettings>>;
+type ByText = HashMap<String, Parsed>;
+type Parsed = (Arc<IngestSettings>, Arc<DroppingRules>);
 
 /// The reason why a tenant's ingest settings are invalid.
 #[derive(Debug, thiserror::Error)]
@@ -31,19 +36,21 @@ pub enum SettingsError {
     Invalid(String),
 }
 
-/// Parses the ingest settings of a tenant.
+/// Parses the ingest settings of a tenant, with their aggregation rules.
 ///
 /// # Errors
 ///
 /// If they are invalid or too large.
-pub fn parse_settings(text: &str) -> Result<IngestSettings, SettingsError> {
+pub fn parse_settings(text: &str) -> Result<(IngestSettings, Vec<AggregationRule>), SettingsError> {
     if text.len() > TEXT_BYTES_MAX {
         return Err(SettingsError::TooLarge(text.len()));
     }
     if text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#')) {
-        return Ok(IngestSettings::default());
+        return Ok(Default::default());
     }
-    saturn_formats::yaml::from_str(text).map_err(|error| SettingsError::Invalid(error.to_string()))
+    let parsed = yaml::read_document(text)
+        .and_then(|root| Ok((yaml::from_node(&root)?, read_aggregation_rules(&root)?)));
+    parsed.map_err(|error| SettingsError::Invalid(error.to_string()))
 }
 
 impl SettingsCache {
@@ -52,16 +59,17 @@ impl SettingsCache {
         &self,
         tenants: &Arc<TenantConfigs>,
         tenant: &TenantId,
-    ) -> Result<Arc<IngestSettings>, SettingsError> {
+    ) -> Result<Parsed, SettingsError> {
         let (mut cache, text) = (self.0.lock(), tenants.ingest(Some(tenant)));
         if !Arc::ptr_eq(&cache.0, tenants) {
             *cache = (Arc::clone(tenants), HashMap::new());
         }
         if let Some(settings) = cache.1.get(text) {
-            return Ok(Arc::clone(settings));
+            return Ok(settings.clone());
         }
-        let settings = Arc::new(parse_settings(text)?);
-        cache.1.insert(text.to_owned(), Arc::clone(&settings));
-        Ok(settings)
+        let (settings, rules) = parse_settings(text)?;
+        let parsed = (Arc::new(settings), Arc::new(DroppingRules::new(rules)));
+        cache.1.insert(text.to_owned(), parsed.clone());
+        Ok(parsed)
     }
 }

@@ -9,6 +9,7 @@ use saturn_model::{FingerprintCache, MemoryPool};
 use tokio::runtime::Handle;
 
 use crate::admission::WriteAdmission;
+use crate::aggregation::Aggregator;
 use crate::appender::Appender;
 use crate::delays::IngestDelays;
 use crate::dictionaries::DictionaryCache;
@@ -47,6 +48,7 @@ pub struct Ingest {
     pub(crate) settings: Arc<SettingsCache>,
     pub(crate) dictionaries: Arc<DictionaryCache>,
     pub(crate) leaders: Arc<LeaderCache>,
+    pub(crate) aggregator: Arc<Aggregator>,
     /// The memory budget of the samples of HA standbys that wait for a decision.
     pub(crate) deferred_memory: MemoryPool,
     pub(crate) workers: Handle,
@@ -69,6 +71,7 @@ impl Ingest {
             settings: Arc::default(),
             dictionaries: Arc::new(DictionaryCache::new(config.dictionaries_bytes_max)),
             leaders: Arc::new(LeaderCache::new(config.ha_series_max)),
+            aggregator: Arc::new(Aggregator::new(registry)),
             deferred_memory: MemoryPool::new(config.ha_deferred_bytes_max),
             workers: config.workers,
             state,

@@ -15,6 +15,7 @@ use saturn_replication::{LabelSource, Tenant};
 
 use super::batch_builder::{BatchBuilder, Batches, DecodedSeries, WriteSummary};
 use super::metrics::WriteOutcome;
+use crate::aggregation::{self, DroppingRules};
 use crate::error::IngestError;
 use crate::state::Ingest;
 
@@ -28,14 +29,21 @@ pub(crate) struct TenantWriter {
     pub(crate) serving: Arc<Serving>,
     pub(crate) tenant: Arc<Tenant>,
     pub(crate) settings: Arc<IngestSettings>,
+    pub(crate) aggregation: Arc<DroppingRules>,
 }
 
 impl TenantWriter {
     pub(crate) fn new(ingest: &Ingest, tenant: &TenantId) -> Result<Self, IngestError> {
         let serving = ingest.state.serving().map_err(ApiError::from)?;
-        let settings =
+        let (settings, aggregation) =
             ingest.settings.get(&serving.coordinator.tenants(), tenant).map_err(IngestError::unavailable)?;
-        Ok(Self { ingest: ingest.clone(), tenant: serving.coordinator.tenant(tenant), serving, settings })
+        Ok(Self {
+            ingest: ingest.clone(),
+            tenant: serving.coordinator.tenant(tenant),
+            serving,
+            settings,
+            aggregation,
+        })
     }
 
     /// Rejects a tenant or API key that is over its rate or storage limit, and a tenant whose standby this is.
@@ -65,7 +73,11 @@ impl TenantWriter {
     /// Charges a stored request to the rate limits. Failed requests are free, because the client must repeat
     /// them.
     pub(crate) fn charge(&self, charge: &Charge, written: &WriteSummary) {
-        self.ingest.limits.charge(charge, written.samples);
+        // The usage of a tenant is an estimate of its disk space, so it has only stored samples.
+        self.ingest.limits.charge(charge, written.samples.saturating_sub(written.aggregated));
+        if written.aggregated > 0 {
+            self.ingest.limits.charge_rate(charge, written.aggregated);
+        }
         self.ingest.metrics.count_samples(written);
     }
 
@@ -131,10 +143,11 @@ impl TenantWriter {
     /// Like [`TenantWriter::write`], for samples whose timestamps say nothing about the delays of clients.
     pub(crate) async fn write_unobserved(
         &self,
-        batches: Batches,
+        mut batches: Batches,
         labels: Arc<dyn LabelSource>,
     ) -> Result<WriteSummary, IngestError> {
         let _in_flight = self.serving.cluster.client_write();
+        aggregation::divert(self, &mut batches, &*labels).await?;
         let (written, rejected) =
             batches.write(&self.serving.coordinator, labels).await.map_err(IngestError::unavailable)?;
         self.ingest.limits.count_rejected_series(&self.tenant.id, &rejected);

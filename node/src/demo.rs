@@ -193,7 +193,7 @@ async fn supervise(demo: &Demo, address: SocketAddr, dir: &Path, is_new: bool) -
             samples::backfill(demo).await.context("cannot backfill the demo data")?;
         }
         agent::start(demo, address, dir).await?;
-        inbox::connect(demo, &format!("http://{address}/demo/inbox")).await
+        inbox::connect(demo, &format!("http://{address}/demo/inbox"), is_new).await
     };
     if let Err(error) = began.await {
         return error;

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use saturn_ingest::{GROUP_REQUEST_PREFIX, REQUEST_PREFIX};
+use saturn_ingest::{AGGREGATION_REQUEST_PREFIX, GROUP_REQUEST_PREFIX, REQUEST_PREFIX};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -39,6 +39,7 @@ pub(crate) fn route(body: &[u8]) -> &'static str {
     }
     let prefixes = [
         (GROUP_REQUEST_PREFIX, INGEST),
+        (AGGREGATION_REQUEST_PREFIX, INGEST),
         (forwarding::REQUEST_PREFIX, ADMIN),
         (inventories::REQUEST_PREFIX, INVENTORIES),
         (saturn_regions::REQUEST_PREFIX, REGIONS),
@@ -76,6 +77,7 @@ mod tests {
             ("ingest 1\n\x01a\x00", INGEST),
             ("ingest 1\n\x01a\x01", INGEST),
             ("pushgateway 1\n\x0a\x01a", INGEST),
+            ("aggregation 1\n\x0a\x01a", INGEST),
             ("admin 1\n\x0a\x03GET", ADMIN),
             ("inventory 1\n\x0a\x01a", INVENTORIES),
             ("ingest 1\n\x01a\x02\x07\"Clear\"", FLEET),

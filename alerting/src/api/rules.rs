@@ -11,6 +11,7 @@ use saturn_api::{ApiError, Caller, Params, Tenant, Tenants, TextBody, Warnings, 
 use saturn_cluster::Rejection;
 use saturn_ingest::{DelayHistogram, late_percent};
 use saturn_model::{TenantId, work};
+use saturn_ruler::aggregation::AGGREGATION_NAMESPACE;
 use saturn_ruler::rules::{
     EvaluationTiming, GroupState, GroupView, RuleGroup, RulesFilter, Schedule, alerts_response,
     namespaces_to_yaml, parse_group, rules_response,
@@ -200,7 +201,11 @@ pub(crate) async fn all_as_cortex(
 
 /// The command that manages a namespace of generated groups.
 fn generator_of(namespace: &str) -> Option<&'static str> {
-    (namespace == SLO_NAMESPACE).then_some("saturnctl slo")
+    match namespace {
+        SLO_NAMESPACE => Some("saturnctl slo"),
+        AGGREGATION_NAMESPACE => Some("saturnctl tenant ingest"),
+        _ => None,
+    }
 }
 
 fn check_editable(namespace: &str) -> Result<(), ApiError> {

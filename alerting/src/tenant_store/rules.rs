@@ -7,7 +7,8 @@ use futures::StreamExt as _;
 use saturn_cluster::documents::{Document, RequestError};
 use saturn_cluster::store::key;
 use saturn_model::{Limits, ShardId, format_bytes, format_duration};
-use saturn_ruler::rules::{RuleFileError, parse_group};
+use saturn_ruler::aggregation::AGGREGATION_NAMESPACE;
+use saturn_ruler::rules::{RuleFileError, RuleGroup, parse_group};
 
 use super::{TenantState, TenantStore};
 use crate::config::RETRY_INTERVAL;
@@ -123,6 +124,29 @@ impl TenantStore {
         Ok(count)
     }
 
+    /// Returns true also if the store is busy, and cannot tell.
+    pub(crate) fn may_have_aggregation_groups(&self) -> bool {
+        self.state.try_lock().ok().is_none_or(|state| aggregation_groups(&state).next().is_some())
+    }
+
+    /// Replaces the generated groups of aggregation rules. A standby gets them from its primary.
+    pub(crate) async fn set_aggregation_groups(&self, groups: Vec<RuleGroup>) -> Result<(), RequestError> {
+        const BY: &str = "ingest settings";
+        if self.standby_error().is_some() || self.store.is_deleting(&self.tenant) {
+            return Ok(());
+        }
+        let (state, limits) = (&mut *self.state.lock().await, self.store.limits(&self.tenant)?);
+        let removed =
+            aggregation_groups(state).filter(|name| groups.iter().all(|group| group.name != **name));
+        for name in removed.cloned().collect::<Vec<_>>() {
+            self.delete_rules(state, AGGREGATION_NAMESPACE, Some(&name), BY).await?;
+        }
+        for group in groups {
+            self.set_rules(state, AGGREGATION_NAMESPACE, &group.to_yaml(), BY, &limits).await?;
+        }
+        Ok(())
+    }
+
     async fn store_rules(
         &self,
         state: &mut TenantState,
@@ -195,6 +219,13 @@ impl TenantStore {
             }
         }
     }
+}
+
+/// The names of the groups that were generated from aggregation rules.
+fn aggregation_groups(state: &TenantState) -> impl Iterator<Item = &String> {
+    let groups = state.rules.range((AGGREGATION_NAMESPACE.to_owned(), String::new())..);
+    let groups = groups.take_while(|((namespace, _), _)| namespace == AGGREGATION_NAMESPACE);
+    groups.filter(|(_, document)| document.text.is_some()).map(|((_, name), _)| name)
 }
 
 /// The key of a rule group, relative to the tenant.

@@ -82,6 +82,12 @@ impl Cluster {
         .await
     }
 
+    /// Whether all members can read aggregation rules in the ingest settings.
+    pub fn has_aggregation(&self) -> bool {
+        // Both features came with the same metadata version.
+        self.has_regions()
+    }
+
     /// Blocks queries of a tenant, or of all tenants. Returns when the rule is in force.
     ///
     /// # Errors

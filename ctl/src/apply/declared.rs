@@ -8,6 +8,7 @@ use anyhow::{Context as _, bail, ensure};
 use saturn_formats::yaml::{self, tree::Node};
 use saturn_model::TenantId;
 use saturn_ring::REPLICATION_FACTORS;
+use saturn_ruler::aggregation::read_aggregation_rules;
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
 
 use super::inventory::Object;
@@ -190,6 +191,12 @@ impl Declared {
             self.insert(Object::Setting(tenant.clone(), name), Declaration { origin: file.name(), text })?;
         }
         if let Some(node) = own.ingest.and(locate(root, &[&path[..], &["ingest"]].concat()).1) {
+            let rules = read_aggregation_rules(node)?;
+            ensure!(
+                tenant.is_some() || rules.is_empty(),
+                "line {}: defaults cannot have aggregation rules",
+                node.at.line
+            );
             let text = documents::yaml::format(node, |_| false);
             self.insert(Object::Ingest(tenant.clone()), Declaration { origin: file.name(), text })?;
         }
@@ -299,6 +306,10 @@ mod tests {
                 "defaults.settings.retention: invalid value 1s: expected",
             ),
             ("defaults: {ingest: {ha_pair: {}}}", "unknown key \"ha_pair\""),
+            (
+                "tenants:\n  a:\n    ingest:\n      aggregation:\n        - {match: x, outputs: [sum]}",
+                "f.yml: line 5: aggregation[0]: expected either by or without",
+            ),
             ("keys: {a: {file: b, scopes: [write]}}", "keys.a: expected either tenants or all_tenants"),
             ("keys: {a: {file: b, scopes: [wirte], tenants: [c]}}", "keys.a.scopes[0]"),
             ("tenant: {}", "f.yml: line 1: unknown key \"tenant\": expected rule groups"),

@@ -40,6 +40,9 @@ pub struct IngestSettings {
     pub ha_pairs: HaPairs,
     /// Whether a counter that has just started gets a sample 0 at its start time.
     pub created_timestamp_zero_ingestion: bool,
+    /// The aggregation rules need a PromQL parser, so the ruler reads them.
+    #[serde(rename = "aggregation")]
+    _aggregation: serde::de::IgnoredAny,
     pub(super) deltas: DeltaMode,
     pub(super) names: NameEscaping,
     pub(super) influx: InfluxSettings,

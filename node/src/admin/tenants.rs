@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 use axum::extract::{Path, RawPathParams, State};
 use axum::response::Response;
 use saturn_api::{ApiError, Params, Warnings, success_of};
+use saturn_cluster::Serving;
+use saturn_formats::yaml;
 use saturn_ingest::parse_settings;
 use saturn_model::TenantId;
 use saturn_query_frontend::blocked_query;
@@ -174,9 +176,38 @@ pub(crate) async fn set_ingest(
     let text = params.get("text").or((params.get("reset") == Some("true")).then_some(""));
     let text =
         text.ok_or_else(|| ApiError::bad_data("no change requested: expected text=YAML or reset=true"))?;
-    parse_settings(text).map_err(|error| ApiError::bad_data(error.to_string()))?;
-    admin.state.cluster()?.set_ingest(tenant_in(&path)?, text).await?;
+    store_ingest(&*admin.state.serving()?, tenant_in(&path)?, text).await?;
     ingest(State(admin), path).await
+}
+
+/// Validates and stores the ingest settings of a tenant, or the default ones.
+pub(crate) async fn store_ingest(
+    serving: &Serving,
+    tenant: Option<TenantId>,
+    text: &str,
+) -> Result<(), ApiError> {
+    let (_, rules) = parse_settings(text).map_err(|error| ApiError::bad_data(error.to_string()))?;
+    let has_key =
+        yaml::read_document(text).is_ok_and(|root| yaml::documents::get(&root, "aggregation").is_some());
+    // Nodes of earlier releases could not parse the settings, and would reject all writes.
+    if has_key && !serving.cluster.has_aggregation() {
+        return Err(ApiError::unavailable(
+            "aggregation rules require that all nodes are upgraded (err-saturn-upgrade-incomplete)",
+        ));
+    }
+    if let Some(interval_ms) = rules.iter().map(|rule| rule.interval_ms).min() {
+        let for_all =
+            || ApiError::bad_data("aggregation rules cannot be set for all tenants: name one tenant");
+        let min = serving.coordinator.tenant(tenant.as_ref().ok_or_else(for_all)?).limits.rule_interval_min;
+        if u128::from(interval_ms.unsigned_abs()) < min.as_millis() {
+            let min = saturn_model::format_duration(min);
+            return Err(ApiError::bad_data(format!(
+                "the interval of an aggregation rule is below the limit of {min} (tenant setting rule_interval_min) \
+                 (err-saturn-rule-group-limit)"
+            )));
+        }
+    }
+    Ok(serving.cluster.set_ingest(tenant, text).await?)
 }
 
 /// Parses the parameters `set=NAME=VALUE` and `unset=NAME`. `named` looks up a setting.

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::State;
 use parking_lot::Mutex;
+use saturn_proto::operator::{LOOPBACK_SECRET, authorization};
 use serde_json::{Value, json};
 
 use super::nodes::send;
-use super::{Demo, print_line};
+use super::{Demo, TENANT, print_line};
 
 /// Maximum number of messages that are kept.
 const KEPT_MAX: usize = 100;
@@ -29,6 +30,14 @@ rules:
   labels: {severity: critical, service: checkout}
   annotations: {summary: '{{ $value | humanizePercentage }} of checkouts are failing'}
 "#;
+
+const INGEST_SETTINGS: &str = "\
+aggregation:
+  - match: http_requests_total{job=\"shop\"}
+    by: [service, code]
+    outputs: [total]
+    interval: 15s
+";
 
 /// The received messages, oldest first.
 #[derive(Default)]
@@ -65,13 +74,21 @@ pub(super) async fn receive(State(demo): State<Arc<Demo>>, Json(notification): J
 }
 
 /// Stores the rules and SLOs in the cluster, and configures the inbox as the receiver of their alerts.
-pub(super) async fn connect(demo: &Demo, inbox: &str) -> anyhow::Result<()> {
+pub(super) async fn connect(demo: &Demo, inbox: &str, is_new: bool) -> anyhow::Result<()> {
     let config = format!(
         "{{route: {{receiver: inbox, group_by: [alertname], group_wait: 1s, group_interval: 5s}}, \
          receivers: [{{name: inbox, webhook_configs: [{{url: '{inbox}'}}]}}]}}"
     );
     let config = json!({ "alertmanager_config": config }).to_string();
     send(demo, |http, url| http.post(format!("{url}/am/api/v1/alerts")).body(config.clone())).await?;
+    if is_new {
+        let (path, operator) = (format!("api/v1/admin/ingest/{TENANT}"), authorization(LOOPBACK_SECRET));
+        let form = [("text", INGEST_SETTINGS)];
+        send(demo, |http, url| {
+            http.post(format!("{url}/{path}")).header("authorization", &operator).form(&form)
+        })
+        .await?;
+    }
     send(demo, |http, url| http.post(format!("{url}/api/v1/slos")).body(include_str!("slos.yml"))).await?;
     send(demo, |http, url| http.post(format!("{url}/config/v1/rules/demo")).body(RULES)).await
 }
