@@ -115,7 +115,7 @@ enum Command {
     /// Show shards and their replicas.
     #[command(subcommand)]
     Shard(shard::ShardCommand),
-    /// Analyze cardinality, series churn and unused metrics.
+    /// Analyze cardinality, series churn and unused metrics, and reduce their cost.
     #[command(subcommand)]
     Metrics(metrics::MetricsCommand),
     /// Manage tenants and their settings and limits, and show their usage.

@@ -2,6 +2,7 @@
 
 mod lifecycle;
 pub(crate) mod metrics;
+mod recommendations;
 mod usage;
 
 use std::io::IsTerminal as _;

@@ -11,6 +11,7 @@ mod envelope;
 mod json;
 mod legacy;
 mod queries;
+mod readers;
 mod report;
 mod resource;
 mod rows;
@@ -22,6 +23,7 @@ use std::collections::HashSet;
 use serde_json::Value;
 
 pub use envelope::{is_resource, unwrap};
+pub use readers::{DashboardQuery, VARIABLE, queries_of};
 pub use report::{Issue, Report, report};
 
 use crate::json::{Allowance, visit_panels};

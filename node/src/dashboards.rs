@@ -6,7 +6,7 @@ pub(crate) mod api;
 mod built_in;
 mod store;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -21,7 +21,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use store::DashboardRequest;
 
-use crate::dashboards::store::DashboardStore;
+use crate::dashboards::built_in::BUILT_IN;
+use crate::dashboards::store::{Dashboard, DashboardStore};
 
 /// A request to the leader of a tenant's shard. The nesting is that of all requests about a tenant's documents.
 #[derive(Serialize, Deserialize)]
@@ -47,6 +48,24 @@ impl Dashboards {
     /// Creates the service.
     pub(crate) fn new(node: NodeContext, pool: WorkPool) -> Self {
         Self { node, pool, locks: Mutex::default() }
+    }
+
+    /// The uids of the tenant's dashboards and of the built-in ones.
+    pub(crate) async fn uids(&self, tenant: &TenantId) -> Result<BTreeSet<String>, ApiError> {
+        let own: Vec<Dashboard> = self.call(tenant, DashboardRequest::List).await?;
+        Ok(own
+            .into_iter()
+            .map(|own| own.uid)
+            .chain(BUILT_IN.iter().map(|built_in| built_in.uid.clone()))
+            .collect())
+    }
+
+    /// The JSON of a dashboard, as it was stored.
+    pub(crate) async fn json(&self, tenant: &TenantId, uid: &str) -> Result<serde_json::Value, ApiError> {
+        let reply =
+            self.call_leader(tenant, DashboardRequest::Show { uid: uid.to_owned(), version: None }).await?;
+        let (text, _) = api::stored_or_built_in(reply, uid, None)?;
+        serde_json::from_str(&text).map_err(|error| ApiError::internal(error.to_string()))
     }
 
     /// Sends a request to the leader of the tenant's shard.

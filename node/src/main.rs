@@ -14,6 +14,7 @@ mod dashboards;
 mod demo;
 mod fleet;
 mod process;
+mod recommendations;
 mod reload;
 mod routes;
 mod rpc;

@@ -3,7 +3,7 @@
 use saturn_api::{Filtering, Permission, RouteGroup};
 
 use crate::services::NodeServices;
-use crate::{admin, dashboards, fleet, ui, usage};
+use crate::{admin, dashboards, fleet, recommendations, ui, usage};
 
 /// All routes of the HTTP listener.
 pub(crate) fn groups(services: &NodeServices) -> Vec<RouteGroup> {
@@ -17,6 +17,7 @@ pub(crate) fn groups(services: &NodeServices) -> Vec<RouteGroup> {
         fleet::api::routes(&services.fleet),
         services.admin.replicator.routes(),
         usage::api::routes(&services.usage),
+        recommendations::api::routes(&services.recommender),
         vec![RouteGroup::new(Permission::Public, Filtering::Applied, ui::routes()).root_only()],
     ];
     groups.into_iter().flatten().collect()

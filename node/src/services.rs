@@ -23,6 +23,7 @@ use crate::canary::Canary;
 use crate::config::Config;
 use crate::dashboards::Dashboards;
 use crate::fleet::Fleet;
+use crate::recommendations::Recommender;
 use crate::reload::Reloader;
 use crate::rpc;
 use crate::tenant_deletion::TenantDeletion;
@@ -49,6 +50,7 @@ pub(crate) struct NodeServices {
     pub(crate) dashboards: Arc<Dashboards>,
     pub(crate) fleet: Arc<Fleet>,
     pub(crate) usage: Arc<UsageRecorder>,
+    pub(crate) recommender: Arc<Recommender>,
     /// `None` if no archive is configured.
     pub(crate) archiver: Option<Arc<Archiver>>,
     rate_limits: Arc<RateLimitService>,
@@ -118,19 +120,27 @@ impl NodeServices {
             reloader,
             archiver: archiver.clone(),
         };
-        let usage = UsageRecorder {
+        let usage = Arc::new(UsageRecorder {
             node: context.clone(),
             limiter: Arc::clone(&limiter),
             queries: queries.clone(),
             appender: appender.clone(),
+        });
+        let dashboards = Arc::new(Dashboards::new(context.clone(), pool.clone()));
+        let recommender = Recommender {
+            usage: Arc::clone(&usage),
+            alerting: Arc::clone(&alerting),
+            dashboards: Arc::clone(&dashboards),
+            pool: pool.clone(),
         };
         Ok(Self {
+            recommender: Arc::new(recommender),
             fleet: Arc::new(Fleet::new(context.clone(), appender, alerting.outages(), workers)),
             alerting,
             tenant_deletion: Arc::new(TenantDeletion(state.clone())),
-            dashboards: Arc::new(Dashboards::new(context.clone(), pool.clone())),
+            dashboards,
             rate_limits: Arc::new(RateLimitService::new(state.clone(), Arc::clone(&limiter))),
-            usage: Arc::new(usage),
+            usage,
             pipeline: Pipeline { authenticator, limiter, pool, admin_api: config.admin },
             ingest,
             queries,

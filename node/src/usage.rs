@@ -5,7 +5,7 @@
 //! `saturn_usage_refused_requests` and `saturn_usage_refused_samples`, count the last minute.
 //! `saturn_usage_series` and `saturn_usage_hosts` are gauges. All have the labels `tenant` and `node`; the
 //! active series of a tenant are the sum over all nodes. `saturn_usage_metric_read` has a sample when a
-//! metric was queried.
+//! metric was queried. Its label `labels` says which labels the queries needed, unless they needed all.
 
 pub(crate) mod api;
 
@@ -21,7 +21,9 @@ use saturn_ingest::Appender;
 use saturn_model::{Labels, Limits, METRIC_NAME, MatchOp, Matcher, Selection, TenantId, TimestampMs};
 use saturn_promql::{SampleValue, Value, VectorSample};
 use saturn_proto::report::UsageReport;
-use saturn_query_frontend::{CacheMode, QueryApi, QueryContext, QueryRequest, QueryTime, ReadResolution};
+use saturn_query_frontend::{
+    CacheMode, LabelUsage, QueryApi, QueryContext, QueryRequest, QueryTime, ReadResolution,
+};
 use saturn_ring::{RETENTION, TenantConfigs, TenantSetting};
 
 /// The tenant that holds the usage series.
@@ -139,23 +141,28 @@ impl UsageRecorder {
         found
     }
 
-    /// The metrics of a tenant that queries or rules have read in the last `last_ms`, and the start of the
-    /// records in Unix milliseconds.
-    async fn read_metrics(
+    /// The metrics of a tenant that queries or rules have read in the last `last_ms` with the labels that they
+    /// needed, and the start of the records in Unix milliseconds.
+    pub(crate) async fn read_metrics(
         &self,
         tenant: &TenantId,
         last_ms: i64,
-    ) -> Result<(BTreeSet<String>, Option<i64>), ApiError> {
+    ) -> Result<(BTreeMap<String, LabelUsage>, Option<i64>), ApiError> {
         let now = QueryTime::Instant(TimestampMs(clock::unix_ms() + MINUTE_MS));
         let of = |name: &str| format!("{name}{{tenant=\"{tenant}\"}}");
-        let read = format!("count by (metric) (last_over_time({}[{last_ms}ms]))", of(METRIC_READ));
+        let read = format!("count by (metric, labels) (last_over_time({}[{last_ms}ms]))", of(METRIC_READ));
         let known = format!("min_over_time(min(timestamp({}))[{last_ms}ms:1h])", of("saturn_usage_series"));
         let vector = async |text| match self.query(text, now).await? {
             Value::Vector(samples) => Ok(samples),
             _ => Ok::<_, ApiError>(Vec::new()),
         };
-        let metric = |sample: &VectorSample| sample.labels.get("metric").unwrap_or_default().to_owned();
-        let metrics = vector(read).await?.iter().map(metric).collect();
+        let mut metrics = BTreeMap::<String, LabelUsage>::new();
+        for sample in vector(read).await? {
+            let [metric, labels] =
+                ["metric", "labels"].map(|name| sample.labels.get(name).unwrap_or_default());
+            let usage = LabelUsage::parse(labels);
+            metrics.entry(metric.to_owned()).and_modify(|all| *all = all.union(&usage)).or_insert(usage);
+        }
         let since = vector(known).await?.first().and_then(|sample| match sample.value {
             SampleValue::Float(seconds) => Some((seconds * 1000.0) as i64),
             SampleValue::Histogram(_) => None,
@@ -170,8 +177,19 @@ impl UsageRecorder {
             limits: Limits::default(),
             is_critical: false,
             caller: "usage".into(),
+            counts_as_usage: true,
             blocked_queries: Vec::new(),
         };
+        self.query_as(context, text, time).await
+    }
+
+    /// Runs a query. An incomplete result is an error.
+    pub(crate) async fn query_as(
+        &self,
+        context: QueryContext,
+        text: String,
+        time: QueryTime,
+    ) -> Result<Value, ApiError> {
         let request = QueryRequest {
             context,
             text,
@@ -222,8 +240,14 @@ impl UsageRecorder {
                     .extend(counts.map(|(name, count)| sample_of(&tenant, name, Some(limit), count as f64)));
             }
         }
-        for (tenant, metric) in self.queries.take_queried_metrics() {
-            let labels = [(METRIC_NAME, METRIC_READ), ("metric", &metric), ("tenant", tenant.as_str())];
+        for (tenant, metric, usage) in self.queries.take_queried_metrics() {
+            let usage = usage.to_string();
+            let labels = [
+                (METRIC_NAME, METRIC_READ),
+                ("labels", &usage),
+                ("metric", &metric),
+                ("tenant", tenant.as_str()),
+            ];
             let labels = Labels::from_pairs(labels).expect("sorted names");
             samples.push(VectorSample { labels, timestamp: time, value: SampleValue::Float(1.0) });
         }

@@ -25,6 +25,8 @@ pub struct QueryContext {
     pub is_critical: bool,
     /// The caller's name, for the query log.
     pub caller: String,
+    /// Whether the metrics that the request reads are recorded as used.
+    pub counts_as_usage: bool,
     /// The rules of these tenants that reject queries.
     pub blocked_queries: Vec<Arc<[BlockedQuery]>>,
 }
@@ -38,6 +40,7 @@ impl QueryContext {
             limits: limits.reduce(|all, limits| all.strictest(&limits)).unwrap_or_default(),
             is_critical: tenants.is_critical(),
             caller: tenants.caller().to_owned(),
+            counts_as_usage: true,
             blocked_queries: tenants.iter().flat_map(blocked_queries).collect(),
         }
     }
@@ -50,6 +53,7 @@ impl QueryContext {
             limits,
             is_critical: false,
             caller: String::new(),
+            counts_as_usage: true,
             blocked_queries: Vec::from_iter(blocked_queries(tenant)),
         }
     }
@@ -135,6 +139,7 @@ mod tests {
             limits: Limits::default(),
             is_critical: false,
             caller: String::new(),
+            counts_as_usage: true,
             blocked_queries: Vec::new(),
         }
     }

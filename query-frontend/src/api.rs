@@ -19,11 +19,12 @@ use std::sync::Arc;
 use prometheus_client::registry::Registry;
 use saturn_api::{Limiter, Regions, WorkPool};
 use saturn_cluster::{Clock, NodeContext, NodeState};
-use saturn_model::TenantId;
+use saturn_model::{SeriesColumns, TenantId};
 
 use crate::fanout::QuorumSource;
 use crate::frontend::{Frontend, FrontendConfig};
 use crate::global::GlobalView;
+use crate::label_usage::LabelUsage;
 use crate::queried_metrics::QueriedMetrics;
 
 /// The query frontend over the replicas of the cluster.
@@ -68,7 +69,13 @@ impl QueryApi {
     }
 
     /// Returns the metrics that queries have read and that have not been recorded as used yet.
-    pub fn take_queried_metrics(&self) -> Vec<(TenantId, String)> {
+    pub fn take_queried_metrics(&self) -> Vec<(TenantId, String, LabelUsage)> {
         self.frontend.source.queried_metrics.take()
+    }
+
+    /// Records that a client copies these series.
+    pub(crate) fn observe_copy(&self, tenant: &TenantId, series: &[SeriesColumns]) {
+        let metrics = series.iter().map(|series| series.labels.metric_name());
+        self.frontend.source.queried_metrics.observe(tenant, metrics, &LabelUsage::ALL);
     }
 }

@@ -167,6 +167,7 @@ mod tests {
             limits: Limits::default(),
             is_critical: false,
             caller: String::new(),
+            counts_as_usage: true,
         };
         let request = QueryRequest {
             context,

@@ -19,8 +19,8 @@ use std::sync::Arc;
 use saturn_cluster::tasks::{Pace, read_parts};
 use saturn_cluster::{Cluster, NodeState, NotReady, Replica};
 use saturn_model::{
-    Fingerprint, OverBudget, Selection, SelectionEstimate, SeriesColumns, ShardId, TenantId, TimestampMs,
-    UnreadRange, work,
+    Fingerprint, METRIC_NAME, MatchOp, Matcher, OverBudget, Selection, SelectionEstimate, SeriesColumns,
+    ShardId, TenantId, TimestampMs, UnreadRange, work,
 };
 use saturn_promql::{PartialAggregate, SelectorAggregate, SeriesAggregator};
 use saturn_replication::{
@@ -31,6 +31,7 @@ use saturn_ring::ShuffleShard;
 use tracing::Instrument as _;
 
 use crate::frontend::{FetchError, FetchedSeries, ReadScope, SeriesSource};
+use crate::label_usage::LabelUsage;
 use crate::pushdown::{self, PushdownRequest};
 use crate::queried_metrics::QueriedMetrics;
 
@@ -72,7 +73,7 @@ impl SeriesSource for QuorumSource {
         &self,
         selection: Selection,
         series_max: usize,
-        ReadScope { budget, position, age_max }: ReadScope<'_, ReadPosition>,
+        ReadScope { budget, position, age_max, usage }: ReadScope<'_, ReadPosition>,
     ) -> Result<FetchedSeries, FetchError> {
         let serving = self.state.serving()?;
         let response = serving
@@ -91,8 +92,10 @@ impl SeriesSource for QuorumSource {
         if no_shard_responded(&response.completeness, shards) {
             return Err(FetchError::Unavailable(describe_missing(&response.completeness).join("; ")));
         }
-        let metrics = response.value.iter().map(|series| series.labels.metric_name());
-        self.queried_metrics.observe(&selection.tenant, metrics);
+        if let Some(usage) = usage {
+            let metrics = response.value.iter().map(|series| series.labels.metric_name());
+            self.queried_metrics.observe(&selection.tenant, metrics, usage);
+        }
         let mut missing = describe_missing(&response.completeness);
         missing.extend(describe_unread(&response.value));
         missing.extend(describe_restore(&serving.cluster, &selection));
@@ -156,6 +159,9 @@ impl SeriesSource for QuorumSource {
         let mut parts = parts.into_iter();
         let Some(mut whole) = parts.next() else { return Ok(None) };
         let all_fit = parts.all(|pushdown| whole.merge(pushdown).is_ok());
+        if let Some(usage) = scope.usage.filter(|_| !whole.is_empty()) {
+            self.queried_metrics.observe(&selection.tenant, metric_of(&selection).into_iter(), usage);
+        }
         Ok(all_fit.then_some(whole))
     }
 }
@@ -166,7 +172,7 @@ impl QuorumSource {
     pub(crate) async fn aggregate_locally(
         &self,
         pushdown: &PushdownRequest,
-        ReadScope { budget, position, age_max }: ReadScope<'_, ReadPosition>,
+        ReadScope { budget, position, age_max, .. }: ReadScope<'_, ReadPosition>,
     ) -> Result<Option<PartialAggregate>, FetchError> {
         let serving = self.state.serving()?;
         let PushdownRequest { selection, aggregate, shards, series_max, members, .. } = pushdown;
@@ -208,9 +214,19 @@ impl QuorumSource {
                 return Ok(None);
             }
         }
-        self.queried_metrics.observe(&pushdown.selection.tenant, whole.metrics.iter().map(String::as_str));
+        // The node that runs the query records a metric that the selector names.
+        if metric_of(&pushdown.selection).is_none() {
+            let metrics = whole.metrics.iter().map(String::as_str);
+            self.queried_metrics.observe(&pushdown.selection.tenant, metrics, &LabelUsage::ALL);
+        }
         Ok(whole.finish())
     }
+}
+
+/// The metric of a selection, if it names exactly one.
+fn metric_of(selection: &Selection) -> Option<&str> {
+    let is_name = |matcher: &&Matcher| matcher.name() == METRIC_NAME && matcher.op() == MatchOp::Equal;
+    selection.matchers.iter().find(is_name).map(Matcher::value)
 }
 
 /// The aggregation of some shards' series on one thread.

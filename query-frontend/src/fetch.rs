@@ -11,6 +11,7 @@ use tracing::{Instrument as _, info_span};
 use crate::error::QueryError;
 use crate::evaluation::{Prefetched, too_many_samples};
 use crate::frontend::{FetchError, FetchedSeries, Frontend, QueryRequest, ReadScope, SeriesSource};
+use crate::label_usage::{LabelUsage, selector_usages};
 use crate::tenants;
 
 /// The result of one data request.
@@ -47,10 +48,20 @@ impl<S: SeriesSource> Frontend<S> {
     ) -> Result<(Prefetched, Vec<String>), QueryError> {
         let requests = data_requests(expr, params);
         let budget = self.budget(&query.context.limits);
-        let fetches = requests.iter().map(|request| {
+        let (selectors, filters) =
+            (selector_usages(expr), LabelUsage::of_matchers(query.filters.alternatives().iter().flatten()));
+        let usage_of = |request: &DataRequest| {
+            let same = selectors.iter().filter(|selector| *selector.matchers == *request.selector().matchers);
+            let usage =
+                same.map(|selector| selector.labels.union(&filters)).reduce(|all, one| all.union(&one));
+            usage.unwrap_or(LabelUsage::ALL)
+        };
+        let usages: Vec<LabelUsage> = requests.iter().map(usage_of).collect();
+        let fetches = requests.iter().zip(&usages).map(|(request, usage)| {
             let SelectorRequest { matchers, start, end, .. } = request.selector();
             let span = info_span!("read", selector = ?matchers, seconds = (end.0 - start.0) / 1000);
-            let scope = ReadScope { budget: &budget, position, age_max: query.age_max };
+            let usage = query.context.counts_as_usage.then_some(usage);
+            let scope = ReadScope { budget: &budget, position, age_max: query.age_max, usage };
             self.fetch_one(query, request, scope).instrument(span)
         });
         let mut prefetched =

@@ -28,6 +28,7 @@ use crate::blocked;
 use crate::error::QueryError;
 use crate::evaluation::evaluate;
 use crate::executor::ParallelExecutor;
+use crate::label_usage::LabelUsage;
 use crate::metrics::{Metrics, Outcome};
 use crate::query_log::{QueryLog, QueryLogEntry};
 use crate::results_cache::{self, CacheKey, ResultsCache, StepResults};
@@ -91,6 +92,8 @@ pub struct ReadScope<'a, M> {
     pub position: Option<&'a M>,
     /// See [`QueryRequest::age_max`].
     pub age_max: Duration,
+    /// The labels that the query needs of this read. `None` if the read is not recorded.
+    pub usage: Option<&'a LabelUsage>,
 }
 
 impl<M> Clone for ReadScope<'_, M> {
@@ -654,6 +657,7 @@ mod tests {
                 limits: Limits::default(),
                 is_critical: false,
                 caller: String::new(),
+                counts_as_usage: true,
             },
             text: "up".into(),
             time: QueryTime::Range { start: TimestampMs(0), end: TimestampMs(100), step_ms: 10 },

@@ -1,4 +1,4 @@
-//! Tracks which metrics queries and rules read, so that unused metrics can be found.
+//! Tracks which metrics queries and rules read, and which of their labels, so that unused ones can be found.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -6,27 +6,34 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use saturn_model::TenantId;
 
-/// A metric is recorded once per interval, however often it is read.
+use crate::label_usage::LabelUsage;
+
+/// A metric is recorded once per interval, and again when a query needs more of its labels.
 const RECORD_INTERVAL: Duration = Duration::from_secs(3600);
 /// Maximum number of tracked metrics per tenant. Beyond it, metrics are recorded more often.
 const METRICS_MAX: usize = 100_000;
 
-/// The metric names that each tenant has queried.
+/// The metrics that each tenant has queried.
 #[derive(Default)]
-pub(crate) struct QueriedMetrics(Mutex<HashMap<TenantId, TenantMetricNames>>);
+pub(crate) struct QueriedMetrics(Mutex<HashMap<TenantId, TenantMetrics>>);
 
-struct TenantMetricNames {
+struct TenantMetrics {
     since: Instant,
-    /// The names that have been recorded in this interval.
-    recorded: HashSet<String>,
-    /// The names that have not been recorded yet.
+    /// The usage of each metric in this interval.
+    usages: HashMap<String, LabelUsage>,
+    /// The metrics whose usage has not been recorded yet.
     new: HashSet<String>,
 }
 
 impl QueriedMetrics {
     /// Notes the metrics whose series a query returned. Names that only appear in queries are ignored,
     /// because their number is unbounded.
-    pub(crate) fn observe<'a>(&self, tenant: &TenantId, metrics: impl Iterator<Item = &'a str>) {
+    pub(crate) fn observe<'a>(
+        &self,
+        tenant: &TenantId,
+        metrics: impl Iterator<Item = &'a str>,
+        usage: &LabelUsage,
+    ) {
         // Series are sorted, so those of one metric are mostly adjacent.
         let mut metrics: Vec<&str> = metrics.collect();
         metrics.dedup();
@@ -35,28 +42,31 @@ impl QueriedMetrics {
         }
         let mut tenants = self.0.lock();
         if !tenants.contains_key(tenant) {
-            let new =
-                TenantMetricNames { since: Instant::now(), recorded: HashSet::new(), new: HashSet::new() };
+            let new = TenantMetrics { since: Instant::now(), usages: HashMap::new(), new: HashSet::new() };
             tenants.insert(tenant.clone(), new);
         }
-        let names = tenants.get_mut(tenant).expect("it is there");
-        if names.since.elapsed() > RECORD_INTERVAL || names.recorded.len() > METRICS_MAX {
-            (names.since, names.recorded) = (Instant::now(), HashSet::new());
+        let TenantMetrics { since, usages, new } = tenants.get_mut(tenant).expect("it is there");
+        if since.elapsed() > RECORD_INTERVAL || usages.len() > 2 * METRICS_MAX {
+            *since = Instant::now();
+            usages.retain(|name, _| new.contains(name));
         }
         for name in metrics {
-            if !names.recorded.contains(name) && !names.new.contains(name) && names.new.len() < METRICS_MAX {
-                names.new.insert(name.to_owned());
+            let known = usages.get(name);
+            let both = known.map_or_else(|| usage.clone(), |known| known.union(usage));
+            if known != Some(&both) && new.len() < METRICS_MAX {
+                usages.insert(name.to_owned(), both);
+                new.insert(name.to_owned());
             }
         }
     }
 
-    /// Returns the names that have not been recorded yet.
-    pub(crate) fn take(&self) -> Vec<(TenantId, String)> {
+    /// Returns the usages that have not been recorded yet.
+    pub(crate) fn take(&self) -> Vec<(TenantId, String, LabelUsage)> {
         let mut taken = Vec::new();
-        for (tenant, names) in &mut *self.0.lock() {
-            for name in names.new.drain() {
-                taken.push((tenant.clone(), name.clone()));
-                names.recorded.insert(name);
+        for (tenant, TenantMetrics { usages, new, .. }) in &mut *self.0.lock() {
+            for name in new.drain() {
+                let usage = usages.get(&name).cloned().unwrap_or(LabelUsage::ALL);
+                taken.push((tenant.clone(), name, usage));
             }
         }
         taken
@@ -68,17 +78,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_queried_metric_is_recorded_once() {
+    fn a_queried_metric_is_recorded_again_only_for_more_labels() {
         let (reads, tenant) = (QueriedMetrics::default(), TenantId::new("t").expect("valid"));
-        let recorded = |found: &[&str]| {
-            reads.observe(&tenant, found.iter().copied());
-            let mut taken: Vec<String> = reads.take().into_iter().map(|(_, name)| name).collect();
+        let recorded = |found: &[&str], usage: &str| {
+            reads.observe(&tenant, found.iter().copied(), &LabelUsage::parse(usage));
+            let mut taken =
+                Vec::from_iter(reads.take().into_iter().map(|(_, name, usage)| format!("{name} {usage}")));
             taken.sort();
             taken
         };
-        assert_eq!(recorded(&[]), [""; 0]);
-        assert_eq!(recorded(&["up"]), ["up"]);
-        assert_eq!(recorded(&["up", "x1", "x1", "x2"]), ["x1", "x2"]);
-        assert_eq!(recorded(&["x1"]), [""; 0]);
+        assert_eq!(recorded(&[], ""), [""; 0]);
+        assert_eq!(recorded(&["up"], ""), ["up "]);
+        assert_eq!(recorded(&["up", "x1", "x1", "x2"], "by:a"), ["x1 by:a", "x2 by:a"]);
+        assert_eq!(recorded(&["x1"], "by:"), [""; 0]);
+        assert_eq!(recorded(&["x1"], "by:b"), ["x1 by:a,b"]);
     }
 }

@@ -90,7 +90,8 @@ async fn serve_pushdown(api: &QueryApi, pushdown: Bytes) -> Option<PeerResponse>
         QueryContext { is_critical: !pushdown.age_max.is_zero(), ..QueryContext::of_tenant(&tenant) };
     let _permit = api.frontend.admit_pushdown(&context).await.ok()?;
     let (budget, position) = (api.frontend.budget(&tenant.limits), ReadPosition::default());
-    let scope = ReadScope { budget: &budget, position: Some(&position), age_max: pushdown.age_max };
+    let scope =
+        ReadScope { budget: &budget, position: Some(&position), age_max: pushdown.age_max, usage: None };
     let groups = api.frontend.source.aggregate_locally(&pushdown, scope).await.ok()??;
     pushdown::respond(&pushdown, &position, &groups)
 }

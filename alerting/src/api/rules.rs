@@ -74,6 +74,16 @@ impl Alerting {
         Ok(parsed)
     }
 
+    /// All rule groups of a tenant, each with its namespace.
+    ///
+    /// # Errors
+    ///
+    /// If the tenant's shard has no leader.
+    pub async fn rule_groups(&self, tenant: &TenantId) -> Result<Vec<(String, RuleGroup)>, ApiError> {
+        let groups = self.stored_groups(tenant, ReadConsistency::Leader).await?;
+        Ok(groups.into_iter().map(|(stored, group)| (stored.name.namespace, group)).collect())
+    }
+
     /// The groups of all tenants of a request. With several tenants, each namespace begins with `TENANT/`.
     async fn groups_of_all(&self, tenants: &Tenants) -> Result<(Vec<GroupWithState>, Warnings), ApiError> {
         let (mut all, mut warnings) = (Vec::new(), Warnings::default());

@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use saturn_proto::report::{CardinalityReport, LabelReport, MetricReport, UnusedReport};
 
+use super::recommendations;
 use crate::api::{ApiClient, TenantArg};
 use crate::terminal::escape;
 use crate::terminal::exit::Exit;
@@ -27,6 +28,10 @@ pub(crate) enum MetricsCommand {
     Churn(ChurnArgs),
     /// Show the metrics that no query or rule has read, and a relabeling rule that drops them.
     Unused(UnusedArgs),
+    /// Recommend drop and aggregation rules that no dashboard, rule or recent query would notice, and apply them.
+    Recommend(recommendations::RecommendArgs),
+    /// List the aggregation rules. `saturnctl tenant ingest` changes them.
+    Aggregations(TenantArg),
 }
 
 #[derive(Args)]
@@ -99,6 +104,10 @@ fn describe_unused(report: &UnusedReport, limit: usize) -> String {
 pub(crate) async fn run(api: &ApiClient, command: &MetricsCommand, output: Output) -> anyhow::Result<Exit> {
     let (args, since) = match command {
         MetricsCommand::Unused(args) => return unused(api, args, output).await,
+        MetricsCommand::Recommend(args) => return recommendations::recommend(api, args, output).await,
+        MetricsCommand::Aggregations(tenant) => {
+            return recommendations::aggregations(api, tenant, output).await;
+        }
         MetricsCommand::Cardinality(args) => (args, None),
         MetricsCommand::Churn(ChurnArgs { last, counted }) => {
             let last_ms = i64::try_from(last.as_millis()).unwrap_or(i64::MAX);

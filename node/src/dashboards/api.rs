@@ -10,8 +10,8 @@ use saturn_api::{
     ApiError, Caller, Filtering, Params, Permission, RouteGroup, Tenant, TextBody, UrlParams, Warnings,
     form_routes, parse_json, success_of,
 };
-use saturn_cluster::clock;
 use saturn_cluster::documents::Document;
+use saturn_cluster::{Reply, clock};
 use saturn_dashboards::{DASHBOARD_BYTES_MAX, InvalidDashboard, Report};
 use saturn_model::{TimestampMs, format_bytes, work};
 use saturn_ring::AccessScope;
@@ -87,7 +87,24 @@ async fn show(
     let version = version_parameter(&params, "version")?;
     let request = DashboardRequest::Show { uid: uid.clone(), version };
     let (reply, warnings) = dashboards.read::<Dashboard>(&tenant.0.id, request).await?;
-    let (text, version) = match reply.0 {
+    let (text, version) = stored_or_built_in(reply, &uid, version)?;
+    work::reserve_bytes(text.len())?;
+    if params.get("convert") == Some("true") {
+        let stored = parse_json(&text).map_err(|error| ApiError::internal(error.to_string()))?;
+        let dashboard = saturn_dashboards::convert(stored).map_err(invalid)?;
+        return Ok(success_of(&json!({"dashboard": dashboard, "version": version}), &warnings));
+    }
+    let dashboard = serde_json::from_str(&text).map_err(|error| ApiError::internal(error.to_string()))?;
+    Ok(success_of(&Shown { dashboard, version }, &warnings))
+}
+
+/// The text and version of the dashboard in a reply, or else of the built-in one.
+pub(super) fn stored_or_built_in(
+    reply: Reply<Dashboard>,
+    uid: &str,
+    version: Option<u64>,
+) -> Result<(String, u64), ApiError> {
+    Ok(match reply.0 {
         Ok(Dashboard { document, .. }) => {
             let text = decompress(document.text.as_deref().unwrap_or_default())
                 .map_err(|error| ApiError::internal(error.to_string()))?;
@@ -98,15 +115,7 @@ async fn show(
             Some(built_in) if error.status == StatusCode::NOT_FOUND => (built_in.text.clone(), 0),
             _ => return Err(error.into()),
         },
-    };
-    work::reserve_bytes(text.len())?;
-    if params.get("convert") == Some("true") {
-        let stored = parse_json(&text).map_err(|error| ApiError::internal(error.to_string()))?;
-        let dashboard = saturn_dashboards::convert(stored).map_err(invalid)?;
-        return Ok(success_of(&json!({"dashboard": dashboard, "version": version}), &warnings));
-    }
-    let dashboard = serde_json::from_str(&text).map_err(|error| ApiError::internal(error.to_string()))?;
-    Ok(success_of(&Shown { dashboard, version }, &warnings))
+    })
 }
 
 fn version_parameter(params: &Params, name: &'static str) -> Result<Option<u64>, ApiError> {

@@ -18,6 +18,8 @@ const RULES: &str = r#"
 name: demo
 interval: 5s
 rules:
+- record: operation:cart_operations:rate5m
+  expr: sum by (operation) (rate(cart_operations_total[5m]))
 - alert: NodeDown
   expr: up{job="saturn"} == 0
   labels: {severity: warning}

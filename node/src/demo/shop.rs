@@ -8,6 +8,8 @@ use saturn_model::{Labels, MetricMetadata, MetricType};
 /// Duration of an incident that is not repaired.
 const BROKEN_MS: i64 = 300_000;
 const INSTANCES: [&str; 2] = ["shop-1", "shop-2"];
+/// The metrics of these pods have more series than the rules and dashboards need.
+const CART_PODS: usize = 40;
 /// Bounds of the histograms, in seconds.
 const BOUNDS: [f64; 11] = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 /// Maximum number of orders that are processed per second.
@@ -112,6 +114,13 @@ impl Shop {
                 put("http_request_duration_seconds_count", &of, total);
                 put("http_request_duration_seconds_sum", &of, counts.seconds);
             }
+        }
+        for (number, pod) in (0..CART_PODS).map(|number| (number, format!("cart-{number}"))) {
+            let share = self.counts[0][number % INSTANCES.len()].succeeded / CART_PODS as f64;
+            for (operation, weight) in [("add", 0.5), ("view", 1.0), ("remove", 0.1)] {
+                put("cart_operations_total", &[("pod", &pod), ("operation", operation)], share * weight);
+            }
+            put("cart_debug_cache_entries", &[("pod", &pod)], 100.0 + number as f64);
         }
         put("orders_waiting", &[("instance", INSTANCES[0])], self.orders_waiting);
         values

@@ -91,19 +91,25 @@ async fn usage(
     recorder.report(tenants, start..end, step).await
 }
 
+/// The parameter `last`: the time within which a read counts.
+pub(crate) fn usage_period_ms(params: &Params) -> Result<i64, ApiError> {
+    let last_ms = params.duration_ms("last")?.unwrap_or(UNUSED_MS);
+    if last_ms < UNUSED_MS_MIN {
+        return Err(ApiError::parameter("last", "expected at least 1h"));
+    }
+    Ok(last_ms)
+}
+
 /// `GET /api/v1/cardinality/unused`: the active metrics that no query and no rule has read within `last`.
 async fn unused(
     State(recorder): State<Arc<UsageRecorder>>,
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let last_ms = params.duration_ms("last")?.unwrap_or(UNUSED_MS);
-    if last_ms < UNUSED_MS_MIN {
-        return Err(ApiError::parameter("last", "expected at least 1h"));
-    }
-    let counts = recorder.queries.count_by_metric(&tenant, &params).await?;
+    let last_ms = usage_period_ms(&params)?;
+    let counts = recorder.queries.count_by_metric(&tenant, &params, Vec::new()).await?;
     let (read, since) = recorder.read_metrics(&tenant.id, last_ms).await?;
-    let unread = counts.series_by_metric.into_iter().filter(|(metric, _)| !read.contains(metric));
+    let unread = counts.series_by_metric.into_iter().filter(|(metric, _)| !read.contains_key(metric));
     let report = UnusedReport {
         series: counts.series,
         metrics: unread.map(|(name, count)| LabelReport { name, count }).collect(),

@@ -44,6 +44,7 @@ pub(crate) async fn federate(
         if let Some(text) = describe_missing(&response.completeness).into_iter().next() {
             return Err(ApiError::unavailable(text));
         }
+        api.observe_copy(&tenant.id, &response.value);
         for series in response.value {
             // The text format cannot hold a native histogram. Prometheus leaves such series out, too.
             if series.histograms.timestamps.last() > series.timestamps.last() {

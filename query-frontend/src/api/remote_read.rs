@@ -71,6 +71,7 @@ pub(crate) async fn read(
         let mut all = Vec::new();
         for matchers in filters.apply(&matchers).collect::<Vec<_>>() {
             let (series, missing) = select(&serving, &tenant, query, matchers, &budget).await?;
+            api.observe_copy(&tenant.id, &series);
             // The protocol has no place for warnings, so an incomplete result is an error unless the client
             // asks for a partial response.
             if let Some(text) = missing.filter(|_| !allows_partial) {

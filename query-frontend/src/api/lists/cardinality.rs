@@ -180,9 +180,9 @@ impl QueryApi {
         &self,
         tenant: &saturn_replication::Tenant,
         params: &Params,
+        matchers: Vec<Matcher>,
     ) -> Result<Cardinality, ApiError> {
-        let filter =
-            CardinalityFilter { labels: vec![METRIC_NAME.to_owned()], ..CardinalityFilter::default() };
+        let filter = CardinalityFilter { matchers, labels: vec![METRIC_NAME.to_owned()], since: None };
         count(self, tenant, params, &filter, ENTRIES_MAX).await
     }
 }
