@@ -46,6 +46,8 @@ pub(crate) enum Content {
     Dashboard(serde_json::Value),
     /// A file for Sloth, or an object of Sloth or OpenSLO.
     Slo(Node),
+    /// Link templates.
+    Links(String),
     /// A configuration, and its templates if they came in the same manifest.
     Alertmanager(String, Option<Vec<(String, String)>>),
     /// The cluster settings of `saturnctl apply`.
@@ -60,7 +62,9 @@ impl Content {
     /// The YAML text, for the kinds that keep it.
     pub(crate) fn text(&self) -> Option<&str> {
         match self {
-            Self::Alertmanager(text, _) | Self::Settings(text) | Self::Unknown(text) => Some(text),
+            Self::Alertmanager(text, _) | Self::Links(text) | Self::Settings(text) | Self::Unknown(text) => {
+                Some(text)
+            }
             Self::Rules(..) | Self::Dashboard(_) | Self::Slo(_) | Self::Foreign(_) => None,
         }
     }
@@ -169,6 +173,8 @@ fn classify(root: Node, text: String) -> Vec<Content> {
         Content::Rules(as_rule_file(Node { value: Value::List(vec![root.clone()]), ..root }), None)
     } else if has("route") || has("receivers") || has("alertmanager_config") {
         Content::Alertmanager(text, None)
+    } else if has("links") {
+        Content::Links(text)
     } else if SETTINGS_KEYS.into_iter().any(has) {
         Content::Settings(text)
     } else if has("tests") && has("rule_files") {
@@ -217,6 +223,7 @@ mod tests {
                     format!("alertmanager {}", templates.unwrap_or_default().len())
                 }
                 Content::Slo(_) => "slo".into(),
+                Content::Links(_) => "links".into(),
                 Content::Settings(_) => "settings".into(),
                 Content::Foreign(what) => what,
                 Content::Unknown(_) => "unknown".into(),

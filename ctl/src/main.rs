@@ -14,6 +14,7 @@ mod dashboard;
 mod documents;
 mod hints;
 mod kubernetes;
+mod links;
 mod profile;
 mod promql;
 mod query;
@@ -158,6 +159,9 @@ enum Command {
     /// Manage dashboards and add annotations.
     #[command(subcommand)]
     Dashboard(dashboard::DashboardCommand),
+    /// Manage the links from exemplars to traces, and from series and alerts to logs.
+    #[command(subcommand)]
+    Links(links::LinksCommand),
     /// Check and test rule files, and manage the rules of a cluster.
     #[command(subcommand)]
     Rules(rules::RulesCommand),
@@ -318,6 +322,7 @@ async fn run(cli: Cli) -> anyhow::Result<Exit> {
         Command::Alerts(command) => alerts::run(&api?, &command, cli.output).await,
         Command::Agents(args) => agents::run(&api?, &args, cli.output).await,
         Command::Dashboard(command) => dashboard::run(&api?, &command, cli.output).await,
+        Command::Links(command) => links::run(&api?, &command, cli.output).await,
         Command::Rules(command) => rules::run(&api?, &command, cli.output).await,
         Command::Slo(command) => slo::run(api, &command, cli.output).await,
         Command::Archive(command) => archive::run(&api?, &command, cli.output).await,

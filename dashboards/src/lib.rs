@@ -5,11 +5,14 @@
 //!    this on each read, so stored dashboards stay as they were written and benefit from later improvements.
 //! 3. [`report`] lists the options of the converted dashboard that `supported-options.txt` lacks.
 //!
+//! [`queries_of`] lists the queries of a dashboard, and [`LinkTemplates`] builds the links from graphs to traces and logs.
+//!
 //! The code is pure, and accepts any JSON without a panic.
 
 mod envelope;
 mod json;
 mod legacy;
+mod links;
 mod queries;
 mod readers;
 mod report;
@@ -23,6 +26,7 @@ use std::collections::HashSet;
 use serde_json::Value;
 
 pub use envelope::{is_resource, unwrap};
+pub use links::{LINKS_BYTES_MAX, Link, LinkTemplates};
 pub use readers::{DashboardQuery, VARIABLE, queries_of};
 pub use report::{Issue, Report, report};
 

@@ -1,9 +1,10 @@
-//! Dashboards in Grafana's JSON format.
+//! Dashboards in Grafana's JSON format, and the link templates of graphs.
 //!
 //! `api.rs` forwards each request to the leader of the tenant's shard, where `store.rs` handles it.
 
 pub(crate) mod api;
 mod built_in;
+mod links;
 mod store;
 
 use std::collections::{BTreeSet, HashMap};
@@ -83,7 +84,12 @@ impl Dashboards {
         request: DashboardRequest,
     ) -> Result<Reply<T>, ApiError> {
         let serving = self.node.state.serving()?;
-        let is_change = matches!(request, DashboardRequest::Set { .. } | DashboardRequest::Delete { .. });
+        let is_change = matches!(
+            request,
+            DashboardRequest::Set { .. }
+                | DashboardRequest::Delete { .. }
+                | DashboardRequest::SetLinks { .. }
+        );
         if let Some(error) = serving.coordinator.tenant(tenant).standby_error().filter(|_| is_change) {
             return Err(ApiError::conflict(error));
         }

@@ -8,6 +8,7 @@ mod nodes;
 mod regions;
 mod samples;
 mod shop;
+mod traces;
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -120,6 +121,7 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     load_balancer::start(address, &demo).await?;
     let outcome = tokio::select! {
         () = stop_signals.next() => Ok(()),
+        failed = traces::write_exemplars(&demo) => Err(failed),
         failed = supervise(&demo, address, dir, is_new) => Err(failed),
     };
     print_line("\nStopping ...");
@@ -192,6 +194,7 @@ async fn supervise(demo: &Demo, address: SocketAddr, dir: &Path, is_new: bool) -
         if is_new {
             samples::backfill(demo).await.context("cannot backfill the demo data")?;
         }
+        traces::connect(demo, &format!("http://{address}")).await?;
         agent::start(demo, address, dir).await?;
         inbox::connect(demo, &format!("http://{address}/demo/inbox"), is_new).await
     };

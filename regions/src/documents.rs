@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use saturn_api::{RegionCall, RegionLink};
 use saturn_cluster::StoreEntry;
-use saturn_cluster::store::{ShardStore, key};
+use saturn_cluster::documents::key_prefix;
+use saturn_cluster::store::ShardStore;
 use saturn_model::TenantId;
 use saturn_proto::region::Documents;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -16,9 +17,9 @@ use crate::state::{CALL_TIMEOUT, Replicator};
 const BUCKETS: usize = 64;
 /// A response includes no further bucket once it has this size.
 const RESPONSE_BYTES: usize = 4 << 20;
-/// The start of the paths of dashboards. They are copied as they are stored, and the alerting service handles
-/// all other documents.
-const DASHBOARDS: &str = "dashboards/";
+/// The starts of the paths of dashboards and link templates. They are copied as they are stored, and the alerting
+/// service handles all other documents.
+const COPIED: [&str; 2] = ["dashboards/", "links"];
 
 fn bucket_of(path: &str) -> usize {
     (xxh3_64(path.as_bytes()) % BUCKETS as u64) as usize
@@ -64,10 +65,6 @@ fn changes(own: &BTreeMap<String, String>, fetched: Documents) -> Vec<(String, O
     changes
 }
 
-fn root(tenant: &TenantId) -> String {
-    key(["desk", tenant.as_str(), ""])
-}
-
 impl Replicator {
     /// All documents of a tenant, by their paths. `store` is that of the tenant's shard.
     pub(crate) async fn documents(
@@ -75,9 +72,11 @@ impl Replicator {
         store: &ShardStore,
         tenant: &TenantId,
     ) -> Result<BTreeMap<String, String>> {
-        let (mut documents, root) = (self.alerting.export(tenant).await?, root(tenant));
-        for (key, value) in store.scan(&format!("{root}{DASHBOARDS}"))? {
-            documents.insert(key[root.len()..].to_owned(), String::from_utf8_lossy(&value).into_owned());
+        let (mut documents, root) = (self.alerting.export(tenant).await?, key_prefix(tenant));
+        for prefix in COPIED {
+            for (key, value) in store.scan(&format!("{root}{prefix}"))? {
+                documents.insert(key[root.len()..].to_owned(), String::from_utf8_lossy(&value).into_owned());
+            }
         }
         Ok(documents)
     }
@@ -98,15 +97,16 @@ impl Replicator {
             };
             let fetched: Documents = link.call(call).await?;
             let is_partial = fetched.is_partial;
-            let (dashboards, others): (Vec<_>, Vec<_>) =
-                changes(&own, fetched).into_iter().partition(|(path, _)| path.starts_with(DASHBOARDS));
+            let (dashboards, others): (Vec<_>, Vec<_>) = changes(&own, fetched)
+                .into_iter()
+                .partition(|(path, _)| COPIED.iter().any(|prefix| path.starts_with(prefix)));
             // This comes first, because it fails if this region has been promoted meanwhile.
             let imported = self.alerting.import(tenant, others).await;
             if imported.is_ok()
                 || self.node.state.serving()?.coordinator.tenant(tenant).standby_error().is_some()
             {
                 let entry = |(path, content): (String, Option<String>)| StoreEntry {
-                    key: (root(tenant) + &path).into(),
+                    key: (key_prefix(tenant) + &path).into(),
                     value: content.map(Into::into),
                 };
                 store.commit(dashboards.into_iter().map(entry).collect()).await?;

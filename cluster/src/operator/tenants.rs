@@ -82,9 +82,9 @@ impl Cluster {
         .await
     }
 
-    /// Whether all members can read aggregation rules in the ingest settings.
+    /// Whether all members support aggregation rules and link templates.
     pub fn has_aggregation(&self) -> bool {
-        // Both features came with the same metadata version.
+        // They came with the same metadata version as regions.
         self.has_regions()
     }
 

@@ -74,6 +74,11 @@ pub fn encode_reply<T: Serialize>(outcome: Result<T, RequestError>) -> Result<By
     }
 }
 
+/// The start of the keys of a tenant's current documents.
+pub fn key_prefix(tenant: &TenantId) -> String {
+    format!("desk/{tenant}/")
+}
+
 /// The documents of one tenant. Callers must not change the same document concurrently.
 #[derive(Clone, Copy)]
 pub struct Documents<'a> {
@@ -90,7 +95,7 @@ impl Documents<'_> {
     ///
     /// If they cannot be read.
     pub fn current<T: DeserializeOwned>(self, prefix: &str) -> Result<Vec<T>, StoreError> {
-        self.store.values(&format!("desk/{}/{prefix}", self.tenant))
+        self.store.values(&(key_prefix(self.tenant) + prefix))
     }
 
     /// Returns the earlier versions of a document, newest first.
@@ -123,7 +128,7 @@ impl Documents<'_> {
             entries.extend(history.into_iter().take(excess).map(|(key, _)| remove(key)));
             entries.push(put(format!("{prefix}{:010}", replaced.version), replaced));
         }
-        entries.push(put(format!("desk/{}/{path}", self.tenant), value));
+        entries.push(put(key_prefix(self.tenant) + path, value));
         if new.text.is_some() {
             if self.store.is_deleting(self.tenant) {
                 return Err(RequestError::rejected(409, format!("tenant {} is being deleted", self.tenant)));

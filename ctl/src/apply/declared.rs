@@ -5,6 +5,7 @@ use std::collections::btree_map::Entry;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
+use saturn_dashboards::LinkTemplates;
 use saturn_formats::yaml::{self, tree::Node};
 use saturn_model::TenantId;
 use saturn_ring::REPLICATION_FACTORS;
@@ -109,6 +110,11 @@ impl Declared {
                 TenantAlertmanagerConfig::parse_stored(&text).with_context(|| origin.clone())?;
                 self.insert(Object::Alertmanager(tenant.to_owned()), Declaration { origin, text })?;
             }
+            Content::Links(text) => {
+                yaml::from_str::<LinkTemplates>(&text).with_context(|| origin.clone())?;
+                let text = text.trim_start_matches('\n').to_owned();
+                self.insert(Object::Links(tenant.to_owned()), Declaration { origin, text })?;
+            }
             Content::Settings(text) => self.add_settings(file, &text).context(origin)?,
             Content::Foreign(what) => self.skipped.push(format!("{origin}: {what}")),
             Content::Unknown(text) => {
@@ -118,7 +124,7 @@ impl Declared {
                     .map(|(key, _)| format!("unknown key {:?}: ", key.text()));
                 bail!(
                     "{origin}: line {}: {}expected rule groups, SLOs, an Alertmanager configuration, a dashboard, a \
-                     Kubernetes manifest, or the keys replication_factor, defaults, tenants or keys",
+                     Kubernetes manifest, or the keys links, replication_factor, defaults, tenants or keys",
                     root.at.line,
                     key.unwrap_or_default()
                 );
@@ -248,6 +254,7 @@ fn tenant_field(object: &mut Object) -> Option<&mut String> {
     match object {
         Object::Alertmanager(tenant)
         | Object::RuleGroup(tenant, ..)
+        | Object::Links(tenant)
         | Object::Slo(tenant, _)
         | Object::Dashboard(tenant, _) => Some(tenant),
         Object::Setting(..) | Object::Ingest(_) | Object::Key(_) => None,

@@ -21,6 +21,7 @@ pub(crate) enum Object {
     /// An SLO by `SERVICE/NAME`.
     Slo(String, String),
     Dashboard(String, String),
+    Links(String),
 }
 
 impl Object {
@@ -35,6 +36,7 @@ impl Object {
             Self::Key(id) => vec!["key", id],
             Self::Alertmanager(tenant) => vec!["alertmanager", tenant],
             Self::RuleGroup(tenant, namespace, name) => vec!["rules", tenant, namespace, name],
+            Self::Links(tenant) => vec!["links", tenant],
             Self::Slo(tenant, id) => vec!["slo", tenant, id],
             Self::Dashboard(tenant, uid) => vec!["dashboard", tenant, uid],
         };
@@ -54,6 +56,7 @@ impl Object {
             ("rules", [tenant, namespace, name]) => {
                 Self::RuleGroup(tenant.clone(), namespace.clone(), name.clone())
             }
+            ("links", [tenant]) => Self::Links(tenant.clone()),
             ("slo", [tenant, id]) => Self::Slo(tenant.clone(), id.clone()),
             ("dashboard", [tenant, uid]) => Self::Dashboard(tenant.clone(), uid.clone()),
             _ => return None,
@@ -76,6 +79,7 @@ impl fmt::Display for Object {
             Self::RuleGroup(tenant, namespace, name) => {
                 write!(f, "rule group {namespace}/{name} of tenant {tenant}")
             }
+            Self::Links(tenant) => write!(f, "link templates of tenant {tenant}"),
             Self::Slo(tenant, id) => write!(f, "SLO {id} of tenant {tenant}"),
             Self::Dashboard(tenant, uid) => write!(f, "dashboard {uid} of tenant {tenant}"),
         }

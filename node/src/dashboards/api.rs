@@ -20,7 +20,7 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::Dashboards;
+use super::{Dashboards, links};
 use crate::dashboards::built_in::{BUILT_IN, BuiltInDashboard, summary};
 use crate::dashboards::store::{Dashboard, DashboardRequest, compress, decompress};
 
@@ -33,13 +33,22 @@ pub(crate) fn routes(dashboards: &Arc<Dashboards>) -> Vec<RouteGroup> {
     let reads = Router::new()
         .route("/api/v1/dashboards", routing::get(list))
         .route("/api/v1/dashboards/{uid}", routing::get(show))
-        .route("/api/v1/dashboards/{uid}/versions", routing::get(versions));
+        .route("/api/v1/dashboards/{uid}/versions", routing::get(versions))
+        .route("/api/v1/link_templates", routing::get(links::show));
+    let resolving = Router::new().route("/api/v1/links", routing::get(links::resolve));
     let changes = Router::new()
         .route("/api/v1/dashboards", routing::post(set))
-        .route("/api/v1/dashboards/{uid}", routing::delete(delete));
+        .route("/api/v1/dashboards/{uid}", routing::delete(delete))
+        .route("/api/v1/link_templates", routing::post(links::set).delete(links::delete));
     let checks = Router::new().route("/api/v1/check_dashboard", routing::post(check));
     vec![
         group(AccessScope::Read, reads),
+        // Links contain nothing but the labels of the request, so keys with selectors may have them.
+        RouteGroup::new(
+            Permission::Tenant(AccessScope::Read),
+            Filtering::Applied,
+            form_routes(resolving).with_state(Arc::clone(dashboards)),
+        ),
         group(AccessScope::Read, checks).body_limit(DASHBOARD_BYTES_MAX),
         group(AccessScope::Rules, changes).body_limit(DASHBOARD_BYTES_MAX),
     ]

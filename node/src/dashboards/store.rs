@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum number of dashboards per tenant.
 const DASHBOARDS_MAX: usize = 1000;
+/// The path of the link templates.
+const LINKS_PATH: &str = "links";
 /// The zstd level of dashboards, which are rarely written.
 const COMPRESSION_LEVEL: i32 = 9;
 
@@ -40,6 +42,10 @@ pub(super) enum DashboardRequest {
     Delete { uid: String, by: String },
     /// Returns all versions of a dashboard, without their JSON.
     Versions(String),
+    /// Returns the link templates, if there are any.
+    Links,
+    /// Stores or deletes the link templates.
+    SetLinks { text: Option<String>, by: String },
 }
 
 /// The dashboards of one tenant. The caller must not change them concurrently.
@@ -69,7 +75,22 @@ impl DashboardStore<'_> {
             }
             DashboardRequest::Delete { uid, by } => encode_reply(self.delete(&uid, by, now).await),
             DashboardRequest::Versions(uid) => encode_reply(self.versions(&uid)),
+            DashboardRequest::Links => encode_reply(Ok(self.links()?.and_then(|document| document.text))),
+            DashboardRequest::SetLinks { text, by } => encode_reply(self.set_links(text, by, now).await),
         }
+    }
+
+    fn links(self) -> Result<Option<Document>, StoreError> {
+        Ok(self.0.current(LINKS_PATH)?.pop())
+    }
+
+    async fn set_links(self, text: Option<String>, by: String, at: TimestampMs) -> Result<(), RequestError> {
+        let old = self.links()?;
+        if old.as_ref().and_then(|old| old.text.as_ref()) == text.as_ref() {
+            return Ok(());
+        }
+        let new = Document { version: old.as_ref().map_or(0, |old| old.version) + 1, at, by, text };
+        self.0.replace(LINKS_PATH, &new, &new, old.as_ref()).await
     }
 
     fn list(self) -> Result<Vec<Dashboard>, RequestError> {

@@ -16,7 +16,7 @@ use axum::{Json, Router};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
-use super::{Demo, inbox, samples};
+use super::{Demo, inbox, samples, traces};
 
 /// Tells the web UI that it is part of a demo.
 const DEMO_HEADER: HeaderName = HeaderName::from_static("saturn-demo");
@@ -36,6 +36,8 @@ pub(super) async fn start(address: SocketAddr, demo: &Arc<Demo>) -> anyhow::Resu
         .route("/demo/state", get(state))
         .route("/demo/inbox", post(inbox::receive))
         .route("/demo/metrics", get(samples::shop_metrics))
+        .route("/demo/trace/{id}", get(traces::trace))
+        .route("/demo/logs", get(traces::logs))
         .merge(changes)
         .fallback(forward)
         .with_state(Arc::clone(demo));

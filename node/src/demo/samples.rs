@@ -11,7 +11,7 @@ use saturn_model::{Labels, Sample, TimestampMs};
 
 use super::nodes::{NodeConfig, send};
 use super::shop::Shop;
-use super::{Demo, TENANT};
+use super::{Demo, TENANT, traces};
 
 /// Length of the backfilled history.
 const HISTORY_MS: i64 = 3 * 3_600_000;
@@ -24,11 +24,14 @@ pub(super) async fn backfill(demo: &Demo) -> anyhow::Result<()> {
     let now_ms = clock::unix_ms();
     let mut shop = Shop::new(now_ms - HISTORY_MS);
     let mut series: Vec<(Labels, Vec<Sample>)> = Vec::new();
-    let mut time_ms = now_ms - HISTORY_MS;
+    let (mut time_ms, mut request) = (now_ms - HISTORY_MS, Vec::new());
     while time_ms < now_ms {
         shop.advance_to(time_ms);
         if time_ms == now_ms - INCIDENT_AGE_MS {
             shop.break_down();
+        }
+        if (now_ms - time_ms) % traces::EXEMPLAR_INTERVAL_MS == 0 {
+            traces::put_exemplars(&mut request, &shop, time_ms);
         }
         let values = shop.values();
         series.resize_with(values.len(), Default::default);
@@ -39,7 +42,6 @@ pub(super) async fn backfill(demo: &Demo) -> anyhow::Result<()> {
         time_ms += HISTORY_STEP_MS;
     }
     *demo.shop.lock() = shop;
-    let mut request = Vec::new();
     for (labels, samples) in &series {
         put_time_series(&mut request, labels.iter(), samples);
     }
@@ -68,7 +70,7 @@ pub(super) async fn shop_metrics(State(demo): State<Arc<Demo>>) -> String {
 }
 
 /// Sends a remote-write request to the first node that accepts it.
-async fn write(demo: &Demo, request: &[u8]) -> anyhow::Result<()> {
+pub(super) async fn write(demo: &Demo, request: &[u8]) -> anyhow::Result<()> {
     let body = snappy::compress(request);
     let configs: Vec<NodeConfig> = demo.nodes.lock().configs().cloned().collect();
     let mut last_error = anyhow::anyhow!("no node is available");

@@ -31,6 +31,9 @@ const SERVICES: [Service; 4] = [
     Service { name: "payment", requests_per_second: 6.0, seconds: 0.06, incident: (0.35, 25.0) },
 ];
 
+/// The calls between services, each with the index of its server.
+const CALLS: [(&str, usize); 4] = [("user", 0), ("storefront", 1), ("storefront", 2), ("checkout", 3)];
+
 /// The counters of one instance of a service.
 #[derive(Clone, Default)]
 struct Counts {
@@ -115,6 +118,16 @@ impl Shop {
                 put("http_request_duration_seconds_sum", &of, counts.seconds);
             }
         }
+        for (client, server) in CALLS {
+            let (of, service) =
+                ([("client", client), ("server", SERVICES[server].name)], &self.counts[server]);
+            let sum = |value: &dyn Fn(&Counts) -> f64| service.iter().map(value).sum::<f64>();
+            let total = sum(&|counts| counts.succeeded + counts.failed);
+            put("traces_service_graph_request_total", &of, total);
+            put("traces_service_graph_request_failed_total", &of, sum(&|counts| counts.failed));
+            put("traces_service_graph_request_server_seconds_count", &of, total);
+            put("traces_service_graph_request_server_seconds_sum", &of, sum(&|counts| counts.seconds));
+        }
         for (number, pod) in (0..CART_PODS).map(|number| (number, format!("cart-{number}"))) {
             let share = self.counts[0][number % INSTANCES.len()].succeeded / CART_PODS as f64;
             for (operation, weight) in [("add", 0.5), ("view", 1.0), ("remove", 0.1)] {
@@ -124,6 +137,21 @@ impl Shop {
         }
         put("orders_waiting", &[("instance", INSTANCES[0])], self.orders_waiting);
         values
+    }
+
+    /// The series and values of some requests that were traced: a failed checkout and a payment.
+    pub(super) fn sampled_requests(&self) -> [(Labels, f64); 2] {
+        let labels = |name, service, last| {
+            let pairs =
+                [("__name__", name), ("job", "shop"), ("instance", INSTANCES[0]), ("service", service), last];
+            Labels::from_pairs(pairs).expect("valid labels")
+        };
+        let (seconds, bound) = if self.is_broken() { (2.1, "2.5") } else { (0.16, "0.25") };
+        let seconds = seconds * (1.0 + 0.15 * (self.now_ms as f64 / 1e5).sin());
+        [
+            (labels("http_requests_total", "checkout", ("code", "500")), 1.0),
+            (labels("http_request_duration_seconds_bucket", "payment", ("le", bound)), seconds),
+        ]
     }
 
     /// The metadata of the shop's metrics.

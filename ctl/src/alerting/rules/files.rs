@@ -60,9 +60,10 @@ impl CheckedRuleFile {
 pub(crate) fn add_document(checked: &mut Vec<CheckedRuleFile>, file: &InputFile, document: Document) {
     let (parsed, namespace) = match document.content {
         Content::Rules(root, namespace) => (parse_rule_node(&root), namespace),
-        Content::Unknown(text) | Content::Settings(text) | Content::Alertmanager(text, _) => {
-            (parse_rule_file(&text), None)
-        }
+        Content::Unknown(text)
+        | Content::Settings(text)
+        | Content::Links(text)
+        | Content::Alertmanager(text, _) => (parse_rule_file(&text), None),
         Content::Dashboard(_) | Content::Slo(_) | Content::Foreign(_) => {
             (parse_rule_bytes(&file.bytes), None)
         }

@@ -18,7 +18,7 @@ use crate::apply::declared::Declared;
 use crate::apply::inventory::{Object, owner};
 use crate::apply::settings::KeyForm;
 use crate::cluster::ring;
-use crate::{dashboard, documents, slo, tenant};
+use crate::{dashboard, documents, links, slo, tenant};
 
 /// The diff hides the values of Alertmanager keys that contain one of these words.
 const SECRET_WORDS: [&str; 8] =
@@ -219,6 +219,9 @@ impl Plan {
                     let paths =
                         [rules::live::path(namespace, None)?, rules::live::path(namespace, Some(name))?];
                     (tenant, paths, groups.remove(object))
+                }
+                Object::Links(tenant) => {
+                    (tenant, [links::PATH; 2].map(str::to_owned), get(links::PATH, tenant).await?)
                 }
                 Object::Slo(tenant, id) => {
                     let path = format!("{}/{id}", slo::PATH);
