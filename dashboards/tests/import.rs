@@ -172,7 +172,7 @@ fn library_panels_and_inputs_are_resolved() {
 fn the_report_names_each_option_that_is_not_in_the_list() {
     let dashboard = with_panel(json!({
         "type": "timeseries", "title": "Load", "invented": {"deep": [{"on": true, "off": false}]},
-        "targets": [{"expr": "up", "exemplar": true}],
+        "targets": [{"expr": "up", "showingGraph": true}],
         "fieldConfig": {
             "defaults": {"unit": "documents", "custom": {"gradientMode": "hue", "barAlignment": 0}},
             "overrides": [{"matcher": {"id": "byMood"}, "properties": [{"id": "custom.fillBelowTo", "value": "min"}]}],
@@ -186,7 +186,7 @@ fn the_report_names_each_option_that_is_not_in_the_list() {
         "The option includeTimeField of the transformation reduce is ignored.",
         "The option invented.deep.on is ignored.",
         "The option override.matcher=byMood is ignored.",
-        "The option query.exemplar is ignored.",
+        "The option query.showingGraph is ignored.",
     ];
     assert_eq!(messages(&dashboard), expected);
     assert!(report(&dashboard).issues.iter().all(|issue| issue.locations == ["Load"] && issue.count == 1));

@@ -170,10 +170,8 @@ impl Recommender {
                 _ => 0,
             })
         };
-        let (selector, names) = (
-            format!("{{{}}}", quote(metric)),
-            Vec::from_iter(labels.iter().map(|name| quote(name))).join(","),
-        );
+        let (selector, names) =
+            (format!("{{{}}}", quote(metric)), Vec::from_iter(labels.iter().map(quote)).join(","));
         let series = number(format!("count({selector})")).await?;
         let saved =
             series.saturating_sub(number(format!("count(count {grouping} ({names}) ({selector}))")).await?);

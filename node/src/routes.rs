@@ -17,7 +17,7 @@ pub(crate) fn groups(services: &NodeServices) -> Vec<RouteGroup> {
         fleet::api::routes(&services.fleet),
         services.admin.replicator.routes(),
         usage::api::routes(&services.usage),
-        recommendations::api::routes(&services.recommender),
+        recommendations::api::routes(&services.recommender().into()),
         vec![RouteGroup::new(Permission::Public, Filtering::Applied, ui::routes()).root_only()],
     ];
     groups.into_iter().flatten().collect()

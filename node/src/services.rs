@@ -50,7 +50,6 @@ pub(crate) struct NodeServices {
     pub(crate) dashboards: Arc<Dashboards>,
     pub(crate) fleet: Arc<Fleet>,
     pub(crate) usage: Arc<UsageRecorder>,
-    pub(crate) recommender: Arc<Recommender>,
     /// `None` if no archive is configured.
     pub(crate) archiver: Option<Arc<Archiver>>,
     rate_limits: Arc<RateLimitService>,
@@ -126,19 +125,11 @@ impl NodeServices {
             queries: queries.clone(),
             appender: appender.clone(),
         });
-        let dashboards = Arc::new(Dashboards::new(context.clone(), pool.clone()));
-        let recommender = Recommender {
-            usage: Arc::clone(&usage),
-            alerting: Arc::clone(&alerting),
-            dashboards: Arc::clone(&dashboards),
-            pool: pool.clone(),
-        };
         Ok(Self {
-            recommender: Arc::new(recommender),
             fleet: Arc::new(Fleet::new(context.clone(), appender, alerting.outages(), workers)),
             alerting,
             tenant_deletion: Arc::new(TenantDeletion(state.clone())),
-            dashboards,
+            dashboards: Arc::new(Dashboards::new(context.clone(), pool.clone())),
             rate_limits: Arc::new(RateLimitService::new(state.clone(), Arc::clone(&limiter))),
             usage,
             pipeline: Pipeline { authenticator, limiter, pool, admin_api: config.admin },
@@ -148,6 +139,16 @@ impl NodeServices {
             archiver,
             canary,
         })
+    }
+
+    /// Creates the service for cost recommendations, which has no state of its own.
+    pub(crate) fn recommender(&self) -> Recommender {
+        Recommender {
+            usage: Arc::clone(&self.usage),
+            alerting: Arc::clone(&self.alerting),
+            dashboards: Arc::clone(&self.dashboards),
+            pool: self.pipeline.pool.clone(),
+        }
     }
 
     /// Lets the services handle the requests of other nodes.

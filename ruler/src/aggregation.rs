@@ -201,7 +201,7 @@ impl AggregationRule {
             .iter()
             .map(|matcher| format!("{}{}{}", quote(matcher.name()), matcher.op(), quote(matcher.value())));
         let input = format!("{{{}}}", Vec::from_iter(matchers).join(","));
-        let labels = Vec::from_iter(self.labels.iter().map(|name| quote(name))).join(",");
+        let labels = Vec::from_iter(self.labels.iter().map(quote)).join(",");
         let grouping = format!("{} ({labels})", if self.is_by { "by" } else { "without" });
         let increase = format!("increase({input}[{}] anchored)", format_duration(self.interval_ms));
         let rule = |(output, name): &(AggregateOutput, String)| {

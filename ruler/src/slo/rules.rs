@@ -93,7 +93,7 @@ impl Slo {
             let matchers = matchers.iter().filter(|matcher| matcher.name() != "le").map(|matcher| {
                 match matcher.value().strip_suffix("_count").filter(|_| matcher.name() == METRIC_NAME) {
                     Some(histogram) => {
-                        format!("{METRIC_NAME}=~{}", quote(&format!("{histogram}_(count|bucket)")))
+                        format!("{METRIC_NAME}=~{}", quote(format!("{histogram}_(count|bucket)")))
                     }
                     None => format!("{}{}{}", quote(matcher.name()), matcher.op(), quote(matcher.value())),
                 }

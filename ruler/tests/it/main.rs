@@ -10,4 +10,5 @@ mod provisional;
 mod recorded;
 mod rule_files;
 mod rule_tests;
+mod slos;
 mod templates;
