@@ -5,6 +5,7 @@ import House from '@lucide/svelte/icons/house';
 import LayoutDashboard from '@lucide/svelte/icons/layout-dashboard';
 import Orbit from '@lucide/svelte/icons/orbit';
 import Server from '@lucide/svelte/icons/server';
+import Target from '@lucide/svelte/icons/target';
 import Users from '@lucide/svelte/icons/users';
 import type { Component } from 'svelte';
 import { canViewCluster, hasScope, session } from './session.svelte';
@@ -35,6 +36,13 @@ export const PAGES: Page[] = [
     load: () => import('./dashboards/Dashboards.svelte'),
   },
   { path: 'alerts', name: 'Alerts', key: 'a', icon: Bell, load: () => import('./alerts/Alerts.svelte') },
+  {
+    path: 'services',
+    name: 'Services',
+    key: 's',
+    icon: Target,
+    load: () => import('./services/Services.svelte'),
+  },
   { path: 'fleet', name: 'Fleet', key: 'f', icon: Server, load: () => import('./fleet/Fleet.svelte') },
   { path: 'cluster', name: 'Cluster', key: 'c', icon: Orbit, load: () => import('./cluster/Cluster.svelte') },
   { path: 'tenants', name: 'Tenants', key: 't', icon: Users, load: () => import('./tenants/Tenants.svelte') },

@@ -12,6 +12,8 @@
   import LabelTags from '../components/LabelTags.svelte';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
+  import LinksDialog from '../links/LinksDialog.svelte';
+  import { sloLink } from '../services/slos';
   import { hasScope } from '../session.svelte';
   import { ago, poll, time } from '../time.svelte';
   import {
@@ -33,6 +35,8 @@
   }
   const STATE_CLASSES = { firing: 'bad', pending: 'warn', silenced: '', inhibited: '', muted: '' };
   const POLL_INTERVAL_MS = 10_000;
+  /** The links of an alert begin this many seconds before it. */
+  const LEAD_SECONDS = 900;
 
   let rows = $state.raw<AlertRow[]>();
   let rules = $state.raw<RuleGroup[]>([]);
@@ -40,7 +44,7 @@
   let warnings = $state.raw<string[]>([]);
   let errorMessage = $state('');
   let filter = $state('');
-  let dialog = $state.raw<{ kind: 'silence' | 'acknowledge' | 'explain'; alert: Alert }>();
+  let dialog = $state.raw<{ kind: 'silence' | 'acknowledge' | 'explain' | 'links'; alert: Alert }>();
 
   async function refresh(): Promise<void> {
     try {
@@ -169,6 +173,18 @@
             <td class="since" title={alert.startsAt}>{ago(alert.startsAt)}</td>
             <td>
               <div class="row actions">
+                {#if alert.labels.sloth_service && alert.labels.sloth_slo}
+                  <a
+                    class="button small"
+                    href={sloLink(
+                      { service: alert.labels.sloth_service, name: alert.labels.sloth_slo },
+                      { from: 'now-6h' },
+                    )}
+                  >
+                    SLO
+                  </a>
+                {/if}
+                <button class="small" onclick={() => (dialog = { kind: 'links', alert })}>Links</button>
                 {#if ruleOf(alert)}<button
                     class="small"
                     onclick={() => (dialog = { kind: 'explain', alert })}
@@ -208,6 +224,13 @@
   <SilenceDialog labels={dialog.alert.labels} onclose={() => ((dialog = undefined), void refresh())} />
 {:else if dialog?.kind === 'acknowledge'}
   <AcknowledgeDialog alert={dialog.alert} onclose={() => ((dialog = undefined), void refresh())} />
+{:else if dialog?.kind === 'links'}
+  <LinksDialog
+    title="Links"
+    labels={dialog.alert.labels}
+    range={{ start: Date.parse(dialog.alert.startsAt) / 1000 - LEAD_SECONDS, end: Date.now() / 1000 }}
+    onclose={() => (dialog = undefined)}
+  />
 {:else if dialog?.kind === 'explain'}
   {const match = $derived(ruleOf(dialog.alert))}
   {#if match}<ExplainDialog

@@ -25,6 +25,11 @@
     void [time.range, reloadCount];
     return fetchRuleGroups();
   });
+  /** The namespaces of generated rules, and the pages on which their sources are edited. */
+  const GENERATED = new Map([
+    ['saturn:slos', 'services'],
+    ['saturn:aggregation', 'tenants/cost'],
+  ]);
   const STATE_CLASSES: Record<string, string> = { firing: 'bad', pending: 'warn', inactive: 'good' };
 
   function filterGroups(all: RuleGroup[]): RuleGroup[] {
@@ -51,7 +56,9 @@
     <section class="card">
       <header class="row spread">
         <h2>{group.file} / {group.name} <span class="quiet">every {formatDuration(group.interval)}</span></h2>
-        {#if hasScope('rules')}
+        {#if GENERATED.has(group.file)}
+          <a href={link(GENERATED.get(group.file)!)}>Generated</a>
+        {:else if hasScope('rules')}
           <button class="small" onclick={() => (edited = { namespace: group.file, group: group.name })}>
             <Pencil size={13} /> Edit
           </button>

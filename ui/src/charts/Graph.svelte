@@ -3,6 +3,8 @@
   import uPlot from 'uplot';
   import 'uplot/dist/uPlot.min.css';
   import { localTime, type TimeRange } from '../time.svelte';
+  import type { Exemplar, PlotArea } from './exemplars';
+  import Exemplars from './Exemplars.svelte';
   import Tooltip from './Tooltip.svelte';
   import Legend, { type LegendOptions } from './Legend.svelte';
   import { stackedValues, seriesStyle, plotOptions, type GraphOptions } from './options';
@@ -15,9 +17,10 @@
     /** Height in pixels. By default, the graph fills the available space. */
     height?: number;
     legend?: LegendOptions;
+    exemplars?: Exemplar[];
     onzoom?: (range: TimeRange) => void;
   }
-  let { data, options = {}, height, legend = { kind: 'table' }, onzoom }: Props = $props();
+  let { data, options = {}, height, legend = { kind: 'table' }, exemplars, onzoom }: Props = $props();
 
   const TOOLTIP_ROWS_MAX = 12;
   /** In a narrower graph, the legend is always below. */
@@ -43,12 +46,14 @@
     annotations: string[];
   }
   let cursor = $state<Cursor>();
+  let area = $state.raw<PlotArea>();
 
   $effect(() => {
     const size = { width, height: height ?? availableHeight };
     if (width === 0 || size.height === 0) return;
     let startedAt: number | undefined = performance.now();
-    const ondraw = () => {
+    const ondraw = (plot: uPlot) => {
+      area = plotArea(plot);
       if (startedAt !== undefined) performance.measure('draw a graph', { start: startedAt });
       startedAt = undefined;
     };
@@ -59,6 +64,15 @@
       container,
     );
     return () => chart.destroy();
+  });
+
+  const plotArea = (plot: uPlot): PlotArea => ({
+    left: plot.bbox.left / devicePixelRatio,
+    top: plot.bbox.top / devicePixelRatio,
+    width: plot.bbox.width / devicePixelRatio,
+    height: plot.bbox.height / devicePixelRatio,
+    xOf: (time) => plot.valToPos(time, 'x'),
+    yOf: (value) => plot.valToPos(value, 'y'),
   });
 
   /** Updates the tooltip with the values at the cursor. */
@@ -142,6 +156,7 @@
       </Tooltip>
     {/if}
   </div>
+  {#if exemplars && area}<Exemplars {exemplars} {area} />{/if}
   {#if legend.kind !== 'none'}
     <div class="legend" style:width={isBeside && legend.width ? `${legend.width}px` : undefined}>
       <Legend {data} {options} {legend} {isBeside} {selected} onselect={selectSeries} />
@@ -151,6 +166,7 @@
 
 <style>
   .graph {
+    position: relative;
     display: flex;
     flex-direction: column;
     height: 100%;

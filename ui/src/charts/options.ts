@@ -155,7 +155,7 @@ export interface PlotCallbacks {
   isShown: (index: number) => boolean;
   onzoom?: (range: TimeRange) => void;
   oncursor: (plot: uPlot) => void;
-  ondraw: () => void;
+  ondraw: (plot: uPlot) => void;
 }
 
 export function axis(overrides: uPlot.Axis): uPlot.Axis {

@@ -44,7 +44,8 @@
 </script>
 
 <Menu
-  label="Tenant {currentTenant()}{isGlobal() ? ', all regions' : ''}, {session.caller?.name ?? 'not signed in'}: tenant, account and theme"
+  label="Tenant {currentTenant()}{isGlobal() ? ', all regions' : ''}, {session.caller?.name ??
+    'not signed in'}: tenant, account and theme"
   kind="plain account"
 >
   {#snippet button()}

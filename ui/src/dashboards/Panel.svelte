@@ -192,6 +192,7 @@
           sync: 'dashboard',
         }}
         legend={graph.legend}
+        exemplars={data.exemplars}
         onzoom={zoom}
       />
     {/if}

@@ -9,7 +9,9 @@
   import CreateAlertDialog from '../alerts/CreateAlertDialog.svelte';
   import { get, describeError } from '../api/client';
   import { fetchAnnotations } from '../api/annotations';
+  import { fetchExemplars } from '../api/exemplars';
   import { type Matrix, queryInstant, queryRange, stepFor } from '../api/query';
+  import type { Exemplar } from '../charts/exemplars';
   import Graph from '../charts/Graph.svelte';
   import Heatmap from '../charts/Heatmap.svelte';
   import type { Annotation } from '../charts/overlays';
@@ -71,6 +73,7 @@
   let vector = $state.raw<Series[]>();
   let warnings = $state.raw<string[]>([]);
   let annotations = $state.raw<Annotation[]>([]);
+  let exemplars = $state.raw<Exemplar[]>([]);
 
   $effect(() => {
     const range = time.range;
@@ -100,6 +103,7 @@
           fetchAnnotations(range, signal),
         ]);
         [matrix, annotations, warnings] = [response, loadedAnnotations, response.warnings];
+        void fetchExemplars(expr, range, signal).then((loaded) => signal.aborted || (exemplars = loaded));
       }
       seconds = (performance.now() - startedAt) / 1000;
       errorMessage = '';
@@ -279,7 +283,7 @@
           The graph shows the first {LINES_MAX} of {series.length} series. Use <code>topk(10, …)</code> to select
           the largest.
         </Notice>{/if}
-      <Graph data={columns} options={graphOptions} height={300} onzoom={zoom} />
+      <Graph data={columns} options={graphOptions} {exemplars} height={300} onzoom={zoom} />
     {/if}
   {/if}
 </section>

@@ -2,16 +2,20 @@
 <script lang="ts">
   import { matchesFilter } from '../components/filter';
   import ScrollArea from '../components/ScrollArea.svelte';
-  import { seriesName, type Series, parseValue } from '../charts/series';
+  import { type Labels, seriesName, type Series, parseValue } from '../charts/series';
   import { formatNumber } from '../charts/units';
+  import LinksDialog from '../links/LinksDialog.svelte';
+  import { time } from '../time.svelte';
 
   let { series }: { series: Series[] } = $props();
 
   const ROWS_MAX = 1000;
   let filter = $state('');
   let isLargestFirst = $state(false);
+  let linked = $state.raw<Labels>();
 
   interface Row {
+    metric: Labels;
     name: string;
     value: string;
     number: number;
@@ -22,13 +26,14 @@
       if (histogram) {
         const { count, sum } = histogram[1];
         return {
+          metric,
           name,
           value: `histogram: count ${count}, sum ${formatNumber(parseValue(sum))}`,
           number: parseValue(count),
         };
       }
       const text = value?.[1] ?? values?.map(([, text]) => text).join(' ') ?? '';
-      return { name, value: text, number: parseValue(text) };
+      return { metric, name, value: text, number: parseValue(text) };
     }),
   );
   const shown = $derived.by(() => {
@@ -46,17 +51,33 @@
 </div>
 <ScrollArea label="Values">
   <table>
-    <thead><tr><th>Series</th><th class="number">Value</th></tr></thead>
+    <thead>
+      <tr><th>Series</th><th class="number">Value</th><th><span class="hidden">Actions</span></th></tr>
+    </thead>
     <tbody>
-      {#each shown.slice(0, ROWS_MAX) as { name, value } (name)}
-        <tr><td class="mono">{name}</td><td class="number mono">{value}</td></tr>
+      {#each shown.slice(0, ROWS_MAX) as { metric, name, value } (name)}
+        <tr>
+          <td class="mono">{name}</td><td class="number mono">{value}</td><td class="actions">
+            <button class="small" onclick={() => (linked = metric)}>Links</button>
+          </td>
+        </tr>
       {/each}
     </tbody>
   </table>
 </ScrollArea>
 {#if shown.length > ROWS_MAX}<p class="quiet">and {shown.length - ROWS_MAX} more</p>{/if}
+{#if linked}<LinksDialog
+    title="Links"
+    labels={linked}
+    range={time.range}
+    onclose={() => (linked = undefined)}
+  />{/if}
 
 <style>
+  .actions {
+    width: 0;
+    padding-block: 2px;
+  }
   td:first-child {
     overflow-wrap: anywhere;
   }

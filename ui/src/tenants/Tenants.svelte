@@ -1,10 +1,11 @@
-<!-- Tenants page, with tabs for usage, cardinality, queries, retention, limits and API keys. -->
+<!-- Tenants page, with tabs for usage, cardinality, cost, queries, retention, limits and API keys. -->
 <script lang="ts">
   import Tabs, { currentTab } from '../components/Tabs.svelte';
   import TimePicker from '../components/TimePicker.svelte';
   import { currentTenant, canViewCluster, session } from '../session.svelte';
   import AllTenants from './AllTenants.svelte';
   import Cardinality from './Cardinality.svelte';
+  import Cost from './Cost.svelte';
   import Keys from './Keys.svelte';
   import Limits from './Limits.svelte';
   import Queries from './Queries.svelte';
@@ -14,6 +15,7 @@
   const tabs = $derived([
     { path: '', name: 'Usage', content: Usage },
     { path: 'series', name: 'Cardinality', content: Cardinality },
+    { path: 'cost', name: 'Cost', content: Cost },
     ...(canViewCluster()
       ? [
           { path: 'queries', name: 'Queries', content: Queries },

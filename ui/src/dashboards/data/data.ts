@@ -1,5 +1,7 @@
 /** Runs a panel's queries and converts the results to frames. */
+import { fetchExemplars } from '../../api/exemplars';
 import { type Matrix, queryInstant, queryRange, stepFor } from '../../api/query';
+import type { Exemplar } from '../../charts/exemplars';
 import type { HeatmapData, Series } from '../../charts/series';
 import { heatmapFromBuckets, heatmapFromHistograms, toColumns } from '../../charts/series';
 import { parseDuration, parseTime, type TimeRange } from '../../time.svelte';
@@ -13,6 +15,7 @@ import { interpolate, type VariableValues } from '../model/variables';
 export interface PanelData {
   frames: Frame[];
   heatmap?: HeatmapData;
+  exemplars: Exemplar[];
   range: TimeRange;
   warnings: string[];
   isIncomplete: boolean;
@@ -47,6 +50,7 @@ export async function loadPanelData(
   const targets = allTargets.filter(isEnabled);
   const tables = targets.filter(({ format }) => format === 'table');
   const warnings: string[] = [];
+  const exemplars: Promise<Exemplar[]>[] = [];
   const filters = decodeFilters(
     Object.values(values).flatMap(({ json, selected }) => (json.type === 'adhoc' ? selected : [])),
   );
@@ -66,6 +70,8 @@ export async function loadPanelData(
     const isTable = target.format === 'table';
     const isInstant = target.instant && !(target.range && kind === 'graph');
     const step = Math.max(stepMin, stepFor(range, points / (target.intervalFactor || 1)));
+    if (target.exemplar && kind === 'graph' && !isInstant)
+      exemplars.push(fetchExemplars(expr, range, signal));
     const response = isInstant
       ? await queryInstant(expr, range, signal)
       : await queryRange(expr, range, step, signal);
@@ -87,7 +93,14 @@ export async function loadPanelData(
       typeof value === 'string' && key !== 'url' ? interpolate(value, values, 'text') : value,
     );
   const configured = withConfig(transform(frames, expand(panel.transformations)), expand(panel.fieldConfig));
-  return { frames: configured, heatmap, range, warnings: [...new Set(warnings)], isIncomplete };
+  return {
+    frames: configured,
+    heatmap,
+    exemplars: (await Promise.all(exemplars)).flat(),
+    range,
+    warnings: [...new Set(warnings)],
+    isIncomplete,
+  };
 }
 
 function toHeatmap(

@@ -12,6 +12,7 @@ export interface Target {
   format?: string;
   instant?: boolean;
   range?: boolean;
+  exemplar?: boolean;
   hide?: boolean;
   interval?: string;
   intervalFactor?: number;

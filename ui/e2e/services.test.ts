@@ -1,0 +1,98 @@
+/** End-to-end tests of SLOs, links to traces and logs, the service map and cost recommendations in the demo. */
+import type { Page } from 'playwright-core';
+import { expect, test } from 'vitest';
+import { BASE_URL, newSession } from './browser';
+
+async function follow(page: Page, name: string) {
+  const [opened] = await Promise.all([
+    page.context().waitForEvent('page'),
+    page.getByRole('dialog').getByRole('link', { name }).click(),
+  ]);
+  await opened.waitForLoadState();
+  return { url: new URL(opened.url()), text: await opened.locator('body').innerText() };
+}
+
+test('an alert leads to its SLO, an exemplar and its trace', { timeout: 180_000 }, async () => {
+  const { page, open, close, accessibilityViolations } = await newSession();
+  await open('alerts');
+  const alert = page.getByRole('row', { name: /ErrorBudgetBurn.*availability/ }).first();
+  await alert.getByRole('link', { name: 'SLO' }).click({ timeout: 120_000 });
+  await page.getByRole('heading', { name: 'SLOs / checkout / availability' }).waitFor();
+  await page
+    .getByRole('definition')
+    .filter({ hasText: /^9\d\.\d+%$/ })
+    .first()
+    .waitFor();
+  await page.getByRole('region', { name: 'Error budget left' }).getByRole('img').waitFor();
+  await page
+    .getByRole('region', { name: 'Burn rate' })
+    .getByRole('button', { name: /^Exemplar/ })
+    .last()
+    .click();
+  const labels = page.getByRole('dialog', { name: /^Exemplar/ });
+  expect(await labels.innerText()).toMatch(/code\s*500/);
+  const [id] = /[0-9a-f]{32}/.exec(await labels.innerText())!;
+  const trace = await follow(page, 'Trace');
+  expect(trace.url.href).toBe(`${BASE_URL}demo/trace/${id}`);
+  expect(trace.text).toContain(`Trace ${id}`);
+  expect(await accessibilityViolations(['light'])).toEqual([]);
+  await close();
+});
+
+test('a series links to its logs in the time range, with escaped values', async () => {
+  const { page, open, close } = await newSession();
+  const query = encodeURIComponent('label_replace(vector(1), "service", "a&b=c #d", "", "")');
+  await open(`explore?view=table&q=${query}&from=1767225600000&to=1767229200000`);
+  await page.getByRole('button', { name: /^Links/ }).click();
+  const { searchParams } = (await follow(page, 'Logs')).url;
+  expect(searchParams.get('service')).toBe('a&b=c #d');
+  expect(['from', 'to'].map((name) => Date.parse(searchParams.get(name)!))).toEqual([
+    1767225600000, 1767229200000,
+  ]);
+  await close();
+});
+
+test('graphs in Explore show exemplars, and the service map shows calls', async () => {
+  const { page, open, close } = await newSession();
+  await open('explore?q=sum(rate(http_requests_total[5m]))');
+  await page
+    .getByRole('button', { name: /^Exemplar/ })
+    .first()
+    .waitFor();
+  await open('services/map');
+  await page
+    .getByRole('img', { name: /^Map of \d+ services/ })
+    .getByText('payment')
+    .last()
+    .waitFor();
+  await page.getByRole('row', { name: /^checkout payment [\d.]+\/s [\d.]+% [\d.]+ m?s$/ }).waitFor();
+  await close();
+});
+
+test('an SLO is created and deleted', async () => {
+  const { page, open, close } = await newSession();
+  await open('services');
+  await page.getByRole('button', { name: 'New SLO' }).click();
+  await page.getByRole('button', { name: 'Save' }).click();
+  await page.getByRole('link', { name: 'api / availability' }).click();
+  await page.getByRole('button', { name: 'Edit' }).click();
+  await expect.poll(() => page.getByLabel('Definition').inputValue()).toContain('objective: 99.9');
+  page.once('dialog', (dialog) => dialog.accept());
+  await page.getByRole('button', { name: 'Delete' }).click();
+  await page.getByRole('link', { name: 'checkout / availability' }).waitFor();
+  expect(await page.getByRole('link', { name: 'api / availability' }).count()).toBe(0);
+  await close();
+});
+
+test('a recommendation is applied after its preview', async () => {
+  const { page, open, close } = await newSession();
+  await open('tenants/cost');
+  const row = page.getByRole('row', { name: /Aggregate / }).first();
+  const metric = (await row.getByRole('cell').first().innerText()).trim();
+  await row.getByRole('checkbox').check();
+  await page.getByRole('button', { name: 'Preview 1 selected' }).click();
+  await page.getByLabel('New ingest settings').getByText(metric).waitFor();
+  await page.getByRole('button', { name: 'Apply' }).click();
+  await page.getByRole('row', { name: new RegExp(`${metric}.*dropped`) }).waitFor();
+  await close();
+});

@@ -1,0 +1,33 @@
+/** Fetches the exemplars of a query. */
+import type { Exemplar } from '../charts/exemplars';
+import { type Labels, parseValue } from '../charts/series';
+import type { TimeRange } from '../time.svelte';
+import { post } from './client';
+import { expandTimeVariables } from './query';
+
+interface SeriesExemplars {
+  seriesLabels: Labels;
+  exemplars: { labels: Labels; value: string; timestamp: number }[];
+}
+
+export async function fetchExemplars(
+  expr: string,
+  range: TimeRange,
+  signal?: AbortSignal,
+): Promise<Exemplar[]> {
+  try {
+    const parameters = { query: expandTimeVariables(expr, 60, range), ...range };
+    const { data } = await post<SeriesExemplars[] | null>('api/v1/query_exemplars', parameters, signal);
+    return (data ?? []).flatMap(({ seriesLabels, exemplars }) =>
+      exemplars.map(({ labels, value, timestamp }) => ({
+        time: timestamp,
+        value: parseValue(value),
+        labels,
+        seriesLabels,
+      })),
+    );
+  } catch {
+    // Exemplars are optional: the graph is still useful without them.
+    return [];
+  }
+}

@@ -1,0 +1,16 @@
+<!-- Tags for the firing alerts, the backfill and the errors of an SLO. -->
+<script lang="ts">
+  import type { Slo } from './slos';
+
+  let { slo }: { slo: Slo } = $props();
+</script>
+
+<span class="row">
+  {#each new Set(slo.firing) as severity (severity)}
+    <span class="tag {severity === 'ticket' ? 'warn' : 'bad'}">firing: {severity}</span>
+  {/each}
+  {#if slo.error}<span class="tag bad" title={slo.error}>error</span>
+  {:else if slo.backfilled === null}<span class="tag">starting</span>
+  {:else if slo.backfilled < 1}<span class="tag">backfilling {Math.floor(slo.backfilled * 100)}%</span>
+  {:else if !slo.firing.length}<span class="tag good">not firing</span>{/if}
+</span>

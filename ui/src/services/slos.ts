@@ -1,0 +1,59 @@
+/** The state of service level objectives, as the API reports it. */
+import { get } from '../api/client';
+import type { Labels } from '../charts/series';
+import { formatValue } from '../charts/units';
+import { link, type QueryParameters } from '../router.svelte';
+
+export interface SloName {
+  service: string;
+  name: string;
+}
+
+export interface SloSeries {
+  labels: Labels;
+  attainment: number;
+  budgetRemaining: number;
+  /** Over the last hour. */
+  burnRate: number | null;
+}
+
+export interface Slo extends SloName {
+  description: string;
+  /** A ratio. */
+  objective: number;
+  periodSeconds: number;
+  intervalSeconds: number;
+  series: SloSeries[];
+  /** The severities of the firing alerts. */
+  firing: string[];
+  /** The fraction of the history that is backfilled. */
+  backfilled: number | null;
+  error: string | null;
+  /** `$window` stands for a range. */
+  errorRatioQuery: string;
+  exemplarQuery: string;
+}
+
+export async function fetchSlos(parameters: Partial<SloName> & { time?: number } = {}): Promise<Slo[]> {
+  return (await get<{ slos: Slo[] }>('api/v1/slos', { ...parameters })).data.slos;
+}
+
+export const sloPath = ({ service, name }: SloName): string =>
+  `${encodeURIComponent(service)}/${encodeURIComponent(name)}`;
+
+export const sloLink = (slo: SloName, query: QueryParameters = {}): string =>
+  link(`services/slo/${sloPath(slo)}`, query);
+
+/** Formats a share of good events, with enough digits to compare it with the objective. */
+export function formatShare(share: number, { objective }: Slo): string {
+  const decimals = Math.min(8, Math.max(1, Math.ceil(-Math.log10(1 - objective) - 1e-6)));
+  return formatValue(share, 'percentunit', decimals);
+}
+
+export const formatBudget = (share: number): string => formatValue(share, 'percentunit', 1);
+
+export const formatBurnRate = (rate: number | null): string =>
+  rate === null ? 'No events' : `${formatValue(rate, 'none', 2)}×`;
+
+/** The CSS class of a tag that shows a remaining budget. */
+export const budgetClass = (share: number): string => (share <= 0 ? 'bad' : share < 0.25 ? 'warn' : 'good');

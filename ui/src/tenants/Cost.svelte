@@ -1,0 +1,88 @@
+<!-- Cost tab: recommendations that save series, and the aggregation rules in effect. -->
+<script lang="ts">
+  import Pencil from '@lucide/svelte/icons/pencil';
+  import { describeError, get, post } from '../api/client';
+  import Dialog from '../components/Dialog.svelte';
+  import Loading from '../components/Loading.svelte';
+  import Notice from '../components/Notice.svelte';
+  import ScrollArea from '../components/ScrollArea.svelte';
+  import YamlEditor from '../components/YamlEditor.svelte';
+  import { currentTenant, session } from '../session.svelte';
+  import { formatDuration } from '../time.svelte';
+  import type { Report } from './recommendations';
+  import Recommendations from './Recommendations.svelte';
+
+  interface AggregationRule {
+    match: string;
+    grouping: string;
+    labels: string[];
+    outputs: string[];
+    intervalSeconds: number;
+    keepsInput: boolean;
+  }
+
+  const load = () => ({
+    report: get<Report>('api/v1/cardinality/recommendations'),
+    rules: get<{ rules: AggregationRule[] }>('api/v1/aggregation_rules'),
+  });
+  let requests = $state.raw(load());
+  let isEditing = $state(false);
+  let isChanged = $state(false);
+  const settingsPath = `api/v1/admin/ingest/${encodeURIComponent(currentTenant())}`;
+</script>
+
+<h2>Recommendations</h2>
+{#await requests.report}
+  <Loading />
+{:then { data }}
+  {#if data.recommendations.length}
+    <Recommendations report={data} onapplied={() => (requests = load())} />
+  {:else}<Notice kind="good">No more series can be saved without changing query results.</Notice>{/if}
+{:catch error}
+  <Notice kind="bad">{describeError(error)}</Notice>
+{/await}
+
+<div class="row spread">
+  <h2>Aggregation rules</h2>
+  {#if session.caller?.operates}
+    <button onclick={() => (isEditing = true)}><Pencil size={14} /> Edit ingest settings</button>
+  {/if}
+</div>
+{#await requests.rules}
+  <Loading />
+{:then { data }}
+  {#if data.rules.length}
+    <ScrollArea label="Aggregation rules" isCard>
+      <table>
+        <thead>
+          <tr><th>Match</th><th>Grouping</th><th>Outputs</th><th>Interval</th><th>Input</th></tr>
+        </thead>
+        <tbody>
+          {#each data.rules as { match, grouping, labels, outputs, intervalSeconds, keepsInput }, index (index)}
+            <tr>
+              <td class="mono">{match}</td>
+              <td class="mono">{grouping} ({labels.join(', ')})</td>
+              <td class="mono">{outputs.join(', ')}</td>
+              <td>{formatDuration(intervalSeconds)}</td>
+              <td><span class={['tag', { warn: !keepsInput }]}>{keepsInput ? 'stored' : 'dropped'}</span></td>
+            </tr>
+          {/each}
+        </tbody>
+      </table>
+    </ScrollArea>
+  {:else}<p class="quiet">This tenant has no aggregation rules.</p>{/if}
+{:catch error}
+  <Notice kind="bad">{describeError(error)}</Notice>
+{/await}
+
+{#if isEditing}
+  <Dialog title="Ingest settings" isWide {isChanged} onclose={() => (isEditing = false)}>
+    <YamlEditor
+      label="Relabeling and aggregation rules (YAML)"
+      load={async () => (await get<string>(settingsPath)).data}
+      save={(text) => post(settingsPath, { text })}
+      onchange={(value) => (isChanged = value)}
+      onsaved={() => ([isEditing, requests] = [false, load()])}
+    />
+  </Dialog>
+{/if}

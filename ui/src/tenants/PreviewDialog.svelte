@@ -1,0 +1,54 @@
+<!-- Dialog that previews the ingest settings with some recommendations, and applies them. -->
+<script lang="ts">
+  import { describeError, post } from '../api/client';
+  import Dialog from '../components/Dialog.svelte';
+  import Loading from '../components/Loading.svelte';
+  import Notice from '../components/Notice.svelte';
+  import ScrollArea from '../components/ScrollArea.svelte';
+  import { currentTenant } from '../session.svelte';
+  import { describeSaving, type Report } from './recommendations';
+
+  let { metrics, onclose }: { metrics: string[]; onclose: (isApplied: boolean) => void } = $props();
+
+  interface Preview extends Report {
+    before: string;
+    after: string;
+    /** Identifies the change. The server applies only a change that was previewed. */
+    preview: string;
+  }
+  let errorMessage = $state('');
+
+  const request = (confirm?: string) =>
+    post<Preview>(`api/v1/admin/recommendations/${encodeURIComponent(currentTenant())}`, {
+      metric: metrics,
+      confirm,
+    });
+
+  const apply = (preview: string) =>
+    request(preview).then(
+      () => onclose(true),
+      (error) => (errorMessage = describeError(error)),
+    );
+</script>
+
+<Dialog title="Preview" isWide onclose={() => onclose(false)}>
+  <div class="stack">
+    {#await request()}
+      <Loading />
+    {:then { data }}
+      <p>This saves <b>{describeSaving(data)}</b>.</p>
+      {#each Object.entries( { 'Current ingest settings': data.before, 'New ingest settings': data.after } ) as [title, text] (title)}
+        <h3>{title}</h3>
+        <ScrollArea label={title}><pre>{text || 'None'}</pre></ScrollArea>
+      {/each}
+      <Notice kind="warn">
+        The samples that these rules drop or aggregate cannot be recovered. Saturn does not know dashboards of
+        other tools that nobody has opened recently.
+      </Notice>
+      {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
+      <div class="row"><button class="primary" onclick={() => apply(data.preview)}>Apply</button></div>
+    {:catch error}
+      <Notice kind="bad">{describeError(error)}</Notice>
+    {/await}
+  </div>
+</Dialog>

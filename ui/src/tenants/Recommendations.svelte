@@ -1,0 +1,83 @@
+<!-- Table of cost recommendations. An operator selects some and previews them. -->
+<script lang="ts">
+  import { SvelteSet } from 'svelte/reactivity';
+  import ScrollArea from '../components/ScrollArea.svelte';
+  import { session } from '../session.svelte';
+  import { localTime } from '../time.svelte';
+  import PreviewDialog from './PreviewDialog.svelte';
+  import { describeSaving, type Recommendation, type Report } from './recommendations';
+
+  let { report, onapplied }: { report: Report; onapplied: () => void } = $props();
+
+  const ROWS_MAX = 200;
+  const shown = $derived(report.recommendations.slice(0, ROWS_MAX));
+  const selected = new SvelteSet<string>();
+  let previewed = $state.raw<string[]>();
+
+  const describe = ({ aggregation }: Recommendation) =>
+    aggregation ? `Aggregate ${aggregation.grouping} (${aggregation.labels.join(', ')})` : 'Drop';
+</script>
+
+<div class="row spread">
+  <p>
+    The recommendations save <b>{describeSaving(report)}</b>.
+    {#if report.since}Queries are recorded since {localTime(Date.parse(report.since) / 1000)}.{/if}
+  </p>
+  {#if session.caller?.operates}
+    <button class="primary" onclick={() => (previewed = [...selected])}>
+      Preview {selected.size ? `${selected.size} selected` : 'all'}
+    </button>
+  {/if}
+</div>
+<ScrollArea label="Recommendations" isCard>
+  <table>
+    <thead>
+      <tr>
+        <th>Metric</th>
+        <th>Recommendation</th>
+        <th class="number">Series</th>
+        <th class="number">Saved</th>
+        <th>Read by</th>
+      </tr>
+    </thead>
+    <tbody>
+      {#each shown as recommendation (recommendation.metric)}
+        {const { metric, aggregation, series, savedSeries, readers } = $derived(recommendation)}
+        <tr>
+          <td class="mono">
+            <label class="row">
+              {#if session.caller?.operates}
+                <input type="checkbox" onchange={() => selected.delete(metric) || selected.add(metric)} />
+              {/if}
+              {metric}
+            </label>
+          </td>
+          <td>{describe(recommendation)}</td>
+          <td class="number">{series.toLocaleString('en')}</td>
+          <td class="number">{savedSeries.toLocaleString('en')}</td>
+          <td>{readers.join(', ') || (aggregation ? 'Queries' : 'Nothing')}</td>
+        </tr>
+      {/each}
+    </tbody>
+  </table>
+</ScrollArea>
+{#if report.recommendations.length > ROWS_MAX}
+  <p class="quiet">and {report.recommendations.length - ROWS_MAX} more</p>
+{/if}
+{#if previewed}
+  <PreviewDialog
+    metrics={previewed}
+    onclose={(isApplied) => ((previewed = undefined), isApplied && onapplied())}
+  />
+{/if}
+
+<style>
+  label {
+    flex-wrap: nowrap;
+    font-weight: 400;
+    overflow-wrap: anywhere;
+  }
+  input {
+    flex: none;
+  }
+</style>
