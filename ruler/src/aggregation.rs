@@ -4,12 +4,13 @@
 //! computes the same outputs for a rule that drops its input.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use saturn_formats::yaml::documents::{get, items};
 use saturn_formats::yaml::tree::Node;
 use saturn_formats::yaml::{YamlError, from_node};
-use saturn_model::{METRIC_NAME, MatchOp, Matcher};
-use saturn_promql::{format_duration, parse_selector, quote};
+use saturn_model::{CounterResetHint, METRIC_NAME, MatchOp, Matcher};
+use saturn_promql::{SampleValue, format_duration, parse_selector, quote};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -20,6 +21,8 @@ use crate::rules::{Rule, RuleGroup, RuleKind};
 pub const AGGREGATION_NAMESPACE: &str = "saturn:aggregation";
 /// An input series without a sample for this long has ended, as in PromQL. It also bounds `interval` and `delay`.
 pub const LOOKBACK_MS: i64 = 300_000;
+/// Begins the expression of a generated rule that adds up increases.
+const COUNTER_COMMENT: &str = "# Saturn records this as a counter.\n";
 
 /// A value that a rule computes for each group of input series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
@@ -207,7 +210,10 @@ impl AggregationRule {
         let rule = |(output, name): &(AggregateOutput, String)| {
             // The offset excludes the result of this evaluation, so that repeating it changes nothing.
             let running = |step: String| {
-                format!("({step}) + last_over_time({{{}}}[1h] offset 1ms) or ({step})", quote(name))
+                format!(
+                    "{COUNTER_COMMENT}({step}) + last_over_time({{{}}}[1h] offset 1ms) or ({step})",
+                    quote(name)
+                )
             };
             let query = match output {
                 AggregateOutput::Total => {
@@ -228,6 +234,19 @@ impl AggregationRule {
             rules: self.outputs.iter().map(rule).collect(),
             ..RuleGroup::default()
         }
+    }
+}
+
+impl Rule {
+    /// The value that a recording rule stores for a result. PromQL marks every histogram that is computed from an
+    /// increase as a gauge, and `rate` would warn about that.
+    pub(crate) fn recorded_value(&self, mut value: SampleValue) -> SampleValue {
+        if let SampleValue::Histogram(histogram) = &mut value
+            && self.expr.starts_with(COUNTER_COMMENT)
+        {
+            Arc::make_mut(histogram).hint = CounterResetHint::Unknown;
+        }
+        value
     }
 }
 

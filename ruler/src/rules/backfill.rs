@@ -56,7 +56,7 @@ impl RuleGroup {
             for VectorSample { labels, value, .. } in samples.into_iter().filter(|_| range.contains(&time)) {
                 let empty = |labels: &Labels| SeriesColumns::floats(labels.clone(), Vec::new(), Vec::new());
                 let columns = series.entry(labels).or_insert_with_key(empty);
-                match value {
+                match rule.recorded_value(value) {
                     SampleValue::Float(value) => {
                         columns.timestamps.push(time.0);
                         columns.values.push(value);

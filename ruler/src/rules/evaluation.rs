@@ -342,7 +342,7 @@ impl<'a> GroupEvaluation<'a> {
             if !seen.insert(labels.clone()) {
                 return Err(DUPLICATE_SERIES.into());
             }
-            samples.push(VectorSample { labels, timestamp: self.time, value });
+            samples.push(VectorSample { labels, timestamp: self.time, value: rule.recorded_value(value) });
         }
         self.check_limit(samples.len(), "series")?;
         Ok(samples)
