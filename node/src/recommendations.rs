@@ -26,7 +26,17 @@ use crate::dashboards::Dashboards;
 use crate::usage::UsageRecorder;
 
 /// Metrics that Saturn's own pages and functions need, or that it writes without relabeling.
-const ALWAYS_KEPT: [&str; 4] = ["up", "target_info", "ALERTS", "ALERTS_FOR_STATE"];
+const ALWAYS_KEPT: [&str; 9] = [
+    "up",
+    "target_info",
+    "ALERTS",
+    "ALERTS_FOR_STATE",
+    "traces_service_graph_request_total",
+    "traces_service_graph_request_failed_total",
+    "traces_service_graph_request_server_seconds",
+    "traces_service_graph_request_server_seconds_sum",
+    "traces_service_graph_request_server_seconds_count",
+];
 /// Maximum number of metrics that are examined for an aggregation, the largest first.
 const AGGREGATIONS_MAX: usize = 50;
 /// An aggregation is recommended if it removes at least this many series, and half of them.

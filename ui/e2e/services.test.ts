@@ -20,7 +20,7 @@ test('an alert leads to its SLO, an exemplar and its trace', { timeout: 180_000 
   await page.getByRole('heading', { name: 'SLOs / checkout / availability' }).waitFor();
   await page
     .getByRole('definition')
-    .filter({ hasText: /^9\d\.\d+%$/ })
+    .filter({ hasText: /^9\d\.\d+\s%$/ })
     .first()
     .waitFor();
   await page.getByRole('region', { name: 'Error budget left' }).getByRole('img').waitFor();
@@ -65,7 +65,7 @@ test('graphs in Explore show exemplars, and the service map shows calls', async 
     .getByText('payment')
     .last()
     .waitFor();
-  await page.getByRole('row', { name: /^checkout payment [\d.]+\/s [\d.]+% [\d.]+ m?s$/ }).waitFor();
+  await page.getByRole('row', { name: /^checkout payment [\d.]+\/s [\d.]+\s% [\d.]+\sm?s$/ }).waitFor();
   await close();
 });
 

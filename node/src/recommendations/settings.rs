@@ -65,9 +65,11 @@ fn append(text: &str, key: &str, items: &[String]) -> Result<String, YamlError> 
         return Ok(edited);
     }
     // The text has another style, such as JSON.
-    let formatted = documents::format(&root, |_| false);
+    let formatted = format!("\n{}", documents::format(&root, |_| false));
+    let formatted = formatted.replace(&format!("\n\"{key}\":"), &format!("\n{key}:"));
     let lines = formatted
         .lines()
+        .skip(1)
         .filter(|line| !["{}".to_owned(), format!("{key}: []")].iter().any(|empty| empty == line));
     Ok(append_lines(&lines.map(|line| format!("{line}\n")).collect::<String>(), key, items))
 }

@@ -11,7 +11,7 @@
 
   /** More calls make the diagram slow and unreadable. */
   const CALLS_MAX = 100;
-  const NAME_LENGTH_MAX = 19;
+  const NAME_LENGTH_MAX = 18;
   /** Calls with a larger share of failures are highlighted. */
   const FAILED_RATIO_MAX = 0.01;
 

@@ -25,8 +25,8 @@ export interface MapLayout {
   edges: { call: Call; points: Point[]; label: Point }[];
 }
 
-export const SERVICE_SIZE = { width: 150, height: 36 };
-const LABEL_SIZE = { width: 130, height: 16 };
+export const SERVICE_SIZE = { width: 140, height: 36 };
+const LABEL_SIZE = { width: 120, height: 16 };
 const PREFIX = 'traces_service_graph_request';
 
 /** Returns the calls in a time range, the most frequent first. */
@@ -64,7 +64,7 @@ export async function fetchCalls(range: TimeRange): Promise<{ calls: Call[]; war
 
 /** Places callers to the left of the services that they call, as far as cycles allow. */
 export function layOut(calls: Call[]): MapLayout {
-  const graph = new Graph().setGraph({ rankdir: 'LR', nodesep: 24, ranksep: 40, marginx: 8, marginy: 8 });
+  const graph = new Graph().setGraph({ rankdir: 'LR', nodesep: 24, ranksep: 24, marginx: 8, marginy: 8 });
   const names = [...new Set(calls.flatMap(({ client, server }) => [client, server]))].sort();
   // The library uses node IDs as object keys, so it does not get label values.
   const idOf = (name: string) => `n${names.indexOf(name)}`;

@@ -1,4 +1,4 @@
-<!-- Cost tab: recommendations that save series, and the aggregation rules in effect. -->
+<!-- Cost tab: the aggregation rules in effect, and recommendations that save series. -->
 <script lang="ts">
   import Pencil from '@lucide/svelte/icons/pencil';
   import { describeError, get, post } from '../api/client';
@@ -31,17 +31,6 @@
   const settingsPath = `api/v1/admin/ingest/${encodeURIComponent(currentTenant())}`;
 </script>
 
-<h2>Recommendations</h2>
-{#await requests.report}
-  <Loading />
-{:then { data }}
-  {#if data.recommendations.length}
-    <Recommendations report={data} onapplied={() => (requests = load())} />
-  {:else}<Notice kind="good">No more series can be saved without changing query results.</Notice>{/if}
-{:catch error}
-  <Notice kind="bad">{describeError(error)}</Notice>
-{/await}
-
 <div class="row spread">
   <h2>Aggregation rules</h2>
   {#if session.caller?.operates}
@@ -71,6 +60,17 @@
       </table>
     </ScrollArea>
   {:else}<p class="quiet">This tenant has no aggregation rules.</p>{/if}
+{:catch error}
+  <Notice kind="bad">{describeError(error)}</Notice>
+{/await}
+
+<h2>Recommendations</h2>
+{#await requests.report}
+  <Loading />
+{:then { data }}
+  {#if data.recommendations.length}
+    <Recommendations report={data} onapplied={() => (requests = load())} />
+  {:else}<Notice kind="good">No more series can be saved without changing query results.</Notice>{/if}
 {:catch error}
   <Notice kind="bad">{describeError(error)}</Notice>
 {/await}
