@@ -34,3 +34,18 @@ tests:
         eval_time: 25h
         exp_samples:
           - {labels: 'ALERTS{alertname="HostDiskReadOnly", alertstate="firing", severity="page", instance="a", mountpoint="/", device_error="broken"}', value: 1}
+
+  - name: forecasts fire for ten days left, but not for a hundred
+    interval: 10m
+    input_series:
+      - {series: 'node_filesystem_avail_bytes{instance="a", mountpoint="/"}', values: '2000-1x500'}
+      - {series: 'node_filesystem_avail_bytes{instance="b", mountpoint="/"}', values: '15000-1x500'}
+      - {series: 'node_memory_MemAvailable_bytes{instance="a"}', values: '2000-1x500'}
+      - {series: 'node_memory_MemAvailable_bytes{instance="b"}', values: '2000x500'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 3d, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 80h
+        exp_samples:
+          - {labels: 'ALERTS{alertname="HostDiskForecast", alertstate="firing", severity="ticket", instance="a", mountpoint="/"}', value: 1}
+          - {labels: 'ALERTS{alertname="HostMemoryForecast", alertstate="firing", severity="ticket", instance="a"}', value: 1}

@@ -56,3 +56,23 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnArchiveLostObjects", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
           - {labels: 'ALERTS{alertname="SaturnRestoreUnfinished", alertstate="firing", severity="ticket", job="s", instance="b"}', value: 1}
+
+  - name: forecasts fire for ten days left, but not for a hundred
+    interval: 10m
+    input_series:
+      - {series: 'saturn_storage_disk_free_bytes{job="s", instance="a"}', values: '2000-1x500'}
+      - {series: 'saturn_storage_disk_free_bytes{job="s", instance="b"}', values: '15000-1x500'}
+      - {series: 'saturn_storage_series_max{job="s", instance="a"}', values: '2000x500'}
+      - {series: 'saturn_storage_series{job="s", instance="a"}', values: '0+1x500'}
+      - {series: 'saturn_storage_series_max{job="s", instance="b"}', values: '+Inf+0x500'}
+      - {series: 'saturn_storage_series{job="s", instance="b"}', values: '0+100x500'}
+      - {series: 'saturn_tenant_limit_usage_ratio{job="s", instance="a", tenant="t", limit="series_max"}', values: '0+0.0005x250'}
+      - {series: 'saturn_tenant_limit_usage_ratio{job="s", instance="b", tenant="t", limit="series_max"}', values: '_x250 0.125+0.0005x250'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 3d, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 80h
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnDiskForecast", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
+          - {labels: 'ALERTS{alertname="SaturnSeriesForecast", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
+          - {labels: 'ALERTS{alertname="SaturnTenantLimitForecast", alertstate="firing", severity="ticket", job="s", tenant="t", limit="series_max"}', value: 1}

@@ -523,3 +523,21 @@ tests:
               summary: A certificate of a expires soon
               description: A certificate of node a expires in 12d 23h 0m 0s. After that, TLS connections from clients or other nodes will fail.
               runbook_url: docs/alerts.md#saturncertificateexpires
+
+  - name: aggregation and SLO alerts fire for lasting problems
+    interval: 1m
+    input_series:
+      - {series: 'saturn_aggregation_samples_total{job="s", instance="a", tenant="t"}', values: '0+1000x60'}
+      - {series: 'saturn_aggregation_late_samples_total{job="s", instance="a", tenant="t"}', values: '0+20x60'}
+      - {series: 'saturn_aggregation_samples_total{job="s", instance="a", tenant="good"}', values: '0+1000x60'}
+      - {series: 'saturn_aggregation_late_samples_total{job="s", instance="a", tenant="good"}', values: '0+1x60'}
+      - {series: 'saturn_aggregation_failed_writes_total{job="s", instance="a", tenant="t"}', values: '0+1x60'}
+      - {series: 'saturn_slo_backfills_failing{job="s", instance="a", tenant="t"}', values: '1x60'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 4m, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 31m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnAggregationLate", alertstate="firing", severity="ticket", job="s", tenant="t"}', value: 1}
+          - {labels: 'ALERTS{alertname="SaturnAggregationFails", alertstate="firing", severity="ticket", job="s", tenant="t"}', value: 1}
+          - {labels: 'ALERTS{alertname="SaturnSloBackfillFails", alertstate="firing", severity="ticket", job="s", tenant="t"}', value: 1}

@@ -335,7 +335,9 @@ impl Node {
     fn new(config: &Config, me: Member, data: DataDir, runtime: Handle) -> (Self, EngineOpener) {
         let mut registry = Registry::default();
         let clock = Arc::new(Clock::open(data.clock_path(), &mut registry));
-        let opening = EngineOpener::new(engine_options(config, &data, &clock), &mut registry);
+        let options = engine_options(config, &data, &clock);
+        memory::register_limits(&mut registry, config.memory_bytes_max, options.series_max);
+        let opening = EngineOpener::new(options, &mut registry);
         let memory = MemoryPool::unlimited();
         registry.register_collector(Box::new(MemoryMetrics(memory.clone())));
         registry.register_collector(Box::new(ProcessMetrics));

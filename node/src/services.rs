@@ -28,6 +28,7 @@ use crate::reload::Reloader;
 use crate::rpc;
 use crate::tenant_deletion::TenantDeletion;
 use crate::usage::UsageRecorder;
+use crate::usage::limits::LimitUsage;
 
 /// What the services need from the process that runs them.
 pub(crate) struct Host<'a> {
@@ -124,6 +125,7 @@ impl NodeServices {
             limiter: Arc::clone(&limiter),
             queries: queries.clone(),
             appender: appender.clone(),
+            limit_usage: LimitUsage::new(registry),
         });
         Ok(Self {
             fleet: Arc::new(Fleet::new(context.clone(), appender, alerting.outages(), workers)),

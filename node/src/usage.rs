@@ -8,6 +8,7 @@
 //! metric was queried. Its label `labels` says which labels the queries needed, unless they needed all.
 
 pub(crate) mod api;
+pub(crate) mod limits;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
@@ -71,6 +72,7 @@ pub(crate) struct UsageRecorder {
     pub(crate) limiter: Arc<Limiter>,
     pub(crate) queries: QueryApi,
     pub(crate) appender: Appender,
+    pub(crate) limit_usage: limits::LimitUsage,
 }
 
 impl UsageRecorder {
@@ -78,7 +80,7 @@ impl UsageRecorder {
     pub(crate) async fn run(self: Arc<Self>) {
         let tenant = usage_tenant();
         let mut unwritten: Vec<VectorSample> = Vec::new();
-        let mut measured = (Arc::default(), Instant::now());
+        let (mut measured, mut stored) = ((Arc::default(), Instant::now()), HashMap::new());
         let interval_ms = i64::try_from(Intervals::get().usage.as_millis()).unwrap_or(MINUTE_MS);
         loop {
             let now_ms = self.node.clock.now_ms();
@@ -96,9 +98,11 @@ impl UsageRecorder {
             }
             let settings = serving.coordinator.tenants();
             if !Arc::ptr_eq(&settings, &measured.0) || measured.1.elapsed() > DISK_USAGE_INTERVAL {
-                self.limiter.set_stored(self.stored_bytes(&serving, &settings).await);
+                stored = self.stored_bytes(&serving, &settings).await;
+                self.limiter.set_stored(stored.clone());
                 measured = (settings, Instant::now());
             }
+            self.report_limit_usage(&serving, &stored).await;
         }
     }
 

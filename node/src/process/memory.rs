@@ -12,6 +12,8 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::registry::Registry;
 use saturn_model::MemoryPool;
 use tikv_jemalloc_ctl::{Access as _, AsName as _, background_thread, epoch, stats};
 
@@ -75,6 +77,20 @@ impl Collector for MemoryMetrics {
         let name = "saturn_node_request_memory_refused";
         let counter = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
         ConstCounter::new(memory.rejections()).encode(counter)
+    }
+}
+
+/// Exposes the limits that forecasts compare the usage of a node with. Without a limit, the value is infinite.
+pub(crate) fn register_limits(registry: &mut Registry, memory_bytes_max: Option<u64>, series_max: u64) {
+    for (name, help, limit) in [
+        ("saturn_node_memory_max_bytes", "Memory that the node may use", memory_bytes_max),
+        (
+            "saturn_storage_series_max",
+            "Limit on the series in memory",
+            Some(series_max).filter(|max| *max < u64::MAX),
+        ),
+    ] {
+        registry.register(name, help, ConstGauge::new(limit.map_or(f64::INFINITY, |limit| limit as f64)));
     }
 }
 

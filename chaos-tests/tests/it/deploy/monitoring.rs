@@ -77,7 +77,8 @@ fn dashboards() -> Result<BTreeMap<String, Value>> {
 }
 
 /// Values of the dashboard variables for the demo.
-const VARIABLE_VALUES: [(&str, &str); 7] = [
+const VARIABLE_VALUES: [(&str, &str); 8] = [
+    ("$__range", "1h"),
     ("$__rate_interval", "1m"),
     ("$__interval", "1m"),
     ("$instance", ".*"),
@@ -99,6 +100,25 @@ fn panel_queries() -> Result<Vec<(String, String)>> {
         }
     }
     Ok(queries)
+}
+
+/// Returns the queries of the panels that work on the demo, each with the panel's name and its tenant. The demo runs
+/// without Kubernetes, so `make test-kubernetes` checks those panels and metrics.
+pub(crate) fn demo_panel_queries() -> Result<Vec<(String, &'static str, String)>> {
+    let panels = panel_queries()?.into_iter().filter(|(panel, _)| !panel.starts_with("kubernetes-"));
+    let for_demo = |(panel, query): (String, String)| {
+        let (job, tenant) = match panel.split('.').next() {
+            Some("hosts" | "hosts-capacity") => ("host", "demo"),
+            Some("services") => ("shop", "demo"),
+            Some("saturn-tenants") => ("", "saturn-usage"),
+            _ => ("saturn", "demo"),
+        };
+        let query = VARIABLE_VALUES
+            .iter()
+            .fold(query.replace("$job", job), |query, (name, value)| query.replace(name, value));
+        (panel, tenant, query)
+    };
+    Ok(panels.map(for_demo).collect())
 }
 
 /// Returns the node metrics that a query uses.
@@ -237,7 +257,11 @@ fn panels_are_explained_and_leave_no_gap() -> Result<()> {
 
 #[tokio::test]
 async fn nodes_have_the_metrics_of_rules_and_panels_and_the_reference_has_every_metric() -> Result<()> {
-    let mut cluster = Cluster::new(ClusterOptions { nodes: 3, ..ClusterOptions::default() })?;
+    let mut cluster = Cluster::new(ClusterOptions {
+        nodes: 3,
+        intervals: vec![("usage", Duration::from_secs(1))],
+        ..ClusterOptions::default()
+    })?;
     cluster.tolerate(LogTolerance::Warnings);
     // Some metrics exist only if certificates, a file with users, an archive or a standby are configured.
     let certificates = cluster.dir().join("certificates").display().to_string();
@@ -268,6 +292,7 @@ async fn nodes_have_the_metrics_of_rules_and_panels_and_the_reference_has_every_
     let config = format!("{{route: {{receiver: hook, group_wait: 0s}}, receivers: [{receiver}]}}");
     configure(&endpoint, &config).await?;
     set_rules(&endpoint, "ns", "{name: g, interval: 1s, rules: [{alert: A, expr: vector(1)}]}").await?;
+    crate::protocols::aggregate_one_sample(&cluster).await?;
     // A tenant that exceeds two limits.
     cluster.saturnctl(0, &["tenant", "set", "--tenant", "limited", "series_max=0", "query_rate_max=1"])?;
     let limited = cluster.endpoint(0, "limited");
@@ -319,19 +344,8 @@ async fn each_panel_shows_something_on_the_demo() -> Result<()> {
         .map(|name| (name, Duration::from_secs(5)));
     let (mut demo, url) = demo::start_with(&dir.path().join("data"), &["--regions=2"], &intervals).await?;
     let endpoint = Endpoint::for_tenant(&url, "demo");
-    // The demo runs without Kubernetes, so `make test-kubernetes` checks those panels and metrics.
-    for (panel, query) in panel_queries()?.into_iter().filter(|(panel, _)| !panel.starts_with("kubernetes-"))
-    {
-        let (job, tenant) = match panel.split('.').next() {
-            Some("hosts") => ("host", "demo"),
-            Some("services") => ("shop", "demo"),
-            Some("saturn-tenants") => ("", "saturn-usage"),
-            _ => ("saturn", "demo"),
-        };
+    for (panel, tenant, query) in demo_panel_queries()? {
         let endpoint = Endpoint::for_tenant(&url, tenant);
-        let query = VARIABLE_VALUES
-            .iter()
-            .fold(query.replace("$job", job), |query, (name, value)| query.replace(name, value));
         eventually(&format!("{panel} shows something: {query}"), LIMIT, async || {
             let result = endpoint.query(&query, now_ms()).await?.complete()?;
             Ok((!result.is_empty()).then_some(()))

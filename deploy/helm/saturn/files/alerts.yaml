@@ -151,6 +151,43 @@ groups:
           description: At the growth rate of the last day, the disk of node {{ $labels.instance }} will be full within a week. The node will then reject writes.
           runbook_url: docs/alerts.md#saturndiskfillsup
 
+      - alert: SaturnDiskForecast
+        # The value is the number of days left. A trend needs three days of history.
+        expr: |
+          saturn_storage_disk_free_bytes
+            / (-86400 * deriv(saturn_storage_disk_free_bytes[7d:1h]) > 0) < 14
+            and count_over_time(saturn_storage_disk_free_bytes[7d:1h]) > 72
+        for: 6h
+        labels: {severity: ticket}
+        annotations:
+          summary: "Disk of {{ $labels.instance }} will be full within two weeks"
+          description: 'At the trend of the last week, the disk of node {{ $labels.instance }} will be full in {{ $value | printf "%.0f" }} days.'
+          runbook_url: docs/alerts.md#saturndiskforecast
+
+      - alert: SaturnSeriesForecast
+        expr: |
+          ((saturn_storage_series_max < Inf) - saturn_storage_series)
+            / (-86400 * deriv(((saturn_storage_series_max < Inf) - saturn_storage_series)[7d:1h]) > 0) < 14
+            and count_over_time(((saturn_storage_series_max < Inf) - saturn_storage_series)[7d:1h]) > 72
+        for: 6h
+        labels: {severity: ticket}
+        annotations:
+          summary: "Memory of {{ $labels.instance }} will be full of series within two weeks"
+          description: 'At the trend of the last week, node {{ $labels.instance }} will reject new series in {{ $value | printf "%.0f" }} days.'
+          runbook_url: docs/alerts.md#saturnseriesforecast
+
+      - alert: SaturnTenantLimitForecast
+        expr: |
+          (1 - max by (job, tenant, limit) (saturn_tenant_limit_usage_ratio))
+            / (-86400 * deriv((1 - max by (job, tenant, limit) (saturn_tenant_limit_usage_ratio))[7d:1h]) > 0) < 14
+            and count_over_time((1 - max by (job, tenant, limit) (saturn_tenant_limit_usage_ratio))[7d:1h]) > 72
+        for: 6h
+        labels: {severity: ticket}
+        annotations:
+          summary: "Tenant {{ $labels.tenant }} will reach {{ $labels.limit }} within two weeks"
+          description: 'At the trend of the last week, tenant {{ $labels.tenant }} will reach its limit {{ $labels.limit }} in {{ $value | printf "%.0f" }} days.'
+          runbook_url: docs/alerts.md#saturntenantlimitforecast
+
       - alert: SaturnDiskSlow
         expr: histogram_quantile(0.9, rate(saturn_storage_wal_fsync_duration_seconds_bucket[5m])) > 0.1
         for: 15m
@@ -224,6 +261,35 @@ groups:
           summary: "{{ $labels.instance }} cannot fill the gaps of HA pairs"
           description: Node {{ $labels.instance }} deduplicates {{ $value | humanize }} samples per second without checking for gaps. If the elected replica misses scrapes, they stay missing.
           runbook_url: docs/alerts.md#saturnhagapsunchecked
+
+      - alert: SaturnAggregationLate
+        expr: |
+          sum by (job, tenant) (rate(saturn_aggregation_late_samples_total[5m]))
+            / sum by (job, tenant) (rate(saturn_aggregation_samples_total[5m])) > 0.01
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Input of the aggregation rules of tenant {{ $labels.tenant }} is late"
+          description: '{{ $value | humanizePercentage }} of the samples that tenant {{ $labels.tenant }} aggregates and drops arrive after their aggregate was written.'
+          runbook_url: docs/alerts.md#saturnaggregationlate
+
+      - alert: SaturnAggregationFails
+        expr: sum by (job, tenant) (increase(saturn_aggregation_failed_writes_total[15m])) > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Aggregates of tenant {{ $labels.tenant }} are not stored"
+          description: 'Outputs of the aggregation rules of tenant {{ $labels.tenant }} were rejected or could not be written. Their input is not stored either.'
+          runbook_url: docs/alerts.md#saturnaggregationfails
+
+      - alert: SaturnSloBackfillFails
+        expr: sum by (job, tenant) (saturn_slo_backfills_failing) > 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: "SLOs of tenant {{ $labels.tenant }} lack their history"
+          description: 'The backfill of {{ $value }} SLOs of tenant {{ $labels.tenant }} fails, so their error budgets cover only a part of their period.'
+          runbook_url: docs/alerts.md#saturnslobackfillfails
 
       - alert: SaturnMemoryShort
         expr: rate(saturn_node_request_memory_refused_total[5m]) > 0

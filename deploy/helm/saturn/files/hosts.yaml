@@ -108,6 +108,31 @@ groups:
           description: Host {{ $labels.instance }} has {{ $value | humanizePercentage }} of its memory available. Processes slow down and may be OOM-killed.
           runbook_url: docs/alerts.md#hostmemoryshort
 
+      - alert: HostDiskForecast
+        # The value is the number of days left. A trend needs three days of history.
+        expr: |
+          node_filesystem_avail_bytes{fstype!="tmpfs"}
+            / (-86400 * deriv(node_filesystem_avail_bytes{fstype!="tmpfs"}[7d:1h]) > 0) < 14
+            and count_over_time(node_filesystem_avail_bytes{fstype!="tmpfs"}[7d:1h]) > 72
+        for: 6h
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.mountpoint }} on {{ $labels.instance }} will be full within two weeks"
+          description: 'At the trend of the last week, file system {{ $labels.mountpoint }} on host {{ $labels.instance }} will be full in {{ $value | printf "%.0f" }} days.'
+          runbook_url: docs/alerts.md#hostdiskforecast
+
+      - alert: HostMemoryForecast
+        expr: |
+          node_memory_MemAvailable_bytes
+            / (-86400 * deriv(node_memory_MemAvailable_bytes[7d:1h]) > 0) < 14
+            and count_over_time(node_memory_MemAvailable_bytes[7d:1h]) > 72
+        for: 6h
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} will run out of memory within two weeks"
+          description: 'At the trend of the last week, host {{ $labels.instance }} will have no available memory in {{ $value | printf "%.0f" }} days.'
+          runbook_url: docs/alerts.md#hostmemoryforecast
+
       - alert: HostMemoryKills
         expr: increase(node_vmstat_oom_kill[1h]) > 0
         labels: {severity: ticket}

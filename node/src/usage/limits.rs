@@ -1,0 +1,78 @@
+//! Exposes how much of their limits tenants use, for forecasts. Only the leader of the metadata does so, because the
+//! values are those of the whole cluster.
+
+use std::collections::HashMap;
+use std::sync::atomic::AtomicU64;
+
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use saturn_cluster::Serving;
+use saturn_model::{Limits, TenantId, TimestampMs};
+use saturn_promql::{SampleValue, Value};
+use saturn_query_frontend::QueryTime;
+
+use super::UsageRecorder;
+
+/// Only the highest ratios are exposed.
+const SERIES_MAX: usize = 200;
+
+/// A limit's name, its value, and the query for its usage.
+type Limit = (&'static str, fn(&Limits) -> u64, &'static str);
+
+const LIMITS: [Limit; 3] = [
+    ("series_max", |limits| limits.series_max, "sum by (tenant) (saturn_usage_series)"),
+    ("hosts_max", |limits| limits.hosts_max, "max by (tenant) (saturn_usage_hosts)"),
+    (
+        "write_rate_max",
+        |limits| limits.write_rate_max,
+        "sum by (tenant) (sum_over_time(saturn_usage_samples[5m])) / 300",
+    ),
+];
+
+/// The gauges, by tenant and limit.
+pub(crate) struct LimitUsage(Family<[(&'static str, String); 2], Gauge<f64, AtomicU64>>);
+
+impl LimitUsage {
+    pub(crate) fn new(registry: &mut Registry) -> Self {
+        let (family, help) = (
+            Family::default(),
+            "Fraction of a limit that a tenant uses in the whole cluster, for the highest ones",
+        );
+        registry.register("saturn_tenant_limit_usage_ratio", help, family.clone());
+        Self(family)
+    }
+}
+
+impl UsageRecorder {
+    /// Updates the gauges. `stored` has the disk usage of the tenants with a limit on it.
+    pub(super) async fn report_limit_usage(&self, serving: &Serving, stored: &HashMap<TenantId, u64>) {
+        let (configs, mut ratios) = (serving.coordinator.tenants(), Vec::new());
+        let mut add = |tenant: &TenantId, limit: &'static str, used: f64, max: u64| {
+            if (1..u64::MAX).contains(&max) {
+                ratios.push((used / max as f64, tenant.to_string(), limit));
+            }
+        };
+        if serving.cluster.leads_metadata() {
+            let time = QueryTime::Instant(TimestampMs(self.node.clock.now_ms()));
+            for (limit, max, query) in LIMITS {
+                // After an error, the gauges keep their values.
+                let Ok(Value::Vector(samples)) = self.query(query.to_owned(), time).await else { return };
+                for sample in samples {
+                    let tenant = TenantId::new(sample.labels.get("tenant").unwrap_or_default());
+                    if let (Ok(tenant), SampleValue::Float(used)) = (tenant, sample.value) {
+                        add(&tenant, limit, used, max(&configs.limits(&tenant)));
+                    }
+                }
+            }
+            for (tenant, bytes) in stored {
+                add(tenant, "stored_bytes_max", *bytes as f64, configs.limits(tenant).stored_bytes_max);
+            }
+        }
+        ratios.sort_by(|a, b| b.0.total_cmp(&a.0));
+        self.limit_usage.0.clear();
+        for (ratio, tenant, limit) in ratios.into_iter().take(SERIES_MAX) {
+            self.limit_usage.0.get_or_create(&[("tenant", tenant), ("limit", limit.to_owned())]).set(ratio);
+        }
+    }
+}
