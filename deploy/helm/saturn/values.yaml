@@ -45,8 +45,8 @@ sources: {}
 
 # -- `settings` and `ingest` for all tenants: {settings: {retention: 90d}}.
 tenantDefaults: {}
-# -- Tenants by name, each with `settings`, `ingest`, `rules`, `dashboards`, and `alertmanager` or
-# `alertmanagerSecret` (see docs/kubernetes/declare.md).
+# -- Tenants by name, each with `settings`, `ingest`, `rules`, `slos`, `dashboards`, `links`, and
+# `alertmanager` or `alertmanagerSecret` (see docs/kubernetes/declare.md).
 tenants: {}
 # -- API keys by name: {prometheus: {scopes: [write], tenants: [demo]}}. Each is generated into the Secret
 # RELEASE-key-NAME, unless it names an `existingSecret`.

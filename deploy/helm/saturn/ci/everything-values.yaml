@@ -30,7 +30,13 @@ tenantDefaults: {settings: {retention: 90d}}
 tenants:
   payments:
     settings: {series_max: 2000000}
-    ingest: {ha_pairs: {enabled: false}}
+    ingest: {ha_pairs: {enabled: false}, aggregation: [{match: sales_total, by: [shop], outputs: [total]}]}
+    slos:
+      till:
+        version: prometheus/v1
+        service: till
+        slos: [{name: up, objective: 99.5, sli: {raw: {error_ratio_query: "1 - avg(avg_over_time(up[{{.window}}]))"}}}]
+    links: [{preset: jaeger, url: "https://jaeger.example.com"}]
     rules: {shop/till: [{name: till, rules: [{alert: TillIsDown, expr: up == 0}]}]}
     alertmanager: {route: {receiver: nobody}, receivers: [{name: nobody}]}
     dashboards: {till: {title: Till, panels: []}}

@@ -32,6 +32,10 @@
 {{- $_ := set $files (printf "%s/rules/_%s.yml" $folder (urlquery $namespace)) (toYaml (dict "namespace" $namespace "groups" $groups)) -}}
 {{- end -}}
 {{- with $values.alertmanager }}{{ $_ := set $files (printf "%s/alertmanager.yml" $folder) (kindIs "string" . | ternary . (toYaml .)) }}{{ end -}}
+{{- range $slo, $definition := $values.slos -}}
+{{- $_ := set $files (printf "%s/slos/%s.yml" $folder $slo) (kindIs "string" $definition | ternary $definition (toYaml $definition)) -}}
+{{- end -}}
+{{- with $values.links }}{{ $_ := set $files (printf "%s/links.yml" $folder) (toYaml (dict "links" .)) }}{{ end -}}
 {{- range $dashboard, $json := $values.dashboards -}}
 {{- $_ := set $files (printf "%s/dashboards/%s.json" $folder $dashboard) (kindIs "string" $json | ternary $json (toJson $json)) -}}
 {{- end -}}
