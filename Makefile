@@ -292,6 +292,10 @@ scale: build test-binaries ## simulate large clusters, add shards under load, an
 	SATURN_TEST_FULL_SIZE=1 $(LONG_TEST) -E 'binary(scale) | test(shards_are_added_under_load)'
 	$(BENCH) scale $(if $(OLD),--old $(OLD)) $(BENCH_FLAGS)
 
+.PHONY: bench-aggregation
+bench-aggregation: build ## compare aggregating one million series with storing them
+	$(BENCH) aggregation $(BENCH_FLAGS)
+
 .PHONY: bench-tenants
 bench-tenants: build ## check three nodes with 10,000 tenants, 100,000 API keys and 250,000 agents
 	$(BENCH) tenants $(BENCH_FLAGS)

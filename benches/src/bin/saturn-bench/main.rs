@@ -4,6 +4,7 @@
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command line tool talks to its terminal")]
 
 mod agent;
+mod aggregation;
 mod churn;
 mod compare;
 mod credentials;
@@ -31,6 +32,8 @@ use clap::Parser;
 enum Benchmark {
     /// CPU and memory of the agent, compared with vmagent and node_exporter.
     Agent(agent::Options),
+    /// Memory, disk and CPU of aggregating series, compared with storing them.
+    Aggregation(aggregation::Options),
     /// Memory usage under series churn.
     Churn(churn::Options),
     /// Ingestion and queries, compared with another build of Saturn.
@@ -72,6 +75,7 @@ enum Benchmark {
 fn main() -> anyhow::Result<()> {
     match Benchmark::parse() {
         Benchmark::Agent(options) => agent::execute(options),
+        Benchmark::Aggregation(options) => aggregation::execute(options),
         Benchmark::Churn(options) => churn::execute(options),
         Benchmark::Compare(options) => compare::execute(options),
         Benchmark::Credentials(options) => credentials::execute(options),
