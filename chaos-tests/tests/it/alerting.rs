@@ -13,6 +13,7 @@ pub(crate) mod latency;
 mod mock_services;
 pub(crate) mod outage;
 pub(crate) mod receivers;
+mod slos;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

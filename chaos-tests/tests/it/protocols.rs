@@ -1,5 +1,6 @@
 //! Tests every ingest protocol with recorded requests, with real clients, and under faults.
 
+mod aggregation;
 mod clients;
 #[path = "../../../formats/tests/it/expected.rs"]
 mod expected;
@@ -17,6 +18,8 @@ use saturn_chaos_tests::{
     Cluster, ClusterOptions, Endpoint, HttpResponse, LogTolerance, eventually, external_binary, now_ms,
 };
 use serde_json::Value;
+
+pub(crate) use self::aggregation::aggregate_one_sample;
 
 const LIMIT: Duration = Duration::from_secs(60);
 

@@ -7,6 +7,7 @@ pub(crate) mod hostile_input;
 pub(crate) mod lifecycle;
 pub(crate) mod limits;
 pub(crate) mod rates;
+mod recommendations;
 pub(crate) mod rule_budgets;
 pub(crate) mod slow_regex;
 pub(crate) mod stored_state;

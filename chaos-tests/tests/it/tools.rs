@@ -6,6 +6,7 @@ mod dashboards;
 pub(crate) mod demo;
 pub(crate) mod harness;
 mod import_export;
+mod links;
 pub(crate) mod offline;
 mod one_address;
 pub(crate) mod operator;

@@ -39,11 +39,15 @@ async fn delete(regions: &TwoRegions, selector: &str) -> Result<()> {
     .await
 }
 
-/// Stores a rule group, a dashboard and a silence with this name.
+/// Stores a rule group, a dashboard, a link template and a silence with this name.
 async fn add_documents(endpoint: &Endpoint, name: &str) -> Result<()> {
     set_rules(endpoint, name, "{name: g, rules: [{alert: Never, expr: absent(vector(1))}]}").await?;
     endpoint
         .post_json("/api/v1/dashboards", &json!({"uid": name, "title": name, "panels": []}))
+        .await?
+        .check(200, "")?;
+    endpoint
+        .post_json("/api/v1/link_templates", &json!({"links": [{"name": name, "url": "https://logs"}]}))
         .await?
         .check(200, "")?;
     let matchers = json!([{"name": "alertname", "value": name, "isRegex": false}]);
@@ -52,7 +56,8 @@ async fn add_documents(endpoint: &Endpoint, name: &str) -> Result<()> {
 }
 
 async fn documents(endpoint: &Endpoint) -> Result<(String, Value, String)> {
-    let rules = endpoint.get("/config/v1/rules", &[]).await?.text;
+    let rules = endpoint.get("/config/v1/rules", &[]).await?.text
+        + &endpoint.get("/api/v1/link_templates", &[]).await?.text;
     Ok((rules, endpoint.data("/api/v1/dashboards", &[]).await?, endpoint.get(SILENCES, &[]).await?.text))
 }
 

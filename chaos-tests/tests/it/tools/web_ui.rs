@@ -57,6 +57,11 @@ async fn each_page_is_usable_and_dashboards_can_be_edited() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_alert_leads_to_its_slo_and_a_trace_and_costs_can_be_cut() -> Result<()> {
+    run_on_demo(&["services"], &[]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn conformance_dashboards_of_grafana_are_drawn() -> Result<()> {
     let dir = saturn_test_support::conformance::path("grafana/dashboards");
     run_on_demo(&["grafana"], &[("GRAFANA_DASHBOARDS", &dir.to_string_lossy())]).await

@@ -1,0 +1,219 @@
+//! Tests of SLO definitions, and of the rules that are generated from them.
+
+use saturn_ruler::rules::{Explain, parse_group, parse_test_file};
+use saturn_ruler::slo::{Slo, parse_slos};
+
+const SLOTH: &str = r#"
+version: prometheus/v1
+service: web
+labels: {team: a, tier: 2}
+slos:
+  - name: errors
+    objective: 99.9
+    period: 3d
+    interval: 5m
+    sli:
+      events:
+        error_query: sum(rate(bad[{{ .window }}])) # failures
+        total_query: sum(rate(all[{{.window}}]))
+"#;
+
+/// An OpenSLO object whose `spec` has these additional lines.
+fn openslo(more: &str) -> String {
+    format!("apiVersion: openslo/v1\nkind: SLO\nmetadata: {{name: x}}\nspec:\n  service: web\n{more}")
+}
+
+fn metric(query: &str) -> String {
+    format!("{{metricSource: {{type: Prometheus, spec: {{query: '{query}'}}}}}}")
+}
+
+fn good_and_total() -> String {
+    let (good, total) = (metric("good"), metric("sum(all)"));
+    format!("  indicator: {{spec: {{ratioMetric: {{counter: true, good: {good}, total: {total}}}}}}}\n")
+}
+
+/// Runs a rule test with one sample every `interval`, and returns its failures.
+fn failures(slo: &Slo, interval: &str, input: &[(&str, String)], checks: &str) -> String {
+    let input = input.iter().map(|(series, values)| format!("{{series: '{series}', values: '{values}'}}"));
+    let input = Vec::from_iter(input).join(", ");
+    let test = format!(
+        "evaluation_interval: {interval}\nfuzzy_compare: true\ntests:\n- interval: {interval}\n  input_series: [{input}]\n  \
+         promql_expr_test: [{checks}]"
+    );
+    let group = parse_group(&slo.stored_group()).expect("a valid group");
+    let reports = parse_test_file(&test).expect(&test).run(&[group], Explain::No);
+    assert!(reports.iter().all(|report| report.checks > 0));
+    reports.iter().flat_map(|report| &report.failures).map(|failure| format!("{failure:?}\n")).collect()
+}
+
+fn check(query: &str, minute: usize, value: Option<f64>) -> String {
+    let samples = value.map(|value| format!("{{labels: '{{}}', value: {value}}}")).unwrap_or_default();
+    format!("{{expr: 'round(sum({query}) * 1e6) / 1e6', eval_time: {minute}m, exp_samples: [{samples}]}}, ")
+}
+
+#[test]
+fn burn_alerts_fire_when_their_formulas_hold() {
+    const STEPS: usize = 12 * 40;
+    // Traffic varies, and stops for two hours. An outage follows a long period of few errors.
+    let total =
+        |step: usize| if (200..224).contains(&step) { 0.0 } else { 10_000.0 + 3000.0 * (step % 7) as f64 };
+    let ratio = |step: usize| match step {
+        60..180 => 0.0037,
+        330..340 => 0.11,
+        400..440 => 0.0095,
+        _ => 0.0002,
+    };
+    let bad = |step: usize| (total(step) * ratio(step)).round();
+    let counter = |increase: &dyn Fn(usize) -> f64| {
+        let values = (0..STEPS).scan(0.0, |value, step| {
+            // The process restarts now and then.
+            *value = increase(step) + if step % 97 == 0 { 0.0 } else { *value };
+            Some(value.to_string())
+        });
+        Vec::from_iter(values).join(" ")
+    };
+    let burn = |end: usize, steps: usize| {
+        let window = (end + 1).saturating_sub(steps).max(1)..=end;
+        window.clone().map(bad).sum::<f64>() / window.map(total).sum::<f64>() / 0.001
+    };
+    let (mut checks, mut changes, mut before) = (String::new(), 0, [false; 2]);
+    for step in 1..STEPS {
+        let holds = |(short, long, factor)| burn(step, short) > factor && burn(step, long) > factor;
+        let firing = [[(1, 12, 14.4), (6, 72, 6.0)], [(24, 288, 3.0), (72, 864, 1.0)]]
+            .map(|burns| burns.into_iter().any(holds));
+        changes += usize::from(firing != before);
+        before = firing;
+        for (severity, is_firing) in ["page", "ticket"].into_iter().zip(firing) {
+            let alerts =
+                format!(r#"ALERTS{{sloth_severity="{severity}", team="a", tier="2", sloth_sli=""}}"#);
+            checks += &check(&alerts, 5 * step, is_firing.then_some(1.0));
+        }
+    }
+    let remaining = ((1.0 - burn(STEPS - 1, STEPS)) * 1e6).round() / 1e6;
+    checks += &check("slo:period_error_budget_remaining:ratio", 5 * (STEPS - 1), Some(remaining));
+    checks += &check("slo:sli_error:ratio_rate5m", 5 * 210, None);
+    assert!(changes >= 6, "the incidents change the alerts only {changes} times");
+    let input = [("bad", counter(&bad)), ("all", counter(&total))];
+    assert_eq!(failures(&parse_slos(SLOTH).unwrap()[0], "5m", &input, &checks), "");
+}
+
+#[test]
+fn each_kind_of_indicator_gives_its_error_ratio() {
+    let objective = |more: &str| format!("  objectives: [{{target: 0.9{more}}}]\n");
+    let ratio =
+        |fields: String| format!("  indicator: {{spec: {{ratioMetric: {{{fields}}}}}}}\n") + &objective("");
+    let native = metric(
+        "histogram_count(sum(rate(h[{{.window}}]))) * histogram_fraction(0, 1, sum(rate(h[{{.window}}])))",
+    );
+    let histogram =
+        |fast: u32, slow: u32| format!("{{{{schema:0 count:{} buckets:[{fast} {slow}]}}}}", fast + slow);
+    let input = [
+        ("good{i=\"1\"}", "0 10 10 10 40".to_owned()),
+        ("all{i=\"1\"}", "0 10 20 20 50".to_owned()),
+        ("latency", "1 1 NaN 3 1".to_owned()),
+        ("h", [(0, 0), (3, 1), (3, 1), (3, 1), (6, 2)].map(|(fast, slow)| histogram(fast, slow)).join(" ")),
+    ];
+    for (spec, expected) in [
+        (good_and_total() + &objective(""), 0.2),
+        (ratio(format!("counter: true, bad: {}, total: {}", metric("missing"), metric("all"))), 0.0),
+        (ratio(format!("counter: true, good: {}, total: {}", metric("missing"), metric("all"))), 1.0),
+        (
+            ratio(format!("good: {native}, total: {}", metric("histogram_count(sum(rate(h[{{.window}}])))"))),
+            0.25,
+        ),
+        (ratio(format!("rawType: success, raw: {}", metric("latency / 10"))), 0.85),
+        (
+            format!("  indicator: {{spec: {{thresholdMetric: {}}}}}\n", metric("latency"))
+                + &objective(", op: lte, value: 1"),
+            0.25,
+        ),
+        (
+            good_and_total()
+                + "  budgetingMethod: Timeslices\n"
+                + &objective(", timeSliceTarget: 0.5, timeSliceWindow: 1m"),
+            0.333_333,
+        ),
+        (good_and_total() + "  budgetingMethod: RatioTimeslices\n" + &objective(""), 0.333_333),
+    ] {
+        let slo = &parse_slos(&openslo(&spec)).expect(&spec)[0];
+        assert_eq!(
+            failures(slo, "1m", &input, &check("slo:sli_error:ratio_rate30d", 4, Some(expected))),
+            "",
+            "{spec}"
+        );
+        assert_eq!(parse_slos(&slo.to_yaml()).as_ref().map(|slos| &slos[0]), Ok(slo));
+        assert_eq!(Slo::of_stored_group(&slo.stored_group()).as_ref(), Some(slo));
+    }
+}
+
+#[test]
+fn references_and_alert_policies_are_resolved() {
+    let spec = "  indicatorRef: i\n  objectives: [{target: 0.99}, {targetPercent: 95}]\n  alertPolicies: [{alertPolicyRef: p}]\n";
+    let object = |kind: &str, name: &str, spec: &str| {
+        format!("---\n{{apiVersion: openslo/v1, kind: {kind}, metadata: {{name: {name}}}, spec: {spec}}}\n")
+    };
+    let source = "{metricSource: {metricSourceRef: d, spec: {query: x}}}";
+    let text = [
+        openslo(spec),
+        object("SLI", "i", &format!("{{ratioMetric: {{rawType: failure, raw: {source}}}}}")),
+        object("DataSource", "d", "{type: Prometheus}"),
+        object("AlertPolicy", "p", "{alertWhenBreaching: true, conditions: [{conditionRef: c}]}"),
+        object(
+            "AlertCondition",
+            "c",
+            "{severity: sev1, condition: {op: gte, threshold: 2, lookbackWindow: 1h, alertAfter: 5m}}",
+        ),
+    ];
+    let slos = parse_slos(&text.concat()).unwrap();
+    assert_eq!(
+        Vec::from_iter(slos.iter().map(|slo| (slo.id(), slo.error_budget()))),
+        [("web/x-0".into(), 0.01), ("web/x-1".into(), 0.05)]
+    );
+    let firing = r#"ALERTS{alertstate="firing", severity="sev1"}"#;
+    let checks = check(firing, 4, None) + &check(firing, 5, Some(1.0)) + &check("ALERTS", 5, Some(1.0));
+    assert_eq!(failures(&slos[0], "1m", &[("x", "0.5x9".to_owned())], &checks), "");
+}
+
+#[test]
+fn errors_name_the_line_and_the_cause() {
+    let sloth = |old: &str, new: &str| SLOTH.replace(old, new);
+    let with = |more: &str| openslo(&(good_and_total() + more));
+    for (text, expected) in [
+        (sloth("99.9", "100"), "line 7: slos[0].objective: invalid objective of 100%"),
+        (sloth("name: errors", "name: a/b"), "line 6: slos[0].name: invalid name"),
+        (sloth("3d", "3 days"), "line 8: slos[0].period: invalid duration"),
+        (sloth("5m", "7s"), "line 6: SLO web/errors: interval must"),
+        (sloth("(all[", "(all{["), "line 13: slos[0].sli.events.total_query: invalid query"),
+        (sloth("sum(rate(all[{{.window}}]))", "all[1m]"), "expected an instant vector"),
+        (sloth("objective", "objectve"), "line 7: slos[0]: unknown key \"objectve\""),
+        (
+            sloth("    period", "    plugins: {chain: []}\n    period"),
+            "line 8: slos[0].plugins: Sloth plugins are not supported",
+        ),
+        (
+            sloth("    period", "    alerting: {annotations: {a: '{{ x'}}\n    period"),
+            "line 6: SLO web/errors: group",
+        ),
+        (sloth("prometheus/v1", "prometheus/v2"), "line 2: unsupported format"),
+        (format!("{SLOTH}---{SLOTH}"), "SLO web/errors: it is already defined in line 6"),
+        (with("  objectives: [{target: 99}]"), "line 7: target: invalid objective of 9900%"),
+        (with("  objectives: [{target: 0.9, indicatorRef: a}]"), "composite SLOs are not supported"),
+        (
+            with("  timeWindow: [{duration: 1M, isRolling: false}]"),
+            "line 7: timeWindow: calendar-aligned time windows are not",
+        ),
+        (
+            with("  objectives: [{target: 0.9}]").replace("Prometheus", "Datadog"),
+            "line 6: type: the metric source Datadog is not",
+        ),
+        (with("  objective: []"), "line 7: spec: unknown key \"objective\""),
+        (
+            openslo("  indicatorRef: i\n  objectives: [{target: 0.9}]"),
+            "line 6: indicatorRef: SLI \"i\" not found",
+        ),
+        (String::new(), "no SLO found"),
+    ] {
+        let error = parse_slos(&text).expect_err(&text);
+        assert!(error.contains(expected), "{error}");
+    }
+}
