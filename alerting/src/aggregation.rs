@@ -8,7 +8,7 @@ use saturn_cluster::Serving;
 use saturn_ingest::parse_settings;
 use saturn_model::TenantId;
 use saturn_ring::TenantConfigs;
-use saturn_ruler::aggregation::AggregationRule;
+use saturn_ruler::aggregation::rule_group;
 
 use crate::leader::ShardLeader;
 use crate::service::Alerting;
@@ -57,8 +57,7 @@ impl Alerting {
             let (text, own) = (configs.ingest(Some(&tenant)).to_owned(), tenant.clone());
             let syncing = async move {
                 let (_, rules) = parse_settings(&text).map_err(|error| error.to_string())?;
-                let groups =
-                    rules.iter().filter(|rule| rule.keeps_input).map(AggregationRule::rule_group).collect();
+                let groups = rules.iter().filter(|rule| rule.keeps_input).map(rule_group).collect();
                 let store = leader.tenant_store(&own).map_err(|error| error.to_string())?;
                 store.set_aggregation_groups(groups).await.map_err(|error| error.to_string())
             };

@@ -3,6 +3,7 @@
 //! `scheduler` decides when, `recovery` bridges the time after an outage, and `handover` continues rules that
 //! come from other groups. `failover` continues those of another region. `slo_history` backfills an SLO.
 
+pub(crate) mod backfill;
 mod catch_up;
 pub(crate) mod context;
 pub(crate) mod crash_log;
@@ -36,7 +37,7 @@ use saturn_ruler::rules::{
 
 use self::context::TenantShare;
 use super::rpc::GroupReport;
-use super::stored::{Event, EventKind, StoredGroup, event_entry};
+use super::stored::{Event, EventKind, HistoryProgress, StoredGroup, event_entry};
 use crate::config::INTERVAL_MS;
 use crate::error::AlertingError;
 use crate::evaluator::context::EvaluationContext;
@@ -94,7 +95,7 @@ struct Status {
     /// The unsent ends of alerts that are pending again, because their `for` was raised.
     withdrawn: Vec<OutgoingAlert>,
     provisional: Option<recovery::Provisional>,
-    history: Option<slo_history::HistoryProgress>,
+    history: Option<HistoryProgress>,
 }
 
 /// Rules wait at least this long for samples, so more recent writes are later than the evaluation time.

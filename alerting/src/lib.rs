@@ -16,7 +16,6 @@
 mod ack_link;
 mod aggregation;
 mod api;
-mod backfill;
 mod balancer;
 mod cleanup;
 mod config;

@@ -13,9 +13,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::evaluator::slo_history::HistoryProgress;
 use crate::rule_index::{FoundRule, RuleSearch, SearchResult};
-use crate::stored::{Event, GroupName, StoredGroup};
+use crate::stored::{Event, GroupName, HistoryProgress, StoredGroup};
 
 /// Maximum number of events in a response.
 pub(crate) const EVENTS_MAX: usize = 10_000;

@@ -163,6 +163,18 @@ pub(crate) fn is_configuration(key: &str) -> bool {
     matches!(key.split('/').collect::<Vec<_>>()[..], ["desk", _, CONFIGURATION_PATH])
 }
 
+/// The progress of the backfill of an SLO.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct HistoryProgress {
+    /// The version of the group.
+    pub(crate) version: u64,
+    /// The time range that remains. It is empty when the backfill is done.
+    pub(crate) start: TimestampMs,
+    pub(crate) end: TimestampMs,
+    /// The reason why the backfill does not advance.
+    pub(crate) error: Option<String>,
+}
+
 #[cfg(test)]
 mod tests {
     use saturn_cluster::store::parts;

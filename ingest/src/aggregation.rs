@@ -2,11 +2,12 @@
 //!
 //! The node that receives a request takes the matching series out of its batches (`aggregation/split.rs`). The labels
 //! of an output decide its shard, and the leader of that shard gets the samples. It keeps the last sample of each input
-//! in memory (`aggregation/window.rs`), and writes the outputs (`aggregation/leader.rs`).
+//! in memory (`aggregation/window.rs`), and writes the outputs (`aggregate_writer.rs`).
 
-mod leader;
-mod messages;
-mod metrics;
+pub(crate) mod led;
+pub(crate) mod messages;
+pub(crate) mod metrics;
+mod rules;
 mod split;
 mod window;
 
@@ -17,43 +18,23 @@ use foldhash::HashMap;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use prost::Message as _;
-use saturn_model::ShardId;
-use saturn_replication::LabelSource;
-use saturn_ruler::aggregation::AggregationRule;
+use saturn_cluster::Serving;
+use saturn_model::{MemoryPool, ShardId};
+use saturn_replication::{LabelSource, Tenant};
 
-use self::leader::LedAggregates;
-pub(crate) use self::leader::{add as add_as_leader, write_outputs};
-use self::messages::{AddInputs, InputsAdded, ShardInputs};
+use self::led::LedAggregates;
+use self::messages::{AGGREGATION_REQUEST_PREFIX, AddInputs, InputsAdded, ShardInputs};
 use self::metrics::AggregationMetrics;
+pub(crate) use self::rules::DroppingRules;
 use crate::batch_builder::Batches;
 use crate::error::IngestError;
-use crate::rpc::AGGREGATION_REQUEST_PREFIX;
-use crate::writer::TenantWriter;
-
-/// A tenant's rules that drop their input.
-#[derive(Default)]
-pub(crate) struct DroppingRules {
-    by_metric: HashMap<String, Vec<Arc<AggregationRule>>>,
-    by_id: HashMap<u64, Arc<AggregationRule>>,
-}
-
-impl DroppingRules {
-    pub(crate) fn new(all: Vec<AggregationRule>) -> Self {
-        let mut rules = Self::default();
-        for rule in all.into_iter().filter(|rule| !rule.keeps_input).map(Arc::new) {
-            rules.by_metric.entry(rule.metric.clone()).or_default().push(Arc::clone(&rule));
-            rules.by_id.insert(rule.id, rule);
-        }
-        rules
-    }
-}
 
 /// The aggregation state of a node.
 pub(crate) struct Aggregator {
     pub(crate) led: LedAggregates,
     /// The last known leader of each shard. One request carries the inputs of all shards with the same leader.
     leaders: Mutex<HashMap<u32, Arc<str>>>,
-    metrics: AggregationMetrics,
+    pub(crate) metrics: AggregationMetrics,
 }
 
 impl Aggregator {
@@ -78,55 +59,63 @@ impl Aggregator {
     }
 }
 
-/// Takes the input of aggregation rules out of the batches, and sends it to the leaders. After an error, the call may be
-/// repeated with the same samples.
-pub(crate) async fn divert(
-    writer: &TenantWriter,
-    batches: &mut Batches,
-    labels: &dyn LabelSource,
-) -> Result<(), IngestError> {
-    if writer.aggregation.by_id.is_empty() {
-        return Ok(());
-    }
-    let (inputs, _memory) = split::take_inputs(writer, batches, labels)?;
-    let sending =
-        writer.ingest.aggregator.group_by_leader(inputs).into_iter().map(|inputs| send(writer, inputs));
-    let rejected: u64 = futures::future::try_join_all(sending).await?.into_iter().sum();
-    if rejected > 0 {
-        let rejected = usize::try_from(rejected).unwrap_or(usize::MAX).min(batches.written.aggregated);
-        let message = "the input series of aggregation rules exceed the tenant setting rule_memory_max \
+/// Sends the inputs of one tenant to their leaders.
+pub(crate) struct InputRouter<'a> {
+    pub(crate) aggregator: &'a Aggregator,
+    pub(crate) serving: &'a Serving,
+    pub(crate) tenant: &'a Tenant,
+    pub(crate) rules: &'a DroppingRules,
+    pub(crate) memory: &'a MemoryPool,
+}
+
+impl InputRouter<'_> {
+    /// Takes the input of aggregation rules out of the batches, and sends it to the leaders. After an error, the call may be
+    /// repeated with the same samples.
+    pub(crate) async fn divert(
+        &self,
+        batches: &mut Batches,
+        labels: &dyn LabelSource,
+    ) -> Result<(), IngestError> {
+        if self.rules.by_id.is_empty() {
+            return Ok(());
+        }
+        let (inputs, _memory) = split::take_inputs(self.tenant, self.rules, self.memory, batches, labels)?;
+        let sending = self.aggregator.group_by_leader(inputs).into_iter().map(|inputs| self.send(inputs));
+        let rejected: u64 = futures::future::try_join_all(sending).await?.into_iter().sum();
+        if rejected > 0 {
+            let rejected = usize::try_from(rejected).unwrap_or(usize::MAX).min(batches.written.aggregated);
+            let message = "the input series of aggregation rules exceed the tenant setting rule_memory_max \
                        (err-saturn-aggregation-limit)";
-        batches.written.rejects.add_several(rejected, &[message.to_owned()]);
-        batches.written.samples -= rejected;
-        batches.written.aggregated -= rejected;
+            batches.written.rejects.add_several(rejected, &[message.to_owned()]);
+            batches.written.samples -= rejected;
+            batches.written.aggregated -= rejected;
+        }
+        Ok(())
     }
-    Ok(())
-}
 
-/// Sends inputs to the leader of the first one's shard, and those that it does not lead to their own leaders. Returns
-/// the number of rejected samples.
-async fn send(writer: &TenantWriter, shards: Vec<ShardInputs>) -> Result<u64, IngestError> {
-    let first = shards.first().and_then(|inputs| u16::try_from(inputs.shard).ok()).unwrap_or_default();
-    let request = AddInputs { tenant: writer.tenant.id.to_string(), shards };
-    let mut body = Vec::with_capacity(AGGREGATION_REQUEST_PREFIX.len() + request.encoded_len());
-    body.extend_from_slice(AGGREGATION_REQUEST_PREFIX);
-    request.encode(&mut body).map_err(IngestError::unavailable)?;
-    let response = writer.serving.cluster.call_leader(ShardId(first), body.into()).await;
-    let InputsAdded { node, shards: led, rejected } =
-        InputsAdded::decode(response.map_err(IngestError::unavailable)?).map_err(IngestError::unavailable)?;
-    if !led.contains(&first.into()) {
-        return Err(IngestError::unavailable(format!("the leader of shard {first} has changed")));
+    /// Sends inputs to the leader of the first one's shard, and those that it does not lead to their own leaders. Returns
+    /// the number of rejected samples.
+    async fn send(&self, shards: Vec<ShardInputs>) -> Result<u64, IngestError> {
+        let first = shards.first().and_then(|inputs| u16::try_from(inputs.shard).ok()).unwrap_or_default();
+        let request = AddInputs { tenant: self.tenant.id.to_string(), shards };
+        let mut body = Vec::with_capacity(AGGREGATION_REQUEST_PREFIX.len() + request.encoded_len());
+        body.extend_from_slice(AGGREGATION_REQUEST_PREFIX);
+        request.encode(&mut body).map_err(IngestError::unavailable)?;
+        let response = self.serving.cluster.call_leader(ShardId(first), body.into()).await;
+        let InputsAdded { node, shards: led, rejected } =
+            InputsAdded::decode(response.map_err(IngestError::unavailable)?)
+                .map_err(IngestError::unavailable)?;
+        if !led.contains(&first.into()) {
+            return Err(IngestError::unavailable(format!("the leader of shard {first} has changed")));
+        }
+        let node: Arc<str> = node.into();
+        self.aggregator.leaders.lock().extend(led.iter().map(|shard| (*shard, Arc::clone(&node))));
+        let others = request.shards.into_iter().filter(|inputs| !led.contains(&inputs.shard));
+        let others = futures::future::try_join_all(others.map(|inputs| self.send_alone(inputs))).await?;
+        Ok(rejected + others.into_iter().sum::<u64>())
     }
-    let node: Arc<str> = node.into();
-    writer.ingest.aggregator.leaders.lock().extend(led.iter().map(|shard| (*shard, Arc::clone(&node))));
-    let others = request.shards.into_iter().filter(|inputs| !led.contains(&inputs.shard));
-    let others = futures::future::try_join_all(others.map(|inputs| send_alone(writer, inputs))).await?;
-    Ok(rejected + others.into_iter().sum::<u64>())
-}
 
-fn send_alone(
-    writer: &TenantWriter,
-    inputs: ShardInputs,
-) -> futures::future::BoxFuture<'_, Result<u64, IngestError>> {
-    Box::pin(send(writer, vec![inputs]))
+    fn send_alone(&self, inputs: ShardInputs) -> futures::future::BoxFuture<'_, Result<u64, IngestError>> {
+        Box::pin(self.send(vec![inputs]))
+    }
 }

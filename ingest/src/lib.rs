@@ -13,6 +13,7 @@
 //! [`Appender`] writes the samples that a node produces itself.
 
 mod admission;
+mod aggregate_writer;
 mod aggregation;
 mod appender;
 mod batch_builder;
@@ -36,9 +37,10 @@ mod stored_samples;
 mod writer;
 mod zero_copy;
 
+pub use aggregation::messages::AGGREGATION_REQUEST_PREFIX;
 pub use appender::{AppendError, Appender};
 pub use delays::{DelayHistogram, IngestDelays, add_delays, late_percent, rule_wait_ms};
-pub use rpc::{AGGREGATION_REQUEST_PREFIX, GROUP_REQUEST_PREFIX, REQUEST_PREFIX};
+pub use rpc::{GROUP_REQUEST_PREFIX, REQUEST_PREFIX};
 pub use settings::parse_settings;
 pub use sources::Sources;
 pub use sources::config::SourcesConfig;

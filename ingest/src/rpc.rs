@@ -23,8 +23,6 @@ use crate::writer::TenantWriter;
 pub const REQUEST_PREFIX: &[u8] = b"ingest 1\n";
 /// The prefix of requests about Pushgateway groups. It is followed by a protobuf message.
 pub const GROUP_REQUEST_PREFIX: &[u8] = b"pushgateway 1\n";
-/// The prefix of requests with the input of aggregation rules. It is followed by a protobuf message.
-pub const AGGREGATION_REQUEST_PREFIX: &[u8] = b"aggregation 1\n";
 
 /// A request to a shard leader. Variants are encoded by their index, and index 2 is taken by the fleet service.
 #[derive(Serialize, Deserialize)]

@@ -8,13 +8,14 @@ use prost::Message;
 use saturn_cluster::{Leadership, Service, ServiceError, ServiceRequest};
 use saturn_model::{ShardId, TenantId};
 
-use crate::aggregation;
+use crate::aggregate_writer;
+use crate::aggregation::messages::AGGREGATION_REQUEST_PREFIX;
 use crate::batch_builder::evict_idle_fingerprints;
 use crate::deltas::journal;
 use crate::error::IngestError;
 use crate::leader_state::{LeaderCache, groups};
 use crate::pushgateway::{self, GroupChange};
-use crate::rpc::{AGGREGATION_REQUEST_PREFIX, GROUP_REQUEST_PREFIX, LeaderRequest, REQUEST_PREFIX, encode};
+use crate::rpc::{GROUP_REQUEST_PREFIX, LeaderRequest, REQUEST_PREFIX, encode};
 use crate::state::Ingest;
 use crate::writer::TenantWriter;
 
@@ -27,7 +28,7 @@ impl Ingest {
             self.leaders.evict_idle(),
             journal::expire(&self),
             pushgateway::keep_alive(&self),
-            aggregation::write_outputs(&self),
+            aggregate_writer::write_outputs(&self),
         );
     }
 }
@@ -64,7 +65,7 @@ fn decode<M: Message + Default>(bytes: &[u8]) -> Result<M, IngestError> {
 async fn handle_as_leader(ingest: &Ingest, lead: Leadership, body: &[u8]) -> Result<Bytes, IngestError> {
     let LeaderCache { totals, pairs, groups } = &*ingest.leaders;
     if let Some(body) = body.strip_prefix(AGGREGATION_REQUEST_PREFIX) {
-        return Ok(aggregation::add_as_leader(ingest, body)?.into());
+        return Ok(aggregate_writer::add(ingest, body)?.into());
     }
     if let Some(body) = body.strip_prefix(GROUP_REQUEST_PREFIX) {
         let change: GroupChange = decode(body)?;

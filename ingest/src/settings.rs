@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use saturn_aggregation::{AggregationRule, read_aggregation_rules};
 use saturn_formats::decoders::IngestSettings;
 use saturn_formats::yaml;
 use saturn_model::{TenantId, format_bytes};
 use saturn_ring::TenantConfigs;
-use saturn_ruler::aggregation::{AggregationRule, read_aggregation_rules};
 
 use crate::aggregation::DroppingRules;
 

@@ -15,7 +15,7 @@ use saturn_replication::{LabelSource, Tenant};
 
 use super::batch_builder::{BatchBuilder, Batches, DecodedSeries, WriteSummary};
 use super::metrics::WriteOutcome;
-use crate::aggregation::{self, DroppingRules};
+use crate::aggregation::{DroppingRules, InputRouter};
 use crate::error::IngestError;
 use crate::state::Ingest;
 
@@ -147,7 +147,14 @@ impl TenantWriter {
         labels: Arc<dyn LabelSource>,
     ) -> Result<WriteSummary, IngestError> {
         let _in_flight = self.serving.cluster.client_write();
-        aggregation::divert(self, &mut batches, &*labels).await?;
+        let router = InputRouter {
+            aggregator: &self.ingest.aggregator,
+            serving: &self.serving,
+            tenant: &self.tenant,
+            rules: &self.aggregation,
+            memory: &self.ingest.memory,
+        };
+        router.divert(&mut batches, &*labels).await?;
         let (written, rejected) =
             batches.write(&self.serving.coordinator, labels).await.map_err(IngestError::unavailable)?;
         self.ingest.limits.count_rejected_series(&self.tenant.id, &rejected);

@@ -105,7 +105,15 @@ impl Recommender {
             .await?;
         let (settings, rules) = parse_settings(serving.coordinator.tenants().ingest(Some(tenant)))
             .map_err(|error| ApiError::internal(error.to_string()))?;
-        let (mut readers, since) = Readers::find(self, tenant, &counts.series_by_metric, last_ms).await?;
+        let (mut readers, since) = Readers::find(
+            &self.usage,
+            &self.alerting,
+            &self.dashboards,
+            tenant,
+            &counts.series_by_metric,
+            last_ms,
+        )
+        .await?;
         let context = QueryContext {
             caller: "recommendations".into(),
             counts_as_usage: false,

@@ -4,7 +4,7 @@
 //! - `template`: Go templates, as used in rules and notifications.
 //! - `rules`: rule files, the alert lifecycle and rule tests.
 //! - `slo`: service level objectives, and the rules that are generated from them.
-//! - `aggregation`: the aggregation rules of the ingest settings.
+//! - `aggregation`: the recording rules that are generated from aggregation rules.
 //! - `alertmanager`: configuration, routing, silences, inhibition, grouping and timing of notifications.
 //! - `fuzz`: the fuzz targets.
 

@@ -10,8 +10,8 @@ use saturn_model::TimestampMs;
 use saturn_ruler::rules::Schedule;
 use serde_json::json;
 
-use crate::backfill::{Backfill, next_batch_size};
 use crate::config::INTERVAL_MS;
+use crate::evaluator::backfill::{Backfill, next_batch_size};
 use crate::service::Alerting;
 use crate::tenant_store::replica::ReadConsistency;
 

@@ -9,30 +9,18 @@ use saturn_cluster::store::put;
 use saturn_model::TimestampMs;
 use saturn_ring::{RETENTION, TenantSetting};
 use saturn_ruler::slo::Slo;
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Evaluator;
-use crate::backfill::{Backfill, next_batch_size};
+use super::backfill::{Backfill, next_batch_size};
 use crate::config::RETRY_INTERVAL;
+use crate::stored::HistoryProgress;
 
 /// The key of the progress among the group's state entries.
 pub(crate) const HISTORY_KEY: &str = "history";
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause after an error that only a change of the data or the limits can end.
 const FAILURE_PAUSE: Duration = Duration::from_secs(60);
-
-/// The progress of a backfill.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct HistoryProgress {
-    /// The version of the group.
-    pub(crate) version: u64,
-    /// The time range that remains. It is empty when the backfill is done.
-    pub(crate) start: TimestampMs,
-    pub(crate) end: TimestampMs,
-    /// The reason why the backfill does not advance.
-    pub(crate) error: Option<String>,
-}
 
 impl Evaluator {
     /// Backfills the history if the group is that of an SLO. `stored` is the progress of an earlier leader.

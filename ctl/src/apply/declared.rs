@@ -5,11 +5,11 @@ use std::collections::btree_map::Entry;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
+use saturn_aggregation::read_aggregation_rules;
 use saturn_dashboards::LinkTemplates;
 use saturn_formats::yaml::{self, tree::Node};
 use saturn_model::TenantId;
 use saturn_ring::REPLICATION_FACTORS;
-use saturn_ruler::aggregation::read_aggregation_rules;
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
 
 use super::inventory::Object;

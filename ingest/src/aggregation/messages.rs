@@ -2,50 +2,53 @@
 
 use prost::Message;
 
+/// The prefix of requests with the input of aggregation rules. It is followed by a protobuf message.
+pub const AGGREGATION_REQUEST_PREFIX: &[u8] = b"aggregation 1\n";
+
 #[derive(Message)]
-pub(super) struct AddInputs {
+pub(crate) struct AddInputs {
     #[prost(string, tag = "1")]
-    pub(super) tenant: String,
+    pub(crate) tenant: String,
     #[prost(message, repeated, tag = "2")]
-    pub(super) shards: Vec<ShardInputs>,
+    pub(crate) shards: Vec<ShardInputs>,
 }
 
 /// The input series whose outputs belong to one shard, as columns.
 #[derive(Message)]
-pub(super) struct ShardInputs {
+pub(crate) struct ShardInputs {
     #[prost(uint32, tag = "1")]
-    pub(super) shard: u32,
+    pub(crate) shard: u32,
     /// For each series: the id of its rule, its fingerprint, and the sizes of its parts of the other columns.
     #[prost(fixed64, repeated, tag = "2")]
-    pub(super) rules: Vec<u64>,
+    pub(crate) rules: Vec<u64>,
     #[prost(fixed64, repeated, tag = "3")]
-    pub(super) series: Vec<u64>,
+    pub(crate) series: Vec<u64>,
     #[prost(uint32, repeated, tag = "4")]
-    pub(super) label_bytes: Vec<u32>,
+    pub(crate) label_bytes: Vec<u32>,
     #[prost(uint32, repeated, tag = "5")]
-    pub(super) float_counts: Vec<u32>,
+    pub(crate) float_counts: Vec<u32>,
     #[prost(uint32, repeated, tag = "6")]
-    pub(super) histogram_counts: Vec<u32>,
+    pub(crate) histogram_counts: Vec<u32>,
     /// The encoded labels that the rules keep, with the names of the input metrics.
     #[prost(string, tag = "7")]
-    pub(super) labels: String,
+    pub(crate) labels: String,
     /// The timestamps of each series' floats, and then of its histograms.
     #[prost(sfixed64, repeated, tag = "8")]
-    pub(super) times_ms: Vec<i64>,
+    pub(crate) times_ms: Vec<i64>,
     #[prost(double, repeated, tag = "9")]
-    pub(super) floats: Vec<f64>,
+    pub(crate) floats: Vec<f64>,
     #[prost(bytes, tag = "10")]
-    pub(super) histograms: Vec<u8>,
+    pub(crate) histograms: Vec<u8>,
 }
 
 #[derive(Message)]
-pub(super) struct InputsAdded {
+pub(crate) struct InputsAdded {
     #[prost(string, tag = "1")]
-    pub(super) node: String,
+    pub(crate) node: String,
     /// The shards of the request that the node leads. It has ignored the others.
     #[prost(uint32, repeated, tag = "2")]
-    pub(super) shards: Vec<u32>,
+    pub(crate) shards: Vec<u32>,
     /// The number of samples that exceeded the memory limit.
     #[prost(uint64, tag = "3")]
-    pub(super) rejected: u64,
+    pub(crate) rejected: u64,
 }

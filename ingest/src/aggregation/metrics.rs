@@ -9,19 +9,19 @@ use saturn_model::TenantId;
 type TenantLabel = [(&'static str, String); 1];
 
 #[derive(Default)]
-pub(super) struct AggregationMetrics {
-    pub(super) samples: Family<TenantLabel, Counter>,
-    pub(super) late_samples: Family<TenantLabel, Counter>,
-    pub(super) failed_writes: Family<TenantLabel, Counter>,
-    pub(super) input_series: Family<TenantLabel, Gauge>,
+pub(crate) struct AggregationMetrics {
+    pub(crate) samples: Family<TenantLabel, Counter>,
+    pub(crate) late_samples: Family<TenantLabel, Counter>,
+    pub(crate) failed_writes: Family<TenantLabel, Counter>,
+    pub(crate) input_series: Family<TenantLabel, Gauge>,
 }
 
-pub(super) fn label(tenant: &TenantId) -> TenantLabel {
+pub(crate) fn label(tenant: &TenantId) -> TenantLabel {
     [("tenant", tenant.to_string())]
 }
 
 impl AggregationMetrics {
-    pub(super) fn new(registry: &mut Registry) -> Self {
+    pub(crate) fn new(registry: &mut Registry) -> Self {
         let (metrics, registry) = (Self::default(), registry.sub_registry_with_prefix("saturn_aggregation"));
         for (name, help, counter) in [
             ("samples", "Samples that aggregation rules received instead of the storage", &metrics.samples),

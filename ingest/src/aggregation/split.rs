@@ -3,26 +3,29 @@
 use std::sync::Arc;
 
 use foldhash::HashMap;
-use saturn_model::{Fingerprint, MemoryReservation, Sample, ShardBatch, TimestampMs, append_label_pair};
-use saturn_replication::{LabelSource, ShardWrite};
+use saturn_model::{
+    Fingerprint, MemoryPool, MemoryReservation, Sample, ShardBatch, TimestampMs, append_label_pair,
+};
+use saturn_replication::{LabelSource, ShardWrite, Tenant};
 
 use super::messages::ShardInputs;
+use super::rules::DroppingRules;
 use crate::batch_builder::Batches;
 use crate::error::IngestError;
-use crate::writer::TenantWriter;
 
 /// The size of a sample in a request to a leader.
 const SAMPLE_BYTES: usize = 16;
 
 /// Returns the inputs by the shards of their outputs, with the reservation of their memory.
 pub(super) fn take_inputs(
-    writer: &TenantWriter,
+    tenant: &Tenant,
+    rules: &DroppingRules,
+    pool: &MemoryPool,
     batches: &mut Batches,
     source: &dyn LabelSource,
 ) -> Result<(Vec<ShardInputs>, MemoryReservation), IngestError> {
     let (mut by_shard, mut kept_labels) = (HashMap::<u32, ShardInputs>::default(), String::new());
-    let (memory, shards) =
-        (writer.ingest.memory.empty_reservation(), writer.tenant.write_shards.initial_cluster_shards());
+    let (memory, shards) = (pool.empty_reservation(), tenant.write_shards.initial_cluster_shards());
     let count = |length: usize| u32::try_from(length).expect("a request is smaller");
     for write in &mut batches.shards {
         let (mut is_input, mut histograms) =
@@ -32,7 +35,7 @@ pub(super) fn take_inputs(
             let (histogram_times, histograms) =
                 own.map(|(_, times, values)| (times, values)).unwrap_or_default();
             let labels = source.labels(write.series[at]);
-            for rule in writer.aggregation.by_metric.get(labels.metric_name()).into_iter().flatten() {
+            for rule in rules.by_metric.get(labels.metric_name()).into_iter().flatten() {
                 if !rule
                     .matchers
                     .iter()
@@ -51,7 +54,7 @@ pub(super) fn take_inputs(
                         .map_err(IngestError::unavailable)?;
                 }
                 is_input[at] = true;
-                let shard = Fingerprint::of(&writer.tenant.id, &kept_labels).shard(shards).0.into();
+                let shard = Fingerprint::of(&tenant.id, &kept_labels).shard(shards).0.into();
                 let inputs =
                     by_shard.entry(shard).or_insert_with(|| ShardInputs { shard, ..ShardInputs::default() });
                 inputs.rules.push(rule.id);

@@ -8,11 +8,11 @@ use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
 use foldhash::HashMap;
+use saturn_aggregation::{AggregateOutput, AggregationRule, LOOKBACK_MS};
 use saturn_model::{
     CountKind, CounterResetHint, Histogram, Labels, METRIC_NAME, STALE_NAN_BITS, SeriesColumns, is_stale_nan,
 };
 use saturn_promql::{histogram_difference, histogram_sum};
-use saturn_ruler::aggregation::{AggregateOutput, AggregationRule, LOOKBACK_MS};
 
 /// The approximate memory of an input series with floats, and of a group without its labels.
 pub(super) const INPUT_BYTES: usize = 48;
@@ -180,7 +180,7 @@ impl Grid {
 }
 
 /// The state of one rule in one shard.
-pub(super) struct RuleWindow {
+pub(crate) struct RuleWindow {
     rule: Arc<AggregationRule>,
     /// When this leader got its first sample. Earlier steps may belong to its predecessor.
     since_ms: i64,
@@ -254,12 +254,12 @@ impl RuleWindow {
     }
 
     /// Whether the delay of the next step has passed.
-    pub(super) fn is_due(&self, now_ms: i64) -> bool {
+    pub(crate) fn is_due(&self, now_ms: i64) -> bool {
         self.grid.next_ms + self.rule.delay_ms <= now_ms
     }
 
     /// Closes the next step, and appends its samples to `outputs`.
-    pub(super) fn close(&mut self, outputs: &mut Vec<SeriesColumns>) {
+    pub(crate) fn close(&mut self, outputs: &mut Vec<SeriesColumns>) {
         let Grid { next_ms: time_ms, interval_ms } = self.grid;
         // A new leader has seen all inputs only after a whole interval.
         let (rule, is_warm) = (&self.rule, time_ms - interval_ms >= self.since_ms);

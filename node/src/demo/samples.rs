@@ -5,13 +5,17 @@ use std::sync::Arc;
 use axum::extract::State;
 use saturn_cluster::clock;
 use saturn_formats::prometheus::exposition::put_sample;
-use saturn_formats::prometheus::remote_write::{put_metadata, put_time_series};
+use saturn_formats::prometheus::remote_write::{put_metadata, put_series_message, put_time_series};
 use saturn_formats::snappy;
-use saturn_model::{Labels, Sample, TimestampMs};
+use saturn_model::{Exemplar, Labels, Sample, TimestampMs};
+use xxhash_rust::xxh3::xxh3_128;
 
 use super::nodes::{NodeConfig, send};
 use super::shop::Shop;
-use super::{Demo, TENANT, traces};
+use super::{Demo, TENANT};
+
+/// How often each of the sampled series gets an exemplar.
+pub(super) const EXEMPLAR_INTERVAL_MS: i64 = 120_000;
 
 /// Length of the backfilled history.
 const HISTORY_MS: i64 = 3 * 3_600_000;
@@ -30,8 +34,8 @@ pub(super) async fn backfill(demo: &Demo) -> anyhow::Result<()> {
         if time_ms == now_ms - INCIDENT_AGE_MS {
             shop.break_down();
         }
-        if (now_ms - time_ms) % traces::EXEMPLAR_INTERVAL_MS == 0 {
-            traces::put_exemplars(&mut request, &shop, time_ms);
+        if (now_ms - time_ms) % EXEMPLAR_INTERVAL_MS == 0 {
+            put_exemplars(&mut request, &shop, time_ms);
         }
         let values = shop.values();
         series.resize_with(values.len(), Default::default);
@@ -94,4 +98,18 @@ pub(super) async fn write(demo: &Demo, request: &[u8]) -> anyhow::Result<()> {
         }
     }
     Err(last_error)
+}
+
+/// Appends an exemplar of each of the shop's sampled series to a remote-write request.
+pub(super) fn put_exemplars(request: &mut Vec<u8>, shop: &Shop, time_ms: i64) {
+    for (labels, value) in shop.sampled_requests() {
+        let id = format!("{:032x}", xxh3_128(format!("{labels}{time_ms}").as_bytes()));
+        let own = Labels::from_pairs([("trace_id", &id[..])]).expect("a valid name");
+        put_series_message(
+            request,
+            labels.iter(),
+            &[],
+            &[Exemplar { timestamp: TimestampMs(time_ms), value, labels: own }],
+        );
+    }
 }

@@ -1,19 +1,13 @@
-//! The exemplars of the shop, and the pages that stand in for its tracing and logging systems.
+//! Writes the current exemplars of the shop, and serves the pages that stand in for its tracing and logging systems.
 
 use std::time::Duration;
 
 use axum::extract::{Path, RawQuery};
 use saturn_cluster::clock;
-use saturn_formats::prometheus::remote_write::put_series_message;
-use saturn_model::{Exemplar, Labels, TimestampMs};
-use xxhash_rust::xxh3::xxh3_128;
 
+use super::Demo;
 use super::nodes::send;
-use super::shop::Shop;
-use super::{Demo, samples};
-
-/// How often each of the sampled series gets an exemplar.
-pub(super) const EXEMPLAR_INTERVAL_MS: i64 = 120_000;
+use super::samples::{self, EXEMPLAR_INTERVAL_MS, put_exemplars};
 
 /// Stores the link templates that lead to the pages below.
 pub(super) async fn connect(demo: &Demo, base: &str) -> anyhow::Result<()> {
@@ -22,20 +16,6 @@ pub(super) async fn connect(demo: &Demo, base: &str) -> anyhow::Result<()> {
          - {{name: Logs, url: '{base}/demo/logs?service=${{service}}&from=${{__from:iso}}&to=${{__to:iso}}'}}\n"
     );
     send(demo, |http, url| http.post(format!("{url}/api/v1/link_templates")).body(links.clone())).await
-}
-
-/// Appends an exemplar of each of the shop's sampled series to a remote-write request.
-pub(super) fn put_exemplars(request: &mut Vec<u8>, shop: &Shop, time_ms: i64) {
-    for (labels, value) in shop.sampled_requests() {
-        let id = format!("{:032x}", xxh3_128(format!("{labels}{time_ms}").as_bytes()));
-        let own = Labels::from_pairs([("trace_id", &id[..])]).expect("a valid name");
-        put_series_message(
-            request,
-            labels.iter(),
-            &[],
-            &[Exemplar { timestamp: TimestampMs(time_ms), value, labels: own }],
-        );
-    }
 }
 
 /// Writes exemplars periodically. Never returns.

@@ -6,13 +6,13 @@ use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use axum::routing::{get, post};
+use saturn_aggregation::AggregationRule;
 use saturn_api::{
     ApiError, Filtering, Params, Permission, RouteGroup, Tenant, Warnings, form_routes, success_of,
 };
 use saturn_ingest::parse_settings;
 use saturn_model::TenantId;
 use saturn_ring::AccessScope;
-use saturn_ruler::aggregation::AggregationRule;
 use serde::Deserialize;
 use serde_json::json;
 use xxhash_rust::xxh3::xxh3_64;

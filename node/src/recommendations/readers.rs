@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use saturn_alerting::Alerting;
 use saturn_api::{ApiError, Params};
 use saturn_dashboards::{DashboardQuery, VARIABLE, queries_of};
 use saturn_model::work::{self, WorkBudget};
@@ -10,7 +11,8 @@ use saturn_model::{METRIC_NAME, MatchOp, Matcher, TenantId};
 use saturn_promql::{parse, parse_selector};
 use saturn_query_frontend::{LabelUsage, selector_usages};
 
-use super::Recommender;
+use crate::dashboards::Dashboards;
+use crate::usage::UsageRecorder;
 
 /// Maximum number of readers that a recommendation names.
 const NAMES_MAX: usize = 5;
@@ -49,19 +51,20 @@ impl Readers {
 
     /// Also returns the start of the records of queries.
     pub(super) async fn find(
-        recommender: &Recommender,
+        usage: &UsageRecorder,
+        alerting: &Alerting,
+        dashboards: &Dashboards,
         tenant: &TenantId,
         active: &[(String, u64)],
         last_ms: i64,
     ) -> Result<(Self, Option<i64>), ApiError> {
-        let (mut readers, usage) =
-            (Self::new(active.iter().map(|(name, _)| name.clone()).collect()), &recommender.usage);
+        let mut readers = Self::new(active.iter().map(|(name, _)| name.clone()).collect());
         let serving = usage.node.state.serving()?;
         // Each document has the budget that it had when it was stored. A result that it cuts short is an error.
         let limits = serving.coordinator.tenant(tenant).limits.work();
         let within_budget =
             |read: &mut dyn FnMut()| WorkBudget::standalone(limits).enter(|| (read(), work::check()).1);
-        for (namespace, group) in recommender.alerting.rule_groups(tenant).await? {
+        for (namespace, group) in alerting.rule_groups(tenant).await? {
             let name = format!("rule group {namespace}/{}", group.name);
             readers.recorded.extend(group.recording_rules().map(|rule| rule.name.clone()));
             within_budget(&mut || {
@@ -69,9 +72,8 @@ impl Readers {
             })?;
             tokio::task::yield_now().await;
         }
-        for uid in recommender.dashboards.uids(tenant).await? {
-            let (dashboard, name) =
-                (recommender.dashboards.json(tenant, &uid).await?, format!("dashboard {uid}"));
+        for uid in dashboards.uids(tenant).await? {
+            let (dashboard, name) = (dashboards.json(tenant, &uid).await?, format!("dashboard {uid}"));
             within_budget(&mut || {
                 queries_of(&dashboard).iter().for_each(|query| readers.add_dashboard_query(query, &name))
             })?;

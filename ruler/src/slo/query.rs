@@ -7,8 +7,8 @@ use saturn_promql::ast::{DurationSetting, Expr, ExprKind, Extension, ValueType};
 use saturn_promql::{FunctionId, format_duration, parse};
 use serde::{Deserialize, Serialize};
 
-use super::definition::MINUTE_MS;
-
+/// The window with which a query is validated.
+const MINUTE_MS: i64 = 60_000;
 const WINDOW: &str = "{{.window}}";
 static WINDOW_PATTERN: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"\{\{-?\s*\.window\s*-?\}\}").expect("a valid pattern"));

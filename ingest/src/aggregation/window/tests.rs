@@ -1,3 +1,5 @@
+//! Tests of the outputs that a window computes.
+
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;

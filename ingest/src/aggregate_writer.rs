@@ -1,21 +1,17 @@
-//! Holds the state of aggregation rules as a shard leader, and writes their outputs. The state is only in memory, and
-//! ends with the leadership.
+//! Receives the input of aggregation rules as a shard leader, and writes their outputs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use foldhash::HashMap;
-use parking_lot::Mutex;
 use prost::Message as _;
 use saturn_api::{Charge, Resource};
-use saturn_cluster::Leadership;
-use saturn_model::{Histogram, MemoryPool, MemoryReservation, SeriesColumns, ShardId, TenantId};
+use saturn_model::{SeriesColumns, ShardId, TenantId};
 use tokio::time::Instant;
 
-use super::messages::{AddInputs, InputsAdded, ShardInputs};
-use super::metrics::label;
-use super::window::{Added, RuleWindow};
+use crate::aggregation::led::{Counts, TenantAggregates};
+use crate::aggregation::messages::{AddInputs, InputsAdded};
+use crate::aggregation::metrics::label;
 use crate::error::IngestError;
 use crate::state::Ingest;
 use crate::writer::TenantWriter;
@@ -28,54 +24,6 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const SERIES_PER_WRITE: usize = 5000;
 /// The size of an output series that waits for its write, besides its labels.
 const OUTPUT_BYTES: usize = 300;
-
-/// The state of all tenants in the shards that this node leads.
-#[derive(Default)]
-pub(crate) struct LedAggregates(Mutex<HashMap<TenantId, Arc<TenantAggregates>>>);
-
-struct TenantAggregates {
-    /// Limited by `rule_memory_max`.
-    memory: MemoryPool,
-    shards: Mutex<HashMap<ShardId, Arc<Mutex<ShardAggregates>>>>,
-}
-
-/// The state of one tenant in one leadership term.
-struct ShardAggregates {
-    lead: Leadership,
-    /// By the ids of the rules.
-    windows: HashMap<u64, RuleWindow>,
-    series: usize,
-    /// The same bytes in the budgets of the tenant and the node.
-    memory: [MemoryReservation; 2],
-}
-
-impl LedAggregates {
-    pub(crate) fn forget(&self, tenant: &TenantId) {
-        self.0.lock().remove(tenant);
-    }
-
-    fn shard(&self, writer: &TenantWriter, lead: Leadership) -> Arc<Mutex<ShardAggregates>> {
-        let mut tenants = self.0.lock();
-        let new = || Arc::new(TenantAggregates { memory: MemoryPool::unlimited(), shards: Mutex::default() });
-        let tenant = tenants.entry(writer.tenant.id.clone()).or_insert_with(new);
-        tenant.memory.set_bytes_max(writer.tenant.limits.rule_memory_max);
-        let mut shards = tenant.shards.lock();
-        Arc::clone(shards.entry(lead.shard).or_insert_with(|| {
-            let memory =
-                [tenant.memory.empty_reservation(), writer.ingest.memory.low_priority().empty_reservation()];
-            Arc::new(Mutex::new(ShardAggregates { lead, windows: HashMap::default(), series: 0, memory }))
-        }))
-    }
-}
-
-/// The numbers of samples of a request.
-#[derive(Default)]
-struct Counts {
-    late: u64,
-    rejected: u64,
-    /// Whether the node, and not the tenant, lacked memory.
-    is_overloaded: bool,
-}
 
 /// Handles a request with inputs, and returns the encoded response.
 pub(crate) fn add(ingest: &Ingest, body: &[u8]) -> Result<Vec<u8>, IngestError> {
@@ -90,8 +38,8 @@ pub(crate) fn add(ingest: &Ingest, body: &[u8]) -> Result<Vec<u8>, IngestError> 
         else {
             continue;
         };
-        let shard = aggregator.led.shard(&writer, lead);
-        let added = shard.lock().add(&writer, lead, inputs, &mut counts);
+        let shard = aggregator.led.shard(&writer.tenant, &ingest.memory, lead);
+        let added = shard.lock().add(&writer.aggregation, ingest.clock.now_ms(), lead, inputs, &mut counts);
         added.ok_or_else(|| IngestError::unavailable("the aggregation rules are changing; retry later"))?;
         shards.push(inputs.shard);
         samples += inputs.times_ms.len() as u64;
@@ -106,57 +54,6 @@ pub(crate) fn add(ingest: &Ingest, body: &[u8]) -> Result<Vec<u8>, IngestError> 
         ));
     }
     Ok(InputsAdded { node: cluster.id().to_string(), shards, rejected: counts.rejected }.encode_to_vec())
-}
-
-impl ShardAggregates {
-    /// Returns `None` if a rule is unknown here, or the columns do not fit together.
-    fn add(
-        &mut self,
-        writer: &TenantWriter,
-        lead: Leadership,
-        inputs: &ShardInputs,
-        counts: &mut Counts,
-    ) -> Option<()> {
-        if std::mem::replace(&mut self.lead, lead) != lead {
-            self.windows.clear();
-            self.measure();
-        }
-        let ([of_tenant, of_node], now_ms) = (&self.memory, writer.ingest.clock.now_ms());
-        let mut reserve = |bytes| {
-            of_tenant.grow(bytes).is_ok()
-                && of_node.grow(bytes).inspect_err(|_| counts.is_overloaded = true).is_ok()
-        };
-        let (mut labels, mut times) = (&inputs.labels[..], inputs.times_ms.iter().copied());
-        let (mut floats, mut histograms) = (inputs.floats.iter().copied(), &inputs.histograms[..]);
-        for (at, id) in inputs.rules.iter().enumerate() {
-            let (own, rule);
-            (own, labels) = labels.split_at_checked(*inputs.label_bytes.get(at)? as usize)?;
-            rule = writer.aggregation.by_id.get(id)?;
-            let window = self.windows.entry(*id).or_insert_with(|| RuleWindow::new(Arc::clone(rule), now_ms));
-            let (series, float_count) = ((own, *inputs.series.get(at)?), *inputs.float_counts.get(at)?);
-            for number in 0..float_count.checked_add(*inputs.histogram_counts.get(at)?)? {
-                let added = if number < float_count {
-                    window.add(series, (times.next()?, floats.next()?), &mut reserve)
-                } else {
-                    window.add(
-                        series,
-                        (times.next()?, Arc::new(Histogram::take_bytes(&mut histograms)?)),
-                        &mut reserve,
-                    )
-                };
-                counts.late += u64::from(added == Added::Late);
-                counts.rejected += u64::from(added == Added::Rejected);
-            }
-        }
-        Some(())
-    }
-
-    fn measure(&mut self) {
-        let (series, bytes) =
-            self.windows.values().map(RuleWindow::size).fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1));
-        self.series = series;
-        self.memory.iter().for_each(|memory| memory.resize(bytes));
-    }
 }
 
 /// Writes the outputs that are due. Never returns.
