@@ -88,8 +88,8 @@ async fn measure(options: &Options, is_aggregated: bool) -> Result<[f64; 3]> {
     })
     .await?;
     cluster.tolerate(LogTolerance::Warnings);
-    let unlimited = ["write_rate_max", "series_max", "series_per_metric_max", "query_series_max"]
-        .map(|name| format!("{name}=unlimited"));
+    let unlimited =
+        ["write_rate_max", "series_max", "series_per_metric_max"].map(|name| format!("{name}=unlimited"));
     cluster.saturnctl(
         0,
         &[&["tenant", "set", "--all"], &unlimited.each_ref().map(String::as_str)[..]].concat(),

@@ -31,7 +31,7 @@ pub(crate) struct Options {
     #[arg(long, default_value_t = 450_000)]
     series: usize,
     /// Number of scrapes that are measured with a standby, and without one. Half of the latter come last.
-    #[arg(long, default_value_t = 6)]
+    #[arg(long, default_value_t = 12)]
     rounds: usize,
 }
 
