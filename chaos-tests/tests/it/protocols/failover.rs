@@ -121,6 +121,19 @@ async fn an_ha_pair_has_one_sample_for_each_interval_that_a_replica_covered() ->
         scrape("b", second + 4).await?;
     }
     stored(&[0, 10, 20, 30, 44, 50, 60, 74, 84, 94, 104, 114, 124]).await?;
+    // Queries can see the standby's samples before they are on disk. They are counted afterwards.
+    eventually("the samples are durable", LIMIT, async || {
+        let mut written = 0;
+        for node in &nodes {
+            let page = node.get("/metrics", &[]).await?.text;
+            let count = page
+                .lines()
+                .find_map(|line| line.strip_prefix(r#"saturn_tenant_samples_total{tenant="shop"} "#));
+            written += count.map_or(Ok(0), str::parse::<u64>)?;
+        }
+        Ok((written >= 13).then_some(()))
+    })
+    .await?;
     // A new leader knows the covered times from storage. The first replica was only cut off, and its backlog
     // has just the scrapes that the second one missed.
     cluster.kill9_all()?;
