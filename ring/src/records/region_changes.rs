@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use saturn_model::TenantId;
 use serde::{Deserialize, Serialize};
 
-use super::regions::{Region, Replication};
+use super::regions::{Region, Replication, ReplicationRole};
 use super::tenants::TenantConfigs;
 
 /// A change of the regions or of a tenant's replication.
@@ -49,11 +49,7 @@ impl TenantConfigs {
                 if self.replication(&tenant).map(|current| current.revision) != revision {
                     return None;
                 }
-                let description = match replication.as_deref() {
-                    None => "is no longer replicated".to_owned(),
-                    Some(new) if new.is_primary() => format!("has its standby in region {}", new.peer),
-                    Some(new) => format!("has its primary in region {}", new.peer),
-                };
+                let description = describe(self.replication(&tenant), replication.as_deref());
                 self.record_mut(Some(&tenant)).replication = replication;
                 self.remove_if_empty(Some(&tenant));
                 Some(format!("tenant {tenant} {description}"))
@@ -77,9 +73,37 @@ impl TenantConfigs {
     }
 }
 
+/// Describes a change of a tenant's replication for the cluster's history.
+fn describe(old: Option<&Replication>, new: Option<&Replication>) -> String {
+    let Some(new) = new else { return "is no longer replicated".to_owned() };
+    let peer = &new.peer;
+    match (old.filter(|old| old.role == new.role && old.peer == *peer), new.role) {
+        (None, ReplicationRole::Primary) => format!("has its standby in region {peer}"),
+        (None, ReplicationRole::Standby) => format!("has its primary in region {peer}"),
+        (None, ReplicationRole::Promoting) => format!("is failing over from region {peer}"),
+        (Some(old), _) if (old.deletions, old.deletions_done) != (new.deletions, new.deletions_done) => {
+            format!("has replicated {} of {} deletions", new.deletions_done, new.deletions)
+        }
+        (Some(old), _) if old.is_returning && !new.is_returning => {
+            format!("has returned its samples to region {peer}")
+        }
+        (Some(_), _) => format!("has received the replication state of region {peer}"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_history_names_a_role_only_when_it_changes() {
+        let standby = Replication { peer: "eu".to_owned(), ..Replication::default() };
+        assert_eq!(describe(None, Some(&standby)), "has its primary in region eu");
+        let deleting = standby.with_deletion(Vec::new());
+        assert_eq!(describe(Some(&standby), Some(&deleting)), "has replicated 0 of 1 deletions");
+        let promoting = Replication { role: ReplicationRole::Promoting, ..standby.clone() };
+        assert_eq!(describe(Some(&standby), Some(&promoting)), "is failing over from region eu");
+    }
 
     #[test]
     fn an_update_of_an_outdated_state_changes_nothing() {
