@@ -59,10 +59,10 @@ build: rocksdb ## build release binaries into ./bin/ (WITHOUT_UI=1 if there is n
 	mkdir -p bin
 	install -m 0755 $(addprefix $(CARGO_TARGET_DIR)/release/,$(BINARIES)) $(CARGO_TARGET_DIR)/agent/saturn-agent bin/
 
-IMAGE ?= localhost/saturn:0.2.0
+IMAGE ?= localhost/saturn:0.3.0
 
 .PHONY: image
-image: build ## build a container image (IMAGE=localhost/saturn:0.2.0) with docker, podman or buildah
+image: build ## build a container image (IMAGE=localhost/saturn:0.3.0) with docker, podman or buildah
 	deploy/image/build.sh $(IMAGE)
 
 .PHONY: dist
