@@ -161,7 +161,7 @@ pub(crate) fn serve(
     let server = tonic::transport::Server::builder()
         .initial_stream_window_size(clients::STREAM_WINDOW_BYTES)
         .initial_connection_window_size(clients::CONNECTION_WINDOW_BYTES)
-        .http2_keepalive_interval(Some(clients::KEEP_ALIVE_EVERY))
+        .http2_keepalive_interval(Some(clients::SERVER_PING_AFTER))
         .http2_keepalive_timeout(Some(clients::KEEP_ALIVE_TIMEOUT))
         .trace_fn(|request| spans::from_headers(request.headers(), || method(request.uri())))
         .add_service(service)

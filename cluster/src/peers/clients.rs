@@ -25,6 +25,7 @@ use tonic::transport::{Channel, Endpoint};
 use crate::membership::durability::DurablePositions;
 use crate::membership::gossip::GossipView;
 use crate::membership::peer_health::PeerHealth;
+use crate::peers::heartbeat::HEARTBEAT_EVERY;
 use crate::peers::replica::Replica;
 use crate::peers::rpc_auth::{ClusterToken, RpcClient};
 use crate::peers::tls::{self, NodeTls};
@@ -36,8 +37,9 @@ pub type Coordinator = saturn_replication::Coordinator<NodePeers>;
 /// Flow-control windows: the defaults of 64 KiB cost four fifths of the throughput.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
-/// A peer that does not answer pings for `KEEP_ALIVE_EVERY + KEEP_ALIVE_TIMEOUT` is disconnected.
-pub(crate) const KEEP_ALIVE_EVERY: Duration = Duration::from_secs(2);
+/// A server pings a silent connection after this time, to release the streams of a dead client. Clients ping sooner.
+pub(crate) const SERVER_PING_AFTER: Duration = Duration::from_secs(10);
+/// A peer that does not answer a ping within this time is disconnected.
 pub(crate) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The purpose of a connection. Each purpose has its own connection to a peer.
@@ -49,6 +51,17 @@ enum ConnectionKind {
     Transfer,
     /// For metadata: small messages that must not wait behind large ones.
     Control,
+}
+
+impl ConnectionKind {
+    /// How long the connection may be silent before the client pings the peer.
+    fn ping_after(self) -> Duration {
+        match self {
+            // Every pair of nodes has such a connection. Heartbeats keep it active, so it needs no pings.
+            Self::Control => HEARTBEAT_EVERY + Duration::from_secs(1),
+            Self::Append | Self::Read | Self::Transfer => Duration::from_secs(2),
+        }
+    }
 }
 
 /// Connections to peers by address, opened when first used.
@@ -79,7 +92,7 @@ impl Connections {
         let mut channels = self.channels.lock();
         let channel = channels
             .entry((address, kind))
-            .or_insert_with(|| connect_lazily(address, self.tls.clone(), self.executor.clone()));
+            .or_insert_with(|| connect_lazily(address, kind, self.tls.clone(), self.executor.clone()));
         PeerClient::with_interceptor(channel.clone(), self.token.clone())
             .max_decoding_message_size(wire::MESSAGE_BYTES_MAX)
             .max_encoding_message_size(wire::MESSAGE_BYTES_MAX)
@@ -96,7 +109,12 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Runtime
     }
 }
 
-fn connect_lazily(address: SocketAddr, tls: Option<NodeTls>, executor: RuntimeExecutor) -> Channel {
+fn connect_lazily(
+    address: SocketAddr,
+    kind: ConnectionKind,
+    tls: Option<NodeTls>,
+    executor: RuntimeExecutor,
+) -> Channel {
     let connect = tower::service_fn(move |_| {
         let tls = tls.clone();
         async move { tls::connect(address, tls.as_ref()).await.map(TokioIo::new) }
@@ -105,7 +123,7 @@ fn connect_lazily(address: SocketAddr, tls: Option<NodeTls>, executor: RuntimeEx
         .expect("a socket address makes a valid URI")
         .executor(executor)
         .connect_timeout(Duration::from_secs(1))
-        .http2_keep_alive_interval(KEEP_ALIVE_EVERY)
+        .http2_keep_alive_interval(kind.ping_after())
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .keep_alive_while_idle(true)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
