@@ -23,6 +23,9 @@ const ASSIGN_CONCURRENCY: usize = 16;
 /// Maximum number of errors in the response to an invalid group.
 const ERRORS_MAX: usize = 10;
 
+/// The author of the groups that are generated from aggregation rules.
+const GENERATOR: &str = "ingest settings";
+
 impl TenantStore {
     pub(super) async fn set_rules(
         &self,
@@ -126,23 +129,22 @@ impl TenantStore {
 
     /// Returns true also if the store is busy, and cannot tell.
     pub(crate) fn may_have_aggregation_groups(&self) -> bool {
-        self.state.try_lock().ok().is_none_or(|state| aggregation_groups(&state).next().is_some())
+        self.state.try_lock().ok().is_none_or(|state| aggregation_groups(&state.rules).next().is_some())
     }
 
     /// Replaces the generated groups of aggregation rules. A standby gets them from its primary.
     pub(crate) async fn set_aggregation_groups(&self, groups: Vec<RuleGroup>) -> Result<(), RequestError> {
-        const BY: &str = "ingest settings";
         if self.standby_error().is_some() || self.store.is_deleting(&self.tenant) {
             return Ok(());
         }
         let (state, limits) = (&mut *self.state.lock().await, self.store.limits(&self.tenant)?);
         let removed =
-            aggregation_groups(state).filter(|name| groups.iter().all(|group| group.name != **name));
+            aggregation_groups(&state.rules).filter(|name| groups.iter().all(|group| group.name != **name));
         for name in removed.cloned().collect::<Vec<_>>() {
-            self.delete_rules(state, AGGREGATION_NAMESPACE, Some(&name), BY).await?;
+            self.delete_rules(state, AGGREGATION_NAMESPACE, Some(&name), GENERATOR).await?;
         }
         for group in groups {
-            self.set_rules(state, AGGREGATION_NAMESPACE, &group.to_yaml(), BY, &limits).await?;
+            self.set_rules(state, AGGREGATION_NAMESPACE, &group.to_yaml(), GENERATOR, &limits).await?;
         }
         Ok(())
     }
@@ -221,14 +223,35 @@ impl TenantStore {
     }
 }
 
-/// The names of the groups that were generated from aggregation rules.
-fn aggregation_groups(state: &TenantState) -> impl Iterator<Item = &String> {
-    let groups = state.rules.range((AGGREGATION_NAMESPACE.to_owned(), String::new())..);
+/// The names of the groups that were generated from aggregation rules. Version 0.2.0 let users store groups in the same
+/// namespace.
+fn aggregation_groups(rules: &BTreeMap<(String, String), Document>) -> impl Iterator<Item = &String> {
+    let groups = rules.range((AGGREGATION_NAMESPACE.to_owned(), String::new())..);
     let groups = groups.take_while(|((namespace, _), _)| namespace == AGGREGATION_NAMESPACE);
-    groups.filter(|(_, document)| document.text.is_some()).map(|((_, name), _)| name)
+    groups
+        .filter(|(_, document)| document.text.is_some() && document.by == GENERATOR)
+        .map(|((_, name), _)| name)
 }
 
 /// The key of a rule group, relative to the tenant.
 pub(super) fn rules_path(namespace: &str, group: &str) -> String {
     key(["rules", namespace, group])
+}
+
+#[cfg(test)]
+mod tests {
+    use saturn_model::TimestampMs;
+
+    use super::*;
+
+    #[test]
+    fn only_generated_groups_are_replaced() {
+        let group = |name: &str, by: &str| {
+            let document =
+                Document { version: 1, at: TimestampMs(0), by: by.into(), text: Some(String::new()) };
+            ((AGGREGATION_NAMESPACE.to_owned(), name.to_owned()), document)
+        };
+        let rules = [group("generated", GENERATOR), group("own", "operator")].into();
+        assert_eq!(Vec::from_iter(aggregation_groups(&rules)), ["generated"]);
+    }
 }
