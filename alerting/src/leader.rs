@@ -10,7 +10,7 @@ use futures::future::join;
 use parking_lot::Mutex;
 use saturn_cluster::store::{ShardStore, parts, put, read, remove};
 use saturn_cluster::tasks::TaskGuard;
-use saturn_cluster::{Cluster, Leadership, StoreEntry};
+use saturn_cluster::{Cluster, Leadership, StoreEntry, documents};
 use saturn_model::work::{self, OverWork};
 use saturn_model::{ShardId, TenantId, TimestampMs};
 use saturn_ruler::rules::{GroupState, RemovedRules, RuleGroup, parse_group};
@@ -177,8 +177,12 @@ impl ShardLeader {
             cleanups: Mutex::default(),
             is_stopped: AtomicBool::new(false),
         });
-        let tenants: BTreeSet<String> =
-            leader.store.scan("desk/")?.iter().filter_map(|(key, _)| parts(key).into_iter().nth(1)).collect();
+        let tenants: BTreeSet<String> = leader
+            .store
+            .scan(documents::KEY_PREFIX)?
+            .iter()
+            .filter_map(|(key, _)| parts(key).into_iter().nth(1))
+            .collect();
         let opening = tenants.into_iter().map(async |name| {
             let tenant = TenantId::new(&name).map_err(|_| AlertingError::InvalidTenant(name))?;
             let (this, own) = (Arc::clone(&leader), tenant.clone());
@@ -443,7 +447,7 @@ impl ShardLeader {
     pub(crate) async fn remove_expired(&self) {
         let oldest = self.evaluation.now().0 - EVENTS_KEPT_MS;
         let (Ok(events), Ok(groups), Ok(tenant_stores)) =
-            (self.store.scan("event/"), self.store.scan("group/"), self.store.scan("desk/"))
+            (self.store.scan("event/"), self.store.scan("group/"), self.store.scan(documents::KEY_PREFIX))
         else {
             return;
         };

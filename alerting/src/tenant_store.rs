@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use saturn_cluster::StoreEntry;
-use saturn_cluster::documents::{Document, Documents, RequestError, encode_reply};
+use saturn_cluster::documents::{Document, Documents, RequestError, encode_reply, key_prefix};
 use saturn_cluster::store::{ShardStore, StoreError, key, parts, put, read, remove};
 use saturn_model::work::{self, OverWork, WorkBudget, WorkLimits};
 use saturn_model::{Limits, TenantId, TimestampMs};
@@ -83,7 +83,7 @@ impl TenantStore {
         store: Arc<ShardStore>,
         tenant: TenantId,
     ) -> Result<Self, StoreError> {
-        let entries = store.scan(&key(["desk", tenant.as_str(), ""]))?;
+        let entries = store.scan(&key_prefix(&tenant))?;
         let (mut rules, mut configuration, mut records) = (BTreeMap::new(), None, Vec::new());
         for (key, value) in entries {
             match parts(&key).get(2).map(String::as_str) {
@@ -294,7 +294,7 @@ impl TenantStore {
         work::check()?;
         let entry_key = |key: &NotifierKey| {
             let name = serde_json::to_string(key).expect("plain data can be written");
-            self::key(["desk", self.tenant.as_str(), "notifier", &name])
+            key_prefix(&self.tenant) + &self::key(["notifier", &name])
         };
         let entries = changes.iter().map(|change| match change {
             StateChange::Put(record) => put(entry_key(&record.key()), record),

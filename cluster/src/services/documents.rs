@@ -15,6 +15,8 @@ use super::quota::OverQuota;
 use crate::services::calls::{Rejection, Reply, encode_json};
 use crate::services::store::{ShardStore, StoreError, put, remove};
 
+/// The start of the keys of all tenants' current documents.
+pub const KEY_PREFIX: &str = "desk/";
 /// Number of earlier versions that are kept of a document.
 const VERSIONS_KEPT_MAX: usize = 20;
 
@@ -76,7 +78,7 @@ pub fn encode_reply<T: Serialize>(outcome: Result<T, RequestError>) -> Result<By
 
 /// The start of the keys of a tenant's current documents.
 pub fn key_prefix(tenant: &TenantId) -> String {
-    format!("desk/{tenant}/")
+    format!("{KEY_PREFIX}{tenant}/")
 }
 
 /// The documents of one tenant. Callers must not change the same document concurrently.
