@@ -1,9 +1,10 @@
 //! `regions` benchmark: the cost of a standby, and the latency of queries across regions.
 //!
 //! Run it with `make bench-regions`. Two regions of three nodes have 100 ms of round-trip delay between them, and one
-//! core each. The load generator shares the core of the standby. The standby stores its data in memory, because regions
-//! do not share a disk.
+//! core each. The load generator shares the core of the standby, and has priority over it. The standby stores its data
+//! in memory, because regions do not share a disk.
 
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -51,7 +52,8 @@ pub(crate) fn execute(options: Options) -> Result<()> {
             (0..cluster.size()).try_for_each(|node| pin(cluster.pid(node)?, core))?;
         }
         pin(std::process::id(), 1)?;
-        let extra_ms = measure_queries(&regions).await?;
+        let (extra_ms, standby) = (measure_queries(&regions).await?, &regions.clusters[1]);
+        (0..standby.size()).try_for_each(|node| set_idle_priority(standby.pid(node)?))?;
         let (lag, bytes, slowdown) = measure_standby(&regions, &options).await?;
         regions.finish().await?;
         ensure!(
@@ -60,6 +62,15 @@ pub(crate) fn execute(options: Options) -> Result<()> {
         );
         Ok(())
     })
+}
+
+/// Lets all other processes interrupt this one. Otherwise the write latencies would include the time that the load
+/// generator waits for the standby's core.
+fn set_idle_priority(pid: u32) -> Result<()> {
+    let output =
+        Command::new("chrt").args(["--idle", "--all-tasks", "--pid", "0", &pid.to_string()]).output()?;
+    ensure!(output.status.success(), "chrt: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
 }
 
 /// Returns how much longer than in the slowest region a query across both takes, at the 99th percentile.
