@@ -12,6 +12,11 @@ use saturn_chaos_tests::{
 use super::{DAY, DAYS, INTERVALS, MINUTE, fill, first_day, key_file, wait_archived};
 
 const EXPIRED_WITHIN: Duration = Duration::from_secs(60);
+const LINKS: &str = "links: [{preset: jaeger, url: 'https://jaeger.example.com'}]";
+const AGGREGATION: &str = "aggregation: [{match: sales_total, by: [shop], outputs: [total]}]";
+/// Every interval in which the series `load` exists has 1% of errors.
+const SLO: &str = "{version: prometheus/v1, service: web, slos: [{name: up, objective: 95, period: 7d, interval: 5m, \
+     sli: {raw: {error_ratio_query: 'max(max_over_time(load[{{.window}}])) * 0 + 0.01'}}}]}";
 
 /// Location and credentials of the archive.
 struct ArchiveConfig {
@@ -100,6 +105,51 @@ async fn check_store_outage(cluster: &Cluster, store: &mut ObjectStore) -> Resul
     .await
 }
 
+async fn post(endpoint: &Endpoint, path: &str, body: &'static str) -> Result<()> {
+    endpoint.send(endpoint.request("POST", path)?.body(body)).await?.check(200, "")
+}
+
+/// Gives the tenant `payments` an SLO, link templates and an aggregation rule.
+async fn define_services(cluster: &Cluster) -> Result<()> {
+    let (endpoint, file) = (cluster.endpoint(0, "payments"), cluster.dir().join("ingest.yml"));
+    post(&endpoint, "/api/v1/slos", SLO).await?;
+    post(&endpoint, "/api/v1/link_templates", LINKS).await?;
+    std::fs::write(&file, AGGREGATION)?;
+    cluster
+        .saturnctl(0, &["tenant", "ingest", "--tenant", "payments", "--file", &file.display().to_string()])?;
+    Ok(())
+}
+
+async fn expect_services(cluster: &Cluster) -> Result<()> {
+    let endpoint = cluster.endpoint(1, "payments");
+    eventually("the SLO, links and aggregation rule are back", EXPIRED_WITHIN, async || {
+        endpoint.get("/api/v1/slos/web/up", &[]).await?.check(200, "objective: 95")?;
+        endpoint.get("/api/v1/link_templates", &[]).await?.check(200, LINKS)?;
+        endpoint.get("/api/v1/aggregation_rules", &[]).await?.check(200, "sales_total:total")?;
+        endpoint
+            .get("/config/v1/rules/saturn:aggregation", &[])
+            .await?
+            .check(200, "sales_total:total")
+            .map(Some)
+    })
+    .await
+}
+
+/// The history of a new SLO must cover the days that have only downsampled data.
+async fn check_slo_history(endpoint: &Endpoint) -> Result<()> {
+    post(endpoint, "/api/v1/slos", SLO).await?;
+    eventually("the SLO has its history", EXPIRED_WITHIN, async || {
+        let slo = endpoint.data("/api/v1/slos", &[]).await?["slos"][0].take();
+        let attainment = slo["series"][0]["attainment"].as_f64().unwrap_or_default();
+        ensure!(slo["backfilled"] == 1.0 && (attainment - 0.99).abs() < 1e-9, "{slo}");
+        let events = endpoint.query("sum(sum_over_time(slo:sli_events:rate[7d]))", now_ms()).await?;
+        let (events, expected) = (events.single()?.parse::<f64>()?, (DAYS * DAY / (5 * MINUTE)) as f64);
+        ensure!((events / expected - 1.0).abs() < 0.02, "{events} intervals instead of {expected}");
+        Ok(Some(()))
+    })
+    .await
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn archived_samples_are_queried_and_a_lost_cluster_is_restored() -> Result<()> {
     let dir = tempfile::tempdir()?;
@@ -113,6 +163,7 @@ async fn archived_samples_are_queried_and_a_lost_cluster_is_restored() -> Result
     std::fs::write(&rules, "groups: [{name: g, rules: [{alert: Always, expr: vector(1)}]}]")?;
     cluster.saturnctl(0, &["rules", "load", &rules.display().to_string(), "--tenant", "old"])?;
     cluster.saturnctl(0, &["tenant", "set", "--tenant", "payments", "write_rate_max=5000"])?;
+    define_services(&cluster).await?;
     wait_archived(&cluster, 1, samples).await?;
 
     let short = ["tenant", "set", "--tenant", "old", "retention=3d", "retention_half_hours=30d"];
@@ -159,5 +210,7 @@ async fn archived_samples_are_queried_and_a_lost_cluster_is_restored() -> Result
         Ok(text.contains("firing").then_some(()))
     })
     .await?;
+    expect_services(&cluster).await?;
+    check_slo_history(&old(&cluster, 0)).await?;
     cluster.finish().await
 }
