@@ -117,7 +117,7 @@ impl UsageRecorder {
         let retention = TenantSetting::by_name(RETENTION).expect("it is in the table");
         let mut found = HashMap::new();
         for tenant in tenants {
-            if settings.limits(&tenant).stored_bytes_max == u64::MAX {
+            if limits::limit_of(settings, &tenant, "stored_bytes_max") == u64::MAX {
                 continue;
             }
             let retention_ms = settings.value(Some(&tenant), retention).min(RANGE_MS_MAX);

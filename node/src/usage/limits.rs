@@ -8,27 +8,27 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use saturn_cluster::Serving;
-use saturn_model::{Limits, TenantId, TimestampMs};
+use saturn_model::{TenantId, TimestampMs};
 use saturn_promql::{SampleValue, Value};
 use saturn_query_frontend::QueryTime;
+use saturn_ring::{TenantConfigs, TenantSetting};
 
 use super::UsageRecorder;
 
 /// Only the highest ratios are exposed.
 const SERIES_MAX: usize = 200;
 
-/// A limit's name, its value, and the query for its usage.
-type Limit = (&'static str, fn(&Limits) -> u64, &'static str);
-
-const LIMITS: [Limit; 3] = [
-    ("series_max", |limits| limits.series_max, "sum by (tenant) (saturn_usage_series)"),
-    ("hosts_max", |limits| limits.hosts_max, "max by (tenant) (saturn_usage_hosts)"),
-    (
-        "write_rate_max",
-        |limits| limits.write_rate_max,
-        "sum by (tenant) (sum_over_time(saturn_usage_samples[5m])) / 300",
-    ),
+/// The name of each limit, and the query for its usage.
+const LIMITS: [(&str, &str); 3] = [
+    ("series_max", "sum by (tenant) (saturn_usage_series)"),
+    ("hosts_max", "max by (tenant) (saturn_usage_hosts)"),
+    ("write_rate_max", "sum by (tenant) (sum_over_time(saturn_usage_samples[5m])) / 300"),
 ];
+
+/// Returns one limit of a tenant. With thousands of tenants, resolving all their limits would delay requests.
+pub(super) fn limit_of(configs: &TenantConfigs, tenant: &TenantId, name: &str) -> u64 {
+    configs.value(Some(tenant), TenantSetting::by_name(name).expect("it is in the table"))
+}
 
 /// The gauges, by tenant and limit.
 pub(crate) struct LimitUsage(Family<[(&'static str, String); 2], Gauge<f64, AtomicU64>>);
@@ -48,25 +48,26 @@ impl UsageRecorder {
     /// Updates the gauges. `stored` has the disk usage of the tenants with a limit on it.
     pub(super) async fn report_limit_usage(&self, serving: &Serving, stored: &HashMap<TenantId, u64>) {
         let (configs, mut ratios) = (serving.coordinator.tenants(), Vec::new());
-        let mut add = |tenant: &TenantId, limit: &'static str, used: f64, max: u64| {
+        let mut add = |tenant: &TenantId, limit: &'static str, used: f64| {
+            let max = limit_of(&configs, tenant, limit);
             if (1..u64::MAX).contains(&max) {
                 ratios.push((used / max as f64, tenant.to_string(), limit));
             }
         };
         if serving.cluster.leads_metadata() {
             let time = QueryTime::Instant(TimestampMs(self.node.clock.now_ms()));
-            for (limit, max, query) in LIMITS {
+            for (limit, query) in LIMITS {
                 // After an error, the gauges keep their values.
                 let Ok(Value::Vector(samples)) = self.query(query.to_owned(), time).await else { return };
                 for sample in samples {
                     let tenant = TenantId::new(sample.labels.get("tenant").unwrap_or_default());
                     if let (Ok(tenant), SampleValue::Float(used)) = (tenant, sample.value) {
-                        add(&tenant, limit, used, max(&configs.limits(&tenant)));
+                        add(&tenant, limit, used);
                     }
                 }
             }
             for (tenant, bytes) in stored {
-                add(tenant, "stored_bytes_max", *bytes as f64, configs.limits(tenant).stored_bytes_max);
+                add(tenant, "stored_bytes_max", *bytes as f64);
             }
         }
         ratios.sort_by(|a, b| b.0.total_cmp(&a.0));
