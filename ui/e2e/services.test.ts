@@ -96,3 +96,15 @@ test('a recommendation is applied after its preview', async () => {
   await page.getByRole('row', { name: new RegExp(`${metric}.*dropped`) }).waitFor();
   await close();
 });
+
+test('the home page leads to dashboards with data, and that of services shows the shop', async () => {
+  const { page, open, close } = await newSession();
+  await open('');
+  const dashboards = page.getByRole('region', { name: 'Dashboards' });
+  await dashboards.getByRole('link', { name: 'Hosts', exact: true }).waitFor();
+  expect(await dashboards.innerText()).not.toContain('Kubernetes / Workloads');
+  await page.getByRole('link', { name: 'Open the dashboard' }).click();
+  await page.getByText('checkout', { exact: true }).first().waitFor();
+  expect(await page.getByLabel('Request metric').inputValue()).toBe('http_requests_total');
+  await close();
+});

@@ -2,37 +2,18 @@
 <script lang="ts">
   import Import from '@lucide/svelte/icons/import';
   import Plus from '@lucide/svelte/icons/plus';
-  import { get, describeError } from '../api/client';
+  import { describeError } from '../api/client';
   import Loading from '../components/Loading.svelte';
   import { matchesFilter } from '../components/filter';
   import Notice from '../components/Notice.svelte';
   import { navigate, link, route } from '../router.svelte';
   import { hasScope } from '../session.svelte';
   import { ago } from '../time.svelte';
-  import { type DashboardSummary, listDashboards, newDashboard, saveDashboard } from './model/api';
+  import { type DashboardSummary, fetchDashboardGroups, newDashboard, saveDashboard } from './model/api';
 
   let errorMessage = $state('');
   let filter = $state(route.query.get('filter') ?? '');
-  const request = listDashboards().then(groupDashboards);
-
-  /** Groups dashboards into the tenant's own, built-in ones that have data, and built-in ones that do not. */
-  async function groupDashboards(
-    entries: DashboardSummary[],
-  ): Promise<{ own: DashboardSummary[]; ready: DashboardSummary[]; others: DashboardSummary[] }> {
-    const own = entries.filter(({ version }) => version > 0);
-    const builtIn = entries.filter(({ version }) => version === 0);
-    const hasData = await Promise.all(
-      builtIn.map(
-        async ({ needs }) =>
-          (await get<unknown[]>('api/v1/series', { 'match[]': needs, limit: 1 })).data.length > 0,
-      ),
-    );
-    return {
-      own,
-      ready: builtIn.filter((_, index) => hasData[index]),
-      others: builtIn.filter((_, index) => !hasData[index]),
-    };
-  }
+  const request = fetchDashboardGroups();
 
   const isShown = ({ title, tags, folder = '' }: DashboardSummary) =>
     matchesFilter(`${title} ${folder} ${tags.join(' ')}`, filter);

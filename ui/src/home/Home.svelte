@@ -5,6 +5,7 @@
   import { formatValue } from '../charts/units';
   import type { RingStatus } from '../cluster/status';
   import Notice from '../components/Notice.svelte';
+  import { type DashboardSummary, fetchDashboardGroups } from '../dashboards/model/api';
   import { link } from '../router.svelte';
   import { currentTenant, canViewCluster, session } from '../session.svelte';
   import { poll } from '../time.svelte';
@@ -15,7 +16,7 @@
   let ring = $state.raw<RingStatus>();
   let alerts = $state.raw<ActiveAlert[]>();
   let series = $state<number>();
-  let dashboards = $state.raw<{ uid: string; title: string; needs?: string }[]>([]);
+  let dashboards = $state.raw<DashboardSummary[]>([]);
   let errorMessage = $state('');
 
   /** Loads each statistic independently, so that one failed request does not hide the others. */
@@ -36,11 +37,8 @@
     refresh();
     return poll(refresh, POLL_INTERVAL_MS);
   });
-  void get<{ dashboards: typeof dashboards }>('api/v1/dashboards').then(
-    ({ data }) =>
-      (dashboards = data.dashboards.sort(
-        (a, b) => Number(Boolean(a.needs)) - Number(Boolean(b.needs)) || a.title.localeCompare(b.title),
-      )),
+  void fetchDashboardGroups().then(
+    ({ own, ready }) => (dashboards = [...own, ...ready]),
     () => {},
   );
 
@@ -96,6 +94,7 @@
         {#each dashboards.slice(0, 8) as { uid, title } (uid)}<li>
             <a href={link(`dashboards/${encodeURIComponent(uid)}`)}>{title}</a>
           </li>{/each}
+        <li><a href={link('dashboards')}>All dashboards</a></li>
       </ul>
     </section>
     <details class="card next">

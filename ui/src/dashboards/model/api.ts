@@ -37,6 +37,25 @@ export async function listDashboards(): Promise<DashboardSummary[]> {
   return dashboards.sort((a, b) => a.title.localeCompare(b.title, 'en', { numeric: true }));
 }
 
+/** Groups the dashboards into the tenant's own, built-in ones that have data, and built-in ones that do not. */
+export async function fetchDashboardGroups(): Promise<
+  Record<'own' | 'ready' | 'others', DashboardSummary[]>
+> {
+  const entries = await listDashboards();
+  const builtIn = entries.filter(({ version }) => version === 0);
+  const hasData = await Promise.all(
+    builtIn.map(
+      async ({ needs }) =>
+        (await get<unknown[]>('api/v1/series', { 'match[]': needs, limit: 1 })).data.length > 0,
+    ),
+  );
+  return {
+    own: entries.filter(({ version }) => version > 0),
+    ready: builtIn.filter((_, index) => hasData[index]),
+    others: builtIn.filter((_, index) => !hasData[index]),
+  };
+}
+
 export interface StoredDashboard {
   dashboard: DashboardJson;
   version: number;
