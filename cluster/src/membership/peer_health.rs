@@ -28,6 +28,8 @@ use crate::membership::metadata_version::{MetadataVersion, SUPPORTED_VERSION, TE
 use crate::membership::packet_loss::PacketLoss;
 use crate::runtime::clock::{self, Clock, PeerClock};
 
+/// Interval between heartbeats.
+pub(crate) const HEARTBEAT_EVERY: Duration = Duration::from_secs(3);
 /// A frontend without a heartbeat for this long is considered gone.
 const FRONTEND_TIMEOUT: Duration = Duration::from_secs(15);
 

@@ -11,7 +11,7 @@ use saturn_ring::{
 use serde::{Deserialize, Serialize};
 
 use crate::handle::{Cluster, ClusterError};
-use crate::peers::heartbeat::HEARTBEAT_EVERY;
+use crate::membership::peer_health::HEARTBEAT_EVERY;
 
 /// The cluster-wide tenant settings and API keys, as stored in a backup.
 #[derive(Clone, Debug, Serialize, Deserialize)]

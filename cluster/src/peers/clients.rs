@@ -24,8 +24,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::membership::durability::DurablePositions;
 use crate::membership::gossip::GossipView;
-use crate::membership::peer_health::PeerHealth;
-use crate::peers::heartbeat::HEARTBEAT_EVERY;
+use crate::membership::peer_health::{HEARTBEAT_EVERY, PeerHealth};
 use crate::peers::replica::Replica;
 use crate::peers::rpc_auth::{ClusterToken, RpcClient};
 use crate::peers::tls::{self, NodeTls};

@@ -8,12 +8,10 @@ use saturn_model::format_duration;
 use saturn_ring::{ClusterId, NodeId};
 
 use crate::membership::data_dir::NodeRole;
-use crate::membership::peer_health::PeerHealth;
+use crate::membership::peer_health::{HEARTBEAT_EVERY, PeerHealth};
 use crate::peers::clients::{Coordinator, NodePeers};
 use crate::runtime::clock::{self, PeerClock};
 
-/// Interval between heartbeats.
-pub(crate) const HEARTBEAT_EVERY: Duration = Duration::from_secs(3);
 /// A member that takes longer to respond counts as unreachable.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(1);
 /// If a node sends its own heartbeats this late, its process was suspended.
