@@ -90,9 +90,19 @@ test('a recommendation is applied after its preview', async () => {
   const row = page.getByRole('row', { name: /Aggregate / }).first();
   const metric = (await row.getByRole('cell').first().innerText()).trim();
   await row.getByRole('checkbox').check();
-  await page.getByRole('button', { name: 'Preview 1 selected' }).click();
-  await page.getByLabel('New ingest settings').getByText(metric).waitFor();
-  await page.getByRole('button', { name: 'Apply' }).click();
+  // The demo's history has a longer interval than its scrapes, so the recommended interval changes twice in its first
+  // minutes. The server then rejects the preview.
+  for (let attempt = 0; attempt < 3; attempt += 1) {
+    await page.getByRole('button', { name: 'Preview 1 selected' }).click();
+    await page.getByLabel('New ingest settings').getByText(metric).waitFor();
+    const [response] = await Promise.all([
+      page.waitForResponse(/admin\/recommendations/),
+      page.getByRole('button', { name: 'Apply' }).click(),
+    ]);
+    if (response.ok()) break;
+    expect(await response.text()).toContain('changed since the preview');
+    await page.keyboard.press('Escape');
+  }
   await page.getByRole('row', { name: new RegExp(`${metric}.*dropped`) }).waitFor();
   await close();
 });
