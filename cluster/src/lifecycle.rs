@@ -168,7 +168,12 @@ impl ClusterInner {
             waiting_for: watch::Sender::new("starting".to_owned()),
             losses,
             positions: Arc::new(DurablePositions::new(node.engine.clone(), node.me.generation)),
-            connections: Arc::new(Connections::new(token.clone(), options.tls.clone(), runtime.clone())),
+            connections: Arc::new(Connections::new(
+                token.clone(),
+                options.tls.clone(),
+                runtime.clone(),
+                node.services.runtime().clone(),
+            )),
             token,
             view,
             gossip,

@@ -495,6 +495,7 @@ mod tests {
             ClusterToken::derive(&[b"a secret of sixteen bytes"]),
             None,
             Handle::current(),
+            Handle::current(),
         ));
         let view = watch::channel(GossipView::default()).1;
         let control =

@@ -67,14 +67,21 @@ impl ConnectionKind {
 pub(crate) struct Connections {
     token: ClusterToken,
     tls: Option<NodeTls>,
-    executor: RuntimeExecutor,
+    control_runtime: Handle,
+    query_runtime: Handle,
     channels: Mutex<HashMap<(SocketAddr, ConnectionKind), Channel>>,
 }
 
 impl Connections {
-    /// Creates the pool. The connections run on `runtime`, whichever thread calls.
-    pub(crate) fn new(token: ClusterToken, tls: Option<NodeTls>, runtime: Handle) -> Self {
-        Self { token, tls, executor: RuntimeExecutor(runtime), channels: Mutex::new(HashMap::new()) }
+    /// Creates the pool. Connections for reads run on the runtime of the queries that use them, so that a call
+    /// wakes no thread of another runtime. The others run on `control_runtime`, whichever thread calls.
+    pub(crate) fn new(
+        token: ClusterToken,
+        tls: Option<NodeTls>,
+        control_runtime: Handle,
+        query_runtime: Handle,
+    ) -> Self {
+        Self { token, tls, control_runtime, query_runtime, channels: Mutex::new(HashMap::new()) }
     }
 
     /// A client for requests that read.
@@ -89,9 +96,11 @@ impl Connections {
 
     fn client(&self, address: SocketAddr, kind: ConnectionKind) -> RpcClient {
         let mut channels = self.channels.lock();
-        let channel = channels
-            .entry((address, kind))
-            .or_insert_with(|| connect_lazily(address, kind, self.tls.clone(), self.executor.clone()));
+        let channel = channels.entry((address, kind)).or_insert_with(|| {
+            let runtime =
+                if kind == ConnectionKind::Read { &self.query_runtime } else { &self.control_runtime };
+            connect_lazily(address, kind, self.tls.clone(), RuntimeExecutor(runtime.clone()))
+        });
         PeerClient::with_interceptor(channel.clone(), self.token.clone())
             .max_decoding_message_size(wire::MESSAGE_BYTES_MAX)
             .max_encoding_message_size(wire::MESSAGE_BYTES_MAX)
@@ -294,5 +303,44 @@ impl Peers for NodePeers {
 
     fn is_overloaded(&self, node: &NodeId) -> bool {
         self.peer_health.backpressure().is_peer_overloaded(node)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    fn connections(control_runtime: Handle) -> Connections {
+        let token = ClusterToken::derive(&[b"a secret of sixteen bytes"]);
+        Connections::new(token, None, control_runtime, Handle::current())
+    }
+
+    #[tokio::test]
+    async fn reads_do_not_use_the_control_runtime() {
+        // No thread runs the tasks of this runtime.
+        let stalled = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = connections(stalled.handle().clone()).reader(listener.local_addr().unwrap());
+        tokio::spawn(async move { client.changes(peer::ChangesRequest::default()).await });
+        let accepted = timeout(Duration::from_secs(30), listener.accept()).await;
+        stalled.shutdown_background();
+        assert!(accepted.is_ok());
+    }
+
+    #[tokio::test]
+    async fn calls_to_a_silent_peer_fail_on_every_kind_of_connection() {
+        use ConnectionKind::{Append, Control, Read, Transfer};
+        // The kernel accepts the connections, but nothing responds.
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (address, connections) = (listener.local_addr().unwrap(), connections(Handle::current()));
+        let calls = [Append, Read, Transfer, Control].map(async |kind| {
+            let mut client = connections.client(address, kind);
+            let outcome = timeout(Duration::from_secs(20), client.changes(peer::ChangesRequest::default()));
+            assert!(matches!(outcome.await, Ok(Err(_))), "{kind:?}");
+        });
+        futures::future::join_all(calls).await;
     }
 }

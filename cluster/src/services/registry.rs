@@ -121,6 +121,11 @@ impl Services {
         }))
     }
 
+    /// The runtime of the handlers, which also runs queries.
+    pub(crate) fn runtime(&self) -> &Handle {
+        &self.0.runtime
+    }
+
     /// Adds a service.
     pub fn register(&self, name: &'static str, service: Arc<dyn Service>) {
         self.0.by_name.write().insert(name, service);

@@ -195,6 +195,7 @@ fn peers(replica: &Replica, view: GossipView) -> NodePeers {
             ClusterToken::derive(&[b"a secret of sixteen bytes"]),
             None,
             Handle::current(),
+            Handle::current(),
         )),
         positions: positions(replica),
         peer_health: peer_health("b", replica.engine.clone()),
