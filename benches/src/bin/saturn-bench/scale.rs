@@ -194,8 +194,13 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
         &["query", "call", "partial aggregation", "shard"],
     );
     let error = write_error.max(query_error);
+    // Clusters of one size cannot separate the cost of a call from that of a request.
+    let can_fit = options.nodes.iter().any(|nodes| (ZONES + 1..=FITTED_NODES_MAX).contains(nodes));
+    if !can_fit {
+        println!("\nThe model is not checked, because it needs a cluster of 4 to {FITTED_NODES_MAX} nodes.");
+    }
     ensure!(
-        error <= 0.2,
+        !can_fit || error <= 0.2,
         "the model is off by {:.0}% for a large cluster, but the target is 20%",
         error * 100.0
     );
