@@ -36,6 +36,8 @@ const DEFAULT_SHARDS: usize = 64;
 const FITTED_NODES_MAX: usize = 12;
 /// Each host is queried with each of these steps, so that no query hits the results cache.
 const STEPS: [&str; 3] = ["15", "16", "17"];
+/// The step of the unmeasured queries that open the connections between the nodes.
+const WARM_UP_STEP: &str = "14";
 const IDLE_TIME: Duration = Duration::from_secs(8);
 
 #[derive(Debug, Args)]
@@ -46,9 +48,12 @@ pub(crate) struct Options {
     /// Another server binary, which is measured in the same way.
     #[arg(long)]
     old: Option<PathBuf>,
+    /// The cluster sizes, out of `--nodes`, at which the other binary is measured.
+    #[arg(long, value_delimiter = ',', default_value = "30")]
+    old_nodes: Vec<usize>,
     /// How often each cluster is measured. The runs alternate and are summed, because the speed of a shared machine
     /// varies within minutes.
-    #[arg(long, default_value_t = 3)]
+    #[arg(long, default_value_t = 5)]
     runs: usize,
 }
 
@@ -163,7 +168,8 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     // A second number of shards separates the cost of a shard from that of a query.
     let mut clusters = vec![((ZONES, 4 * DEFAULT_SHARDS), None)];
     for nodes in &options.nodes {
-        let binaries = options.old.as_deref().map(Some).into_iter().chain([None]);
+        let old = options.old.as_deref().filter(|_| options.old_nodes.contains(nodes));
+        let binaries = old.map(Some).into_iter().chain([None]);
         clusters.extend(binaries.map(|binary| ((*nodes, DEFAULT_SHARDS), binary)));
     }
     let mut all: Vec<Measured> = Vec::new();
@@ -279,8 +285,9 @@ async fn measure((nodes, shards): (usize, usize), binary: Option<&Path>) -> Resu
         );
     }
     for (_, query) in QUERIES {
+        run_queries(&cluster, query, (start_ms, end_ms), &[WARM_UP_STEP]).await?;
         let usage = Usage::begin(&cluster).await?;
-        let count = run_queries(&cluster, query, (start_ms, end_ms)).await? as f64;
+        let count = run_queries(&cluster, query, (start_ms, end_ms), &STEPS).await? as f64;
         let usage = usage.end(&cluster, idle_cores).await?;
         let (reads, parts) =
             (usage.sum("replication_read_calls"), usage.sum("query_frontend_partial_aggregations"));
@@ -354,11 +361,16 @@ fn request(host: usize, series: usize, time_ms: i64) -> Vec<u8> {
     compress(&request)
 }
 
-/// Runs a query for each host, on one node after the other. Returns the number of queries.
-async fn run_queries(cluster: &Cluster, query: &str, (start_ms, end_ms): (i64, i64)) -> Result<usize> {
+/// Runs a query for each host and step, on one node after the other. Returns the number of queries.
+async fn run_queries(
+    cluster: &Cluster,
+    query: &str,
+    (start_ms, end_ms): (i64, i64),
+    steps: &[&str],
+) -> Result<usize> {
     let endpoints: Vec<Endpoint> = (0..cluster.size()).map(|index| cluster.endpoint(index, TENANT)).collect();
     let [start, end] = [start_ms, end_ms].map(|ms| (ms / 1000).to_string());
-    for step in STEPS {
+    for &step in steps {
         for (host, endpoint) in (0..HOSTS).zip(endpoints.iter().cycle()) {
             let query = query.replace("HOST", &format!("host-{host}"));
             let parameters = [("query", &*query), ("start", &start), ("end", &end), ("step", step)];
@@ -366,5 +378,5 @@ async fn run_queries(cluster: &Cluster, query: &str, (start_ms, end_ms): (i64, i
             ensure!(data["result"].as_array().map(Vec::len) == Some(1), "{query} returned {data}");
         }
     }
-    Ok(STEPS.len() * HOSTS)
+    Ok(steps.len() * HOSTS)
 }
