@@ -1,15 +1,15 @@
 //! The cost model: CPU time is a sum of unit costs, and memory and disk are proportional to series.
 
 /// CPU seconds of each unit of work, as `make scale` has fitted them (`docs/reference/benchmarks.md`).
-pub(crate) const WRITE_REQUEST: f64 = 437e-6;
-pub(crate) const WRITE_CALL: f64 = 653e-6;
-pub(crate) const BATCH: f64 = 9.6e-6;
+pub(crate) const WRITE_REQUEST: f64 = 464e-6;
+pub(crate) const WRITE_CALL: f64 = 732e-6;
+pub(crate) const BATCH: f64 = 10.9e-6;
 /// With three replicas.
-pub(crate) const SAMPLE: f64 = 1.77e-6;
-pub(crate) const QUERY: f64 = 634e-6;
-pub(crate) const READ_CALL: f64 = 718e-6;
+pub(crate) const SAMPLE: f64 = 1.55e-6;
+pub(crate) const QUERY: f64 = 597e-6;
+pub(crate) const READ_CALL: f64 = 726e-6;
 /// A query's visit of one shard, on two replicas.
-pub(crate) const READ_SHARD: f64 = 21.7e-6;
+pub(crate) const READ_SHARD: f64 = 23.5e-6;
 
 pub(crate) const REPLICAS: usize = 3;
 pub(crate) const SAMPLES_PER_REQUEST: usize = 1000;

@@ -7,4 +7,4 @@ medium:
   resources: {requests: {cpu: 500m, memory: 2Gi}, limits: {memory: 4Gi}}
 large:
   size: 3Ti
-  resources: {requests: {cpu: 2250m, memory: 8Gi}, limits: {memory: 12Gi}}
+  resources: {requests: {cpu: 2500m, memory: 8Gi}, limits: {memory: 12Gi}}
