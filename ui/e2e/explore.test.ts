@@ -13,7 +13,11 @@ test('a user graphs a query, zooms in and shares the link', async () => {
   // Until the editor has loaded, a plain text area replaces it and does not close brackets.
   await page.locator('.cm-content').click();
   await page.keyboard.type('rate(http_requests_t');
-  await page.getByRole('option', { name: /^http_requests_total/ }).waitFor();
+  // The list also has `http_requests_total:total` once the demo has stored its first aggregate.
+  await page
+    .getByRole('option', { selected: true })
+    .getByText('http_requests_total', { exact: true })
+    .waitFor();
   // The editor ignores Enter while its completion list is stale, and for 75 ms after the list opens.
   await page.locator('.cm-tooltip-autocomplete:not(.cm-tooltip-autocomplete-disabled)').waitFor();
   await page.waitForTimeout(200);
