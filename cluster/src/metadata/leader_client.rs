@@ -103,6 +103,13 @@ impl LeaderClient {
         self.propose(shard.into(), MetaCommand::Shard(ShardCommand::Bootstrap(record))).await.map(drop)
     }
 
+    /// Returns whether all nodes that receive the writes of a shard are alive, according to gossip.
+    pub(crate) fn are_replicas_alive(&self, record: &ShardRecord) -> bool {
+        let view = self.groups.control().view();
+        let view = view.borrow();
+        record.writers().all(|node| *node == self.me || view.is_alive(node))
+    }
+
     /// Commits the deletion of samples of a shard. Returns the new record, which is not in force until nodes
     /// adopt it.
     pub(crate) async fn delete(

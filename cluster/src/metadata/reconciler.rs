@@ -96,13 +96,10 @@ impl Reconciler {
         let placement = self.leader_client.placement.load();
         let is_led =
             |shard: ShardId| self.leader_client.groups.status(shard.into()).is_some_and(|s| s.is_leader);
-        let view = self.leader_client.groups.control().view();
-        let all_alive = |record: &ShardRecord| {
-            let view = view.borrow();
-            record.writers().all(|node| *node == self.leader_client.me || view.is_alive(node))
-        };
         let records = (0..).map(ShardId).zip(&placement.shards);
-        let listed = records.filter(|(_, record)| !record.deletions.is_empty() && all_alive(record));
+        let listed = records.filter(|(_, record)| {
+            !record.deletions.is_empty() && self.leader_client.are_replicas_alive(record)
+        });
         let led: Vec<(ShardId, ShardRecord)> = listed
             .filter(|(shard, _)| is_led(*shard))
             .map(|(shard, record)| (shard, record.clone()))

@@ -7,9 +7,11 @@ use anyhow::Context as _;
 use futures::StreamExt as _;
 use saturn_model::{Selection, ShardId, format_duration};
 use saturn_ring::{
-    ArchiveDeletion, ArchiveIndex, DELETIONS_MAX, Epoch, NodeId, PendingDeletions, Placement, ShardRecord,
+    ArchiveDeletion, ArchiveIndex, DELETIONS_MAX, Epoch, MoveError, NodeId, PendingDeletions, Placement,
+    ShardRecord,
 };
 use saturn_storage::{AgreedDeletions, Engine, StorageError};
+use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::membership::durability::LostShards;
@@ -25,6 +27,8 @@ const RECORDS_BYTES_MAX: usize = 32 << 20;
 const COMMITS_AT_ONCE: usize = 64;
 /// Timeout for the commits of all shards.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Pause before a deletion is proposed again to a shard whose list of deletions is full.
+const FULL_RETRY: Duration = Duration::from_millis(500);
 
 /// Returns the maximum size of one deletion in a cluster of `shards` shards.
 pub(crate) fn selectors_bytes_max(shards: u16) -> usize {
@@ -38,18 +42,10 @@ pub(crate) async fn commit(
     selections: &[Selection],
 ) -> (Vec<(ShardId, ShardRecord)>, Vec<(ShardId, String)>) {
     let id = Uuid::new_v4();
-    let end = tokio::time::Instant::now() + COMMIT_TIMEOUT;
-    let late = |_| {
-        Err(ProposeError::Unavailable(format!(
-            "no response from a majority within {}",
-            format_duration(COMMIT_TIMEOUT)
-        )))
-    };
+    let deadline = Instant::now() + COMMIT_TIMEOUT;
     let shards = (0..leader_client.placement.load().shard_count()).map(ShardId);
     let commits = futures::stream::iter(shards).map(|shard| async move {
-        let deleted =
-            tokio::time::timeout_at(end, leader_client.delete(shard, id, selections.to_vec())).await;
-        (shard, deleted.unwrap_or_else(late))
+        (shard, commit_in_shard(leader_client, shard, id, selections, deadline).await)
     });
     let (mut records, mut failed) = (Vec::new(), Vec::new());
     let mut commits = commits.buffer_unordered(COMMITS_AT_ONCE);
@@ -60,6 +56,36 @@ pub(crate) async fn commit(
         }
     }
     (records, failed)
+}
+
+/// Commits a deletion in one shard. The leader removes applied deletions from the record in the background, so
+/// deletions in quick succession can fill it. If all replicas are alive, this waits until there is room.
+async fn commit_in_shard(
+    leader_client: &LeaderClient,
+    shard: ShardId,
+    id: Uuid,
+    selections: &[Selection],
+    deadline: Instant,
+) -> Result<ShardRecord, ProposeError> {
+    let timed_out = |_| {
+        let timeout = format_duration(COMMIT_TIMEOUT);
+        ProposeError::Unavailable(format!("no response from a majority within {timeout}"))
+    };
+    let will_have_room = || {
+        let placement = leader_client.placement.load();
+        placement.record(shard).is_some_and(|record| leader_client.are_replicas_alive(record))
+    };
+    // A rejection reaches other nodes only as text.
+    let full = MoveError::TooManyDeletions.to_string();
+    loop {
+        let proposal = leader_client.delete(shard, id, selections.to_vec());
+        let outcome = tokio::time::timeout_at(deadline, proposal).await.map_err(timed_out)?;
+        let is_full = matches!(&outcome, Err(ProposeError::Rejected(text)) if *text == full);
+        if !is_full || !will_have_room() || Instant::now() + 2 * FULL_RETRY >= deadline {
+            return outcome;
+        }
+        tokio::time::sleep(FULL_RETRY).await;
+    }
 }
 
 /// The shards in which too many nodes have not deleted yet: these could still form a quorum for a read, and

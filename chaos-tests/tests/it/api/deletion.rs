@@ -181,6 +181,33 @@ async fn deletion_fails_without_a_quorum_and_succeeds_on_retry() -> Result<()> {
 }
 
 #[tokio::test]
+async fn deletions_are_limited_only_while_a_replica_is_down() -> Result<()> {
+    let extra_args = vec!["--web.enable-admin-api".to_owned(), "--cluster.shards=4".to_owned()];
+    let options = ClusterOptions { nodes: 3, extra_args, ..ClusterOptions::default() };
+    let mut cluster = Cluster::start_with(options).await?;
+    let (endpoint, now) = (cluster.endpoint(0, "one"), now_ms());
+    write(&endpoint, "gone", &[(now - 1000, 1.0)]).await?;
+    let delete_one = async |i: usize| delete(&endpoint, &[("match[]", &format!("gone{{i=\"{i}\"}}"))]).await;
+    // A shard lists at most eight deletions.
+    for response in futures::future::try_join_all((0..12).map(&delete_one)).await? {
+        response.check(204, "")?;
+    }
+    for i in 12..24 {
+        delete_one(i).await?.check(204, "")?;
+    }
+    ensure!(count(&cluster, "one", "gone", now).await? == [16; 3]);
+
+    placement::settled_deletions(&cluster, 0).await?;
+    cluster.tolerate(LogTolerance::Warnings);
+    cluster.kill9(2)?;
+    for i in 24..32 {
+        delete_one(i).await?.check(204, "")?;
+    }
+    delete_one(32).await?.check(503, "8 deletions are already waiting for a replica")?;
+    cluster.finish().await
+}
+
+#[tokio::test]
 async fn deletions_and_shard_moves_do_not_interfere() -> Result<()> {
     let extra_args = vec!["--web.enable-admin-api".to_owned(), "--cluster.shards=16".to_owned()];
     let options = ClusterOptions { nodes: 3, zones: 3, extra_args, ..ClusterOptions::default() };
