@@ -41,47 +41,65 @@ pub fn union_pieces(versions: [SampleTimes<'_>; 2]) -> Vec<(usize, Range<usize>)
     pieces
 }
 
-/// The samples of a union, each with its timestamp, the number of omitted samples before it, and the
-/// aggregate of that gap.
+/// The samples that were omitted before a stored sample.
+struct Gap {
+    /// The timestamp of the stored sample.
+    end_ms: i64,
+    count: u32,
+    aggregate: f64,
+}
+
+/// The timestamps and the gaps of a union. Raw samples from the archive pass through it, so the work for a
+/// sample without a gap must stay small.
 struct UnionSamples {
-    samples: Vec<(i64, u32, f64)>,
+    timestamps: Vec<i64>,
+    gaps: Vec<Gap>,
     has_aggregates: bool,
 }
 
 impl UnionSamples {
     fn of(versions: [(&[i64], &OmittedSamples); 2]) -> Self {
-        let mut samples = Vec::new();
+        let (mut timestamps, mut gaps) = (Vec::new(), Vec::new());
         for (version, piece) in union_pieces(versions.map(|(times, omitted)| (times, &omitted.counts[..]))) {
             let (times, omitted) = versions[version];
-            for at in piece {
-                // A gap before a version's first sample begins outside of what was read.
-                let count =
-                    omitted.counts.get(at).copied().filter(|_| at > 0 || samples.is_empty()).unwrap_or(0);
-                let aggregate = if count == 0 {
-                    0.0
-                } else {
-                    omitted.aggregates.get(at).copied().unwrap_or(GapAggregate::UNKNOWN)
-                };
-                samples.push((times[at], count, aggregate));
-            }
+            // A gap before a version's first sample begins outside of what was read.
+            let first = piece.start.max(usize::from(!timestamps.is_empty()));
+            let positions = first..piece.end.min(omitted.counts.len());
+            gaps.extend(positions.filter(|at| omitted.counts[*at] > 0).map(|at| Gap {
+                end_ms: times[at],
+                count: omitted.counts[at],
+                aggregate: omitted.aggregates.get(at).copied().unwrap_or(GapAggregate::UNKNOWN),
+            }));
+            timestamps.extend_from_slice(&times[piece]);
         }
-        Self { samples, has_aggregates: versions.iter().any(|(_, omitted)| !omitted.aggregates.is_empty()) }
+        let has_aggregates = versions.iter().any(|(_, omitted)| !omitted.aggregates.is_empty());
+        Self { timestamps, gaps, has_aggregates }
     }
 
     /// Reduces columns that hold the samples of both versions to the samples of the union.
     fn apply<T>(self, times: &mut Vec<i64>, values: &mut Vec<T>, omitted: &mut OmittedSamples) {
-        let position = |time: &i64| self.samples.binary_search_by_key(time, |(time, ..)| *time).ok();
-        let mut all = times.iter();
-        values.retain(|_| all.next().and_then(position).is_some());
-        times.retain(|time| position(time).is_some());
-        let selected = || times.iter().filter_map(position).map(|at| self.samples[at]);
-        let first_gap = selected().find(|(_, count, _)| *count > 0).map(|(time, ..)| time);
-        omitted.counts = selected().filter(|_| first_gap.is_some()).map(|(_, count, _)| count).collect();
-        omitted.aggregates = selected()
-            .filter(|_| first_gap.is_some() && self.has_aggregates)
-            .map(|(.., aggregate)| aggregate)
-            .collect();
-        omitted.resolutions.remove_before(first_gap.unwrap_or(i64::MAX));
+        if *times != self.timestamps {
+            let mut union = self.timestamps.iter().peekable();
+            let mut is_in_union = |time: &i64| {
+                while union.next_if(|next| *next < time).is_some() {}
+                union.peek() == Some(&time)
+            };
+            (*times, *values) =
+                times.iter().copied().zip(values.drain(..)).filter(|(time, _)| is_in_union(time)).unzip();
+        }
+        // A sample is missing from the columns if one of the other type has replaced it.
+        let gaps: Vec<(usize, &Gap)> =
+            self.gaps.iter().filter_map(|gap| Some((times.binary_search(&gap.end_ms).ok()?, gap))).collect();
+        let length = if gaps.is_empty() { 0 } else { times.len() };
+        omitted.counts = vec![0; length];
+        omitted.aggregates = vec![0.0; if self.has_aggregates { length } else { 0 }];
+        for (at, gap) in &gaps {
+            omitted.counts[*at] = gap.count;
+            if self.has_aggregates {
+                omitted.aggregates[*at] = gap.aggregate;
+            }
+        }
+        omitted.resolutions.remove_before(gaps.first().map_or(i64::MAX, |(_, gap)| gap.end_ms));
     }
 }
 
@@ -164,5 +182,19 @@ mod tests {
         assert_eq!(union(&downsampled, &raw), [10, 20, 30, 40, 50].map(|time| (time, 0)));
         assert_eq!(union(&[(10, 0), (30, 1)], &downsampled), downsampled, "an incomplete replica");
         assert_eq!(union(&downsampled, &[(10, 0), (30, 1)]), downsampled);
+    }
+
+    #[test]
+    fn values_and_aggregates_stay_with_their_samples() {
+        let mut merged = series(&[(10, 0), (40, 2), (50, 0), (80, 1)]);
+        merged.values = vec![1.0, 4.0, 5.0, 8.0];
+        merged.omitted.aggregates = vec![0.0, 5.5, 0.0, 6.5];
+        // The sample at 20 is a duplicate, and the one at 60 fills a gap.
+        let (times, values) = (vec![5, 20, 50, 60, 80, 90], vec![0.5, 2.0, 5.0, 6.0, 8.0, 9.0]);
+        merged.merge_downsampled(&SeriesColumns::floats(Labels::empty(), times, values));
+        assert_eq!(merged.timestamps, [5, 10, 40, 50, 60, 80, 90]);
+        assert_eq!(merged.values, [0.5, 1.0, 4.0, 5.0, 6.0, 8.0, 9.0]);
+        assert_eq!(merged.omitted.counts, [0, 0, 2, 0, 0, 0, 0]);
+        assert_eq!(merged.omitted.aggregates, [0.0, 0.0, 5.5, 0.0, 0.0, 0.0, 0.0]);
     }
 }
