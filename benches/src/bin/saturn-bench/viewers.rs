@@ -218,6 +218,7 @@ async fn query_panel(endpoint: &Endpoint, query: &str, nocache: bool) -> Result<
     }
     let started = Instant::now();
     let response = endpoint.get("/api/v1/query_range", &parameters).await?;
-    ensure!(matches!(response.status, 200 | 503), "{query}: {} {}", response.status, response.text);
+    // Saturn rejects excess queries with 503, and VictoriaMetrics with 429.
+    ensure!(matches!(response.status, 200 | 429 | 503), "{query}: {} {}", response.status, response.text);
     Ok((response.status == 200).then(|| started.elapsed()))
 }
