@@ -13,7 +13,7 @@ use crate::error::StorageError;
 use crate::exchange::snapshot::snapshot;
 use crate::head::shard::Shard;
 use crate::segments::days;
-use crate::segments::keys::{CompactionScope, Segment};
+use crate::segments::keys::{CompactionScope, Segment, Span};
 
 /// Whether the archive is known to have the raw samples of a scope, or would not retain them.
 pub(crate) fn is_archived(
@@ -48,8 +48,17 @@ pub(crate) fn check_archive(
     let Some(archive) = store.archive.get().filter(|_| is_within_archive_retention(store, scope)) else {
         return Ok(true);
     };
+    let (segments, _) = shard.segments_and_tombstones();
     let revision = archive.revision(shard.id, scope.range());
-    let versions = (days::version(&shard.segments_and_tombstones().0, scope.range()), revision);
+    // Queries read only the objects of whole days. The shard's leader replaces the objects of a day's windows
+    // once it has compacted that day, which may be later than on this node.
+    let is_compacted =
+        |segment: &Arc<Segment>| segment.span == Span::Day && segment.key.window == scope.window;
+    let lacks_day = || archive.pending_deletions(shard.id, TimestampMs(scope.window.start())).is_none();
+    if revision > 0 && scope.span == Span::Day && segments.iter().any(is_compacted) && lacks_day() {
+        return Ok(false);
+    }
+    let versions = (days::version(&segments, scope.range()), revision);
     let cached = store.verification.archived.lock().get(&(shard.id, scope)).copied();
     if let Some((_, is_complete)) = cached.filter(|(checked, _)| *checked == versions) {
         return Ok(is_complete);

@@ -291,6 +291,8 @@ fn the_rows_selected_for_a_series_name_it() {
 struct MemoryArchive {
     /// The object of each day, with its revision.
     days: Mutex<BTreeMap<TimestampMs, (u64, StoredObject)>>,
+    /// Objects of 2 h windows.
+    windows: Mutex<Vec<StoredObject>>,
     deleted_through: AtomicU64,
     /// The number of page reads.
     reads: AtomicUsize,
@@ -317,6 +319,10 @@ impl MemoryArchive {
         );
     }
 
+    fn windows_in(&self, range: &Range<i64>) -> Vec<StoredObject> {
+        self.windows.lock().iter().filter(|window| range.contains(&window.start.0)).cloned().collect()
+    }
+
     fn respond<T>(&self, response: T) -> Result<T, String> {
         if self.is_unavailable.load(Ordering::Relaxed) { Err("it is away".into()) } else { Ok(response) }
     }
@@ -324,7 +330,8 @@ impl MemoryArchive {
 
 impl ArchiveBackend for MemoryArchive {
     fn revision(&self, _: ShardId, range: Range<i64>) -> u64 {
-        self.days.lock().get(&TimestampMs(range.start)).map_or(0, |(revision, _)| *revision)
+        let of_day = self.days.lock().get(&TimestampMs(range.start)).map_or(0, |(revision, _)| *revision);
+        of_day + self.windows_in(&range).len() as u64
     }
 
     fn objects(&self, _: ShardId, range: Range<i64>) -> Result<Vec<StoredObject>, String> {
@@ -334,6 +341,7 @@ impl ArchiveBackend for MemoryArchive {
                 .get(&TimestampMs(range.start))
                 .map(|(_, object)| object.clone())
                 .into_iter()
+                .chain(self.windows_in(&range))
                 .collect(),
         )
     }
@@ -469,6 +477,25 @@ fn samples_do_not_wait_for_an_archive_that_would_not_keep_them() {
     let (engine, _) = with_archive(dir.path(), MemoryArchive { retention: WEEK, ..MemoryArchive::default() });
     engine.maintain(TimestampMs(40 * DAY)).expect("expired");
     assert_eq!(downsampled_days(&engine), [true, true]);
+}
+
+#[test]
+fn raw_samples_are_kept_until_queries_can_read_them_from_the_archive() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (engine, backend) = with_archive(dir.path(), MemoryArchive::default());
+    let all = read_all(&engine);
+    let window = |start: i64| {
+        let (rows, _) = archive(&engine, (start, start + 2 * HOUR));
+        StoredObject { start: TimestampMs(start), rows, deletions: Vec::new() }
+    };
+    *backend.windows.lock() = (0..12).map(|number| window(number * 2 * HOUR)).collect();
+    engine.maintain(TimestampMs(40 * DAY)).expect("maintained");
+    assert_eq!((downsampled_days(&engine), read_all(&engine)), ([false, false], all.clone()));
+
+    backend.put(&engine, 0);
+    backend.windows.lock().clear();
+    engine.maintain(TimestampMs(40 * DAY)).expect("expired");
+    assert_eq!((downsampled_days(&engine), read_all(&engine)), ([true, false], all));
 }
 
 #[test]
