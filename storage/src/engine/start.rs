@@ -1,21 +1,16 @@
 //! Engine startup: opens the database and replays the WAL, with progress reporting.
-//!
-//! One thread reads and checks the WAL. Workers apply its records, each to its own shards, so the order
-//! within a shard is that of the WAL. Memory is limited: few records are in flight, and a head that reaches
-//! the flush limit is flushed at the end of a WAL file, when no records are in flight. So every startup
-//! attempt gets further than the previous one, even if it is killed.
+
+mod replay;
 
 use std::collections::{BTreeSet, HashMap};
 use std::convert::Infallible;
 use std::fmt;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, mpsc};
-use std::thread::Scope;
 use std::time::Instant;
 
-use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use roaring::RoaringBitmap;
 use saturn_model::ShardId;
@@ -27,14 +22,10 @@ use crate::engine::options::EngineOptions;
 use crate::engine::parallel;
 use crate::engine::store::{Store, create_dir, temporary_dir};
 use crate::error::StorageError;
-use crate::head::activity::Eviction;
 use crate::rocks::{CacheHint, Meta, ResidentSeries, Rocks};
-use crate::segments::flush;
 use crate::segments::keys::{Segment, TierSegment, Tombstone, Window};
-use crate::wal::{self, AppendRecord, FIRST_LOG_FILE, ReplaySink, Wal, WalOptions};
-
-/// Maximum number of queued records per worker.
-const RECORDS_WAITING_MAX: usize = 32;
+use crate::wal::{self, FIRST_LOG_FILE, Wal, WalOptions};
+use replay::replay;
 
 /// Opens an engine, and exposes the progress while it does.
 #[derive(Debug)]
@@ -257,159 +248,6 @@ fn restore(store: &Store, meta: &Meta) -> Result<usize, StorageError> {
         all.map(|segment| (segment.key.window, segment.key.segment)).collect();
     store.rocks.remove_orphaned_checksums(meta)?;
     store.rocks.remove_orphans(|window, number| live.contains(&(window, number)))
-}
-
-/// Replays the WAL through workers. Each flush advances `replay_from`.
-fn replay(
-    store: &Store,
-    dir: &Path,
-    initialised: &mut bool,
-    replay_from: &mut u64,
-    progress: &OpenProgress,
-) -> Result<wal::ReplayResult, StorageError> {
-    let total = wal::bytes_from(dir, *replay_from).map_err(|e| StorageError::io("list", dir, e))?;
-    progress.enter(Phase::Wal, total);
-    let known_flush = initialised.then_some(*replay_from);
-    std::thread::scope(|scope| {
-        let workers = Workers::start(scope, store)
-            .map_err(|e| StorageError::io("start WAL replay threads for", dir, e))?;
-        let mut replay =
-            Replay { store, dir: dir.into(), workers, progress, initialised, replay_from, done: 0 };
-        wal::replay(dir, known_flush, &mut replay)
-    })
-}
-
-/// Replay sink that dispatches WAL records to the workers.
-struct Replay<'a> {
-    store: &'a Store,
-    dir: PathBuf,
-    workers: Workers,
-    progress: &'a OpenProgress,
-    initialised: &'a mut bool,
-    replay_from: &'a mut u64,
-    /// Bytes read.
-    done: u64,
-}
-
-impl ReplaySink for Replay<'_> {
-    fn record(&mut self, record: AppendRecord, bytes: usize) -> Result<(), String> {
-        self.done += bytes as u64;
-        self.progress.done(self.done);
-        self.workers.apply(record)
-    }
-
-    fn end_file(&mut self) -> Result<(), String> {
-        self.workers.wait_until_applied()
-    }
-
-    fn checkpoint(&mut self, next: u64) -> Result<bool, StorageError> {
-        if self.progress.is_cancelled() {
-            return Err(StorageError::Closed);
-        }
-        // The limit of the head depends on the number of series.
-        self.store.count_series();
-        if !self.store.is_head_full() {
-            return Ok(false);
-        }
-        if !*self.initialised {
-            // This only records that the WAL is complete from its first file.
-            self.store.rocks.initialise(FIRST_LOG_FILE)?;
-            *self.initialised = true;
-        }
-        tracing::info!(
-            dir = %self.dir.display(), next,
-            "the head is full; flushing it before the replay continues"
-        );
-        let mut next_segment = self.store.next_segment.lock();
-        flush::move_to_disk(self.store, &mut next_segment, next, Eviction::Disabled)?;
-        *self.replay_from = next;
-        Ok(true)
-    }
-}
-
-/// A message to a replay worker.
-enum WorkerMessage {
-    Apply(AppendRecord),
-    /// Asks the worker to reply once all earlier records are applied.
-    Barrier(mpsc::SyncSender<()>),
-}
-
-/// Threads that apply records, by shard.
-struct Workers {
-    senders: Vec<mpsc::SyncSender<WorkerMessage>>,
-    state: Arc<WorkersState>,
-}
-
-#[derive(Default)]
-struct WorkersState {
-    failed: AtomicBool,
-    /// Description of the first inconsistent record.
-    first_error: Mutex<Option<String>>,
-}
-
-impl Workers {
-    fn start<'scope>(scope: &'scope Scope<'scope, '_>, store: &'scope Store) -> std::io::Result<Self> {
-        let count = store.options.threads;
-        let state = Arc::new(WorkersState::default());
-        let mut senders = Vec::with_capacity(count);
-        for _ in 0..count {
-            let (sender, receiver) = mpsc::sync_channel(RECORDS_WAITING_MAX);
-            let state = Arc::clone(&state);
-            let name = "saturn-replay".to_owned();
-            std::thread::Builder::new().name(name).spawn_scoped(scope, move || {
-                for message in receiver {
-                    match message {
-                        WorkerMessage::Apply(record) => state.apply(store, record),
-                        WorkerMessage::Barrier(done) => {
-                            let _ = done.send(());
-                        }
-                    }
-                }
-            })?;
-            senders.push(sender);
-        }
-        Ok(Self { senders, state })
-    }
-
-    fn apply(&self, record: AppendRecord) -> Result<(), String> {
-        let worker = usize::from(record.shard.0) % self.senders.len();
-        // The send fails only if the worker panicked, and then the scope panics too.
-        let _ = self.senders[worker].send(WorkerMessage::Apply(record));
-        self.state.check()
-    }
-
-    /// Waits until all records are applied.
-    fn wait_until_applied(&self) -> Result<(), String> {
-        let (done, replies) = mpsc::sync_channel(self.senders.len());
-        for worker in &self.senders {
-            let _ = worker.send(WorkerMessage::Barrier(done.clone()));
-        }
-        drop(done);
-        while replies.recv().is_ok() {}
-        self.state.check()
-    }
-}
-
-impl WorkersState {
-    fn apply(&self, store: &Store, record: AppendRecord) {
-        if self.failed.load(Ordering::Relaxed) {
-            return;
-        }
-        match store.shard(record.shard).replay(record, store.auxiliary_limits()) {
-            Ok(appended) => store.count_replay(&appended),
-            Err(error) => {
-                self.first_error.lock().get_or_insert(error);
-                self.failed.store(true, Ordering::Relaxed);
-            }
-        }
-    }
-
-    fn check(&self) -> Result<(), String> {
-        if !self.failed.load(Ordering::Relaxed) {
-            return Ok(());
-        }
-        Err(self.first_error.lock().clone().unwrap_or_default())
-    }
 }
 
 #[cfg(test)]

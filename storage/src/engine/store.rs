@@ -222,7 +222,7 @@ impl Store {
     }
 
     /// Whether the head has reached the size at which a flush starts.
-    pub(crate) fn is_head_full(&self) -> bool {
+    fn is_head_full(&self) -> bool {
         self.head_bytes() >= self.head_bytes_max()
     }
 
@@ -236,6 +236,7 @@ impl Store {
         self.metrics.series.get() >= gauge(self.options.series_max)
     }
 
+    /// Fails if the head has reached the size at which appends are rejected.
     pub(crate) fn check_load(&self) -> Result<(), StorageError> {
         let bytes = self.head_bytes();
         // A flush frees a large head group by group, so that needs less room to grow.

@@ -274,6 +274,7 @@ impl Shard {
         let mut appended = ShardAppendResult { new_series, ..ShardAppendResult::default() };
         let before = head.bytes();
         let index = self.index.read();
+        head.samples.prefetch(record.series.iter().map(|(ordinal, _)| *ordinal));
         let mut at = 0;
         for (ordinal, count) in record.series {
             let (timestamps, values) = (&record.timestamps[at..at + count], &record.values[at..at + count]);

@@ -44,9 +44,12 @@ pub(super) fn end_of(sizes: &BTreeMap<u64, u64>) -> LogPosition {
 
 /// Receives the records of a WAL replay.
 pub(crate) trait ReplaySink {
-    /// Applies a record that takes `bytes` bytes in the WAL. The error describes an inconsistency in this
-    /// record, or in one since the last [`ReplaySink::end_file`].
+    /// Applies a record of `bytes` uncompressed bytes. The error describes an inconsistency in this record,
+    /// or in one since the last [`ReplaySink::end_file`].
     fn record(&mut self, record: AppendRecord, bytes: usize) -> Result<(), String>;
+
+    /// Reports that another `bytes` bytes of the WAL files have been read.
+    fn advance(&mut self, _bytes: usize) {}
 
     /// Called at the end of each WAL file. Returns when all records so far are applied.
     fn end_file(&mut self) -> Result<(), String> {
@@ -214,8 +217,9 @@ fn replay_log_file(
         bytes.truncate(end);
     }
     let mut at = HEADER_BYTES;
+    sink.advance(at);
     while at < bytes.len() {
-        let record = decode(&bytes[at..]);
+        let (start, record) = (at, decode(&bytes[at..]));
         match record {
             Some((Record::Append(record), len)) => {
                 sink.record(record, len).map_err(|reason| corrupt(&path, at, reason))?;
@@ -243,6 +247,7 @@ fn replay_log_file(
                 break;
             }
         }
+        sink.advance(at - start);
     }
     sink.end_file().map_err(|reason| corrupt(&path, at, reason))?;
     if mode == ReplayMode::Repair && !matches!(position, FilePosition::Inner { end: Some(_) }) {

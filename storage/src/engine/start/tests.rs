@@ -78,6 +78,50 @@ fn a_replay_with_too_little_memory_gets_further_each_time() {
 }
 
 #[test]
+fn a_full_head_is_flushed_only_after_the_startup() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (live, killed) = (dir.path().join("live"), dir.path().join("killed"));
+    let engine = open(options(&live)).expect("opened");
+    (0..100).for_each(|time| append(&engine, time * 1_000_000));
+    let head_bytes = usize::try_from(engine.store().head_bytes()).expect("small");
+    copy_dir(&live, &killed);
+
+    let (flushed, flushed_by) = std::sync::mpsc::channel();
+    let failpoints = crate::FailpointHook::new(move |step| {
+        if step == "flush: committed" {
+            let _ = flushed.send(std::thread::current().name().map(str::to_owned));
+        }
+        Ok(())
+    });
+    let full = EngineOptions { flush_head_bytes_max: head_bytes / 3 * 2, failpoints, ..options(&killed) };
+    let restarted = open(full).expect("opened");
+    let thread = flushed_by.recv_timeout(std::time::Duration::from_secs(60)).expect("a flush");
+    assert_eq!(thread.as_deref(), Some("saturn-flush"));
+    assert_eq!(times(&restarted), times(&engine));
+}
+
+#[test]
+fn progress_counts_the_bytes_of_a_compressed_wal() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (live, killed) = (dir.path().join("live"), dir.path().join("killed"));
+    let engine = open(options(&live)).expect("opened");
+    let labels = Labels::from_pairs([("n", "constant")]).expect("valid");
+    let mut batch = ShardBatch::new(tenant(), ShardId(0));
+    batch.push_series(Fingerprint::of(&tenant(), labels.as_encoded()));
+    batch.labels.push((0, labels));
+    (0..1000).for_each(|time| batch.push_sample(Sample { timestamp: TimestampMs(time), value: 1.0 }));
+    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+    runtime.block_on(engine.append(vec![Arc::new(batch)])).expect("appended");
+    copy_dir(&live, &killed);
+
+    let opener = EngineOpener::new(options(&killed), &mut Registry::default());
+    let progress = opener.progress();
+    opener.open().expect("opened");
+    let (done, total) = progress.bytes();
+    assert!(done == total && (1..1000).contains(&total), "{done} of {total} bytes");
+}
+
+#[test]
 fn inconsistent_record_is_corruption() {
     let dir = tempfile::tempdir().expect("temporary directory");
     drop(open(options(dir.path())).expect("opened"));
