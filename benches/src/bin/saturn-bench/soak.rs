@@ -14,6 +14,7 @@ use clap::Args;
 use saturn_benches::{Load, SystemUnderTest, describe_machine, send_all};
 use saturn_chaos_tests::remote_write::{compress, encode_labels, put_series};
 use saturn_chaos_tests::{Endpoint, now_ms};
+use tokio::sync::mpsc;
 
 /// Time between two samples of a series, in milliseconds.
 const INTERVAL_MS: i64 = 15_000;
@@ -131,6 +132,15 @@ impl RequestBuilder {
         }
         requests
     }
+
+    /// Builds the rounds from `first_ms` on in a thread, so that the node does not wait for them.
+    fn spawn(mut self, first_ms: i64) -> mpsc::Receiver<Vec<Vec<u8>>> {
+        let (sender, rounds) = mpsc::channel(1);
+        std::thread::spawn(move || {
+            (0_i64..).try_for_each(|round| sender.blocking_send(self.round(first_ms + round * INTERVAL_MS)))
+        });
+        rounds
+    }
 }
 
 fn encoded_labels(pod: Pod) -> Vec<Vec<u8>> {
@@ -201,12 +211,12 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     progress.acked_ms.store(time_ms - INTERVAL_MS, Ordering::Relaxed);
     let length = Duration::from_secs(60 * options.minutes);
     let checker = tokio::spawn(check(model, endpoint.clone(), Arc::clone(&progress)));
-    let started = Instant::now();
+    let (mut rounds, started) = (builder.spawn(time_ms), Instant::now());
     let (mut peaks, mut next_memory_poll) = ([0_u64; PARTS], Duration::ZERO);
     let mut next_round = Duration::ZERO;
     while started.elapsed() < length {
         ensure!(time_ms < now_ms(), "the data's clock has reached the wall's: run shorter");
-        send_round(&endpoint, builder.round(time_ms)).await?;
+        send_round(&endpoint, rounds.recv().await.context("the load ended")?).await?;
         progress.acked_ms.store(time_ms, Ordering::Relaxed);
         progress.samples.fetch_add(pods * SERIES_PER_POD, Ordering::Relaxed);
         time_ms += INTERVAL_MS;
