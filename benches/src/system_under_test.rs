@@ -13,6 +13,9 @@ use crate::peer::{Peer, PeerKind};
 use crate::usage::{disk_bytes, process_cpu_seconds, written_bytes};
 use crate::victoria_metrics_cluster::{REPLICAS, VictoriaMetricsCluster};
 
+/// How long a restart may take. This is far above any target, so that a slow restart is measured.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(600);
+
 /// A value of the `--peer` flag.
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub enum PeerSystem {
@@ -193,6 +196,7 @@ impl SystemUnderTest {
         let started = Instant::now();
         match self {
             Self::Saturn(cluster) => {
+                cluster.set_ready_timeout(RESTART_TIMEOUT);
                 cluster.kill9_all()?;
                 cluster.restart_all().await?;
             }

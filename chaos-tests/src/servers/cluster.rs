@@ -88,6 +88,7 @@ pub struct Cluster {
     join: String,
     extra_args: Vec<String>,
     tolerance: LogTolerance,
+    ready_timeout: Duration,
     /// The library that is preloaded for fault injection.
     fault_library: Option<PathBuf>,
     memory_limit: Option<MemoryLimit>,
@@ -222,6 +223,7 @@ impl Cluster {
             tolerance,
             fault_library,
             memory_limit,
+            ready_timeout: READY_TIMEOUT,
             site: options.site,
             environment,
             secret,
@@ -276,6 +278,11 @@ impl Cluster {
     /// Sets which log levels are allowed from now on. The tolerance only grows.
     pub fn tolerate(&mut self, tolerance: LogTolerance) {
         self.tolerance = self.tolerance.max(tolerance);
+    }
+
+    /// Sets how long a node may take to become ready.
+    pub fn set_ready_timeout(&mut self, timeout: Duration) {
+        self.ready_timeout = timeout;
     }
 
     /// The binaries that run.
@@ -440,7 +447,7 @@ impl Cluster {
         let node = &mut self.nodes[index];
         let process = node.process.as_mut().context("the node does not run")?;
         let what = format!("{} is ready", node.id);
-        let ready = eventually(&what, READY_TIMEOUT, async || {
+        let ready = eventually(&what, self.ready_timeout, async || {
             if process.ended()?.is_some() {
                 return Ok(Some(false));
             }
