@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, SeriesOrder, compare, now_ms};
+use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, NO_USAGE_SAMPLES, SeriesOrder, compare, now_ms};
 
 const STALE: u64 = 0x7ff0_0000_0000_0002;
 
@@ -50,6 +50,11 @@ fn series(end_ms: i64) -> Vec<Series> {
     (0..30).flat_map(|i| [one("q_total", i), one("gauge", i)]).collect()
 }
 
+/// Options of a cluster that runs no queries of its own, which [`pushdown_count`] would include.
+fn options(nodes: usize) -> ClusterOptions {
+    ClusterOptions { nodes, intervals: vec![NO_USAGE_SAMPLES], ..ClusterOptions::default() }
+}
+
 /// Returns the number of selectors pushed down so far on all nodes, since a range query may be routed to
 /// another node.
 async fn pushdown_count(cluster: &Cluster) -> Result<u64> {
@@ -90,7 +95,7 @@ async fn compare_all_queries(cluster: &Cluster, end_ms: i64) -> Result<u64> {
 #[tokio::test]
 async fn pushdown_matches_evaluation_on_raw_samples() -> Result<()> {
     let end_ms = now_ms() - 1000;
-    let mut lone = Cluster::start(1).await?;
+    let mut lone = Cluster::start_with(options(1)).await?;
     let response = lone.endpoint(0, "demo").write(&series(end_ms)).await?;
     ensure!(response.status == 204, "{response:?}");
     let all = 2 * QUERIES.len() as u64;
@@ -106,7 +111,7 @@ async fn pushdown_matches_evaluation_on_raw_samples() -> Result<()> {
     lone.finish().await?;
 
     // This node misses half of the series, and the last samples of the others.
-    let mut cluster = Cluster::start(3).await?;
+    let mut cluster = Cluster::start_with(options(3)).await?;
     let (some, rest) = (series(end_ms).split_off(30), series(end_ms));
     let early: Vec<Series> = some
         .iter()
@@ -124,7 +129,7 @@ async fn pushdown_matches_evaluation_on_raw_samples() -> Result<()> {
 /// In a larger cluster, each node has some of the shards.
 #[tokio::test]
 async fn pushdown_works_across_nodes() -> Result<()> {
-    let (cluster, end_ms) = (Cluster::start(5).await?, now_ms() - 1000);
+    let (cluster, end_ms) = (Cluster::start_with(options(5)).await?, now_ms() - 1000);
     let response = cluster.endpoint(0, "demo").write(&series(end_ms)).await?;
     ensure!(response.status == 204, "{response:?}");
     // The third replica receives each write slightly later.
@@ -138,7 +143,7 @@ async fn pushdown_works_across_nodes() -> Result<()> {
 async fn a_series_counts_once_after_its_tenant_changes_shards() -> Result<()> {
     const SERIES: usize = 30;
     let extra_args = ["--cluster.shards=16", "--shuffle-sharding.tenants=demo=4/4"].map(String::from).into();
-    let options = ClusterOptions { nodes: 6, zones: 3, extra_args, ..ClusterOptions::default() };
+    let options = ClusterOptions { zones: 3, extra_args, ..options(6) };
     let (cluster, start_ms) = (Cluster::start_with(options).await?, now_ms() - 3_600_000);
     let write = async |time_ms| {
         let one = |n: usize| Series::new(&[("__name__", "orders"), ("n", &n.to_string())], &[(time_ms, 1.0)]);
