@@ -24,6 +24,7 @@ use crate::joining::{JoinContext, RestartRequired, formation, recovery, registra
 use crate::membership::data_dir::{NodeRemoved, NodeRole};
 use crate::membership::durability::{DurablePositions, LostShards};
 use crate::membership::gossip::{self, GossipRequest, GossipView};
+use crate::membership::metadata_version::SUPPORTED_VERSION;
 use crate::membership::peer_health::PeerHealth;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::{BootstrapPhase, ControlClient, RaftGroups, Voter};
@@ -350,6 +351,11 @@ impl ClusterInner {
                 TenantSync::new(leader_client.clone(), peer_health, clock, engine, own, selector);
             let _tenant_sync = TaskGuard::spawn("tenant settings", tenant_sync.run());
             tenant_sync::wait_until_initialized(&placement).await;
+            // A new cluster has set its metadata version by now. Only heartbeats tell it to the nodes that
+            // are not in group 0.
+            if self.peer_health.metadata_version().get() < SUPPORTED_VERSION {
+                heartbeats.send_all(|_| 0).await;
+            }
             self.ring.ignored_flags().iter().for_each(IgnoredFlag::log);
             let catch_up = Arc::clone(self.peer_health.catch_up());
             if was_member && placement.load().replication_factor > 1 {

@@ -133,3 +133,21 @@ async fn the_order_of_join_lists_does_not_matter() -> Result<()> {
     eventually("one cluster", LIMIT, async || check_single_cluster(&cluster).await.map(Some)).await?;
     cluster.finish().await
 }
+
+#[tokio::test]
+async fn every_node_of_a_new_cluster_accepts_the_latest_commands_once_it_is_ready() -> Result<()> {
+    // Not all nodes are in the Raft group that decides the metadata version, and the order of their starts varies.
+    for _ in 0..4 {
+        let mut cluster = Cluster::start(7).await?;
+        let block = |index| {
+            let query = format!("metric_{index}");
+            cluster.spawn_saturnctl(index, &["tenant", "block-query", "--all", &query, "--reason", "unused"])
+        };
+        for outcome in futures::future::try_join_all((0..cluster.size()).map(block)).await? {
+            outcome?;
+        }
+        cluster.kill9_all()?;
+        cluster.finish().await?;
+    }
+    Ok(())
+}
