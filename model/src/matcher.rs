@@ -164,7 +164,11 @@ fn literal_values(hir: &Hir) -> Option<Vec<String>> {
             let bytes = total_bytes(&heads) * tails.len() + total_bytes(&tails) * heads.len();
             let fits = count <= LITERAL_VALUES_MAX && bytes <= LITERAL_BYTES_MAX;
             (fits && work::charge_steps(2 * count + bytes / 256).is_ok()).then(|| {
-                heads.iter().flat_map(|head| tails.iter().map(move |tail| format!("{head}{tail}"))).collect()
+                let mut values = Vec::with_capacity(count);
+                for head in &heads {
+                    values.extend(tails.iter().map(|tail| [head.as_str(), tail].concat()));
+                }
+                values
             })
         }),
         HirKind::Alternation(parts) => {

@@ -1,8 +1,9 @@
 //! Compiles regular expressions within the work budget, and caches them.
 //!
 //! The `regex` crate does not report the size of an expression, so it is compiled with growing size limits,
-//! and each attempt is charged before it starts. A cached expression costs the same as a new one, so that a
-//! request's outcome does not depend on earlier requests.
+//! and each attempt is charged before it starts. Limits that its character classes alone exceed are skipped.
+//! A cached expression costs the same as a new one, so that a request's outcome does not depend on earlier
+//! requests.
 
 use std::convert::Infallible;
 use std::sync::{Arc, LazyLock};
@@ -10,6 +11,8 @@ use std::sync::{Arc, LazyLock};
 use parking_lot::Mutex;
 use regex::RegexBuilder;
 use regex_syntax::ast::{self, Ast, ClassSetItem};
+use regex_syntax::hir::{Class, Hir, HirKind};
+use regex_syntax::utf8::Utf8Sequences;
 
 use crate::memory::cache::BoundedCache;
 use crate::work::{self, CompiledRegex, OverWork, WorkBudget};
@@ -25,6 +28,8 @@ const PARSE_BYTES: usize = 256;
 const CLASS_BYTES: usize = 16 << 10;
 /// Case folding visits every code point of a class, this many per step.
 const FOLDED_PER_STEP: usize = 16;
+/// The least memory in the reverse automaton for each UTF-8 sequence of a class: a state and a branch.
+const SEQUENCE_BYTES: usize = 36;
 
 static CACHE: LazyLock<Mutex<BoundedCache<String, Arc<CompiledRegex>>>> =
     LazyLock::new(|| Mutex::new(BoundedCache::new(32 << 20)));
@@ -70,7 +75,11 @@ pub fn compile_regex(pattern: &str, size_max: usize) -> Result<Arc<CompiledRegex
 
 fn build(pattern: &str, size_max: usize) -> Result<CompiledRegex, CompileError> {
     let (parse_steps, mut steps) = (parse_steps(pattern)?, 0);
+    let mut size_min = None;
     for size in SIZES.into_iter().take_while(|size| *size <= size_max) {
+        if size_min.is_some_and(|size_min| size < size_min) {
+            continue;
+        }
         // There is a forward and a reverse automaton.
         let dfa_bytes = DFA_BYTES_MAX.min(4 * size);
         let bytes = 2 * size + dfa_bytes + 4 * pattern.len();
@@ -79,6 +88,11 @@ fn build(pattern: &str, size_max: usize) -> Result<CompiledRegex, CompileError> 
         work::charge_steps(attempt)?;
         steps += attempt;
         match RegexBuilder::new(pattern).size_limit(size).dfa_size_limit(dfa_bytes).build() {
+            Err(regex::Error::CompiledTooBig(_)) if size_min.is_none() => {
+                work::charge_steps(parse_steps)?;
+                steps += parse_steps;
+                size_min = Some(regex_syntax::parse(pattern).map_or(0, |hir| class_bytes(&hir)));
+            }
             Err(regex::Error::CompiledTooBig(_)) => {}
             built => {
                 // A match may track the position of each group in each state of the automaton.
@@ -89,6 +103,21 @@ fn build(pattern: &str, size_max: usize) -> Result<CompiledRegex, CompileError> 
         }
     }
     Err(regex::Error::CompiledTooBig(size_max).into())
+}
+
+/// A lower bound of the automaton's size: that of its Unicode classes, with their repetitions.
+fn class_bytes(hir: &Hir) -> usize {
+    match hir.kind() {
+        HirKind::Class(Class::Unicode(class)) if !class.is_ascii() => {
+            let sequences = class.iter().flat_map(|range| Utf8Sequences::new(range.start(), range.end()));
+            sequences.count() * SEQUENCE_BYTES
+        }
+        HirKind::Repetition(repetition) => {
+            let copies = repetition.max.unwrap_or(repetition.min.max(1));
+            class_bytes(&repetition.sub).saturating_mul(copies as usize)
+        }
+        other => other.subs().iter().map(class_bytes).fold(0, usize::saturating_add),
+    }
 }
 
 /// The steps that it takes to parse a pattern once. Fails if the budget has no memory for that.
@@ -153,6 +182,23 @@ mod tests {
     fn regular_expressions_share_one_budget() {
         assert_eq!(compile_all((0..500).map(|n| format!(".*api-{n}.*"))).exceeded(), None);
         assert!(compile_all((0..20).map(|n| format!(r"\pL{{150}}{n}"))).exceeded().is_some());
+    }
+
+    #[test]
+    fn limits_that_are_certainly_too_small_are_skipped() {
+        let regex = build(r"\pL{150}", REGEX_SIZE_BYTES_MAX).unwrap();
+        let last_attempt = regex.size / 8;
+        assert!(regex.steps < last_attempt + last_attempt / 100, "{} steps", regex.steps);
+    }
+
+    #[test]
+    fn no_sufficient_limit_is_skipped() {
+        for pattern in
+            [r"\pL{20}", r"(\w+\.){2,9}", "(?s:.{500})", "[^a]{300,}", r"(\d|\s){90}", "(?i)k{900}"]
+        {
+            let bound = class_bytes(&regex_syntax::parse(pattern).unwrap());
+            assert!(bound > 0 && RegexBuilder::new(pattern).size_limit(bound).build().is_err(), "{pattern}");
+        }
     }
 
     #[test]
