@@ -119,6 +119,9 @@ pub(super) trait Environment {
     fn route_label(&self, name: &str) -> Result<String, String>;
 }
 
+/// What the interpreter's own work for one operation costs in steps of the work budget.
+const OPERATION_STEPS: usize = 3;
+
 /// Tracks the steps and depth of an expansion, including nested expansions.
 #[derive(Debug, Default)]
 pub(super) struct Meter {
@@ -133,7 +136,7 @@ impl Meter {
         if self.steps.get() > STEPS_MAX {
             Err(format!("template exceeds the limit of {STEPS_MAX} execution steps"))
         } else {
-            work::charge_steps(steps).map_err(|error| error.to_string())
+            work::charge_steps(steps.saturating_add(OPERATION_STEPS)).map_err(|error| error.to_string())
         }
     }
 
