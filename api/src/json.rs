@@ -1,6 +1,6 @@
 //! Parses JSON bodies into trees within the work budget.
 
-use saturn_formats::json::JsonError;
+use saturn_formats::json::{JsonError, outside_strings};
 use saturn_model::text::replace_no_break_spaces;
 use saturn_model::work;
 use serde_json::Value;
@@ -16,19 +16,13 @@ const MEMBER_BYTES: usize = 128;
 ///
 /// If the text is not valid JSON, or the work budget is exceeded.
 pub fn parse_json(text: &str) -> Result<Value, JsonError> {
-    let (mut bytes, mut is_in_string, mut is_escaped) = (text.len(), false, false);
-    for byte in text.bytes() {
-        match byte {
-            _ if is_escaped => is_escaped = false,
-            b'\\' => is_escaped = true,
-            b'"' => is_in_string = !is_in_string,
-            _ if is_in_string => {}
-            b'{' => bytes += OBJECT_BYTES,
-            b'[' => bytes += ARRAY_BYTES,
-            b',' => bytes += MEMBER_BYTES,
-            _ => {}
-        }
-    }
+    let size = |byte| match byte {
+        b'{' => OBJECT_BYTES,
+        b'[' => ARRAY_BYTES,
+        b',' => MEMBER_BYTES,
+        _ => 0,
+    };
+    let bytes = text.len() + outside_strings(text).map(size).sum::<usize>();
     work::charge_bytes(bytes).map_err(<serde_json::Error as serde::de::Error>::custom)?;
     Ok(serde_json::from_str(&replace_no_break_spaces(text))?)
 }

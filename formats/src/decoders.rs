@@ -88,7 +88,7 @@ impl IngestFormat {
         let body = points.transcode(body)?;
         match self.decode_as_is(&body, points) {
             // JSON with a syntax error has added no points, so it can be decoded again.
-            Err(error @ DecodeError::Wire(WireError::Invalid(_))) if self.is_json() => {
+            Err(error @ DecodeError::Wire(WireError::Invalid(_))) if self.is_json_object() => {
                 let text = saturn_model::text::Encoding::Utf8.decode(&body)?;
                 match saturn_model::text::replace_no_break_spaces(&text) {
                     Cow::Owned(replaced) if replaced != text => {
@@ -114,8 +114,9 @@ impl IngestFormat {
         )
     }
 
-    fn is_json(&self) -> bool {
-        matches!(self, Self::OtlpJson | Self::Collectd | Self::Datadog | Self::Json)
+    /// Whether the body is one JSON object, whose syntax is checked before its items are decoded.
+    fn is_json_object(&self) -> bool {
+        matches!(self, Self::OtlpJson | Self::Datadog | Self::Json)
     }
 
     fn decode_as_is(&self, body: &[u8], points: &mut Points) -> Result<(), DecodeError> {

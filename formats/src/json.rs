@@ -1,7 +1,7 @@
 //! Deserializes JSON that users write, with errors that give the line, the key and the expected value.
 
 use saturn_model::text::replace_no_break_spaces;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::expected::describe_type;
 
@@ -27,6 +27,35 @@ pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, JsonError> {
     })?;
     json.end()?;
     Ok(value)
+}
+
+/// The bytes of a JSON text that are not within a string. They show its size without parsing it.
+pub fn outside_strings(text: &str) -> impl Iterator<Item = u8> {
+    let (mut is_in_string, mut is_escaped) = (false, false);
+    text.bytes().filter(move |byte| {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' => is_escaped = true,
+            b'"' => is_in_string = !is_in_string,
+            _ => {}
+        }
+        !is_in_string
+    })
+}
+
+/// The number of keys and values within a JSON object or array. `None` for any other text.
+pub(crate) fn count_nodes(text: &str) -> Option<usize> {
+    if !text.trim_start().starts_with(['{', '[']) || serde_json::from_str::<IgnoredAny>(text).is_err() {
+        return None;
+    }
+    // Each node is followed by a separator or by the end of its parent.
+    let (mut nodes, mut previous) = (0, b' ');
+    for byte in outside_strings(text).filter(|byte| !byte.is_ascii_whitespace()) {
+        let is_empty = matches!(previous, b'{' | b'[');
+        nodes += usize::from(matches!(byte, b',' | b':' | b'}' | b']') && !is_empty);
+        previous = byte;
+    }
+    Some(nodes)
 }
 
 impl JsonError {
@@ -89,6 +118,12 @@ mod tests {
     fn no_break_spaces_are_white_space_outside_strings() {
         let query = from_str("\u{feff}{\u{a0}\"expr\":\u{a0}\"a\u{a0}b\"}\u{a0}\n");
         assert_eq!(query, Ok(Query { expr: "a\u{a0}b".to_owned(), step: None }));
+    }
+
+    #[test]
+    fn nodes_are_counted_only_in_json() {
+        assert_eq!(count_nodes(r#" {"a,\":": ["b"], "c": [ ], "d": [1, {}]}"#), Some(9));
+        assert_eq!((count_nodes("[a, b]"), count_nodes("1")), (None, None));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! endpoint gives them.
 
 use saturn_model::MetricType;
+use saturn_model::text::{Encoding, replace_no_break_spaces};
 use serde::Deserialize;
 
 use super::json::each_item;
@@ -26,7 +27,8 @@ struct ValueList {
 
 pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
     let mut tags = Tags::default();
-    each_item(("list", serde_json::from_slice(body)?), points, |list: ValueList, points| {
+    let text = Encoding::Utf8.decode(body)?;
+    each_item(("list", replace_no_break_spaces(&text).as_bytes()), points, |list: ValueList, points| {
         if list.dstypes.len() != list.values.len() || list.dsnames.len() != list.values.len() {
             return Err("values, dstypes and dsnames must have the same length".into());
         }

@@ -71,7 +71,9 @@ struct PbSeries {
 pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
     let body: Body<'_> = serde_json::from_slice(body)?;
     let mut tags = Tags::default();
-    each_item(("series", body.series), points, |series: Series, points| series.store(&mut tags, points))
+    each_item(("series", body.series.get().as_bytes()), points, |series: Series, points| {
+        series.store(&mut tags, points)
+    })
 }
 
 pub(super) fn decode_protobuf(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {

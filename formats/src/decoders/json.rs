@@ -17,7 +17,7 @@ pub(super) const ITEM_BYTES_MAX: usize = 1 << 20;
 
 /// Decodes the items of the list `name` one by one, so that an invalid item does not affect the others.
 pub(super) fn each_item<'a, T: Deserialize<'a>>(
-    (name, list): (&str, &'a RawValue),
+    (name, list): (&str, &'a [u8]),
     points: &mut Points,
     mut decode: impl FnMut(T, &mut Points) -> Result<(), ItemError>,
 ) -> Result<(), DecodeError> {
@@ -28,7 +28,8 @@ pub(super) fn each_item<'a, T: Deserialize<'a>>(
         at += 1;
         result.is_ok()
     });
-    let read = serde_json::Deserializer::from_str(list.get()).deserialize_seq(items);
+    let mut json = serde_json::Deserializer::from_slice(list);
+    let read = json.deserialize_seq(items).and_then(|()| json.end());
     result.and(read.map_err(DecodeError::from))
 }
 
@@ -80,7 +81,7 @@ pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError
     let (body, mut tags): (Body<'_>, _) = (serde_json::from_slice(body)?, Tags::default());
     body.host_id.iter().for_each(|host| tags.push(Rank::Fixed, "host_id", host));
     let shared = tags.len();
-    each_item(("metrics", body.metrics), points, |metric: Metric, points| {
+    each_item(("metrics", body.metrics.get().as_bytes()), points, |metric: Metric, points| {
         tags.truncate(shared);
         metric.store(&mut tags, points)
     })

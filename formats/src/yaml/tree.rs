@@ -11,11 +11,14 @@ use serde::Serialize;
 use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 
 use super::spaces;
+use crate::json::count_nodes;
 
 /// Maximum nesting depth with aliases expanded, so that callers can walk the tree recursively.
 const DEPTH_MAX: usize = 100;
 /// The size that is counted for each node in addition to its text.
 const NODE_BYTES: usize = 64;
+/// A node is charged this many times its size, because decoders copy the strings and build similar structures.
+const COPIES: usize = 4;
 
 /// A position in a file. Both fields are one-based; 0:0 means that there is no position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
@@ -116,6 +119,10 @@ pub struct SyntaxError {
 /// If the text is not valid YAML, or exceeds a limit or the work budget.
 pub fn read(text: &str, bytes_max: usize) -> Result<Document, SyntaxError> {
     let text = spaces::normalize(text.trim_start_matches('\u{feff}'));
+    // JSON can be counted much faster than the YAML parser would reach the limit.
+    if let Some(Err(error)) = count_nodes(&text).map(|nodes| work::check_bytes(COPIES * NODE_BYTES * nodes)) {
+        return Err(SyntaxError { at: Position { line: 1, column: 1 }, text: error.to_string() });
+    }
     let (mut builder, mut next_document) = (Builder { bytes_max, ..Builder::default() }, None);
     for next in Parser::new_from_str(&text) {
         let (event, span) = match next {
@@ -220,8 +227,7 @@ impl Builder {
     fn count(&mut self, node: &Node, at: Position) -> Result<(), SyntaxError> {
         let (bytes, depth) = node.size();
         self.bytes += bytes;
-        // Decoders copy the strings, and build structures of a similar size as the nodes.
-        let charged = work::charge_bytes(4 * bytes).and_then(|()| work::charge_steps(bytes / 8));
+        let charged = work::charge_bytes(COPIES * bytes).and_then(|()| work::charge_steps(bytes / 8));
         let text = if let Err(error) = charged {
             error.to_string()
         } else if self.bytes > self.bytes_max {
@@ -256,8 +262,11 @@ impl Builder {
 
 /// Resolves merge keys: returns the map's own entries, followed by the entries from `<<` whose keys it lacks.
 fn merged(entries: Vec<(Node, Node)>) -> Result<Vec<(Node, Node)>, SyntaxError> {
-    let (merges, mut own): (Vec<_>, Vec<_>) =
-        entries.into_iter().partition(|(key, _)| key.plain() == Some("<<"));
+    let is_merge = |(key, _): &(Node, Node)| key.plain() == Some("<<");
+    if !entries.iter().any(is_merge) {
+        return Ok(entries);
+    }
+    let (merges, mut own): (Vec<_>, Vec<_>) = entries.into_iter().partition(is_merge);
     let mut seen: BTreeSet<String> = own.iter().map(|(key, _)| key.text().to_owned()).collect();
     let sources = merges.into_iter().flat_map(|(_, node)| match node.value {
         Value::List(nodes) => nodes,
@@ -307,6 +316,15 @@ mod tests {
     fn aliases_count_against_the_size_limit() {
         let text = format!("- &a {}\n{}", "x".repeat(100_000), "- *a\n".repeat(20));
         assert!(error_message(&text).contains("larger than 1 MiB"));
+    }
+
+    #[test]
+    fn json_that_exceeds_the_budget_is_rejected_before_it_is_parsed() {
+        let budget =
+            work::WorkBudget::standalone(work::WorkLimits { bytes_max: 1 << 20, steps_max: u64::MAX });
+        let message = budget.enter(|| error_message(&format!("[{}0]", "0,".repeat(5000))));
+        assert!(message.contains("work_memory_max"), "{message}");
+        assert_eq!(budget.used(), (0, 0));
     }
 
     #[test]
