@@ -168,9 +168,6 @@ async fn send(endpoint: &Endpoint, route: &Route, input: &Input) -> Result<HttpR
     let began = Instant::now();
     let response = endpoint.send(request.body(input.body.clone())).await?;
     let (took, HttpResponse { status, text, .. }) = (began.elapsed(), &response);
-    if *status >= 400 && took > REJECTED_WITHIN / 3 {
-        eprintln!("{}: {} {}: status {status} after {took:?}", input.name, route.method, route.path);
-    }
     let is_right = match status {
         ..400 => took < ANSWERED_WITHIN,
         // Alertmanager's API also uses 422 for a field of the wrong type.
