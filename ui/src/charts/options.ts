@@ -88,9 +88,12 @@ function stackOf(
   { values }: Column,
   style: SeriesStyle = {},
 ): { key: string; isNegative: boolean } | undefined {
+  if (!style.stack) return undefined;
   const isNegative = values.some((value) => value !== null && value < 0) !== Boolean(style.isMirrored);
-  return style.stack ? { key: `${style.stack} ${isNegative} ${style.isRight}`, isNegative } : undefined;
+  return { key: `${style.stack} ${isNegative} ${style.isRight}`, isNegative };
 }
+
+const hasInfinity = (values: (number | null)[]) => values.includes(Infinity) || values.includes(-Infinity);
 
 /** Returns the values to plot, accumulated within each stack. */
 export function stackedValues(
@@ -102,9 +105,10 @@ export function stackedValues(
   return columns.map((column, index) => {
     const style = options.columns?.[index];
     const sign = style?.isMirrored ? -1 : 1;
-    const values = column.values.map((value) =>
-      value !== null && Number.isFinite(value) ? sign * value : null,
-    );
+    const values =
+      sign === 1 && !column.values.includes(NaN) && !hasInfinity(column.values)
+        ? column.values
+        : column.values.map((value) => (value !== null && Number.isFinite(value) ? sign * value : null));
     const stack = isShown(index) && stackOf(column, style);
     if (!stack) return values;
     const sum = sums.get(stack.key) ?? new Array<number>(values.length).fill(0);

@@ -71,9 +71,14 @@ export function toColumns(
 ): Columns {
   const count = Math.floor((end - start) / step + 1e-6) + 1;
   const times = Array.from({ length: count }, (_, index) => start + index * step);
+  const stepOf = (time: number) => Math.round((time - start) / step);
   const columns = series.map(({ metric, values = [] }, index) => {
-    const column = new Array<number | null>(count).fill(null);
-    for (const [time, value] of values) column[Math.round((time - start) / step)] = parseValue(value);
+    // An array that has held `null` allocates each of its numbers, so only columns with gaps start with it.
+    const isComplete = values.length === count && values.every((point, at) => stepOf(point[0]) === at);
+    const column = isComplete
+      ? values.map((point) => parseValue(point[1]))
+      : new Array<number | null>(count).fill(null);
+    if (!isComplete) for (const [time, value] of values) column[stepOf(time)] = parseValue(value);
     return { name: names[index] ?? seriesName(metric), labels: metric, values: column };
   });
   return { times, columns };
@@ -161,8 +166,16 @@ export function heatmapFromHistograms(
 
 /** Returns the indexes of values that have no neighbour, which a line does not show. */
 export function isolatedPoints(values: ArrayLike<number | null | undefined>): number[] {
-  const has = (at: number) => typeof values[at] === 'number';
   const indexes = [];
-  for (let at = 0; at < values.length; at++) if (has(at) && !has(at - 1) && !has(at + 1)) indexes.push(at);
+  let run = 0;
+  for (let at = 0; at < values.length; at++) {
+    if (typeof values[at] === 'number') {
+      run += 1;
+    } else {
+      if (run === 1) indexes.push(at - 1);
+      run = 0;
+    }
+  }
+  if (run === 1) indexes.push(values.length - 1);
   return indexes;
 }
