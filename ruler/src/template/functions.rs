@@ -119,7 +119,7 @@ pub(super) trait Environment {
     fn route_label(&self, name: &str) -> Result<String, String>;
 }
 
-/// What the interpreter's own work for one operation costs in steps of the work budget.
+/// Steps that each template operation is charged in addition to its own, for the interpreter's overhead.
 const OPERATION_STEPS: usize = 3;
 
 /// Tracks the steps and depth of an expansion, including nested expansions.
