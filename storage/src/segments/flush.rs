@@ -17,7 +17,7 @@
 //! A crash before step 5 leaves table files without a `meta` row. The next startup removes them, unless another
 //! group has made the flush's number live: then they are removed with that group's files. Records whose samples
 //! were also flushed are replayed into the same state. If a step fails, the group's frozen data goes back into
-//! the heads, and the next flush starts over.
+//! the heads, and the next flush starts over. Closing the engine ends a flush between groups, and keeps the WAL.
 
 use std::io;
 use std::panic::AssertUnwindSafe;
@@ -109,7 +109,10 @@ pub(crate) fn move_to_disk(
     *next_segment += 1;
     let flushed = parallel::try_map(&groups, store.options.threads, |group| flush_group(store, &job, group));
     store.count_series();
-    flushed.inspect_err(|_| _ = store.metrics.flush_failures.inc())?;
+    if flushed.as_ref().is_err_and(|error| !matches!(error, StorageError::Closed)) {
+        store.metrics.flush_failures.inc();
+    }
+    flushed?;
     store.metrics.flush_duration.observe(started.elapsed().as_secs_f64());
     Ok(())
 }
@@ -124,6 +127,9 @@ struct FlushJob {
 }
 
 fn flush_group(store: &Store, job: &FlushJob, shards: &[Arc<Shard>]) -> Result<(), StorageError> {
+    if store.maintenance_stop.is_stopping() {
+        return Err(StorageError::Closed);
+    }
     let freeze = |shard: &Arc<Shard>| Some((Arc::clone(shard), shard.begin_flush(job.eviction)?));
     let frozen: Vec<(Arc<Shard>, FrozenHead)> = shards.iter().filter_map(freeze).collect();
     let written = write(store, job, &frozen).inspect_err(|_| {

@@ -153,7 +153,6 @@ async fn measure(options: &Options, series: usize) -> Result<NodeResult> {
         stored.single()? == options.rounds.to_string(),
         "samples are missing after the restart: {stored:?}"
     );
-    system.stop().await?;
     let NodeResult {
         samples_per_second,
         cpu_us_per_sample,
@@ -167,5 +166,6 @@ async fn measure(options: &Options, series: usize) -> Result<NodeResult> {
         "| {series} | {samples_per_second:.0} | {cpu_us_per_sample:.2} | {peak_mib} MiB | {} | {samples_per_flush:.0} | {} | {query_ms:.1} ms | {restart_seconds:.0} s |",
         counters.flushes, counters.compactions
     );
+    system.stop().await?;
     Ok(result)
 }

@@ -23,7 +23,11 @@ fn tenant() -> TenantId {
 }
 
 fn append(engine: &Engine, series: u32, times: Range<i64>) {
-    let mut batch = ShardBatch::new(tenant(), ShardId(1));
+    append_to(engine, ShardId(1), series, times);
+}
+
+fn append_to(engine: &Engine, shard: ShardId, series: u32, times: Range<i64>) {
+    let mut batch = ShardBatch::new(tenant(), shard);
     let labels = Labels::from_pairs([("n", series.to_string().as_str())]).expect("valid");
     batch.push_series(Fingerprint::of(&tenant(), labels.as_encoded()));
     batch.labels.push((0, labels));
@@ -35,6 +39,10 @@ fn append(engine: &Engine, series: u32, times: Range<i64>) {
 }
 
 fn samples(engine: &Engine) -> Vec<(String, Vec<i64>)> {
+    samples_of(engine, ShardId(1))
+}
+
+fn samples_of(engine: &Engine, shard: ShardId) -> Vec<(String, Vec<i64>)> {
     let selection = Selection {
         tenant: tenant(),
         matchers: Vec::new(),
@@ -42,7 +50,7 @@ fn samples(engine: &Engine) -> Vec<(String, Vec<i64>)> {
         end: TimestampMs(i64::MAX),
         windows: None,
     };
-    let columns = engine.select(ShardId(1), &selection, 100).expect("selected");
+    let columns = engine.select(shard, &selection, 100).expect("selected");
     columns.into_iter().map(|c| (c.labels.to_string(), c.timestamps)).collect()
 }
 
@@ -174,6 +182,42 @@ fn failed_flush_restores_the_head() {
     assert_eq!(engine.stats().head_samples, 0);
     drop(engine);
     assert_eq!(samples(&open(dir.path())), before);
+}
+
+#[test]
+fn closing_interrupts_a_flush_and_loses_nothing() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let (committed, first_group) = std::sync::mpsc::channel();
+    let (resume, resumed) = std::sync::mpsc::channel::<()>();
+    let resumed = Mutex::new(resumed);
+    let failpoints = crate::FailpointHook::new(move |step| {
+        if step == "flush: committed" {
+            _ = committed.send(());
+            _ = resumed.lock().recv();
+        }
+        Ok(())
+    });
+    let options = EngineOptions { failpoints, group_bytes: 1, threads: 1, ..EngineOptions::new(dir.path()) };
+    let engine = Engine::open(options, &mut Registry::default()).expect("opened");
+    let shards = [1, 2, 3].map(ShardId);
+    shards.iter().for_each(|shard| append_to(&engine, *shard, 1, 0..10));
+    let before = shards.map(|shard| samples_of(&engine, shard));
+
+    engine.store().flush_signal.request();
+    first_group.recv().expect("the flush has begun");
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            engine.store().maintenance_stop.wait(Duration::from_secs(60));
+            drop(resume);
+        });
+        engine.close().expect("closed");
+    });
+
+    assert_eq!(engine.stats().head_samples, 20, "only the first group is flushed");
+    assert_eq!(engine.store().metrics.flush_failures.get(), 0);
+    drop(engine);
+    let engine = open(dir.path());
+    assert_eq!(shards.map(|shard| samples_of(&engine, shard)), before);
 }
 
 #[test]
