@@ -367,6 +367,10 @@ impl World {
             Timer::Probe => self.probe_nodes(node),
             Timer::Gossip => self.tick_gossip(node),
             Timer::ProposeAgain(proposal) => self.propose_again(node, proposal),
+            // A node opens a shard's Raft group only once it knows the shard. Until then, the leader resends entries.
+            Timer::Apply(shard, _) if self.nodes[node].placement.load().record(shard).is_none() => {
+                self.timer(node, GROUPS_EVERY, timer);
+            }
             Timer::Apply(shard, record) => {
                 self.trace_action(node, "applies", u64::from(shard.0), record.epoch.0);
                 self.nodes[node].adopt(shard, record);
