@@ -66,7 +66,7 @@ pub struct Engine {
 #[derive(Debug)]
 struct Inner {
     store: Arc<Store>,
-    /// The threads for flushes, maintenance and scrubs, until they are joined.
+    /// The threads for flushes, maintenance, sweeps and scrubs, until they are joined.
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -89,6 +89,7 @@ impl Engine {
         let threads = vec![
             spawn(&store, "saturn-flush", flush::run_guarded)?,
             spawn(&store, "saturn-maintain", maintenance::run_guarded)?,
+            spawn(&store, "saturn-sweep", maintenance::run_sweeps_guarded)?,
             spawn(&store, "saturn-scrub", scrub::run_guarded)?,
         ];
         Ok(Self { inner: Arc::new(Inner { store, threads: Mutex::new(threads) }) })
@@ -407,6 +408,7 @@ impl Engine {
     /// As [`Engine::maintain`], and `Closed` if the engine closes before the round ends.
     pub fn compact(&self) -> Result<(), StorageError> {
         let store = &self.inner.store;
+        store.sweep();
         maintenance::run_round(store)?;
         if store.maintenance_stop.is_stopping() { Err(StorageError::Closed) } else { Ok(()) }
     }

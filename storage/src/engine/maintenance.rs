@@ -1,8 +1,9 @@
 //! Background maintenance: periodically evicts idle series from memory, and runs retention and compaction.
 //!
-//! One thread does this, unless an operator requests a round. It works window by window and yields to a
-//! requested flush, because a flush frees memory and the WAL. Corruption in one window does not stop the
-//! others.
+//! One thread runs retention and compaction, unless an operator requests a round. It works window by window
+//! and yields to a requested flush, because a flush frees memory and the WAL. Corruption in one window does
+//! not stop the others. A second thread evicts idle series and updates the gauges, because one compaction can
+//! take many intervals.
 
 use std::io;
 use std::panic::AssertUnwindSafe;
@@ -36,6 +37,18 @@ pub(crate) fn run_guarded(store: &Store) {
     }
 }
 
+/// The sweep thread: evicts idle series and updates the gauges at every interval until it is stopped.
+pub(crate) fn run_sweeps_guarded(store: &Store) {
+    let run = || {
+        while !store.maintenance_stop.wait(store.options.maintenance_interval) {
+            store.sweep();
+        }
+    };
+    if std::panic::catch_unwind(AssertUnwindSafe(run)).is_err() {
+        store.wal().fail(io::Error::other("the sweep thread panicked"));
+    }
+}
+
 /// Runs one round and records its metrics, for the thread or for `Engine::compact`. Rounds do not overlap: a
 /// second one waits.
 pub(crate) fn run_round(store: &Store) -> Result<(), StorageError> {
@@ -53,9 +66,11 @@ pub(crate) fn run_round(store: &Store) -> Result<(), StorageError> {
 }
 
 fn round(store: &Store) -> Result<(), StorageError> {
-    store.sweep();
-    let now_ms = store.options.clock.now_ms();
-    expiry::expire(store, now_ms)?;
+    let expire = || expiry::expire(store, store.options.clock.now_ms());
+    // Compactions use the time at the start, so that windows that close later do not prolong the round.
+    let started_ms = store.options.clock.now_ms();
+    expire()?;
+    let mut last_expiry = Instant::now();
     // Days in memory have no downsampled data, so long queries read all their samples until they are flushed
     // and compacted.
     if store.holds_backfill() {
@@ -70,9 +85,14 @@ fn round(store: &Store) -> Result<(), StorageError> {
         if store.maintenance_stop.wait(Duration::ZERO) {
             return Ok(());
         }
-        if compact_next(store, now_ms)? == CompactionOutcome::Idle {
+        if compact_next(store, started_ms)? == CompactionOutcome::Idle {
             // Compactions may have separated expired series from the others.
-            return expiry::expire(store, now_ms);
+            return expire();
+        }
+        // A backlog of compactions must not suspend retention.
+        if last_expiry.elapsed() >= store.options.maintenance_interval {
+            expire()?;
+            last_expiry = Instant::now();
         }
     }
 }

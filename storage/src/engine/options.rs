@@ -60,7 +60,8 @@ pub struct EngineOptions {
     pub threads: usize,
     /// Longest time between flushes.
     pub flush_interval: Duration,
-    /// Time between maintenance rounds, which run retention and due compactions.
+    /// Time between maintenance rounds, which run retention and due compactions, and between sweeps, which
+    /// evict idle series and update the gauges.
     pub maintenance_interval: Duration,
     /// Time between scrubs, which verify the checksums of all data on disk. `None` means only on request.
     pub scrub_interval: Option<Duration>,

@@ -67,7 +67,7 @@ impl FlushSignal {
     }
 }
 
-/// Stops the maintenance and scrub threads, and interrupts a flush.
+/// Stops the maintenance, sweep and scrub threads, and interrupts a flush.
 #[derive(Debug, Default)]
 pub(crate) struct StopSignal {
     stopping: Mutex<bool>,

@@ -1,5 +1,6 @@
 //! Tests of compaction: canonical bytes, removal of files and tombstones, and corruption.
 
+mod backlog;
 mod downsampling;
 mod retention;
 
