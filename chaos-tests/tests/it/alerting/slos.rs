@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use saturn_chaos_tests::placement::settled;
 use saturn_chaos_tests::remote_write::{NativeHistogram, Series, compress, put_histograms};
 use saturn_chaos_tests::{Cluster, Endpoint, LogTolerance, eventually, now_ms};
 use serde_json::Value;
@@ -105,7 +106,7 @@ async fn backfilled(endpoint: &Endpoint, count: usize) -> Result<Vec<Value>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn error_budgets_match_the_raw_samples_although_nodes_die_during_the_backfill() -> Result<()> {
+async fn error_budgets_match_the_raw_samples_although_nodes_die_and_shards_move() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     cluster.tolerate(LogTolerance::Warnings);
     let (endpoint, dir) = (cluster.endpoint(0, "anonymous"), cluster.dir().join("slos"));
@@ -121,6 +122,10 @@ async fn error_budgets_match_the_raw_samples_although_nodes_die_during_the_backf
         cluster.kill9(node)?;
         cluster.restart(node).await?;
     }
+    let fourth = cluster.add("zone-3");
+    cluster.restart(fourth).await?;
+    cluster.saturnctl(0, &["ring", "replace", "node-3", "node-4", "--yes"])?;
+    settled(&cluster, 0, &[0, 1, fourth]).await?;
     for (slo, budget) in backfilled(&endpoint, 3).await?.iter().zip([0.1, 0.01, 0.1]) {
         let used = 1.0 - slo["series"][0]["budgetRemaining"].as_f64().context("no budget")?;
         ensure!((used / (ratio / budget) - 1.0).abs() < 1e-3, "expected a ratio of {ratio}: {slo}");

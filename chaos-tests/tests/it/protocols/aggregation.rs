@@ -5,13 +5,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
-use saturn_chaos_tests::placement::shard_leaders;
+use anyhow::{Context as _, Result, bail, ensure};
+use saturn_chaos_tests::placement::{settled, shard_leaders};
 use saturn_chaos_tests::remote_write::{NativeHistogram, compress, put_histograms};
 use saturn_chaos_tests::{Cluster, Endpoint, LogTolerance, eventually, now_ms};
 
 const LIMIT: Duration = Duration::from_secs(120);
 const TENANT: &str = "shop";
+const STORING_TENANT: &str = "reference";
 const STALE: f64 = f64::from_bits(0x7ff0_0000_0000_0002);
 const INTERVAL_MS: i64 = 2000;
 const SCRAPES: i64 = 20;
@@ -32,7 +33,7 @@ const EQUIVALENTS: [(&str, &str); 7] = [
     ),
 ];
 
-fn set_rules(cluster: &Cluster, keep_input: bool) -> Result<String> {
+fn set_rules(cluster: &Cluster, tenant: &str, keep_input: bool) -> Result<String> {
     let (file, common) =
         (cluster.dir().join("ingest.yml"), format!("interval: 2s, delay: 2s, keep_input: {keep_input}"));
     let rules = format!(
@@ -40,12 +41,12 @@ fn set_rules(cluster: &Cluster, keep_input: bool) -> Result<String> {
          - {{match: h, by: [job], outputs: [histogram], {common}}}\n"
     );
     std::fs::write(&file, rules)?;
-    cluster.saturnctl(0, &["tenant", "ingest", "--tenant", TENANT, "--file", &file.display().to_string()])
+    cluster.saturnctl(0, &["tenant", "ingest", "--tenant", tenant, "--file", &file.display().to_string()])
 }
 
 /// Makes the nodes expose the metrics of aggregation.
 pub(crate) async fn aggregate_one_sample(cluster: &Cluster) -> Result<()> {
-    set_rules(cluster, false)?;
+    set_rules(cluster, TENANT, false)?;
     send(&[cluster.endpoint(0, TENANT)], &requests(0, now_ms())[..1], &mut fastrand::Rng::with_seed(0)).await
 }
 
@@ -130,7 +131,7 @@ async fn sleep_until(time_ms: i64) {
 async fn aggregates_of_kept_input_equal_promql_under_kills_retries_and_churn() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     cluster.tolerate(LogTolerance::Warnings);
-    set_rules(&cluster, true)?;
+    set_rules(&cluster, TENANT, true)?;
     let endpoints = Vec::from_iter((0..3).map(|node| cluster.endpoint(node, TENANT)));
     let (mut rng, start) = (fastrand::Rng::with_seed(52), step_in(15_000));
     let (requests, mut victims) = (requests(1, start), [0, 1, 2]);
@@ -158,49 +159,104 @@ async fn aggregates_of_kept_input_equal_promql_under_kills_retries_and_churn() -
     cluster.finish().await
 }
 
+/// Sends the same samples to a tenant that drops its input and to one that stores it.
+struct DroppedInput {
+    dropping: Vec<Endpoint>,
+    storing: Vec<Endpoint>,
+    began: i64,
+    rounds: u64,
+}
+
+impl DroppedInput {
+    fn new(cluster: &Cluster) -> Result<Self> {
+        set_rules(cluster, TENANT, false)?;
+        let [dropping, storing] = [TENANT, STORING_TENANT]
+            .map(|tenant| Vec::from_iter((0..3).map(|node| cluster.endpoint(node, tenant))));
+        Ok(Self { dropping, storing, began: now_ms(), rounds: 0 })
+    }
+
+    /// Sends the samples of new pods, and returns their start time.
+    async fn send_round(&mut self) -> Result<i64> {
+        let (mut rng, start) = (fastrand::Rng::with_seed(52 + self.rounds), step_in(10_000));
+        let requests = requests(self.rounds, start);
+        self.rounds += 1;
+        send(&self.dropping, &requests, &mut rng).await?;
+        send(&self.storing, &requests, &mut rng).await?;
+        Ok(start)
+    }
+
+    /// Compares the outputs of a round in which the leaders do not change, and node `gone` is not one of them.
+    async fn compare_round(&mut self, cluster: &Cluster, gone: Option<usize>) -> Result<()> {
+        for _ in 0..4 {
+            let leaders = eventually("all shards have leaders", LIMIT, async || {
+                let leaders = shard_leaders(cluster, 0).await?;
+                Ok(gone.is_none_or(|gone| !leaders.contains(&gone)).then_some(leaders))
+            });
+            let (leaders, start) = (leaders.await?, self.send_round().await?);
+            sleep_until(start + SCRAPES * 1000 + 3 * INTERVAL_MS).await;
+            // A change of leaders loses the state, as the documentation says.
+            if shard_leaders(cluster, 0).await? == leaders {
+                return eventually("the outputs equal their queries", LIMIT, async || {
+                    compare(&self.dropping[0], &self.storing[1], start).await.map(Some)
+                })
+                .await;
+            }
+        }
+        bail!("the leaders keep changing")
+    }
+
+    /// Checks that no increase was counted twice, and that no input was stored.
+    async fn check_totals(&self) -> Result<()> {
+        let total = async |endpoint: &Endpoint, metric: &str| {
+            let query = format!("sum(increase({metric}[{}ms] anchored))", now_ms() - self.began);
+            Ok::<f64, anyhow::Error>(endpoint.query(&query, now_ms()).await?.single()?.parse()?)
+        };
+        ensure!(
+            total(&self.dropping[0], "x:total").await? <= total(&self.storing[0], "x").await?,
+            "a new leader counted too much"
+        );
+        let input = self.dropping[0].query("count_over_time(x[1h]) or count_over_time(h[1h])", now_ms());
+        ensure!(input.await?.is_empty());
+        Ok(())
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn aggregates_of_dropped_input_equal_promql_before_and_after_a_node_dies() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
     cluster.tolerate(LogTolerance::Warnings);
-    set_rules(&cluster, false)?;
-    let [endpoints, references] =
-        [TENANT, "reference"].map(|tenant| Vec::from_iter((0..3).map(|node| cluster.endpoint(node, tenant))));
-    let (mut rng, mut passed, began) = (fastrand::Rng::with_seed(52), 0, now_ms());
-    for seed in 0..5 {
-        let leaders = eventually("all shards have leaders", LIMIT, async || {
-            Ok(Some(shard_leaders(&cluster, 0).await?).filter(|leaders| passed == 0 || !leaders.contains(&2)))
-        });
-        let (leaders, start) = (leaders.await?, step_in(10_000));
-        let requests = requests(seed, start);
-        send(&endpoints, &requests, &mut rng).await?;
-        send(&references, &requests, &mut rng).await?;
-        sleep_until(start + SCRAPES * 1000 + 3 * INTERVAL_MS).await;
-        // A change of leaders loses the state, as the documentation says.
-        if shard_leaders(&cluster, 0).await? != leaders {
-            continue;
-        }
-        eventually("the outputs equal their queries", LIMIT, async || {
-            compare(&endpoints[0], &references[1], start).await.map(Some)
-        })
-        .await?;
-        passed += 1;
-        if passed == 2 {
-            break;
-        }
-        cluster.kill9(2)?;
-    }
-    ensure!(passed == 2, "the leaders keep changing");
-    let total = async |endpoint: &Endpoint, metric: &str| {
-        let query = format!("sum(increase({metric}[{}ms] anchored))", now_ms() - began);
-        Ok::<f64, anyhow::Error>(endpoint.query(&query, now_ms()).await?.single()?.parse()?)
-    };
-    ensure!(
-        total(&endpoints[0], "x:total").await? <= total(&references[0], "x").await?,
-        "a new leader counted too much"
-    );
-    ensure!(
-        endpoints[0].query("count_over_time(x[1h]) or count_over_time(h[1h])", now_ms()).await?.is_empty()
-    );
+    let mut input = DroppedInput::new(&cluster)?;
+    input.compare_round(&cluster, None).await?;
+    cluster.kill9(2)?;
+    input.compare_round(&cluster, Some(2)).await?;
+    input.check_totals().await?;
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn aggregation_continues_when_shards_move() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    cluster.tolerate(LogTolerance::Warnings);
+    set_rules(&cluster, STORING_TENANT, true)?;
+    let mut input = DroppedInput::new(&cluster)?;
+    eventually("the node to replace leads shards", LIMIT, async || {
+        Ok(shard_leaders(&cluster, 0).await?.contains(&2).then_some(()))
+    })
+    .await?;
+    let start = input.send_round().await?;
+    sleep_until(start + 2 * INTERVAL_MS).await;
+    // The replaced node keeps running, so it could continue to write outputs from its state.
+    let fourth = cluster.add("zone-3");
+    cluster.restart(fourth).await?;
+    cluster.saturnctl(0, &["ring", "replace", "node-3", "node-4", "--yes"])?;
+    settled(&cluster, 0, &[0, 1, fourth]).await?;
+    sleep_until(start + SCRAPES * 1000 + 3 * INTERVAL_MS).await;
+    eventually("the outputs of kept input equal their queries", LIMIT, async || {
+        compare(&cluster.endpoint(fourth, STORING_TENANT), &input.storing[0], start).await.map(Some)
+    })
+    .await?;
+    input.compare_round(&cluster, Some(2)).await?;
+    input.check_totals().await?;
     cluster.finish().await
 }
 
@@ -208,7 +264,7 @@ async fn aggregates_of_dropped_input_equal_promql_before_and_after_a_node_dies()
 async fn dropped_input_has_limits_and_late_samples_are_counted() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let (endpoint, file) = (cluster.endpoint(0, TENANT), cluster.dir().join("ingest.yml"));
-    set_rules(&cluster, false)?;
+    set_rules(&cluster, TENANT, false)?;
     let for_all = cluster.saturnctl(0, &["tenant", "ingest", "--all", "--file", &file.display().to_string()]);
     ensure!(format!("{:#}", for_all.err().context("accepted")?).contains("name one tenant"));
     let write = async |job: &str, pods: usize, age_ms: i64| {

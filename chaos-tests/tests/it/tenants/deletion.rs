@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use prost::Message as _;
-use saturn_chaos_tests::remote_write::{Series2, compress, encode2};
+use saturn_chaos_tests::remote_write::{Series, Series2, compress, encode2};
 use saturn_chaos_tests::{Cluster, Endpoint, LogTolerance, eventually, now_ms};
 use saturn_formats::prometheus::remote_read::{LabelMatcher, Query, ReadRequest};
 use serde_json::json;
@@ -36,8 +36,33 @@ async fn add_delta(endpoint: &Endpoint, value: u64) -> Result<String> {
     Ok(endpoint.query("orders_total", now).await?.single()?.to_owned())
 }
 
-async fn store_everything(endpoint: &Endpoint) -> Result<()> {
-    let now = now_ms();
+/// Stores an SLO, and aggregation rules that keep and drop their input. All of them continue to write series.
+async fn store_generated_series(cluster: &Cluster, endpoint: &Endpoint) -> Result<()> {
+    let query = format!("sum(rate({MARKER}[{{{{.window}}}}]))");
+    let sli = json!({"events": {"error_query": query, "total_query": query}});
+    let slo = json!({"name": "x", "objective": 99, "period": "1h", "interval": "1s", "sli": sli});
+    let slos = json!({"version": "prometheus/v1", "service": MARKER, "slos": [slo]});
+    endpoint.post_json("/api/v1/slos", &slos).await?.check(200, "")?;
+
+    let (file, dropped) = (cluster.dir().join("ingest.yml"), format!("{MARKER}_dropped"));
+    let rules = [(MARKER, true), (&dropped, false)].map(|(metric, keep_input)| {
+        json!({"match": metric, "by": ["x"], "outputs": ["count"], "interval": "1s", "delay": "1s", "keep_input": keep_input})
+    });
+    std::fs::write(&file, json!({"aggregation": rules}).to_string())?;
+    cluster.saturnctl(0, &["tenant", "ingest", "--tenant", "shop", "--file", &file.display().to_string()])?;
+    eventually("the SLO and both rules write series", LIMIT, async || {
+        endpoint
+            .write(&[Series::new(&[("__name__", &dropped)], &[(now_ms(), 1.0)])])
+            .await?
+            .check(204, "")?;
+        let query = format!("{MARKER}:count * ignoring (x) {dropped}:count * on () slo:objective:ratio");
+        endpoint.query(&query, now_ms()).await?.single().map(|_| Some(()))
+    })
+    .await
+}
+
+async fn store_everything(cluster: &Cluster) -> Result<()> {
+    let (endpoint, now) = (&new_owner(cluster, 0)?, now_ms());
     let series = Series2 {
         labels_refs: vec![1, 2, 3, 2],
         samples: vec![(now, 1.0)],
@@ -69,6 +94,7 @@ async fn store_everything(endpoint: &Endpoint) -> Result<()> {
             "/api/v2/silences",
             json!({"matchers": matchers, "startsAt": start, "endsAt": end, "createdBy": "a", "comment": "b"}),
         ),
+        ("/api/v1/link_templates", json!({"links": [{"name": MARKER, "url": "https://logs"}]})),
         ("/api/v1/annotations?text=zebra", json!({})),
         ("/api/v1/agents/heartbeat", json!({"name": MARKER, "bootId": "1", "intervalMs": 60_000})),
     ] {
@@ -76,6 +102,7 @@ async fn store_everything(endpoint: &Endpoint) -> Result<()> {
         ensure!(response.status < 300, "{path}: {response:?}");
     }
     ensure!(add_delta(endpoint, 100).await? == "100");
+    store_generated_series(cluster, endpoint).await?;
     eventually("the rule fires", LIMIT, async || {
         endpoint.get("/api/v1/alerts", &[]).await?.check(200, MARKER).map(Some)
     })
@@ -109,7 +136,7 @@ async fn next_owner_of_a_name_finds_nothing_of_the_deleted_tenant() -> Result<()
     let (mut cluster, began) = (authenticated_cluster(3).await?, now_ms());
     cluster.tolerate(LogTolerance::Warnings);
     let shared = create(&cluster, &["--scope", "read", "--tenant", "shop", "--tenant", "other"])?;
-    store_everything(&new_owner(&cluster, 0)?).await?;
+    store_everything(&cluster).await?;
     for index in 0..3 {
         let found = routes_with_marker(&new_owner(&cluster, index)?, began).await?;
         ensure!(found.len() >= 40, "only these routes show the tenant's data: {found:?}");
@@ -138,7 +165,7 @@ async fn deletion_continues_after_a_crash() -> Result<()> {
     cluster.tolerate(LogTolerance::Warnings);
     cluster.terminate(0).await?;
     cluster.start_with_failpoint(0, failpoint).await?;
-    store_everything(&new_owner(&cluster, 0)?).await?;
+    store_everything(&cluster).await?;
     ensure!(cluster.saturnctl(0, &["tenant", "delete", "shop", "--yes"]).is_err());
     eventually("the node dies", LIMIT, async || Ok(cluster.has_died(0, failpoint)?.then_some(()))).await?;
     cluster.restart(0).await?;
