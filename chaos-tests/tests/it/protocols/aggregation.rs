@@ -16,6 +16,8 @@ const STORING_TENANT: &str = "reference";
 const STALE: f64 = f64::from_bits(0x7ff0_0000_0000_0002);
 const INTERVAL_MS: i64 = 2000;
 const SCRAPES: i64 = 20;
+/// The rounds of samples in one test, including those that are repeated because a leader changed.
+const ROUNDS_MAX: u64 = 5;
 /// Each output, and the query on the stored input that it must equal.
 const EQUIVALENTS: [(&str, &str); 7] = [
     ("sum by (job) (x:sum)", "sum by (job) (x)"),
@@ -187,7 +189,7 @@ impl DroppedInput {
 
     /// Compares the outputs of a round in which the leaders do not change, and node `gone` is not one of them.
     async fn compare_round(&mut self, cluster: &Cluster, gone: Option<usize>) -> Result<()> {
-        for _ in 0..4 {
+        while self.rounds < ROUNDS_MAX {
             let leaders = eventually("all shards have leaders", LIMIT, async || {
                 let leaders = shard_leaders(cluster, 0).await?;
                 Ok(gone.is_none_or(|gone| !leaders.contains(&gone)).then_some(leaders))
