@@ -128,6 +128,8 @@ proptest! {
         prop_assert!(is_histograms(&chunk));
         let back = decode(&chunk).expect("own chunk");
         prop_assert_eq!(bytes(&back), bytes(&histograms));
+        let portable = crate::codec::simd::portably(|| decode(&chunk)).expect("own chunk");
+        prop_assert_eq!(bytes(&portable), bytes(&histograms));
         prop_assert_eq!(encode(&back), chunk);
     }
 

@@ -3,7 +3,8 @@
 //! Each function processes a prefix of its input, returns the length of that prefix, and leaves the rest to
 //! the equivalent scalar loop. On other processors the prefix is empty. The results are equal bit for bit
 //! (see the tests below). The released binary targets x86-64-v2, so AVX2 is detected at run time; the
-//! standard library caches the result.
+//! standard library caches the result. No code is specific to other architectures, so tests on x86-64 cover all
+//! that they run.
 //!
 //! All `unsafe` code is in this module: calls to AVX2 functions after feature detection, and loads and stores
 //! after length checks. It makes decoding about twice as fast as the scalar loops.
@@ -14,6 +15,7 @@
         reason = "vector loads, stores and calls; bounds and features are checked beside them"
     )
 )]
+#![cfg_attr(not(target_arch = "x86_64"), expect(unused_variables, reason = "only x86-64 has vector loops"))]
 
 use super::ints::reconstruct::Reconstructor;
 
@@ -30,37 +32,53 @@ pub(super) enum FloatConversion {
     Rank,
 }
 
-/// The largest width that [`unpack`] handles.
-#[cfg(target_arch = "x86_64")]
-pub(super) const WIDTH_MAX: usize = 29;
-
-#[cfg(not(target_arch = "x86_64"))]
-mod other {
-    use super::{Finish, Line};
-
-    pub(in super::super) fn unpack(_: &[u8], _: usize, _: &mut [u64]) -> usize {
-        0
+/// Unpacks `width` bits into each of `numbers`, as far as whole words can be loaded from `window`. Returns how
+/// many numbers were unpacked.
+pub(super) fn unpack(window: &[u8], width: usize, numbers: &mut [u64]) -> usize {
+    #[cfg(target_arch = "x86_64")]
+    if let Some(avx2) = x86::Avx2::detect() {
+        return avx2.unpack(window, width, numbers);
     }
-
-    pub(in super::super) fn numbers(_: &mut Reconstructor, _: &[u64], _: &mut [i64]) -> usize {
-        0
-    }
-
-    pub(in super::super) fn values(
-        _: &mut Reconstructor,
-        _: FloatConversion,
-        _: &[u64],
-        _: &mut [f64],
-    ) -> usize {
-        0
-    }
+    0
 }
 
-#[cfg(not(target_arch = "x86_64"))]
-pub(super) use other::{numbers, unpack, values};
+/// Reconstructs integers from residuals. Returns how many were done, a multiple of four, and advances
+/// `reconstructor` past them.
+pub(super) fn numbers(reconstructor: &mut Reconstructor, residuals: &[u64], out: &mut [i64]) -> usize {
+    #[cfg(target_arch = "x86_64")]
+    if let Some(avx2) = x86::Avx2::detect() {
+        return avx2.numbers(reconstructor, residuals, out);
+    }
+    0
+}
 
-#[cfg(target_arch = "x86_64")]
-pub(super) use x86::{numbers, unpack, values};
+/// Reconstructs float values from residuals, like [`numbers`].
+pub(super) fn values(
+    reconstructor: &mut Reconstructor,
+    conversion: FloatConversion,
+    residuals: &[u64],
+    out: &mut [f64],
+) -> usize {
+    #[cfg(target_arch = "x86_64")]
+    if let Some(avx2) = x86::Avx2::detect() {
+        return avx2.values(reconstructor, conversion, residuals, out);
+    }
+    0
+}
+
+#[cfg(test)]
+thread_local! {
+    static IS_DISABLED: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
+
+/// Runs `decode` with the portable loops only, as on a processor without AVX2.
+#[cfg(test)]
+pub(super) fn portably<T>(decode: impl FnOnce() -> T) -> T {
+    IS_DISABLED.set(true);
+    let result = decode();
+    IS_DISABLED.set(false);
+    result
+}
 
 #[cfg(target_arch = "x86_64")]
 mod x86 {
@@ -68,52 +86,56 @@ mod x86 {
     use std::arch::x86_64::*;
 
     use super::super::ints::reconstruct::Order;
-    use super::{FloatConversion, Reconstructor, WIDTH_MAX};
+    use super::{FloatConversion, Reconstructor};
 
-    /// Unpacks `width` (1 to [`WIDTH_MAX`]) bits into each of `numbers`, as far as whole words can be loaded
-    /// from `window`. Returns how many numbers were unpacked.
-    pub(in super::super) fn unpack(window: &[u8], width: usize, numbers: &mut [u64]) -> usize {
-        if !(1..=WIDTH_MAX).contains(&width) || !is_x86_feature_detected!("avx2") {
-            return 0;
+    /// The largest width that [`Avx2::unpack`] handles.
+    const WIDTH_MAX: usize = 29;
+
+    /// Exists only if the processor has AVX2.
+    pub(super) struct Avx2(());
+
+    impl Avx2 {
+        pub(super) fn detect() -> Option<Self> {
+            #[cfg(test)]
+            if super::IS_DISABLED.get() {
+                return None;
+            }
+            is_x86_feature_detected!("avx2").then_some(Self(()))
         }
-        // SAFETY: the processor has AVX2.
-        unsafe {
-            if width <= 15 {
-                unpack_narrow(window, width, numbers)
-            } else {
-                unpack_wide(window, width, numbers)
+
+        pub(super) fn unpack(self, window: &[u8], width: usize, numbers: &mut [u64]) -> usize {
+            // SAFETY: the processor has AVX2.
+            unsafe {
+                match width {
+                    1..=15 => unpack_narrow(window, width, numbers),
+                    16..=WIDTH_MAX => unpack_wide(window, width, numbers),
+                    _ => 0,
+                }
             }
         }
-    }
 
-    /// Reconstructs integers from residuals. Returns how many were done, a multiple of four, and advances
-    /// `reconstructor` past them.
-    pub(in super::super) fn numbers(
-        reconstructor: &mut Reconstructor,
-        residuals: &[u64],
-        out: &mut [i64],
-    ) -> usize {
-        assert_eq!(residuals.len(), out.len());
-        if !is_x86_feature_detected!("avx2") {
-            return 0;
+        pub(super) fn numbers(
+            self,
+            reconstructor: &mut Reconstructor,
+            residuals: &[u64],
+            out: &mut [i64],
+        ) -> usize {
+            assert_eq!(residuals.len(), out.len());
+            // SAFETY: the processor has AVX2, and both slices have this length; `i64` may have any bits.
+            unsafe { restore(reconstructor, residuals, out.as_mut_ptr().cast(), |number| number) }
         }
-        // SAFETY: the processor has AVX2, and both slices have this length; `i64` may have any bits.
-        unsafe { restore(reconstructor, residuals, out.as_mut_ptr().cast(), |number| number) }
-    }
 
-    /// Reconstructs float values from residuals, like [`numbers`].
-    pub(in super::super) fn values(
-        reconstructor: &mut Reconstructor,
-        conversion: FloatConversion,
-        residuals: &[u64],
-        out: &mut [f64],
-    ) -> usize {
-        assert_eq!(residuals.len(), out.len());
-        if !is_x86_feature_detected!("avx2") {
-            return 0;
+        pub(super) fn values(
+            self,
+            reconstructor: &mut Reconstructor,
+            conversion: FloatConversion,
+            residuals: &[u64],
+            out: &mut [f64],
+        ) -> usize {
+            assert_eq!(residuals.len(), out.len());
+            // SAFETY: the processor has AVX2, and both slices have this length; `f64` may have any bits.
+            unsafe { values_avx2(reconstructor, conversion, residuals, out.as_mut_ptr().cast()) }
         }
-        // SAFETY: the processor has AVX2, and both slices have this length; `f64` may have any bits.
-        unsafe { values_avx2(reconstructor, conversion, residuals, out.as_mut_ptr().cast()) }
     }
 
     /// # Safety
@@ -365,6 +387,11 @@ mod tests {
     fn residuals() -> impl Strategy<Value = Vec<u64>> {
         let residual = prop_oneof![3 => 0..100_u64, 1 => any::<u64>(), 1 => (any::<u64>(), 0..64_u32).prop_map(|(n, s)| n >> s)];
         proptest::collection::vec(residual, 0..130)
+    }
+
+    #[test]
+    fn portable_decoding_leaves_everything_to_the_scalar_loops() {
+        assert_eq!(portably(|| unpack(&[0; 64], 4, &mut [0; 16])), 0);
     }
 
     proptest! {

@@ -116,6 +116,9 @@ fn check_values_round_trip(values: &[f64], effort: Effort) -> Vec<u8> {
     let mut back = vec![1.0];
     decode_values(&chunk, &mut scratch, &mut back).expect("own chunk");
     assert_eq!(bits(&back[1..]), bits(values));
+    let mut portable = Vec::new();
+    simd::portably(|| decode_values(&chunk, &mut scratch, &mut portable)).expect("own chunk");
+    assert_eq!(bits(&portable), bits(values));
     let flag = |bit: u8| chunk[0] & 1 << bit > 0;
     let stale = values.iter().any(|value| value.to_bits() == STALE_NAN_BITS);
     assert_eq!(flag(4), stale);
@@ -133,6 +136,9 @@ fn check_timestamps_round_trip(timestamps: &[i64], origin: i64, effort: Effort) 
     let mut back = vec![7];
     decode_timestamps(&vector, origin, &mut scratch, &mut back).expect("own vector");
     assert_eq!(&back[1..], timestamps);
+    let mut portable = Vec::new();
+    simd::portably(|| decode_timestamps(&vector, origin, &mut scratch, &mut portable)).expect("own vector");
+    assert_eq!(portable, timestamps);
     let (first, last) = (timestamps[0], timestamps[timestamps.len() - 1]);
     let summary = summarize_timestamps(&vector, origin).expect("own vector");
     assert_eq!((summary.count, summary.first, summary.last), (timestamps.len(), first, last));
