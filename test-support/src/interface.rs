@@ -52,7 +52,6 @@ fn file(list: &str) -> PathBuf {
 }
 
 /// The entries of a command line: all commands, flags, fixed values and environment variables, including hidden ones and aliases.
-#[cfg(feature = "clap")]
 pub fn of_command(path: &str, command: &clap::Command) -> Vec<String> {
     let mut entries = vec![path.to_owned()];
     entries.extend(

@@ -3,6 +3,7 @@
 //! - [`chart`]: the Helm chart's README lists its values.
 //! - [`cycles`]: the modules of a crate have no import cycles.
 //! - [`edges`]: the allowed dependencies between crates, and the crates that may use each external library.
+//! - [`features`]: the tests of all crates use the same features of the libraries.
 //! - [`sources`]: required and forbidden contents of source files, and their maximum length.
 //! - [`doc_paths`]: the paths and links in documents exist.
 //!
@@ -12,6 +13,7 @@ mod chart;
 mod cycles;
 mod doc_paths;
 mod edges;
+mod features;
 mod sources;
 
 use std::collections::{BTreeMap, BTreeSet};

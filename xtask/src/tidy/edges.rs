@@ -10,6 +10,7 @@ use anyhow::{Context, Result};
 use cargo_metadata::{Dependency, DependencyKind, Metadata, MetadataCommand, Package};
 
 use super::Finding;
+use super::features::{self, TEST_SUPPORT};
 
 /// Each workspace crate by its directory, and the workspace crates that it may depend on.
 const EDGES: &[(&str, &[&str])] = &[
@@ -106,7 +107,7 @@ const NEVER_IN: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that the tests of every crate may use.
-const FOR_ALL_TESTS: [&str; 2] = ["saturn-test-support", "anyhow"];
+const FOR_ALL_TESTS: [&str; 2] = [TEST_SUPPORT, "anyhow"];
 
 /// A dependency as a manifest states it.
 struct Edge<'a> {
@@ -155,7 +156,15 @@ fn check_package(metadata: &Metadata, package: &Package) -> Result<Vec<Finding>>
                 dependency: &dependency.name,
             })
         });
-    Ok(findings.collect())
+    let mut findings: Vec<Finding> = findings.collect();
+
+    if *package.name != TEST_SUPPORT {
+        let test_support = metadata.packages.iter().find(|other| *other.name == TEST_SUPPORT);
+        for problem in features::check(package, test_support.context(TEST_SUPPORT)?) {
+            findings.push(Finding::new(manifest.as_str(), 1, problem));
+        }
+    }
+    Ok(findings)
 }
 
 fn allowed_edges(folder: &str) -> Option<&'static [&'static str]> {
@@ -172,6 +181,9 @@ fn check_edge(edge: &Edge<'_>) -> Option<Finding> {
             let text = format!("{folder} must not depend on {target}: of the workspace it may use {list}");
             Finding::new(manifest, line, text)
         });
+    }
+    if folder == "test-support" {
+        return None;
     }
     let listed = |table: &[(&str, &'static [&'static str])]| {
         table.iter().find(|(name, _)| *name == dependency).map(|(_, folders)| *folders)
