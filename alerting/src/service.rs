@@ -154,20 +154,23 @@ impl Alerting {
     }
 
     /// Runs the rules and notifications of the shards that this node leads. Never returns.
-    pub async fn run(self: Arc<Self>) {
-        let check_fallback = async {
-            for warning in self.notification.sender.warnings(&self.notification.fallback).await {
-                tracing::warn!(warning, "a setting in --alerting.config-file will not work");
-            }
-        };
-        tokio::join!(
-            self.follow_leadership(),
-            self.track_delays(),
-            self.sync_aggregation_rules(),
-            self.balancer.run(),
-            self.evaluation.outages.run(),
-            check_fallback
-        );
+    #[inline(never)]
+    pub fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let check_fallback = async {
+                for warning in self.notification.sender.warnings(&self.notification.fallback).await {
+                    tracing::warn!(warning, "a setting in --alerting.config-file will not work");
+                }
+            };
+            tokio::join!(
+                self.follow_leadership(),
+                self.track_delays(),
+                self.sync_aggregation_rules(),
+                self.balancer.run(),
+                self.evaluation.outages.run(),
+                check_fallback
+            );
+        })
     }
 
     /// The node's knowledge of the cluster's outages.

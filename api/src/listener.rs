@@ -166,7 +166,7 @@ impl HttpListener {
                         is_tls_optional: self.is_tls_optional,
                         watcher: connections.watcher(),
                     };
-                    tokio::spawn(serve_connection(stream, permit, http));
+                    spawn_connection(stream, permit, http);
                 }
                 None => _ = self.rejected.inc(),
             }
@@ -183,6 +183,12 @@ fn raise_file_limit() -> u64 {
     let all = Rlimit { current: limit.maximum, ..limit };
     let allowed = if setrlimit(Resource::Nofile, all).is_ok() { limit.maximum } else { limit.current };
     allowed.unwrap_or(u64::MAX)
+}
+
+/// Neither generic nor inlined, so that the HTTP server is not compiled again in each crate that listens.
+#[inline(never)]
+fn spawn_connection(stream: TcpStream, permit: ConnectionPermit, http: Connection) {
+    tokio::spawn(serve_connection(stream, permit, http));
 }
 
 /// Serves one connection. Errors are ignored: the client disconnected or violated the protocol.

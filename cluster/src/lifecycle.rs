@@ -35,7 +35,8 @@ use crate::operator::blocked::BlockedLog;
 use crate::operator::ignored_flags::IgnoredFlag;
 use crate::operator::ring_status::RingStatus;
 use crate::peer_service::{self, PeerService};
-use crate::peers::clients::{Connections, Coordinator, NodePeers};
+use crate::peers::clients::{Connections, NodePeers};
+use crate::peers::coordinator::Coordinator;
 use crate::peers::heartbeat::HeartbeatSender;
 use crate::peers::replica::{AppendLocks, Replica};
 use crate::peers::rpc_auth::ClusterToken;
@@ -460,7 +461,7 @@ impl ClusterInner {
     fn start_serving(&self, leader_client: &LeaderClient, peers: &Arc<NodePeers>) -> Arc<ServingState> {
         let mut registry = self.node.registry.lock();
         let transfers = Transfers::new(Arc::clone(peers), self.options.moves_rate.clone(), &mut registry);
-        let coordinator = Coordinator::new(
+        let coordinator = Coordinator(saturn_replication::Coordinator::new(
             Arc::clone(peers),
             self.node.me.id.clone(),
             Arc::clone(&leader_client.placement),
@@ -469,7 +470,7 @@ impl ClusterInner {
                 ..ReplicationSettings::default()
             },
             &mut registry,
-        );
+        ));
         drop(registry);
         let mover = Mover::new(leader_client.clone(), Arc::new(transfers), self.node.engine.clone());
         let handles = ServingHandles { coordinator, replica: peers.replica.clone() };

@@ -7,7 +7,7 @@ use saturn_storage::Engine;
 use tokio::sync::watch;
 
 use crate::handle::Cluster;
-use crate::peers::clients::Coordinator;
+use crate::peers::coordinator::Coordinator;
 use crate::peers::replica::Replica;
 use crate::runtime::clock::Clock;
 use crate::services::registry::ServiceError;

@@ -2,6 +2,7 @@
 //! writes.
 
 pub(crate) mod clients;
+pub(crate) mod coordinator;
 pub(crate) mod heartbeat;
 pub(crate) mod listener;
 pub(crate) mod placements;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use saturn_cluster::{Clock, NodeState, NotReady};
 use saturn_formats::prometheus::remote_write::SeriesContents;
 use saturn_model::{
@@ -139,8 +140,13 @@ impl Appender {
     /// # Errors
     ///
     /// If a sample was rejected, or a shard has no quorum.
-    pub async fn append(&self, tenant: &TenantId, samples: &[VectorSample]) -> Result<(), AppendError> {
-        self.write(tenant, (samples, Origin::ThisRegion), |sample| &sample.labels).await
+    #[inline(never)]
+    pub fn append<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+        samples: &'a [VectorSample],
+    ) -> BoxFuture<'a, Result<(), AppendError>> {
+        Box::pin(self.write(tenant, (samples, Origin::ThisRegion), |sample| &sample.labels))
     }
 
     /// Like [`Appender::append`], with any number of samples for each series.
@@ -148,12 +154,13 @@ impl Appender {
     /// # Errors
     ///
     /// If a sample was rejected, or a shard has no quorum.
-    pub async fn append_series(
-        &self,
-        tenant: &TenantId,
-        series: &[SeriesColumns],
-    ) -> Result<(), AppendError> {
-        self.write(tenant, (series, Origin::ThisRegion), |series| &series.labels).await
+    #[inline(never)]
+    pub fn append_series<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+        series: &'a [SeriesColumns],
+    ) -> BoxFuture<'a, Result<(), AppendError>> {
+        Box::pin(self.write(tenant, (series, Origin::ThisRegion), |series| &series.labels))
     }
 
     /// Stores samples that the tenant's other region has accepted, however old they are. Samples of days that are
@@ -162,12 +169,13 @@ impl Appender {
     /// # Errors
     ///
     /// If a sample was rejected, or a shard has no quorum.
-    pub async fn append_replicated(
-        &self,
-        tenant: &TenantId,
-        series: &[SeriesColumns],
-    ) -> Result<(), AppendError> {
-        self.write(tenant, (series, Origin::OtherRegion), |series| &series.labels).await
+    #[inline(never)]
+    pub fn append_replicated<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+        series: &'a [SeriesColumns],
+    ) -> BoxFuture<'a, Result<(), AppendError>> {
+        Box::pin(self.write(tenant, (series, Origin::OtherRegion), |series| &series.labels))
     }
 
     async fn write<S: DecodedSeries + Sync>(

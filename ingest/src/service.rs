@@ -21,15 +21,18 @@ use crate::writer::TenantWriter;
 
 impl Ingest {
     /// Runs the background tasks of the write path. Never returns.
-    pub async fn run(self) {
-        tokio::join!(
-            self.admission.adapt(),
-            evict_idle_fingerprints(&self.fingerprints),
-            self.leaders.evict_idle(),
-            journal::expire(&self),
-            pushgateway::keep_alive(&self),
-            aggregate_writer::write_outputs(&self),
-        );
+    #[inline(never)]
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            tokio::join!(
+                self.admission.adapt(),
+                evict_idle_fingerprints(&self.fingerprints),
+                self.leaders.evict_idle(),
+                journal::expire(&self),
+                pushgateway::keep_alive(&self),
+                aggregate_writer::write_outputs(&self),
+            );
+        })
     }
 }
 

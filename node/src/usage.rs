@@ -208,8 +208,8 @@ impl UsageRecorder {
         };
         let response = self
             .queries
-            .frontend()
-            .query(request)
+            .global_view()
+            .query(request, &BTreeSet::new())
             .await
             .map_err(|error| ApiError::unavailable(error.to_string()))?;
         response

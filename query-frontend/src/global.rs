@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use saturn_api::{LabelFilters, REGION_LABEL, Regions, TENANT_LABEL};
 use saturn_cluster::NodeState;
 use saturn_model::{OverBudget, STALE_NAN_BITS, SampleBudget, SeriesColumns};
@@ -56,20 +57,23 @@ impl GlobalView {
     /// # Errors
     ///
     /// If the query is invalid or fails, or if no region responds.
-    pub async fn query(
-        &self,
+    #[inline(never)]
+    pub fn query<'a>(
+        &'a self,
         request: QueryRequest,
-        regions: &BTreeSet<String>,
-    ) -> Result<QueryResponse, QueryError> {
-        if regions.is_empty() {
-            return self.frontend.query(request).await;
-        }
-        let longest = request.context.limits.query_timeout;
-        let timeout = request.timeout.map_or(longest, |timeout| timeout.min(longest));
-        let running = Box::pin(self.query_regions(&request, regions, timeout));
-        tokio::time::timeout(timeout, running)
-            .await
-            .map_err(|_| QueryError::Timeout { stage: "the regions" })?
+        regions: &'a BTreeSet<String>,
+    ) -> BoxFuture<'a, Result<QueryResponse, QueryError>> {
+        Box::pin(async move {
+            if regions.is_empty() {
+                return self.frontend.query(request).await;
+            }
+            let longest = request.context.limits.query_timeout;
+            let timeout = request.timeout.map_or(longest, |timeout| timeout.min(longest));
+            let running = Box::pin(self.query_regions(&request, regions, timeout));
+            tokio::time::timeout(timeout, running)
+                .await
+                .map_err(|_| QueryError::Timeout { stage: "the regions" })?
+        })
     }
 
     async fn query_regions(

@@ -16,7 +16,7 @@ use crate::membership::peer_health::SettingText;
 use crate::membership::secret_file::SecretFile;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::tenant_sync::TenantFlag;
-use crate::peers::clients::Coordinator;
+use crate::peers::coordinator::Coordinator;
 use crate::peers::replica::Replica;
 use crate::peers::tls::NodeTls;
 use crate::runtime::clock::Clock;

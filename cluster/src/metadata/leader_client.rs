@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use saturn_model::{Selection, ShardId, TimestampMs};
 use saturn_replication::{Adoption, PlacementHandle};
 use saturn_ring::{
@@ -38,12 +39,15 @@ impl LeaderClient {
     }
 
     /// Fetches another node's placement, and adopts its newer parts.
-    pub(crate) async fn fetch_placement(&self, node: &NodeId) -> anyhow::Result<Adoption> {
-        let client = self.groups.control().client(node).map_err(anyhow::Error::msg)?;
-        match placements::fetch(client, Some(self.placement.load())).await? {
-            Some(theirs) => self.adopt(theirs).await,
-            None => Ok(Adoption::AlreadyKnown),
-        }
+    #[inline(never)]
+    pub(crate) fn fetch_placement<'a>(&'a self, node: &'a NodeId) -> BoxFuture<'a, anyhow::Result<Adoption>> {
+        Box::pin(async move {
+            let client = self.groups.control().client(node).map_err(anyhow::Error::msg)?;
+            match placements::fetch(client, Some(self.placement.load())).await? {
+                Some(theirs) => self.adopt(theirs).await,
+                None => Ok(Adoption::AlreadyKnown),
+            }
+        })
     }
 
     /// Commits a change of the member list.
@@ -53,33 +57,39 @@ impl LeaderClient {
 
     /// Commits a change of the member list with an explicit timestamp, from which its time-based effects are
     /// computed.
-    pub(crate) async fn change_members_at(
+    #[inline(never)]
+    pub(crate) fn change_members_at(
         &self,
         at_ms: i64,
         change: MemberChange,
-    ) -> Result<(), ProposeError> {
-        let command = ClusterCommand { at_ms, change };
-        self.propose(GroupId::CLUSTER, MetaCommand::Cluster(command)).await.map(drop)
+    ) -> BoxFuture<'_, Result<(), ProposeError>> {
+        Box::pin(async move {
+            let command = ClusterCommand { at_ms, change };
+            self.propose(GroupId::CLUSTER, MetaCommand::Cluster(command)).await.map(drop)
+        })
     }
 
     /// Commits the next step of a shard's move after `record`, and applies it here at once. Returns the new
     /// record.
-    pub(crate) async fn commit_step(
-        &self,
+    #[inline(never)]
+    pub(crate) fn commit_step<'a>(
+        &'a self,
         shard: ShardId,
-        record: &ShardRecord,
+        record: &'a ShardRecord,
         step: RecordStep,
-    ) -> anyhow::Result<ShardRecord> {
-        let next = record.apply_step(&step)?;
-        failpoints::hit_record_step(&step, "asked");
-        let at_ms = clock::unix_ms();
-        let command = ShardCommand::Step { at_ms, epoch: record.epoch, step: step.clone() };
-        self.propose(shard.into(), MetaCommand::Shard(command)).await?;
-        failpoints::hit_record_step(&step, "decided");
-        let (placement, adopted) = (Arc::clone(&self.placement), next.clone());
-        tokio::task::spawn_blocking(move || placement.adopt(shard, adopted)).await??;
-        failpoints::hit_record_step(&step, "adopted");
-        Ok(next)
+    ) -> BoxFuture<'a, anyhow::Result<ShardRecord>> {
+        Box::pin(async move {
+            let next = record.apply_step(&step)?;
+            failpoints::hit_record_step(&step, "asked");
+            let at_ms = clock::unix_ms();
+            let command = ShardCommand::Step { at_ms, epoch: record.epoch, step: step.clone() };
+            self.propose(shard.into(), MetaCommand::Shard(command)).await?;
+            failpoints::hit_record_step(&step, "decided");
+            let (placement, adopted) = (Arc::clone(&self.placement), next.clone());
+            tokio::task::spawn_blocking(move || placement.adopt(shard, adopted)).await??;
+            failpoints::hit_record_step(&step, "adopted");
+            Ok(next)
+        })
     }
 
     /// Commits to the manifest that all nodes of this epoch's record hold the same in a window.

@@ -32,6 +32,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use futures::future::BoxFuture;
 use openraft::error::{ClientWriteError, InitializeError, RaftError};
 use openraft::{ChangeMembers, EmptyNode, Raft, ServerState, SnapshotPolicy};
 use parking_lot::RwLock;
@@ -156,28 +157,31 @@ impl RaftGroups {
     }
 
     /// Joins a group, with its log from the disk or with an empty one.
-    pub(crate) async fn join(&self, id: GroupId) -> anyhow::Result<()> {
-        if self.groups.read().contains_key(&id) {
-            return Ok(());
-        }
-        let _one_at_a_time = self.starting.lock().await;
-        if self.groups.read().contains_key(&id) {
-            return Ok(());
-        }
-        let (log, changes) = (Arc::clone(&self.log), Arc::clone(&self.changes));
-        let metadata_version = self.control.metadata_version();
-        let (machine, stored) = StateMachine::open((id, self.me), log, changes, metadata_version.clone())
-            .with_context(|| format!("cannot read the Raft state of {id}"))?;
-        let raft = Raft::new(
-            self.me,
-            Arc::clone(&self.config),
-            network::NetworkFactory::new(id, self.control.clone()),
-            log::LogStore::new(id, Arc::clone(&self.log), metadata_version.clone()),
-            machine,
-        );
-        let raft = raft.await.with_context(|| format!("cannot start the Raft group of {id}"))?;
-        self.groups.write().insert(id, Group { raft, stored });
-        Ok(())
+    #[inline(never)]
+    pub(crate) fn join(&self, id: GroupId) -> BoxFuture<'_, anyhow::Result<()>> {
+        Box::pin(async move {
+            if self.groups.read().contains_key(&id) {
+                return Ok(());
+            }
+            let _one_at_a_time = self.starting.lock().await;
+            if self.groups.read().contains_key(&id) {
+                return Ok(());
+            }
+            let (log, changes) = (Arc::clone(&self.log), Arc::clone(&self.changes));
+            let metadata_version = self.control.metadata_version();
+            let (machine, stored) = StateMachine::open((id, self.me), log, changes, metadata_version.clone())
+                .with_context(|| format!("cannot read the Raft state of {id}"))?;
+            let raft = Raft::new(
+                self.me,
+                Arc::clone(&self.config),
+                network::NetworkFactory::new(id, self.control.clone()),
+                log::LogStore::new(id, Arc::clone(&self.log), metadata_version.clone()),
+                machine,
+            );
+            let raft = raft.await.with_context(|| format!("cannot start the Raft group of {id}"))?;
+            self.groups.write().insert(id, Group { raft, stored });
+            Ok(())
+        })
     }
 
     /// Leaves a group until its leader writes again. The log and vote stay on the disk: a voter that forgot them
@@ -402,41 +406,47 @@ impl RaftGroups {
     }
 
     /// Proposes a command to a group that this node leads; returns when it is applied here.
-    pub(crate) async fn propose(
+    #[inline(never)]
+    pub(crate) fn propose(
         &self,
         id: GroupId,
         command: MetaCommand,
-    ) -> Result<Option<ShardRecord>, ProposeError> {
-        let group = self.group(id).ok_or(ProposeError::NotLeader(None))?;
-        // If the first command registered a new node, the member list would lack the initial members.
-        let is_bootstrap = |change: &MemberChange| matches!(change, MemberChange::Bootstrap { .. });
-        if let MetaCommand::Cluster(ClusterCommand { change, .. }) = &command
-            && !is_bootstrap(change)
-            && self.cluster_meta().is_none_or(|meta| meta.version == 0)
-        {
-            return Err(ProposeError::Unavailable(
-                "the Raft group of the member list is not initialized yet".to_owned(),
-            ));
-        }
-        let write = async { group.raft.client_write(command).await.map_err(|e| self.write_error(e)) };
-        let applied = timeout(write).await?.data;
-        match applied.rejection {
-            None => Ok(applied.record),
-            Some(rejection) => Err(ProposeError::Rejected(rejection)),
-        }
+    ) -> BoxFuture<'_, Result<Option<ShardRecord>, ProposeError>> {
+        Box::pin(async move {
+            let group = self.group(id).ok_or(ProposeError::NotLeader(None))?;
+            // If the first command registered a new node, the member list would lack the initial members.
+            let is_bootstrap = |change: &MemberChange| matches!(change, MemberChange::Bootstrap { .. });
+            if let MetaCommand::Cluster(ClusterCommand { change, .. }) = &command
+                && !is_bootstrap(change)
+                && self.cluster_meta().is_none_or(|meta| meta.version == 0)
+            {
+                return Err(ProposeError::Unavailable(
+                    "the Raft group of the member list is not initialized yet".to_owned(),
+                ));
+            }
+            let write = async { group.raft.client_write(command).await.map_err(|e| self.write_error(e)) };
+            let applied = timeout(write).await?.data;
+            match applied.rejection {
+                None => Ok(applied.record),
+                Some(rejection) => Err(ProposeError::Rejected(rejection)),
+            }
+        })
     }
 
     /// Returns when this node, as the leader, has applied all that was committed before the call.
-    pub(crate) async fn linearize(&self, id: GroupId) -> Result<(), ProposeError> {
-        let group = self.group(id).ok_or(ProposeError::NotLeader(None))?;
-        timeout(async {
-            let read = group.raft.ensure_linearizable().await;
-            read.map(drop).map_err(|error| match error.forward_to_leader::<EmptyNode>() {
-                Some(forward) => ProposeError::NotLeader(self.name_of(forward.leader_id)),
-                None => ProposeError::Unavailable(error.to_string()),
+    #[inline(never)]
+    pub(crate) fn linearize(&self, id: GroupId) -> BoxFuture<'_, Result<(), ProposeError>> {
+        Box::pin(async move {
+            let group = self.group(id).ok_or(ProposeError::NotLeader(None))?;
+            timeout(async {
+                let read = group.raft.ensure_linearizable().await;
+                read.map(drop).map_err(|error| match error.forward_to_leader::<EmptyNode>() {
+                    Some(forward) => ProposeError::NotLeader(self.name_of(forward.leader_id)),
+                    None => ProposeError::Unavailable(error.to_string()),
+                })
             })
+            .await
         })
-        .await
     }
 }
 

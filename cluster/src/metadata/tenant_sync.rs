@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use saturn_model::{Limits, Matcher, TenantId};
 use saturn_replication::PlacementHandle;
 use saturn_ring::{
@@ -152,21 +153,24 @@ pub(crate) fn live_peers(
 }
 
 /// Sends the current placement to nodes, and returns those that have stored it.
-pub(crate) async fn push_placement(
-    leader_client: &LeaderClient,
-    placement: &Placement,
+#[inline(never)]
+pub(crate) fn push_placement<'a>(
+    leader_client: &'a LeaderClient,
+    placement: &'a Placement,
     nodes: Vec<NodeId>,
-) -> Vec<NodeId> {
-    let control = leader_client.groups.control();
-    let pushes = nodes
-        .into_iter()
-        .map(|node| async move { control.push_placement(&node, placement).await.map(|()| node) });
-    let missed = |error: &_| tracing::debug!(error, "cannot send the tenant settings to a node");
-    futures::future::join_all(pushes)
-        .await
-        .into_iter()
-        .filter_map(|pushed| pushed.inspect_err(missed).ok())
-        .collect()
+) -> BoxFuture<'a, Vec<NodeId>> {
+    Box::pin(async move {
+        let control = leader_client.groups.control();
+        let pushes = nodes
+            .into_iter()
+            .map(|node| async move { control.push_placement(&node, placement).await.map(|()| node) });
+        let missed = |error: &_| tracing::debug!(error, "cannot send the tenant settings to a node");
+        futures::future::join_all(pushes)
+            .await
+            .into_iter()
+            .filter_map(|pushed| pushed.inspect_err(missed).ok())
+            .collect()
+    })
 }
 
 /// The progress of pushing one version of the settings and keys to the other nodes.

@@ -12,7 +12,7 @@ use saturn_ring::NodeId;
 use tonic::Code;
 
 use crate::handle::Cluster;
-use crate::peers::clients::Coordinator;
+use crate::peers::coordinator::Coordinator;
 
 /// How long another node may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -1,5 +1,6 @@
 //! The operator command that deletes series in the whole cluster.
 
+use futures::future::BoxFuture;
 use prost::Message as _;
 use saturn_model::{Selection, format_bytes};
 use saturn_proto::convert;
@@ -19,50 +20,59 @@ impl Cluster {
     ///
     /// # Errors
     /// If some of it is not deleted everywhere yet, or if the selectors are too long.
-    pub async fn delete_series(&self, selections: &[Selection]) -> Result<(), ClusterError> {
-        let ServingState { leader_client, handles, .. } = &*self.serving()?;
-        let length: usize = selections.iter().map(|s| convert::selection_to_message(s).encoded_len()).sum();
-        let placement = leader_client.placement.load();
-        let length_max = selectors_bytes_max(placement.shard_count());
-        if length > length_max {
-            return Err(ClusterError::Invalid(format!(
-                "the selectors total {}, over the limit of {}: split them into several requests",
-                format_bytes(length as u64),
-                format_bytes(length_max as u64)
-            )));
-        }
-        let (records, undecided) = commit(leader_client, selections).await;
-        let missing = handles.coordinator.push_records(&records).await;
-        let late = late_shards(&records, &missing);
-        tracing::info!(
-            shards = records.len(),
-            undecided = undecided.len(),
-            missing = missing.len(),
-            "deleted series"
-        );
-        let lacks_shards = records.iter().any(|(_, record)| record.members_version_min > placement.version);
-        if undecided.is_empty() && late.is_empty() && !lacks_shards {
-            return Ok(());
-        }
-        let mut text = "the series are not yet deleted on all replicas; repeat the request".to_owned();
-        if lacks_shards {
-            text += ": shards were added meanwhile";
-        }
-        if let Some((shard, why)) = undecided.first() {
-            text += &format!(
-                ": {} shards could not commit the deletion, for example shard {shard}: {why}",
-                undecided.len()
+    #[inline(never)]
+    pub fn delete_series<'a>(
+        &'a self,
+        selections: &'a [Selection],
+    ) -> BoxFuture<'a, Result<(), ClusterError>> {
+        Box::pin(async move {
+            let ServingState { leader_client, handles, .. } = &*self.serving()?;
+            let length: usize =
+                selections.iter().map(|s| convert::selection_to_message(s).encoded_len()).sum();
+            let placement = leader_client.placement.load();
+            let length_max = selectors_bytes_max(placement.shard_count());
+            if length > length_max {
+                return Err(ClusterError::Invalid(format!(
+                    "the selectors total {}, over the limit of {}: split them into several requests",
+                    format_bytes(length as u64),
+                    format_bytes(length_max as u64)
+                )));
+            }
+            let (records, undecided) = commit(leader_client, selections).await;
+            let missing = handles.coordinator.push_records(&records).await;
+            let late = late_shards(&records, &missing);
+            tracing::info!(
+                shards = records.len(),
+                undecided = undecided.len(),
+                missing = missing.len(),
+                "deleted series"
             );
-        }
-        if let Some(shard) = late.first() {
-            let named: Vec<String> = missing.iter().map(|(node, why)| format!("{node} ({why})")).collect();
-            text += &format!(
-                ": {} shards, for example shard {shard}, are waiting for nodes that will delete the series \
+            let lacks_shards =
+                records.iter().any(|(_, record)| record.members_version_min > placement.version);
+            if undecided.is_empty() && late.is_empty() && !lacks_shards {
+                return Ok(());
+            }
+            let mut text = "the series are not yet deleted on all replicas; repeat the request".to_owned();
+            if lacks_shards {
+                text += ": shards were added meanwhile";
+            }
+            if let Some((shard, why)) = undecided.first() {
+                text += &format!(
+                    ": {} shards could not commit the deletion, for example shard {shard}: {why}",
+                    undecided.len()
+                );
+            }
+            if let Some(shard) = late.first() {
+                let named: Vec<String> =
+                    missing.iter().map(|(node, why)| format!("{node} ({why})")).collect();
+                text += &format!(
+                    ": {} shards, for example shard {shard}, are waiting for nodes that will delete the series \
                  later: {}",
-                late.len(),
-                named.join(", ")
-            );
-        }
-        Err(ClusterError::Unavailable(text))
+                    late.len(),
+                    named.join(", ")
+                );
+            }
+            Err(ClusterError::Unavailable(text))
+        })
     }
 }

@@ -30,9 +30,6 @@ use crate::peers::rpc_auth::{ClusterToken, RpcClient};
 use crate::peers::tls::{self, NodeTls};
 use crate::peers::{placements, wire};
 
-/// Reads from and writes to the replicas of all shards.
-pub type Coordinator = saturn_replication::Coordinator<NodePeers>;
-
 /// Flow-control windows: the defaults of 64 KiB cost four fifths of the throughput.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;

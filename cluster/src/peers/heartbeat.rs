@@ -9,7 +9,8 @@ use saturn_ring::{ClusterId, NodeId};
 
 use crate::membership::data_dir::NodeRole;
 use crate::membership::peer_health::{HEARTBEAT_EVERY, PeerHealth};
-use crate::peers::clients::{Coordinator, NodePeers};
+use crate::peers::clients::NodePeers;
+use crate::peers::coordinator::Coordinator;
 use crate::runtime::clock::{self, PeerClock};
 
 /// A member that takes longer to respond counts as unreachable.

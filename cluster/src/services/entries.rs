@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use saturn_model::{Limits, ShardId, TenantId};
 use saturn_ring::{NodeId, ShardRecord};
 use saturn_storage::KeyValue;
@@ -23,6 +24,9 @@ use crate::services::registry::ServiceRequest;
 
 /// Timeout of a service request.
 const SERVICE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The response of each member to a service request.
+type MemberResponses = Vec<(NodeId, Result<Bytes, ClusterError>)>;
 
 /// This node's leadership of a shard's Raft group in one term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -87,16 +91,19 @@ impl Cluster {
     /// # Errors
     ///
     /// If it is not the leader, or no majority confirms it.
-    pub async fn confirm_leadership(&self, leadership: Leadership) -> Result<(), ClusterError> {
-        let leader_client = self.leader_client()?;
-        leader_client.groups.linearize(leadership.shard.into()).await?;
-        if self.leadership(leadership.shard) == Some(leadership) {
-            return Ok(());
-        }
-        Err(ClusterError::Unavailable(format!(
-            "another node leads the Raft group of shard {} now",
-            leadership.shard
-        )))
+    #[inline(never)]
+    pub fn confirm_leadership(&self, leadership: Leadership) -> BoxFuture<'_, Result<(), ClusterError>> {
+        Box::pin(async move {
+            let leader_client = self.leader_client()?;
+            leader_client.groups.linearize(leadership.shard.into()).await?;
+            if self.leadership(leadership.shard) == Some(leadership) {
+                return Ok(());
+            }
+            Err(ClusterError::Unavailable(format!(
+                "another node leads the Raft group of shard {} now",
+                leadership.shard
+            )))
+        })
     }
 
     /// Returns the entries of a shard's store whose keys begin with `prefix`, as this node has applied them.
@@ -216,23 +223,26 @@ impl Cluster {
     ///
     /// If this node is no longer the leader, if there is no majority, or if some member runs a release
     /// without shard stores.
-    pub async fn write_entries(
+    #[inline(never)]
+    pub fn write_entries(
         &self,
         leadership: Leadership,
         mut entries: Vec<StoreEntry>,
-    ) -> Result<(), ClusterError> {
-        let leader_client = self.leader_client()?;
-        if leader_client.groups.control().metadata_version().get() < SHARD_STORE_VERSION {
-            let text = "rules and alerts cannot be changed until all members run this version of saturn \
+    ) -> BoxFuture<'_, Result<(), ClusterError>> {
+        Box::pin(async move {
+            let leader_client = self.leader_client()?;
+            if leader_client.groups.control().metadata_version().get() < SHARD_STORE_VERSION {
+                let text = "rules and alerts cannot be changed until all members run this version of saturn \
                  (err-saturn-upgrade-incomplete)";
-            return Err(ClusterError::Unavailable(text.into()));
-        }
-        self.account(leadership, &mut entries)?;
-        let command = MetaCommand::Store(StoreCommand { term: leadership.term, entries });
-        let proposed = leader_client.groups.propose(leadership.shard.into(), command).await;
-        proposed.map(drop).map_err(|error| {
-            self.0.store_usage.forget((leadership.shard, leadership.term));
-            ClusterError::Unavailable(error.to_string())
+                return Err(ClusterError::Unavailable(text.into()));
+            }
+            self.account(leadership, &mut entries)?;
+            let command = MetaCommand::Store(StoreCommand { term: leadership.term, entries });
+            let proposed = leader_client.groups.propose(leadership.shard.into(), command).await;
+            proposed.map(drop).map_err(|error| {
+                self.0.store_usage.forget((leadership.shard, leadership.term));
+                ClusterError::Unavailable(error.to_string())
+            })
         })
     }
 
@@ -241,10 +251,14 @@ impl Cluster {
     /// # Errors
     ///
     /// If no leader responds.
-    pub async fn call_leader(&self, shard: ShardId, request: Bytes) -> Result<Bytes, ClusterError> {
-        let leader_client = self.leader_client()?;
-        let call = |node| self.call_node(&leader_client, node, Some(shard), request.clone(), SERVICE_TIMEOUT);
-        leader_client.call_leader(shard.into(), call).await.map_err(ClusterError::from)
+    #[inline(never)]
+    pub fn call_leader(&self, shard: ShardId, request: Bytes) -> BoxFuture<'_, Result<Bytes, ClusterError>> {
+        Box::pin(async move {
+            let leader_client = self.leader_client()?;
+            let call =
+                |node| self.call_node(&leader_client, node, Some(shard), request.clone(), SERVICE_TIMEOUT);
+            leader_client.call_leader(shard.into(), call).await.map_err(ClusterError::from)
+        })
     }
 
     /// Sends a service request to all live members concurrently.
@@ -252,25 +266,25 @@ impl Cluster {
     /// # Errors
     ///
     /// If this node has not joined a cluster yet.
-    pub async fn call_members(
-        &self,
-        request: Bytes,
-    ) -> Result<Vec<(NodeId, Result<Bytes, ClusterError>)>, ClusterError> {
-        let leader_client = &self.leader_client()?;
-        let members: Vec<NodeId> = {
-            let (view, placement) = (self.0.view.borrow(), leader_client.placement.load());
-            let members = placement.members.iter().map(|member| &member.id);
-            members.filter(|id| **id == leader_client.me || view.is_alive(id)).cloned().collect()
-        };
-        let responses = members.into_iter().map(|node| {
-            let request = request.clone();
-            async move {
-                let response =
-                    self.call_node(leader_client, node.clone(), None, request, SERVICE_TIMEOUT).await;
-                (node, response.map_err(ClusterError::from))
-            }
-        });
-        Ok(futures::future::join_all(responses).await)
+    #[inline(never)]
+    pub fn call_members(&self, request: Bytes) -> BoxFuture<'_, Result<MemberResponses, ClusterError>> {
+        Box::pin(async move {
+            let leader_client = &self.leader_client()?;
+            let members: Vec<NodeId> = {
+                let (view, placement) = (self.0.view.borrow(), leader_client.placement.load());
+                let members = placement.members.iter().map(|member| &member.id);
+                members.filter(|id| **id == leader_client.me || view.is_alive(id)).cloned().collect()
+            };
+            let responses = members.into_iter().map(|node| {
+                let request = request.clone();
+                async move {
+                    let response =
+                        self.call_node(leader_client, node.clone(), None, request, SERVICE_TIMEOUT).await;
+                    (node, response.map_err(ClusterError::from))
+                }
+            });
+            Ok(futures::future::join_all(responses).await)
+        })
     }
 
     /// Sends a service request to one member.
@@ -312,22 +326,25 @@ impl Cluster {
         }
     }
 
-    async fn call_node(
-        &self,
-        leader_client: &LeaderClient,
+    #[inline(never)]
+    fn call_node<'a>(
+        &'a self,
+        leader_client: &'a LeaderClient,
         node: NodeId,
         shard: Option<ShardId>,
         request: Bytes,
         timeout: Duration,
-    ) -> Result<Bytes, ProposeError> {
-        if node == leader_client.me {
-            return self
-                .0
-                .node
-                .services
-                .dispatch(leader_client, ServiceRequest { shard, body: request })
-                .await;
-        }
-        leader_client.groups.control().call_service(&node, shard, request, timeout).await
+    ) -> BoxFuture<'a, Result<Bytes, ProposeError>> {
+        Box::pin(async move {
+            if node == leader_client.me {
+                return self
+                    .0
+                    .node
+                    .services
+                    .dispatch(leader_client, ServiceRequest { shard, body: request })
+                    .await;
+            }
+            leader_client.groups.control().call_service(&node, shard, request, timeout).await
+        })
     }
 }

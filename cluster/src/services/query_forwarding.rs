@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use saturn_proto::peer;
 use saturn_ring::NodeId;
@@ -16,34 +17,42 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 impl Cluster {
     /// Forwards a query to another member. Returns `None` if that member does not respond, in which case
     /// another one can serve the query.
-    pub async fn forward_query(&self, node: &NodeId, query: peer::QueryRequest) -> Option<PeerResponse> {
-        let placement = self.leader_client().ok()?.placement.load();
-        let address = self.0.view.borrow().member(node)?.member.grpc_addr;
-        let cluster = Bytes::copy_from_slice(placement.cluster.0.as_bytes());
-        let mut client = self.0.connections.reader(address);
-        let query = peer::QueryRequest { cluster: cluster.clone(), ..query };
-        let forwarding = async {
-            let mut pieces = client.query(query).await.ok()?.into_inner();
-            let first = pieces.message().await.ok()??;
-            Some((first, pieces))
-        };
-        // A query may legitimately take long, so probes distinguish it from a node that hangs.
-        let hanging = async {
+    #[inline(never)]
+    pub fn forward_query<'a>(
+        &'a self,
+        node: &'a NodeId,
+        query: peer::QueryRequest,
+    ) -> BoxFuture<'a, Option<PeerResponse>> {
+        Box::pin(async move {
+            let placement = self.leader_client().ok()?.placement.load();
+            let address = self.0.view.borrow().member(node)?.member.grpc_addr;
+            let cluster = Bytes::copy_from_slice(placement.cluster.0.as_bytes());
             let mut client = self.0.connections.reader(address);
-            loop {
-                tokio::time::sleep(PROBE_INTERVAL).await;
-                let probe = peer::ChangesRequest { cluster: cluster.clone(), ..Default::default() };
-                if !matches!(tokio::time::timeout(PROBE_INTERVAL, client.changes(probe)).await, Ok(Ok(_))) {
-                    return;
+            let query = peer::QueryRequest { cluster: cluster.clone(), ..query };
+            let forwarding = async {
+                let mut pieces = client.query(query).await.ok()?.into_inner();
+                let first = pieces.message().await.ok()??;
+                Some((first, pieces))
+            };
+            // A query may legitimately take long, so probes distinguish it from a node that hangs.
+            let hanging = async {
+                let mut client = self.0.connections.reader(address);
+                loop {
+                    tokio::time::sleep(PROBE_INTERVAL).await;
+                    let probe = peer::ChangesRequest { cluster: cluster.clone(), ..Default::default() };
+                    if !matches!(tokio::time::timeout(PROBE_INTERVAL, client.changes(probe)).await, Ok(Ok(_)))
+                    {
+                        return;
+                    }
                 }
-            }
-        };
-        let (first, others) = tokio::select! {
-            response = forwarding => response?,
-            () = hanging => return None,
-        };
-        let status = u16::try_from(first.status).ok()?;
-        let others = others.map_ok(|piece| piece.body).map_err(|error| error.message().to_owned());
-        Some(PeerResponse { status, body: stream::iter([Ok(first.body)]).chain(others).boxed() })
+            };
+            let (first, others) = tokio::select! {
+                response = forwarding => response?,
+                () = hanging => return None,
+            };
+            let status = u16::try_from(first.status).ok()?;
+            let others = others.map_ok(|piece| piece.body).map_err(|error| error.message().to_owned());
+            Some(PeerResponse { status, body: stream::iter([Ok(first.body)]).chain(others).boxed() })
+        })
     }
 }

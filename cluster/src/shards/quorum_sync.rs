@@ -9,6 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use futures::future::BoxFuture;
 use saturn_model::{ShardId, TimestampMs, WINDOW_MS};
 use saturn_ring::{NodeId, ShardRecord};
 use saturn_storage::ReplicaAgreement;
@@ -188,24 +189,29 @@ impl Cluster {
         }
     }
 
-    async fn sync_windows(&self, shard: ShardId, starts: Vec<TimestampMs>) -> anyhow::Result<()> {
-        let (transfers, mut quorum) = (self.serving()?.mover.transfers(), self.quorum_progress(shard)?);
-        if quorum.missing == 0 {
-            return Ok(());
-        }
-        let scope = DigestScope { starts, ..DigestScope::all() };
-        let mut last_error = anyhow::anyhow!("the other replicas are down");
-        while let Some(node) = quorum.next() {
-            match catch_up(&transfers, (shard, quorum.record.epoch), &node, &scope).await {
-                Ok(difference) if !difference.is_incomplete => quorum.count(&node),
-                Ok(_) => last_error = anyhow::anyhow!("the disk of {node} lost data and is being repaired"),
-                Err(error) => last_error = error,
+    #[inline(never)]
+    fn sync_windows(&self, shard: ShardId, starts: Vec<TimestampMs>) -> BoxFuture<'_, anyhow::Result<()>> {
+        Box::pin(async move {
+            let (transfers, mut quorum) = (self.serving()?.mover.transfers(), self.quorum_progress(shard)?);
+            if quorum.missing == 0 {
+                return Ok(());
             }
-        }
-        if quorum.missing == 0 {
-            Ok(())
-        } else {
-            Err(last_error.context("cannot compare with a quorum of the replicas"))
-        }
+            let scope = DigestScope { starts, ..DigestScope::all() };
+            let mut last_error = anyhow::anyhow!("the other replicas are down");
+            while let Some(node) = quorum.next() {
+                match catch_up(&transfers, (shard, quorum.record.epoch), &node, &scope).await {
+                    Ok(difference) if !difference.is_incomplete => quorum.count(&node),
+                    Ok(_) => {
+                        last_error = anyhow::anyhow!("the disk of {node} lost data and is being repaired")
+                    }
+                    Err(error) => last_error = error,
+                }
+            }
+            if quorum.missing == 0 {
+                Ok(())
+            } else {
+                Err(last_error.context("cannot compare with a quorum of the replicas"))
+            }
+        })
     }
 }

@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use saturn_model::{ShardId, TimestampMs, WINDOW_MS};
 use saturn_ring::{ComparisonOutcome, Epoch, RepairRound, ShardMeta, ShardRecord};
@@ -245,8 +246,13 @@ impl Repairer {
     }
 
     /// Compares all of this node's shards, or one: all samples before `until`.
-    pub(crate) async fn compare_all(&self, shard: Option<ShardId>, until: TimestampMs) -> RepairStats {
-        self.compare(shard, until, RepairScope::All).await
+    #[inline(never)]
+    pub(crate) fn compare_all(
+        &self,
+        shard: Option<ShardId>,
+        until: TimestampMs,
+    ) -> BoxFuture<'_, RepairStats> {
+        Box::pin(self.compare(shard, until, RepairScope::All))
     }
 
     async fn compare(&self, only: Option<ShardId>, until: TimestampMs, scope: RepairScope) -> RepairStats {

@@ -114,7 +114,13 @@ async fn serving(replica: Replica, dir: &Path) -> JoinStage {
     let leader_client = LeaderClient { me: me.clone(), voter: Voter::default(), groups, placement };
     let (settings, registry) = (saturn_replication::CoordinatorSettings::default(), &mut Registry::default());
     let transfers = Arc::new(Transfers::new(Arc::clone(&peers), MovesRate::default(), registry));
-    let coordinator = Coordinator::new(peers, me, Arc::clone(&replica.placement), settings, registry);
+    let coordinator = Coordinator(saturn_replication::Coordinator::new(
+        peers,
+        me,
+        Arc::clone(&replica.placement),
+        settings,
+        registry,
+    ));
     let mover = Mover::new(leader_client.clone(), transfers, replica.engine.clone());
     JoinStage::Serving(Arc::new(ServingState {
         leader_client,
