@@ -4,6 +4,8 @@
 //! `make fixture` writes one with the binaries of that version, and `tests/it/compatibility/` opens all of them. Nothing in a fixture
 //! expires, so the tests give the same result in later years.
 
+pub mod services;
+
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -94,7 +96,7 @@ pub async fn get(cluster: &Cluster, index: usize, tenant: &str, path: &str) -> R
     Ok(serde_json::from_str(&reply.text).unwrap_or(Value::String(reply.text)))
 }
 
-/// Gives a cluster tenant settings, rules, an Alertmanager configuration, a silence, a dashboard and two keys. Returns the keys, of which
+/// Gives a cluster tenant settings, rules, an Alertmanager configuration, a silence, a dashboard, [`services`] and two keys. Returns the keys, of which
 /// the second is revoked.
 pub fn configure(cluster: &Cluster) -> Result<[String; 2]> {
     let ctl = |args: &[&str]| cluster.saturnctl(0, &[args, &["--tenant", TENANT]].concat());
@@ -103,8 +105,7 @@ pub fn configure(cluster: &Cluster) -> Result<[String; 2]> {
         std::fs::write(&file, text).map(|()| file.display().to_string())
     };
     ctl(&["tenant", "set", "retention=forever", "shards=2", "series_max=5000"])?;
-    let ingest = "metric_relabel_configs: [{source_labels: [__name__], regex: debug_.*, action: drop}]";
-    ctl(&["tenant", "ingest", "--file", &file("ingest.yml", ingest)?])?;
+    services::configure(cluster, TENANT)?;
     let alert =
         "{alert: Always, expr: vector(1), labels: {severity: page}, annotations: {summary: always firing}}";
     let rules = format!(
@@ -257,7 +258,14 @@ fn requests(first_ms: i64) -> Vec<(&'static str, String, bool)> {
         "/api/v1/admin/ingest/shop",
         "/api/v1/admin/keys",
     ];
-    requests.extend(settings.map(|path| (TENANT, path.to_owned(), true)));
+    requests.extend(settings.into_iter().chain(services::PATHS).map(|path| (TENANT, path.to_owned(), true)));
+    for metric in ["visits_total", "paired"] {
+        requests.push((
+            TENANT,
+            format!("/api/v1/query?query={metric}[1h]&time={}", now_ms() / 1000 + 1),
+            false,
+        ));
+    }
     requests
 }
 
@@ -295,8 +303,9 @@ pub fn stop_and_name(cluster: &mut Cluster) -> Result<String> {
     Ok(format!("storage-{}-metadata-{version}.tar.gz", stats["formatVersion"]))
 }
 
-/// Writes the fixture of the binaries under test into the directory `out`, and returns its file.
-pub async fn write(out: &Path) -> Result<PathBuf> {
+/// Writes the fixture of the binaries under test into the directory `out`, and returns its file. By default, it is named after their format
+/// versions.
+pub async fn write(out: &Path, name: Option<&str>) -> Result<PathBuf> {
     let work = tempfile::tempdir()?;
     let (dir, first_ms) = (work.path(), (now_ms() / DAY - 10) * DAY);
     let mut cluster =
@@ -304,6 +313,7 @@ pub async fn write(out: &Path) -> Result<PathBuf> {
     cluster.tolerate(LogTolerance::Warnings);
     let [key, revoked_key] = configure(&cluster)?;
     fill(&cluster, first_ms).await?;
+    services::fill(&cluster.endpoint(0, TENANT), now_ms()).await?;
     let mut recorded = Vec::new();
     for (tenant, path, is_archived) in requests(first_ms) {
         let response = get(&cluster, 0, tenant, &path).await?;
@@ -313,7 +323,8 @@ pub async fn write(out: &Path) -> Result<PathBuf> {
         );
         recorded.push(RecordedResponse { tenant: tenant.to_owned(), path, response, is_archived });
     }
-    let file = out.join(stop_and_name(&mut cluster)?);
+    let default_name = stop_and_name(&mut cluster)?;
+    let file = out.join(name.map_or(default_name, |name| format!("{name}.tar.gz")));
     cluster.finish().await?;
     ensure!(!file.exists(), "{} exists: the fixture of a format version never changes", file.display());
     let (spooled_ms, spooled_sum) = write_spool(dir, first_ms).await?;

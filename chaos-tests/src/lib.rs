@@ -18,6 +18,7 @@
 //! - [`Reader`]: queries during the load, and checks that results without warnings are complete.
 //! - [`scenarios`], [`abuse`], [`excess`]: measure the impact of faults, of misbehaving clients, and of
 //!   overload.
+//! - [`latency`]: reports latencies, whose limits a benchmark checks.
 //! - [`write_table`]: writes measurements into the documentation.
 //! - [`placement`]: waits for shard moves and checks their outcome.
 //!
@@ -47,14 +48,16 @@ pub use load::history::{Discrepancies, History, WriteOutcome};
 pub use load::reader::Reader;
 pub use load::writer::{Writer, WriterOptions};
 pub use measure::tables::write_table;
-pub use measure::{abuse, excess, scenarios};
+pub use measure::{abuse, excess, latency, scenarios};
 pub use servers::agent::Agent;
 pub use servers::binaries::SaturnBinaries;
 pub use servers::cluster::{Cluster, ClusterOptions, NO_USAGE_SAMPLES, Node, short_intervals};
 pub use servers::exporter::Exporter;
 pub use servers::logs::LogTolerance;
 pub use servers::object_store::ObjectStore;
-pub use servers::process::{Process, Signal, peak_bytes, resident_bytes};
-pub use servers::reference::{Alertmanager, NodeExporter, Prometheus, PrometheusOptions, external_binary};
+pub use servers::process::{Process, Signal, cpu_time, peak_bytes, resident_bytes};
+pub use servers::reference::{
+    Alertmanager, NodeExporter, Prometheus, PrometheusOptions, external_binary, search_path,
+};
 pub use servers::regions::{REGION_NAMES, TwoRegions};
 pub use wait::{eventually, now_ms};

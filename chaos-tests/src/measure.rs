@@ -2,5 +2,6 @@
 
 pub mod abuse;
 pub mod excess;
+pub mod latency;
 pub mod scenarios;
 pub(crate) mod tables;

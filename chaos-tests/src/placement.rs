@@ -59,8 +59,12 @@ pub async fn equal_replicas(cluster: &Cluster, alive: &[usize]) -> Result<()> {
     eventually("the replicas of all shards are equal", MOVES_LIMIT, async || {
         let mut digests: BTreeMap<(u64, String), String> = BTreeMap::new();
         let mut slots: BTreeMap<u64, Vec<String>> = BTreeMap::new();
-        for index in alive {
-            let shards = cluster.saturnctl(*index, &["-o", "json", "shard", "ls", "--digest"])?;
+        // All at once, because a rule may write between two listings.
+        let list =
+            |index: &usize| cluster.spawn_saturnctl(*index, &["-o", "json", "shard", "ls", "--digest"]);
+        let listings: Vec<_> = alive.iter().map(list).collect();
+        for (index, listing) in alive.iter().zip(listings) {
+            let shards = listing.await??;
             let shards: Value = serde_json::from_str(&shards).context("saturnctl shard ls")?;
             for shard in shards.as_array().context("shards")? {
                 let number = shard["shard"].as_u64().context("number")?;

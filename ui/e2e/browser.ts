@@ -23,10 +23,7 @@ const OFFLINE_FLAGS = [
 ];
 /** Without a graphics card, the browser would emulate one, which takes most of its CPU time. */
 const NO_GPU = '--disable-gpu';
-/**
- * In `make test`, the browser may get only a sixth of a core. Tests that measure time assert their own
- * limits.
- */
+/** Beside other tests, the browser may get only a sixth of a core. */
 export const ACTION_TIMEOUT_MS = 60_000;
 
 let browser: Browser | undefined;
@@ -104,4 +101,9 @@ export async function newSession(
       return messages;
     },
   };
+}
+
+/** Prints a latency, whose limit `make bench-latency` checks. */
+export function reportLatency(name: string, milliseconds: number): void {
+  console.log(`latency of ${name}: ${milliseconds.toFixed(1)} ms`);
 }

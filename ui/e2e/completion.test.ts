@@ -1,16 +1,19 @@
-/** Measures autocompletion latency. It expects a tenant with a million metric names. */
+/** Tests autocompletion. It expects a tenant with a million metric names. */
 import { expect, test } from 'vitest';
-import { newSession } from './browser';
+import { newSession, reportLatency } from './browser';
 
-test('autocompletion stays fast with a million metric names', async () => {
+test('autocompletion loads few of a million metric names', async () => {
   const { page, open, close } = await newSession();
-  const startedAt = Date.now();
+  const responseBytes: Promise<number>[] = [];
+  page.on('requestfinished', (request) => {
+    if (request.url().includes('/api/v1/'))
+      responseBytes.push(request.sizes().then(({ responseBodySize }) => responseBodySize));
+  });
   await open('explore');
   await page
     .getByText(/^metric_/)
     .first()
     .waitFor();
-  const loadMs = Date.now() - startedAt;
   await page.getByRole('textbox', { name: 'PromQL query' }).click();
   const times: number[] = [];
   for (const prefix of ['metric_7777', 'metric_12345', 'metric_999999']) {
@@ -25,7 +28,8 @@ test('autocompletion stays fast with a million metric names', async () => {
     times.push(Date.now() - typedAt);
     await page.keyboard.press('Escape');
   }
-  console.log(`the page loaded in ${loadMs} ms; completions after ${times.join(', ')} ms`);
-  expect(Math.max(...times)).toBeLessThan(1500);
+  reportLatency('an autocompletion', Math.max(...times));
+  expect(responseBytes.length).toBeGreaterThan(0);
+  expect(Math.max(...(await Promise.all(responseBytes)))).toBeLessThan(20_000);
   await close();
 });

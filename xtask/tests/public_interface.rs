@@ -7,7 +7,7 @@ use saturn_test_support::interface;
 use syn::{Attribute, Item, LitStr, Token};
 
 /// The sources whose serde types are seen by users: responses, command output and configuration files.
-const PUBLIC_TYPES: [&str; 22] = [
+const PUBLIC_TYPES: [&str; 29] = [
     "agent/src/config.rs",
     "agent/src/config",
     "agent/src/output/aggregate.rs",
@@ -30,6 +30,13 @@ const PUBLIC_TYPES: [&str; 22] = [
     "formats/src/decoders/json_lines.rs",
     "formats/src/decoders/settings.rs",
     "ruler/src/rules/api.rs",
+    "ruler/src/slo/definition.rs",
+    "aggregation/src/lib.rs",
+    "alerting/src/api/slos.rs",
+    "dashboards/src/links.rs",
+    "dashboards/src/report.rs",
+    "node/src/recommendations.rs",
+    "proto/src/region_report.rs",
 ];
 
 fn sources(paths: &[&str]) -> Vec<String> {

@@ -261,6 +261,11 @@ impl Cluster {
         self.nodes[index].binary = binary.map(Path::to_owned);
     }
 
+    /// Runs another version of `saturnctl` from now on.
+    pub fn set_saturnctl(&mut self, binary: PathBuf) {
+        self.binaries.saturnctl = binary;
+    }
+
     /// Gives a node that does not run another address of its own.
     pub fn set_address(&mut self, index: usize, address: Ipv4Addr) {
         for (flag, port) in [("http", 9090), ("grpc", 9095), ("gossip", 7946)] {

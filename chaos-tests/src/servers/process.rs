@@ -150,6 +150,16 @@ impl Drop for Process {
     }
 }
 
+/// The user and system CPU time of a process so far. Unlike wall time, it does not grow while others have the cores.
+pub fn cpu_time(pid: u32) -> Result<Duration> {
+    const TICK: Duration = Duration::from_millis(10);
+    let path = format!("/proc/{pid}/stat");
+    let stat = std::fs::read_to_string(&path).context(path)?;
+    let (_, fields) = stat.rsplit_once(") ").context("the process has no name")?;
+    let ticks: Result<u32, _> = fields.split(' ').skip(11).take(2).map(str::parse::<u32>).sum();
+    Ok(TICK * ticks?)
+}
+
 /// The memory that a process has in RAM, in bytes.
 pub fn resident_bytes(pid: u32) -> Result<u64> {
     memory_of(pid, "VmRSS:")

@@ -1,10 +1,11 @@
 //! The reference servers that results are compared with: Debian's Prometheus, Alertmanager and node_exporter.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 
 use crate::Endpoint;
 use crate::hosts::ports::free_ports;
@@ -186,17 +187,20 @@ pub(crate) async fn wait_ready(process: &mut Process, address: &str, path: &str)
     ready
 }
 
-/// Finds an external program in `PATH` or in the directory for Python programs.
+/// Returns `PATH`, followed by the directories into which `make system-deps` puts the peers.
+pub fn search_path() -> Result<OsString> {
+    let own = std::env::var_os("PATH").context("no PATH")?;
+    let cache = std::env::home_dir().context("no home")?.join(".cache/saturn");
+    let peers = [cache.join("peers/bin"), cache.join("python/bin")];
+    Ok(std::env::join_paths(std::env::split_paths(&own).chain(peers))?)
+}
+
+/// Finds an external program in the [`search_path`].
 pub fn external_binary(name: &str, package: &str) -> Result<PathBuf> {
-    let paths = std::env::var_os("PATH").context("no PATH")?;
-    let python = std::env::home_dir().context("no home")?.join(".cache/saturn/python/bin");
-    match std::env::split_paths(&paths).chain([python]).map(|dir| dir.join(name)).find(|path| path.is_file())
-    {
-        Some(path) => Ok(path),
-        None => {
-            bail!("{name} is missing: run `xtask/install-deps.sh test`, or install the package {package}")
-        }
-    }
+    let found = std::env::split_paths(&search_path()?).map(|dir| dir.join(name)).find(|path| path.is_file());
+    found.with_context(|| {
+        format!("{name} is missing: run `make system-deps`, or install the package {package}")
+    })
 }
 
 fn config_text(options: &PrometheusOptions, own_address: &str) -> String {

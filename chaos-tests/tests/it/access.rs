@@ -1,11 +1,10 @@
 //! Tests of authentication, authorization and the audit log.
 
 pub(crate) mod audit;
-pub(crate) mod clients;
 pub(crate) mod isolation;
 pub(crate) mod keys;
 pub(crate) mod label_filters;
 pub(crate) mod loopback;
 pub(crate) mod node_tls;
-pub(crate) mod sign_in;
+mod system;
 pub(crate) mod users;

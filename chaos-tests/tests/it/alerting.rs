@@ -3,17 +3,14 @@
 pub(crate) mod acknowledgement;
 pub(crate) mod backfill;
 pub(crate) mod config_api;
-pub(crate) mod differential;
-pub(crate) mod email;
 pub(crate) mod failover;
 pub(crate) mod http_settings;
-pub(crate) mod interop;
 pub(crate) mod late_samples;
 pub(crate) mod latency;
 mod mock_services;
 pub(crate) mod outage;
-pub(crate) mod receivers;
 mod slos;
+mod system;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -3,11 +3,8 @@
 pub(crate) mod bad_input;
 pub(crate) mod cache_consistency;
 pub(crate) mod clients;
-pub(crate) mod compliance;
 pub(crate) mod deletion;
 pub(crate) mod durability;
-pub(crate) mod end_to_end;
-pub(crate) mod exemplars;
 pub(crate) mod expensive_queries;
 pub(crate) mod histograms;
 pub(crate) mod migration;
@@ -17,4 +14,5 @@ pub(crate) mod query_api;
 pub(crate) mod remote_write2;
 pub(crate) mod results_cache;
 pub(crate) mod saved_text;
+mod system;
 pub(crate) mod traces;

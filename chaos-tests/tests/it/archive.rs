@@ -1,10 +1,9 @@
 //! Black-box tests of the archive: queries of archived samples, and the restore of a lost cluster.
 
-mod backup;
 mod bucket;
-mod crash;
 mod more_shards;
 mod restores;
+mod system;
 mod tenant_deletion;
 
 use std::path::Path;

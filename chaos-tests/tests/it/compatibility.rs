@@ -3,3 +3,4 @@
 
 mod interface;
 mod stored_data;
+mod system;

@@ -1,10 +1,9 @@
 //! Fault injection tests for clocks, disks, networks and memory.
 
 pub(crate) mod clocks;
-pub(crate) mod crash;
 pub(crate) mod disk_errors;
-pub(crate) mod fault_table;
 pub(crate) mod lost_disk;
 pub(crate) mod outages;
 pub(crate) mod overload;
 pub(crate) mod repair;
+mod system;

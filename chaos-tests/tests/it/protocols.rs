@@ -5,10 +5,10 @@ mod clients;
 #[path = "../../../formats/tests/it/expected.rs"]
 mod expected;
 mod failover;
-mod kafka;
 mod pushgateway;
 mod recorded;
 mod responses;
+mod system;
 
 use std::process::Command;
 use std::time::Duration;

@@ -1,10 +1,9 @@
 //! Tests of several regions: the global view, rules across tenants and regions, standbys and failover.
 
 mod access;
-mod failover;
-mod global_view;
 mod rules;
 mod standby;
+mod system;
 
 use std::time::Duration;
 

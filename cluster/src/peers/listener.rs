@@ -75,3 +75,24 @@ pub async fn accept(listener: &TcpListener) -> TcpStream {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::StreamExt as _;
+    use tokio::io::AsyncWriteExt as _;
+
+    use super::*;
+    use crate::peers::tls;
+
+    #[tokio::test]
+    async fn both_ends_send_without_waiting_for_acknowledgements() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = tls::connect(listener.local_addr().unwrap(), None).await.unwrap();
+        client.write_all(b"x").await.unwrap();
+        let server = connections(listener, None).next().await.unwrap().unwrap();
+
+        for end in [client, server] {
+            assert!(matches!(end, PeerStream::Plain(stream) if stream.nodelay().unwrap()));
+        }
+    }
+}

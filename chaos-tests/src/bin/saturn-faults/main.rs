@@ -1,4 +1,4 @@
-//! `saturn-faults`: the long fault runs in one program, which links faster than one program each. `make help` lists their targets.
+//! `saturn-faults`: the long fault runs in one program, which links faster than one program each. `make help-all` lists their targets.
 
 #![expect(clippy::print_stdout, reason = "a command line tool talks to its terminal")]
 
@@ -6,7 +6,6 @@ mod archive;
 mod excess;
 mod faults;
 mod overload;
-mod upgrade;
 
 use std::path::PathBuf;
 
@@ -22,11 +21,9 @@ enum Run {
     /// One fault after the other, under load. SEED chooses the nodes.
     Faults { file: PathBuf, seed: Option<usize> },
     /// Stored data of the binaries in SATURN_BIN_DIR, for the compatibility tests of later versions.
-    Fixture { folder: PathBuf },
+    Fixture { folder: PathBuf, name: Option<String> },
     /// Misbehaving clients.
     Overload { file: PathBuf },
-    /// A rolling upgrade under load. OLD is the server binary of the older version.
-    Upgrade { old: PathBuf },
 }
 
 fn main() -> anyhow::Result<()> {
@@ -34,13 +31,12 @@ fn main() -> anyhow::Result<()> {
         Run::Archive { file } => archive::execute(&file),
         Run::Excess { file } => excess::execute(&file),
         Run::Faults { file, seed } => faults::execute(&file, seed),
-        Run::Fixture { folder } => {
-            let file =
-                tokio::runtime::Runtime::new()?.block_on(saturn_chaos_tests::fixture::write(&folder))?;
+        Run::Fixture { folder, name } => {
+            let file = tokio::runtime::Runtime::new()?
+                .block_on(saturn_chaos_tests::fixture::write(&folder, name.as_deref()))?;
             println!("wrote {}", file.display());
             Ok(())
         }
         Run::Overload { file } => overload::execute(&file),
-        Run::Upgrade { old } => upgrade::execute(old),
     }
 }

@@ -5,12 +5,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use reqwest::{Client, StatusCode};
 use saturn_chaos_tests::remote_write::{Series, compress, encode};
-use saturn_chaos_tests::{Cluster, ClusterOptions, LogTolerance, Signal, eventually, now_ms};
+use saturn_chaos_tests::{Cluster, ClusterOptions, LogTolerance, Signal, eventually, latency, now_ms};
 use serde_json::Value;
 
 const LIMIT: Duration = Duration::from_secs(30);
-/// A connected node must learn of a revocation within this time.
-const REVOKED_WITHIN: Duration = Duration::from_secs(10);
 /// An isolated node rejects changes after this time. The default is a minute.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(15);
 
@@ -152,11 +150,11 @@ async fn revocation_reaches_all_nodes_and_isolated_node_rejects_changes() -> Res
     }
     cluster.process(2)?.signal(Signal::Continue)?;
     let resumed = Instant::now();
-    eventually("the third node knows it", REVOKED_WITHIN, async || {
+    eventually("the third node knows it", LIMIT, async || {
         Ok((status(&cluster, 2, &renewed).await? == 401).then_some(()))
     })
     .await?;
-    ensure!(resumed.elapsed() < REVOKED_WITHIN);
+    latency::report("a revocation on a resumed node", resumed.elapsed());
 
     // An isolated node accepts writes with keys that it can verify, but no changes.
     let writer = create(&cluster, &["--scope", "write", "--tenant", "a"])?;

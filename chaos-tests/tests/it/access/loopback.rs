@@ -133,15 +133,19 @@ async fn secrets_reach_neither_the_audit_log_nor_the_status() -> Result<()> {
     cluster.finish().await
 }
 
-#[tokio::test]
-async fn http2_accepts_the_same_long_urls_as_http1() -> Result<()> {
-    let cluster = Cluster::start(1).await?;
-    let url = format!("{}/api/v1/labels?padding={}", cluster.url(0), "x".repeat(30_000));
-    for version in ["--http1.1", "--http2-prior-knowledge"] {
-        let output = std::process::Command::new("curl")
-            .args(["--silent", "--noproxy", "*", version, &url])
-            .output()?;
-        ensure!(String::from_utf8_lossy(&output.stdout).contains("success"), "{version}: {output:?}");
+mod system {
+    use super::*;
+
+    #[tokio::test]
+    async fn http2_accepts_the_same_long_urls_as_http1() -> Result<()> {
+        let cluster = Cluster::start(1).await?;
+        let url = format!("{}/api/v1/labels?padding={}", cluster.url(0), "x".repeat(30_000));
+        for version in ["--http1.1", "--http2-prior-knowledge"] {
+            let output = std::process::Command::new("curl")
+                .args(["--silent", "--noproxy", "*", version, &url])
+                .output()?;
+            ensure!(String::from_utf8_lossy(&output.stdout).contains("success"), "{version}: {output:?}");
+        }
+        cluster.finish().await
     }
-    cluster.finish().await
 }

@@ -115,91 +115,6 @@ async fn check_only_web_ui_is_public(node: &Node, client: &Client) -> Result<()>
 }
 
 #[tokio::test]
-async fn prometheus_writes_over_tls_and_reads_need_a_password() -> Result<()> {
-    let mut node = Node::start(&user("correct horse")?).await?;
-    let client = node.client(None)?;
-    // Load balancers have no password.
-    eventually("the node is ready", LIMIT, async || {
-        Ok((status(client.get(node.url("/-/ready"))).await? == 200).then_some(()))
-    })
-    .await?;
-
-    check_only_web_ui_is_public(&node, &client).await?;
-    ensure!(status(client.post(node.url("/api/v1/write"))).await? == 401);
-    let metrics = client
-        .get(node.url("/metrics"))
-        .basic_auth("ann", Some("correct horse"))
-        .send()
-        .await?
-        .text()
-        .await?;
-    let expiry = metrics
-        .lines()
-        .find_map(|line| line.strip_prefix("saturn_web_certificate_expiry_timestamp_seconds "));
-    ensure!(expiry.context("no expiry")?.parse::<f64>()? > 1.8e9, "{expiry:?}");
-    let reply =
-        client.post(node.url("/api/v1/admin/repair")).basic_auth("ann", Some("correct horse")).send().await?;
-    ensure!(
-        reply.status() == 200,
-        "without a secret, the users operate the cluster: {}",
-        reply.text().await?
-    );
-    let plain = reqwest::get(format!("http://{}/metrics", node.cluster.http_address(0))).await?;
-    ensure!(plain.status() == 400 && plain.text().await?.contains("HTTP request to an HTTPS server"));
-    let write = reqwest::Client::new().post(format!("http://{}/api/v1/write", node.cluster.http_address(0)));
-    ensure!(write.send().await?.status() == 503, "a sender must retry");
-
-    let settings = format!(
-        "basic_auth: {{username: ann, password: correct horse}}\ntls_config: {{ca_file: {}}}",
-        node.dir.join("ca.pem").display()
-    );
-    let options = PrometheusOptions {
-        remote_write: vec![node.url("/t/demo/api/v1/write")],
-        remote_write_settings: settings,
-        ..PrometheusOptions::default()
-    };
-    let prometheus = Prometheus::start(node.cluster.dir(), &options).await?;
-    std::fs::write(node.dir.join("password"), "correct horse\n")?;
-    eventually("its samples are there", LIMIT, async || {
-        let text = saturnctl(&node, &["query", "instant", "--tenant", "demo", "prometheus_build_info"])?;
-        Ok(text.contains("prometheus_build_info{").then_some(()))
-    })
-    .await?;
-    drop(prometheus);
-
-    // The old password stops working without a restart. An invalid file changes nothing.
-    node.configure(&user("battery staple")?)?;
-    let page = node.url("/metrics");
-    let is_good = async |password| {
-        anyhow::Ok(status(client.get(&page).basic_auth("ann", Some(password))).await? == 200)
-    };
-    eventually("the new password counts", LIMIT, async || {
-        Ok((is_good("battery staple").await?).then_some(()))
-    })
-    .await?;
-    ensure!(!is_good("correct horse").await?, "the old password still counts");
-    let refused =
-        saturnctl(&node, &["ring", "status"]).expect_err("the file has the old password").to_string();
-    ensure!(refused.contains("--user and --password-file"), "{refused}");
-    node.cluster.tolerate(LogTolerance::Errors);
-    let says = async |expected: &str| {
-        eventually(expected, LIMIT, async || {
-            let metrics = client.get(node.url("/metrics")).basic_auth("ann", Some("battery staple"));
-            Ok(metrics.send().await?.text().await?.contains(expected).then_some(()))
-        })
-        .await
-    };
-    for broken in ["basic_auth_users: {ann: plain}\n", ""] {
-        node.configure(broken)?;
-        says("saturn_web_config_valid 0").await?;
-        ensure!(!is_good("correct horse").await? && status(client.get(node.url("/metrics"))).await? == 401);
-        node.configure(&user("battery staple")?)?;
-        says("saturn_web_config_valid 1").await?;
-    }
-    node.finish().await
-}
-
-#[tokio::test]
 async fn client_certificate_is_required_if_configured() -> Result<()> {
     let settings = "  client_auth_type: RequireAndVerifyClientCert\n  client_ca_file: ca.pem\n  \
                     client_allowed_sans: [sender.example]\n";
@@ -257,4 +172,100 @@ async fn saturnctl_waits_for_a_slow_tls_handshake() -> Result<()> {
     let output = command.args(["query", "instant", "1"]).output().await?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     node.finish().await
+}
+
+mod system {
+    use super::*;
+
+    #[tokio::test]
+    #[expect(clippy::too_many_lines, reason = "each step depends on the previous one")]
+    async fn prometheus_writes_over_tls_and_reads_need_a_password() -> Result<()> {
+        let mut node = Node::start(&user("correct horse")?).await?;
+        let client = node.client(None)?;
+        // Load balancers have no password.
+        eventually("the node is ready", LIMIT, async || {
+            Ok((status(client.get(node.url("/-/ready"))).await? == 200).then_some(()))
+        })
+        .await?;
+
+        check_only_web_ui_is_public(&node, &client).await?;
+        ensure!(status(client.post(node.url("/api/v1/write"))).await? == 401);
+        let metrics = client
+            .get(node.url("/metrics"))
+            .basic_auth("ann", Some("correct horse"))
+            .send()
+            .await?
+            .text()
+            .await?;
+        let expiry = metrics
+            .lines()
+            .find_map(|line| line.strip_prefix("saturn_web_certificate_expiry_timestamp_seconds "));
+        ensure!(expiry.context("no expiry")?.parse::<f64>()? > 1.8e9, "{expiry:?}");
+        let reply = client
+            .post(node.url("/api/v1/admin/repair"))
+            .basic_auth("ann", Some("correct horse"))
+            .send()
+            .await?;
+        ensure!(
+            reply.status() == 200,
+            "without a secret, the users operate the cluster: {}",
+            reply.text().await?
+        );
+        let plain = reqwest::get(format!("http://{}/metrics", node.cluster.http_address(0))).await?;
+        ensure!(plain.status() == 400 && plain.text().await?.contains("HTTP request to an HTTPS server"));
+        let write =
+            reqwest::Client::new().post(format!("http://{}/api/v1/write", node.cluster.http_address(0)));
+        ensure!(write.send().await?.status() == 503, "a sender must retry");
+
+        let settings = format!(
+            "basic_auth: {{username: ann, password: correct horse}}\ntls_config: {{ca_file: {}}}",
+            node.dir.join("ca.pem").display()
+        );
+        let options = PrometheusOptions {
+            remote_write: vec![node.url("/t/demo/api/v1/write")],
+            remote_write_settings: settings,
+            ..PrometheusOptions::default()
+        };
+        let prometheus = Prometheus::start(node.cluster.dir(), &options).await?;
+        std::fs::write(node.dir.join("password"), "correct horse\n")?;
+        eventually("its samples are there", LIMIT, async || {
+            let text = saturnctl(&node, &["query", "instant", "--tenant", "demo", "prometheus_build_info"])?;
+            Ok(text.contains("prometheus_build_info{").then_some(()))
+        })
+        .await?;
+        drop(prometheus);
+
+        // The old password stops working without a restart. An invalid file changes nothing.
+        node.configure(&user("battery staple")?)?;
+        let page = node.url("/metrics");
+        let is_good = async |password| {
+            anyhow::Ok(status(client.get(&page).basic_auth("ann", Some(password))).await? == 200)
+        };
+        eventually("the new password counts", LIMIT, async || {
+            Ok((is_good("battery staple").await?).then_some(()))
+        })
+        .await?;
+        ensure!(!is_good("correct horse").await?, "the old password still counts");
+        let refused =
+            saturnctl(&node, &["ring", "status"]).expect_err("the file has the old password").to_string();
+        ensure!(refused.contains("--user and --password-file"), "{refused}");
+        node.cluster.tolerate(LogTolerance::Errors);
+        let says = async |expected: &str| {
+            eventually(expected, LIMIT, async || {
+                let metrics = client.get(node.url("/metrics")).basic_auth("ann", Some("battery staple"));
+                Ok(metrics.send().await?.text().await?.contains(expected).then_some(()))
+            })
+            .await
+        };
+        for broken in ["basic_auth_users: {ann: plain}\n", ""] {
+            node.configure(broken)?;
+            says("saturn_web_config_valid 0").await?;
+            ensure!(
+                !is_good("correct horse").await? && status(client.get(node.url("/metrics"))).await? == 401
+            );
+            node.configure(&user("battery staple")?)?;
+            says("saturn_web_config_valid 1").await?;
+        }
+        node.finish().await
+    }
 }

@@ -96,52 +96,6 @@ async fn ensure_stored(store: &Endpoint, ends: &[f64]) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hour_long_outage_with_two_kills_loses_nothing_and_live_samples_come_first() -> Result<()> {
-    let (mut cluster, listen) = (small_cluster(1).await?, free_address());
-    let options = PrometheusOptions {
-        extra_args: vec!["--web.enable-remote-write-receiver".into()],
-        ..PrometheusOptions::default()
-    };
-    let prometheus = Prometheus::start(cluster.dir(), &options).await?;
-    let stores = [cluster.endpoint(0, "t"), prometheus.endpoint()];
-    let ((to_saturn, saturn_url), (to_prometheus, prometheus_url)) =
-        (start_proxy(&cluster.url(0)).await?, start_proxy(stores[1].url()).await?);
-    let mut agent = Agent::start(json!({
-        "agent": {"endpoints": [saturn_url], "tenant": "t", "protocol": "rows", "interval": "100ms", "listen": listen, "host": {"profile": "small"}},
-        "remote_write": [{"url": format!("{prometheus_url}/api/v1/write")}],
-    }))?;
-    let begun = after_ticks(&listen, 3.0).await?;
-    for store in &stores {
-        until("the first samples", async || ensure_stored(store, &[begun]).await).await?;
-    }
-
-    cluster.kill9(0)?;
-    to_prometheus.is_blocked.store(true, Ordering::SeqCst);
-    let mut ends = vec![after_ticks(&listen, TICKS_PER_RUN).await?];
-    for _ in 0..2 {
-        agent.restart()?;
-        ends.push(after_ticks(&listen, TICKS_PER_RUN).await?);
-    }
-    status_has(&agent, "pending, oldest").await.and(status_has(&agent, "502 Bad Gateway").await)?;
-
-    to_saturn.replays.lock().clear();
-    to_prometheus.is_blocked.store(false, Ordering::SeqCst);
-    cluster.restart(0).await?;
-    let fresh = format!("timestamp(node_load1) > {}", now_ms() / 1000);
-    eventually("fresh samples", Duration::from_secs(15), async || {
-        stores[0].query(&fresh, now_ms()).await?.single().map(|_| Some(()))
-    })
-    .await?;
-    for store in &stores {
-        until("the backlog", async || ensure_stored(store, &ends).await).await?;
-    }
-    let replays = to_saturn.replays.lock().clone();
-    ensure!(!replays[0] && replays.contains(&true), "{replays:?}");
-    agent.process()?.terminate().await?;
-    cluster.finish().await
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_samples_rejected_as_invalid_are_dropped_and_counted() -> Result<()> {
     const STATUSES: [u16; 8] = [500, 503, 429, 401, 403, 404, 302, 413];
     let (requests, to_reject, listen) =
@@ -175,24 +129,75 @@ async fn only_samples_rejected_as_invalid_are_dropped_and_counted() -> Result<()
     status_has(&agent, " 3 rejected, 0 thinned, 0 dropped").await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hanging_endpoint_fails_over_to_the_next_priority() -> Result<()> {
-    let (silent, spare, dir) =
-        (std::net::TcpListener::bind("127.0.0.1:0")?, free_address(), tempfile::tempdir()?);
-    let mut command = std::process::Command::new(external_binary("victoria-metrics", "victoria-metrics")?);
-    command.args(["-httpListenAddr", &spare, "-storageDataPath=data"]).current_dir(&dir);
-    let _store = Process::spawn("victoria-metrics", &mut command, &dir.path().join("log"))?;
-    let endpoints = json!([{"url": format!("http://{spare}"), "priority": 1}, format!("http://{}", silent.local_addr()?)]);
-    let agent =
-        Agent::start(json!({"agent": {"endpoints": endpoints, "protocol": "rows", "interval": "1s"}}))?;
-    // The fallback receiver supports neither the compact protocol nor remote-write 2.0.
-    until("VictoriaMetrics has samples", async || {
-        let exported = Endpoint::plain(&format!("http://{spare}"))
-            .get("/api/v1/export", &[("match[]", "node_load1")])
-            .await?;
-        ensure!(exported.text.contains("timestamps"), "{}", agent.output(&["status"]).await?);
-        Ok(())
-    })
-    .await?;
-    status_has(&agent, "timed out").await
+mod system {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn hour_long_outage_with_two_kills_loses_nothing_and_live_samples_come_first() -> Result<()> {
+        let (mut cluster, listen) = (small_cluster(1).await?, free_address());
+        let options = PrometheusOptions {
+            extra_args: vec!["--web.enable-remote-write-receiver".into()],
+            ..PrometheusOptions::default()
+        };
+        let prometheus = Prometheus::start(cluster.dir(), &options).await?;
+        let stores = [cluster.endpoint(0, "t"), prometheus.endpoint()];
+        let ((to_saturn, saturn_url), (to_prometheus, prometheus_url)) =
+            (start_proxy(&cluster.url(0)).await?, start_proxy(stores[1].url()).await?);
+        let mut agent = Agent::start(json!({
+            "agent": {"endpoints": [saturn_url], "tenant": "t", "protocol": "rows", "interval": "100ms", "listen": listen, "host": {"profile": "small"}},
+            "remote_write": [{"url": format!("{prometheus_url}/api/v1/write")}],
+        }))?;
+        let begun = after_ticks(&listen, 3.0).await?;
+        for store in &stores {
+            until("the first samples", async || ensure_stored(store, &[begun]).await).await?;
+        }
+
+        cluster.kill9(0)?;
+        to_prometheus.is_blocked.store(true, Ordering::SeqCst);
+        let mut ends = vec![after_ticks(&listen, TICKS_PER_RUN).await?];
+        for _ in 0..2 {
+            agent.restart()?;
+            ends.push(after_ticks(&listen, TICKS_PER_RUN).await?);
+        }
+        status_has(&agent, "pending, oldest").await.and(status_has(&agent, "502 Bad Gateway").await)?;
+
+        to_saturn.replays.lock().clear();
+        to_prometheus.is_blocked.store(false, Ordering::SeqCst);
+        cluster.restart(0).await?;
+        let fresh = format!("timestamp(node_load1) > {}", now_ms() / 1000);
+        eventually("fresh samples", Duration::from_secs(15), async || {
+            stores[0].query(&fresh, now_ms()).await?.single().map(|_| Some(()))
+        })
+        .await?;
+        for store in &stores {
+            until("the backlog", async || ensure_stored(store, &ends).await).await?;
+        }
+        let replays = to_saturn.replays.lock().clone();
+        ensure!(!replays[0] && replays.contains(&true), "{replays:?}");
+        agent.process()?.terminate().await?;
+        cluster.finish().await
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn hanging_endpoint_fails_over_to_the_next_priority() -> Result<()> {
+        let (silent, spare, dir) =
+            (std::net::TcpListener::bind("127.0.0.1:0")?, free_address(), tempfile::tempdir()?);
+        let mut command =
+            std::process::Command::new(external_binary("victoria-metrics", "victoria-metrics")?);
+        command.args(["-httpListenAddr", &spare, "-storageDataPath=data"]).current_dir(&dir);
+        let _store = Process::spawn("victoria-metrics", &mut command, &dir.path().join("log"))?;
+        let endpoints = json!([{"url": format!("http://{spare}"), "priority": 1}, format!("http://{}", silent.local_addr()?)]);
+        let agent =
+            Agent::start(json!({"agent": {"endpoints": endpoints, "protocol": "rows", "interval": "1s"}}))?;
+        // The fallback receiver supports neither the compact protocol nor remote-write 2.0.
+        until("VictoriaMetrics has samples", async || {
+            let exported = Endpoint::plain(&format!("http://{spare}"))
+                .get("/api/v1/export", &[("match[]", "node_load1")])
+                .await?;
+            ensure!(exported.text.contains("timestamps"), "{}", agent.output(&["status"]).await?);
+            Ok(())
+        })
+        .await?;
+        status_has(&agent, "timed out").await
+    }
 }

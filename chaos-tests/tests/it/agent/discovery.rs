@@ -61,7 +61,7 @@ async fn name_server(records: Value) -> Result<String> {
 
 fn java(class: &str) -> Result<Command> {
     const JAR: &str = "/usr/share/java/zookeeper.jar";
-    ensure!(Path::new(JAR).exists(), "{JAR} is missing: install Debian's package zookeeper");
+    ensure!(Path::new(JAR).exists(), "{JAR} is missing: run `make system-deps`");
     let mut command = Command::new("java");
     command.args(["-cp", JAR, &format!("org.apache.zookeeper.{class}")]);
     Ok(command)
@@ -119,73 +119,6 @@ fn is_same(ours: &Value, theirs: &Value) -> bool {
         && pairs(&theirs["discovered"]).all(|(name, value)| text(&ours["discovered"][name]) == value)
 }
 
-#[tokio::test]
-async fn conformance_discovered_targets_match_prometheus_and_vmagent() -> Result<()> {
-    let (all, agent) = (conformance::json("agent/discovery_cases.json"), Agent::new(json!({}))?);
-    let ((_zookeeper, zookeeper), dns) =
-        (start_zookeeper(agent.dir()).await?, name_server(all["answers"]["dns"].clone()).await?);
-    create_nodes(&zookeeper, &all["zookeeper"])?;
-    pairs(&all["files"]).try_for_each(|(name, content)| std::fs::write(agent.dir().join(name), content))?;
-    let mut cases = all["cases"]
-        .to_string()
-        .replace("ZOOKEEPER", &zookeeper)
-        .replace("[{names:", &format!("[{{nameservers: ['{dns}'], names:"));
-    for port in [8001, 8080, 8500] {
-        let answers = all["answers"].clone();
-        let answer = async move |uri: Uri| Json(answers[format!("{port}{}", uri.path())].clone());
-        cases = cases.replace(&format!("127.0.0.1:{port}"), &serve(Router::new().fallback(answer)).await?);
-    }
-    conformance::assert_compared(items(&all["cases"]).len(), 15);
-    for case in serde_json::from_str::<Vec<Value>>(&cases)? {
-        agent.configure(json!({"scrape_configs": [serde_saphyr::from_str::<Value>(&format!("job_name: j\n{}", text(&case["config"])))?]}))?;
-        let (ours, theirs): (Value, _) =
-            (serde_json::from_str(&agent.output(&["targets"]).await?)?, items(&case["targets"]));
-        let missing = theirs.iter().find(|theirs| !items(&ours).iter().any(|ours| is_same(ours, theirs)));
-        ensure!(
-            missing.is_none() && items(&ours).len() == theirs.len(),
-            "{}: {missing:#?} is not in {ours:#}",
-            case["name"]
-        );
-    }
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn etcd_and_zookeeper_changes_are_followed_and_outages_keep_targets() -> Result<()> {
-    let (receiver, address, dir) = (Receiver::start().await?, target().await?, tempfile::tempdir()?);
-    let ([url, peers], (mut zookeeper, server)) =
-        ([(); 2].map(|()| format!("http://{}", free_address())), start_zookeeper(dir.path()).await?);
-    let mut command = Command::new(external_binary("etcd", "etcd-server")?);
-    command
-        .args(["--listen-client-urls", &url, "--advertise-client-urls", &url, "--listen-peer-urls", &peers])
-        .current_dir(&dir);
-    let mut etcd = Process::spawn("etcd", &mut command, &dir.path().join("etcd.log"))?;
-    let put = async |key: &str| {
-        let group = json!({"targets": [address], "labels": {"instance": key}}).to_string();
-        let pair = json!({"key": BASE64_STANDARD.encode(key), "value": BASE64_STANDARD.encode(group)});
-        anyhow::Ok(
-            _ = reqwest::Client::new()
-                .post(format!("{url}/v3/kv/put"))
-                .json(&pair)
-                .send()
-                .await?
-                .error_for_status()?,
-        )
-    };
-    until("etcd serves", async || put("/other/a").await.and(put("/web/a").await)).await?;
-    let job = json!({"job_name": "j", "etcd_sd_configs": [{"endpoints": [url], "prefix": "/web/"}], "nerve_sd_configs": [{"servers": [server], "paths": ["/web"]}]});
-    let agent = Agent::start(receiver.config(json!([job])))?;
-    status_has(&agent, "1 up").await?;
-    put("/web/b").await?;
-    create_nodes(&server, &json!({"/web/a": {"host": "127.0.0.1", "port": address.rsplit(':').next()}}))?;
-    status_has(&agent, "3 up").await?;
-    etcd.kill9().and(zookeeper.kill9())?;
-    for words in ["etcd_sd_configs[0] of job j", "nerve_sd_configs[0] of job j", "3 up"] {
-        status_has(&agent, words).await?;
-    }
-    Ok(())
-}
-
 /// The first list returns pod a. Its watch adds b, and then ends with "gone". The second list returns b and
 /// c.
 #[tokio::test]
@@ -225,35 +158,115 @@ async fn annotated_pods_of_the_own_node_are_followed_through_watches_that_expire
     Ok(())
 }
 
-/// The `discover` command probes every port, so the test runs it in a private network.
-#[tokio::test]
-async fn discover_makes_jobs_of_local_ports_and_relabel_explains_them() -> Result<()> {
-    let agent = Agent::new(json!({"agent": {"instance": "h"}}))?;
-    let script = r#"ip link set lo up
+mod system {
+    use super::*;
+
+    #[tokio::test]
+    async fn conformance_discovered_targets_match_prometheus_and_vmagent() -> Result<()> {
+        let (all, agent) = (conformance::json("agent/discovery_cases.json"), Agent::new(json!({}))?);
+        let ((_zookeeper, zookeeper), dns) =
+            (start_zookeeper(agent.dir()).await?, name_server(all["answers"]["dns"].clone()).await?);
+        create_nodes(&zookeeper, &all["zookeeper"])?;
+        pairs(&all["files"])
+            .try_for_each(|(name, content)| std::fs::write(agent.dir().join(name), content))?;
+        let mut cases = all["cases"]
+            .to_string()
+            .replace("ZOOKEEPER", &zookeeper)
+            .replace("[{names:", &format!("[{{nameservers: ['{dns}'], names:"));
+        for port in [8001, 8080, 8500] {
+            let answers = all["answers"].clone();
+            let answer = async move |uri: Uri| Json(answers[format!("{port}{}", uri.path())].clone());
+            cases =
+                cases.replace(&format!("127.0.0.1:{port}"), &serve(Router::new().fallback(answer)).await?);
+        }
+        conformance::assert_compared(items(&all["cases"]).len(), 15);
+        for case in serde_json::from_str::<Vec<Value>>(&cases)? {
+            agent.configure(json!({"scrape_configs": [serde_saphyr::from_str::<Value>(&format!("job_name: j\n{}", text(&case["config"])))?]}))?;
+            let (ours, theirs): (Value, _) =
+                (serde_json::from_str(&agent.output(&["targets"]).await?)?, items(&case["targets"]));
+            let missing = theirs.iter().find(|theirs| !items(&ours).iter().any(|ours| is_same(ours, theirs)));
+            ensure!(
+                missing.is_none() && items(&ours).len() == theirs.len(),
+                "{}: {missing:#?} is not in {ours:#}",
+                case["name"]
+            );
+        }
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn etcd_and_zookeeper_changes_are_followed_and_outages_keep_targets() -> Result<()> {
+        let (receiver, address, dir) = (Receiver::start().await?, target().await?, tempfile::tempdir()?);
+        let ([url, peers], (mut zookeeper, server)) =
+            ([(); 2].map(|()| format!("http://{}", free_address())), start_zookeeper(dir.path()).await?);
+        let mut command = Command::new(external_binary("etcd", "etcd-server")?);
+        command
+            .args([
+                "--listen-client-urls",
+                &url,
+                "--advertise-client-urls",
+                &url,
+                "--listen-peer-urls",
+                &peers,
+            ])
+            .current_dir(&dir);
+        let mut etcd = Process::spawn("etcd", &mut command, &dir.path().join("etcd.log"))?;
+        let put = async |key: &str| {
+            let group = json!({"targets": [address], "labels": {"instance": key}}).to_string();
+            let pair = json!({"key": BASE64_STANDARD.encode(key), "value": BASE64_STANDARD.encode(group)});
+            anyhow::Ok(
+                _ = reqwest::Client::new()
+                    .post(format!("{url}/v3/kv/put"))
+                    .json(&pair)
+                    .send()
+                    .await?
+                    .error_for_status()?,
+            )
+        };
+        until("etcd serves", async || put("/other/a").await.and(put("/web/a").await)).await?;
+        let job = json!({"job_name": "j", "etcd_sd_configs": [{"endpoints": [url], "prefix": "/web/"}], "nerve_sd_configs": [{"servers": [server], "paths": ["/web"]}]});
+        let agent = Agent::start(receiver.config(json!([job])))?;
+        status_has(&agent, "1 up").await?;
+        put("/web/b").await?;
+        create_nodes(&server, &json!({"/web/a": {"host": "127.0.0.1", "port": address.rsplit(':').next()}}))?;
+        status_has(&agent, "3 up").await?;
+        etcd.kill9().and(zookeeper.kill9())?;
+        for words in ["etcd_sd_configs[0] of job j", "nerve_sd_configs[0] of job j", "3 up"] {
+            status_has(&agent, words).await?;
+        }
+        Ok(())
+    }
+
+    /// The `discover` command probes every port, so the test runs it in a private network.
+    #[tokio::test]
+    async fn discover_makes_jobs_of_local_ports_and_relabel_explains_them() -> Result<()> {
+        let agent = Agent::new(json!({"agent": {"instance": "h"}}))?;
+        let script = r#"ip link set lo up
         prometheus-node-exporter --web.listen-address=:9100 2>/dev/null &
         python3 -m http.server --bind 127.0.0.1 9101 >/dev/null 2>&1 &
         until curl -sf --noproxy '*' 127.0.0.1:9100 && curl -sf --noproxy '*' 127.0.0.1:9101; do sleep 0.1; done >/dev/null
         "$0" "$@" discover"#;
-    let (inner, mut command) = (agent.command(), Command::new("timeout"));
-    command.args([
-        "-sKILL",
-        "60",
-        "unshare",
-        "--net",
-        "--pid",
-        "--kill-child",
-        "--mount-proc",
-        "sh",
-        "-ec",
-        script,
-    ]);
-    let output = command.arg(inner.get_program()).args(inner.get_args()).output()?;
-    let mut config: Value = serde_saphyr::from_str(str::from_utf8(&output.stdout)?)?;
-    let job = json!({"job_name": "prometheus-node", "static_configs": [{"targets": ["127.0.0.1:9100"], "labels": {"instance": "h:9100"}}]});
-    ensure!(config == json!({"scrape_configs": [job]}), "{output:?}");
-    config["scrape_configs"][0]["relabel_configs"] = json!([{"source_labels": ["instance"], "regex": "(.*):.*", "target_label": "host"}, {"action": "drop"}]);
-    agent.configure(config)?;
-    let said = agent.output(&["relabel", "--explain"]).await?;
-    ensure!(said.ends_with("  rule 1: sets host=\"h\"\n  rule 2: drops it\n"), "{said}");
-    Ok(())
+        let (inner, mut command) = (agent.command(), Command::new("timeout"));
+        command.args([
+            "-sKILL",
+            "60",
+            "unshare",
+            "--net",
+            "--pid",
+            "--kill-child",
+            "--mount-proc",
+            "sh",
+            "-ec",
+            script,
+        ]);
+        let output = command.arg(inner.get_program()).args(inner.get_args()).output()?;
+        let mut config: Value = serde_saphyr::from_str(str::from_utf8(&output.stdout)?)?;
+        let job = json!({"job_name": "prometheus-node", "static_configs": [{"targets": ["127.0.0.1:9100"], "labels": {"instance": "h:9100"}}]});
+        ensure!(config == json!({"scrape_configs": [job]}), "{output:?}");
+        config["scrape_configs"][0]["relabel_configs"] = json!([{"source_labels": ["instance"], "regex": "(.*):.*", "target_label": "host"}, {"action": "drop"}]);
+        agent.configure(config)?;
+        let said = agent.output(&["relabel", "--explain"]).await?;
+        ensure!(said.ends_with("  rule 1: sets host=\"h\"\n  rule 2: drops it\n"), "{said}");
+        Ok(())
+    }
 }

@@ -4,19 +4,16 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use saturn_chaos_tests::{Agent, Cluster, eventually, now_ms};
+use saturn_chaos_tests::{Agent, Cluster, eventually, latency, now_ms};
 use saturn_formats::fleet::{AgentReport, FleetReport};
 use serde_json::{Value, json};
 
 use super::{free_address, small_cluster, target, until};
 use crate::protocols::wait_for_value;
-use crate::tools::web_ui::run_browser_tests;
+use crate::tools::system::web_ui::run_browser_tests;
 
 /// The tenant of requests that name none.
 const TENANT: &str = "anonymous";
-
-/// With the default intervals, all agents roll back a broken configuration within this time.
-const ROLLED_BACK_WITHIN: Duration = Duration::from_mins(4);
 
 /// Factor by which the agents' default intervals are shortened.
 fn time_scale() -> u32 {
@@ -112,39 +109,42 @@ async fn a_silent_host_keeps_its_series_through_a_restart_of_the_cluster_until_i
     cluster.finish().await
 }
 
-mod timing {
+mod exclusive {
     use super::*;
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn twenty_agents_roll_back_a_broken_configuration_and_the_web_ui_shows_why() -> Result<()> {
-        let cluster = small_cluster(1).await?;
-        let agents = (0..20).map(|number| start(&cluster, number)).collect::<Result<Vec<_>>>()?;
-        wait_for_fleet(&cluster, "all are known", |fleet| fleet.total == 20).await?;
-        let scraping = |target: String| json!({"scrape_configs": [{"job_name": "web", "static_configs": [{"targets": [target]}]}]});
-        roll_out(&cluster, &scraping(target().await?), &["--at-once", "--step=1s"])?;
-        let all_keep_the_good_one =
-            |fleet: &FleetReport| fleet.agents.iter().all(|agent| has_adopted(agent, "web@1"));
-        wait_for_fleet(&cluster, "a good one is kept", |fleet| {
-            fleet.configs[0].state == "done" && all_keep_the_good_one(fleet)
-        })
-        .await?;
+    mod system {
+        use super::*;
 
-        wait_for_value(&cluster.endpoint(0, TENANT), "count(m{instance=~'host-..:.+'})", "20").await?;
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn twenty_agents_roll_back_a_broken_configuration_and_the_web_ui_shows_why() -> Result<()> {
+            let cluster = small_cluster(1).await?;
+            let agents = (0..20).map(|number| start(&cluster, number)).collect::<Result<Vec<_>>>()?;
+            wait_for_fleet(&cluster, "all are known", |fleet| fleet.total == 20).await?;
+            let scraping = |target: String| json!({"scrape_configs": [{"job_name": "web", "static_configs": [{"targets": [target]}]}]});
+            roll_out(&cluster, &scraping(target().await?), &["--at-once", "--step=1s"])?;
+            let all_keep_the_good_one =
+                |fleet: &FleetReport| fleet.agents.iter().all(|agent| has_adopted(agent, "web@1"));
+            wait_for_fleet(&cluster, "a good one is kept", |fleet| {
+                fleet.configs[0].state == "done" && all_keep_the_good_one(fleet)
+            })
+            .await?;
 
-        let began = Instant::now();
-        roll_out(&cluster, &scraping(free_address()), &["--at-once"])?;
-        wait_for_fleet(&cluster, "all try a wrong one", |fleet| fleet.configs[0].running == 20).await?;
-        wait_for_fleet(&cluster, "all are back", |fleet| {
-            fleet.configs[0].running == 0 && fleet.configs[0].state == "stopped"
-        })
-        .await?;
-        println!("all 20 agents were back after {:.0?}", began.elapsed());
-        ensure!(began.elapsed() < ROLLED_BACK_WITHIN / time_scale());
-        wait_for_fleet(&cluster, "all targets are up again", all_keep_the_good_one).await?;
-        let listed = cluster.saturnctl(0, &["agents", "config", "ls"])?;
-        ensure!(listed.contains("job web has 0 targets up, down from 1"), "{listed}");
-        run_browser_tests("fleet", &cluster.url(0), &[]).await?;
-        drop(agents);
-        cluster.finish().await
+            wait_for_value(&cluster.endpoint(0, TENANT), "count(m{instance=~'host-..:.+'})", "20").await?;
+
+            let began = Instant::now();
+            roll_out(&cluster, &scraping(free_address()), &["--at-once"])?;
+            wait_for_fleet(&cluster, "all try a wrong one", |fleet| fleet.configs[0].running == 20).await?;
+            wait_for_fleet(&cluster, "all are back", |fleet| {
+                fleet.configs[0].running == 0 && fleet.configs[0].state == "stopped"
+            })
+            .await?;
+            latency::report("a rollback of 20 agents", began.elapsed() * time_scale());
+            wait_for_fleet(&cluster, "all targets are up again", all_keep_the_good_one).await?;
+            let listed = cluster.saturnctl(0, &["agents", "config", "ls"])?;
+            ensure!(listed.contains("job web has 0 targets up, down from 1"), "{listed}");
+            run_browser_tests("fleet", &cluster.url(0), &[]).await?;
+            drop(agents);
+            cluster.finish().await
+        }
     }
 }

@@ -95,81 +95,6 @@ async fn conformance_fixture_metrics_match_node_exporter() -> Result<()> {
     Ok(())
 }
 
-#[tokio::test]
-async fn conformance_live_host_metrics_match_node_exporter() -> Result<()> {
-    let (agent, known) = (Agent::new(json!({}))?, conformance::json("agent/host_metrics.json"));
-    conformance::assert_compared(items(&known).len(), 245);
-    let exporter = NodeExporter::start(agent.dir()).await?;
-    let scrape = async || {
-        anyhow::Ok(samples(
-            &reqwest::get(format!("http://{}/metrics", exporter.address())).await?.text().await?,
-        ))
-    };
-    let of = |samples: &BTreeMap<String, f64>, metric: &str| {
-        samples.keys().filter(|series| series.split('{').next() == Some(metric)).cloned().collect::<Vec<_>>()
-    };
-    // Gauges change, so a single reading may be far off.
-    until("all values lie between two of node_exporter", async || {
-        let (before, exposition, after) =
-            (scrape().await?, agent.output(&["once", "--profile=full"]).await?, scrape().await?);
-        let (ours, mut compared) = (samples(&exposition), 0);
-        for metric in items(&known).iter().filter(|metric| metric["collector"] != "agent") {
-            let (name, kind) = (text(&metric["metric"]), text(&metric["type"]));
-            // An interface with an unknown speed has no speed metric. Later versions of node_exporter omit
-            // zram.
-            for series in of(&before, name)
-                .iter()
-                .filter(|series| before[*series] != -125_000.0 && !series.contains("zram"))
-            {
-                ensure!(
-                    kind == "untyped" || exposition.contains(&format!("# TYPE {name} {kind}\n")),
-                    "{name} is no {kind}"
-                );
-                // These metrics have more labels in later versions of node_exporter.
-                if !["node_disk_info", "node_network_info"].contains(&name) {
-                    let (a, b, value) = (
-                        before[series],
-                        *after.get(series).context("it vanished")?,
-                        *ours.get(series).context(series.clone())?,
-                    );
-                    let slack = match name {
-                        // The scrapes themselves open sockets and files.
-                        "node_netstat_Tcp_CurrEstab" | "node_sockstat_TCP_mem" | "node_filefd_allocated" => {
-                            1024.0
-                        }
-                        "node_sockstat_TCP_mem_bytes" => 1024.0 * 4096.0,
-                        _ if kind == "gauge" => a.abs() / 2.0 + 10.0,
-                        _ => 1e-6,
-                    };
-                    ensure!(
-                        (a.min(b) - slack..=a.max(b) + slack).contains(&value),
-                        "{series}: {value} is not between {a} and {b}"
-                    );
-                    compared += 1;
-                }
-            }
-        }
-        ensure!(compared > 200, "{compared}");
-        Ok(())
-    })
-    .await?;
-    let full = samples(&agent.output(&["once", "--profile=full"]).await?);
-    for (profile, smaller) in [("small", ""), ("standard", "small")] {
-        let ours = samples(&agent.output(&["once", "--profile", profile]).await?);
-        for metric in items(&known)
-            .iter()
-            .filter(|metric| metric["collector"] != "arp" && !of(&full, text(&metric["metric"])).is_empty())
-        {
-            ensure!(
-                of(&ours, text(&metric["metric"])).is_empty()
-                    != [profile, smaller].contains(&text(&metric["profile"])),
-                "{profile}: {metric}"
-            );
-        }
-    }
-    Ok(())
-}
-
 fn write_files(root: &Path, files: &[(&str, &str)]) -> Result<()> {
     files.iter().try_for_each(|(path, content)| {
         std::fs::create_dir_all(root.join(path).parent().context("it has a folder")?)?;
@@ -252,4 +177,86 @@ async fn counters_of_processes_do_not_fall_when_a_pid_is_used_again() -> Result<
         .await?;
     }
     Ok(())
+}
+
+mod system {
+    use super::*;
+
+    #[tokio::test]
+    async fn conformance_live_host_metrics_match_node_exporter() -> Result<()> {
+        let (agent, known) = (Agent::new(json!({}))?, conformance::json("agent/host_metrics.json"));
+        conformance::assert_compared(items(&known).len(), 245);
+        let exporter = NodeExporter::start(agent.dir()).await?;
+        let scrape = async || {
+            anyhow::Ok(samples(
+                &reqwest::get(format!("http://{}/metrics", exporter.address())).await?.text().await?,
+            ))
+        };
+        let of = |samples: &BTreeMap<String, f64>, metric: &str| {
+            samples
+                .keys()
+                .filter(|series| series.split('{').next() == Some(metric))
+                .cloned()
+                .collect::<Vec<_>>()
+        };
+        // Gauges change, so a single reading may be far off.
+        until("all values lie between two of node_exporter", async || {
+            let (before, exposition, after) =
+                (scrape().await?, agent.output(&["once", "--profile=full"]).await?, scrape().await?);
+            let (ours, mut compared) = (samples(&exposition), 0);
+            for metric in items(&known).iter().filter(|metric| metric["collector"] != "agent") {
+                let (name, kind) = (text(&metric["metric"]), text(&metric["type"]));
+                // An interface with an unknown speed has no speed metric. Later versions of node_exporter omit
+                // zram.
+                for series in of(&before, name)
+                    .iter()
+                    .filter(|series| before[*series] != -125_000.0 && !series.contains("zram"))
+                {
+                    ensure!(
+                        kind == "untyped" || exposition.contains(&format!("# TYPE {name} {kind}\n")),
+                        "{name} is no {kind}"
+                    );
+                    // These metrics have more labels in later versions of node_exporter.
+                    if !["node_disk_info", "node_network_info"].contains(&name) {
+                        let (a, b, value) = (
+                            before[series],
+                            *after.get(series).context("it vanished")?,
+                            *ours.get(series).context(series.clone())?,
+                        );
+                        let slack = match name {
+                            // The scrapes themselves open sockets and files.
+                            "node_netstat_Tcp_CurrEstab"
+                            | "node_sockstat_TCP_mem"
+                            | "node_filefd_allocated" => 1024.0,
+                            "node_sockstat_TCP_mem_bytes" => 1024.0 * 4096.0,
+                            _ if kind == "gauge" => a.abs() / 2.0 + 10.0,
+                            _ => 1e-6,
+                        };
+                        ensure!(
+                            (a.min(b) - slack..=a.max(b) + slack).contains(&value),
+                            "{series}: {value} is not between {a} and {b}"
+                        );
+                        compared += 1;
+                    }
+                }
+            }
+            ensure!(compared > 200, "{compared}");
+            Ok(())
+        })
+        .await?;
+        let full = samples(&agent.output(&["once", "--profile=full"]).await?);
+        for (profile, smaller) in [("small", ""), ("standard", "small")] {
+            let ours = samples(&agent.output(&["once", "--profile", profile]).await?);
+            for metric in items(&known).iter().filter(|metric| {
+                metric["collector"] != "arp" && !of(&full, text(&metric["metric"])).is_empty()
+            }) {
+                ensure!(
+                    of(&ours, text(&metric["metric"])).is_empty()
+                        != [profile, smaller].contains(&text(&metric["profile"])),
+                    "{profile}: {metric}"
+                );
+            }
+        }
+        Ok(())
+    }
 }

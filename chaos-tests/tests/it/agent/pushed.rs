@@ -14,66 +14,6 @@ use serde_json::json;
 use super::{Receiver, free_address, serve, small_cluster, status_has, until};
 use crate::protocols::{python, wait_for_value};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_gateways_deliver_through_outages_of_the_cluster_and_of_one_gateway() -> Result<()> {
-    let (mut cluster, addresses) = (small_cluster(1).await?, [(); 2].map(|()| free_address()));
-    let (token, store, urls) = (
-        cluster.dir().join("token"),
-        cluster.endpoint(0, "t"),
-        addresses.clone().map(|one| format!("http://{one}")),
-    );
-    std::fs::write(&token, "secret")?;
-    let mut gateways = Vec::new();
-    for listen in &addresses {
-        gateways.push(Agent::start(json!({"agent": {
-            "endpoints": [cluster.url(0)], "tenant": "t", "instance": listen, "interval": "1s", "host": {"profile": "off"},
-            "labels": {"site": "s"}, "spool": {"max_bytes": "1MiB"}, "gateway": {"listen": listen, "bearer_token_file": token},
-        }}))?);
-    }
-    let endpoints = json!([urls[0], {"url": urls[1], "priority": 1}]);
-    let _host = Agent::start(
-        json!({"agent": {"endpoints": endpoints, "bearer_token_file": token, "instance": "h", "interval": "1s", "protocol": "rows"}}),
-    )?;
-    wait_for_value(&store, "up{instance='h', site='s'}", "1").await?;
-    for (job, url) in [("http", format!("{}/v1/metrics", urls[0])), ("grpc", urls[1].clone())] {
-        ensure!(python(&["otlp", job, &url, "secret"])? == "SUCCESS\nSUCCESS");
-        wait_for_value(&store, &format!("histogram_sum(wait_seconds{{job='{job}'}})"), "0.30000000000000004")
-            .await?;
-        wait_for_value(&store, &format!("orders_total{{job='{job}'}}"), "7").await?;
-    }
-    until("the heartbeat is passed on", async || {
-        cluster.saturnctl(0, &["agents", "--tenant=t", "show", "h"]).map(drop)
-    })
-    .await?;
-
-    cluster.kill9(0)?;
-    let push = async |tenant: &str, token: &str, batch: usize| {
-        let series = |number: usize| {
-            Series::new(
-                &[("__name__", "pushed"), ("n", &format!("{batch} {number}"))],
-                &[(now_ms(), 1.0 / 3.0)],
-            )
-        };
-        let endpoint = Endpoint::for_tenant(&urls[0], tenant);
-        let request =
-            endpoint.write_request(compress(&encode(&(0..1000).map(series).collect::<Vec<_>>())))?;
-        anyhow::Ok(endpoint.send(request.bearer_auth(token)).await?.status)
-    };
-    ensure!([push("t", "wrong", 0).await?, push("another", "secret", 0).await?] == [401, 403]);
-    let mut batches = 0;
-    while batches < 200 && push("t", "secret", batches).await? == 204 {
-        batches += 1;
-    }
-    ensure!((10..200).contains(&batches), "the spool took {batches} requests");
-    gateways[0].process()?.kill9()?;
-    cluster.restart(0).await?;
-    wait_for_value(&store, &format!("timestamp(up{{instance='h'}}) > bool {}", now_ms() / 1000 + 1), "1")
-        .await?;
-    gateways[0].restart()?;
-    wait_for_value(&store, "count(pushed)", &(batches * 1000).to_string()).await?;
-    cluster.finish().await
-}
-
 #[tokio::test]
 async fn a_gateway_sorts_labels_and_ignores_no_isolation_parameter() -> Result<()> {
     let (receiver, listen) = (Receiver::start().await?, free_address());
@@ -197,4 +137,72 @@ async fn scripts_run_in_three_formats_and_within_their_limits() -> Result<()> {
             .is_err_and(|error| error.to_string().contains("other users can change"))
     );
     Ok(())
+}
+
+mod system {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn two_gateways_deliver_through_outages_of_the_cluster_and_of_one_gateway() -> Result<()> {
+        let (mut cluster, addresses) = (small_cluster(1).await?, [(); 2].map(|()| free_address()));
+        let (token, store, urls) = (
+            cluster.dir().join("token"),
+            cluster.endpoint(0, "t"),
+            addresses.clone().map(|one| format!("http://{one}")),
+        );
+        std::fs::write(&token, "secret")?;
+        let mut gateways = Vec::new();
+        for listen in &addresses {
+            gateways.push(Agent::start(json!({"agent": {
+            "endpoints": [cluster.url(0)], "tenant": "t", "instance": listen, "interval": "1s", "host": {"profile": "off"},
+            "labels": {"site": "s"}, "spool": {"max_bytes": "1MiB"}, "gateway": {"listen": listen, "bearer_token_file": token},
+        }}))?);
+        }
+        let endpoints = json!([urls[0], {"url": urls[1], "priority": 1}]);
+        let _host = Agent::start(
+            json!({"agent": {"endpoints": endpoints, "bearer_token_file": token, "instance": "h", "interval": "1s", "protocol": "rows"}}),
+        )?;
+        wait_for_value(&store, "up{instance='h', site='s'}", "1").await?;
+        for (job, url) in [("http", format!("{}/v1/metrics", urls[0])), ("grpc", urls[1].clone())] {
+            ensure!(python(&["otlp", job, &url, "secret"])? == "SUCCESS\nSUCCESS");
+            wait_for_value(
+                &store,
+                &format!("histogram_sum(wait_seconds{{job='{job}'}})"),
+                "0.30000000000000004",
+            )
+            .await?;
+            wait_for_value(&store, &format!("orders_total{{job='{job}'}}"), "7").await?;
+        }
+        until("the heartbeat is passed on", async || {
+            cluster.saturnctl(0, &["agents", "--tenant=t", "show", "h"]).map(drop)
+        })
+        .await?;
+
+        cluster.kill9(0)?;
+        let push = async |tenant: &str, token: &str, batch: usize| {
+            let series = |number: usize| {
+                Series::new(
+                    &[("__name__", "pushed"), ("n", &format!("{batch} {number}"))],
+                    &[(now_ms(), 1.0 / 3.0)],
+                )
+            };
+            let endpoint = Endpoint::for_tenant(&urls[0], tenant);
+            let request =
+                endpoint.write_request(compress(&encode(&(0..1000).map(series).collect::<Vec<_>>())))?;
+            anyhow::Ok(endpoint.send(request.bearer_auth(token)).await?.status)
+        };
+        ensure!([push("t", "wrong", 0).await?, push("another", "secret", 0).await?] == [401, 403]);
+        let mut batches = 0;
+        while batches < 200 && push("t", "secret", batches).await? == 204 {
+            batches += 1;
+        }
+        ensure!((10..200).contains(&batches), "the spool took {batches} requests");
+        gateways[0].process()?.kill9()?;
+        cluster.restart(0).await?;
+        wait_for_value(&store, &format!("timestamp(up{{instance='h'}}) > bool {}", now_ms() / 1000 + 1), "1")
+            .await?;
+        gateways[0].restart()?;
+        wait_for_value(&store, "count(pushed)", &(batches * 1000).to_string()).await?;
+        cluster.finish().await
+    }
 }

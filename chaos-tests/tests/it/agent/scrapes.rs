@@ -267,69 +267,80 @@ async fn a_group_shares_its_targets_and_takes_over_within_two_intervals() -> Res
     Ok(())
 }
 
-#[tokio::test]
-async fn targets_are_verified_and_get_current_credentials() -> Result<()> {
-    let (receiver, secure, seen) =
-        (Receiver::start().await?, free_address(), Arc::<Mutex<BTreeSet<String>>>::default());
-    let noted = Arc::clone(&seen);
-    let page = async move |headers: HeaderMap| {
-        noted.lock().extend(headers["authorization"].to_str().map(str::to_owned))
-    };
-    let plain = serve(Router::new().route("/metrics", get(page)).route(
-        "/token",
-        post(async |form: String| {
-            // This provider ignores credentials in the header.
-            form.contains("client_id=me")
-                .then_some(r#"{"access_token": "granted"}"#)
-                .ok_or(axum::http::StatusCode::UNAUTHORIZED)
-        }),
-    ))
-    .await?;
-    let job = |name: &str, key: &str, value: Value| {
-        let (scheme, address) = if key == "tls_config" { ("https", &secure) } else { ("http", &plain) };
-        json!({"job_name": name, "scheme": scheme, key: value, "static_configs": [{"targets": [address], "labels": {"instance": name}}]})
-    };
-    let tls = |name: &str, authority: Option<&str>| json!({"server_name": name, "ca_file": authority, "cert_file": "tls/tls.crt", "key_file": "tls/tls.key"});
-    let mut agent = Agent::new(receiver.config(json!([
-        job("trusted", "tls_config", tls("saturn-node", Some("tls/ca.crt"))),
-        job("misnamed", "tls_config", tls("another", Some("tls/ca.crt"))),
-        job("unknown", "tls_config", tls("saturn-node", None)),
-        job("file", "authorization", json!({"credentials_file": "token"})),
-        job("basic", "basic_auth", json!({"username": 7, "password": "${SECRET}"})),
-        job("oauth", "oauth2", json!({"client_id": "me", "token_url": format!("http://{plain}/token")})),
-    ])))?;
-    let folder = agent.dir().to_owned();
-    std::process::Command::new(SaturnBinaries::locate().saturnctl)
-        .args(["certificate", "create", "tls"])
-        .current_dir(&folder)
-        .output()?;
-    let web = json!({"cert_file": "tls/tls.crt", "key_file": "tls/tls.key", "client_ca_file": "tls/ca.crt", "client_auth_type": "RequireAndVerifyClientCert"});
-    std::fs::write(folder.join("web.yml"), json!({"tls_server_config": web}).to_string())?;
-    let mut command =
-        std::process::Command::new(external_binary("prometheus-node-exporter", "prometheus-node-exporter")?);
-    command
-        .args(["--web.config.file=web.yml", "--collector.disable-defaults", "--web.listen-address", &secure])
-        .current_dir(&folder);
-    let _exporter = Process::spawn("node_exporter", &mut command, &folder.join("exporter.log"))?;
-    agent.restart_as(agent.command().env("SECRET", "x"))?;
-    receiver.ends_with(r#"up{instance="trusted""#, 1.0).await?;
-    for words in ["not valid for name", "UnknownIssuer", "cannot read token"] {
-        status_has(&agent, words).await?;
-    }
-    for token in ["first", "second"] {
-        std::fs::write(folder.join("token"), token)?;
-        until(token, async || {
-            ensure!(
-                [&format!("Bearer {token}"), "Basic Nzp4", "Bearer granted"]
-                    .iter()
-                    .all(|one| seen.lock().contains(*one)),
-                "{seen:?}"
-            );
-            Ok(())
-        })
+mod system {
+    use super::*;
+
+    #[tokio::test]
+    async fn targets_are_verified_and_get_current_credentials() -> Result<()> {
+        let (receiver, secure, seen) =
+            (Receiver::start().await?, free_address(), Arc::<Mutex<BTreeSet<String>>>::default());
+        let noted = Arc::clone(&seen);
+        let page = async move |headers: HeaderMap| {
+            noted.lock().extend(headers["authorization"].to_str().map(str::to_owned))
+        };
+        let plain = serve(Router::new().route("/metrics", get(page)).route(
+            "/token",
+            post(async |form: String| {
+                // This provider ignores credentials in the header.
+                form.contains("client_id=me")
+                    .then_some(r#"{"access_token": "granted"}"#)
+                    .ok_or(axum::http::StatusCode::UNAUTHORIZED)
+            }),
+        ))
         .await?;
+        let job = |name: &str, key: &str, value: Value| {
+            let (scheme, address) = if key == "tls_config" { ("https", &secure) } else { ("http", &plain) };
+            json!({"job_name": name, "scheme": scheme, key: value, "static_configs": [{"targets": [address], "labels": {"instance": name}}]})
+        };
+        let tls = |name: &str, authority: Option<&str>| json!({"server_name": name, "ca_file": authority, "cert_file": "tls/tls.crt", "key_file": "tls/tls.key"});
+        let mut agent = Agent::new(receiver.config(json!([
+            job("trusted", "tls_config", tls("saturn-node", Some("tls/ca.crt"))),
+            job("misnamed", "tls_config", tls("another", Some("tls/ca.crt"))),
+            job("unknown", "tls_config", tls("saturn-node", None)),
+            job("file", "authorization", json!({"credentials_file": "token"})),
+            job("basic", "basic_auth", json!({"username": 7, "password": "${SECRET}"})),
+            job("oauth", "oauth2", json!({"client_id": "me", "token_url": format!("http://{plain}/token")})),
+        ])))?;
+        let folder = agent.dir().to_owned();
+        std::process::Command::new(SaturnBinaries::locate().saturnctl)
+            .args(["certificate", "create", "tls"])
+            .current_dir(&folder)
+            .output()?;
+        let web = json!({"cert_file": "tls/tls.crt", "key_file": "tls/tls.key", "client_ca_file": "tls/ca.crt", "client_auth_type": "RequireAndVerifyClientCert"});
+        std::fs::write(folder.join("web.yml"), json!({"tls_server_config": web}).to_string())?;
+        let mut command = std::process::Command::new(external_binary(
+            "prometheus-node-exporter",
+            "prometheus-node-exporter",
+        )?);
+        command
+            .args([
+                "--web.config.file=web.yml",
+                "--collector.disable-defaults",
+                "--web.listen-address",
+                &secure,
+            ])
+            .current_dir(&folder);
+        let _exporter = Process::spawn("node_exporter", &mut command, &folder.join("exporter.log"))?;
+        agent.restart_as(agent.command().env("SECRET", "x"))?;
+        receiver.ends_with(r#"up{instance="trusted""#, 1.0).await?;
+        for words in ["not valid for name", "UnknownIssuer", "cannot read token"] {
+            status_has(&agent, words).await?;
+        }
+        for token in ["first", "second"] {
+            std::fs::write(folder.join("token"), token)?;
+            until(token, async || {
+                ensure!(
+                    [&format!("Bearer {token}"), "Basic Nzp4", "Bearer granted"]
+                        .iter()
+                        .all(|one| seen.lock().contains(*one)),
+                    "{seen:?}"
+                );
+                Ok(())
+            })
+            .await?;
+        }
+        std::fs::set_permissions(folder.join("token"), std::os::unix::fs::PermissionsExt::from_mode(0o644))?;
+        ensure!(String::from_utf8(agent.command().arg("check").output()?.stderr)?.contains("file=token"));
+        Ok(())
     }
-    std::fs::set_permissions(folder.join("token"), std::os::unix::fs::PermissionsExt::from_mode(0o644))?;
-    ensure!(String::from_utf8(agent.command().arg("check").output()?.stderr)?.contains("file=token"));
-    Ok(())
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use saturn_chaos_tests::placement::shard_leaders;
-use saturn_chaos_tests::{Cluster, ClusterOptions, LogTolerance, eventually, now_ms};
+use saturn_chaos_tests::{Cluster, ClusterOptions, LogTolerance, eventually, latency, now_ms};
 use saturn_model::{Fingerprint, TenantId};
 use saturn_ring::failpoints::ALERTING_FAILPOINTS;
 
@@ -137,12 +137,13 @@ async fn new_leader_sends_stored_alerts_immediately() -> Result<()> {
     })
     .await?;
     let died = Instant::now();
-    test.wait_all_notified().await?;
-    let waited = died.elapsed();
-    ensure!(
-        waited < Duration::from_secs(20),
-        "people heard of the alert {waited:?} after its owner had died"
-    );
+    // The next evaluation resolves the alert, so only the stored one can be notified as firing.
+    test.change((doomed + 1) % 3).await?;
+    eventually("the stored alert is notified", LIMIT, async || {
+        Ok(test.webhook.received().iter().any(|received| received.is_firing).then_some(()))
+    })
+    .await?;
+    latency::report("a stored alert after a failover", died.elapsed());
     test.cluster.finish().await
 }
 
@@ -197,7 +198,7 @@ async fn minority_sends_no_notifications() -> Result<()> {
     test.cluster.finish().await
 }
 
-mod timing {
+mod exclusive {
     use super::*;
 
     /// A restarted node leads no shards. It takes over rules if the other nodes are overloaded.

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{
-    Cluster, ClusterOptions, Endpoint, HttpResponse, LogTolerance, Signal, eventually, now_ms,
+    Cluster, ClusterOptions, Endpoint, HttpResponse, LogTolerance, Signal, eventually, latency, now_ms,
 };
 
 use tokio::task::JoinSet;
@@ -337,7 +337,7 @@ async fn explain_estimates_what_a_query_will_read() -> Result<()> {
 }
 
 #[tokio::test]
-async fn hanging_node_delays_no_query_for_long() -> Result<()> {
+async fn queries_are_complete_while_a_node_hangs() -> Result<()> {
     let (mut cluster, times) = three_nodes().await?;
     cluster.tolerate(LogTolerance::Warnings);
     cluster.process(2)?.signal(Signal::Stop)?;
@@ -349,14 +349,13 @@ async fn hanging_node_delays_no_query_for_long() -> Result<()> {
             let begun = Instant::now();
             let (answer, _) =
                 query_with_and_without_cache(&endpoint, &format!("sum(level) + {number}"), times).await?;
-            ensure!(answer.status == 200, "{answer:?}");
+            ensure!(answer.status == 200 && !answer.text.contains("warnings"), "{answer:?}");
             Ok(begun.elapsed())
         });
     }
     let took: Result<Vec<Duration>> = asked.join_all().await.into_iter().collect();
-    let slowest = took?.into_iter().max();
     cluster.process(2)?.signal(Signal::Continue)?;
-    ensure!(slowest < Some(Duration::from_secs(15)), "{slowest:?}");
+    latency::report("a query beside a paused node", took?.into_iter().max().unwrap_or_default());
     cluster.finish().await
 }
 

@@ -21,32 +21,6 @@ async fn with_samples(endpoint: &Endpoint) -> Result<()> {
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn conformance_responses_match_the_prometheus_openapi_spec() -> Result<()> {
-    let description = conformance::path("spec/prometheus-openapi-3.1.yaml");
-    let extra_args = vec!["--web.enable-admin-api".to_owned()];
-    let cluster =
-        Cluster::start_with(ClusterOptions { nodes: 1, extra_args, ..ClusterOptions::default() }).await?;
-    let endpoint = cluster.endpoint(0, TENANT);
-    with_samples(&endpoint).await?;
-    let rules = "{name: group, interval: 1s, rules: [{alert: A, expr: up}, {record: b, expr: sum(up)}]}";
-    set_rules(&endpoint, "ns", rules).await?;
-    eventually("an alert", LIMIT, async || {
-        let alerts = endpoint.data("/api/v1/alerts", &[]).await?;
-        Ok((alerts["alerts"][0]["state"] == "firing").then_some(()))
-    })
-    .await?;
-    let home = std::env::var("HOME").context("HOME is not set")?;
-    let mut command = Command::new(Path::new(&home).join(".cache/saturn/python/bin/python"));
-    command.arg("tests/it/api/openapi.py").arg(description).arg(cluster.url(0));
-    let output = command.output().context("`make test-deps` installs Python's packages")?;
-    let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{text}");
-    let (requests, _) = text.split_once(" requests").context("the script prints a count")?;
-    conformance::assert_compared(requests.parse()?, 202);
-    cluster.finish().await
-}
-
 /// Sends the requests of Grafana's data sources, taken from their source code.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn grafana_data_source_requests_succeed() -> Result<()> {
@@ -101,4 +75,34 @@ async fn grafana_data_source_requests_succeed() -> Result<()> {
     let shown = endpoint.get(&format!("{alerts}/api/v1/alerts"), &[]).await?;
     ensure!(shown.status == 200 && shown.text.contains("alertmanager_config"), "{shown:?}");
     cluster.finish().await
+}
+
+mod system {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn conformance_responses_match_the_prometheus_openapi_spec() -> Result<()> {
+        let description = conformance::path("spec/prometheus-openapi-3.1.yaml");
+        let extra_args = vec!["--web.enable-admin-api".to_owned()];
+        let cluster =
+            Cluster::start_with(ClusterOptions { nodes: 1, extra_args, ..ClusterOptions::default() }).await?;
+        let endpoint = cluster.endpoint(0, TENANT);
+        with_samples(&endpoint).await?;
+        let rules = "{name: group, interval: 1s, rules: [{alert: A, expr: up}, {record: b, expr: sum(up)}]}";
+        set_rules(&endpoint, "ns", rules).await?;
+        eventually("an alert", LIMIT, async || {
+            let alerts = endpoint.data("/api/v1/alerts", &[]).await?;
+            Ok((alerts["alerts"][0]["state"] == "firing").then_some(()))
+        })
+        .await?;
+        let home = std::env::var("HOME").context("HOME is not set")?;
+        let mut command = Command::new(Path::new(&home).join(".cache/saturn/python/bin/python"));
+        command.arg("tests/it/api/openapi.py").arg(description).arg(cluster.url(0));
+        let output = command.output().context("`make system-deps` installs Python's packages")?;
+        let text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "{text}");
+        let (requests, _) = text.split_once(" requests").context("the script prints a count")?;
+        conformance::assert_compared(requests.parse()?, 202);
+        cluster.finish().await
+    }
 }

@@ -83,29 +83,33 @@ async fn acked_samples_survive_sigkill_of_all_nodes() -> Result<()> {
     cluster.finish().await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn acked_samples_survive_a_power_cut_of_all_nodes() -> Result<()> {
-    let folder = tempfile::Builder::new().prefix("saturn-disks-").tempdir()?;
-    let disks = ["disk-1", "disk-2", "disk-3"].map(|name| PowerCutDisk::create(folder.path(), name));
-    let disks = disks.into_iter().collect::<Result<Vec<_>>>()?;
-    let data_dirs = disks.iter().map(|disk| disk.path().join("data")).collect();
-    let mut cluster =
-        Cluster::start_with(ClusterOptions { nodes: 3, data_dirs, ..ClusterOptions::default() }).await?;
+mod system {
+    use super::*;
 
-    let writers = start_writers(&cluster, 1);
-    wait_acked(&writers, ACKED_BEFORE).await?;
-    // Between the cut and the kill a node sees its disk fail.
-    cluster.tolerate(LogTolerance::Errors);
-    writers.iter().for_each(Writer::distrust_acks);
-    for disk in &disks {
-        disk.cut()?;
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn acked_samples_survive_a_power_cut_of_all_nodes() -> Result<()> {
+        let folder = tempfile::Builder::new().prefix("saturn-disks-").tempdir()?;
+        let disks = ["disk-1", "disk-2", "disk-3"].map(|name| PowerCutDisk::create(folder.path(), name));
+        let disks = disks.into_iter().collect::<Result<Vec<_>>>()?;
+        let data_dirs = disks.iter().map(|disk| disk.path().join("data")).collect();
+        let mut cluster =
+            Cluster::start_with(ClusterOptions { nodes: 3, data_dirs, ..ClusterOptions::default() }).await?;
+
+        let writers = start_writers(&cluster, 1);
+        wait_acked(&writers, ACKED_BEFORE).await?;
+        // Between the cut and the kill a node sees its disk fail.
+        cluster.tolerate(LogTolerance::Errors);
+        writers.iter().for_each(Writer::distrust_acks);
+        for disk in &disks {
+            disk.cut()?;
+        }
+        cluster.kill9_all()?;
+        let histories = stop(writers).await?;
+        for disk in &disks {
+            disk.remount().await?;
+        }
+        cluster.restart_all().await?;
+        check_recovered(&cluster, &histories).await?;
+        cluster.finish().await
     }
-    cluster.kill9_all()?;
-    let histories = stop(writers).await?;
-    for disk in &disks {
-        disk.remount().await?;
-    }
-    cluster.restart_all().await?;
-    check_recovered(&cluster, &histories).await?;
-    cluster.finish().await
 }

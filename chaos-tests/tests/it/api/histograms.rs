@@ -185,53 +185,6 @@ async fn write(to: &Endpoint, request: &[u8], status: u16) -> Result<String> {
 }
 
 #[tokio::test]
-async fn native_histograms_round_trip_through_every_api() -> Result<()> {
-    let mut cluster = Cluster::start(3).await?;
-    let base_ms = now_ms() - i64::from(SAMPLES + 2) * STEP_MS;
-    let saturn = cluster.endpoint(0, TENANT);
-    write(&saturn, &exponential(base_ms), 204).await?;
-    write(&saturn, &others(base_ms), 204).await?;
-    // Resending the samples through another node changes nothing.
-    write(&cluster.endpoint(1, TENANT), &exponential(base_ms), 204).await?;
-
-    let features = "--enable-feature=native-histograms,remote-write-receiver".to_owned();
-    let folder = cluster.dir().join("writer");
-    std::fs::create_dir(&folder)?;
-    let options = PrometheusOptions { extra_args: vec![features], ..PrometheusOptions::default() };
-    let prometheus = Prometheus::start(&folder, &options).await?;
-    write(&prometheus.endpoint(), &exponential(base_ms), 204).await?;
-
-    for index in 0..cluster.size() {
-        let saturn = cluster.endpoint(index, TENANT);
-        check_against(&prometheus.endpoint(), &saturn, base_ms).await?;
-        check_others(&saturn, base_ms).await?;
-    }
-
-    let federated = saturn.get("/federate", &[("match[]", "{__name__=~\".+\"}")]).await?;
-    ensure!(federated.status == 200 && federated.text.is_empty(), "{federated:?}");
-
-    cluster.kill9(1)?;
-    cluster.restart(1).await?;
-    // A restarted node serves queries once it has heard from the other nodes.
-    eventually("answers of the node that was killed", RECOVERY_LIMIT, async || {
-        check_others(&cluster.endpoint(1, TENANT), base_ms).await.map(Some)
-    })
-    .await?;
-    cluster.kill9_all()?;
-    cluster.restart_all().await?;
-    for index in 0..cluster.size() {
-        let saturn = cluster.endpoint(index, TENANT);
-        eventually("answers after all nodes were killed", RECOVERY_LIMIT, async || {
-            check_others(&saturn, base_ms).await.map(Some)
-        })
-        .await?;
-        check_against(&prometheus.endpoint(), &saturn, base_ms).await?;
-    }
-    drop(prometheus);
-    cluster.finish().await
-}
-
-#[tokio::test]
 async fn invalid_histograms_are_named_and_the_rest_is_stored() -> Result<()> {
     let cluster = Cluster::start(1).await?;
     let saturn = cluster.endpoint(0, TENANT);
@@ -260,4 +213,55 @@ async fn invalid_histograms_are_named_and_the_rest_is_stored() -> Result<()> {
     let count = number(&saturn, "count({__name__=~\".+\"})", base_ms + 20_000).await?;
     ensure!(count == 5.0, "{count} series");
     cluster.finish().await
+}
+
+mod system {
+    use super::*;
+
+    #[tokio::test]
+    async fn native_histograms_round_trip_through_every_api() -> Result<()> {
+        let mut cluster = Cluster::start(3).await?;
+        let base_ms = now_ms() - i64::from(SAMPLES + 2) * STEP_MS;
+        let saturn = cluster.endpoint(0, TENANT);
+        write(&saturn, &exponential(base_ms), 204).await?;
+        write(&saturn, &others(base_ms), 204).await?;
+        // Resending the samples through another node changes nothing.
+        write(&cluster.endpoint(1, TENANT), &exponential(base_ms), 204).await?;
+
+        let features = "--enable-feature=native-histograms,remote-write-receiver".to_owned();
+        let folder = cluster.dir().join("writer");
+        std::fs::create_dir(&folder)?;
+        let options = PrometheusOptions { extra_args: vec![features], ..PrometheusOptions::default() };
+        let prometheus = Prometheus::start(&folder, &options).await?;
+        write(&prometheus.endpoint(), &exponential(base_ms), 204).await?;
+
+        for index in 0..cluster.size() {
+            let saturn = cluster.endpoint(index, TENANT);
+            check_against(&prometheus.endpoint(), &saturn, base_ms).await?;
+            check_others(&saturn, base_ms).await?;
+        }
+
+        let federated = saturn.get("/federate", &[("match[]", "{__name__=~\".+\"}")]).await?;
+        ensure!(federated.status == 200 && federated.text.is_empty(), "{federated:?}");
+
+        cluster.kill9(1)?;
+        cluster.restart(1).await?;
+        // A restarted node serves queries once it has heard from the other nodes.
+        eventually("answers of the node that was killed", RECOVERY_LIMIT, async || {
+            check_others(&cluster.endpoint(1, TENANT), base_ms).await.map(Some)
+        })
+        .await?;
+        cluster.kill9_all()?;
+        cluster.restart_all().await?;
+        for index in 0..cluster.size() {
+            let saturn = cluster.endpoint(index, TENANT);
+            eventually("answers after all nodes were killed", RECOVERY_LIMIT, async || {
+                check_others(&saturn, base_ms).await.map(Some)
+            })
+            .await?;
+            check_against(&prometheus.endpoint(), &saturn, base_ms).await?;
+        }
+        drop(prometheus);
+        cluster.finish().await
+    }
 }

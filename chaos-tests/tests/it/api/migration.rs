@@ -88,62 +88,69 @@ async fn other_routes_have_the_same_tenants_and_permissions() -> Result<()> {
     cluster.finish().await
 }
 
-#[tokio::test]
-async fn json_lines_beyond_the_request_limits_survive_a_round_trip() -> Result<()> {
-    let (cluster, now_ms) = (Cluster::start(1).await?, now_ms());
-    let address = format!("127.0.0.1:{}", free_ports(1)[0]);
-    let mut command = Command::new(external_binary("victoria-metrics", "victoria-metrics")?);
-    command.arg(format!("-httpListenAddr={address}"));
-    command.arg(format!("-storageDataPath={}", cluster.dir().join("victoria").display()));
-    let _process = Process::spawn("victoria-metrics", &mut command, &cluster.dir().join("victoria.log"))?;
-    let (saturn, victoria) = (cluster.endpoint(0, "small"), Endpoint::plain(&format!("http://{address}")));
-    let limits = [
-        "write_body_bytes_max=65536",
-        "write_decoded_bytes_max=65536",
-        "query_samples_max=1500",
-        "query_series_max=7",
-    ];
-    cluster.saturnctl(0, &[&["tenant", "set", "--tenant", "small"][..], &limits].concat())?;
-    eventually("the limits apply", LIMIT, async || {
-        let limits: Value = serde_json::from_str(&saturn.get("/api/v1/user_limits", &[]).await?.text)?;
-        Ok((limits["max_fetched_series_per_query"] == 7).then_some(()))
-    })
-    .await?;
+mod system {
+    use super::*;
 
-    let line = |series: i64| {
-        let times: Vec<_> = (0..1000).map(|at| now_ms - 1_000_000 + at * 1000).collect();
-        let metric = json!({"__name__": format!("m{}", series % 2), "series": series.to_string()});
-        format!(
-            "{}\n",
-            json!({"metric": metric, "values": Vec::from_iter(series..series + 1000), "timestamps": times})
-        )
-    };
-    let sent: String = (0..6).map(line).collect();
-    let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::none());
-    write!(gzip, "\u{feff}{}", sent.replace('\n', "\r\n\r\n"))?;
-    post(&saturn.clone().with_header("Content-Encoding", "gzip"), "/api/v1/import", gzip.finish()?)
+    #[tokio::test]
+    async fn json_lines_beyond_the_request_limits_survive_a_round_trip() -> Result<()> {
+        let (cluster, now_ms) = (Cluster::start(1).await?, now_ms());
+        let address = format!("127.0.0.1:{}", free_ports(1)[0]);
+        let mut command = Command::new(external_binary("victoria-metrics", "victoria-metrics")?);
+        command.arg(format!("-httpListenAddr={address}"));
+        command.arg(format!("-storageDataPath={}", cluster.dir().join("victoria").display()));
+        let _process = Process::spawn("victoria-metrics", &mut command, &cluster.dir().join("victoria.log"))?;
+        let (saturn, victoria) =
+            (cluster.endpoint(0, "small"), Endpoint::plain(&format!("http://{address}")));
+        let limits = [
+            "write_body_bytes_max=65536",
+            "write_decoded_bytes_max=65536",
+            "query_samples_max=1500",
+            "query_series_max=7",
+        ];
+        cluster.saturnctl(0, &[&["tenant", "set", "--tenant", "small"][..], &limits].concat())?;
+        eventually("the limits apply", LIMIT, async || {
+            let limits: Value = serde_json::from_str(&saturn.get("/api/v1/user_limits", &[]).await?.text)?;
+            Ok((limits["max_fetched_series_per_query"] == 7).then_some(()))
+        })
+        .await?;
+
+        let line = |series: i64| {
+            let times: Vec<_> = (0..1000).map(|at| now_ms - 1_000_000 + at * 1000).collect();
+            let metric = json!({"__name__": format!("m{}", series % 2), "series": series.to_string()});
+            format!(
+                "{}\n",
+                json!({"metric": metric, "values": Vec::from_iter(series..series + 1000), "timestamps": times})
+            )
+        };
+        let sent: String = (0..6).map(line).collect();
+        let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::none());
+        write!(gzip, "\u{feff}{}", sent.replace('\n', "\r\n\r\n"))?;
+        post(&saturn.clone().with_header("Content-Encoding", "gzip"), "/api/v1/import", gzip.finish()?)
+            .await?
+            .check(204, "")?;
+        let exported = saturn.get("/api/v1/export", &[ALL, ("match[]", "m1")]).await?.text;
+        ensure!(samples(&exported)? == samples(&sent)?, "{exported:.1000}");
+
+        eventually("VictoriaMetrics imports the export", LIMIT, async || {
+            Ok(post(&victoria, "/api/v1/import", exported.clone()).await.ok())
+        })
         .await?
         .check(204, "")?;
-    let exported = saturn.get("/api/v1/export", &[ALL, ("match[]", "m1")]).await?.text;
-    ensure!(samples(&exported)? == samples(&sent)?, "{exported:.1000}");
+        let returned = eventually("VictoriaMetrics has the samples", LIMIT, async || {
+            victoria.get("/internal/force_flush", &[]).await?;
+            let text = victoria.get("/api/v1/export", &[ALL]).await?.text;
+            Ok((samples(&text)?.values().map(Vec::len).sum::<usize>() == 6000).then_some(text))
+        })
+        .await?;
+        let other = cluster.endpoint(0, "other");
+        post(&other, "/api/v1/import", format!("nonsense\n{returned}"))
+            .await?
+            .check(400, "line 1: expected")?;
+        ensure!(samples(&other.get("/api/v1/export", &[ALL]).await?.text)? == samples(&sent)?);
 
-    eventually("VictoriaMetrics imports the export", LIMIT, async || {
-        Ok(post(&victoria, "/api/v1/import", exported.clone()).await.ok())
-    })
-    .await?
-    .check(204, "")?;
-    let returned = eventually("VictoriaMetrics has the samples", LIMIT, async || {
-        victoria.get("/internal/force_flush", &[]).await?;
-        let text = victoria.get("/api/v1/export", &[ALL]).await?.text;
-        Ok((samples(&text)?.values().map(Vec::len).sum::<usize>() == 6000).then_some(text))
-    })
-    .await?;
-    let other = cluster.endpoint(0, "other");
-    post(&other, "/api/v1/import", format!("nonsense\n{returned}")).await?.check(400, "line 1: expected")?;
-    ensure!(samples(&other.get("/api/v1/export", &[ALL]).await?.text)? == samples(&sent)?);
-
-    let too_long = format!("{}{}", (6..8).map(line).collect::<String>(), " ".repeat(70_000));
-    post(&saturn, "/api/v1/import", too_long).await?.check(413, "line 3 exceeds the limit")?;
-    saturn.get("/api/v1/export", &[ALL]).await?.check(422, "query_series_max")?;
-    cluster.finish().await
+        let too_long = format!("{}{}", (6..8).map(line).collect::<String>(), " ".repeat(70_000));
+        post(&saturn, "/api/v1/import", too_long).await?.check(413, "line 3 exceeds the limit")?;
+        saturn.get("/api/v1/export", &[ALL]).await?.check(422, "query_series_max")?;
+        cluster.finish().await
+    }
 }

@@ -29,7 +29,7 @@ const OPAQUE: [&str; 12] = [
 ];
 /// Every endpoint gets all of these, and uses the ones that it knows.
 const PARAMETERS: &str = "query=orders_total&match[]=orders_total&step=60&label_names[]=job&stats=all&namespace=web&group=checks&rule=Always";
-const COMMANDS: [&str; 22] = [
+pub(super) const COMMANDS: [&str; 27] = [
     "query instant orders_total --tenant shop",
     "query range orders_total --tenant shop",
     "query explain orders_total --tenant shop",
@@ -52,6 +52,11 @@ const COMMANDS: [&str; 22] = [
     "dashboard ls --tenant shop",
     "rules ls --tenant shop",
     "archive status",
+    "slo ls --tenant shop",
+    "metrics aggregations --tenant shop",
+    "metrics recommend --tenant shop",
+    "agents config ls --tenant shop",
+    "region ls",
 ];
 
 /// Adds the path of each field, such as `.data.members[].id`.
@@ -81,7 +86,11 @@ async fn response_fields(cluster: &Cluster) -> Result<BTreeSet<String>> {
     {
         let name = if route.contains("/label/") { "job" } else { TENANT };
         let path = route.replace("{name}", name).replace("{uid}", "orders");
-        let label = if route.ends_with("/route") { "&label=alertname=Always" } else { "" };
+        let label = if route.ends_with("/route") || route.ends_with("/links") {
+            "&label=alertname=Always"
+        } else {
+            ""
+        };
         let request = format!("{path}?{PARAMETERS}&start={}&end={end}{label}", end - 600);
         // Some endpoints need other parameters. The reference list says which endpoints must respond.
         if let Ok(response) = fixture::get(cluster, 0, TENANT, &request).await {

@@ -34,7 +34,7 @@ fn fixtures() -> Result<Vec<(PathBuf, TempDir, FixtureContents)>> {
 
 /// Whether a response contains everything that the recorded response did. Fields and tenant settings may be
 /// added, and help reworded.
-fn includes(now: &Value, then: &Value) -> bool {
+pub(super) fn includes(now: &Value, then: &Value) -> bool {
     match (now, then) {
         (Value::Object(now), Value::Object(then)) => then
             .iter()
@@ -169,10 +169,11 @@ async fn the_archive_of_each_format_is_restored_without_loss() -> Result<()> {
 
 #[tokio::test]
 async fn the_spool_of_each_format_is_delivered_without_loss() -> Result<()> {
-    for (file, dir, contents) in fixtures()? {
-        deliver_spool(dir.path(), &contents).await.with_context(|| file.display().to_string())?;
-    }
-    Ok(())
+    // Concurrently, because each agent waits before it sends its backlog.
+    let deliveries = fixtures()?.into_iter().map(async |(file, dir, contents)| {
+        deliver_spool(dir.path(), &contents).await.with_context(|| file.display().to_string())
+    });
+    futures::future::try_join_all(deliveries).await.map(drop)
 }
 
 #[tokio::test]

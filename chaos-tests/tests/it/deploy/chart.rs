@@ -21,7 +21,7 @@ pub(super) fn chart_dir() -> PathBuf {
 pub(super) fn tool(version: &str, name: &str) -> Result<PathBuf> {
     let cache = std::env::home_dir().context("no home")?.join(".cache/saturn/kubernetes");
     let program = cache.join(version).join(name).join(name);
-    ensure!(program.is_file(), "{} is missing: run `xtask/install-deps.sh test`", program.display());
+    ensure!(program.is_file(), "{} is missing: run `make system-deps`", program.display());
     Ok(program)
 }
 

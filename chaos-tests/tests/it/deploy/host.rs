@@ -28,8 +28,7 @@ done
 
 /// Runs a command to completion. If it fails, the error contains its output.
 pub(super) fn run(command: &mut Command) -> Result<String> {
-    let output =
-        command.output().with_context(|| format!("{command:?}: run `xtask/install-deps.sh test`"))?;
+    let output = command.output().with_context(|| format!("{command:?}: run `make system-deps`"))?;
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     ensure!(output.status.success(), "{command:?}: {said}");
     Ok(said)
@@ -56,7 +55,7 @@ impl Host {
     /// Boots a copy of the minimal Debian, with the packages in root's home directory.
     pub(super) fn boot(dir: &Path, number: u8, packages: &Path) -> Result<Self> {
         let debian = std::env::home_dir().context("no home")?.join(".cache/saturn/debian");
-        ensure!(debian.is_dir(), "{} is missing: run `xtask/install-deps.sh test` as root", debian.display());
+        ensure!(debian.is_dir(), "{} is missing: run `make system-deps` as root", debian.display());
         let root = dir.join(format!("host-{number}"));
         run(Command::new("cp").arg("-a").arg(&debian).arg(&root))?;
         run(Command::new("cp").arg("-rT").arg(packages).arg(root.join("root")))?;

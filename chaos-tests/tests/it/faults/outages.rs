@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{
-    Cluster, ClusterOptions, LogTolerance, PrivateNetwork, QueryResponse, eventually, in_private_network,
-    now_ms, placement,
+    Cluster, ClusterOptions, Endpoint, LogTolerance, PrivateNetwork, QueryResponse, eventually,
+    in_private_network, latency, now_ms, placement,
 };
 
 const TENANT: &str = "outages";
@@ -27,6 +27,14 @@ async fn undelivered_appends(cluster: &Cluster, index: usize) -> Result<u64> {
     let names = ["saturn_replication_append_errors_total", "saturn_replication_background_drops_total"];
     let lines = text.lines().filter(|line| names.iter().any(|name| line.starts_with(name)));
     Ok(lines.filter_map(|line| line.rsplit(' ').next()?.parse::<u64>().ok()).sum())
+}
+
+/// Returns the other node that a query calls first. A hedged read may call further nodes.
+async fn first_called(endpoint: &Endpoint, own: &str) -> Result<String> {
+    let response = endpoint.get("/api/v1/query", &[("query", "count(m)"), ("trace", "1")]).await?;
+    let mut called = response.text.split("ask node=").skip(1).filter_map(|rest| rest.split(' ').next());
+    let first = called.find(|node| *node != own).with_context(|| format!("no call in {response:?}"))?;
+    Ok(first.to_owned())
 }
 
 /// With two of three nodes down, the third returns its data with a warning that the result may be incomplete.
@@ -59,145 +67,145 @@ async fn one_replica_serves_queries_with_a_warning() -> Result<()> {
     cluster.finish().await
 }
 
-/// Two nodes cannot reach each other, while the third reaches both. Queries stay fast, and the operator is
-/// warned.
-#[test]
-fn partial_partition_keeps_queries_fast_and_is_reported() -> Result<()> {
-    in_private_network(async |network| {
-        let options = ClusterOptions { nodes: 3, own_addresses: true, ..ClusterOptions::default() };
-        let mut cluster = Cluster::start_with(options).await?;
-        cluster.tolerate(LogTolerance::Warnings);
-        let now = now_ms();
-        write(&cluster, 0, now).await?;
-        network.cut(0, 2)?;
-        network.cut(2, 0)?;
-        eventually("both complain of the other", LIMIT, async || {
-            let text = cluster.doctor(1)?;
-            for finding in ["cannot reach node-3", "cannot reach node-1"] {
-                ensure!(text.contains(finding), "{text}");
-            }
-            let status = cluster.saturnctl(0, &["ring", "status"])?;
-            ensure!(status.contains("node-3: unreachable from node-1"), "{status}");
-            Ok(Some(()))
-        })
-        .await?;
-        for index in [0, 2] {
-            let started = Instant::now();
-            for _ in 0..10 {
-                let result = cluster.endpoint(index, TENANT).query("count(m)", now + 1000).await?;
-                ensure!(result.complete()?.single()? == SERIES.to_string());
-            }
-            let mean = started.elapsed() / 10;
-            ensure!(mean < Duration::from_millis(300), "a query through node {index} takes {mean:?}");
-        }
-        network.heal()?;
-        eventually("all is well again", LIMIT + LIMIT, async || {
-            let text = cluster.doctor(1)?;
-            ensure!(text.contains("All checks passed."), "{text}");
-            Ok(Some(()))
-        })
-        .await?;
-        cluster.finish().await
-    })
+/// Its latency shows if a response between nodes waits 40 ms for a TCP acknowledgement.
+#[tokio::test]
+async fn small_queries_are_complete() -> Result<()> {
+    let cluster = Cluster::start(3).await?;
+    let now = now_ms();
+    write(&cluster, 0, now).await?;
+    let endpoint = cluster.endpoint(0, TENANT);
+    let mut times = Vec::new();
+    for _ in 0..50 {
+        let started = Instant::now();
+        ensure!(endpoint.query("m{i=\"7\"}", now + 1000).await?.complete()?.single()? == "1");
+        times.push(started.elapsed());
+    }
+    times.sort_unstable();
+    latency::report("a small query", times[25]);
+    cluster.finish().await
 }
 
-/// An isolated node reports its state, and catches up soon after the partition heals.
-#[test]
-fn isolated_node_catches_up_automatically() -> Result<()> {
-    in_private_network(async |network| {
-        let options = ClusterOptions { nodes: 3, own_addresses: true, ..ClusterOptions::default() };
-        let mut cluster = Cluster::start_with(options).await?;
-        cluster.tolerate(LogTolerance::Warnings);
-        let now = now_ms();
-        write(&cluster, 0, now - 2000).await?;
-        network.isolate(2, 3)?;
-        let alone = cluster.endpoint(2, TENANT);
-        eventually("the node says that it is cut off", LIMIT, async || {
-            let ready = alone.get("/-/ready", &[]).await?;
-            ensure!(ready.status == 503 && ready.text.contains("too few members"), "{ready:?}");
-            Ok(Some(()))
-        })
-        .await?;
-        // A write that is still buffered in an open connection would arrive when the network heals. So wait
-        // until that connection has timed out, and then until the first node has given up on the write.
-        eventually("the others consider the node down", LIMIT, async || {
-            let metrics = cluster.endpoint(0, TENANT).get("/metrics", &[]).await?.text;
-            Ok(metrics.contains("saturn_ring_members{state=\"down\"} 1").then_some(()))
-        })
-        .await?;
-        let before = undelivered_appends(&cluster, 0).await?;
-        write(&cluster, 0, now).await?;
-        eventually("the first node gives up on the write", LIMIT, async || {
-            Ok((undelivered_appends(&cluster, 0).await? > before).then_some(()))
-        })
-        .await?;
-        network.heal()?;
-        eventually("the node may miss writes, and says so", LIMIT, async || {
-            let text = cluster.doctor(0)?;
-            ensure!(text.contains("may be missing writes since"), "{text}");
-            Ok(Some(()))
-        })
-        .await?;
-        eventually("all is well again", LIMIT + LIMIT, async || {
-            let text = cluster.doctor(0)?;
-            ensure!(text.contains("All checks passed."), "{text}");
-            Ok(Some(()))
-        })
-        .await?;
-        // Isolate the node again, so that it can only serve its own data.
-        network.isolate(2, 3)?;
-        let result = alone.query("count(m)", now + 1000).await?;
-        ensure!(result.single()? == SERIES.to_string(), "{result:?}");
-        let newest = alone.query("count(count_over_time(m[10s]) == 2)", now + 1000).await?;
-        ensure!(newest.single()? == SERIES.to_string(), "{newest:?}");
-        network.heal()?;
-        cluster.finish().await
-    })
-}
-
-/// Each node has its own address, by which the firewall rules distinguish nodes.
-#[test]
-fn packets_are_dropped_one_way() -> Result<()> {
-    in_private_network(async |network| {
-        let listener = std::net::UdpSocket::bind((PrivateNetwork::address(0), 9))?;
-        let sender = std::net::UdpSocket::bind((PrivateNetwork::address(1), 9))?;
-        listener.set_read_timeout(Some(Duration::from_millis(300)))?;
-        let (mut buffer, to) = ([0; 1], listener.local_addr()?);
-        sender.send_to(b"a", to)?;
-        listener.recv_from(&mut buffer)?;
-        network.cut(1, 0)?;
-        sender.send_to(b"b", to)?;
-        ensure!(listener.recv_from(&mut buffer).is_err(), "a packet came through a cut");
-        network.heal()?;
-        sender.send_to(b"c", to)?;
-        listener.recv_from(&mut buffer)?;
-        Ok(())
-    })
-}
-
-mod timing {
+mod system {
     use super::*;
 
-    /// Guards against a delay of 40 ms per query, caused by the last part of a response between nodes waiting
-    /// for the TCP acknowledgement of the previous part.
-    #[tokio::test]
-    async fn a_small_query_is_fast() -> Result<()> {
-        let cluster = Cluster::start(3).await?;
-        let now = now_ms();
-        write(&cluster, 0, now).await?;
-        let endpoint = cluster.endpoint(0, TENANT);
-        let mut times = Vec::new();
-        for _ in 0..50 {
-            let started = Instant::now();
-            endpoint.query("m{i=\"7\"}", now + 1000).await?.complete()?;
-            times.push(started.elapsed());
-        }
-        times.sort_unstable();
-        ensure!(
-            times[25] < Duration::from_millis(25),
-            "half of the queries take longer than {:?}",
-            times[25]
-        );
-        cluster.finish().await
+    /// Two nodes cannot reach each other, while the third reaches both. Queries avoid the cut link, and the operator is
+    /// warned.
+    #[test]
+    fn partial_partition_is_avoided_by_queries_and_is_reported() -> Result<()> {
+        in_private_network(async |network| {
+            let options = ClusterOptions { nodes: 3, own_addresses: true, ..ClusterOptions::default() };
+            let mut cluster = Cluster::start_with(options).await?;
+            cluster.tolerate(LogTolerance::Warnings);
+            let now = now_ms();
+            write(&cluster, 0, now).await?;
+            network.cut(0, 2)?;
+            network.cut(2, 0)?;
+            eventually("both complain of the other", LIMIT, async || {
+                let text = cluster.doctor(1)?;
+                for finding in ["cannot reach node-3", "cannot reach node-1"] {
+                    ensure!(text.contains(finding), "{text}");
+                }
+                let status = cluster.saturnctl(0, &["ring", "status"])?;
+                ensure!(status.contains("node-3: unreachable from node-1"), "{status}");
+                Ok(Some(()))
+            })
+            .await?;
+            for index in [0, 2] {
+                let started = Instant::now();
+                for _ in 0..10 {
+                    let result = cluster.endpoint(index, TENANT).query("count(m)", now + 1000).await?;
+                    ensure!(result.complete()?.single()? == SERIES.to_string());
+                }
+                latency::report("a query beside a cut link", started.elapsed() / 10);
+
+                for _ in 0..10 {
+                    let called =
+                        first_called(&cluster.endpoint(index, TENANT), &cluster.nodes()[index].id).await?;
+                    ensure!(called == "node-2", "node {index} waits for {called}, which it cannot reach");
+                }
+            }
+            network.heal()?;
+            eventually("all is well again", LIMIT + LIMIT, async || {
+                let text = cluster.doctor(1)?;
+                ensure!(text.contains("All checks passed."), "{text}");
+                Ok(Some(()))
+            })
+            .await?;
+            cluster.finish().await
+        })
+    }
+
+    /// An isolated node reports its state, and catches up soon after the partition heals.
+    #[test]
+    fn isolated_node_catches_up_automatically() -> Result<()> {
+        in_private_network(async |network| {
+            let options = ClusterOptions { nodes: 3, own_addresses: true, ..ClusterOptions::default() };
+            let mut cluster = Cluster::start_with(options).await?;
+            cluster.tolerate(LogTolerance::Warnings);
+            let now = now_ms();
+            write(&cluster, 0, now - 2000).await?;
+            network.isolate(2, 3)?;
+            let alone = cluster.endpoint(2, TENANT);
+            eventually("the node says that it is cut off", LIMIT, async || {
+                let ready = alone.get("/-/ready", &[]).await?;
+                ensure!(ready.status == 503 && ready.text.contains("too few members"), "{ready:?}");
+                Ok(Some(()))
+            })
+            .await?;
+            // A write that is still buffered in an open connection would arrive when the network heals. So wait
+            // until that connection has timed out, and then until the first node has given up on the write.
+            eventually("the others consider the node down", LIMIT, async || {
+                let metrics = cluster.endpoint(0, TENANT).get("/metrics", &[]).await?.text;
+                Ok(metrics.contains("saturn_ring_members{state=\"down\"} 1").then_some(()))
+            })
+            .await?;
+            let before = undelivered_appends(&cluster, 0).await?;
+            write(&cluster, 0, now).await?;
+            eventually("the first node gives up on the write", LIMIT, async || {
+                Ok((undelivered_appends(&cluster, 0).await? > before).then_some(()))
+            })
+            .await?;
+            network.heal()?;
+            eventually("the node may miss writes, and says so", LIMIT, async || {
+                let text = cluster.doctor(0)?;
+                ensure!(text.contains("may be missing writes since"), "{text}");
+                Ok(Some(()))
+            })
+            .await?;
+            eventually("all is well again", LIMIT + LIMIT, async || {
+                let text = cluster.doctor(0)?;
+                ensure!(text.contains("All checks passed."), "{text}");
+                Ok(Some(()))
+            })
+            .await?;
+            // Isolate the node again, so that it can only serve its own data.
+            network.isolate(2, 3)?;
+            let result = alone.query("count(m)", now + 1000).await?;
+            ensure!(result.single()? == SERIES.to_string(), "{result:?}");
+            let newest = alone.query("count(count_over_time(m[10s]) == 2)", now + 1000).await?;
+            ensure!(newest.single()? == SERIES.to_string(), "{newest:?}");
+            network.heal()?;
+            cluster.finish().await
+        })
+    }
+
+    /// Each node has its own address, by which the firewall rules distinguish nodes.
+    #[test]
+    fn packets_are_dropped_one_way() -> Result<()> {
+        in_private_network(async |network| {
+            let listener = std::net::UdpSocket::bind((PrivateNetwork::address(0), 9))?;
+            let sender = std::net::UdpSocket::bind((PrivateNetwork::address(1), 9))?;
+            listener.set_read_timeout(Some(Duration::from_millis(300)))?;
+            let (mut buffer, to) = ([0; 1], listener.local_addr()?);
+            sender.send_to(b"a", to)?;
+            listener.recv_from(&mut buffer)?;
+            network.cut(1, 0)?;
+            sender.send_to(b"b", to)?;
+            ensure!(listener.recv_from(&mut buffer).is_err(), "a packet came through a cut");
+            network.heal()?;
+            sender.send_to(b"c", to)?;
+            listener.recv_from(&mut buffer)?;
+            Ok(())
+        })
     }
 }

@@ -52,25 +52,8 @@ async fn remote_read_rejects_large_bodies() -> Result<()> {
     cluster.finish().await
 }
 
-mod timing {
+mod exclusive {
     use super::*;
-
-    #[tokio::test]
-    async fn small_node_survives_heavy_queries_and_stalled_clients() -> Result<()> {
-        let mut runner = AbuseRunner::start(512 * MIB, 20_000).await?;
-        for (abuse, lasting) in
-            [(Abuse::HeavyQueries(50), 0), (Abuse::SilentWriters(100), 3), (Abuse::Idle(2000), 3)]
-        {
-            let result = runner.run(abuse, Duration::from_secs(lasting)).await?;
-            ensure!(result.accepted() >= 0.95, "{result:?}");
-            if let Abuse::Idle(count) = abuse {
-                let [most, before] = result.resident_bytes;
-                ensure!(most.saturating_sub(before) < count as u64 * 15_000, "{result:?}");
-            }
-        }
-        runner.wait_connections(50, Duration::from_secs(20)).await?;
-        runner.finish().await
-    }
 
     /// One client writes to each node as fast as it can. One node is paused most of the time, and also
     /// replicates everything that the others accept. Its own client must still get its share.
@@ -103,5 +86,26 @@ mod timing {
             "requests accepted: {accepted:?}"
         );
         cluster.finish().await
+    }
+
+    mod system {
+        use super::*;
+
+        #[tokio::test]
+        async fn small_node_survives_heavy_queries_and_stalled_clients() -> Result<()> {
+            let mut runner = AbuseRunner::start(512 * MIB, 20_000).await?;
+            for (abuse, lasting) in
+                [(Abuse::HeavyQueries(50), 0), (Abuse::SilentWriters(100), 3), (Abuse::Idle(2000), 3)]
+            {
+                let result = runner.run(abuse, Duration::from_secs(lasting)).await?;
+                ensure!(result.accepted() >= 0.95, "{result:?}");
+                if let Abuse::Idle(count) = abuse {
+                    let [most, before] = result.resident_bytes;
+                    ensure!(most.saturating_sub(before) < count as u64 * 15_000, "{result:?}");
+                }
+            }
+            runner.wait_connections(50, Duration::from_secs(20)).await?;
+            runner.finish().await
+        }
     }
 }

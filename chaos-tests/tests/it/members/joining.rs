@@ -71,54 +71,6 @@ fn form_one_cluster(seeds: Range<u64>) -> Result<()> {
     })
 }
 
-#[test]
-fn nodes_behind_one_name_form_one_cluster_1() -> Result<()> {
-    form_one_cluster(0..5)
-}
-
-#[test]
-fn nodes_behind_one_name_form_one_cluster_2() -> Result<()> {
-    form_one_cluster(5..10)
-}
-
-#[test]
-fn nodes_behind_one_name_form_one_cluster_3() -> Result<()> {
-    form_one_cluster(10..15)
-}
-
-#[test]
-fn nodes_behind_one_name_form_one_cluster_4() -> Result<()> {
-    form_one_cluster(15..20)
-}
-
-/// All nodes restart with new addresses while DNS is down. They find each other once it responds.
-#[test]
-fn new_addresses_and_a_silent_name_server() -> Result<()> {
-    in_private_network(async |network| {
-        let dir = tempfile::tempdir()?;
-        let names = network.serve_names(dir.path())?;
-        names.set(addresses(&[0, 1, 2]));
-        let join = Some("saturn.test:7946".to_owned());
-        let options = ClusterOptions { nodes: 3, own_addresses: true, join, ..ClusterOptions::default() };
-        let mut cluster = Cluster::start_with(options).await?;
-        cluster.tolerate(LogTolerance::Warnings);
-        let before = check_single_cluster(&cluster).await?;
-        cluster.kill9_all()?;
-        names.set(Vec::new());
-        for index in 0..3 {
-            cluster.set_address(index, PrivateNetwork::address(index + 10));
-            cluster.spawn(index)?;
-        }
-        tokio::time::sleep(SILENCE).await;
-        names.set(addresses(&[12, 10, 11]));
-        cluster.wait_ready().await?;
-        let after =
-            eventually("one cluster", LIMIT, async || check_single_cluster(&cluster).await.map(Some)).await?;
-        ensure!(before == after, "it was {before}, and is {after}");
-        cluster.finish().await
-    })
-}
-
 /// The join lists begin with different nodes, and one list names only a single node.
 #[tokio::test]
 async fn the_order_of_join_lists_does_not_matter() -> Result<()> {
@@ -150,4 +102,57 @@ async fn every_node_of_a_new_cluster_accepts_the_latest_commands_once_it_is_read
         cluster.finish().await?;
     }
     Ok(())
+}
+
+mod system {
+    use super::*;
+
+    #[test]
+    fn nodes_behind_one_name_form_one_cluster_1() -> Result<()> {
+        form_one_cluster(0..5)
+    }
+
+    #[test]
+    fn nodes_behind_one_name_form_one_cluster_2() -> Result<()> {
+        form_one_cluster(5..10)
+    }
+
+    #[test]
+    fn nodes_behind_one_name_form_one_cluster_3() -> Result<()> {
+        form_one_cluster(10..15)
+    }
+
+    #[test]
+    fn nodes_behind_one_name_form_one_cluster_4() -> Result<()> {
+        form_one_cluster(15..20)
+    }
+
+    /// All nodes restart with new addresses while DNS is down. They find each other once it responds.
+    #[test]
+    fn new_addresses_and_a_silent_name_server() -> Result<()> {
+        in_private_network(async |network| {
+            let dir = tempfile::tempdir()?;
+            let names = network.serve_names(dir.path())?;
+            names.set(addresses(&[0, 1, 2]));
+            let join = Some("saturn.test:7946".to_owned());
+            let options = ClusterOptions { nodes: 3, own_addresses: true, join, ..ClusterOptions::default() };
+            let mut cluster = Cluster::start_with(options).await?;
+            cluster.tolerate(LogTolerance::Warnings);
+            let before = check_single_cluster(&cluster).await?;
+            cluster.kill9_all()?;
+            names.set(Vec::new());
+            for index in 0..3 {
+                cluster.set_address(index, PrivateNetwork::address(index + 10));
+                cluster.spawn(index)?;
+            }
+            tokio::time::sleep(SILENCE).await;
+            names.set(addresses(&[12, 10, 11]));
+            cluster.wait_ready().await?;
+            let after =
+                eventually("one cluster", LIMIT, async || check_single_cluster(&cluster).await.map(Some))
+                    .await?;
+            ensure!(before == after, "it was {before}, and is {after}");
+            cluster.finish().await
+        })
+    }
 }

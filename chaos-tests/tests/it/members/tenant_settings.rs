@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, now_ms};
+use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, eventually, latency, now_ms};
 use saturn_model::TenantId;
 use saturn_ring::ShuffleShard;
 use serde_json::Value;
@@ -15,8 +15,7 @@ use serde_json::Value;
 const TENANT: &str = "few";
 const SERIES: u32 = 200;
 const SHARDS: u16 = 32;
-/// A new value must be in effect on all nodes within this time.
-const IN_EFFECT_WITHIN: Duration = Duration::from_secs(2);
+const LIMIT: Duration = Duration::from_secs(60);
 
 /// Writes one sample to each series per round, and queries all acknowledged samples.
 struct Load {
@@ -37,6 +36,18 @@ impl Load {
             queries: AtomicU32::new(0),
             is_over: AtomicBool::new(false),
         })
+    }
+
+    /// Waits for 20 more rounds, and as many more queries.
+    async fn wait_for_progress(&self) -> Result<()> {
+        for counter in [&self.acked, &self.queries] {
+            let goal = counter.load(Ordering::Relaxed) + 20;
+            eventually("writes and queries succeed", LIMIT, async || {
+                Ok((counter.load(Ordering::Relaxed) >= goal).then_some(()))
+            })
+            .await?;
+        }
+        Ok(())
     }
 
     async fn write(self: Arc<Self>) -> Result<()> {
@@ -115,7 +126,7 @@ async fn change_under_load(nodes: usize) -> Result<()> {
         (&["set", "shards=8"], 8, 0),
         (&["unset", "shards"], 0, 0),
     ] {
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        load.wait_for_progress().await?;
         let (command, settings) = change.split_first().context("a command")?;
         let began = Instant::now();
         let args = [&["tenant", command, "--tenant", TENANT][..], settings].concat();
@@ -125,12 +136,11 @@ async fn change_under_load(nodes: usize) -> Result<()> {
             ensure!(now == (subset(written), subset(read)), "node {node} after {change:?}: {now:?}");
             ensure!(value(&cluster, node, "retention")? == "30d", "node {node}");
         }
-        let took = began.elapsed();
-        ensure!(took < IN_EFFECT_WITHIN, "{change:?} was in force after {took:?}");
+        latency::report("a tenant setting", began.elapsed());
     }
     let all: BTreeSet<u16> = (0..SHARDS).collect();
     ensure!(shards(&cluster, 0, "others")? == (all.clone(), all), "others use all shards");
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    load.wait_for_progress().await?;
     load.is_over.store(true, Ordering::Relaxed);
     writer.await??;
     for reader in readers {
@@ -177,17 +187,13 @@ async fn limits_apply_immediately_and_survive_a_restart() -> Result<()> {
     cluster.finish().await
 }
 
-mod timing {
-    use super::*;
+#[tokio::test]
+async fn results_stay_complete_while_shards_and_retention_change() -> Result<()> {
+    change_under_load(3).await
+}
 
-    #[tokio::test]
-    async fn results_stay_complete_while_shards_and_retention_change() -> Result<()> {
-        change_under_load(3).await
-    }
-
-    /// A single node aggregates shard by shard where it can.
-    #[tokio::test]
-    async fn results_stay_complete_on_a_single_node() -> Result<()> {
-        change_under_load(1).await
-    }
+/// A single node aggregates shard by shard where it can.
+#[tokio::test]
+async fn results_stay_complete_on_a_single_node() -> Result<()> {
+    change_under_load(1).await
 }

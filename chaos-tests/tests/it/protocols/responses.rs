@@ -1,10 +1,10 @@
 //! Tests the responses of the ingest protocols, and the effect of a tenant's ingest settings on its samples.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::remote_write::{Series, encode};
-use saturn_chaos_tests::{HttpResponse, now_ms};
+use saturn_chaos_tests::{HttpResponse, cpu_time, now_ms};
 use serde_json::{Value, json};
 
 use super::{JSON, cluster_with, post, set_ingest, wait_for_value};
@@ -142,38 +142,34 @@ metric_relabel_configs:
     cluster.finish().await
 }
 
-mod timing {
-    use super::*;
-
-    #[tokio::test]
-    async fn amplification_payloads_are_rejected_quickly_and_name_the_limit() -> Result<()> {
-        let cluster = cluster_with(&[json!({})]).await?;
-        let fields: Vec<String> = (0..9000).map(|number| format!("f{number}=1")).collect();
-        let nested = r#"{"resourceMetrics":{"resource":{"attributes":{"value":"#.to_owned()
-            + &r#"{"arrayValue":{"values":"#.repeat(100_000);
-        let mut bombs = vec![
-            ("/write", format!("m,t={} {}", "x".repeat(1 << 20), fields.join(",")), 413, "decoded request"),
-            ("/write", "x\n".repeat(10 << 20), 400, "giving up after"),
-            (
-                "/api/v1/import/prometheus",
-                format!("m{{{}}} 1", "a=\"\",".repeat(4 << 20)),
-                400,
-                "too many labels",
-            ),
-            ("/v1/metrics", nested, 400, "recursion limit"),
-        ];
-        bombs.extend(mixed().map(|(path, ..)| (path, " ".repeat(33 << 20), 413, "write_decoded_bytes_max")));
-        for (path, body, status, named) in bombs {
-            let (body, started) = (zstd::encode_all(body.as_bytes(), 1)?, Instant::now());
-            expect(
-                &post(&cluster.endpoint(0, "shop"), path, &[JSON[0], ("content-encoding", "zstd")], body)
-                    .await?,
-                status,
-                named,
-            )?;
-            println!("{path}, {named}: {:.0?}", started.elapsed());
-            ensure!(started.elapsed() < Duration::from_secs(5), "{path}, {named}: it took too long");
-        }
-        cluster.finish().await
+#[tokio::test]
+async fn amplification_payloads_are_rejected_cheaply_and_name_the_limit() -> Result<()> {
+    let cluster = cluster_with(&[json!({})]).await?;
+    let fields: Vec<String> = (0..9000).map(|number| format!("f{number}=1")).collect();
+    let nested = r#"{"resourceMetrics":{"resource":{"attributes":{"value":"#.to_owned()
+        + &r#"{"arrayValue":{"values":"#.repeat(100_000);
+    let mut bombs = vec![
+        ("/write", format!("m,t={} {}", "x".repeat(1 << 20), fields.join(",")), 413, "decoded request"),
+        ("/write", "x\n".repeat(10 << 20), 400, "giving up after"),
+        (
+            "/api/v1/import/prometheus",
+            format!("m{{{}}} 1", "a=\"\",".repeat(4 << 20)),
+            400,
+            "too many labels",
+        ),
+        ("/v1/metrics", nested, 400, "recursion limit"),
+    ];
+    bombs.extend(mixed().map(|(path, ..)| (path, " ".repeat(33 << 20), 413, "write_decoded_bytes_max")));
+    for (path, body, status, named) in bombs {
+        let body = zstd::encode_all(body.as_bytes(), 1)?;
+        let before = cpu_time(cluster.pid(0)?)?;
+        expect(
+            &post(&cluster.endpoint(0, "shop"), path, &[JSON[0], ("content-encoding", "zstd")], body).await?,
+            status,
+            named,
+        )?;
+        let used = cpu_time(cluster.pid(0)?)? - before;
+        ensure!(used < Duration::from_secs(5), "{path}, {named}: it took {used:?} of CPU time");
     }
+    cluster.finish().await
 }

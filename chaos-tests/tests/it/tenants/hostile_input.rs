@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use saturn_chaos_tests::remote_write::{Series, compress, snappy_claiming};
-use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, HttpResponse, LogTolerance, now_ms};
+use saturn_chaos_tests::{
+    Cluster, ClusterOptions, Endpoint, HttpResponse, LogTolerance, cpu_time, latency, now_ms,
+};
 use saturn_test_support::conformance;
 use serde_json::{Value, json};
 
@@ -16,6 +18,7 @@ use crate::alerting::{configure, set_rules};
 use crate::routes::{self, Route};
 
 const MIB: usize = 1 << 20;
+/// Limits of the node's CPU time for one request.
 const REJECTED_WITHIN: Duration = Duration::from_secs(1);
 const ANSWERED_WITHIN: Duration = Duration::from_secs(3);
 const JSON: (&str, &str) = ("content-type", "application/json");
@@ -161,13 +164,15 @@ fn hostile_documents() -> Vec<Input> {
     .into()
 }
 
-/// Sends an input to a route, and checks the response and its time.
-async fn send(endpoint: &Endpoint, route: &Route, input: &Input) -> Result<HttpResponse> {
+/// Sends an input to a route, and checks the response and the CPU time of the node `pid`.
+async fn send(endpoint: &Endpoint, pid: u32, route: &Route, input: &Input) -> Result<HttpResponse> {
     let request = endpoint.request(&route.method, &route.path_with("x"))?.query(&input.parameters);
     let request = input.headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-    let began = Instant::now();
+    let before = cpu_time(pid)?;
     let response = endpoint.send(request.body(input.body.clone())).await?;
-    let (took, HttpResponse { status, text, .. }) = (began.elapsed(), &response);
+    let took = cpu_time(pid)? - before;
+
+    let HttpResponse { status, text, .. } = &response;
     let is_right = match status {
         ..400 => took < ANSWERED_WITHIN,
         // Alertmanager's API also uses 422 for a field of the wrong type.
@@ -179,17 +184,17 @@ async fn send(endpoint: &Endpoint, route: &Route, input: &Input) -> Result<HttpR
         400..500 => took < REJECTED_WITHIN && text.len() < 20_000,
         _ => false,
     };
-    ensure!(is_right, "status {status} and {} bytes after {took:?}: {text:.300}", text.len());
+    ensure!(is_right, "status {status} and {} bytes after {took:?} of CPU time: {text:.300}", text.len());
     Ok(response)
 }
 
 /// Returns a line for each route and input with a wrong response.
-async fn walk(endpoint: &Endpoint, inputs: &[Input]) -> Result<Vec<String>> {
+async fn walk(endpoint: &Endpoint, pid: u32, inputs: &[Input]) -> Result<Vec<String>> {
     let (routes, mut problems) = (routes::all()?, Vec::new());
     for input in inputs {
         let mut is_named = false;
         for route in routes.iter().filter(|route| input.body.is_empty() || route.method.starts_with('P')) {
-            match send(endpoint, route, input).await {
+            match send(endpoint, pid, route, input).await {
                 Ok(response) if route.path_with("x") == input.expected.0 && response.status >= 400 => {
                     is_named |= response.text.contains(input.expected.1);
                     if !is_named {
@@ -208,6 +213,7 @@ async fn walk(endpoint: &Endpoint, inputs: &[Input]) -> Result<Vec<String>> {
 /// Writes and reads samples and alerts until `is_done`. Returns the number of rounds.
 async fn neighbour(endpoint: &Endpoint, is_done: &AtomicBool) -> Result<u32> {
     let mut round = 0;
+    let mut slowest = Duration::ZERO;
     while !is_done.load(Ordering::Relaxed) {
         let (began, now) = (Instant::now(), now_ms());
         endpoint
@@ -216,44 +222,12 @@ async fn neighbour(endpoint: &Endpoint, is_done: &AtomicBool) -> Result<u32> {
             .check(204, "")?;
         ensure!(endpoint.query("round{a!~'[x-z]+'}", now).await?.single()? == round.to_string());
         endpoint.get("/api/v2/alerts", &[]).await?.check(200, "[]")?;
-        ensure!(began.elapsed() < ANSWERED_WITHIN, "round {round} took {:?}", began.elapsed());
+        slowest = slowest.max(began.elapsed());
         round += 1;
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+    latency::report("another tenant beside hostile input", slowest);
     Ok(round)
-}
-
-mod timing {
-    use super::*;
-
-    #[tokio::test]
-    async fn every_route_survives_hostile_input() -> Result<()> {
-        let inputs: Vec<Input> =
-            [hostile_parameters(), hostile_writes()?, hostile_documents()].into_iter().flatten().collect();
-        let mut cluster = Cluster::start_with(ClusterOptions {
-            nodes: 1,
-            with_secret: true,
-            memory_bytes_max: Some(1 << 30),
-            extra_args: vec!["--web.enable-admin-api".to_owned()],
-            ..ClusterOptions::default()
-        })
-        .await?;
-        cluster.tolerate(LogTolerance::Warnings);
-        let noisy =
-            cluster.endpoint(0, "noisy").with_header("Authorization", &cluster.operator_authorization()?);
-        let (quiet, is_done) = (cluster.endpoint(0, "quiet"), AtomicBool::new(false));
-        noisy.write(&[Series::new(&[("__name__", "up"), ("a", "x")], &[(0, 1.0), (now_ms(), 1.0)])]).await?;
-        let walking = async {
-            let problems = walk(&noisy, &inputs).await;
-            is_done.store(true, Ordering::Relaxed);
-            problems
-        };
-        let (problems, rounds) = tokio::join!(walking, neighbour(&quiet, &is_done));
-        let problems = problems?;
-        ensure!(problems.is_empty(), "{}", problems.join("\n"));
-        ensure!(rounds.context("the second tenant")? >= 10);
-        cluster.finish().await
-    }
 }
 
 #[tokio::test]
@@ -266,41 +240,84 @@ async fn conformance_large_dashboards_load() -> Result<()> {
     cluster.finish().await
 }
 
-#[tokio::test]
-async fn large_documents_and_alert_batches_load() -> Result<()> {
-    let cluster = Cluster::start(1).await?;
-    let endpoint = cluster.endpoint(0, "shop");
-    // About the size of TiKV's dashboard.
-    let panel = |number| json!({"title": format!("panel {number}"), "targets": vec![json!({"expr": "x".repeat(200)}); 20]});
-    let dashboard = json!({"uid": "large", "title": "Large", "panels": list(700, panel)});
-    endpoint.post_json("/api/v1/dashboards", &dashboard).await?.check(200, "")?;
-    endpoint.get("/api/v1/dashboards/large", &[]).await?.check(200, "panel 699")?;
-    let rule = |number| {
-        let expr = format!("sum by (pod) (rate(errors{{job=~'.*api-{number}.*', code=~'5..'}}[5m])) > 1");
-        let annotations =
-            json!({"summary": "{{ $labels.pod }} fails {{ $value | humanize }} requests per second"});
-        json!({"alert": format!("Errors{number}"), "expr": expr, "for": "5m", "annotations": annotations})
-    };
-    set_rules(
-        &endpoint,
-        "all",
-        &json!({"name": "g", "interval": "1h", "rules": list(500, rule)}).to_string(),
-    )
-    .await?;
-    let routes = list(
-        500,
-        |number| json!({"receiver": format!("r{number}"), "matchers": [format!("team=~t{number}-.*")]}),
-    );
-    let slack = json!([{"api_url": "https://example.com"}]);
-    let mut receivers = list(500, |number| json!({"name": format!("r{number}"), "slack_configs": slack}));
-    receivers.push(json!({"name": "nobody"}));
-    configure(
-        &endpoint,
-        &json!({"route": {"receiver": "nobody", "routes": routes}, "receivers": receivers}).to_string(),
-    )
-    .await?;
-    let alert = |number| json!({"labels": {"alertname": "Down", "pod": format!("web-{number}")}, "annotations": {"text": "x".repeat(200)}});
-    endpoint.post_json("/api/v2/alerts", &list(5000, alert).into()).await?.check(200, "")?;
-    endpoint.get("/api/v2/alerts", &[]).await?.check(200, "web-4999")?;
-    cluster.finish().await
+/// A node runs these requests at a low priority, so other tests would starve them.
+mod exclusive {
+    use super::*;
+
+    #[tokio::test]
+    async fn large_documents_and_alert_batches_load() -> Result<()> {
+        let cluster = Cluster::start(1).await?;
+        let endpoint = cluster.endpoint(0, "shop");
+        // About the size of TiKV's dashboard.
+        let panel = |number| json!({"title": format!("panel {number}"), "targets": vec![json!({"expr": "x".repeat(200)}); 20]});
+        let dashboard = json!({"uid": "large", "title": "Large", "panels": list(700, panel)});
+        endpoint.post_json("/api/v1/dashboards", &dashboard).await?.check(200, "")?;
+        endpoint.get("/api/v1/dashboards/large", &[]).await?.check(200, "panel 699")?;
+        let rule = |number| {
+            let expr = format!("sum by (pod) (rate(errors{{job=~'.*api-{number}.*', code=~'5..'}}[5m])) > 1");
+            let annotations =
+                json!({"summary": "{{ $labels.pod }} fails {{ $value | humanize }} requests per second"});
+            json!({"alert": format!("Errors{number}"), "expr": expr, "for": "5m", "annotations": annotations})
+        };
+        set_rules(
+            &endpoint,
+            "all",
+            &json!({"name": "g", "interval": "1h", "rules": list(500, rule)}).to_string(),
+        )
+        .await?;
+        let routes = list(
+            500,
+            |number| json!({"receiver": format!("r{number}"), "matchers": [format!("team=~t{number}-.*")]}),
+        );
+        let slack = json!([{"api_url": "https://example.com"}]);
+        let mut receivers = list(500, |number| json!({"name": format!("r{number}"), "slack_configs": slack}));
+        receivers.push(json!({"name": "nobody"}));
+        configure(
+            &endpoint,
+            &json!({"route": {"receiver": "nobody", "routes": routes}, "receivers": receivers}).to_string(),
+        )
+        .await?;
+        let alert = |number| json!({"labels": {"alertname": "Down", "pod": format!("web-{number}")}, "annotations": {"text": "x".repeat(200)}});
+        endpoint.post_json("/api/v2/alerts", &list(5000, alert).into()).await?.check(200, "")?;
+        endpoint.get("/api/v2/alerts", &[]).await?.check(200, "web-4999")?;
+        cluster.finish().await
+    }
+
+    mod system {
+        use super::*;
+
+        #[tokio::test]
+        async fn every_route_survives_hostile_input() -> Result<()> {
+            let inputs: Vec<Input> = [hostile_parameters(), hostile_writes()?, hostile_documents()]
+                .into_iter()
+                .flatten()
+                .collect();
+            let mut cluster = Cluster::start_with(ClusterOptions {
+                nodes: 1,
+                with_secret: true,
+                memory_bytes_max: Some(1 << 30),
+                extra_args: vec!["--web.enable-admin-api".to_owned()],
+                ..ClusterOptions::default()
+            })
+            .await?;
+            cluster.tolerate(LogTolerance::Warnings);
+            let noisy =
+                cluster.endpoint(0, "noisy").with_header("Authorization", &cluster.operator_authorization()?);
+            let (quiet, is_done) = (cluster.endpoint(0, "quiet"), AtomicBool::new(false));
+            noisy
+                .write(&[Series::new(&[("__name__", "up"), ("a", "x")], &[(0, 1.0), (now_ms(), 1.0)])])
+                .await?;
+            let pid = cluster.pid(0)?;
+            let walking = async {
+                let problems = walk(&noisy, pid, &inputs).await;
+                is_done.store(true, Ordering::Relaxed);
+                problems
+            };
+            let (problems, rounds) = tokio::join!(walking, neighbour(&quiet, &is_done));
+            let problems = problems?;
+            ensure!(problems.is_empty(), "{}", problems.join("\n"));
+            ensure!(rounds.context("the second tenant")? >= 10);
+            cluster.finish().await
+        }
+    }
 }

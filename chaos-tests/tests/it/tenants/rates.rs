@@ -145,7 +145,7 @@ async fn write_continuously(endpoint: Endpoint, client: String) -> Result<(usize
     Ok((stored, rejected))
 }
 
-mod timing {
+mod exclusive {
     use super::*;
 
     #[tokio::test]

@@ -27,36 +27,6 @@ async fn wait_for_rule(endpoint: &Endpoint, group: &str, (health, error): (&str,
 }
 
 #[tokio::test]
-async fn rule_beyond_its_budget_is_unhealthy_and_says_why() -> Result<()> {
-    let options = ClusterOptions { nodes: 1, memory_bytes_max: Some(1 << 30), ..ClusterOptions::default() };
-    let mut cluster = Cluster::start_with(options).await?;
-    cluster.tolerate(LogTolerance::Warnings);
-    let endpoint = cluster.endpoint(0, "noisy");
-    signal(&endpoint, 0..3000, 1.0).await?;
-    cluster.saturnctl(
-        0,
-        &["tenant", "set", "--tenant", "noisy", "work_steps_max=1000000", "rule_memory_max=100000"],
-    )?;
-    for (name, annotation, setting) in [
-        ("bytes", r#"{{ printf "%900000d" 1 }}"#, "work_"),
-        ("steps", "{{ range 900000 }}{{ end }}", "work_steps_max"),
-        ("state", "plain", "rule_memory_max"),
-    ] {
-        let rule = json!({"alert": "A", "expr": "signal", "annotations": {"a": annotation}});
-        set_rules(&endpoint, name, &json!({"name": name, "interval": "2s", "rules": [rule]}).to_string())
-            .await?;
-        wait_for_rule(&endpoint, name, ("err", setting)).await?;
-        ensure!(cluster.doctor(0)?.contains(&format!("change {setting}")));
-        endpoint.delete(&format!("/config/v1/rules/{name}")).await?.check(202, "")?;
-    }
-    let fast = json!({"name": "g", "interval": "1ms", "rules": [{"record": "a", "expr": "1"}]});
-    endpoint.post_json("/config/v1/rules/fast", &fast).await?.check(400, "rule_interval_min")?;
-    set_rules(&endpoint, "plain", TICKS).await?;
-    wait_for_rule(&endpoint, "ticks", ("ok", "")).await?;
-    cluster.finish().await
-}
-
-#[tokio::test]
 async fn group_that_crashes_its_node_is_quarantined_until_it_is_changed() -> Result<()> {
     let failpoint = "rules: evaluating";
     let mut cluster = Cluster::start(1).await?;
@@ -108,7 +78,7 @@ async fn node_can_start_without_evaluating_rules() -> Result<()> {
     cluster.finish().await
 }
 
-mod timing {
+mod exclusive {
     use super::*;
 
     #[tokio::test]
@@ -129,16 +99,55 @@ mod timing {
         })
         .await?;
         set_rules(&quiet, "ns", TICKS).await?;
-        eventually("the other tenant's rule runs every second", Duration::from_secs(15), async || {
+        eventually("the other tenant's rule runs", LIMIT, async || {
             Ok((!quiet.query("count_over_time(ticks[1m]) >= 3", now_ms()).await?.is_empty()).then_some(()))
         })
         .await?;
+        // No slow evaluation has ended, so that rule did not wait for a slot of theirs.
+        for number in 0..4 {
+            wait_for_rule(&noisy, &format!("g{number}"), ("unknown", "")).await?;
+        }
         // Deleting a group cancels its evaluation.
         noisy.delete("/config/v1/rules/ns").await?.check(202, "")?;
         eventually("the slow queries end", Duration::from_secs(30), async || {
             Ok((!cluster.saturnctl(0, &["query", "running"])?.contains("max_over_time")).then_some(()))
         })
         .await?;
+        cluster.finish().await
+    }
+}
+
+mod system {
+    use super::*;
+
+    #[tokio::test]
+    async fn rule_beyond_its_budget_is_unhealthy_and_says_why() -> Result<()> {
+        let options =
+            ClusterOptions { nodes: 1, memory_bytes_max: Some(1 << 30), ..ClusterOptions::default() };
+        let mut cluster = Cluster::start_with(options).await?;
+        cluster.tolerate(LogTolerance::Warnings);
+        let endpoint = cluster.endpoint(0, "noisy");
+        signal(&endpoint, 0..3000, 1.0).await?;
+        cluster.saturnctl(
+            0,
+            &["tenant", "set", "--tenant", "noisy", "work_steps_max=1000000", "rule_memory_max=100000"],
+        )?;
+        for (name, annotation, setting) in [
+            ("bytes", r#"{{ printf "%900000d" 1 }}"#, "work_"),
+            ("steps", "{{ range 900000 }}{{ end }}", "work_steps_max"),
+            ("state", "plain", "rule_memory_max"),
+        ] {
+            let rule = json!({"alert": "A", "expr": "signal", "annotations": {"a": annotation}});
+            set_rules(&endpoint, name, &json!({"name": name, "interval": "2s", "rules": [rule]}).to_string())
+                .await?;
+            wait_for_rule(&endpoint, name, ("err", setting)).await?;
+            ensure!(cluster.doctor(0)?.contains(&format!("change {setting}")));
+            endpoint.delete(&format!("/config/v1/rules/{name}")).await?.check(202, "")?;
+        }
+        let fast = json!({"name": "g", "interval": "1ms", "rules": [{"record": "a", "expr": "1"}]});
+        endpoint.post_json("/config/v1/rules/fast", &fast).await?.check(400, "rule_interval_min")?;
+        set_rules(&endpoint, "plain", TICKS).await?;
+        wait_for_rule(&endpoint, "ticks", ("ok", "")).await?;
         cluster.finish().await
     }
 }

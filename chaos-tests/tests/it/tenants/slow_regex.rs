@@ -1,6 +1,6 @@
 //! Tests that a regular expression which takes minutes to match blocks no writes, and ends with its request.
 
-mod timing {
+mod exclusive {
     use std::time::Duration;
 
     use anyhow::{Context as _, Result, ensure};

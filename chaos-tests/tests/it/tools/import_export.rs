@@ -34,96 +34,6 @@ async fn query_results(endpoint: &Endpoint, queries: &[&str], time_ms: i64) -> R
     Ok(results)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn history_is_imported_from_and_exported_to_other_systems() -> Result<()> {
-    let cluster = Cluster::start(1).await?;
-    let dir = cluster.dir().to_owned();
-    let options =
-        PrometheusOptions { scrape_interval: Duration::from_secs(1), ..PrometheusOptions::default() };
-    let prometheus = Prometheus::start(&dir, &options).await?;
-    let source = prometheus.endpoint();
-    eventually("Prometheus has scraped itself", LIMIT, async || {
-        let answer = source.query("sum(count_over_time(up[1h])) > 8", now_ms()).await?;
-        Ok((!answer.is_empty()).then_some(()))
-    })
-    .await?;
-    let end = now_ms() - 1000;
-    let seconds = (end / 1000).to_string();
-
-    let url = source.url().to_owned();
-    let times = ["--start", "now-1h", "--end", &seconds];
-    let import = |kind: &str, from: &str, tenant: &str| {
-        let args = [&["import", kind, from, "--tenant", tenant][..], &times[..]].concat();
-        cluster.saturnctl(0, &args)
-    };
-    let text = import("prometheus", &url, "a")?;
-    ensure!(text.starts_with("imported "), "{text}");
-    let end_ms = end / 1000 * 1000;
-    let expected = query_results(&source, &QUERIES, end_ms).await?;
-    let got = query_results(&cluster.endpoint(0, "a"), &QUERIES, end_ms).await?;
-    ensure!(got == expected, "{got}\ninstead of\n{expected}");
-
-    // Export to a file, let Prometheus create blocks from it, and import those blocks.
-    let file = dir.join("samples.txt").display().to_string();
-    let args = ["export", "openmetrics", "--tenant", "a", "--file", &file, "--match", ALL];
-    cluster.saturnctl(0, &[&args[..], &times[..]].concat())?;
-    let exported = std::fs::read_to_string(&file)?;
-    let samples = exported.lines().filter(|line| !line.starts_with('#')).count();
-    ensure!(samples > 1000, "{samples} samples");
-    let blocks = dir.join("blocks");
-    let promtool = external_binary("promtool", "prometheus")?;
-    let create = ["tsdb", "create-blocks-from", "openmetrics", &file];
-    let output = Command::new(&promtool).args(create).arg(&blocks).output()?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let output = Command::new(&promtool).args(["tsdb", "list"]).arg(&blocks).output()?;
-    let list = String::from_utf8_lossy(&output.stdout).into_owned();
-    // The columns are ULID, first and last time, duration, samples, chunks, series and size.
-    let count = |line: &str| line.split_whitespace().nth(4).and_then(|count| count.parse::<usize>().ok());
-    let in_blocks: usize = list.lines().skip(1).filter_map(count).sum();
-    ensure!(in_blocks == samples, "{in_blocks} of {samples} samples: {list}");
-    cluster.saturnctl(0, &["import", "openmetrics", &file, "--tenant", "b"])?;
-    let got = query_results(&cluster.endpoint(0, "b"), &QUERIES, end_ms).await?;
-    ensure!(got == expected, "{got}\ninstead of\n{expected}");
-
-    let text = cluster
-        .saturnctl(0, &["import", "prometheus-blocks", &blocks.display().to_string(), "--tenant", "d"])?;
-    let got = query_results(&cluster.endpoint(0, "d"), &QUERIES, end_ms).await?;
-    ensure!(got == expected && text.contains(&samples.to_string()), "{text}{got}\ninstead of\n{expected}");
-
-    // The same round trip through VictoriaMetrics.
-    let address = format!("127.0.0.1:{}", free_ports(1)[0]);
-    let mut command = Command::new(external_binary("victoria-metrics", "victoria-metrics")?);
-    command.arg(format!("-httpListenAddr={address}"));
-    command.arg(format!("-storageDataPath={}", dir.join("victoria").display()));
-    let _victoria = Process::spawn("victoria-metrics", &mut command, &dir.join("victoria.log"))?;
-    let victoria = Endpoint::plain(&format!("http://{address}"));
-    eventually("VictoriaMetrics answers", LIMIT, async || {
-        Ok(victoria.get("/health", &[]).await.is_ok_and(|reply| reply.status == 200).then_some(()))
-    })
-    .await?;
-    // The text format of VictoriaMetrics has timestamps in milliseconds.
-    let in_ms = |line: &str| {
-        let (rest, time) = line.rsplit_once(' ')?;
-        Some(format!("{rest} {}\n", time.replace('.', "")))
-    };
-    let body: String = exported.lines().filter(|line| !line.starts_with('#')).filter_map(in_ms).collect();
-    let request = victoria.request("POST", "/api/v1/import/prometheus")?.body(body);
-    let reply = victoria.send(request).await?;
-    ensure!(reply.status == 204, "{reply:?}");
-    eventually("VictoriaMetrics has the samples", LIMIT, async || {
-        let reply = victoria.get("/api/v1/export", &[("match[]", "up")]).await?;
-        Ok((!reply.text.is_empty()).then_some(()))
-    })
-    .await?;
-    import("victoriametrics", victoria.url(), "c")?;
-    let expected = query_results(&source, &QUERIES[2..], end_ms).await?;
-    let got = query_results(&cluster.endpoint(0, "c"), &QUERIES[2..], end_ms).await?;
-    ensure!(got == expected, "{got}\ninstead of\n{expected}");
-
-    drop(prometheus);
-    cluster.finish().await
-}
-
 #[tokio::test]
 async fn invalid_files_are_rejected_with_clear_errors() -> Result<()> {
     let cluster = Cluster::start(1).await?;
@@ -175,72 +85,171 @@ fn mixed_request(start: i64) -> Vec<u8> {
     remote_write::compress(&request)
 }
 
-#[tokio::test]
-async fn block_import_includes_histograms_and_honours_tombstones() -> Result<()> {
-    let cluster = Cluster::start(1).await?;
-    let flags = [
-        "--web.enable-admin-api",
-        "--web.enable-remote-write-receiver",
-        "--enable-feature=native-histograms",
-    ];
-    let options =
-        PrometheusOptions { extra_args: flags.map(str::to_owned).to_vec(), ..PrometheusOptions::default() };
-    let first = Prometheus::start(cluster.dir(), &options).await?;
-    let start = now_ms() - 1_000_000;
-    let reply = first.endpoint().write_body(mixed_request(start)).await?;
-    ensure!(reply.status == 204, "{reply:?}");
-    first.endpoint().post_form("/api/v1/admin/tsdb/snapshot", &[]).await?;
-    let only_entry =
-        |dir: std::path::PathBuf| anyhow::Ok(dir.read_dir()?.next().context("it is empty")??.path());
-    let block = only_entry(only_entry(cluster.dir().join("prometheus/snapshots"))?)?;
+mod system {
+    use super::*;
 
-    // Only a block that a server has loaded gets tombstones.
-    let dir = cluster.dir().join("second");
-    let data = dir.join("prometheus");
-    std::fs::create_dir_all(&data)?;
-    let moved = data.join(block.file_name().context("a name")?);
-    std::fs::rename(block, &moved)?;
-    let second = Prometheus::start(&dir, &options).await?;
-    let form = [("match[]", r#"f{kind="whole"}"#.to_owned()), ("end", (start / 1000 + 100).to_string())];
-    let reply = second.endpoint().post_form("/api/v1/admin/tsdb/delete_series", &form).await?;
-    ensure!(reply.status == 204, "{reply:?}");
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn history_is_imported_from_and_exported_to_other_systems() -> Result<()> {
+        let cluster = Cluster::start(1).await?;
+        let dir = cluster.dir().to_owned();
+        let options =
+            PrometheusOptions { scrape_interval: Duration::from_secs(1), ..PrometheusOptions::default() };
+        let prometheus = Prometheus::start(&dir, &options).await?;
+        let source = prometheus.endpoint();
+        eventually("Prometheus has scraped itself", LIMIT, async || {
+            let answer = source.query("sum(count_over_time(up[1h])) > 8", now_ms()).await?;
+            Ok((!answer.is_empty()).then_some(()))
+        })
+        .await?;
+        let end = now_ms() - 1000;
+        let seconds = (end / 1000).to_string();
 
-    let import = |tenant| {
-        cluster.saturnctl(
-            0,
-            &[
-                "import",
-                "prometheus-blocks",
-                &data.display().to_string(),
-                "--match",
-                "{kind!=''}",
-                "--tenant",
-                tenant,
-            ],
-        )
-    };
-    import("a")?;
-    // Prometheus 2.42 misreads float histograms in its own blocks, so histograms are compared with what was sent.
-    let (sent, end) = (cluster.endpoint(0, "sent"), now_ms());
-    sent.write_body(mixed_request(start)).await?;
-    for (query, source) in [("f[1h]", second.endpoint()), ("h[1h]", sent)] {
-        let expected = query_results(&source, &[query], end).await?;
-        let got = query_results(&cluster.endpoint(0, "a"), &[query], end).await?;
-        ensure!(got == expected && got.lines().count() == 2, "{got}\ninstead of\n{expected}");
+        let url = source.url().to_owned();
+        let times = ["--start", "now-1h", "--end", &seconds];
+        let import = |kind: &str, from: &str, tenant: &str| {
+            let args = [&["import", kind, from, "--tenant", tenant][..], &times[..]].concat();
+            cluster.saturnctl(0, &args)
+        };
+        let text = import("prometheus", &url, "a")?;
+        ensure!(text.starts_with("imported "), "{text}");
+        let end_ms = end / 1000 * 1000;
+        let expected = query_results(&source, &QUERIES, end_ms).await?;
+        let got = query_results(&cluster.endpoint(0, "a"), &QUERIES, end_ms).await?;
+        ensure!(got == expected, "{got}\ninstead of\n{expected}");
+
+        // Export to a file, let Prometheus create blocks from it, and import those blocks.
+        let file = dir.join("samples.txt").display().to_string();
+        let args = ["export", "openmetrics", "--tenant", "a", "--file", &file, "--match", ALL];
+        cluster.saturnctl(0, &[&args[..], &times[..]].concat())?;
+        let exported = std::fs::read_to_string(&file)?;
+        let samples = exported.lines().filter(|line| !line.starts_with('#')).count();
+        ensure!(samples > 1000, "{samples} samples");
+        let blocks = dir.join("blocks");
+        let promtool = external_binary("promtool", "prometheus")?;
+        let create = ["tsdb", "create-blocks-from", "openmetrics", &file];
+        let output = Command::new(&promtool).args(create).arg(&blocks).output()?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let output = Command::new(&promtool).args(["tsdb", "list"]).arg(&blocks).output()?;
+        let list = String::from_utf8_lossy(&output.stdout).into_owned();
+        // The columns are ULID, first and last time, duration, samples, chunks, series and size.
+        let count = |line: &str| line.split_whitespace().nth(4).and_then(|count| count.parse::<usize>().ok());
+        let in_blocks: usize = list.lines().skip(1).filter_map(count).sum();
+        ensure!(in_blocks == samples, "{in_blocks} of {samples} samples: {list}");
+        cluster.saturnctl(0, &["import", "openmetrics", &file, "--tenant", "b"])?;
+        let got = query_results(&cluster.endpoint(0, "b"), &QUERIES, end_ms).await?;
+        ensure!(got == expected, "{got}\ninstead of\n{expected}");
+
+        let text = cluster
+            .saturnctl(0, &["import", "prometheus-blocks", &blocks.display().to_string(), "--tenant", "d"])?;
+        let got = query_results(&cluster.endpoint(0, "d"), &QUERIES, end_ms).await?;
+        ensure!(
+            got == expected && text.contains(&samples.to_string()),
+            "{text}{got}\ninstead of\n{expected}"
+        );
+
+        // The same round trip through VictoriaMetrics.
+        let address = format!("127.0.0.1:{}", free_ports(1)[0]);
+        let mut command = Command::new(external_binary("victoria-metrics", "victoria-metrics")?);
+        command.arg(format!("-httpListenAddr={address}"));
+        command.arg(format!("-storageDataPath={}", dir.join("victoria").display()));
+        let _victoria = Process::spawn("victoria-metrics", &mut command, &dir.join("victoria.log"))?;
+        let victoria = Endpoint::plain(&format!("http://{address}"));
+        eventually("VictoriaMetrics answers", LIMIT, async || {
+            Ok(victoria.get("/health", &[]).await.is_ok_and(|reply| reply.status == 200).then_some(()))
+        })
+        .await?;
+        // The text format of VictoriaMetrics has timestamps in milliseconds.
+        let in_ms = |line: &str| {
+            let (rest, time) = line.rsplit_once(' ')?;
+            Some(format!("{rest} {}\n", time.replace('.', "")))
+        };
+        let body: String = exported.lines().filter(|line| !line.starts_with('#')).filter_map(in_ms).collect();
+        let request = victoria.request("POST", "/api/v1/import/prometheus")?.body(body);
+        let reply = victoria.send(request).await?;
+        ensure!(reply.status == 204, "{reply:?}");
+        eventually("VictoriaMetrics has the samples", LIMIT, async || {
+            let reply = victoria.get("/api/v1/export", &[("match[]", "up")]).await?;
+            Ok((!reply.text.is_empty()).then_some(()))
+        })
+        .await?;
+        import("victoriametrics", victoria.url(), "c")?;
+        let expected = query_results(&source, &QUERIES[2..], end_ms).await?;
+        let got = query_results(&cluster.endpoint(0, "c"), &QUERIES[2..], end_ms).await?;
+        ensure!(got == expected, "{got}\ninstead of\n{expected}");
+
+        drop(prometheus);
+        cluster.finish().await
     }
-    drop((first, second));
 
-    let thanos = format!(
-        r#"{{"minTime":{start},"maxTime":{end},"thanos":{{"labels":{{"site":"x","__org_id__":"t"}}}}}}"#
-    );
-    std::fs::write(moved.join("meta.json"), thanos)?;
-    import("b")?;
-    let names = cluster.endpoint(0, "b").data("/api/v1/labels", &[]).await?;
-    ensure!(names == serde_json::json!(["__name__", "kind", "site"]), "{names}");
-    let mut chunks = std::fs::read(moved.join("chunks/000001"))?;
-    chunks[20] ^= 1;
-    std::fs::write(moved.join("chunks/000001"), chunks)?;
-    let refused = format!("{:?}", import("c"));
-    ensure!(refused.contains("a chunk is damaged"), "{refused}");
-    cluster.finish().await
+    #[tokio::test]
+    async fn block_import_includes_histograms_and_honours_tombstones() -> Result<()> {
+        let cluster = Cluster::start(1).await?;
+        let flags = [
+            "--web.enable-admin-api",
+            "--web.enable-remote-write-receiver",
+            "--enable-feature=native-histograms",
+        ];
+        let options = PrometheusOptions {
+            extra_args: flags.map(str::to_owned).to_vec(),
+            ..PrometheusOptions::default()
+        };
+        let first = Prometheus::start(cluster.dir(), &options).await?;
+        let start = now_ms() - 1_000_000;
+        let reply = first.endpoint().write_body(mixed_request(start)).await?;
+        ensure!(reply.status == 204, "{reply:?}");
+        first.endpoint().post_form("/api/v1/admin/tsdb/snapshot", &[]).await?;
+        let only_entry =
+            |dir: std::path::PathBuf| anyhow::Ok(dir.read_dir()?.next().context("it is empty")??.path());
+        let block = only_entry(only_entry(cluster.dir().join("prometheus/snapshots"))?)?;
+
+        // Only a block that a server has loaded gets tombstones.
+        let dir = cluster.dir().join("second");
+        let data = dir.join("prometheus");
+        std::fs::create_dir_all(&data)?;
+        let moved = data.join(block.file_name().context("a name")?);
+        std::fs::rename(block, &moved)?;
+        let second = Prometheus::start(&dir, &options).await?;
+        let form = [("match[]", r#"f{kind="whole"}"#.to_owned()), ("end", (start / 1000 + 100).to_string())];
+        let reply = second.endpoint().post_form("/api/v1/admin/tsdb/delete_series", &form).await?;
+        ensure!(reply.status == 204, "{reply:?}");
+
+        let import = |tenant| {
+            cluster.saturnctl(
+                0,
+                &[
+                    "import",
+                    "prometheus-blocks",
+                    &data.display().to_string(),
+                    "--match",
+                    "{kind!=''}",
+                    "--tenant",
+                    tenant,
+                ],
+            )
+        };
+        import("a")?;
+        // Prometheus 2.42 misreads float histograms in its own blocks, so histograms are compared with what was sent.
+        let (sent, end) = (cluster.endpoint(0, "sent"), now_ms());
+        sent.write_body(mixed_request(start)).await?;
+        for (query, source) in [("f[1h]", second.endpoint()), ("h[1h]", sent)] {
+            let expected = query_results(&source, &[query], end).await?;
+            let got = query_results(&cluster.endpoint(0, "a"), &[query], end).await?;
+            ensure!(got == expected && got.lines().count() == 2, "{got}\ninstead of\n{expected}");
+        }
+        drop((first, second));
+
+        let thanos = format!(
+            r#"{{"minTime":{start},"maxTime":{end},"thanos":{{"labels":{{"site":"x","__org_id__":"t"}}}}}}"#
+        );
+        std::fs::write(moved.join("meta.json"), thanos)?;
+        import("b")?;
+        let names = cluster.endpoint(0, "b").data("/api/v1/labels", &[]).await?;
+        ensure!(names == serde_json::json!(["__name__", "kind", "site"]), "{names}");
+        let mut chunks = std::fs::read(moved.join("chunks/000001"))?;
+        chunks[20] ^= 1;
+        std::fs::write(moved.join("chunks/000001"), chunks)?;
+        let refused = format!("{:?}", import("c"));
+        ensure!(refused.contains("a chunk is damaged"), "{refused}");
+        cluster.finish().await
+    }
 }

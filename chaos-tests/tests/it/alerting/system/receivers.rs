@@ -8,8 +8,8 @@ use anyhow::{Result, ensure};
 use saturn_chaos_tests::{Alertmanager, Cluster, ClusterOptions, Endpoint, LogTolerance, eventually, now_ms};
 use serde_json::{Value, json};
 
-use super::configure;
-use super::mock_services::{Accepted, MockServices, SLOW};
+use crate::alerting::configure;
+use crate::alerting::mock_services::{Accepted, MockServices, SLOW};
 
 const LIMIT: Duration = Duration::from_secs(60);
 const BEHAVIOURS: [&str; 5] = ["normal", "slow", "stalled", "redirecting", "limited"];

@@ -10,7 +10,7 @@ use saturn_chaos_tests::{
     eventually, now_ms,
 };
 
-use super::demo;
+use crate::tools::demo;
 
 const LIMIT: Duration = Duration::from_secs(60);
 const END_LIMIT: Duration = Duration::from_secs(40);
@@ -25,7 +25,8 @@ pub(crate) async fn run_browser_tests(name: &str, url: &str, environment: &[(&st
     command.args(["run", "--silent", "e2e", "--", name]).current_dir("../ui");
     command.env("SATURN_URL", format!("{url}/")).env("NO_COLOR", "1").envs(environment.iter().copied());
     let output = tokio::task::spawn_blocking(move || command.output()).await?;
-    let output = output.context("cannot start npm: `make test` installs what the browser tests need")?;
+    let output =
+        output.context("cannot start npm: `make system-deps` installs what the browser tests need")?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     ensure!(output.status.success(), "{text}\n{}", String::from_utf8_lossy(&output.stderr));
     println!("{text}");
@@ -144,24 +145,24 @@ async fn readers_read_and_operators_drain_a_node() -> Result<()> {
     cluster.finish().await
 }
 
-mod timing {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn explore_page_works_on_the_demo() -> Result<()> {
+    run_on_demo(&["explore"], &[]).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_graph_of_many_points_is_drawn_once_for_each_refresh() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    write_many_points(&cluster.endpoint(0, "anonymous")).await?;
+    run_browser_tests("rendering", &cluster.url(0), &[]).await?;
+    cluster.finish().await
+}
+
+mod exclusive {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn explore_page_works_on_the_demo() -> Result<()> {
-        run_on_demo(&["explore"], &[]).await
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_graph_of_many_points_is_drawn_quickly() -> Result<()> {
-        let cluster = Cluster::start(1).await?;
-        write_many_points(&cluster.endpoint(0, "anonymous")).await?;
-        run_browser_tests("rendering", &cluster.url(0), &[]).await?;
-        cluster.finish().await
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_million_metric_names_do_not_slow_the_web_ui() -> Result<()> {
+    async fn a_million_metric_names_are_searched_on_the_server() -> Result<()> {
         let mut cluster = Cluster::start(1).await?;
         cluster.tolerate(LogTolerance::Warnings);
         // Requests that name no tenant use this one.

@@ -7,13 +7,13 @@ use anyhow::{Result, ensure};
 use parking_lot::Mutex;
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{
-    Agent, Endpoint, TwoRegions, WideAreaNetwork, eventually, in_private_network, now_ms,
+    Agent, Endpoint, TwoRegions, WideAreaNetwork, eventually, in_private_network, latency, now_ms,
 };
 use saturn_proto::region_report::PromotionReport;
 use serde_json::json;
 
-use super::{LIMIT, TENANT, check_equal, options};
 use crate::alerting::{WebhookReceiver, configure, set_rules};
+use crate::regions::{LIMIT, TENANT, check_equal, options};
 
 /// A gap of two seconds would resolve the alert.
 const RULES: &str =
@@ -103,11 +103,8 @@ fn alerts_keep_firing_through_the_loss_of_a_region_and_the_failback() -> Result<
         let promoting_ms = now_ms();
         let report: PromotionReport = serde_json::from_str(&promoting.await??)?;
         let promoted = now_ms();
-        ensure!(
-            began.elapsed() < Duration::from_secs(60) && !report.risks.is_empty(),
-            "{:?}: {report:?}",
-            began.elapsed()
-        );
+        latency::report("a forced failover", began.elapsed());
+        ensure!(!report.risks.is_empty(), "{report:?}");
         let complete_ms = promoting_ms - (report.replication.lag_seconds * 1000.0) as i64;
         let lost_first = lost(&client, &us).await?;
         // A sample's time precedes its acknowledgement a little.

@@ -8,7 +8,7 @@ use saturn_chaos_tests::remote_write::{Series, encode};
 use saturn_chaos_tests::{ObjectStore, Process, eventually, free_ports, now_ms};
 use serde_json::json;
 
-use super::{LIMIT, cluster_with, python, wait_for_value};
+use crate::protocols::{LIMIT, cluster_with, python, wait_for_value};
 
 /// Starts Tansu, a Kafka broker that keeps records and offsets in an object store.
 fn broker(address: &str, store: &ObjectStore, dir: &Path) -> Result<Process> {

@@ -11,7 +11,7 @@ use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use saturn_chaos_tests::{Process, SaturnBinaries, short_intervals};
+use saturn_chaos_tests::{Process, SaturnBinaries, search_path, short_intervals};
 
 use crate::markdown::{blocks, page};
 
@@ -140,7 +140,7 @@ async fn run_pages(pages: &str) -> Result<()> {
 
     let mut command = Command::new("unshare");
     command.args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc", "bash", "script"]);
-    command.current_dir(dir.path()).env("TMPDIR", dir.path());
+    command.current_dir(dir.path()).env("TMPDIR", dir.path()).env("PATH", search_path()?);
     command.envs(short_intervals(&[("demo_restart", Duration::from_secs(12))]));
     let mut shell = Process::spawn("the README", &mut command, &dir.path().join("log"))?;
     let ended = shell.wait_end(LIMIT).await;

@@ -12,8 +12,8 @@ use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _,
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
-use super::configure;
-use super::mock_services::{listen, self_signed};
+use crate::alerting::configure;
+use crate::alerting::mock_services::{listen, self_signed};
 
 struct MailServer {
     extension: &'static str,

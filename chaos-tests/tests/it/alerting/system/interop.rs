@@ -9,7 +9,7 @@ use saturn_chaos_tests::{
     Cluster, Process, Prometheus, PrometheusOptions, eventually, external_binary, free_ports,
 };
 
-use super::{WebhookReceiver, configure, set_rules};
+use crate::alerting::{WebhookReceiver, configure, set_rules};
 
 const LIMIT: Duration = Duration::from_secs(60);
 

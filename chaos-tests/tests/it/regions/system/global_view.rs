@@ -9,7 +9,7 @@ use saturn_chaos_tests::{
 };
 use serde_json::json;
 
-use super::{LIMIT, TENANT, options, query_all, write};
+use crate::regions::{LIMIT, TENANT, options, query_all, write};
 
 const QUERIES: usize = 1000;
 const SPAN_MS: i64 = 1_800_000;

@@ -8,7 +8,7 @@ use reqwest::{Client, Response, redirect};
 use saturn_chaos_tests::{Process, eventually, external_binary, free_ports};
 use serde_json::Value;
 
-use super::users::{LIMIT, Node, certificate, status};
+use crate::access::users::{LIMIT, Node, certificate, status};
 
 const USERS: [&str; 3] = [
     r#"{"sub": "1", "email": "ann@example.com", "groups": ["sre"]}"#,

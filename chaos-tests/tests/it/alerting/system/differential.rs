@@ -16,7 +16,7 @@ use saturn_chaos_tests::{
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{WebhookReceiver, configure, set_rules};
+use crate::alerting::{WebhookReceiver, configure, set_rules};
 
 const TENANT: &str = "team";
 const HOSTS: usize = 12;

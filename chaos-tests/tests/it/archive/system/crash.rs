@@ -8,8 +8,8 @@ use anyhow::{Result, ensure};
 use saturn_chaos_tests::{Cluster, ClusterOptions, LogTolerance, eventually, external_binary};
 use saturn_ring::failpoints::ARCHIVE_FAILPOINTS;
 
-use super::bucket::Bucket;
-use super::{DAY, DAYS, INTERVALS, JOBS, fill, first_day, key_file, wait_archived};
+use crate::archive::bucket::Bucket;
+use crate::archive::{DAY, DAYS, INTERVALS, JOBS, fill, first_day, key_file, wait_archived};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn archive_stays_consistent_whenever_its_writer_dies() -> Result<()> {

@@ -8,7 +8,7 @@ use saturn_chaos_tests::{
     ClusterOptions, Process, Prometheus, PrometheusOptions, eventually, external_binary, free_ports,
 };
 
-use super::users::{LIMIT, Node, status};
+use crate::access::users::{LIMIT, Node, status};
 
 #[tokio::test]
 async fn prometheus_and_vmagent_write_and_promtool_reads_with_keys_over_tls() -> Result<()> {

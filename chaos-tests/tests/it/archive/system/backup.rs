@@ -9,7 +9,7 @@ use saturn_chaos_tests::{
     Cluster, ClusterOptions, Endpoint, LogTolerance, ObjectStore, QueryResponse, eventually, now_ms,
 };
 
-use super::{DAY, DAYS, INTERVALS, MINUTE, fill, first_day, key_file, wait_archived};
+use crate::archive::{DAY, DAYS, INTERVALS, MINUTE, fill, first_day, key_file, wait_archived};
 
 const EXPIRED_WITHIN: Duration = Duration::from_secs(60);
 const LINKS: &str = "links: [{preset: jaeger, url: 'https://jaeger.example.com'}]";

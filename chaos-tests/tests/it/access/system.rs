@@ -1,0 +1,4 @@
+//! System tests with real clients and an identity provider.
+
+mod clients;
+mod sign_in;

@@ -1,0 +1,4 @@
+//! System tests with an S3 server and DuckDB.
+
+mod backup;
+mod crash;

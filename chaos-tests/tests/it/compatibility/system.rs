@@ -1,0 +1,4 @@
+//! System tests with the programs of an earlier release.
+
+mod services;
+mod upgrade;

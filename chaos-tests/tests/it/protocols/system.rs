@@ -1,0 +1,3 @@
+//! System tests with a Kafka broker.
+
+mod kafka;

@@ -1,0 +1,4 @@
+//! System tests in network namespaces.
+
+mod failover;
+mod global_view;

@@ -1,0 +1,5 @@
+//! System tests with a browser, namespaces and peers.
+
+mod harness;
+mod readme;
+pub(crate) mod web_ui;
