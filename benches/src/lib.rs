@@ -12,6 +12,7 @@
 //! The benchmarks are the subcommands in `src/bin/saturn-bench/`.
 
 mod backfill;
+mod comparison_table;
 mod downsampling;
 mod engine;
 mod fleet;
@@ -29,6 +30,7 @@ mod usage;
 mod victoria_metrics_cluster;
 
 pub use backfill::{BackfillCost, BackfillResult, measure_backfill};
+pub use comparison_table::{Better, ComparisonTable};
 pub use downsampling::{DownsamplingResult, QueryCost, measure_downsampling};
 pub use engine::{EngineResult, measure_engine};
 pub use fleet::{Fleet, SERIES_PER_HOST};

@@ -188,5 +188,5 @@ fn spawn(kind: PeerKind, dir: &Path, address: &str) -> Result<Process> {
     let other = std::env::var("VICTORIA_METRICS").ok().filter(|_| kind == PeerKind::VictoriaMetrics);
     let mut command = Command::new(other.as_deref().unwrap_or(binary));
     Process::spawn(binary, command.args(args), &dir.join("log"))
-        .with_context(|| format!("install the Debian package {binary}"))
+        .with_context(|| format!("run `make peers`, or install {binary}"))
 }

@@ -26,7 +26,8 @@ pub struct RunResult {
 }
 
 impl RunResult {
-    fn samples_per_second(&self) -> f64 {
+    /// The rate at which the system acknowledged samples.
+    pub fn samples_per_second(&self) -> f64 {
         self.samples as f64 / self.send_stats.elapsed.as_secs_f64()
     }
 

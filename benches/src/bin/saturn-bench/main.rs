@@ -1,5 +1,5 @@
 //! `saturn-bench`: all benchmarks as subcommands of one binary, which links faster than one binary each.
-//! `make help` lists the corresponding make targets.
+//! `make help-all` lists the corresponding make targets.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command line tool talks to its terminal")]
 
@@ -10,6 +10,7 @@ mod compare;
 mod credentials;
 mod ingest;
 mod labels;
+mod latency;
 mod node;
 mod promql;
 mod protocols;
@@ -21,6 +22,7 @@ mod rules;
 mod scale;
 mod soak;
 mod storage;
+mod summary;
 mod tenants;
 mod viewers;
 mod years;
@@ -44,6 +46,8 @@ enum Benchmark {
     Ingest(ingest::Options),
     /// Latency of a label listing over a month of series churn.
     Labels(labels::Options),
+    /// The limits of the latencies that black-box tests measure.
+    Latency,
     /// One node with ten million series, compared with one million.
     Node(node::Options),
     /// Speed of PromQL evaluation, compared with Prometheus.
@@ -64,6 +68,8 @@ enum Benchmark {
     Soak(soak::Options),
     /// CPU, disk and memory of samples, compared with Prometheus and VictoriaMetrics.
     Storage(storage::Options),
+    /// The README's figures, compared with VictoriaMetrics.
+    Summary(summary::Options),
     /// Three nodes with 10,000 tenants, 100,000 API keys and 250,000 agents.
     Tenants(tenants::Options),
     /// Latency of a dashboard with many viewers, compared with VictoriaMetrics.
@@ -81,6 +87,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Credentials(options) => credentials::execute(options),
         Benchmark::Ingest(options) => ingest::execute(options),
         Benchmark::Labels(options) => labels::execute(options),
+        Benchmark::Latency => latency::execute(),
         Benchmark::Node(options) => node::execute(options),
         Benchmark::Promql(options) => promql::execute(options),
         Benchmark::Queries(options) => queries::execute(options),
@@ -91,6 +98,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Senders => protocols::execute(),
         Benchmark::Soak(options) => soak::execute(options),
         Benchmark::Storage(options) => storage::execute(options),
+        Benchmark::Summary(options) => summary::execute(options),
         Benchmark::Tenants(options) => tenants::execute(options),
         Benchmark::Viewers(options) => viewers::execute(options),
         Benchmark::Years(options) => years::execute(options),

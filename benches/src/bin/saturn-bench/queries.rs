@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use clap::Args;
+use clap::Parser;
 use saturn_benches::{
     Fleet, PeerSystem, SCRAPE_INTERVAL_MS, SERIES_PER_HOST, SystemUnderTest, describe_machine, median,
     send_all,
@@ -27,7 +27,7 @@ const FLUSH_WAIT: Duration = Duration::from_secs(10);
 /// Maximum relative difference between the item counts of the results.
 const DIFFERENCE_MAX: f64 = 0.02;
 
-#[derive(Debug, Args)]
+#[derive(Debug, Parser)]
 pub(crate) struct Options {
     /// Hosts with a hundred series each.
     #[arg(long, default_value_t = 1000)]
@@ -62,13 +62,12 @@ struct QueryMeasurement {
 
 #[tokio::main]
 pub(crate) async fn execute(options: Options) -> Result<()> {
-    let fleet = Fleet::new(options.hosts);
     let mut columns = Vec::new();
     for peer in &options.peer {
-        columns.push(measure(peer.start().await?, &fleet, &options).await?);
+        columns.push(measure(peer.start().await?, &options).await?);
     }
     for nodes in &options.nodes {
-        columns.push(measure(SystemUnderTest::saturn(usize::from(*nodes)).await?, &fleet, &options).await?);
+        columns.push(measure(SystemUnderTest::saturn(usize::from(*nodes)).await?, &options).await?);
     }
     println!("{}.", describe_machine());
     println!("{} series, {} h of samples.\n", options.hosts * SERIES_PER_HOST, options.hours);
@@ -77,10 +76,17 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
 }
 
 /// The measurements of one system.
-struct Column {
+pub(crate) struct Column {
     name: String,
     copies: u64,
     queries: Vec<QueryMeasurement>,
+}
+
+impl Column {
+    /// The median latency of each of the [`QUERIES`], in milliseconds.
+    pub(crate) fn latencies_ms(&self) -> Vec<f64> {
+        self.queries.iter().map(|query| query.latency.as_secs_f64() * 1000.0).collect()
+    }
 }
 
 /// Prints the latencies. The first `peers` columns are peers, and the others also show their ratio to the peer with
@@ -109,9 +115,10 @@ fn print_table(columns: &[Column], peers: usize) {
 }
 
 /// Fills a system with data, restarts it, and measures all queries.
-async fn measure(mut system: SystemUnderTest, fleet: &Fleet, options: &Options) -> Result<Column> {
+pub(crate) async fn measure(mut system: SystemUnderTest, options: &Options) -> Result<Column> {
     let (name, copies) = (system.name(), system.copies());
     eprintln!("measuring {name}");
+    let fleet = Fleet::new(options.hosts);
     let rounds = options.hours * 3_600_000 / usize::try_from(SCRAPE_INTERVAL_MS)?;
     let start_ms = now_ms() - i64::try_from(rounds)? * SCRAPE_INTERVAL_MS;
     let per_load = (SAMPLES_PER_LOAD / (options.hosts * SERIES_PER_HOST)).max(1);
@@ -206,7 +213,7 @@ pub(crate) async fn run_query(
 }
 
 /// Checks that all systems returned about the same number of items.
-fn compare(columns: &[Column]) -> Result<()> {
+pub(crate) fn compare(columns: &[Column]) -> Result<()> {
     for (row, (what, query)) in QUERIES.iter().enumerate() {
         let items: Vec<f64> = columns.iter().map(|column| column.queries[row].items as f64).collect();
         // VictoriaMetrics computes `rate` differently, so it ranks other series at the top.

@@ -8,20 +8,20 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use clap::Args;
+use clap::Parser;
 use saturn_benches::{Fleet, PeerKind, SERIES_PER_HOST, SystemUnderTest, describe_machine, median, send_all};
 use saturn_chaos_tests::{Endpoint, now_ms};
 use serde_json::Value;
 
 const MINUTE: i64 = 60_000;
-const HOUR: i64 = 60 * MINUTE;
-const DAY: i64 = 24 * HOUR;
+pub(crate) const HOUR: i64 = 60 * MINUTE;
+pub(crate) const DAY: i64 = 24 * HOUR;
 /// Days of samples generated and sent per load.
 const DAYS_PER_LOAD: i64 = 4;
 /// Maximum relative difference between two results. The systems extrapolate rates differently.
-const DIFFERENCE_MAX: f64 = 0.02;
+pub(crate) const DIFFERENCE_MAX: f64 = 0.02;
 
-#[derive(Debug, Args)]
+#[derive(Debug, Parser)]
 pub(crate) struct Options {
     /// Hosts with a hundred series each.
     #[arg(long, default_value_t = 2)]
@@ -41,7 +41,7 @@ pub(crate) struct Options {
 const RANGES: [(i64, i64); 3] = [(30, 30 * MINUTE), (90, HOUR), (365, 6 * HOUR)];
 
 /// The panels of a dashboard. `$r` is Grafana's `$__rate_interval`.
-const PANELS: [&str; 12] = [
+pub(crate) const PANELS: [&str; 12] = [
     "sum by (mode) (rate(node_cpu_seconds_total[$r]))",
     "1 - avg by (instance) (rate(node_cpu_seconds_total{mode=\"idle\"}[$r]))",
     "histogram_quantile(0.9, sum by (le) (rate(http_request_duration_seconds_bucket[$r])))",
@@ -99,12 +99,8 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     Ok(())
 }
 
-/// Fills a system with data, restarts it, and queries all panels over all ranges.
-async fn measure(
-    mut system: SystemUnderTest,
-    options: &Options,
-    today: i64,
-) -> Result<(String, PanelResults)> {
+/// Fills a system with the days before `today`, restarts it, and waits for its compactions.
+pub(crate) async fn fill(system: &mut SystemUnderTest, options: &Options, today: i64) -> Result<()> {
     let (name, fleet) = (system.name(), Fleet::new(options.hosts));
     let started = Instant::now();
     for first in (0..options.days).step_by(usize::try_from(DAYS_PER_LOAD)?) {
@@ -117,8 +113,19 @@ async fn measure(
     // days.
     tokio::time::sleep(Duration::from_secs(15)).await;
     system.kill_and_restart().await.with_context(|| name.clone())?;
-    wait_until_idle(&system).await?;
+    wait_until_idle(system).await?;
     eprintln!("{name}: idle after {:.0} s", started.elapsed().as_secs_f64());
+    Ok(())
+}
+
+/// Fills a system with data, and queries all panels over all ranges.
+async fn measure(
+    mut system: SystemUnderTest,
+    options: &Options,
+    today: i64,
+) -> Result<(String, PanelResults)> {
+    let name = system.name();
+    fill(&mut system, options, today).await?;
     let mut results = Vec::new();
     for (days, step_ms) in RANGES {
         let range = (today - days.min(options.days) * DAY, today, step_ms);
@@ -149,7 +156,7 @@ async fn wait_until_idle(system: &SystemUnderTest) -> Result<()> {
 }
 
 /// Runs a panel query repeatedly. Returns the median latency and the sum of the result's values.
-async fn run_query(
+pub(crate) async fn run_query(
     endpoint: &Endpoint,
     panel: &str,
     (start, end, step): (i64, i64, i64),

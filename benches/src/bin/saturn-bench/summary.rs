@@ -1,0 +1,208 @@
+//! `summary` benchmark: the README's figures, for Saturn and VictoriaMetrics in the same run.
+//!
+//! Run it with `make bench`. The peer's cluster is measured if `VICTORIA_METRICS_CLUSTER` is set.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use clap::{Args, Parser as _};
+use saturn_benches::{
+    Better, ComparisonTable, Load, LoadOptions, PeerSystem, SystemUnderTest, check_count, describe_machine,
+    measure, record, send_all,
+};
+use saturn_chaos_tests::{now_ms, write_table};
+
+use crate::query_set::QUERIES;
+use crate::years::{DAY, DIFFERENCE_MAX, HOUR, PANELS};
+use crate::{queries, storage, years};
+
+const CLIENTS: usize = 8;
+/// The recording has as many samples per series as an hour of scrapes every five seconds.
+const RECORDED_SCRAPES: u32 = 720;
+const RECORDING_INTERVAL: Duration = Duration::from_millis(250);
+const HISTORY_DAYS: i64 = 90;
+
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    /// The pages into which the table is written.
+    pages: Vec<PathBuf>,
+}
+
+#[derive(Clone, Copy)]
+enum System {
+    Saturn { nodes: usize },
+    Peer(PeerSystem),
+}
+
+const SINGLE_NODES: [System; 2] = [System::Saturn { nodes: 1 }, System::Peer(PeerSystem::VictoriaMetrics)];
+
+impl System {
+    /// The systems in the order of the table's columns.
+    fn all() -> Vec<Self> {
+        let mut systems = SINGLE_NODES.to_vec();
+        systems.push(Self::Saturn { nodes: 3 });
+        if std::env::var_os("VICTORIA_METRICS_CLUSTER").is_some() {
+            systems.push(Self::Peer(PeerSystem::VictoriaMetricsCluster));
+        }
+        systems
+    }
+
+    async fn start(self) -> Result<SystemUnderTest> {
+        match self {
+            Self::Saturn { nodes } => SystemUnderTest::saturn(nodes).await,
+            Self::Peer(peer) => peer.start().await,
+        }
+    }
+}
+
+#[tokio::main]
+pub(crate) async fn execute(options: Options) -> Result<()> {
+    let started = Instant::now();
+    let peer_version = peer_version().await?;
+
+    let mut table = ComparisonTable::default();
+    step("ingestion", ingestion(&mut table)).await?;
+    step("queries", recent_queries(&mut table)).await?;
+    step("history", history_query(&mut table)).await?;
+    step("one million series", million_series(&mut table)).await?;
+    step("disk space", disk_space(&mut table)).await?;
+
+    let text = format!(
+        "{}\nSaturn {} and VictoriaMetrics {peer_version}, on {}. The run took {} minutes.\n",
+        table.to_markdown(),
+        env!("CARGO_PKG_VERSION"),
+        describe_machine(),
+        started.elapsed().as_secs().div_ceil(60),
+    );
+    print!("{text}");
+    options.pages.iter().try_for_each(|page| write_table(page, "bench", &text))
+}
+
+async fn step(name: &'static str, measurement: impl Future<Output = Result<()>>) -> Result<()> {
+    let started = Instant::now();
+    eprintln!("== {name}");
+    measurement.await.context(name)?;
+    eprintln!("== {name} took {} s", started.elapsed().as_secs());
+    Ok(())
+}
+
+async fn peer_version() -> Result<String> {
+    let peer = PeerSystem::VictoriaMetrics.start().await?;
+    let metrics = peer.endpoints()[0].get("/metrics", &[]).await?.text;
+    peer.stop().await?;
+
+    let line = metrics.lines().find(|line| line.starts_with("vm_app_version")).unwrap_or_default();
+    let version = line.split(|c: char| !c.is_ascii_digit() && c != '.').find(|word| word.contains('.'));
+    Ok(version.unwrap_or("of an unknown version").to_owned())
+}
+
+fn generate(series: usize, rounds: usize) -> Arc<Load> {
+    Arc::new(Load::encode(&LoadOptions { series, rounds, series_per_request: 2000, end_ms: now_ms() }))
+}
+
+async fn ingestion(table: &mut ComparisonTable) -> Result<()> {
+    let load = generate(100_000, 20);
+    let mut rates = Vec::new();
+    for system in System::all() {
+        let run = measure(system.start().await?, &load, CLIENTS).await?;
+        rates.push(run.samples_per_second() / 1000.0);
+    }
+
+    table.add("Ingestion, thousand samples/s", Better::Higher, &rates);
+    Ok(())
+}
+
+async fn recent_queries(table: &mut ComparisonTable) -> Result<()> {
+    let options = queries::Options::try_parse_from(["queries"])?;
+    let mut columns = Vec::new();
+    for system in System::all() {
+        columns.push(queries::measure(system.start().await?, &options).await?);
+    }
+    queries::compare(&columns)?;
+
+    for (title, query) in [
+        ("Dashboard query over 1,000 hosts, ms", "`sum by (mode) (rate(cpu[5m]))`"),
+        ("Query of one series, ms", "One series"),
+    ] {
+        let row = QUERIES.iter().position(|(name, _)| *name == query).context(query)?;
+        let latencies: Vec<f64> = columns.iter().map(|column| column.latencies_ms()[row]).collect();
+        table.add(title, Better::Lower, &latencies);
+    }
+    let means: Vec<f64> = columns.iter().map(|column| geometric_mean(&column.latencies_ms())).collect();
+    table.add(&format!("Geometric mean of {} queries, ms", QUERIES.len()), Better::Lower, &means);
+    Ok(())
+}
+
+fn geometric_mean(values: &[f64]) -> f64 {
+    values.iter().product::<f64>().powf(1.0 / values.len() as f64)
+}
+
+async fn history_query(table: &mut ComparisonTable) -> Result<()> {
+    let options = years::Options::try_parse_from(["years", "--days", &HISTORY_DAYS.to_string()])?;
+    let today = now_ms() / DAY * DAY;
+    let range = (today - HISTORY_DAYS * DAY, today, HOUR);
+
+    let mut latencies = Vec::new();
+    let mut sums = Vec::new();
+    for system in SINGLE_NODES {
+        let mut system = match system {
+            System::Saturn { .. } => {
+                SystemUnderTest::saturn_with(&["--storage.tsdb.retention.time=forever"]).await?
+            }
+            System::Peer(peer) => peer.start().await?,
+        };
+        years::fill(&mut system, &options, today).await?;
+        let (latency, sum) = years::run_query(&system.endpoints()[0], PANELS[0], range, 11).await?;
+        latencies.push(latency.as_secs_f64() * 1000.0);
+        sums.push(sum);
+        system.stop().await?;
+    }
+    ensure!((sums[0] / sums[1] - 1.0).abs() <= DIFFERENCE_MAX, "the sums of the results differ: {sums:?}");
+
+    table.add(&format!("Dashboard query over {HISTORY_DAYS} days, ms"), Better::Lower, &latencies);
+    Ok(())
+}
+
+async fn million_series(table: &mut ComparisonTable) -> Result<()> {
+    const SERIES: usize = 1_000_000;
+    let load = generate(SERIES, 40);
+    let mut memory = Vec::new();
+    let mut restarts = Vec::new();
+    for system in SINGLE_NODES {
+        let mut system = system.start().await?;
+        send_all(&load, &system.endpoints(), CLIENTS).await?;
+        memory.push((system.resident_bytes()? >> 20) as f64);
+        restarts.push(system.kill_and_restart().await?.as_secs_f64());
+        // VictoriaMetrics may have lost the last samples.
+        storage::select(&system.endpoints()[0], SERIES, load.end_ms - load.span_ms / 2).await?;
+        system.stop().await?;
+    }
+
+    table.add("Memory for one million series, MiB", Better::Lower, &memory);
+    table.add("Restart with one million series, s", Better::Lower, &restarts);
+    Ok(())
+}
+
+async fn disk_space(table: &mut ComparisonTable) -> Result<()> {
+    let recording = tempfile::NamedTempFile::new()?;
+    record(recording.path(), RECORDED_SCRAPES * RECORDING_INTERVAL, RECORDING_INTERVAL).await?;
+    let load = Arc::new(Load::recorded(recording.path())?);
+
+    let mut sizes = Vec::new();
+    for system in SINGLE_NODES {
+        let system = system.start().await?;
+        // A single client, so that the samples of each series arrive in timestamp order.
+        send_all(&load, &system.endpoints(), 1).await?;
+        // VictoriaMetrics does not count NaN samples.
+        if matches!(system, SystemUnderTest::Saturn(_)) {
+            check_count(&system, &load).await?;
+        }
+        let (flushed, compacted) = system.measure_disk_usage().await?;
+        sizes.push(compacted.unwrap_or(flushed) as f64 / load.samples as f64);
+    }
+
+    table.add("Bytes per sample, compacted", Better::Lower, &sizes);
+    Ok(())
+}
