@@ -10,7 +10,14 @@ if [[ -r $one_authority ]]; then
     unset SSL_CERT_DIR
 fi
 
-if [[ -n ${ONLY_TIMING_TESTS_HAVE_PRIORITY:-} && $NEXTEST_TEST_NAME != *timing::* ]]; then
+# The system and exclusive tests include those of disks and memory, so they get neither of these savings.
+if [[ $NEXTEST_BINARY_ID == saturn-chaos-tests::it && ! $NEXTEST_TEST_NAME =~ ^deploy::|::(system|exclusive):: ]]; then
+    # A node sums the statistics of jemalloc's arenas ten times a second.
+    export MALLOC_CONF=narenas:1
+    [[ -z ${MEMORY_TMPDIR:-} ]] || export TMPDIR=$MEMORY_TMPDIR
+fi
+
+if [[ -n ${ONLY_EXCLUSIVE_TESTS_HAVE_PRIORITY:-} && $NEXTEST_TEST_NAME != *exclusive::* ]]; then
     set -- chrt --idle 0 "$@"
 fi
 

@@ -1,13 +1,23 @@
 #!/usr/bin/env bash
-# Runs the tests for `make test` (all) and `make check` (the unit tests of changed crates).
-# usage: xtask/test.sh all|changed
+# Runs a tier of the tests: `changed` for `make check`, `local` for `make test`, and `all` for `CI=true make test`.
+# usage: xtask/test.sh changed|local|all
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 black_box='binary_id(saturn-chaos-tests::it)'
-timing_and_models='(group(timing) or group(models))'
-# Without the conformance cases, the tests that read them are skipped by name.
-if [[ -d ../shared ]]; then runnable='all()' ui_runnable=''; else runnable='not test(conformance)' ui_runnable='^(?!.*conformance)'; fi
+system="($black_box and test(/^deploy::|::system::/))"
+exclusive_and_models='(group(exclusive) or group(models))'
+
+packages=(--workspace)
+skipped='none()'
+ui_runnable=''
+if [[ ${1:-} != all ]]; then
+    skipped=$system
+fi
+if [[ ! -d ../shared ]]; then
+    skipped+=' or test(conformance)'
+    ui_runnable='^(?!.*conformance)'
+fi
 
 export TEST_TIMES=${CARGO_TARGET_DIR:-target}/test-times.txt
 : >"$TEST_TIMES"
@@ -18,11 +28,17 @@ export GOGC=400
 # The same for glibc's allocator, which would map and unmap each large buffer.
 export GLIBC_TUNABLES=glibc.malloc.mmap_threshold=33554432:glibc.malloc.trim_threshold=268435456
 
+# On a disk, the nodes of all running tests wait for each other's syncs. A killed process loses the same data in memory.
+read -r free_bytes mount_options < <(findmnt --noheadings --bytes --output AVAIL,OPTIONS /dev/shm) || true
+if [[ -z ${TMPDIR:-} && ${free_bytes:-0} -gt $((4 << 30)) && $mount_options != *noexec* ]]; then
+    export MEMORY_TMPDIR=/dev/shm
+fi
+
 # usage: phase NAME FILTER [FLAG...]
 phase() {
     echo "== $1"
-    cargo nextest run --locked --workspace --profile "${NEXTEST_PROFILE:-default}" --no-tests=pass \
-        --config "target.'cfg(all())'.runner='$PWD/xtask/run-test.sh'" -E "($2) and $runnable" "${@:3}" || failed+=("$1")
+    cargo nextest run --locked "${packages[@]}" --profile "${NEXTEST_PROFILE:-default}" --no-tests=pass \
+        --config "target.'cfg(all())'.runner='$PWD/xtask/run-test.sh'" -E "($2) and not ($skipped)" "${@:3}" || failed+=("$1")
 }
 
 ui_tests() {
@@ -37,41 +53,55 @@ changed_paths() {
     { git diff --name-only "$base" && git ls-files --others --exclude-standard; } | cut -d/ -f1 | sort -u
 }
 
-report() {
-    echo "== the 20 slowest tests; $TEST_TIMES has all"
-    printf '%8s %8s\n' 'wall s' 'CPU s'
-    sort -rn "$TEST_TIMES" | awk 'NR <= 20 { printf "%8.1f %8.1f  %s %s\n", $1, $2 + $3, $4, $5 }
-        { cpu += $2 + $3 } END { printf "%d tests used %.1f minutes of CPU time\n", NR, cpu / 60 }'
+list_tests() {
+    cargo nextest list --locked --workspace --cargo-quiet --message-format oneline -E "$1"
+}
+
+report_skipped() {
+    if [[ $1 != all ]]; then
+        echo "== SKIPPED system tests: they need root, peers or a browser; run \`CI=true make test\`"
+        list_tests "$system"
+    fi
     if [[ ! -d ../shared ]]; then
         echo "== SKIPPED conformance tests: their cases belong in ../shared, which is missing"
-        cargo nextest list --locked --workspace --cargo-quiet --message-format oneline -E 'test(conformance)'
+        list_tests 'test(conformance)'
         (cd ui && npx vitest list --testNamePattern conformance)
     fi
 }
 
+report_times() {
+    echo "== the 20 slowest tests; $TEST_TIMES has all"
+    printf '%8s %8s\n' 'wall s' 'CPU s'
+    sort -rn "$TEST_TIMES" | awk 'NR <= 20 { printf "%8.1f %8.1f  %s %s\n", $1, $2 + $3, $4, $5 }
+        { cpu += $2 + $3 } END { printf "%d tests used %.1f minutes of CPU time\n", NR, cpu / 60 }'
+}
+
 case ${1:-} in
-all)
+local | all)
     ui_tests
-    phase "unit tests" "not $black_box and not $timing_and_models" --test-threads "$((2 * $(nproc)))"
-    phase "black-box tests" "$black_box and not $timing_and_models" --test-threads "$((4 * $(nproc)))"
-    ONLY_TIMING_TESTS_HAVE_PRIORITY=1 phase "timing tests and models" "$timing_and_models" --test-threads "$((2 + $(nproc)))"
-    report
+    phase "unit tests" "not $black_box and not $exclusive_and_models" --test-threads "$((2 * $(nproc)))"
+    phase "black-box tests" "$black_box and not $exclusive_and_models" --test-threads "$((4 * $(nproc)))"
+    ONLY_EXCLUSIVE_TESTS_HAVE_PRIORITY=1 phase "exclusive tests and models" "$exclusive_and_models" --test-threads "$((2 + $(nproc)))"
+    report_skipped "$1"
+    report_times
     ;;
 changed)
-    crates='none()'
+    packages=()
     for path in $(changed_paths); do
         if [[ $path == Cargo.* ]]; then
-            crates='all()'
+            packages+=(--package '*')
         elif [[ $path == ui ]]; then
             ui_tests
-        elif [[ -f $path/Cargo.toml ]]; then
-            crates+=" or package(=$(sed -n '0,/^name = /s/^name = "\(.*\)"/\1/p' "$path/Cargo.toml"))"
+        elif [[ -f $path/Cargo.toml && $path != fuzz ]]; then
+            packages+=(--package "$(sed -n '0,/^name = /s/^name = "\(.*\)"/\1/p' "$path/Cargo.toml")")
         fi
     done
-    phase "unit tests of changed crates" "($crates) and not $black_box"
+    if ((${#packages[@]})); then
+        phase "unit tests of changed crates" "not $black_box and not group(models)" --test-threads "$((2 * $(nproc)))"
+    fi
     ;;
 *)
-    echo "usage: $0 all|changed" >&2
+    echo "usage: $0 changed|local|all" >&2
     exit 2
     ;;
 esac
