@@ -16,14 +16,23 @@ jobs:
     strategy:
       matrix:
         include:
-          # The packages need the C library of the system that built them, or a newer one.
-          - {architecture: amd64, runner: ubuntu-22.04}
-          - {architecture: arm64, runner: ubuntu-22.04-arm}
+          - {architecture: amd64, runner: ubuntu-24.04}
+          - {architecture: arm64, runner: ubuntu-24.04-arm}
     runs-on: ${{ matrix.runner }}
+    # The packages need the C library of the system that built them, or a newer one.
+    container: ubuntu:22.04
     permissions: {contents: read, packages: write}
     env:
       ARCHITECTURE: ${{ matrix.architecture }}
     steps:
+      - name: Install the build tools
+        run: |
+          apt-get update
+          DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends \
+            binutils build-essential ca-certificates curl debhelper docker.io git libclang-dev python3
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          curl --fail --silent --show-error https://sh.rustup.rs | sh -s -- -y --default-toolchain none
+          echo "$HOME/.cargo/bin" >> "$GITHUB_PATH"
       - uses: actions/checkout@v4
         with: {persist-credentials: false}
       - uses: actions/setup-node@v4
@@ -41,12 +50,10 @@ jobs:
         run: |
           sed --in-place "s#localhost/saturn#$REPOSITORY#" deploy/helm/saturn/{values.yaml,README.md} deploy/compose/compose.yaml
           printf 'home: %s\nsources: [%s]\n' "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"{,} >> deploy/helm/saturn/Chart.yaml
-      - name: Install the build tools
-        run: |
-          sudo apt-get update
-          sudo apt-get install --yes --no-install-recommends g++ libclang-dev binutils debhelper
       - name: Build the packages
-        run: make dist
+        run: |
+          rustup toolchain install
+          make dist
       - name: Build and push the image
         env:
           TOKEN: ${{ github.token }}

@@ -1,0 +1,39 @@
+# Tests a pull request, and checks that it compiles for the other architecture of a release.
+name: Pull request
+
+on: pull_request
+
+permissions: {contents: read}
+
+concurrency:
+  group: ${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+        with: {persist-credentials: false}
+      - uses: actions/setup-node@v4
+        with: {node-version: 22}
+      - name: Install the build tools
+        run: |
+          sudo apt-get update
+          sudo apt-get install --yes --no-install-recommends g++ libclang-dev
+      - name: Run the tests that need no root
+        run: make test CI=false
+
+  aarch64:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+        with: {persist-credentials: false}
+      - name: Install the cross-compilers
+        run: |
+          sudo apt-get update
+          sudo apt-get install --yes --no-install-recommends g++-aarch64-linux-gnu libclang-dev
+          rustup toolchain install
+          rustup target add aarch64-unknown-linux-gnu
+      - name: Check the workspace
+        run: make check-aarch64
