@@ -175,7 +175,7 @@ impl RaftGroups {
                 self.me,
                 Arc::clone(&self.config),
                 network::NetworkFactory::new(id, self.control.clone()),
-                log::LogStore::new(id, Arc::clone(&self.log), metadata_version.clone()),
+                machine.log_store(),
                 machine,
             );
             let raft = raft.await.with_context(|| format!("cannot start the Raft group of {id}"))?;
@@ -343,7 +343,9 @@ impl RaftGroups {
                 let _ = group.raft.shutdown().await;
             }
             let metadata_version = self.control.metadata_version().clone();
-            log::LogStore::new(id, Arc::clone(&self.log), metadata_version).begin_if_empty(voters).await?;
+            let (machine, _) =
+                StateMachine::open((id, self.me), Arc::clone(&self.log), Arc::default(), metadata_version)?;
+            machine.log_store().begin_if_empty(voters).await?;
         }
         self.join(id).await
     }

@@ -12,6 +12,7 @@ use openraft::{
     StorageIOError, Vote,
 };
 use saturn_storage::{GroupLog, GroupLogChange, SyncMode};
+use tokio::sync::watch;
 
 use super::format::{self, ProtoCodec, encode};
 use super::types::{GroupId, Types, Voter};
@@ -28,13 +29,20 @@ pub(super) struct LogStore {
     group: GroupId,
     log: Arc<GroupLog>,
     metadata_version: MetadataVersion,
+    /// The index of the first entry that the stored state does not cover.
+    stored_end: watch::Receiver<u64>,
 }
 
 type RaftStorageError = StorageError<Voter>;
 
 impl LogStore {
-    pub(super) fn new(group: GroupId, log: Arc<GroupLog>, metadata_version: MetadataVersion) -> Self {
-        Self { group, log, metadata_version }
+    pub(super) fn new(
+        group: GroupId,
+        log: Arc<GroupLog>,
+        metadata_version: MetadataVersion,
+        stored_end: watch::Receiver<u64>,
+    ) -> Self {
+        Self { group, log, metadata_version, stored_end }
     }
 
     /// Writes the entry with which openraft initializes a group, unless the log has begun. The group must not be
@@ -130,11 +138,18 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn purge(&mut self, log_id: LogId<Voter>) -> Result<(), RaftStorageError> {
         let end = log_id.index + 1;
+        // openraft purges while another task is still storing the snapshot that replaces these entries. The wait
+        // fails if that task has ended with an error.
+        self.stored_end
+            .wait_for(|stored_end| *stored_end >= end)
+            .await
+            .map_err(|e| StorageIOError::write_state_machine(&e))?;
+
         let changes = vec![
             GroupLogChange::Value(PURGED, encode(&log_id, &self.metadata_version)),
             GroupLogChange::RemoveEntries(0, end),
         ];
-        // The state that covers these entries was written before.
+        // Writes become durable in order, so this one cannot overtake the state.
         self.write(changes, SyncMode::Later).await
     }
 }

@@ -12,7 +12,7 @@ use saturn_ring::{ClusterChange, ClusterMeta, NodeId, RecoveryPlan, ShardMeta};
 use saturn_storage::{GroupLog, GroupLogChange, SyncMode};
 
 use super::format::encode;
-use super::log::{LogStore, PURGED, VOTE};
+use super::log::{PURGED, VOTE};
 use super::state_machine::{GroupState, STATE, StateMachine, StoredState};
 use super::types::{GroupId, Voter};
 use crate::membership::metadata_version::{MetadataVersion, SUPPORTED_VERSION};
@@ -79,7 +79,7 @@ async fn replay(
 ) -> anyhow::Result<(StoredState, u64)> {
     let (mut machine, stored) =
         StateMachine::open((group, voter), Arc::clone(old), Arc::default(), metadata_version.clone())?;
-    let mut log = LogStore::new(group, Arc::clone(old), metadata_version.clone());
+    let mut log = machine.log_store();
     let next = stored.read().applied.map_or(0, |id| id.index + 1);
     machine.apply(log.try_get_log_entries(next..).await?).await?;
     let voted = log.read_vote().await?.map_or(0, |vote| vote.leader_id.term);

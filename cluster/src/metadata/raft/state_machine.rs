@@ -9,15 +9,17 @@ use std::sync::Arc;
 
 use openraft::storage::RaftStateMachine;
 use openraft::{
-    Entry, EntryPayload, LogId, OptionalSend, RaftSnapshotBuilder, Snapshot, SnapshotMeta, StorageError,
-    StorageIOError, StoredMembership,
+    Entry, EntryPayload, LogId, LogIdOptionExt as _, OptionalSend, RaftSnapshotBuilder, Snapshot,
+    SnapshotMeta, StorageError, StorageIOError, StoredMembership,
 };
 use parking_lot::RwLock;
 use saturn_ring::{ClusterMeta, LARGE_CLUSTER_VERSION, ShardCommand, ShardMeta};
 use saturn_storage::{GroupLog, GroupLogChange, StorageError as LogError, SyncMode};
 use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
 
 use super::format::{self, encode};
+use super::log::LogStore;
 use super::settings_rows;
 use super::types::{
     ChangedGroups, CommandResult, GroupId, MetaCommand, StoreCommand, StoreEntry, Types, Voter,
@@ -92,6 +94,8 @@ pub(super) struct StateMachine {
     metadata_version: MetadataVersion,
     /// The version of the member list whose tenants and keys are stored as entries, if they are.
     rows_version: Option<u64>,
+    /// The index of the first entry that the state in the database does not cover.
+    stored_end: watch::Sender<u64>,
 }
 
 impl StateMachine {
@@ -122,11 +126,30 @@ impl StateMachine {
                 rows_version = Some(meta.version);
             }
         }
+        let stored_end = watch::Sender::new(stored.applied.next_index());
         let stored = Arc::new(RwLock::new(stored));
-        let machine =
-            Self { group, me, log, stored: Arc::clone(&stored), changes, metadata_version, rows_version };
+        let machine = Self {
+            group,
+            me,
+            log,
+            stored: Arc::clone(&stored),
+            changes,
+            metadata_version,
+            rows_version,
+            stored_end,
+        };
         machine.update_metadata_version();
         Ok((machine, stored))
+    }
+
+    /// The group's log, which purges only entries that this machine has stored.
+    pub(super) fn log_store(&self) -> LogStore {
+        LogStore::new(
+            self.group,
+            Arc::clone(&self.log),
+            self.metadata_version.clone(),
+            self.stored_end.subscribe(),
+        )
     }
 
     /// Triggers the failpoint for the move step that an entry commits. It fires on the leader, before any
@@ -172,7 +195,11 @@ impl StateMachine {
         changes.push(GroupLogChange::Value(STATE, state));
         let written = self.log.write(self.group.0, changes, durable).await;
         self.rows_version = rows_version.filter(|_| written.is_ok());
-        written.map_err(|e| StorageIOError::write_state_machine(&e).into())
+        written.map_err(|e| StorageIOError::write_state_machine(&e))?;
+
+        let stored_end = self.stored.read().applied.next_index();
+        self.stored_end.send_replace(stored_end);
+        Ok(())
     }
 
     /// Returns the log position and the voters of the current state.
@@ -295,6 +322,7 @@ impl RaftSnapshotBuilder<Types> for StateMachine {
 #[cfg(test)]
 mod tests {
     use openraft::CommittedLeaderId;
+    use openraft::storage::RaftLogStorage as _;
     use saturn_model::TenantId;
     use saturn_ring::{ClusterCommand, MemberChange};
     use uuid::Uuid;
@@ -406,5 +434,33 @@ mod tests {
             from.log.store_entries(1, &[]).expect("reads")
         );
         assert_eq!(to.stored.read().applied, from.stored.read().applied);
+    }
+
+    #[tokio::test]
+    async fn the_log_is_purged_only_after_a_received_snapshot_is_stored() {
+        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let [mut from, mut to] = dirs.each_ref().map(|dir| machine(dir.path()));
+        from.apply([entry(7, 1, (1, "a", Some("1")))]).await.unwrap();
+        let Snapshot { meta, snapshot } = from.get_current_snapshot().await.unwrap().unwrap();
+
+        let mut log = to.log_store();
+        let mut purge = std::pin::pin!(log.purge(meta.last_log_id.unwrap()));
+        assert!(futures::poll!(&mut purge).is_pending());
+        // A purge that had been submitted would be visible after this later write.
+        to.apply([entry(6, 1, (1, "b", None))]).await.unwrap();
+        assert!(futures::poll!(&mut purge).is_pending());
+        assert_eq!(to.log_store().get_log_state().await.unwrap().last_purged_log_id, None);
+
+        to.install_snapshot(&meta, snapshot).await.unwrap();
+        purge.await.unwrap();
+        assert_eq!(to.log_store().get_log_state().await.unwrap().last_purged_log_id, meta.last_log_id);
+    }
+
+    #[tokio::test]
+    async fn a_purge_fails_if_the_state_machine_has_ended() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut log = machine(dir.path()).log_store();
+
+        assert!(log.purge(LogId::default()).await.is_err());
     }
 }
