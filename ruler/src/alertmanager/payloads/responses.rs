@@ -13,6 +13,12 @@ const PUSHOVER_RETRY_MS: i64 = 5_000;
 /// WeChat's error codes for an invalid or expired token, and for a busy server or a rate limit.
 const WECHAT_TOKEN_CODES: [i64; 2] = [40_014, 42_001];
 const WECHAT_BUSY_CODES: [i64; 3] = [-1, 45_009, 45_033];
+/// The errors of Slack's Web API that may pass.
+const SLACK_TEMPORARY_ERRORS: [&str; 5] =
+    ["ratelimited", "rate_limited", "internal_error", "fatal_error", "service_unavailable"];
+/// A Teams connector responds with 200 even if it cannot deliver. The real status follows the second text.
+const TEAMS_FAILURE: &str = "Webhook message delivery failed";
+const TEAMS_STATUS: &str = "Microsoft Teams endpoint returned HTTP error ";
 
 /// A receiver's HTTP response.
 #[derive(Clone, Debug, Default)]
@@ -78,7 +84,7 @@ impl ReceiverResponse {
     /// Fails if the service has not accepted the request.
     pub fn check(&self, channel: &Channel, now: TimestampMs) -> Result<(), SendError> {
         if self.status / 100 == 2 {
-            return self.check_body(channel);
+            return self.check_body(channel, now);
         }
         let pause_min = matches!(channel, Channel::Pushover(_)).then_some(PUSHOVER_RETRY_MS);
         Err(SendError {
@@ -115,7 +121,7 @@ impl ReceiverResponse {
     }
 
     /// Some services report errors in the body of a 2xx response.
-    fn check_body(&self, channel: &Channel) -> Result<(), SendError> {
+    fn check_body(&self, channel: &Channel, now: TimestampMs) -> Result<(), SendError> {
         let json = self.json();
         let (name, is_ok) = match channel {
             Channel::Slack(_) => ("Slack", json["ok"] == true || self.body == "ok"),
@@ -123,6 +129,10 @@ impl ReceiverResponse {
             Channel::RocketChat(_) => ("Rocket.Chat", json["success"] == true),
             Channel::WeChat(_) => ("WeChat", json.is_object() && json["errcode"].as_i64().unwrap_or(0) == 0),
             Channel::VictorOps(_) => ("VictorOps", json["result"] != "failure"),
+            Channel::Pushover(_) => ("Pushover", json["status"] != 0),
+            Channel::Teams(_) | Channel::TeamsV2(_) => {
+                ("Teams", !self.body.contains(TEAMS_FAILURE) && !self.body.contains(TEAMS_STATUS))
+            }
             _ => return Ok(()),
         };
         if is_ok {
@@ -131,13 +141,31 @@ impl ReceiverResponse {
         let reason = ["error", "description", "errmsg", "message"].iter().find_map(|key| json[key].as_str());
         let reason =
             reason.map_or_else(|| self.excerpt(), |reason| reason.chars().take(EXCERPT_CHARS_MAX).collect());
-        let is_busy = WECHAT_BUSY_CODES.iter().any(|code| json["errcode"] == *code);
-        let is_retryable = is_busy || self.rejects_wechat_token();
         Err(SendError {
             message: format!("error response from {name}: {reason}"),
-            is_retryable,
-            after_ms: None,
+            is_retryable: self.is_temporary_body_error(channel, &json),
+            after_ms: self.retry_after_ms(now),
         })
+    }
+
+    /// Whether the error in the body of a 2xx response is throttling, or a fault of the service.
+    fn is_temporary_body_error(&self, channel: &Channel, json: &Value) -> bool {
+        let is_temporary = |status: u64| matches!(status, 429 | 500..600);
+        match channel {
+            Channel::Teams(_) | Channel::TeamsV2(_) => self.teams_status().is_none_or(is_temporary),
+            Channel::Slack(_) => SLACK_TEMPORARY_ERRORS.iter().any(|error| json["error"] == *error),
+            Channel::Telegram(_) => json["error_code"].as_u64().is_some_and(is_temporary),
+            Channel::RocketChat(_) => self.body.contains("error-too-many-requests"),
+            Channel::WeChat(_) => {
+                WECHAT_BUSY_CODES.iter().any(|code| json["errcode"] == *code) || self.rejects_wechat_token()
+            }
+            _ => false,
+        }
+    }
+
+    fn teams_status(&self) -> Option<u64> {
+        let (_, rest) = self.body.split_once(TEAMS_STATUS)?;
+        rest.get(..3)?.parse().ok()
     }
 
     /// Whether WeChat asks for a new access token.

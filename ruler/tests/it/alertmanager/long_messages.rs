@@ -127,6 +127,15 @@ fn responses_are_retried_by_each_services_rules() {
         ("wechat", 200, r#"{"errcode": 42001}"#, Some(None)),
         ("wechat", 200, r#"{"errcode": 40003}"#, None),
         ("rocketchat", 200, r#"{"success": false}"#, None),
+        ("rocketchat", 200, r#"{"success": false, "error": "[error-too-many-requests]"}"#, Some(None)),
+        ("msteams", 200, "Microsoft Teams endpoint returned HTTP error 429 with ContextId a", Some(None)),
+        ("msteams", 200, "Microsoft Teams endpoint returned HTTP error 413", None),
+        ("msteams", 200, "Webhook message delivery failed with error: timeout", Some(None)),
+        ("msteamsv2", 200, "Microsoft Teams endpoint returned HTTP error 503", Some(None)),
+        ("slack", 200, r#"{"ok": false, "error": "ratelimited"}"#, Some(None)),
+        ("slack", 200, r#"{"ok": false, "error": "channel_not_found"}"#, None),
+        ("telegram", 200, r#"{"error_code": 429, "parameters": {"retry_after": 2}}"#, Some(Some(2000))),
+        ("pushover", 200, r#"{"status": 0}"#, None),
         ("victorops", 200, r#"{"result": "failure"}"#, None),
     ] {
         let (_, settings, ..) = SERVICES.into_iter().find(|service| service.0 == kind).expect("known");
