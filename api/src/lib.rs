@@ -23,6 +23,7 @@ mod metering;
 mod params;
 mod pipeline;
 mod regions;
+mod request_line;
 mod response;
 mod sampling;
 mod text_body;

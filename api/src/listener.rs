@@ -12,6 +12,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
+use axum::http::header::{CONNECTION, HeaderValue};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -31,6 +32,7 @@ use tower::ServiceExt as _;
 use crate::auth::web_config::{ActiveWebConfig, WebConfig};
 use crate::body::PacedBody;
 use crate::client::Client;
+use crate::request_line::EscapedStream;
 
 /// A new connection must send its first bytes within this time.
 const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
@@ -256,16 +258,25 @@ impl Connection {
         is_http2: bool,
     ) {
         let Self { router, web, watcher, .. } = self;
+        let stream = EscapedStream::new(stream);
+        let was_escaped = stream.was_escaped();
+
         let response = hyper::service::service_fn(move |request: Request<Incoming>| {
             let mut request = request.map(|body| Body::new(PacedBody::new(body)));
             request.extensions_mut().insert(client.clone());
             let (router, web) = (router.clone(), Arc::clone(&web));
+            let must_close = was_escaped.load(Ordering::Relaxed);
             async move {
                 let mut response = router.oneshot(request).await.unwrap_or_else(|never| match never {});
                 response.headers_mut().extend(web.headers.clone());
+                if must_close {
+                    // The client's next URL probably needs escaping too, which takes a new connection.
+                    response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+                }
                 Ok::<_, Infallible>(response)
             }
         });
+
         let stream = TokioIo::new(stream);
         if is_http2 {
             let mut http = http2::Builder::new(TokioExecutor::new());
@@ -279,5 +290,32 @@ impl Connection {
             http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(BUFFER_BYTES_MAX);
             let _ = watcher.watch(http.serve_connection(stream, response)).await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_typed_url_is_served_and_ends_its_connection() {
+        let connections = GracefulShutdown::new();
+        let connection = Connection {
+            router: Router::new().fallback(async |request: Request| request.uri().to_string()),
+            web: Arc::default(),
+            is_tls_optional: false,
+            watcher: connections.watcher(),
+        };
+        let (mut client, server) = tokio::io::duplex(1024);
+        client.write_all(b"GET /q?query=up{job=\"a\"}>0 HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
+
+        connection
+            .serve(server, Client { address: [127, 0, 0, 1].into(), names: Arc::default() }, false)
+            .await;
+
+        let mut response = String::new();
+        client.read_to_string(&mut response).await.unwrap();
+        assert!(response.ends_with("/q?query=up{job=%22a%22}%3E0"), "{response}");
+        assert!(response.contains("connection: close"), "{response}");
     }
 }

@@ -13,6 +13,9 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use prometheus_client::registry::Registry;
+use saturn_api::{HttpListener, WebConfig};
+use saturn_model::MemoryPool;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
@@ -22,6 +25,7 @@ use super::{Demo, inbox, samples, traces};
 const DEMO_HEADER: HeaderName = HeaderName::from_static("saturn-demo");
 /// Maximum size of a request body.
 const BODY_BYTES_MAX: usize = 64 << 20;
+const CONNECTIONS_MAX: usize = 10_000;
 /// Hop-by-hop headers, which are not forwarded.
 const HOP_BY_HOP: [HeaderName; 4] = [HOST, CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING];
 
@@ -41,7 +45,15 @@ pub(super) async fn start(address: SocketAddr, demo: &Arc<Demo>) -> anyhow::Resu
         .merge(changes)
         .fallback(forward)
         .with_state(Arc::clone(demo));
-    tokio::spawn(async move { axum::serve(listener, routes).await });
+
+    // The listener of the nodes, so that the demo accepts the same URLs.
+    let http = HttpListener::new(
+        CONNECTIONS_MAX,
+        MemoryPool::unlimited(),
+        WebConfig::default(),
+        &mut Registry::default(),
+    );
+    tokio::spawn(http.serve(listener, routes, std::future::pending()));
     Ok(())
 }
 
