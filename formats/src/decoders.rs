@@ -14,6 +14,7 @@ pub mod isolation;
 mod json;
 pub mod json_lines;
 mod message;
+mod notes;
 mod otlp;
 pub(crate) mod points;
 mod remote_write;
@@ -28,7 +29,11 @@ use std::sync::Arc;
 
 use saturn_model::{MemoryPool, WireError};
 
+use crate::fields::{Field, FieldReader};
+
 pub use encoding::{ContentEncoding, Decompressed, StreamDecompressor};
+pub use json::JsonResponse;
+pub use notes::{DecodeNotes, Warnings};
 pub use otlp::response::{ExportResponse, GRPC_EXPORT_PATH, unframe};
 pub use points::{DecodeError, Point, PointValue, Points, SkippedItems, Temporality};
 pub use settings::{HaPairs, IngestSettings, duration};
@@ -48,7 +53,7 @@ pub enum IngestFormat {
     Compact,
     /// OpenTelemetry, as protobuf.
     Otlp,
-    /// OpenTelemetry, as JSON.
+    /// OpenTelemetry, as JSON. A body in Saturn's plain JSON is decoded as such.
     OtlpJson,
     /// Influx line protocol.
     Influx {
@@ -83,6 +88,7 @@ impl IngestFormat {
     /// If it is malformed as a whole, or becomes too large.
     pub fn decode(&self, body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
         if self.is_binary() {
+            self.check_message_type(body)?;
             return self.decode_as_is(body, points);
         }
         let body = points.transcode(body)?;
@@ -99,6 +105,39 @@ impl IngestFormat {
             }
             result => result,
         }
+    }
+
+    /// Checks that a protobuf body has this format. Decoders skip unknown fields, so they would take any other
+    /// message for an empty request.
+    ///
+    /// # Errors
+    ///
+    /// If the body has fields, but none of this format.
+    pub fn check_message_type(&self, body: &[u8]) -> Result<(), DecodeError> {
+        let (name, data_fields): (&str, &[u64]) = match self {
+            Self::RemoteWrite => ("a remote write 1.0 request", &[1, 3]),
+            Self::RemoteWrite2 => ("a remote write 2.0 request", &[4, 5]),
+            Self::Otlp => ("an OTLP metrics request", &[1]),
+            Self::DatadogProtobuf => ("a Datadog series payload", &[1]),
+            _ => return Ok(()),
+        };
+
+        let mut fields = FieldReader::new(body, 0);
+        let mut has_unknown_fields = false;
+        while let Some(field) = fields.next()? {
+            match field {
+                Field::Bytes(number, _) if data_fields.contains(&number) => return Ok(()),
+                // Mimir sets these options even in an empty request.
+                Field::Varint(2 | 1000 | 1001, _) if *self == Self::RemoteWrite => {}
+                _ => has_unknown_fields = true,
+            }
+        }
+
+        if has_unknown_fields {
+            let message = format!("body is not {name}: check the sender's protocol, URL and Content-Type");
+            return Err(WireError::Invalid(message).into());
+        }
+        Ok(())
     }
 
     fn is_binary(&self) -> bool {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use saturn_cluster::Coordinator;
-use saturn_formats::decoders::WrongUnit;
+use saturn_formats::decoders::{DecodeNotes, WrongUnit};
 use saturn_formats::prometheus::remote_write::SeriesContents;
 use saturn_model::{
     Exemplar, Fingerprint, FingerprintCache, Histogram, InvalidHistogram, Limits, METRIC_NAME,
@@ -65,6 +65,9 @@ pub(crate) struct WriteSummary {
     pub(crate) exemplars: usize,
     /// Metadata that is durable on a quorum.
     pub(crate) metadata: usize,
+    /// The decoder's notes for the client. They are not sent between nodes.
+    #[serde(skip)]
+    pub(crate) notes: DecodeNotes,
     /// The rejected samples.
     pub(crate) rejects: Rejections,
     /// Invalid exemplars and metadata that were dropped. As in Prometheus, they do not make a request invalid.

@@ -178,6 +178,7 @@ async fn decode_and_write(
     if let Some(version) =
         RemoteWriteVersion::of(&format, &writer.settings, &request).filter(|_| extra.is_empty())
     {
+        format.check_message_type(&request)?;
         return zero_copy::write(writer, version, request, memory).await;
     }
     let mut points = writer.buffer(bytes_max);
@@ -200,10 +201,13 @@ async fn decode_and_write(
     }
     drop(request);
     points.set_labels(extra)?;
-    match format {
-        IngestFormat::Push(_, group) => pushgateway::write(writer, method, (group, extra), points).await,
-        _ => pipeline::write(writer, &Arc::new(points), DeltaSource::Client).await,
-    }
+
+    let notes = std::mem::take(&mut points.notes);
+    let written = match format {
+        IngestFormat::Push(_, group) => pushgateway::write(writer, method, (group, extra), points).await?,
+        _ => pipeline::write(writer, &Arc::new(points), DeltaSource::Client).await?,
+    };
+    Ok(WriteSummary { notes, ..written })
 }
 
 /// A body over the size limit is a permanent error. The client should retry after all other errors.

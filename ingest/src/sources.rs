@@ -8,6 +8,7 @@ mod kafka;
 mod listener;
 mod sockets;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -99,15 +100,16 @@ struct Source {
     ingest: Ingest,
     name: String,
     stop: watch::Receiver<bool>,
-    warned: Mutex<Option<Instant>>,
+    /// When each kind of problem was last logged, so that a constant one does not hide the others.
+    warned: Mutex<HashMap<&'static str, Instant>>,
 }
 
 impl Source {
     /// Logs a problem, at most once a minute.
-    fn warn(&self, what: &str, error: &str) {
+    fn warn(&self, what: &'static str, error: &str) {
         let mut warned = self.warned.lock();
-        if warned.is_none_or(|warned| warned.elapsed() > WARN_INTERVAL) {
-            *warned = Some(Instant::now());
+        if warned.get(what).is_none_or(|warned| warned.elapsed() > WARN_INTERVAL) {
+            warned.insert(what, Instant::now());
             tracing::warn!(source = self.name, error, "{what}");
         }
     }
@@ -153,6 +155,9 @@ impl Source {
                 "rejected invalid samples from a source; see saturn_node_rejected_samples_total",
                 first,
             );
+        }
+        if let Some(first) = points.notes.warnings.messages().first() {
+            self.warn("ignored unrecognized data from a source", first);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use prost::Message;
 use saturn_model::MetricType;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 use super::json::{ITEM_BYTES_MAX, each_item};
@@ -39,7 +39,13 @@ struct Series {
 #[derive(Deserialize)]
 struct Sample {
     timestamp: Option<f64>,
-    value: Option<f64>,
+    /// `None` if the key is missing, and `Some(None)` if it is `null`.
+    #[serde(default, deserialize_with = "present")]
+    value: Option<Option<f64>>,
+}
+
+fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Option<f64>>, D::Error> {
+    Option::deserialize(from).map(Some)
 }
 
 #[derive(Deserialize, Message)]
@@ -95,7 +101,7 @@ impl Series {
             PbSeries::decode(bytes).map_err(ItemError::rejected)?;
         let points = points
             .iter()
-            .map(|point| Sample { timestamp: Some(point.timestamp as f64), value: Some(point.value) })
+            .map(|point| Sample { timestamp: Some(point.timestamp as f64), value: Some(Some(point.value)) })
             .collect();
         Ok(Self {
             metric,
@@ -146,10 +152,12 @@ impl Series {
                 .filter(|seconds| *seconds > 0.0)
                 .map_or(points.now_ms, |seconds| probably_seconds_to_ms(seconds, points.now_ms));
             match value {
-                Some(value) => {
+                Some(Some(value)) => {
                     points.push(tags, Point { temporality: kind, ..Point::float(time_ms, value) })?
                 }
-                None => points.skipped.ignored += 1,
+                Some(None) => points.skipped.ignored += 1,
+                None => points
+                    .record_outcome(Err("point has no `value`".into()), || format!("metric {name:?}"))?,
             }
         }
         Ok(())

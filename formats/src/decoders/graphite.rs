@@ -26,8 +26,13 @@ pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError
         }
         tags.truncate(0);
         tags.push_name(&points.settings, name);
-        for (key, value) in parts.filter_map(|tag| tag.split_once('=')) {
-            tags.push_tag(&points.settings, key, value);
+        for tag in parts.filter(|tag| !tag.is_empty()) {
+            match tag.split_once('=') {
+                Some((key, value)) => tags.push_tag(&points.settings, key, value),
+                None => {
+                    points.notes.warnings.add(format!("ignored the tag `{tag:.100}`: expected NAME=VALUE"))
+                }
+            }
         }
         let time_ms =
             if seconds > 0.0 { probably_seconds_to_ms(seconds, points.now_ms) } else { points.now_ms };

@@ -1,13 +1,16 @@
 //! Decoders for plain JSON from custom agents and for the records of prometheus-kafka-adapter, with helpers
 //! for all JSON decoders.
 
+mod unknown_keys;
+
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde::de::{self, Deserializer as _, SeqAccess, Visitor};
-use serde_json::Value;
 use serde_json::value::RawValue;
+use serde_json::{Value, json};
 
+use self::unknown_keys::{Checked, KnownKeys};
 use super::points::{DecodeError, ItemError, Point, Points, utf8};
 use super::tags::{Rank, Tags};
 use super::timestamps::{infer_float_ms, infer_ms};
@@ -65,6 +68,30 @@ struct Body<'a> {
     host_id: Option<String>,
     #[serde(borrow)]
     metrics: &'a RawValue,
+    #[serde(borrow, default)]
+    server_id: Option<&'a RawValue>,
+}
+
+impl KnownKeys for Body<'_> {
+    const NAME: &'static str = "the request";
+    const KEYS: &'static [&'static str] = &["host_id", "server_id", "metrics"];
+}
+
+impl Body<'_> {
+    /// The tags that all metrics share.
+    fn tags(&self, points: &mut Points) -> Tags {
+        let mut tags = Tags::default();
+        match (self.host_id.as_deref(), self.server_id) {
+            (None | Some(""), Some(server)) => match parse(server.get()) {
+                Ok(Value::String(text)) => tags.push(Rank::Inherited, "host_id", &text),
+                Ok(Value::Number(_)) => tags.push(Rank::Inherited, "host_id", server.get()),
+                _ => points.notes.warnings.add("ignored `server_id`: expected a string or a number".into()),
+            },
+            (Some(host), _) => tags.push(Rank::Fixed, "host_id", host),
+            (None, None) => {}
+        }
+        tags
+    }
 }
 
 #[derive(Deserialize)]
@@ -77,20 +104,33 @@ struct Metric {
     tags: Option<BTreeMap<String, Value>>,
 }
 
+impl KnownKeys for Metric {
+    const NAME: &'static str = "a metric";
+    const KEYS: &'static [&'static str] = &["name", "value", "timestamp", "tags", "labels"];
+}
+
 pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
-    let (body, mut tags): (Body<'_>, _) = (serde_json::from_slice(body)?, Tags::default());
-    body.host_id.iter().for_each(|host| tags.push(Rank::Fixed, "host_id", host));
+    let body: Checked<Body<'_>> = serde_json::from_slice(body)?;
+    points.notes.is_plain_json = true;
+    points.notes.warnings.append(body.warnings);
+
+    let mut tags = body.value.tags(points);
     let shared = tags.len();
-    each_item(("metrics", body.metrics.get().as_bytes()), points, |metric: Metric, points| {
+    each_item(("metrics", body.value.metrics.get().as_bytes()), points, |metric, points| {
         tags.truncate(shared);
-        metric.store(&mut tags, points)
+        store_checked(metric, &mut tags, points)
     })
 }
 
 pub(super) fn decode_adapter(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
     let outcome =
-        utf8(body).and_then(parse).and_then(|metric: Metric| metric.store(&mut Tags::default(), points));
+        utf8(body).and_then(parse).and_then(|metric| store_checked(metric, &mut Tags::default(), points));
     points.record_outcome(outcome, || "record".to_owned())
+}
+
+fn store_checked(metric: Checked<Metric>, tags: &mut Tags, points: &mut Points) -> Result<(), ItemError> {
+    points.notes.warnings.append(metric.warnings);
+    metric.value.store(tags, points)
 }
 
 impl Metric {
@@ -126,5 +166,35 @@ impl Metric {
             }
         }
         points.push(tags, Point::float(time_ms, value))
+    }
+}
+
+/// The response to a request in Saturn's plain JSON.
+pub struct JsonResponse<'a> {
+    /// Number of stored samples.
+    pub stored: usize,
+    /// Number of samples that were dropped on purpose.
+    pub dropped: usize,
+    /// Number of invalid samples.
+    pub rejected: usize,
+    /// The reasons for the first rejections.
+    pub errors: &'a [String],
+    /// The parts of the request that were ignored.
+    pub warnings: &'a [String],
+}
+
+impl JsonResponse<'_> {
+    /// Encodes the response.
+    pub fn to_json(&self) -> Value {
+        let mut body = json!({
+            "received": self.stored + self.dropped + self.rejected,
+            "stored": self.stored,
+            "rejected": self.rejected,
+            "errors": self.errors,
+        });
+        if !self.warnings.is_empty() {
+            body["warnings"] = json!(self.warnings);
+        }
+        body
     }
 }

@@ -14,7 +14,7 @@ pub(super) mod response;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use saturn_model::{METRIC_NAME, MetricType};
+use saturn_model::{METRIC_NAME, MetricType, WireError};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::message::FieldValue;
@@ -33,16 +33,48 @@ const DELTA: u64 = 1;
 const CUMULATIVE: u64 = 2;
 
 pub(super) fn decode_json(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
-    let message = json::to_protobuf(body)?;
+    let json::Converted { message, warnings, has_plain_metrics } = json::to_protobuf(body)?;
+    if has_plain_metrics && message.is_empty() {
+        return super::json::decode(body, points);
+    }
+
+    let items = |points: &Points| points.iter().len() + points.skipped.count;
+    let items_before = items(points);
     points.charge(message.len())?;
-    decode(&message, points)
+    decode(&message, points)?;
+
+    // OTLP requires receivers to accept unknown fields, but a request with nothing else is not OTLP.
+    if let Some(warning) = warnings.messages().first()
+        && items(points) == items_before
+    {
+        let expected = "expected OTLP with `resourceMetrics`, or Saturn's JSON format with `metrics`";
+        return Err(WireError::Invalid(format!("found no data points, and {warning}: {expected}")).into());
+    }
+    points.notes.warnings.append(warnings);
+    Ok(())
+}
+
+/// Checks a message without data. Any other than the `known` fields may hold data of another OTLP version.
+fn reject_unknown_fields(message: FieldValue<'_>, known: &[u64]) -> Result<(), ItemError> {
+    message.walk(|number, _| {
+        if known.contains(&number) {
+            return Ok(());
+        }
+        Err(ItemError::Rejected(format!("unknown field {number} instead of data: expected OTLP 1.x metrics")))
+    })
 }
 
 pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
     let (settings, mut targets) = (Arc::clone(&points.settings), HashSet::new());
     let mut reader = OtlpDecoder { settings: &settings.otlp, tags: Tags::default(), origin: 0, points };
     FieldValue::Bytes(body, 0).each(1, |resource_metrics| {
-        let ([resource], first) = (resource_metrics.get([1])?, reader.points.iter().len());
+        let [resource, scopes] = resource_metrics.get([1, 2])?;
+        if !scopes.is_present() {
+            let outcome = reject_unknown_fields(resource_metrics, &[1, 3]);
+            reader.points.record_outcome(outcome, || "resource".to_owned())?;
+        }
+
+        let first = reader.points.iter().len();
         let target = reader.resource(resource)?;
         let (shared, origin) = (reader.tags.len(), reader.origin);
         resource_metrics.each(2, |scope_metrics| {
@@ -167,7 +199,10 @@ impl OtlpDecoder<'_> {
         let [name, help, unit, data @ ..] = metric.get([1, 2, 3, 5, 7, 9, 10, 11])?;
         let Some((shape, data)) = MetricShape::ALL.into_iter().zip(data).find(|(_, data)| data.is_present())
         else {
-            return Ok(());
+            let outcome = reject_unknown_fields(metric, &[1, 2, 3, 12]);
+            return self
+                .points
+                .record_outcome(outcome, || format!("metric {:?}", String::from_utf8_lossy(name.bytes())));
         };
         let [original, help, unit] = [name, help, unit].map(|text| String::from_utf8_lossy(text.bytes()));
         let [temporality, is_monotonic] = data.get([2, 3])?.map(FieldValue::number);

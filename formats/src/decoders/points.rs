@@ -11,6 +11,7 @@ use saturn_model::{
 };
 
 use super::isolation::ExtraLabels;
+use super::notes::DecodeNotes;
 use super::settings::IngestSettings;
 use super::tags::Tags;
 use crate::json::JsonError;
@@ -188,6 +189,8 @@ pub struct Points {
     pub metadata: BTreeMap<String, MetricMetadata>,
     /// The items that were skipped.
     pub skipped: SkippedItems,
+    /// The format and the warnings that the decoder found.
+    pub notes: DecodeNotes,
     /// The canonical label encodings, concatenated.
     labels: String,
     /// Each point with the end of its labels, which begin where those of the previous point end.
@@ -205,7 +208,18 @@ impl Points {
         (bytes_max, memory): (usize, MemoryReservation),
     ) -> Self {
         let (metadata, skipped, labels, points) = Default::default();
-        Self { settings, now_ms, metadata, skipped, labels, points, bytes: 0, bytes_max, memory }
+        Self {
+            settings,
+            now_ms,
+            metadata,
+            skipped,
+            notes: DecodeNotes::default(),
+            labels,
+            points,
+            bytes: 0,
+            bytes_max,
+            memory,
+        }
     }
 
     /// Each point with the canonical encoding of its labels, in the order in which they came.

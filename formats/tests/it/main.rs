@@ -4,3 +4,4 @@ mod conformance;
 mod expected;
 mod otlp;
 mod saved_text;
+mod unrecognized;

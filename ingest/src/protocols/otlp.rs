@@ -52,8 +52,8 @@ struct RetryInfo {
     seconds: u64,
 }
 
-fn exported(WriteSummary { rejects, .. }: WriteSummary) -> ExportResponse {
-    ExportResponse::new(rejects.samples, &rejects.messages)
+fn exported(WriteSummary { rejects, notes, .. }: WriteSummary) -> ExportResponse {
+    ExportResponse::new(rejects.samples, &[&rejects.messages, notes.warnings.messages()].concat())
 }
 
 impl Status {
@@ -86,12 +86,15 @@ pub(crate) async fn http(push: PushRequest) -> Response {
         ))),
     };
     let is_protobuf = matches!(format, Ok(IngestFormat::Otlp));
-    match push.store(format).await.map(exported) {
-        Ok(exported) if is_protobuf => ([(CONTENT_TYPE, PROTOBUF)], exported.encode_to_vec()).into_response(),
+    match push.store(format).await {
+        Ok(written) if written.notes.is_plain_json => super::json::accepted(&written),
+        Ok(written) if is_protobuf => {
+            ([(CONTENT_TYPE, PROTOBUF)], exported(written).encode_to_vec()).into_response()
+        }
         Err(error) if is_protobuf => {
             error.response(([(CONTENT_TYPE, PROTOBUF)], Status::of(&error).encode_to_vec()))
         }
-        Ok(exported) => Json(exported.to_json()).into_response(),
+        Ok(written) => Json(exported(written).to_json()).into_response(),
         Err(error) => {
             error.response(Json(json!({"code": Status::of(&error).code, "message": error.message})))
         }

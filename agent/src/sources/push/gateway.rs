@@ -17,8 +17,8 @@ use prost::Message as _;
 use saturn_formats::collection::series_of;
 use saturn_formats::decoders::isolation::{self, ExtraLabels, IsolationError, TENANT_HEADERS};
 use saturn_formats::decoders::{
-    ContentEncoding, DecodeError, ExportResponse, GRPC_EXPORT_PATH, IngestFormat, PointValue, Points,
-    Temporality, unframe,
+    ContentEncoding, DecodeError, ExportResponse, GRPC_EXPORT_PATH, IngestFormat, JsonResponse, PointValue,
+    Points, Temporality, unframe,
 };
 use saturn_formats::fleet::{HEARTBEAT_PATH, QUEUE_HEADER};
 use saturn_model::{MemoryPool, MemoryReservation, WireError};
@@ -120,7 +120,23 @@ async fn read(mut body: hyper::body::Incoming, memory: &MemoryReservation) -> Re
 }
 
 fn exported(points: &Points) -> ExportResponse {
-    ExportResponse::new(points.skipped.count, &points.skipped.messages)
+    let messages = [&points.skipped.messages, points.notes.warnings.messages()].concat();
+    ExportResponse::new(points.skipped.count, &messages)
+}
+
+/// The response to a JSON request, in the format of that request.
+fn json_response(points: &Points) -> Response {
+    if !points.notes.is_plain_json {
+        return response(StatusCode::OK, "application/json", exported(points).to_json().to_string());
+    }
+    let body = JsonResponse {
+        stored: points.iter().len(),
+        dropped: 0,
+        rejected: points.skipped.count,
+        errors: &points.skipped.messages,
+        warnings: points.notes.warnings.messages(),
+    };
+    response(StatusCode::ACCEPTED, "application/json", body.to_json().to_string())
 }
 
 fn remote_write_response(points: &Points) -> Response {
@@ -199,7 +215,11 @@ impl Gateway {
             }
             "/v1/metrics" if content_type.starts_with("application/json") => {
                 let points = store(IngestFormat::OtlpJson, (body, encoding("content-encoding", "")?)).await?;
-                response(StatusCode::OK, "application/json", exported(&points).to_json().to_string())
+                json_response(&points)
+            }
+            "/api/v1/metrics" => {
+                let points = store(IngestFormat::Json, (body, encoding("content-encoding", "")?)).await?;
+                json_response(&points)
             }
             "/v1/metrics" => {
                 let points = store(IngestFormat::Otlp, (body, encoding("content-encoding", "")?)).await?;
@@ -228,7 +248,7 @@ impl Gateway {
             _ => {
                 return Err(Rejection(
                     StatusCode::NOT_FOUND,
-                    "not found: the gateway accepts /api/v1/write and /v1/metrics".into(),
+                    "not found: the gateway accepts /api/v1/write, /api/v1/metrics and /v1/metrics".into(),
                 ));
             }
         })

@@ -11,12 +11,14 @@ use super::{JSON, cluster_with, post, set_ingest, wait_for_value};
 
 /// Returns a case for each protocol: the path, a partly invalid body, the expected status, a string that the
 /// response must contain, and the series that is stored.
-fn mixed() -> [(&'static str, String, u16, &'static str, &'static str); 8] {
+fn mixed() -> [(&'static str, String, u16, &'static str, &'static str); 9] {
     let gauge = |name| json!({"name": name, "gauge": {"dataPoints": [{"timeUnixNano": now_ms() * 1_000_000, "asInt": 1}]}});
     let otlp = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [gauge("?"), gauge("otlp")]}]}]});
     let collectd = json!([7, {"values": [1], "dstypes": ["gauge"], "dsnames": ["value"], "host": "h", "plugin": "a", "type": "a"}]);
     let plain = json!({"host_id": "h", "metrics": [{"name": "x", "value": "high"}, {"name": "cpu.usage", "value": 1, "tags": {"core": 0}}]});
+    let of_server = json!({"server_id": "s", "zone": "z", "metrics": [{"name": "short_path", "value": 1}]});
     [
+        ("/v1/metrics", of_server.to_string(), 202, "unknown key `zone`", "short_path{host_id='s'}"),
         ("/otlp/v1/metrics", otlp.to_string(), 200, "no valid characters", "otlp"),
         (
             "/write",
@@ -74,6 +76,11 @@ async fn valid_parts_are_stored_and_temporary_failures_are_retryable() -> Result
         "[]",
     )?;
     wait_for_value(&shop, "agent", "1").await?;
+
+    expect(&post(&shop, "/v1/metrics", JSON, r#"{"data": [1]}"#.to_owned()).await?, 400, "`data`")?;
+    let version_2 = zstd::encode_all(&b"\x22\x00\x2a\x00"[..], 1)?;
+    let response = post(&shop, "/api/v1/write", &[("content-encoding", "zstd")], version_2).await?;
+    expect(&response, 400, "not a remote write 1.0 request")?;
 
     cluster.kill9(1)?;
     cluster.kill9(2)?;

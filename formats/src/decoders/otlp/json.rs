@@ -11,6 +11,7 @@ use serde::de::{
     DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Unexpected, Visitor,
 };
 
+use crate::decoders::notes::Warnings;
 use crate::fields::WIRE_BYTES;
 
 /// The type of a field: first the scalar types, then the messages.
@@ -120,10 +121,43 @@ fn field(message: FieldType, name: &str) -> Option<(u64, FieldType)> {
     })
 }
 
-pub(super) fn to_protobuf(body: &[u8]) -> serde_json::Result<Vec<u8>> {
+/// Whether OTLP defines a field that has no equivalent in Prometheus.
+fn is_unused(message: FieldType, name: &str) -> bool {
+    use FieldType::*;
+    matches!(
+        (message, name),
+        (ResourceMetrics, "schemaUrl")
+            | (Resource | Scope, "droppedAttributesCount")
+            | (Resource, "entityRefs")
+            | (KeyValue, "keyStrindex")
+            | (Metric, "metadata")
+            | (Histogram | Exponential, "min" | "max")
+    )
+}
+
+/// A request as protobuf, and what the conversion left out.
+#[derive(Default)]
+pub(super) struct Converted {
+    pub(super) message: Vec<u8>,
+    pub(super) warnings: Warnings,
+    /// Whether the request has the top-level key of Saturn's plain JSON.
+    pub(super) has_plain_metrics: bool,
+}
+
+impl Converted {
+    fn note_skipped(&mut self, message: FieldType, name: &str) {
+        if is_unused(message, name) || is_unused(message, &camel_case(name)) {
+            return;
+        }
+        self.has_plain_metrics |= message == FieldType::Request && name == "metrics";
+        self.warnings.add_unknown_key(name, "the request");
+    }
+}
+
+pub(super) fn to_protobuf(body: &[u8]) -> serde_json::Result<Converted> {
     // One check of the whole body is faster than one for each string.
     match std::str::from_utf8(body) {
-        Ok("") => Ok(Vec::new()),
+        Ok("") => Ok(Converted::default()),
         Ok(text) => convert(serde_json::Deserializer::from_str(text)),
         Err(_) => convert(serde_json::Deserializer::from_slice(body)),
     }
@@ -131,8 +165,8 @@ pub(super) fn to_protobuf(body: &[u8]) -> serde_json::Result<Vec<u8>> {
 
 fn convert<'a>(
     mut json: serde_json::Deserializer<impl serde_json::de::Read<'a>>,
-) -> serde_json::Result<Vec<u8>> {
-    let mut out = Vec::new();
+) -> serde_json::Result<Converted> {
+    let mut out = Converted::default();
     json.deserialize_map(FieldWriter { number: 0, kind: FieldType::Request, out: &mut out })?;
     json.end().map(|()| out)
 }
@@ -141,7 +175,7 @@ fn convert<'a>(
 struct FieldWriter<'o> {
     number: u64,
     kind: FieldType,
-    out: &'o mut Vec<u8>,
+    out: &'o mut Converted,
 }
 
 #[derive(Deserialize)]
@@ -150,15 +184,15 @@ struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 impl FieldWriter<'_> {
     fn put_number<E: Error>(self, number: Option<u64>, found: Unexpected<'_>) -> Result<(), E> {
         let number = number.ok_or_else(|| E::invalid_value(found, &self))?;
-        put_varint(self.out, self.number << 3);
-        put_varint(self.out, number);
+        put_varint(&mut self.out.message, self.number << 3);
+        put_varint(&mut self.out.message, number);
         Ok(())
     }
 
     fn put_bytes(self, bytes: &[u8]) {
-        put_varint(self.out, self.number << 3 | WIRE_BYTES);
-        put_varint(self.out, bytes.len() as u64);
-        self.out.extend_from_slice(bytes);
+        put_varint(&mut self.out.message, self.number << 3 | WIRE_BYTES);
+        put_varint(&mut self.out.message, bytes.len() as u64);
+        self.out.message.extend_from_slice(bytes);
     }
 
     fn encode_integer(&self, value: i128) -> Option<u64> {
@@ -259,21 +293,24 @@ impl<'de> Visitor<'de> for FieldWriter<'_> {
         if self.kind < FieldType::Request {
             return Err(Error::invalid_type(Unexpected::Map, &self));
         }
-        let start = self.out.len();
+        let start = self.out.message.len();
         while let Some(Name(name)) = members.next_key()? {
             match field(self.kind, &name).or_else(|| field(self.kind, &camel_case(&name))) {
                 Some((number, kind)) => {
                     members.next_value_seed(FieldWriter { number, kind, out: self.out })?
                 }
-                None => _ = members.next_value::<IgnoredAny>()?,
+                None => {
+                    members.next_value::<IgnoredAny>()?;
+                    self.out.note_skipped(self.kind, &name);
+                }
             }
         }
         if self.kind != FieldType::Request {
             // The length is known only now, and must be moved before the message.
-            let len = self.out.len() - start;
-            put_varint(self.out, self.number << 3 | WIRE_BYTES);
-            put_varint(self.out, len as u64);
-            self.out[start..].rotate_left(len);
+            let len = self.out.message.len() - start;
+            put_varint(&mut self.out.message, self.number << 3 | WIRE_BYTES);
+            put_varint(&mut self.out.message, len as u64);
+            self.out.message[start..].rotate_left(len);
         }
         Ok(())
     }

@@ -1,0 +1,41 @@
+//! What a decoder has to say about a body besides its points and errors.
+
+const WARNINGS_MAX: usize = 10;
+
+/// The findings of a decoder that shape the response.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DecodeNotes {
+    /// Whether the body had Saturn's JSON format, which the OTLP endpoints accept too.
+    pub is_plain_json: bool,
+    /// The parts of the body that were not understood, although its samples were accepted.
+    pub warnings: Warnings,
+}
+
+/// The first few distinct warnings about a body.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Warnings(Vec<String>);
+
+impl Warnings {
+    /// The messages, in the order in which they arose.
+    pub fn messages(&self) -> &[String] {
+        &self.0
+    }
+
+    pub(super) fn add(&mut self, message: String) {
+        if self.0.len() < WARNINGS_MAX && !self.0.contains(&message) {
+            self.0.push(message);
+        }
+    }
+
+    pub(super) fn add_unknown_key(&mut self, key: &str, place: &str) {
+        if self.0.len() < WARNINGS_MAX {
+            self.add(format!("ignored the unknown key `{key:.100}` in {place}"));
+        }
+    }
+
+    pub(super) fn append(&mut self, other: Self) {
+        for message in other.0 {
+            self.add(message);
+        }
+    }
+}
