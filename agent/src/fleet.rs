@@ -110,7 +110,7 @@ pub(crate) async fn run_heartbeats(
 
 #[cfg(test)]
 mod tests {
-    use std::rc::Rc;
+    use std::sync::Arc;
 
     use clap::{Args as _, Command, FromArgMatches as _};
     use saturn_formats::fleet::ConfigOffer;
@@ -122,14 +122,14 @@ mod tests {
     async fn by_default_a_broken_configuration_is_rolled_back_within_four_minutes() {
         let dir = tempfile::tempdir().unwrap();
         let local = json!({"agent": {"spool": {"path": dir.path()}}, "remote_write": [{"url": "http://127.0.0.1:1/"}]});
-        let config = Rc::new(Config::new(&local.to_string(), None).unwrap());
+        let config = Arc::new(Config::new(&local.to_string(), None).unwrap());
         let flags = Roots::augment_args(Command::new("agent")).get_matches_from(["agent"]);
         let roots = Roots::from_arg_matches(&flags).unwrap();
         let mut remote = RemoteConfigState::open(dir.path());
 
         let began = Instant::now();
         let trial = async {
-            let output = Output::start(Rc::clone(&config)).unwrap();
+            let output = Output::start(Arc::clone(&config)).unwrap();
             let offer = ConfigOffer { id: "web@1".to_owned(), text: String::new() };
             assert!(remote.handle_offer(Some(offer), &output, |_| Ok(())));
             run_heartbeats(&output, &roots, &mut remote, "").await;

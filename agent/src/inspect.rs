@@ -1,6 +1,7 @@
 //! Read-only commands that help to write a configuration: they find scrape targets and show the effect of
 //! relabel rules.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -17,25 +18,43 @@ use crate::exposition::layout::labels_of;
 use crate::exposition::{Exposition, ParseOptions, syntax_of};
 use crate::fs_util;
 use crate::health::Health;
-use crate::sources::discovery::DiscoveredTargets;
+use crate::sources::discovery::kubernetes::Candidate;
+use crate::sources::discovery::{self, GroupKey, Progress, TargetConsumer};
 use crate::sources::host::files::{Roots, words};
 use crate::sources::scrape::target::{Target, with_defaults};
 
 const LISTENING: &str = "0A";
 
+/// All discovered targets, including those that relabeling would drop.
+#[derive(Default)]
+struct AllTargets(RefCell<BTreeMap<GroupKey, Vec<Labels>>>);
+
+impl TargetConsumer for AllTargets {
+    fn may_select(&self, _: &Candidate) -> bool {
+        true
+    }
+
+    fn replace(&self, group: &GroupKey, targets: &[Labels]) {
+        self.0.borrow_mut().insert(group.clone(), targets.to_vec());
+    }
+}
+
 async fn discovered(job: &Job) -> Vec<Labels> {
-    let (discovery, health) = (DiscoveredTargets::default(), Health::default());
+    let targets = AllTargets::default();
+    let progress = Progress::default();
+    let health = Health::default();
+
     let waiting = async {
-        discovery.changed.notified().await;
-        while !discovery.is_complete() {
-            discovery.changed.notified().await;
+        progress.reported.notified().await;
+        while !progress.is_complete() {
+            progress.reported.notified().await;
         }
     };
     tokio::select! {
-        () = discovery.run(job, &health) => {}
+        () = discovery::run(job, &targets, &progress, &health) => {}
         () = waiting => {}
     }
-    discovery.targets()
+    targets.0.take().into_values().flatten().collect()
 }
 
 /// The targets that a job would scrape, before and after relabelling.

@@ -8,6 +8,7 @@ use std::fs::{DirBuilder, File};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
@@ -132,7 +133,7 @@ pub(crate) async fn run(
 
 /// Starts all components of a configuration.
 async fn start(config: Config, roots: &Roots) -> anyhow::Result<Rc<Output>> {
-    let (output, latest) = (Output::start(Rc::new(config))?, Rc::<RefCell<Vec<Collection>>>::default());
+    let (output, latest) = (Output::start(Arc::new(config))?, Rc::<RefCell<Vec<Collection>>>::default());
     if let Some(address) = output.config.agent.listen {
         let (output, latest) = (Rc::clone(&output), Rc::clone(&latest));
         server::start(address, "agent.listen", async move |request| {
@@ -141,7 +142,7 @@ async fn start(config: Config, roots: &Roots) -> anyhow::Result<Rc<Output>> {
         .await?;
     }
     push::start(&output).await?;
-    scrape::start(&output);
+    scrape::start(&output)?;
     scripts::start(&output);
     output.spawn(|output| collect(HostCollector::new(&output.config, roots), output, latest));
     output.spawn(serve_status);
@@ -238,7 +239,7 @@ async fn end_vanished_sources(output: Rc<Output>) {
 /// Decommissions a host: delivers its backlog, ends all its series, and removes it from the inventory.
 pub(crate) async fn retire(config: Config) -> anyhow::Result<()> {
     let _lock = lock(&config.agent.spool.path)?;
-    let output = Output::start(Rc::new(config))?;
+    let output = Output::start(Arc::new(config))?;
     output.unclaimed().into_iter().for_each(|source| output.end_source(source, clock::now_ms()));
     output.flush().await;
     for receiver in &output.receivers {

@@ -1,5 +1,5 @@
 //! `saturn-agent`, the lightweight collector that runs on every monitored host. It uses one thread, plus
-//! extra threads only for calls that can block.
+//! one for service discovery and extra threads for calls that can block.
 //!
 //! - `sources.rs` produces collections, mostly by way of `exposition.rs`.
 //! - `output.rs` writes every collection to a spool (`spool.rs`) for each receiver, and sends it from there.

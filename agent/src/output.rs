@@ -11,6 +11,7 @@ mod rewrite;
 
 use std::cell::RefCell;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use futures::future::join_all;
 use saturn_formats::collection::{Collection, Dictionary};
@@ -27,8 +28,8 @@ pub(crate) use endpoint::QueueKind;
 
 /// The output pipeline and the shared state that all sources use. It lives as long as one configuration.
 pub(crate) struct Output {
-    pub(crate) config: Rc<Config>,
-    pub(crate) health: Rc<Health>,
+    pub(crate) config: Arc<Config>,
+    pub(crate) health: Arc<Health>,
     pub(crate) pool: DictionaryPool,
     pub(crate) receivers: Vec<Receiver>,
     aggregator: RefCell<Aggregator>,
@@ -38,9 +39,9 @@ pub(crate) struct Output {
 
 impl Output {
     /// Opens the spools and starts their queues.
-    pub(crate) fn start(config: Rc<Config>) -> anyhow::Result<Rc<Self>> {
+    pub(crate) fn start(config: Arc<Config>) -> anyhow::Result<Rc<Self>> {
         config.ensure_destination()?;
-        let health = Rc::default();
+        let health = Arc::default();
         let entries = config
             .agent
             .endpoints

@@ -16,7 +16,6 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
 use std::path::PathBuf;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -59,7 +58,7 @@ pub(crate) struct Lease {
 /// A durable buffer of collections, stored as a sequence of segment files.
 pub(crate) struct Spool {
     settings: Settings,
-    health: Rc<Health>,
+    health: Arc<Health>,
     segments: BTreeMap<u64, Segment>,
     /// The number of the segment that receives new records. The segment is created with its first record.
     current: u64,
@@ -72,7 +71,7 @@ pub(crate) struct Spool {
 }
 
 impl Spool {
-    pub(crate) fn open(settings: Settings, health: Rc<Health>) -> Self {
+    pub(crate) fn open(settings: Settings, health: Arc<Health>) -> Self {
         let (mut segments, mut current) = (BTreeMap::new(), 0);
         for name in fs_util::list_dir(&settings.path) {
             let Some(Ok(number)) = name.strip_suffix(".rounds").map(str::parse::<u64>) else { continue };

@@ -27,7 +27,7 @@ pub(crate) struct Global {
     pub(crate) scrape_interval: Option<ConfigDuration>,
     pub(super) scrape_timeout: Option<ConfigDuration>,
     pub(super) scrape_protocols: Option<Vec<ScrapeProtocol>>,
-    pub(super) body_size_limit: Option<ByteSize>,
+    pub(crate) body_size_limit: Option<ByteSize>,
     pub(super) sample_limit: Option<usize>,
     pub(super) label_limit: Option<usize>,
     pub(super) label_name_length_limit: Option<usize>,

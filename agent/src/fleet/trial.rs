@@ -29,7 +29,7 @@ struct HealthSnapshot {
 
 impl HealthSnapshot {
     fn of(output: &Output) -> Self {
-        let (targets, config) = (output.health.targets.borrow(), &output.config);
+        let (targets, config) = (output.health.targets(), &output.config);
         let jobs = config
             .scrape_configs
             .iter()

@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 use std::path::PathBuf;
-use std::rc::Rc;
+use std::sync::Arc;
 
 use saturn_formats::collection::{Collection, DictionaryEntry};
 use saturn_formats::decoders::{Point, PointValue};
@@ -27,7 +27,7 @@ struct RuleInput {
 }
 
 pub(super) struct Aggregator {
-    config: Rc<Config>,
+    config: Arc<Config>,
     /// For each rule, the source id of its outputs, its state file and its state.
     rules: Vec<(u64, PathBuf, AggregationState)>,
     /// For each source, its rule inputs, the rewrite that removes the consumed series, and the hashes of the
@@ -36,7 +36,7 @@ pub(super) struct Aggregator {
 }
 
 impl Aggregator {
-    pub(super) fn open(config: &Rc<Config>) -> Self {
+    pub(super) fn open(config: &Arc<Config>) -> Self {
         let rules = config.agent.aggregate.iter().map(|rule| {
             let outputs: String = rule.outputs.iter().map(|output| &output.name[..]).collect();
             let source = hash(&[&format!("{:?}", rule.r#match.0), &infix(rule), &outputs]);
@@ -44,7 +44,7 @@ impl Aggregator {
             let state = fs_util::read_state(&path).and_then(|bytes| postcard::from_bytes(&bytes).ok());
             (source, path, state.unwrap_or_default())
         });
-        Self { config: Rc::clone(config), rules: rules.collect(), plans: SourceCache::default() }
+        Self { config: Arc::clone(config), rules: rules.collect(), plans: SourceCache::default() }
     }
 
     /// Adds a collection to the rules, and returns it without the consumed series. Native histograms are not

@@ -7,7 +7,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
@@ -42,7 +42,7 @@ pub(crate) struct SendQueues {
     pub(crate) spool: RefCell<Spool>,
     transport: Transport,
     endpoints: Vec<Endpoint>,
-    health: Rc<Health>,
+    health: Arc<Health>,
     pub(super) is_in_order: Cell<bool>,
     /// The fresh collections and their total number of values.
     fresh: RefCell<(VecDeque<(Lease, Collection)>, usize)>,
@@ -60,7 +60,7 @@ impl SendQueues {
         spool: Spool,
         transport: Transport,
         endpoints: Vec<Endpoint>,
-        health: Rc<Health>,
+        health: Arc<Health>,
     ) -> Self {
         let (is_in_order, fresh, active_endpoint, delivered_at, is_stopping, wake_live, wake_replay) =
             Default::default();

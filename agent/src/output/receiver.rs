@@ -2,7 +2,7 @@
 //! relabelling to each collection, and adds stale markers.
 
 use std::cell::{Cell, RefCell};
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use saturn_formats::collection::{ABSENT, Collection, Dictionary, DictionaryEntry};
@@ -30,7 +30,7 @@ const SYNC_EVERY: Duration = Duration::from_mins(1);
 pub(crate) struct Receiver {
     pub(crate) name: String,
     pub(crate) queues: SendQueues,
-    config: Rc<Config>,
+    config: Arc<Config>,
     /// The receiver's index in `remote_write`; `None` for the cluster.
     pub(super) entry: Option<usize>,
     rewrites: RefCell<SourceCache<Rewrite>>,
@@ -39,7 +39,7 @@ pub(crate) struct Receiver {
 }
 
 impl Receiver {
-    pub(super) fn open(config: &Rc<Config>, entry: Option<usize>, health: &Rc<Health>) -> Self {
+    pub(super) fn open(config: &Arc<Config>, entry: Option<usize>, health: &Arc<Health>) -> Self {
         let settings = &config.agent;
         // Do not follow redirects: they turn a POST into a GET, whose success would count as a delivery.
         let client = |http: &HttpConfig| {
@@ -83,15 +83,15 @@ impl Receiver {
         };
         let spool = Spool::open(
             agent::SpoolConfig { path: settings.spool.path.join(directory), ..settings.spool },
-            Rc::clone(health),
+            Arc::clone(health),
         );
-        let queues = SendQueues::new(spool, transport, endpoints, Rc::clone(health));
+        let queues = SendQueues::new(spool, transport, endpoints, Arc::clone(health));
         queues.is_in_order.set(entry.is_some());
         let (rewrites, metadata_sent_at) = Default::default();
         Self {
             name,
             queues,
-            config: Rc::clone(config),
+            config: Arc::clone(config),
             entry,
             rewrites,
             metadata_sent_at,

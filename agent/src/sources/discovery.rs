@@ -1,5 +1,5 @@
-//! Service discovery for a scrape job. Each configured discovery maintains its own target list, and keeps the
-//! last known targets when it fails.
+//! Service discovery for a scrape job. Each configured discovery passes groups of targets to a consumer,
+//! which keeps the last known targets when the discovery fails.
 
 mod consul;
 mod dns;
@@ -11,7 +11,7 @@ mod lists;
 mod zookeeper;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::time::Duration;
 
@@ -30,6 +30,7 @@ use crate::config::job::Job;
 use crate::exposition::layout::labels_of;
 use crate::exposition::sanitized;
 use crate::health::Health;
+use kubernetes::Candidate;
 
 pub(crate) const ADDRESS: &str = "__address__";
 /// The pause between the end of a watch and the next one.
@@ -37,48 +38,62 @@ const WATCH_PAUSE: Duration = Duration::from_secs(2);
 /// The interval at which a watch is renewed, because a dead connection looks like an idle one.
 const WATCH_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// The discovered targets of a job, before relabelling.
-#[derive(Default)]
-pub(crate) struct DiscoveredTargets {
-    /// The targets of each discovery; `None` until its first attempt has finished.
-    lists: RefCell<BTreeMap<String, Option<Vec<Labels>>>>,
-    pub(crate) changed: Notify,
+/// Identifies targets that are replaced together: those of one Kubernetes object, or all of another discovery.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct GroupKey {
+    discovery: String,
+    namespace: String,
+    name: String,
 }
 
-impl DiscoveredTargets {
-    pub(crate) fn targets(&self) -> Vec<Labels> {
-        self.lists.borrow().values().flatten().flatten().cloned().collect()
-    }
+/// Receives discovered targets, before relabeling.
+pub(crate) trait TargetConsumer {
+    /// Whether any target of a Kubernetes object may be wanted. If not, its targets are not built.
+    fn may_select(&self, candidate: &Candidate) -> bool;
 
+    fn replace(&self, group: &GroupKey, targets: &[Labels]);
+}
+
+/// The progress of several discoveries.
+#[derive(Default)]
+pub(crate) struct Progress {
+    /// The discoveries whose first attempt has not finished.
+    pending: RefCell<BTreeSet<String>>,
+    /// Notified when a discovery has delivered its targets, or has failed.
+    pub(crate) reported: Notify,
+}
+
+impl Progress {
     pub(crate) fn is_complete(&self) -> bool {
-        self.lists.borrow().values().all(Option::is_some)
+        self.pending.borrow().is_empty()
     }
+}
 
-    /// Runs all discoveries of the job forever, and keeps the lists up to date.
-    pub(crate) async fn run(&self, job: &Job, health: &Health) {
-        let mut all = Mechanisms { discovered: self, job, health, running: Vec::new() };
-        all.sink("static_configs").set(targets_of_groups(&job.static_configs, &[]));
-        all.add("file_sd_configs", &job.file_sd_configs, lists::files);
-        all.add("http_sd_configs", &job.http_sd_configs, lists::http);
-        all.add("etcd_sd_configs", &job.etcd_sd_configs, etcd::run);
-        all.add("dns_sd_configs", &job.dns_sd_configs, dns::run);
-        all.add("consul_sd_configs", &job.consul_sd_configs, consul::run);
-        all.add("docker_sd_configs", &job.docker_sd_configs, docker::run);
-        all.add("ec2_sd_configs", &job.ec2_sd_configs, ec2::run);
-        all.add("kubernetes_sd_configs", &job.kubernetes_sd_configs, kubernetes::run);
-        all.add("serverset_sd_configs", &job.serverset_sd_configs, |settings, sink| {
-            zookeeper::run(settings, sink, zookeeper::serverset)
-        });
-        all.add("nerve_sd_configs", &job.nerve_sd_configs, |settings, sink| {
-            zookeeper::run(settings, sink, zookeeper::nerve)
-        });
-        join_all(all.running).await;
-        std::future::pending().await
-    }
+/// Runs all discoveries of a job forever.
+pub(crate) async fn run(job: &Job, consumer: &dyn TargetConsumer, progress: &Progress, health: &Health) {
+    let mut all = Mechanisms { consumer, progress, job, health, running: Vec::new() };
+    all.sink("static_configs").set(targets_of_groups(&job.static_configs, &[]));
+    all.add("file_sd_configs", &job.file_sd_configs, lists::files);
+    all.add("http_sd_configs", &job.http_sd_configs, lists::http);
+    all.add("etcd_sd_configs", &job.etcd_sd_configs, etcd::run);
+    all.add("dns_sd_configs", &job.dns_sd_configs, dns::run);
+    all.add("consul_sd_configs", &job.consul_sd_configs, consul::run);
+    all.add("docker_sd_configs", &job.docker_sd_configs, docker::run);
+    all.add("ec2_sd_configs", &job.ec2_sd_configs, ec2::run);
+    all.add("kubernetes_sd_configs", &job.kubernetes_sd_configs, kubernetes::run);
+    all.add("serverset_sd_configs", &job.serverset_sd_configs, |settings, sink| {
+        zookeeper::run(settings, sink, zookeeper::serverset)
+    });
+    all.add("nerve_sd_configs", &job.nerve_sd_configs, |settings, sink| {
+        zookeeper::run(settings, sink, zookeeper::nerve)
+    });
+    join_all(all.running).await;
+    std::future::pending().await
 }
 
 struct Mechanisms<'a> {
-    discovered: &'a DiscoveredTargets,
+    consumer: &'a dyn TargetConsumer,
+    progress: &'a Progress,
     job: &'a Job,
     health: &'a Health,
     running: Vec<LocalBoxFuture<'a, ()>>,
@@ -87,8 +102,7 @@ struct Mechanisms<'a> {
 impl<'a> Mechanisms<'a> {
     fn sink(&self, name: &str) -> Sink<'a> {
         let subject = format!("{name} of job {}", self.job.job_name);
-        self.discovered.lists.borrow_mut().insert(subject.clone(), None);
-        Sink { discovered: self.discovered, health: self.health, subject }
+        Sink::new(subject, self.consumer, self.progress, self.health)
     }
 
     fn add<S, F: Future<Output = ()> + 'a>(
@@ -104,27 +118,41 @@ impl<'a> Mechanisms<'a> {
 }
 
 /// The handle through which one discovery publishes its targets.
-struct Sink<'a> {
-    discovered: &'a DiscoveredTargets,
+pub(crate) struct Sink<'a> {
+    consumer: &'a dyn TargetConsumer,
+    progress: &'a Progress,
     health: &'a Health,
     subject: String,
 }
 
-impl Sink<'_> {
+impl<'a> Sink<'a> {
+    pub(crate) fn new(
+        subject: String,
+        consumer: &'a dyn TargetConsumer,
+        progress: &'a Progress,
+        health: &'a Health,
+    ) -> Self {
+        progress.pending.borrow_mut().insert(subject.clone());
+        Self { consumer, progress, health, subject }
+    }
+
     fn set(&self, targets: Vec<Labels>) {
         self.set_with_outcome(targets, Ok(()));
     }
 
     /// Publishes targets together with an outcome. After an error, some of them may be the last known ones.
     fn set_with_outcome(&self, targets: Vec<Labels>, outcome: anyhow::Result<()>) {
+        let group = GroupKey { discovery: self.subject.clone(), ..GroupKey::default() };
+        self.consumer.replace(&group, &targets);
+        self.report(outcome);
+    }
+
+    fn report(&self, outcome: anyhow::Result<()>) {
         if self.health.record(&self.subject, outcome).is_some() {
             self.health.set("sd_last_success_timestamp_seconds", (clock::now_ms() / 1000) as f64);
         }
-        let (mut lists, targets) = (self.discovered.lists.borrow_mut(), Some(targets));
-        if lists[&self.subject] != targets {
-            lists.insert(self.subject.clone(), targets);
-            self.discovered.changed.notify_one();
-        }
+        self.progress.pending.borrow_mut().remove(&self.subject);
+        self.progress.reported.notify_one();
     }
 
     /// Calls `attempt` in a loop forever, with exponential backoff after consecutive failures.
@@ -140,8 +168,7 @@ impl Sink<'_> {
                 Duration::ZERO
             };
             if outcome.is_err() {
-                let known = self.discovered.lists.borrow()[&self.subject].clone();
-                self.set_with_outcome(known.unwrap_or_default(), outcome);
+                self.report(outcome);
             }
             tokio::time::sleep(pause.max(backoff.mul_f64(fastrand::f64()))).await;
         }

@@ -17,7 +17,7 @@ mod profile;
 pub(crate) mod system;
 mod textfile;
 
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use saturn_formats::collection::Collection;
@@ -77,7 +77,7 @@ const COLLECTORS: [(&str, Collector, Collector); 30] = [
 
 /// Collects the metrics of the host, its processes and its containers.
 pub(crate) struct HostCollector {
-    config: Rc<Config>,
+    config: Arc<Config>,
     pub(crate) files: FileCache,
     refreshed_at: Option<Instant>,
     /// For each collector, the metrics from its last refresh. `None` if it has never found anything on this
@@ -105,7 +105,7 @@ fn put_outcome(metrics: &mut Exposition, collector: &str, began: Instant, outcom
 }
 
 impl HostCollector {
-    pub(crate) fn new(config: &Rc<Config>, roots: &Roots) -> Self {
+    pub(crate) fn new(config: &Arc<Config>, roots: &Roots) -> Self {
         let settings = &config.agent;
         let sources = ["host", "processes", "containers"]
             .map(|name| LocalSource::new(name, config.host_job(), &settings.instance));
@@ -115,7 +115,7 @@ impl HostCollector {
         );
         let (refreshed_at, cached, cpus, filesystems, processes, containers, metrics) = Default::default();
         Self {
-            config: Rc::clone(config),
+            config: Arc::clone(config),
             files: FileCache::new(roots),
             refreshed_at,
             cached,

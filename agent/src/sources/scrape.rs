@@ -1,21 +1,26 @@
-//! Prometheus-compatible scraping. Each job follows its service discovery, and each target has its own task.
+//! Prometheus-compatible scraping. The targets of each job come from the discovery thread, and each target has
+//! its own task.
 
+mod discovery_thread;
 mod fetch;
 pub(crate) mod group;
 mod monitors;
 mod scraper;
 pub(crate) mod target;
+mod target_set;
+mod updates;
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Instant;
 
-use anyhow::anyhow;
-use saturn_model::Labels;
+use anyhow::{Context as _, anyhow};
+use saturn_model::MemoryPool;
+use tokio::sync::mpsc::Receiver;
 use tokio::task::{AbortHandle, spawn_local};
 
-use super::discovery::DiscoveredTargets;
 use crate::client::HttpClient;
 use crate::clock::{self, Schedule, hash};
 use crate::config::job::Job;
@@ -24,15 +29,15 @@ use crate::output::Output;
 use group::AgentGroup;
 use scraper::Scraper;
 use target::Target;
+use target_set::TargetsById;
+use updates::{JobSource, JobUpdate};
 
-/// The minimum interval between applying service discovery updates.
-const DISCOVERY_DEBOUNCE: Duration = Duration::from_secs(5);
 /// The number of start offsets within a scrape interval. Starting a few scrapes together is cheaper than
 /// waking up for each one.
 const START_OFFSETS: u64 = 100;
 const SERIES_MAX: usize = 100_000;
 
-pub(crate) fn start(output: &Rc<Output>) {
+pub(crate) fn start(output: &Rc<Output>) -> anyhow::Result<()> {
     let config = &output.config;
     let of_monitors = config
         .agent
@@ -40,35 +45,65 @@ pub(crate) fn start(output: &Rc<Output>) {
         .as_ref()
         .map(|_| config.global.scrape_interval.unwrap_or(ConfigDuration::seconds(60)));
     let Some(shortest) = config.scrape_configs.iter().map(Job::interval).chain(of_monitors).min() else {
-        return;
+        return Ok(());
     };
+
     let group = Rc::new(AgentGroup::new(&config.agent.instance, shortest.0));
-    let shared = Shared { output: Rc::clone(output), group: Rc::clone(&group), all_targets: Rc::default() };
-    for at in 0..config.scrape_configs.len() {
-        spawn_local(shared.pool(JobSource::Configured(at)).run());
-    }
-    spawn_local(monitors::run(shared));
+    let shared = Shared {
+        output: Rc::clone(output),
+        group: Rc::clone(&group),
+        all_targets: Rc::default(),
+        body_memory: fetch::body_memory(config),
+    };
+
+    let updates = discovery_thread::start(Arc::clone(config), Arc::clone(&output.health))
+        .context("cannot start the service discovery thread")?;
+    spawn_local(shared.apply_updates(updates));
     output.spawn(async move |output| {
         if let Some(settings) = &output.config.agent.group {
             group.run(settings, &output).await;
         }
     });
+    Ok(())
 }
 
 /// The state that all jobs share.
 struct Shared {
     output: Rc<Output>,
     group: Rc<AgentGroup>,
-    all_targets: Rc<RefCell<HashMap<u64, Rc<Target>>>>,
+    all_targets: Rc<RefCell<TargetsById>>,
+    body_memory: MemoryPool,
 }
 
 impl Shared {
+    async fn apply_updates(self, mut updates: Receiver<JobUpdate>) {
+        let mut active: HashMap<_, ActiveJob> = HashMap::new();
+        while let Some(JobUpdate { source, targets }) = updates.recv().await {
+            let settings = source.job(&self.output.config);
+            let key = (source.index(), settings.job_name.clone());
+            let mut job = match active.remove(&key) {
+                Some(job) if std::ptr::eq(job.pool.job(), settings) => job,
+                // The settings have changed. The targets that remain continue their series in a new pool.
+                Some(ActiveJob { pool, mut tasks }) => {
+                    pool.apply(TargetsById::new(), &mut tasks);
+                    ActiveJob { pool: self.pool(source), tasks }
+                }
+                None => ActiveJob { pool: self.pool(source), tasks: Tasks::new() },
+            };
+
+            job.pool.apply(targets, &mut job.tasks);
+            active.insert(key, job);
+            active.retain(|_, job| job.tasks.values().any(|(_, task)| !task.is_finished()));
+        }
+    }
+
     fn pool(&self, source: JobSource) -> Rc<ScrapePool> {
-        let job = source.job(&self.output);
+        let job = source.job(&self.output.config);
         Rc::new(ScrapePool {
             output: Rc::clone(&self.output),
             group: Rc::clone(&self.group),
             all_targets: Rc::clone(&self.all_targets),
+            body_memory: self.body_memory.clone(),
             client: HttpClient::new(&job.http),
             accept: fetch::accept(job),
             targets: 0.into(),
@@ -77,24 +112,10 @@ impl Shared {
     }
 }
 
-enum JobSource {
-    /// The job at this index of the configuration.
-    Configured(usize),
-    /// An endpoint of a ServiceMonitor or PodMonitor.
-    Monitor(Box<Job>),
-}
-
-impl JobSource {
-    fn job<'a>(&'a self, output: &'a Output) -> &'a Job {
-        match self {
-            Self::Configured(at) => &output.config.scrape_configs[*at],
-            Self::Monitor(job) => job,
-        }
-    }
-
-    fn index(&self) -> Option<usize> {
-        if let Self::Configured(at) = self { Some(*at) } else { None }
-    }
+/// A job that has targets, or whose last targets are being ended.
+struct ActiveJob {
+    pool: Rc<ScrapePool>,
+    tasks: Tasks,
 }
 
 /// The state that the targets of a job share.
@@ -102,7 +123,8 @@ struct ScrapePool {
     output: Rc<Output>,
     group: Rc<AgentGroup>,
     /// The current targets of all jobs, by id.
-    all_targets: Rc<RefCell<HashMap<u64, Rc<Target>>>>,
+    all_targets: Rc<RefCell<TargetsById>>,
+    body_memory: MemoryPool,
     source: JobSource,
     client: HttpClient,
     accept: String,
@@ -110,55 +132,22 @@ struct ScrapePool {
 }
 
 /// For each target id, the task that scrapes the target or, once it is gone, ends its series.
-type Tasks = HashMap<u64, (Option<Rc<Target>>, AbortHandle)>;
+type Tasks = HashMap<u64, (Option<Arc<Target>>, AbortHandle)>;
 
 impl ScrapePool {
     fn job(&self) -> &Job {
-        self.source.job(&self.output)
+        self.source.job(&self.output.config)
     }
 
     fn subject(&self, target: &Target) -> String {
         format!("target {} {}", target.address, target.labels)
     }
 
-    async fn run(self: Rc<Self>) {
-        let (discovery, mut tasks) = (DiscoveredTargets::default(), Tasks::new());
-        let applying = async {
-            loop {
-                discovery.changed.notified().await;
-                self.apply(self.desired_targets(&discovery.targets()), &mut tasks);
-                if discovery.is_complete() {
-                    tokio::time::sleep(DISCOVERY_DEBOUNCE.min(self.job().interval().0)).await;
-                }
-            }
-        };
-        tokio::join!(discovery.run(self.job(), &self.output.health), applying);
-    }
-
-    /// Relabels the discovered targets and assigns their ids. A target whose labels are unchanged keeps its
-    /// id, and therefore its series, when its address changes.
-    fn desired_targets<'a>(&self, discovered: impl IntoIterator<Item = &'a Labels>) -> HashMap<u64, Target> {
-        let (job, mut targets, mut outcome) = (self.job(), std::collections::BTreeSet::new(), Ok(()));
-        for discovered in discovered {
-            outcome = outcome.and(Target::new(job, discovered).map(|target| targets.extend(target)));
-        }
-        self.output.health.record(&format!("job {}", job.job_name), outcome);
-        let mut desired = HashMap::new();
-        for target in targets {
-            let id = |more: &str| hash(&[&job.job_name, target.labels.as_encoded(), more]);
-            desired.insert(
-                if desired.contains_key(&id("")) { id(target.address.0.as_str()) } else { id("") },
-                target,
-            );
-        }
-        desired
-    }
-
-    fn apply(self: &Rc<Self>, desired: HashMap<u64, Target>, tasks: &mut Tasks) {
+    fn apply(self: &Rc<Self>, desired: TargetsById, tasks: &mut Tasks) {
         self.targets.set(desired.len());
         tasks.retain(|_, (_, task)| !task.is_finished());
         for (id, (target, task)) in tasks.iter_mut() {
-            let Some(gone) = target.take_if(|target| desired.get(id) != Some(target)) else { continue };
+            let Some(gone) = target.take_if(|target| desired.get(id) != Some(&*target)) else { continue };
             task.abort();
             self.forget(*id, &gone);
             self.all_targets.borrow_mut().remove(id);
@@ -167,9 +156,8 @@ impl ScrapePool {
         }
         for (id, target) in desired {
             if tasks.get(&id).is_none_or(|(running, _)| running.is_none()) {
-                let target = Rc::new(target);
-                self.all_targets.borrow_mut().insert(id, Rc::clone(&target));
-                let task = spawn_local(Rc::clone(self).scrape(id, Rc::clone(&target))).abort_handle();
+                self.all_targets.borrow_mut().insert(id, Arc::clone(&target));
+                let task = spawn_local(Rc::clone(self).scrape(id, Arc::clone(&target))).abort_handle();
                 tasks.insert(id, (Some(target), task)).inspect(|(_, ending)| ending.abort());
             }
         }
@@ -177,7 +165,7 @@ impl ScrapePool {
 
     /// Ends the series of a target that is gone, as of `time_ms`. The stale markers are delayed, because the
     /// target may come back, or a target with the same labels in any job may continue its series.
-    async fn end_target(self: Rc<Self>, id: u64, gone: Rc<Target>, time_ms: i64) {
+    async fn end_target(self: Rc<Self>, id: u64, gone: Arc<Target>, time_ms: i64) {
         tokio::time::sleep(gone.interval.0.mul_f64(2.1)).await;
         loop {
             let successors: Vec<u64> = self
@@ -189,7 +177,7 @@ impl ScrapePool {
                 .collect();
             if !successors.iter().all(|other| self.group.owns(*other)) {
                 return self.output.hand_over(id);
-            } else if successors.iter().all(|other| self.output.health.targets.borrow().contains_key(other)) {
+            } else if successors.iter().all(|other| self.output.health.targets().contains_key(other)) {
                 return self.output.end_source(id, time_ms);
             }
             // Only a successor's first scrape shows which series it continues.
@@ -198,7 +186,7 @@ impl ScrapePool {
     }
 
     fn forget(&self, id: u64, target: &Target) {
-        self.output.health.targets.borrow_mut().remove(&id);
+        self.output.health.targets().remove(&id);
         self.output.health.clear_problem(&self.subject(target));
     }
 
@@ -211,7 +199,7 @@ impl ScrapePool {
         Schedule::new(target.interval.0, seed.wrapping_add(offset_ms))
     }
 
-    async fn scrape(self: Rc<Self>, id: u64, target: Rc<Target>) {
+    async fn scrape(self: Rc<Self>, id: u64, target: Arc<Target>) {
         let (job, output, subject, mut schedule) =
             (self.job(), &self.output, self.subject(&target), self.schedule(id, &target));
         let own_client = target
@@ -240,17 +228,15 @@ impl ScrapePool {
                         &self.accept,
                         job,
                         &target,
+                        &self.body_memory,
                     ))
                     .await
                 }
             };
             let (collection, outcome) =
                 scraper.collection(fetched, time_ms, began.elapsed().as_micros() as f64 / 1e6);
-            output
-                .health
-                .targets
-                .borrow_mut()
-                .insert(id, (self.source.index(), output.health.record(&subject, outcome).is_some()));
+            let is_up = output.health.record(&subject, outcome).is_some();
+            output.health.targets().insert(id, (self.source.index(), is_up));
             output.submit(collection);
         }
     }

@@ -16,7 +16,7 @@ fn settings(path: &Path) -> Settings {
 }
 
 fn open(path: &Path) -> Spool {
-    Spool::open(settings(path), Rc::default())
+    Spool::open(settings(path), Arc::default())
 }
 
 /// Appends a collection whose series changes every 50 ms.
@@ -97,7 +97,7 @@ fn expired_collections_are_dropped() {
     let max_age = ConfigDuration(std::time::Duration::from_millis(10));
     std::thread::sleep(3 * max_age.0);
     assert_eq!(
-        Spool::open(Settings { max_age, ..settings(directory.path()) }, Rc::default()).counters.dropped,
+        Spool::open(Settings { max_age, ..settings(directory.path()) }, Arc::default()).counters.dropped,
         3
     );
 }

@@ -160,6 +160,18 @@ pub fn relabel(rules: &[RelabelRule], labels: &mut LabelMap<'_>) -> bool {
     })
 }
 
+/// Whether the rules may keep a label set of which only some values are `known`. Only the leading `keep` and
+/// `drop` rules count, because other rules can change the labels.
+pub fn may_keep<'a>(rules: &[RelabelRule], known: impl Fn(&str) -> Option<&'a str>) -> bool {
+    let mut filters = rules.iter().take_while(|rule| matches!(rule.action, Action::Keep | Action::Drop));
+    filters.all(|rule| {
+        let names = rule.config.source_labels.iter();
+        let sources: Option<LabelMap<'_>> =
+            names.map(|name| Some((name.into(), known(name)?.into()))).collect();
+        sources.is_none_or(|mut sources| rule.apply(&mut sources))
+    })
+}
+
 impl RelabelRule {
     fn apply(&self, labels: &mut LabelMap<'_>) -> bool {
         let RelabelConfig { source_labels, separator, modulus, target_label, replacement, .. } = &self.config;
@@ -225,4 +237,27 @@ fn map_case<I: ExactSizeIterator<Item = char>>(text: &str, change: fn(char) -> I
             Some(change(old)).filter(|new| new.len() == 1).and_then(|mut new| new.next()).unwrap_or(old)
         })
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_leading_filters_on_known_labels_rule_out_a_label_set() {
+        let keep = |labels: &str, regex: &str| {
+            format!("{{action: keep, source_labels: [{labels}], regex: {regex}}}")
+        };
+        for (rules, expected) in [
+            (keep("app", "shop"), true),
+            (keep("app", "bank"), false),
+            (keep("app, port", "bank"), true),
+            (format!("{}, {}", keep("port", "web"), keep("app", "bank")), false),
+            (format!("{{target_label: app, replacement: bank}}, {}", keep("app", "bank")), true),
+            ("{action: drop, source_labels: [app], regex: shop}".to_owned(), false),
+        ] {
+            let parsed: Vec<RelabelRule> = crate::yaml::from_str(&format!("[{rules}]")).unwrap();
+            assert_eq!(may_keep(&parsed, |name| (name == "app").then_some("shop")), expected, "{rules}");
+        }
+    }
 }

@@ -1,11 +1,15 @@
-//! Kubernetes service discovery: lists and watches the objects that a role needs. `roles.rs` converts them to
-//! targets, and `kubeconfig.rs` reads `kubeconfig_file`.
+//! Kubernetes service discovery: lists and watches the objects that a role needs, and rebuilds the targets that
+//! a change affects. `objects.rs` caches the objects, `roles.rs` converts them to targets, and `kubeconfig.rs`
+//! reads `kubeconfig_file`.
 
 mod kubeconfig;
+mod objects;
 mod roles;
+#[cfg(test)]
+mod tests;
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
@@ -13,47 +17,17 @@ use futures::future::try_join_all;
 use serde_json::Value;
 use tokio::sync::Notify;
 
-use super::{Sink, WATCH_PAUSE, WATCH_TIMEOUT, WatchEvents};
+use super::{GroupKey, Sink, WATCH_PAUSE, WATCH_TIMEOUT, WatchEvents};
 use crate::client::{self, HttpClient, scalar_string};
 use crate::config::discovery::{KubernetesSdConfig, Role};
 use crate::config::http::{HttpConfig, TlsConfig};
 use crate::config::units::HttpUrl;
 use kubeconfig::Connection;
+use objects::{ObjectKey, Objects, Related};
+
+pub(crate) use roles::Candidate;
 
 pub(crate) const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-
-/// A cache of objects by kind, namespace and name. They are stored as JSON strings, which take far less
-/// memory than parsed values.
-#[derive(Default)]
-struct Objects(BTreeMap<(Role, String, String), Box<str>>);
-
-impl Objects {
-    fn key(kind: Role, object: &Value) -> (Role, String, String) {
-        (kind, scalar_string(&object["metadata"]["namespace"]), scalar_string(&object["metadata"]["name"]))
-    }
-
-    fn insert(&mut self, kind: Role, mut object: Value) {
-        object.pointer_mut("/metadata/managedFields").map(Value::take);
-        if matches!(kind, Role::ReplicaSet | Role::Job) {
-            // Only their owners are needed, and a cluster has many of them.
-            for pointer in ["/spec", "/status", "/metadata/labels", "/metadata/annotations"] {
-                object.pointer_mut(pointer).map(Value::take);
-            }
-        }
-        self.0.insert(Self::key(kind, &object), object.to_string().into());
-    }
-
-    fn get(&self, kind: Role, namespace: &Value, name: &Value) -> Option<Value> {
-        serde_json::from_str(self.0.get(&(kind, scalar_string(namespace), scalar_string(name)))?).ok()
-    }
-
-    fn all(&self, kind: Role) -> impl Iterator<Item = Value> {
-        self.0
-            .iter()
-            .filter(move |(key, _)| key.0 == kind)
-            .filter_map(|(_, text)| serde_json::from_str(text).ok())
-    }
-}
 
 /// The objects of one kind in one namespace, or in all namespaces if `namespace` is empty.
 struct ResourceScope {
@@ -65,7 +39,7 @@ struct ResourceScope {
 }
 
 fn resource_scopes(settings: &KubernetesSdConfig, server: &HttpUrl) -> anyhow::Result<Vec<ResourceScope>> {
-    let mut kinds = std::collections::BTreeSet::from([settings.role]);
+    let mut kinds = BTreeSet::from([settings.role]);
     if matches!(settings.role, Role::Endpoints | Role::EndpointSlice) {
         kinds.extend([Role::Service, Role::Pod]);
     }
@@ -149,97 +123,56 @@ pub(crate) async fn api_client(settings: &KubernetesSdConfig) -> anyhow::Result<
     Ok((HttpClient::new(&http), server))
 }
 
-struct Informer {
-    client: HttpClient,
+/// Follows the objects of one entry of `kubernetes_sd_configs`. Its cache outlives connections, so listing the
+/// objects again rebuilds only the targets that changed in the meantime.
+pub(crate) struct Informer<'a> {
+    settings: &'a KubernetesSdConfig,
+    sink: Sink<'a>,
     objects: RefCell<Objects>,
-    changed: Notify,
+    /// For objects of the role's kind, the other objects that their targets were built from.
+    dependencies: RefCell<BTreeMap<ObjectKey, Vec<ObjectKey>>>,
+    /// Whether all kinds have been listed once. Until then, targets would lack labels.
+    is_synced: Cell<bool>,
+    received: Notify,
 }
 
-impl Informer {
-    /// Lists the objects of a scope into the cache, and returns the resource version.
-    async fn list(
-        &self,
-        ResourceScope { kind, namespace, address, is_of_node }: &ResourceScope,
-    ) -> anyhow::Result<String> {
-        let (mut listed, mut next) = (Objects::default(), String::new());
-        loop {
-            // The API server's cache serves selectors cheaply, but cannot paginate a long list.
-            let version = if next.is_empty() && *is_of_node { "0" } else { "" };
-            let request = self
-                .client
-                .get(&address.clone().with_query(&[
-                    ("limit", "100"),
-                    ("continue", &next),
-                    ("resourceVersion", version),
-                ]))
-                .await?;
-            let response = client::send(request.timeout(Duration::from_mins(1)))
-                .await
-                .with_context(|| address.to_string())?;
-            let mut list: Value = client::json(response).await?;
-            list.get_mut("items")
-                .and_then(Value::as_array_mut)
-                .into_iter()
-                .flatten()
-                .for_each(|item| listed.insert(*kind, item.take()));
-            next = scalar_string(&list["metadata"]["continue"]);
-            if next.is_empty() {
-                let objects = &mut self.objects.borrow_mut().0;
-                objects.retain(|key, _| key.0 != *kind || !namespace.is_empty() && key.1 != *namespace);
-                objects.append(&mut listed.0);
-                self.changed.notify_one();
-                return Ok(scalar_string(&list["metadata"]["resourceVersion"]));
+impl<'a> Informer<'a> {
+    pub(crate) fn new(settings: &'a KubernetesSdConfig, sink: Sink<'a>) -> Self {
+        Self {
+            settings,
+            sink,
+            objects: RefCell::default(),
+            dependencies: RefCell::default(),
+            is_synced: Cell::new(false),
+            received: Notify::new(),
+        }
+    }
+
+    pub(crate) async fn run(&self) {
+        self.sink.repeat(WATCH_PAUSE, async || self.follow().await).await;
+    }
+
+    /// Offers all objects to the consumer again, after its selection has changed.
+    pub(crate) fn reselect(&self) {
+        if self.is_synced.get() {
+            for key in self.objects.borrow().keys(self.settings.role) {
+                self.rebuild(key);
             }
         }
     }
 
-    /// Watches a scope. Returns only on an error.
-    async fn watch(&self, scope: &ResourceScope, mut version: String) -> anyhow::Result<()> {
-        loop {
-            let address = scope.address.clone().with_query(&[
-                ("watch", "true"),
-                ("allowWatchBookmarks", "true"),
-                ("resourceVersion", &version),
-            ]);
-            let request = self.client.get(&address).await?.timeout(WATCH_TIMEOUT);
-            let mut events =
-                WatchEvents(client::send(request).await.with_context(|| address.to_string())?, Vec::new());
-            while let Ok(Some(event)) = events.next().await {
-                let object = &event["object"];
-                match event["type"].as_str() {
-                    Some("ADDED" | "MODIFIED") => {
-                        self.objects.borrow_mut().insert(scope.kind, object.clone())
-                    }
-                    Some("DELETED") => {
-                        _ = self.objects.borrow_mut().0.remove(&Objects::key(scope.kind, object))
-                    }
-                    Some("BOOKMARK") => {}
-                    _ if object["code"] == 410 => {
-                        version = self.list(scope).await?;
-                        break;
-                    }
-                    _ => bail!("watch of {address} failed: {}", object["message"]),
-                }
-                version = scalar_string(&object["metadata"]["resourceVersion"]);
-                self.changed.notify_one();
-            }
-            tokio::time::sleep(WATCH_PAUSE).await;
-        }
-    }
-}
+    /// Lists and watches until an error occurs or the credentials must be renewed.
+    async fn follow(&self) -> anyhow::Result<()> {
+        let Connection { http, server, renew_after } = connect(self.settings).await?;
+        let client = HttpClient::new(&http);
+        let scopes = resource_scopes(self.settings, &server)?;
+        let versions = try_join_all(scopes.iter().map(|scope| self.list(&client, scope))).await?;
 
-pub(super) async fn run(settings: &KubernetesSdConfig, sink: Sink<'_>) {
-    let attempt = async || {
-        let Connection { http, server, renew_after } = connect(settings).await?;
-        let (informer, scopes) = (
-            Informer { client: HttpClient::new(&http), objects: RefCell::default(), changed: Notify::new() },
-            resource_scopes(settings, &server)?,
-        );
-        let versions = try_join_all(scopes.iter().map(|scope| informer.list(scope))).await?;
+        let watches = scopes.iter().zip(versions).map(|(scope, version)| self.watch(&client, scope, version));
         let publishing = async {
             loop {
-                informer.changed.notified().await;
-                sink.set(roles::targets(settings, &informer.objects.borrow()));
+                self.received.notified().await;
+                self.publish_changes();
                 tokio::time::sleep(WATCH_PAUSE).await;
             }
         };
@@ -247,8 +180,129 @@ pub(super) async fn run(settings: &KubernetesSdConfig, sink: Sink<'_>) {
             biased;
             never = publishing => never,
             () = tokio::time::sleep(renew_after.unwrap_or_default()), if renew_after.is_some() => Ok(()),
-            ended = try_join_all(scopes.iter().zip(versions).map(|(scope, version)| informer.watch(scope, version))) => ended.map(drop),
+            ended = try_join_all(watches) => ended.map(drop),
         }
-    };
-    sink.repeat(WATCH_PAUSE, attempt).await;
+    }
+
+    /// Lists the objects of a scope into the cache, and returns the resource version. Each page updates the
+    /// cache in place, so there is never a second copy of the objects.
+    async fn list(&self, client: &HttpClient, scope: &ResourceScope) -> anyhow::Result<String> {
+        let is_in_scope = |key: &&ObjectKey| scope.namespace.is_empty() || key.namespace == scope.namespace;
+        let mut unlisted: BTreeSet<_> =
+            self.objects.borrow().keys(scope.kind).filter(is_in_scope).cloned().collect();
+
+        let mut next = String::new();
+        let version = loop {
+            let mut page = list_page(client, scope, &next).await?;
+            for item in page.get_mut("items").and_then(Value::as_array_mut).into_iter().flatten() {
+                unlisted.remove(&ObjectKey::of(scope.kind, item));
+                self.objects.borrow_mut().insert(scope.kind, item.take());
+            }
+            next = scalar_string(&page["metadata"]["continue"]);
+            if next.is_empty() {
+                break scalar_string(&page["metadata"]["resourceVersion"]);
+            }
+        };
+
+        for key in unlisted {
+            self.objects.borrow_mut().remove(key);
+        }
+        self.received.notify_one();
+        Ok(version)
+    }
+
+    /// Watches a scope. Returns only on an error.
+    async fn watch(
+        &self,
+        client: &HttpClient,
+        scope: &ResourceScope,
+        mut version: String,
+    ) -> anyhow::Result<()> {
+        loop {
+            let address = scope.address.clone().with_query(&[
+                ("watch", "true"),
+                ("allowWatchBookmarks", "true"),
+                ("resourceVersion", &version),
+            ]);
+            let request = client.get(&address).await?.timeout(WATCH_TIMEOUT);
+            let response = client::send(request).await.with_context(|| address.to_string())?;
+
+            let mut events = WatchEvents(response, Vec::new());
+            while let Ok(Some(mut event)) = events.next().await {
+                let object = event.get_mut("object").map(Value::take).unwrap_or_default();
+                version = scalar_string(&object["metadata"]["resourceVersion"]);
+                match event["type"].as_str() {
+                    Some("ADDED" | "MODIFIED") => self.objects.borrow_mut().insert(scope.kind, object),
+                    Some("DELETED") => self.objects.borrow_mut().remove(ObjectKey::of(scope.kind, &object)),
+                    Some("BOOKMARK") => {}
+                    _ if object["code"] == 410 => {
+                        version = self.list(client, scope).await?;
+                        break;
+                    }
+                    _ => bail!("watch of {address} failed: {}", object["message"]),
+                }
+                self.received.notify_one();
+            }
+            tokio::time::sleep(WATCH_PAUSE).await;
+        }
+    }
+
+    /// Rebuilds the targets of the objects that have changed, or that depend on one that has.
+    fn publish_changes(&self) {
+        let changed = self.objects.borrow_mut().take_changed();
+        let mut outdated: BTreeSet<_> =
+            changed.iter().filter(|key| key.kind == self.settings.role).cloned().collect();
+        for (key, dependencies) in self.dependencies.borrow().iter() {
+            if dependencies.iter().any(|dependency| changed.contains(dependency)) {
+                outdated.insert(key.clone());
+            }
+        }
+
+        for key in &outdated {
+            self.rebuild(key);
+        }
+        self.is_synced.set(true);
+        self.sink.report(Ok(()));
+    }
+
+    fn rebuild(&self, key: &ObjectKey) {
+        let objects = self.objects.borrow();
+        let related = Related::new(&objects);
+        let targets = match objects.get(key) {
+            Some(object) if self.sink.consumer.may_select(&Candidate::new(key.kind, &object, &related)) => {
+                roles::targets(self.settings, &object, &related)
+            }
+            _ => Vec::new(),
+        };
+
+        let dependencies = related.into_dependencies();
+        if dependencies.is_empty() {
+            self.dependencies.borrow_mut().remove(key);
+        } else {
+            self.dependencies.borrow_mut().insert(key.clone(), dependencies);
+        }
+
+        let group = GroupKey {
+            discovery: self.sink.subject.clone(),
+            namespace: key.namespace.clone(),
+            name: key.name.clone(),
+        };
+        self.sink.consumer.replace(&group, &targets);
+    }
+}
+
+/// Requests one page of a list. `next` is the `continue` token of the previous page, or empty.
+async fn list_page(client: &HttpClient, scope: &ResourceScope, next: &str) -> anyhow::Result<Value> {
+    // The API server's cache serves selectors cheaply, but cannot paginate a long list.
+    let version = if next.is_empty() && scope.is_of_node { "0" } else { "" };
+    let query = [("limit", "100"), ("continue", next), ("resourceVersion", version)];
+    let address = scope.address.clone().with_query(&query);
+
+    let request = client.get(&address).await?.timeout(Duration::from_mins(1));
+    let response = client::send(request).await.with_context(|| scope.address.to_string())?;
+    client::json(response).await
+}
+
+pub(super) async fn run(settings: &KubernetesSdConfig, sink: Sink<'_>) {
+    Informer::new(settings, sink).run().await;
 }

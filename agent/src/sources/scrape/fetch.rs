@@ -1,7 +1,6 @@
 //! Sends the HTTP request of a scrape, and reads and decompresses the response.
 
 use std::io::Read as _;
-use std::sync::LazyLock;
 
 use anyhow::{Context as _, anyhow};
 use saturn_formats::decoders::ExpositionFormat;
@@ -9,14 +8,21 @@ use saturn_model::MemoryPool;
 
 use super::target::Target;
 use crate::client::{self, HttpClient};
+use crate::config::Config;
 use crate::config::job::{Job, NameValidation, ScrapeProtocol};
 use crate::exposition::syntax_of;
 
-/// The memory budget for all response bodies that are being received. Only one body is decompressed at a
-/// time.
-static BODY_MEMORY: LazyLock<MemoryPool> = LazyLock::new(|| MemoryPool::new(2 * client::BODY_BYTES_MAX));
 /// The error message for a body that exceeds the size limit.
 pub(super) const TOO_LARGE: &str = "body size limit exceeded";
+
+/// The memory budget for all response bodies that are being received: two of the largest that the configuration
+/// allows. Only one body is decompressed at a time.
+pub(super) fn body_memory(config: &Config) -> MemoryPool {
+    let limits = config.scrape_configs.iter().filter_map(|job| job.body_size_limit);
+    let limits = limits.chain(config.global.body_size_limit).map(|size| size.0);
+    let largest = limits.fold(client::BODY_BYTES_MAX, usize::max);
+    MemoryPool::new(largest.saturating_mul(2))
+}
 
 /// Builds the `Accept` header as Prometheus does.
 pub(super) fn accept(job: &Job) -> String {
@@ -59,6 +65,7 @@ pub(super) async fn fetch(
     accept: &str,
     job: &Job,
     target: &Target,
+    body_memory: &MemoryPool,
 ) -> anyhow::Result<(Vec<u8>, ExpositionFormat)> {
     let bytes_max =
         job.body_size_limit.map(|size| size.0).filter(|bytes| *bytes > 0).unwrap_or(client::BODY_BYTES_MAX);
@@ -70,7 +77,7 @@ pub(super) async fn fetch(
         .header("accept-encoding", if job.enable_compression == Some(false) { "identity" } else { "gzip" })
         .header("x-prometheus-scrape-timeout-seconds", target.timeout.0.as_secs_f64().to_string());
     let mut response = client::send(request).await?;
-    let (mut body, memory) = (Vec::new(), BODY_MEMORY.empty_reservation());
+    let (mut body, memory) = (Vec::new(), body_memory.empty_reservation());
     while body.len() < bytes_max
         && let Some(chunk) = response.chunk().await.map_err(client::root_cause)?
     {
@@ -101,4 +108,21 @@ pub(super) async fn fetch(
         syntax_of(client::header(response.headers(), "content-type"), fallback)?
     };
     Ok((body, syntax))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_memory_budget_grows_with_body_size_limit() {
+        for (text, fits) in [
+            ("{}", false),
+            ("global: {body_size_limit: 256MB}", true),
+            ("scrape_configs: [{body_size_limit: 256MB}]", true),
+        ] {
+            let memory = body_memory(&crate::config::parse(text).unwrap());
+            assert_eq!(memory.empty_reservation().grow(200 << 20).is_ok(), fits, "{text}");
+        }
+    }
 }

@@ -83,7 +83,7 @@ impl Scraper<'_> {
         );
         let mut progress = Progress::default();
         let (mut collection, outcome) =
-            match fetched.and_then(|(body, syntax)| self.samples(&body, syntax, time_ms, &mut progress)) {
+            match fetched.and_then(|(body, syntax)| self.samples(body, syntax, time_ms, &mut progress)) {
                 Ok(collection) => (collection, Ok(())),
                 Err(error) => {
                     let values = vec![ABSENT; progress.still_exposed.len()];
@@ -129,7 +129,7 @@ impl Scraper<'_> {
 
     fn samples(
         &mut self,
-        body: &[u8],
+        body: Vec<u8>,
         syntax: ExpositionFormat,
         time_ms: i64,
         progress: &mut Progress,
@@ -142,7 +142,9 @@ impl Scraper<'_> {
             start_timestamps: true,
             series_max: Some(self.series_max),
         };
-        let read = exposition.parse(body, syntax, options);
+        let read = exposition.parse(&body, syntax, options);
+        // Building the series of a large target is the peak of the agent's memory usage.
+        drop(body);
         ensure!(
             exposition.is_within_limit(options),
             "target exceeds the limit of {} series: raise agent.series_limit (err-saturn-agent-series-limit)",

@@ -1,11 +1,12 @@
-//! Builds the targets of each Kubernetes role, with the same labels as Prometheus.
+//! Builds the targets of each Kubernetes role, with the same labels as Prometheus. A field of a pod or node is
+//! available here only if `objects.rs` keeps it.
 
 use std::collections::BTreeMap;
 
 use saturn_model::Labels;
 use serde_json::Value;
 
-use super::Objects;
+use super::objects::Related;
 use crate::client::scalar_string;
 use crate::config::discovery::{AttachMetadata, KubernetesSdConfig, Role};
 use crate::sources::discovery::{MetaLabels, entries, items};
@@ -17,25 +18,74 @@ const PORT: [(&str, &str); 2] = [("name", "/name"), ("protocol", "/protocol")];
 const TARGET_REF: [(&str, &str); 2] =
     [("address_target_kind", "/targetRef/kind"), ("address_target_name", "/targetRef/name")];
 
-pub(super) fn targets(settings: &KubernetesSdConfig, objects: &Objects) -> Vec<Labels> {
-    let (role, attach) = (settings.role, &settings.attach_metadata);
-    let each = objects.all(role).flat_map(|object| {
-        let (mut meta, namespace) = (MetaLabels::new("kubernetes"), &object["metadata"]["namespace"]);
-        meta.set("namespace", scalar_string(namespace));
-        objects
-            .get(Role::Namespace, &Value::Null, namespace)
-            .inspect(|namespace| add_object_labels(&mut meta, "namespace", namespace));
-        match role {
-            Role::Node => node(meta, &object).into_iter().collect(),
-            Role::Pod => pod(meta, &object, objects, attach),
-            Role::Service => service(meta, &object),
-            Role::Endpoints => endpoints(meta, &object, objects, attach),
-            Role::EndpointSlice => endpoint_slice(meta, &object, objects, attach),
-            Role::Ingress => ingress(meta, &object),
-            Role::Namespace | Role::ReplicaSet | Role::Job => Vec::new(),
+/// The few labels by which jobs usually select, and which all targets of an object share: its namespace, name,
+/// labels and annotations. For endpoints, they are those of the Service.
+pub(crate) struct Candidate {
+    kind: &'static str,
+    meta: MetaLabels,
+}
+
+impl Candidate {
+    pub(super) fn new(role: Role, object: &Value, objects: &Related<'_>) -> Self {
+        let kind = match role {
+            Role::Node => "node",
+            Role::Pod => "pod",
+            Role::Ingress => "ingress",
+            _ => "service",
+        };
+
+        let mut meta = MetaLabels::new("kubernetes");
+        meta.set("namespace", scalar_string(&object["metadata"]["namespace"]));
+        if !matches!(role, Role::Endpoints | Role::EndpointSlice) {
+            add_object_labels(&mut meta, kind, object);
+        } else if let Some(service) = service_of(role, object, objects) {
+            add_object_labels(&mut meta, kind, &service);
         }
-    });
-    each.collect()
+        Self { kind, meta }
+    }
+
+    /// The value of a label in all targets, which is empty if they lack it. `None` if only the complete targets
+    /// can tell.
+    pub(crate) fn get(&self, label: &str) -> Option<&str> {
+        let name = label.strip_prefix("__meta_kubernetes_")?;
+        let field = name.strip_prefix(self.kind).unwrap_or_default();
+        let is_known = name == "namespace"
+            || field == "_name"
+            || field.starts_with("_label")
+            || field.starts_with("_annotation");
+        is_known.then(|| self.meta.labels.get(label).map_or("", |value| &value[..]))
+    }
+}
+
+/// The targets of one object of the role's kind.
+pub(super) fn targets(settings: &KubernetesSdConfig, object: &Value, objects: &Related<'_>) -> Vec<Labels> {
+    let namespace = &object["metadata"]["namespace"];
+    let mut meta = MetaLabels::new("kubernetes");
+    meta.set("namespace", scalar_string(namespace));
+    if let Some(namespace) = objects.get(Role::Namespace, &Value::Null, namespace) {
+        add_object_labels(&mut meta, "namespace", &namespace);
+    }
+
+    let attach = &settings.attach_metadata;
+    match settings.role {
+        Role::Node => node(meta, object).into_iter().collect(),
+        Role::Pod => pod(meta, object, objects, attach),
+        Role::Service => service(meta, object),
+        Role::Endpoints => endpoints(meta, object, objects, attach),
+        Role::EndpointSlice => endpoint_slice(meta, object, objects, attach),
+        Role::Ingress => ingress(meta, object),
+        Role::Namespace | Role::ReplicaSet | Role::Job => Vec::new(),
+    }
+}
+
+/// The Service of an Endpoints or EndpointSlice object.
+fn service_of(role: Role, object: &Value, objects: &Related<'_>) -> Option<Value> {
+    let metadata = &object["metadata"];
+    let name = match role {
+        Role::EndpointSlice => &metadata["labels"]["kubernetes.io/service-name"],
+        _ => &metadata["name"],
+    };
+    objects.get(Role::Service, &metadata["namespace"], name)
 }
 
 /// Adds the name, labels and annotations of an object.
@@ -48,7 +98,7 @@ fn add_object_labels(meta: &mut MetaLabels, kind: &str, object: &Value) {
     }
 }
 
-fn add_node_labels(meta: &mut MetaLabels, name: &Value, objects: &Objects) {
+fn add_node_labels(meta: &mut MetaLabels, name: &Value, objects: &Related<'_>) {
     objects.get(Role::Node, &Value::Null, name).inspect(|node| add_object_labels(meta, "node", node));
 }
 
@@ -75,7 +125,7 @@ fn controller_of(object: &Value) -> Option<&Value> {
     items(&object["metadata"]["ownerReferences"]).find(|owner| owner["controller"] == true)
 }
 
-fn add_pod_labels(meta: &mut MetaLabels, pod: &Value, objects: &Objects, attach: &AttachMetadata) {
+fn add_pod_labels(meta: &mut MetaLabels, pod: &Value, objects: &Related<'_>, attach: &AttachMetadata) {
     add_object_labels(meta, "pod", pod);
     meta.copy("pod_", &pod["status"], &[("ip", "/podIP"), ("host_ip", "/hostIP"), ("phase", "/phase")]);
     meta.copy("pod_", pod, &[("node_name", "/spec/nodeName"), ("uid", "/metadata/uid")]);
@@ -121,7 +171,7 @@ fn ports_of(meta: &MetaLabels, pod: &Value) -> Vec<(MetaLabels, String)> {
     all
 }
 
-fn pod(mut meta: MetaLabels, pod: &Value, objects: &Objects, attach: &AttachMetadata) -> Vec<Labels> {
+fn pod(mut meta: MetaLabels, pod: &Value, objects: &Related<'_>, attach: &AttachMetadata) -> Vec<Labels> {
     let Some(ip) = pod["status"]["podIP"].as_str() else { return Vec::new() };
     if attach.node {
         // A selector for nodes also excludes the pods on other nodes.
@@ -175,7 +225,7 @@ struct Backend<'a> {
 fn with_pods(
     shared: &MetaLabels,
     backends: Vec<Backend<'_>>,
-    objects: &Objects,
+    objects: &Related<'_>,
     attach: &AttachMetadata,
 ) -> Vec<Labels> {
     let (mut targets, mut unlisted) = (Vec::new(), BTreeMap::new());
@@ -214,14 +264,14 @@ fn with_pods(
 fn endpoints(
     mut shared: MetaLabels,
     object: &Value,
-    objects: &Objects,
+    objects: &Related<'_>,
     attach: &AttachMetadata,
 ) -> Vec<Labels> {
-    let (metadata, mut backends) = (&object["metadata"], Vec::new());
+    let mut backends = Vec::new();
     add_object_labels(&mut shared, "endpoints", object);
-    objects
-        .get(Role::Service, &metadata["namespace"], &metadata["name"])
-        .inspect(|service| add_service_labels(&mut shared, service));
+    if let Some(service) = service_of(Role::Endpoints, object, objects) {
+        add_service_labels(&mut shared, &service);
+    }
     for (subset, port) in
         items(&object["subsets"]).flat_map(|subset| items(&subset["ports"]).map(move |port| (subset, port)))
     {
@@ -245,15 +295,13 @@ fn endpoints(
 fn endpoint_slice(
     mut shared: MetaLabels,
     slice: &Value,
-    objects: &Objects,
+    objects: &Related<'_>,
     attach: &AttachMetadata,
 ) -> Vec<Labels> {
-    let (metadata, mut backends) = (&slice["metadata"], Vec::new());
+    let mut backends = Vec::new();
     add_object_labels(&mut shared, "endpointslice", slice);
     shared.copy("endpointslice_", slice, &[("address_type", "/addressType")]);
-    let service =
-        objects.get(Role::Service, &metadata["namespace"], &metadata["labels"]["kubernetes.io/service-name"]);
-    if let Some(service) = &service {
+    if let Some(service) = &service_of(Role::EndpointSlice, slice, objects) {
         // A dual-stack service has a slice for each address family, which would scrape each pod twice.
         let families = items(&service["spec"]["ipFamilies"]).as_slice();
         if families.len() > 1 && families[0] != slice["addressType"] {
@@ -312,13 +360,26 @@ fn ingress(mut meta: MetaLabels, ingress: &Value) -> Vec<Labels> {
 mod tests {
     use serde_json::json;
 
+    use super::super::objects::Objects;
     use super::*;
 
-    /// The values of one meta label in all targets.
+    /// The values of one meta label in all targets. Also checks that each candidate agrees with its targets.
     fn values(settings: &str, objects: &Objects, name: &str) -> Vec<String> {
-        let targets = targets(&saturn_formats::yaml::from_str(settings).expect("valid"), objects);
+        let settings: KubernetesSdConfig = saturn_formats::yaml::from_str(settings).expect("valid");
         let name = format!("__meta_kubernetes_{name}");
-        targets.iter().map(|labels| labels.get(&name).unwrap_or("-").to_owned()).collect()
+        let related = Related::new(objects);
+
+        let mut values = Vec::new();
+        for object in objects.keys(settings.role).filter_map(|key| objects.get(key)) {
+            let candidate = Candidate::new(settings.role, &object, &related);
+            for target in targets(&settings, &object, &related) {
+                for (label, value) in target.iter() {
+                    assert_eq!(candidate.get(label).unwrap_or(value), value, "{label}");
+                }
+                values.push(target.get(&name).unwrap_or("-").to_owned());
+            }
+        }
+        values
     }
 
     fn owned(name: &str, kind: &str, owner: &str) -> Value {

@@ -1,8 +1,9 @@
 //! Converts the endpoints of ServiceMonitor and PodMonitor objects to scrape jobs. Their targets get the labels
 //! that the Prometheus Operator gives them.
 
+use std::collections::HashMap;
+
 use anyhow::bail;
-use saturn_model::Labels;
 use serde_json::{Map, Value, json};
 
 use crate::client::scalar_string;
@@ -35,11 +36,10 @@ const SPEC_KEYS: [&str; 12] = [
     "keepDroppedTargets",
 ];
 
-/// The numbers are the indexes of the discoveries.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum MonitorKind {
-    Service = 0,
-    Pod = 1,
+    Service,
+    Pod,
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
@@ -132,10 +132,14 @@ impl MonitorJob {
         })
     }
 
-    pub(super) fn selects(&self, target: &Labels) -> bool {
+    pub(super) fn selects(&self, target: &HashMap<&str, &str>) -> bool {
+        self.may_select(|label| Some(target.get(label).copied().unwrap_or_default()))
+    }
+
+    /// Checks the requirements on those labels whose values are `known`.
+    pub(super) fn may_select<'a>(&self, known: impl Fn(&str) -> Option<&'a str>) -> bool {
         self.requirements.iter().all(|Requirement { label, values, is_negated }| {
-            let found = target.get(label).unwrap_or_default();
-            values.iter().any(|value| value == found) != *is_negated
+            known(label).is_none_or(|found| values.iter().any(|value| value == found) != *is_negated)
         })
     }
 }
@@ -232,6 +236,8 @@ fn relabel_rule(rule: &Value) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use saturn_model::Labels;
+
     use super::*;
     use crate::config::job::Job;
     use crate::sources::scrape::target::Target;
@@ -247,7 +253,8 @@ mod tests {
             discovered.iter().map(|(name, value)| (format!("{META}{name}"), *value)).collect();
         let pairs =
             pairs.iter().map(|(name, value)| (&name[..], *value)).chain([("__address__", "10.0.0.1:80")]);
-        let labels = Some(Labels::from_pairs(pairs).unwrap()).filter(|labels| definition.selects(labels))?;
+        let labels = Some(Labels::from_pairs(pairs).unwrap())
+            .filter(|labels| definition.selects(&labels.iter().collect()))?;
         let target = Target::new(&job, &labels).unwrap()?;
         let labels: Vec<_> = target.labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
         Some(format!("{} {}", target.address, labels.join(" ")))
