@@ -160,6 +160,8 @@ monitoring:
   interval: 30s
   # -- Number of scrapers: the agents that share the targets that belong to no single host.
   replicas: 2
+  # -- Additional configuration of the scrapers: {agent: {series_limit: 1000000}, scrape_configs: [...]}.
+  config: {}
   resources: {requests: {cpu: 20m, memory: 64Mi}, limits: {memory: 1Gi}}
   monitors:
     # -- Scrapes the targets of ServiceMonitor and PodMonitor objects.

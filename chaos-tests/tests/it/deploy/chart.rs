@@ -175,6 +175,27 @@ fn agent_accepts_the_configuration_of_the_chart() -> Result<()> {
 }
 
 #[test]
+fn values_configure_the_scrapers() -> Result<()> {
+    let config = |values: &str| -> Result<Value> {
+        let args = ["--show-only=templates/scraper.yaml", "--set=monitoring.enabled=true", "--set", values];
+        let objects = objects(&render("1.35", &args)?)?;
+        let file = objects.iter().find_map(|object| object["data"]["agent.yml"].as_str());
+        Ok(serde_saphyr::from_str(file.context("no configuration")?)?)
+    };
+
+    let default = config("monitoring.config=null")?;
+    ensure!(default["agent"]["series_limit"] == 400_000, "{default}");
+
+    let raised = config("monitoring.config.agent.series_limit=2000000")?;
+    ensure!(raised["agent"]["series_limit"] == 2_000_000, "{raised}");
+    ensure!(raised["agent"]["group"] == default["agent"]["group"], "{raised}");
+
+    let extended = config("monitoring.config.scrape_configs[0].job_name=own")?;
+    ensure!(extended["scrape_configs"][2]["job_name"] == "own", "{extended}");
+    Ok(())
+}
+
+#[test]
 fn notification_links_lead_to_the_ingress_or_the_service() -> Result<()> {
     for (values, expected) in [
         ("alerting=null", "external_url: http://my-saturn.metrics.svc:9090"),

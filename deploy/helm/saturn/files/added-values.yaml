@@ -32,6 +32,7 @@ monitoring:
   alerts: true
   interval: 30s
   replicas: 2
+  config: {}
   resources:
     requests: {cpu: 20m, memory: 64Mi}
     limits: {memory: 1Gi}

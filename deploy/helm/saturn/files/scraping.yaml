@@ -7,6 +7,11 @@ agent:
     # These change with each pod. The kubelet reports the usage of volumes.
     exclude_mounts: [/var/lib/kubelet/pods, /var/lib/kubelet/plugins, /run/containerd, /run/k3s/containerd, /run/containers]
 
+# kube-state-metrics exposes a whole cluster as one target. These limits fit the default `monitoring.resources`.
+scraper:
+  agent: {series_limit: 400000}
+  global: {body_size_limit: 128MB}
+
 kubelet:
   # The timestamps of cAdvisor are up to a minute old, and series with timestamps get no stale markers.
   honor_timestamps: false

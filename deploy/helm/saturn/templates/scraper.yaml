@@ -17,12 +17,15 @@
 {{- if .readSecrets }}{{ $rules = append $rules (dict "apiGroups" (list "") "resources" (list "secrets" "configmaps") "verbs" (list "get")) }}{{ end }}
 {{- end }}
 {{- end }}
+{{- $defaults := .Files.Get "files/scraping.yaml" | fromYaml }}
 {{- $jobs := list }}
-{{- range $key, $job := pick (.Files.Get "files/scraping.yaml" | fromYaml) "apiServer" "kubeStateMetrics" }}
+{{- range $key, $job := pick $defaults "apiServer" "kubeStateMetrics" }}
 {{- if get $monitoring $key }}{{ $jobs = append $jobs $job }}{{ end }}
 {{- end }}
 {{- $global := dict "scrape_interval" $monitoring.interval "external_labels" (dig "global" "external_labels" dict $ofHosts) }}
-{{- $config := toYaml (dict "agent" $agent "global" $global "scrape_configs" $jobs) }}
+{{- $settings := mergeOverwrite (dict "agent" $agent "global" $global) $defaults.scraper (deepCopy $monitoring.config) }}
+{{- $_ := set $settings "scrape_configs" (concat $jobs ($settings.scrape_configs | default list) | default list) }}
+{{- $config := toYaml $settings }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
