@@ -142,7 +142,7 @@ fn parse(origin: &str, text: &str) -> Vec<Document> {
     if let Some(json) = saturn_formats::json::from_str(text).ok().filter(is_dashboard) {
         return vec![document(Content::Dashboard(json))];
     }
-    let each = yaml::split(text).into_iter().flat_map(|text| match read_document(&text) {
+    let each = yaml::split(text).map(|text| text.padded()).flat_map(|text| match read_document(&text) {
         Ok(root) if root.is_null() => Vec::new(),
         Ok(root) if manifests::is_dashboard(&root) => {
             let json = saturn_formats::yaml::from_str(&text);

@@ -5,6 +5,7 @@
 //! stored, limited, versioned, archived and replicated like any other group.
 
 mod definition;
+mod expansion;
 mod openslo;
 mod query;
 mod rules;
@@ -14,6 +15,7 @@ use std::collections::BTreeMap;
 use saturn_formats::yaml::documents::{get, split, text_at};
 use saturn_formats::yaml::tree::Node;
 use saturn_formats::yaml::{self, YamlError};
+use saturn_model::work;
 
 pub use self::definition::Slo;
 use self::definition::SlothFile;
@@ -61,30 +63,44 @@ pub fn is_slo_document(root: &Node) -> bool {
 ///
 /// # Errors
 ///
-/// One message for each invalid document.
+/// One message for each invalid document, or only that of an exceeded work budget.
 pub fn read_slos<'a>(documents: &[SloDocument<'a>]) -> Result<Vec<(&'a str, Slo)>, Vec<String>> {
-    let (mut all, mut errors, mut lines) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let mut all = Vec::new();
+    let mut errors = Vec::new();
+    let mut lines = BTreeMap::new();
+    // Many errors can quote the same referenced document. The charge also ends the work once the budget is exceeded.
+    let mut report = |error: String| -> Result<(), Vec<String>> {
+        work::charge_bytes(2 * error.len()).map_err(|exceeded| vec![exceeded.to_string()])?;
+        errors.push(error);
+        Ok(())
+    };
+
     for document in documents {
         let read = if text_at(document.root, &["apiVersion"]).starts_with("openslo") {
             openslo::read(*document, documents)
         } else {
             read_sloth(*document)
         };
-        for (node, slo) in read.map_err(|error| errors.push(error)).unwrap_or_default() {
+        let slos = match read {
+            Ok(slos) => slos,
+            Err(error) => {
+                report(error)?;
+                continue;
+            }
+        };
+
+        for (node, slo) in slos {
             let problem = match lines.insert(slo.id(), (document.origin, node.at.line)) {
                 Some((origin, line)) => {
                     let file =
                         if origin == document.origin { String::new() } else { format!(" of {origin}") };
                     Some(format!("it is already defined in line {line}{file}"))
                 }
-                None => slo
-                    .check()
-                    .err()
-                    .or_else(|| Some(parse_group(&slo.stored_group()).err()?.swap_remove(0).text)),
+                None => slo.check().and_then(|()| slo.check_group()).err(),
             };
             match problem {
                 Some(problem) => {
-                    errors.push(document.error(node, "", format!("SLO {}: {problem}", slo.id())))
+                    report(document.error(node, "", format!("SLO {}: {problem}", slo.id())))?;
                 }
                 None => all.push((document.origin, slo)),
             }
@@ -99,7 +115,7 @@ pub fn read_slos<'a>(documents: &[SloDocument<'a>]) -> Result<Vec<(&'a str, Slo)
 ///
 /// If it is invalid or has no SLO.
 pub fn parse_slos(text: &str) -> Result<Vec<Slo>, String> {
-    let roots: Result<Vec<Node>, _> = split(text).iter().map(|text| yaml::read_document(text)).collect();
+    let roots: Result<Vec<Node>, _> = split(text).map(|document| document.read()).collect();
     let roots = roots.map_err(|error| error.to_string())?;
     let documents: Vec<_> =
         roots.iter().filter(|root| !root.is_null()).map(|root| SloDocument { origin: "", root }).collect();
@@ -128,10 +144,20 @@ fn read_sloth(document: SloDocument<'_>) -> Result<Vec<(&Node, Slo)>, String> {
     };
     let file: SlothFile = yaml::from_node(spec).map_err(|error| document.describe(&error))?;
     let nodes = get(spec, "slos").map(yaml::documents::items).unwrap_or_default();
+
+    // Each SLO gets a copy of the file's labels.
+    let copied_bytes = expansion::map_bytes(&file.labels).saturating_mul(nodes.len());
+    work::charge_bytes(copied_bytes).map_err(|error| error.to_string())?;
     Ok(nodes.iter().zip(file.into_slos()).collect())
 }
 
 impl Slo {
+    /// Checks that the generated rule group is valid, and fits into the work budget.
+    fn check_group(&self) -> Result<(), String> {
+        let text = work::temporarily(|| expansion::charge_group(self).map(|()| self.stored_group()))?;
+        parse_group(&text).map(drop).map_err(|mut errors| errors.swap_remove(0).text)
+    }
+
     /// The definition in Sloth's format.
     pub fn to_yaml(&self) -> String {
         crate::rules::to_yaml(&SlothFile::of(self))

@@ -1,22 +1,74 @@
 //! Splits YAML texts into documents, and reads and formats their trees.
 
 use super::tree::{Node, Value};
+use super::{YamlError, read_document};
 
-/// Splits a text into its documents. Each begins with as many line breaks as came before it.
-pub fn split(text: &str) -> Vec<String> {
-    let (mut documents, mut current, mut has_content) = (Vec::new(), String::new(), false);
-    for (number, line) in text.split_inclusive('\n').enumerate() {
-        let is_marker =
-            line.strip_prefix("---").is_some_and(|rest| rest.chars().next().is_none_or(char::is_whitespace));
-        if is_marker && has_content {
-            documents.push(std::mem::replace(&mut current, "\n".repeat(number)));
-        }
-        // Comments and directives belong to the document that follows them.
-        has_content |= !line.trim().is_empty() && !line.trim_start().starts_with(['#', '%']);
-        current.push_str(line);
+/// The text of one document of a file.
+#[derive(Clone, Debug)]
+pub struct DocumentText {
+    /// The number of lines of the file before the document.
+    pub lines_before: usize,
+    /// The document, with its `---`.
+    pub text: String,
+}
+
+impl DocumentText {
+    /// Parses the document. Its nodes and errors have the line numbers of the file.
+    ///
+    /// # Errors
+    ///
+    /// If it is not valid YAML, or exceeds the work budget.
+    pub fn read(&self) -> Result<Node, YamlError> {
+        let mut root = read_document(&self.text).map_err(|error| YamlError {
+            line: error.line.map(|line| line + self.lines_before as u64),
+            ..error
+        })?;
+        shift_lines(&mut root, self.lines_before);
+        Ok(root)
     }
-    documents.push(current);
-    documents
+
+    /// The text after a blank line for each preceding one, for parsers that take no tree. Do not keep the result for
+    /// all documents of a file: their total size is quadratic.
+    pub fn padded(&self) -> String {
+        "\n".repeat(self.lines_before) + &self.text
+    }
+}
+
+fn shift_lines(node: &mut Node, lines: usize) {
+    node.at.line += lines;
+    match &mut node.value {
+        Value::Scalar { .. } => {}
+        Value::List(items) => {
+            for item in items {
+                shift_lines(item, lines);
+            }
+        }
+        Value::Map(entries) => {
+            for (key, value) in entries {
+                shift_lines(key, lines);
+                shift_lines(value, lines);
+            }
+        }
+    }
+}
+
+/// Splits a text into its documents.
+pub fn split(text: &str) -> impl Iterator<Item = DocumentText> {
+    let mut lines = text.split_inclusive('\n').enumerate().peekable();
+    std::iter::from_fn(move || {
+        let mut document = DocumentText { lines_before: lines.peek()?.0, text: String::new() };
+        let mut has_content = false;
+        while let Some((_, line)) = lines.next_if(|(_, line)| !(has_content && is_marker(line))) {
+            // Comments and directives belong to the document that follows them.
+            has_content |= !line.trim().is_empty() && !line.trim_start().starts_with(['#', '%']);
+            document.text.push_str(line);
+        }
+        Some(document)
+    })
+}
+
+fn is_marker(line: &str) -> bool {
+    line.strip_prefix("---").is_some_and(|rest| rest.chars().next().is_none_or(char::is_whitespace))
 }
 
 /// The entries of a mapping, or none.
@@ -71,15 +123,13 @@ fn indented(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::yaml::read_document;
-
     use super::*;
 
     #[test]
     fn documents_keep_their_line_numbers() {
         let text = "# head\n%YAML 1.2\n---\na: |\n  ---\n---\r\nb: 1\n--- {c: 1}\n----: 2";
         assert_eq!(
-            split(text),
+            Vec::from_iter(split(text).map(|document| document.padded())),
             [
                 "# head\n%YAML 1.2\n---\na: |\n  ---\n",
                 "\n\n\n\n\n---\r\nb: 1\n",
@@ -96,5 +146,16 @@ mod tests {
             text,
             "a:\n  - b: 1.10\n    c:\n      - \"1\"\n      - \"x\\ny\"\nd: {}\npassword: <hidden>\n"
         );
+    }
+
+    #[test]
+    fn documents_take_no_more_memory_than_their_file() {
+        let text = "a: [1]\n---\n".repeat(100) + "a: b: c";
+        let documents = Vec::from_iter(split(&text));
+        assert_eq!(documents.iter().map(|document| document.text.len()).sum::<usize>(), text.len());
+
+        let root = documents[99].read().unwrap();
+        assert_eq!(items(get(&root, "a").unwrap())[0].at.line, 199);
+        assert_eq!(documents[100].read().unwrap_err().line, Some(201));
     }
 }

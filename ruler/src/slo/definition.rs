@@ -31,7 +31,7 @@ pub(super) struct SlothFile {
     version: String,
     service: Name,
     #[serde(default, skip_serializing)]
-    labels: Texts,
+    pub(super) labels: Texts,
     #[serde(default, rename = "slo_plugins", alias = "sloPlugins", skip_serializing)]
     _plugins: Option<Plugin>,
     slos: Vec<SloSpec>,

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use saturn_formats::yaml::documents::{entries, get, items, text_at};
+use saturn_formats::yaml::documents::{entries, get, items};
 use saturn_formats::yaml::from_node;
 use saturn_formats::yaml::tree::Node;
+use saturn_model::work;
 use serde::de::DeserializeOwned;
 
 use super::SloDocument;
@@ -42,6 +43,8 @@ const OBJECTIVE_KEYS: [&str; 8] = [
     "ratioMetrics",
 ];
 const RATIO_KEYS: [&str; 7] = ["counter", "incremental", "good", "bad", "total", "raw", "rawType"];
+/// The number of keys that a lookup compares in one step of the work budget.
+const KEYS_PER_STEP: usize = 8;
 
 /// A value with its key, for errors.
 #[derive(Clone, Copy)]
@@ -63,7 +66,7 @@ impl<'a> Field<'a, '_> {
     }
 
     fn get(self, key: &'a str) -> Option<Self> {
-        get(self.node, key).filter(|node| !node.is_null()).map(|node| Self { key, node, ..self })
+        lookup(self.node, key).filter(|node| !node.is_null()).map(|node| Self { key, node, ..self })
     }
 
     fn require(self, key: &'a str) -> Result<Self> {
@@ -75,7 +78,14 @@ impl<'a> Field<'a, '_> {
         Ok(items(self.node).iter().map(|node| Self { node, ..self }).collect())
     }
 
+    /// Charges a copy of the value. It is copied again for each objective and each reference that leads to it.
+    fn charge_copy(self) -> Result<()> {
+        let (bytes, _) = self.node.size();
+        work::charge_bytes(bytes).map_err(|error| error.to_string())
+    }
+
     fn parse<T: DeserializeOwned>(self) -> Result<T> {
+        self.charge_copy()?;
         from_node(self.node).map_err(|error| self.error(error.message))
     }
 
@@ -91,9 +101,12 @@ impl<'a> Field<'a, '_> {
 
     /// The `spec` of the object that this field names.
     fn resolve(self, kind: &str) -> Result<Self> {
+        self.charge_copy()?;
         let name = self.node.text();
         let is_named = |other: &&SloDocument<'a>| {
-            text_at(other.root, &["kind"]) == kind && text_at(other.root, &["metadata", "name"]) == name
+            let own_name = || lookup(lookup(other.root, "metadata")?, "name");
+            lookup(other.root, "kind").map(Node::text) == Some(kind)
+                && own_name().map_or("", Node::text) == name
         };
         // An object in the same file comes first.
         let found = self.all.iter().filter(is_named).min_by_key(|other| other.origin != self.document.origin);
@@ -109,6 +122,7 @@ impl<'a> Field<'a, '_> {
 
     /// A duration such as `4w`. A number counts minutes.
     fn duration_ms(self) -> Result<i64> {
+        self.charge_copy()?;
         let text = self.node.text();
         let (count, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
         let duration = unit_ms(unit)
@@ -122,6 +136,12 @@ impl<'a> Field<'a, '_> {
     fn derived(self, query: String) -> Result<IndicatorQuery> {
         query.try_into().map_err(|error: String| self.error(error))
     }
+}
+
+/// The value of a key. If the search exceeds the work budget, the next copy fails.
+fn lookup<'a>(node: &'a Node, key: &str) -> Option<&'a Node> {
+    let _ = work::charge_steps(1 + entries(node).len() / KEYS_PER_STEP);
+    get(node, key)
 }
 
 fn unit_ms(unit: &str) -> Option<i64> {
@@ -155,8 +175,7 @@ pub(super) fn read<'a>(document: SloDocument<'a>, all: &[SloDocument<'a>]) -> Re
     if objectives.is_empty() {
         return Err(spec.error("expected at least one objective"));
     }
-    let description =
-        spec.get("description").or(metadata.get("displayName")).map_or("", |text| text.node.text());
+    let description = spec.get("description").or(metadata.get("displayName"));
     let mut slos = Vec::new();
     for (index, objective) in objectives.iter().enumerate() {
         if let Some(own) =
@@ -164,12 +183,16 @@ pub(super) fn read<'a>(document: SloDocument<'a>, all: &[SloDocument<'a>]) -> Re
         {
             return own.unsupported("composite SLOs are");
         }
+        for shared in description.into_iter().chain(metadata.get("labels")) {
+            shared.charge_copy()?;
+        }
+
         let suffix = if objectives.len() > 1 { format!("-{index}") } else { String::new() };
         let slo = SloSpec {
             sli: indicator(spec, objective.allow(&OBJECTIVE_KEYS)?)?,
             name: Name::try_from(format!("{}{suffix}", name.node.text()))
                 .map_err(|error| name.error(error))?,
-            description: description.to_owned(),
+            description: description.map_or("", |text| text.node.text()).to_owned(),
             objective: match objective.get("targetPercent") {
                 Some(percent) => percent.parse()?,
                 None => {

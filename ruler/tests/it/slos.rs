@@ -1,5 +1,6 @@
 //! Tests of SLO definitions, and of the rules that are generated from them.
 
+use saturn_model::work::{OverWork, WorkBudget, WorkLimits};
 use saturn_ruler::rules::{Explain, parse_group, parse_test_file};
 use saturn_ruler::slo::{Slo, parse_slos};
 
@@ -215,5 +216,51 @@ fn errors_name_the_line_and_the_cause() {
     ] {
         let error = parse_slos(&text).expect_err(&text);
         assert!(error.contains(expected), "{error}");
+    }
+}
+
+/// A YAML list that has the same item 200 times.
+fn repeated(item: &str) -> String {
+    format!("[{}]", [item; 200].join(", "))
+}
+
+#[test]
+fn expansions_are_charged_before_they_are_generated() {
+    let limits = WorkLimits { bytes_max: 2 << 20, steps_max: u64::MAX };
+    let long = "x".repeat(20_000);
+    let sloth = |more: String| format!("version: prometheus/v1\nservice: web\n{more}");
+    let with_sli = |more: String| openslo(&(good_and_total() + &more));
+    let alerts = repeated("{severity: a, window: 5m, threshold: 2}");
+    let objectives = repeated("{target: 0.9}");
+    let condition = format!(
+        "{{apiVersion: openslo/v1, kind: AlertCondition, metadata: {{name: c}}, \
+         spec: {{severity: {long}, condition: {{threshold: 2, lookbackWindow: 1h}}}}}}"
+    );
+
+    // A group that is generated anyway fills the budget as it is parsed.
+    for key in
+        [format!("annotations: {{a: {long}}}"), format!("labels: {{a: {long}}}"), format!("name: {long}")]
+    {
+        let text = format!("{SLOTH}    alerting: {{{key}, burn_rate_alerts: {alerts}}}");
+        let budget = WorkBudget::standalone(limits);
+        assert!(budget.enter(|| parse_slos(&text)).is_err());
+        assert_eq!(budget.exceeded(), Some(OverWork::Bytes(limits.bytes_max)));
+        assert!(budget.used().0 < limits.bytes_max / 2, "{key:.20}");
+    }
+
+    // These SLOs are invalid, so only the copies within their definitions can exceed the budget.
+    let invalid = "  timeWindow: [{duration: 1m}]\n";
+    for text in [
+        sloth(format!("labels: {{a: {long}}}\nslos: {}", repeated("{name: a, objective: 9, sli: {}}"))),
+        with_sli(format!("{invalid}  description: {long}\n  objectives: {objectives}")),
+        with_sli(format!("{invalid}  objectives: {objectives}"))
+            .replace("{name: x}", &format!("{{name: x, labels: {{a: {long}}}}}")),
+        with_sli(format!(
+            "{invalid}  objectives: [{{target: 0.9}}]\n  alertPolicies: [{{spec: {{conditions: {}}}}}]\n---\n{condition}",
+            repeated("{conditionRef: c}")
+        )),
+    ] {
+        let error = WorkBudget::standalone(limits).enter(|| parse_slos(&text)).unwrap_err();
+        assert_eq!(error, OverWork::Bytes(limits.bytes_max).to_string(), "{text:.400}");
     }
 }
