@@ -453,7 +453,7 @@ impl ApiClient {
     }
 }
 
-fn without_password(address: &str) -> String {
+pub(crate) fn without_password(address: &str) -> String {
     match address.split_once("://").zip(address.rsplit_once('@')) {
         Some(((scheme, _), (_, host))) => format!("{scheme}://{host}"),
         None => address.to_owned(),

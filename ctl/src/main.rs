@@ -30,7 +30,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
 use clap::error::ErrorKind;
-use clap::{CommandFactory as _, Parser, Subcommand};
+use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use reqwest::header::{HeaderName, HeaderValue};
 use saturn_model::text::Encoding;
 use saturn_proto::report::ReloadReport;
@@ -40,6 +40,7 @@ use crate::alerting::{alerts, rules};
 use crate::api::{ApiClient, Credentials, NodeArg};
 use crate::cluster::{archive, clock, doctor, maintenance, ring, shard, storage};
 use crate::profile::Profile;
+use crate::profile::overrides::confirm_overrides;
 use crate::query::series;
 use crate::tenant::metrics;
 use crate::terminal::exit::{self, Exit};
@@ -195,11 +196,11 @@ Example:
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
-    let cli = match Cli::try_parse() {
-        Ok(cli) => cli,
+    let matches = match Cli::command().try_get_matches() {
+        Ok(matches) => matches,
         Err(error) => return reject(&error).into(),
     };
-    let exit = run(cli).await.unwrap_or_else(|e| {
+    let exit = run(&matches).await.unwrap_or_else(|e| {
         output::print_error(&format!("{e:#}"));
         Exit::from(&e)
     });
@@ -287,8 +288,15 @@ fn read_secrets(file: &Path) -> anyhow::Result<Vec<Vec<u8>>> {
     Ok(secrets)
 }
 
-async fn run(cli: Cli) -> anyhow::Result<Exit> {
+async fn run(matches: &ArgMatches) -> anyhow::Result<Exit> {
+    let cli = Cli::from_arg_matches(matches)?;
     let profile = Profile::read(cli.profile.as_deref())?;
+    if let Some(name) = &cli.profile
+        && !confirm_overrides(name, &profile, matches)?
+    {
+        return Ok(Exit::Refused);
+    }
+
     let address = cli.address.as_ref().or(profile.address.as_ref()).map_or(ADDRESS, String::as_str);
     // Defer errors, because offline commands need no credentials: `certificate create` creates the file that
     // SATURN_CA_FILE names.
@@ -392,7 +400,7 @@ mod tests {
     async fn certificate_create_works_when_the_ca_file_is_configured_but_missing() {
         let temp_dir = tempfile::tempdir().expect("a folder");
         let dir = temp_dir.path().display().to_string();
-        let cli = Cli::parse_from([
+        let matches = Cli::command().get_matches_from([
             "saturnctl",
             "--ca-file",
             &format!("{dir}/ca.crt"),
@@ -400,7 +408,7 @@ mod tests {
             "create",
             &dir,
         ]);
-        run(cli).await.expect("made");
+        run(&matches).await.expect("made");
         assert!(temp_dir.path().join("ca.crt").exists());
     }
 

@@ -3,6 +3,8 @@
 //! The file is `~/.config/saturn/saturnctl.yaml`, or the one that `SATURNCTL_CONFIG` names. Flags and
 //! environment variables take precedence.
 
+pub(crate) mod overrides;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 

@@ -9,5 +9,6 @@ mod links;
 pub(crate) mod offline;
 mod one_address;
 pub(crate) mod operator;
+mod profiles;
 pub(crate) mod system;
 mod terminal;
