@@ -2,13 +2,16 @@
 //!
 //! `apply/declared.rs` reads and validates the files without a server. `apply/plan.rs` compares them with the
 //! cluster, and only then is anything changed. The cluster keeps an inventory of the objects that were applied
-//! (`apply/inventory.rs`), and only those are pruned.
+//! (`apply/inventory.rs`), and only those are pruned (`apply/pruning.rs`).
 
 pub(crate) mod declared;
 pub(crate) mod inventory;
 pub(crate) mod plan;
+pub(crate) mod pruning;
 mod settings;
+mod tenant_folders;
 
+use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
@@ -16,18 +19,19 @@ use anyhow::ensure;
 use clap::Args;
 
 use crate::api::{ApiClient, TenantArg};
-use crate::documents;
+use crate::documents::{self, InputFile};
 use crate::tenant::confirm_deletion;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::{self, Output, print_stderr};
 use crate::terminal::table::pluralize;
-use declared::Declared;
-use plan::{Plan, PlanOptions, Prune};
+use declared::{Declared, ReadOptions};
+use plan::{Plan, PlanOptions};
+use pruning::Prune;
 
 #[derive(Args)]
 #[command(after_help = "\
 Reads cluster settings, rule files, SLOs, Alertmanager configurations and dashboards, also in Kubernetes manifests.
-Files below tenants/NAME/ in a folder belong to that tenant.
+Files below tenants/NAME/ belong to that tenant.
 
 Examples:
   saturnctl apply monitoring/ --prune --dry-run
@@ -48,6 +52,9 @@ pub(crate) struct ApplyArgs {
     /// Name of this set of files, for --prune. Defaults to `default`, or `tenant-NAME` if a tenant is set.
     #[arg(long, value_name = "NAME", value_parser = inventory::parse_name)]
     name: Option<String>,
+    /// Skip broken links and unreadable parts of Kubernetes manifests. With --prune, this deletes what they declared.
+    #[arg(long)]
+    skip_unreadable: bool,
     /// Allow a lower replication factor.
     #[arg(long)]
     force: bool,
@@ -58,19 +65,56 @@ pub(crate) struct ApplyArgs {
     tenant: TenantArg,
 }
 
+impl ApplyArgs {
+    fn pruning(&self, files: &[InputFile]) -> Prune {
+        if !self.prune {
+            return Prune::Nothing;
+        }
+        if self.name.is_some() || self.tenant.name().is_some() {
+            return Prune::All;
+        }
+        // The folder of one tenant shares its inventory with those of the others.
+        let tenants: Option<_> = files.iter().map(|file| tenant_folders::of_argument(file, files)).collect();
+        tenants.map_or(Prune::All, Prune::OfTenants)
+    }
+
+    /// Warns about files that go to `tenant`, although they are in the folder of another.
+    fn warn_of_other_folders(&self, files: &[InputFile], tenant: &str) {
+        let goes_to_tenant = |file: &&InputFile| {
+            self.tenant.name().is_some() || tenant_folders::of_argument(file, files).is_none()
+        };
+        let folders: BTreeSet<_> = files
+            .iter()
+            .filter(goes_to_tenant)
+            .filter_map(|file| tenant_folders::around_argument(file, files))
+            .collect();
+        for folder in folders.iter().filter(|folder| *folder != tenant) {
+            print_stderr(&format!(
+                "warning: files below tenants/{folder}/ are applied to tenant {tenant}; if that is not intended, \
+                 pass --tenant {folder}\n"
+            ));
+        }
+    }
+}
+
 pub(crate) async fn run(
     api: anyhow::Result<ApiClient>,
     args: &ApplyArgs,
     output: Output,
 ) -> anyhow::Result<Exit> {
-    let files = documents::read(&args.files)?;
+    let input = documents::read_input(&args.files)?;
+    let files = &input.files;
     // Otherwise a failed command before a pipe would prune everything.
     ensure!(
         files.iter().any(|file| !file.bytes.trim_ascii().is_empty()),
         "the input is empty: expected .yml, .yaml or .json files"
     );
-    let mut declared = Declared::read(&files)?;
+    let options = ReadOptions { tenant: args.tenant.name(), skips_unreadable: args.skip_unreadable };
+    let mut declared = Declared::read_with(&input, options)?;
     declared.skipped.iter().for_each(|what| print_stderr(&format!("skipped {what}\n")));
+    for problem in &declared.unreadable {
+        print_stderr(&format!("warning: cannot read {problem}\n"));
+    }
     if args.check {
         print_stderr(&format!(
             "{} valid\n",
@@ -78,17 +122,20 @@ pub(crate) async fn run(
         ));
         return Ok(Exit::Success);
     }
+
     let api = api?;
     let tenant = args.tenant.name().or(api.profile_tenant());
     if declared.needs_tenant() {
-        declared.set_tenant(&match tenant {
+        let tenant = match tenant {
             Some(tenant) => tenant.to_owned(),
             None => api.default_tenant().await?,
-        })?;
+        };
+        args.warn_of_other_folders(files, &tenant);
+        declared.set_tenant(&tenant)?;
     }
     let name =
         args.name.clone().or_else(|| Some(format!("tenant-{}", tenant?))).unwrap_or_else(|| "default".into());
-    let prune = if args.prune { Prune::All } else { Prune::Nothing };
+    let prune = args.pruning(files);
     let plan =
         Plan::new(&api, &declared, &PlanOptions { name: &name, prune, may_lower_replication: args.force })
             .await?;
@@ -98,8 +145,9 @@ pub(crate) async fn run(
             let diffs: String = changes.iter().map(|change| format!("{change}\n{}", change.diff)).collect();
             format!("{diffs}{} to make, {} unchanged\n", pluralize(changes.len(), "change"), plan.unchanged)
         })?;
-        return Ok(Exit::Success);
+        return Ok(report(&plan.errors));
     }
+
     if !confirm_deletion(&plan.shorter_retention, args.yes || !std::io::stdin().is_terminal())? {
         return Ok(Exit::Refused);
     }
@@ -109,7 +157,12 @@ pub(crate) async fn run(
         let lines: String = done.iter().map(|change| format!("{change}\n")).collect();
         format!("{lines}{} made, {} unchanged\n", pluralize(done.len(), "change"), plan.unchanged)
     })?;
-    let rejections = outcome?;
-    rejections.iter().for_each(|rejection| output::print_error(rejection));
-    Ok(if rejections.is_empty() { Exit::Success } else { Exit::Failure })
+    Ok(report(&outcome?))
+}
+
+fn report(errors: &[String]) -> Exit {
+    for error in errors {
+        output::print_error(error);
+    }
+    if errors.is_empty() { Exit::Success } else { Exit::Failure }
 }

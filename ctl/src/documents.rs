@@ -4,16 +4,19 @@
 //! (`documents/manifests.rs`). The kind of a document follows from its keys, not from the name of its file.
 
 mod manifests;
+mod unreadable;
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 pub(crate) use saturn_formats::yaml::documents as yaml;
-use saturn_formats::yaml::read_document;
+use saturn_formats::yaml::documents::DocumentText;
 use saturn_formats::yaml::tree::{Node, Value};
 use saturn_model::text::{self, TextError};
 use saturn_ruler::slo::is_slo_document;
+
+pub(crate) use unreadable::{DocumentKind, Unreadable};
 
 /// The extensions of the files that are read from a folder.
 const EXTENSIONS: [&str; 4] = ["yml", "yaml", "json", "rules"];
@@ -21,6 +24,14 @@ const EXTENSIONS: [&str; 4] = ["yml", "yaml", "json", "rules"];
 const DEPTH_MAX: usize = 32;
 /// The top-level keys of the cluster settings.
 const SETTINGS_KEYS: [&str; 4] = ["replication_factor", "defaults", "tenants", "keys"];
+
+/// The files that a command is given.
+#[derive(Default)]
+pub(crate) struct Input {
+    pub(crate) files: Vec<InputFile>,
+    /// The errors of the entries that may be folders, such as broken links.
+    pub(crate) inaccessible: Vec<String>,
+}
 
 /// A file and its content.
 pub(crate) struct InputFile {
@@ -39,7 +50,19 @@ pub(crate) struct Document {
     pub(crate) content: Content,
 }
 
-/// The content of a document. Texts begin with blank lines, so that their line numbers are those of the file.
+impl Document {
+    /// Fails if this is an unreadable document of a kind that the command reads.
+    pub(crate) fn check_readable(&self, wanted: DocumentKind) -> anyhow::Result<()> {
+        match &self.content {
+            Content::Unreadable(Unreadable { kind, problem }) if *kind == Some(wanted) => {
+                bail!("{}: {problem}", self.origin)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The content of a document.
 pub(crate) enum Content {
     /// A tree in the form of a rule file, and the namespace if it comes from a listing of several.
     Rules(Node, Option<String>),
@@ -47,48 +70,57 @@ pub(crate) enum Content {
     /// A file for Sloth, or an object of Sloth or OpenSLO.
     Slo(Node),
     /// Link templates.
-    Links(String),
+    Links(DocumentText),
     /// A configuration, and its templates if they came in the same manifest.
-    Alertmanager(String, Option<Vec<(String, String)>>),
+    Alertmanager(DocumentText, Option<Vec<(String, String)>>),
     /// The cluster settings of `saturnctl apply`.
-    Settings(String),
+    Settings(DocumentText),
     /// Something for another program, such as a Deployment or a rule test. The text says what it is.
     Foreign(String),
     /// Invalid YAML, or a document of no known kind.
-    Unknown(String),
+    Unknown(DocumentText),
+    /// A part of a manifest that cannot be read.
+    Unreadable(Unreadable),
 }
 
 impl Content {
     /// The YAML text, for the kinds that keep it.
-    pub(crate) fn text(&self) -> Option<&str> {
+    pub(crate) fn text(&self) -> Option<&DocumentText> {
         match self {
             Self::Alertmanager(text, _) | Self::Links(text) | Self::Settings(text) | Self::Unknown(text) => {
                 Some(text)
             }
-            Self::Rules(..) | Self::Dashboard(_) | Self::Slo(_) | Self::Foreign(_) => None,
+            Self::Rules(..) | Self::Dashboard(_) | Self::Slo(_) | Self::Foreign(_) | Self::Unreadable(_) => {
+                None
+            }
         }
     }
 }
 
 /// Reads files, all files below folders, and standard input for `-`.
 pub(crate) fn read(paths: &[PathBuf]) -> anyhow::Result<Vec<InputFile>> {
-    let mut files = Vec::new();
+    Ok(read_input(paths)?.files)
+}
+
+/// Like [`read`], for commands that must know whether they have seen all files.
+pub(crate) fn read_input(paths: &[PathBuf]) -> anyhow::Result<Input> {
+    let mut input = Input::default();
     for path in paths {
         if path.as_os_str() == "-" {
             let mut bytes = Vec::new();
             std::io::stdin().read_to_end(&mut bytes).context("cannot read standard input")?;
-            files.push(InputFile { path: "stdin".into(), below: None, bytes });
+            input.files.push(InputFile { path: "stdin".into(), below: None, bytes });
         } else if path.is_dir() {
-            read_folder(path, Path::new(""), &mut files)?;
+            read_folder(path, Path::new(""), &mut input)?;
         } else {
-            files.push(InputFile::read(path.clone(), None)?);
+            input.files.push(InputFile::read(path.clone(), None)?);
         }
     }
-    Ok(files)
+    Ok(input)
 }
 
 /// Hidden entries are skipped. Those include the versions of a mounted ConfigMap.
-fn read_folder(root: &Path, below: &Path, files: &mut Vec<InputFile>) -> anyhow::Result<()> {
+fn read_folder(root: &Path, below: &Path, input: &mut Input) -> anyhow::Result<()> {
     let folder = root.join(below);
     ensure!(
         below.iter().count() < DEPTH_MAX,
@@ -103,9 +135,11 @@ fn read_folder(root: &Path, below: &Path, files: &mut Vec<InputFile>) -> anyhow:
     for name in names {
         let (path, below) = (folder.join(&name), below.join(name));
         if path.is_dir() {
-            read_folder(root, &below, files)?;
+            read_folder(root, &below, input)?;
         } else if has_known_extension(&path) {
-            files.push(InputFile::read(path, Some(below))?);
+            input.files.push(InputFile::read(path, Some(below))?);
+        } else if let Err(error) = path.metadata() {
+            input.inaccessible.push(format!("{}: {error}", path.display()));
         }
     }
     Ok(())
@@ -142,11 +176,11 @@ fn parse(origin: &str, text: &str) -> Vec<Document> {
     if let Some(json) = saturn_formats::json::from_str(text).ok().filter(is_dashboard) {
         return vec![document(Content::Dashboard(json))];
     }
-    let each = yaml::split(text).map(|text| text.padded()).flat_map(|text| match read_document(&text) {
+    let each = yaml::split(text).flat_map(|text| match text.read() {
         Ok(root) if root.is_null() => Vec::new(),
         Ok(root) if manifests::is_dashboard(&root) => {
-            let json = saturn_formats::yaml::from_str(&text);
-            vec![document(json.map_or(Content::Unknown(text.clone()), Content::Dashboard))]
+            let json = saturn_formats::yaml::from_node(&root);
+            vec![document(json.map_or(Content::Unknown(text), Content::Dashboard))]
         }
         Ok(root) if manifests::is_manifest(&root) => manifests::unwrap(origin, &root),
         Ok(root) => classify(root, text).into_iter().map(document).collect(),
@@ -161,7 +195,7 @@ fn is_dashboard(json: &serde_json::Value) -> bool {
         || saturn_dashboards::is_resource(text("apiVersion"), text("kind"))
 }
 
-fn classify(root: Node, text: String) -> Vec<Content> {
+fn classify(root: Node, text: DocumentText) -> Vec<Content> {
     let has = |key: &str| yaml::get(&root, key).is_some();
     let content = if let Some(namespaces) = rule_listing(&root) {
         return namespaces;
@@ -192,7 +226,7 @@ fn is_group(node: &Node) -> bool {
 /// Reads the groups by namespace that `saturnctl rules get` prints. A misspelled `groups` is not a namespace.
 fn rule_listing(root: &Node) -> Option<Vec<Content>> {
     let entries = yaml::entries(root);
-    let is_namespace = |key: &Node| strsim::damerau_levenshtein(&key.text().to_lowercase(), "groups") > 2;
+    let is_namespace = |key: &Node| !unreadable::resembles(key.text(), "groups");
     let has_groups = |list: &Node| !yaml::items(list).is_empty() && yaml::items(list).iter().all(is_group);
     let is_listing =
         entries.iter().all(|(_, list)| has_groups(list)) && entries.iter().any(|(key, _)| is_namespace(key));
@@ -227,6 +261,7 @@ mod tests {
                 Content::Settings(_) => "settings".into(),
                 Content::Foreign(what) => what,
                 Content::Unknown(_) => "unknown".into(),
+                Content::Unreadable(Unreadable { kind, .. }) => format!("unreadable {kind:?}"),
             };
             format!("{origin} {} {kind}", manifest.as_deref().unwrap_or("-"))
         };
@@ -277,6 +312,52 @@ items:
             "f[g:alertmanager.yaml] g/alertmanager alertmanager 1",
         ];
         assert_eq!(kinds(text), expected);
+    }
+
+    #[test]
+    fn mistakes_in_manifests_are_not_skipped() {
+        let rules = "[{name: g, rules: [{alert: A, expr: up}]}]";
+        for (kind, rest, expected) in [
+            ("ConfigMap", "data: {a.yml: 'groups: RULES: a: b'}", "unreadable Some(Rules)"),
+            ("ConfigMap", "data: {a.yml: 'grups: RULES'}", "unreadable Some(Rules)"),
+            ("ConfigMap", "data: {a.yml: {groups: RULES}}", "unreadable Some(Rules)"),
+            ("ConfigMap", "data:\na.yml: 'groups: RULES'", "unreadable Some(Rules)"),
+            ("ConfigMap", "data: {a.yml: 'slos: ['}", "unreadable Some(Slo)"),
+            ("ConfigMap", r#"data: {a.json: '{"panels": ['}"#, "unreadable Some(Dashboard)"),
+            ("ConfigMap", r#"data: {a.json: '{"panels": [], title: a}'}"#, "unreadable Some(Dashboard)"),
+            ("Secret", "stringData: {alertmanager.yml: 'receivers: ['}", "unreadable Some(Alertmanager)"),
+            ("Secret", "data: {a.yml: 'groups: RULES'}", "unreadable Some(Rules)"),
+            ("ConfigMap", "data: {a.yml: '', groups: RULES}", "unreadable Some(Rules)"),
+            ("ＣｏｎｆｉｇＭａｐ", "data: {a.yml: 'groups: RULES'}", "unreadable Some(Rules)"),
+            ("Configmap", "data: {a.yml: 'groups: RULES'}", "unreadable Some(Rules)"),
+            ("PrometheusRules", "spec: {groups: RULES}", "unreadable Some(Rules)"),
+            ("PrometheusRule", "sepc: {groups: RULES}", "unreadable Some(Rules)"),
+            ("PrometheusRule", "spec:\ngroups: RULES", "unreadable Some(Rules)"),
+            ("Service", "kind: PrometheusRule\nspec: {groups: RULES}", "unreadable Some(Rules)"),
+            ("List", "item: [{kind: PrometheusRule, spec: {groups: RULES}}]", "unreadable Some(Rules)"),
+            ("List", "items: [{spec: {groups: RULES}}]", "unreadable Some(Rules)"),
+            // These may belong to other programs.
+            ("ConfigMap", "data: {a.yml: 'a: b: c'}", "unreadable None"),
+            ("ConfigMap", "data: {a.yml: 'values: {groups: RULES}'}", "unreadable None"),
+            ("ConfigMap", "binaryData: {a.yml: //4=}", "unreadable None"),
+            ("Secret", "data: {a.yml: 'ENC[a]'}", "unreadable None"),
+            // These do.
+            ("ConfigMap", "data: {a.yml: 'group: a', b.txt: 'a: b: c'}", "ConfigMap m"),
+            ("VMRule", "spec: {groups: RULES}", "VMRule m"),
+        ] {
+            let text = format!("apiVersion: v1\nkind: {kind}\nmetadata: {{name: m}}\n{rest}")
+                .replace("RULES", rules);
+            let found = kinds(&text);
+            assert!(found[0].ends_with(expected), "{text}\n{found:?}");
+        }
+    }
+
+    #[test]
+    fn a_broken_link_may_be_a_folder() -> anyhow::Result<()> {
+        let folder = tempfile::tempdir()?;
+        std::os::unix::fs::symlink("missing", folder.path().join("tenants"))?;
+        assert_eq!(read_input(&[folder.path().into()])?.inaccessible.len(), 1);
+        Ok(())
     }
 
     #[test]

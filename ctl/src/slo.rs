@@ -6,14 +6,13 @@ use std::path::PathBuf;
 use anyhow::{Context as _, anyhow, ensure};
 use clap::{Args, Subcommand};
 use reqwest::Method;
-use saturn_formats::yaml::read_document;
 use saturn_formats::yaml::tree::Node;
 use saturn_promql::format_duration;
 use saturn_ruler::slo::{Slo, SloDocument, read_slos};
 use serde::Deserialize;
 
 use crate::api::{ApiClient, TenantArg};
-use crate::documents::{self, Content};
+use crate::documents::{self, Content, DocumentKind};
 use crate::terminal::escape;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::{self, Output};
@@ -102,10 +101,11 @@ fn read(paths: &[PathBuf]) -> anyhow::Result<Vec<Slo>> {
     let mut roots = Vec::new();
     for file in documents::read(paths)? {
         for document in file.documents().with_context(|| file.name())? {
+            document.check_readable(DocumentKind::Slo)?;
             match document.content {
                 Content::Slo(root) => roots.push((document.origin, root)),
                 Content::Unknown(text) => {
-                    let root = read_document(&text).with_context(|| document.origin.clone())?;
+                    let root = text.read().with_context(|| document.origin.clone())?;
                     roots.push((document.origin, root));
                 }
                 _ => {}

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 use saturn_aggregation::read_aggregation_rules;
@@ -14,10 +13,11 @@ use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
 
 use super::inventory::Object;
 use super::settings::{ClusterSettings, KeySettings, TenantSettings, check_setting};
+use super::tenant_folders;
 use crate::alerting::alerts::files::ConfigBundle;
 use crate::alerting::rules::{self, files::CheckedRuleFile};
 use crate::dashboard::files::DashboardFile;
-use crate::documents::{self, Content, Document, InputFile};
+use crate::documents::{self, Content, Document, Input, InputFile, Unreadable};
 use crate::slo;
 
 /// Stands for the tenant of the command until that is known. No tenant has this name.
@@ -39,6 +39,15 @@ pub(crate) struct Declared {
     pub(super) keys: BTreeMap<String, KeySettings>,
     /// Descriptions of the documents for other programs.
     pub(crate) skipped: Vec<String>,
+    /// The errors of the input that may be for other programs. It may also declare objects, so nothing is pruned.
+    pub(super) unreadable: Vec<String>,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct ReadOptions<'a> {
+    /// The tenant that the command names. It overrides a tenant's folder that an argument leads into.
+    pub(super) tenant: Option<&'a str>,
+    pub(super) skips_unreadable: bool,
 }
 
 /// The documents of one tenant whose names depend on each other.
@@ -51,32 +60,41 @@ struct TenantFiles {
 }
 
 /// The tenant of a file below `tenants/NAME/`.
-fn tenant_of(file: &InputFile) -> anyhow::Result<String> {
-    let folders: Vec<_> = file.below.iter().filter_map(|path| path.parent()).flat_map(Path::iter).collect();
-    let Some(pair) = folders.windows(2).find(|pair| pair[0] == "tenants") else {
-        return Ok(UNSET_TENANT.into());
-    };
-    Ok(TenantId::new(&pair[1].to_string_lossy()).with_context(|| file.name())?.to_string())
+fn tenant_of(file: &InputFile, all: &[InputFile], options: ReadOptions<'_>) -> anyhow::Result<String> {
+    let of_argument = tenant_folders::of_argument(file, all)
+        .filter(|name| options.tenant.is_none_or(|tenant| tenant == name));
+    match tenant_folders::below_argument(file).or(of_argument) {
+        Some(name) => Ok(TenantId::new(&name).with_context(|| file.name())?.to_string()),
+        None => Ok(UNSET_TENANT.into()),
+    }
 }
 
 impl Declared {
     /// Reads files. The error lists the problems of all of them.
-    pub(crate) fn read(files: &[InputFile]) -> anyhow::Result<Self> {
-        let (mut declared, mut tenants) = (Self::default(), BTreeMap::<String, TenantFiles>::new());
+    pub(crate) fn read(input: &Input) -> anyhow::Result<Self> {
+        Self::read_with(input, ReadOptions::default())
+    }
+
+    pub(super) fn read_with(input: &Input, options: ReadOptions<'_>) -> anyhow::Result<Self> {
+        let mut declared = Self { unreadable: input.inaccessible.clone(), ..Self::default() };
+        let mut tenants = BTreeMap::<String, TenantFiles>::new();
         let mut errors = Vec::new();
-        for file in files {
+        for file in &input.files {
             let documents = file.documents().with_context(|| file.name());
-            match tenant_of(file).and_then(|tenant| Ok((tenant, documents?))) {
-                Ok((tenant, documents)) => {
+            match (tenant_of(file, &input.files, options), documents) {
+                (Ok(tenant), Ok(documents)) => {
                     let of_tenant = tenants.entry(tenant.clone()).or_default();
-                    let added = documents
-                        .into_iter()
-                        .map(|document| declared.add(file, document, (&tenant, of_tenant)));
-                    errors.extend(added.filter_map(Result::err));
+                    for document in documents {
+                        errors.extend(declared.add(file, document, &tenant, of_tenant, options).err());
+                    }
                 }
-                Err(error) => errors.push(error),
+                (Err(error), _) | (_, Err(error)) => errors.push(error),
             }
         }
+        if options.skips_unreadable {
+            declared.skipped.append(&mut declared.unreadable);
+        }
+
         errors.extend(
             tenants.into_iter().filter_map(|(tenant, files)| declared.add_tenant(&tenant, files).err()),
         );
@@ -89,7 +107,9 @@ impl Declared {
         &mut self,
         file: &InputFile,
         document: Document,
-        (tenant, files): (&str, &mut TenantFiles),
+        tenant: &str,
+        files: &mut TenantFiles,
+        options: ReadOptions<'_>,
     ) -> anyhow::Result<()> {
         let origin = document.origin.clone();
         match document.content {
@@ -103,7 +123,7 @@ impl Declared {
             }
             Content::Slo(root) => files.slos.push((origin, root)),
             Content::Alertmanager(text, templates) => {
-                let (_, mut bundle) = ConfigBundle::new((&origin, &file.path), text, templates)?;
+                let (_, mut bundle) = ConfigBundle::new((&origin, &file.path), text.padded(), templates)?;
                 // Its position in the file is no change.
                 bundle.alertmanager_config = bundle.alertmanager_config.trim_start_matches('\n').to_owned();
                 let text = serde_saphyr::to_string(&bundle)?;
@@ -111,14 +131,22 @@ impl Declared {
                 self.insert(Object::Alertmanager(tenant.to_owned()), Declaration { origin, text })?;
             }
             Content::Links(text) => {
-                yaml::from_str::<LinkTemplates>(&text).with_context(|| origin.clone())?;
-                let text = text.trim_start_matches('\n').to_owned();
+                yaml::from_node::<LinkTemplates>(&text.read()?).with_context(|| origin.clone())?;
+                let text = text.text.trim_start_matches('\n').to_owned();
                 self.insert(Object::Links(tenant.to_owned()), Declaration { origin, text })?;
             }
-            Content::Settings(text) => self.add_settings(file, &text).context(origin)?,
+            Content::Settings(text) => self.add_settings(file, tenant, &text.read()?).context(origin)?,
             Content::Foreign(what) => self.skipped.push(format!("{origin}: {what}")),
+            Content::Unreadable(Unreadable { kind, problem }) => {
+                ensure!(kind.is_none() || options.skips_unreadable, "{origin}: {problem}");
+                self.unreadable.push(format!("{origin}: {problem}"));
+            }
             Content::Unknown(text) => {
-                let root = yaml::read_document(&text).with_context(|| origin.clone())?;
+                if file.path.extension().is_some_and(|extension| extension == "json") {
+                    saturn_formats::json::from_str::<serde_json::Value>(&text.text)
+                        .with_context(|| format!("{origin}: invalid JSON"))?;
+                }
+                let root = text.read().with_context(|| origin.clone())?;
                 let key = documents::yaml::entries(&root)
                     .first()
                     .map(|(key, _)| format!("unknown key {:?}: ", key.text()));
@@ -164,19 +192,23 @@ impl Declared {
         Ok(())
     }
 
-    fn add_settings(&mut self, file: &InputFile, text: &str) -> anyhow::Result<()> {
-        let (settings, root) = (yaml::from_str::<ClusterSettings>(text)?, yaml::read_document(text)?);
+    fn add_settings(&mut self, file: &InputFile, tenant: &str, root: &Node) -> anyhow::Result<()> {
+        let settings: ClusterSettings = yaml::from_node(root)?;
+        if tenant != UNSET_TENANT {
+            settings.check_within(tenant)?;
+        }
+
         if let Some(factor) = settings.replication_factor {
             ensure!(REPLICATION_FACTORS.contains(&factor), "replication_factor: expected 1, 3 or 5");
             ensure!(self.replication_factor.replace(factor).is_none(), "replication_factor is set twice");
         }
-        self.add_tenant_settings(file, None, settings.defaults, &root)?;
+        self.add_tenant_settings(file, None, settings.defaults, root)?;
         for (tenant, own) in settings.tenants {
             TenantId::new(&tenant).context("tenants")?;
-            self.add_tenant_settings(file, Some(tenant), own, &root)?;
+            self.add_tenant_settings(file, Some(tenant), own, root)?;
         }
         for (name, mut key) in settings.keys {
-            key.check().with_context(|| locate(&root, &["keys", &name]).0)?;
+            key.check().with_context(|| locate(root, &["keys", &name]).0)?;
             key.file = file.path.with_file_name(&key.file);
             ensure!(self.keys.insert(name.clone(), key).is_none(), "key {name:?} is declared twice");
         }
@@ -228,8 +260,7 @@ impl Declared {
 
     /// Whether some objects are not below `tenants/NAME/`.
     pub(crate) fn needs_tenant(&self) -> bool {
-        self.objects()
-            .any(|object| tenant_field(&mut object.clone()).is_some_and(|tenant| tenant == UNSET_TENANT))
+        self.objects().any(|object| object.tenant() == Some(UNSET_TENANT))
     }
 
     /// Sets the tenant of the objects that are not below `tenants/NAME/`.
@@ -277,7 +308,7 @@ mod tests {
             below: Some(path.into()),
             bytes: text.as_bytes().into(),
         };
-        Declared::read(&files.iter().map(file).collect::<Vec<_>>())
+        Declared::read(&Input { files: files.iter().map(file).collect(), ..Input::default() })
     }
 
     #[test]
@@ -297,6 +328,36 @@ mod tests {
         ];
         assert_eq!(names, expected);
         Ok(())
+    }
+
+    #[test]
+    fn settings_in_the_folder_of_a_tenant_affect_no_other() {
+        let own =
+            "{tenants: {a: {settings: {retention: 3d}}}, keys: {k: {file: k, scopes: [read], tenants: [a]}}}";
+        assert!(read(&[("tenants/a/x.yml", own)]).is_ok());
+
+        for text in [
+            "replication_factor: 1",
+            "defaults: {settings: {retention: 3d}}",
+            "defaults: {ingest: {ha_pairs: {enabled: no}}}",
+            "tenants: {b: {settings: {retention: 3d}}}",
+            "keys: {k: {file: k, scopes: [read], tenants: [a, b]}}",
+            "keys: {k: {file: k, scopes: [admin], all_tenants: true}}",
+        ] {
+            let error = read(&[("tenants/a/x.yml", text)]).err().expect(text).to_string();
+            assert!(error.contains("is not limited to tenant a"), "{error}");
+        }
+    }
+
+    #[test]
+    fn booleans_ignore_case() {
+        assert_eq!(check_setting("suspended", "FALSE").unwrap().1, "no");
+    }
+
+    #[test]
+    fn broken_json_is_not_reported_as_an_unknown_key() {
+        let error = read(&[("d.json", r#"{"title": "a",}"#)]).err().unwrap().to_string();
+        assert!(error.contains("d.json: invalid JSON"), "{error}");
     }
 
     #[test]

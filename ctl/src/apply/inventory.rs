@@ -1,10 +1,14 @@
 //! The objects that `saturnctl apply` manages, and the inventories in which the cluster lists them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::api::ApiClient;
+use futures::{StreamExt as _, TryStreamExt as _};
 
+use crate::api::{ApiClient, ApiError};
+
+const PATH: &str = "/api/v1/admin/inventories";
+const CONCURRENT_READS: usize = 8;
 /// Number of entries that one request changes.
 const ENTRIES_PER_REQUEST: usize = 200;
 
@@ -25,6 +29,19 @@ pub(crate) enum Object {
 }
 
 impl Object {
+    /// `None` for keys and defaults.
+    pub(super) fn tenant(&self) -> Option<&str> {
+        match self {
+            Self::Setting(tenant, _) | Self::Ingest(tenant) => tenant.as_deref(),
+            Self::Key(_) => None,
+            Self::Alertmanager(tenant)
+            | Self::RuleGroup(tenant, ..)
+            | Self::Slo(tenant, _)
+            | Self::Dashboard(tenant, _)
+            | Self::Links(tenant) => Some(tenant),
+        }
+    }
+
     /// The entry in an inventory: a JSON list of the kind and the fields.
     pub(super) fn encode(&self) -> String {
         fn or_empty(tenant: &Option<String>) -> &str {
@@ -98,11 +115,29 @@ pub(crate) struct Inventory<'a>(pub(crate) &'a ApiClient, pub(crate) &'a str);
 
 impl Inventory<'_> {
     fn path(&self) -> String {
-        format!("/api/v1/admin/inventories/{}", self.1)
+        format!("{PATH}/{}", self.1)
     }
 
     pub(crate) async fn entries(&self) -> anyhow::Result<BTreeSet<String>> {
         self.0.admin_report(&self.path(), &[]).await
+    }
+
+    pub(super) async fn objects(&self) -> anyhow::Result<BTreeSet<Object>> {
+        Ok(self.entries().await?.iter().filter_map(|entry| Object::decode(entry)).collect())
+    }
+
+    /// The objects of all other inventories, by name. Older releases cannot list them.
+    pub(super) async fn others(&self) -> anyhow::Result<BTreeMap<String, BTreeSet<Object>>> {
+        let names: Vec<String> = match self.0.admin_report(PATH, &[]).await {
+            Err(error) if error.downcast_ref().is_some_and(ApiError::is_not_found) => Vec::new(),
+            names => names?,
+        };
+
+        let reads = names.into_iter().filter(|name| name != self.1).map(async |name| {
+            let objects = Inventory(self.0, &name).objects().await?;
+            anyhow::Ok((name, objects))
+        });
+        futures::stream::iter(reads).buffer_unordered(CONCURRENT_READS).try_collect().await
     }
 
     pub(crate) async fn add(&self, entries: impl IntoIterator<Item = String>) -> anyhow::Result<()> {

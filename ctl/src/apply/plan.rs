@@ -2,7 +2,7 @@
 
 mod compare;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use anyhow::Context as _;
@@ -13,22 +13,14 @@ use similar::TextDiff;
 
 use super::declared::Declared;
 use super::inventory::{Inventory, Object};
+use super::pruning::Prune;
 use crate::api::{ApiClient, ApiError};
 use crate::terminal::output::print_stderr;
-
-/// Which of the objects that are no longer declared are deleted.
-#[derive(Clone, Copy)]
-pub(crate) enum Prune<'a> {
-    Nothing,
-    All,
-    /// All but the rule groups in these namespaces.
-    Except(&'a BTreeSet<String>),
-}
 
 pub(crate) struct PlanOptions<'a> {
     /// The name of the inventory.
     pub(crate) name: &'a str,
-    pub(crate) prune: Prune<'a>,
+    pub(crate) prune: Prune,
     pub(crate) may_lower_replication: bool,
 }
 
@@ -49,6 +41,9 @@ pub(crate) struct AppliedChange {
     pub(super) diff: String,
     #[serde(skip)]
     request: Request,
+    /// `None` for the replication factor and settings, which the cluster has validated in advance.
+    #[serde(skip)]
+    target: Option<Object>,
 }
 
 impl fmt::Display for AppliedChange {
@@ -75,6 +70,8 @@ pub(crate) struct Plan {
     pub(crate) changes: Vec<AppliedChange>,
     pub(super) unchanged: usize,
     pub(crate) warnings: Vec<String>,
+    /// A message for each object that cannot be pruned.
+    pub(super) errors: Vec<String>,
     /// A line for each retention that gets shorter.
     pub(crate) shorter_retention: String,
     /// The name of the inventory. `None` if the credentials do not allow using it.
@@ -82,6 +79,9 @@ pub(crate) struct Plan {
     /// The objects to add to the inventory before the changes, and to remove from it after them.
     added: Vec<Object>,
     removed: Vec<Object>,
+    /// The objects to remove from other inventories, by name, so that each has one owner.
+    taken_over: BTreeMap<String, Vec<Object>>,
+    prune: Prune,
 }
 
 impl Plan {
@@ -91,11 +91,12 @@ impl Plan {
         declared: &Declared,
         options: &PlanOptions<'_>,
     ) -> anyhow::Result<Self> {
-        let mut plan = Self::default();
-        let applied: BTreeSet<Object> = match Inventory(api, options.name).entries().await {
-            Ok(entries) => {
+        let mut plan = Self { prune: options.prune.clone(), ..Self::default() };
+        let inventory = Inventory(api, options.name);
+        let applied = match inventory.objects().await {
+            Ok(objects) => {
                 plan.inventory = Some(options.name.to_owned());
-                entries.iter().filter_map(|entry| Object::decode(entry)).collect()
+                objects
             }
             Err(error) if matches!(options.prune, Prune::Nothing) && is(&error, ApiError::is_forbidden) => {
                 plan.warnings.push(
@@ -111,23 +112,15 @@ impl Plan {
             }
             Err(error) => return Err(error),
         };
+        let others = if plan.inventory.is_some() { inventory.others().await? } else { BTreeMap::new() };
+
         let keys = compare::read_keys(declared)?;
         let wanted: BTreeSet<Object> =
             declared.objects.keys().cloned().chain(keys.keys().cloned().map(Object::Key)).collect();
-        let (pruned, kept): (Vec<Object>, Vec<Object>) =
-            applied.difference(&wanted).cloned().partition(|object| match (options.prune, object) {
-                (Prune::Nothing, _) => false,
-                (Prune::Except(namespaces), Object::RuleGroup(_, namespace, _)) => {
-                    !namespaces.contains(namespace)
-                }
-                _ => true,
-            });
-        if matches!(options.prune, Prune::Nothing) {
-            plan.warnings.extend(
-                kept.iter()
-                    .map(|object| format!("the {object} is no longer in the files; --prune deletes it")),
-            );
-        }
+        plan.added = wanted.difference(&applied).cloned().collect();
+        plan.take_over(&wanted, &others);
+        let pruned = plan.select_pruned(applied.difference(&wanted), declared, &others);
+
         if let Some(factor) = declared.replication_factor {
             plan.compare_replication(api, factor, options.may_lower_replication)
                 .await
@@ -136,12 +129,63 @@ impl Plan {
         plan.compare_settings(api, declared, &pruned).await?;
         plan.compare_keys(api, keys, &pruned).await?;
         plan.compare_documents(api, declared, &pruned).await?;
-        (plan.added, plan.removed) = (wanted.difference(&applied).cloned().collect(), pruned);
+        // Deletions come last, so that they can wait for their replacements, and the alerts of a renamed group keep firing.
+        plan.changes.sort_by_key(|change| change.action == ApplyAction::Delete);
         Ok(plan)
     }
 
+    fn take_over(&mut self, wanted: &BTreeSet<Object>, others: &BTreeMap<String, BTreeSet<Object>>) {
+        for (name, objects) in others {
+            for object in objects.intersection(wanted) {
+                self.warnings.push(format!("the {object} is taken over from the files named {name}"));
+                self.taken_over.entry(name.clone()).or_default().push(object.clone());
+            }
+        }
+    }
+
+    /// Returns those of the undeclared objects that are to be deleted.
+    fn select_pruned<'a>(
+        &mut self,
+        undeclared: impl Iterator<Item = &'a Object>,
+        declared: &Declared,
+        others: &BTreeMap<String, BTreeSet<Object>>,
+    ) -> Vec<Object> {
+        let mut pruned = Vec::new();
+        for object in undeclared {
+            if matches!(self.prune, Prune::Nothing) {
+                self.warnings.push(format!("the {object} is no longer in the files; --prune deletes it"));
+            }
+            if !self.prune.includes(object) {
+                continue;
+            }
+            if let Some(unreadable) = declared.unreadable.first() {
+                self.errors.push(format!(
+                    "the {object} is not pruned, because it may be in unreadable input: correct that, or pass \
+                     --skip-unreadable ({unreadable})"
+                ));
+                continue;
+            }
+
+            self.removed.push(object.clone());
+            // Older releases of saturnctl leave an object in the inventory of its former owner.
+            match others.iter().find(|(_, objects)| objects.contains(object)) {
+                Some((name, _)) => {
+                    self.warnings.push(format!("the {object} is left to the files named {name}"))
+                }
+                None => pruned.push(object.clone()),
+            }
+        }
+        pruned
+    }
+
     /// Adds a change from `old` to `new`, which are the texts that the diff shows.
-    fn push(&mut self, object: impl fmt::Display, [old, new]: [Option<String>; 2], request: Request) {
+    fn push(
+        &mut self,
+        object: impl fmt::Display,
+        target: Option<Object>,
+        [old, new]: [Option<String>; 2],
+        request: Request,
+    ) {
         let action = match (&old, &new) {
             (None, _) => ApplyAction::Create,
             (_, None) => ApplyAction::Delete,
@@ -153,11 +197,11 @@ impl Plan {
                 diff if diff.is_empty() => "(only hidden values or formatting differ)\n".to_owned(),
                 diff => diff,
             };
-        self.changes.push(AppliedChange { action, object: object.to_string(), diff, request });
+        self.changes.push(AppliedChange { action, object: object.to_string(), diff, request, target });
     }
 
     /// Makes the changes, and calls `done` after each. Returns a message for each change that the cluster
-    /// rejected, for example because of a tenant's limit. Those do not stop the others.
+    /// rejected, for example because of a tenant's limit. Those stop only the deletion of what they may replace.
     pub(crate) async fn execute<'a>(
         &'a self,
         api: &ApiClient,
@@ -167,18 +211,40 @@ impl Plan {
         if let Some(inventory) = &inventory {
             inventory.add(self.added.iter().map(Object::encode)).await?;
         }
-        let mut rejections = Vec::new();
+        for (name, objects) in &self.taken_over {
+            Inventory(api, name).remove(objects.iter().map(Object::encode)).await?;
+        }
+
+        let mut errors = self.errors.clone();
+        let mut rejected: Vec<&Object> = Vec::new();
+        let mut removed: BTreeSet<&Object> = self.removed.iter().collect();
         for change in &self.changes {
+            if let Some(old) = change.target.as_ref().filter(|_| change.action == ApplyAction::Delete)
+                && let Some(new) = rejected.iter().find(|new| self.prune.may_replace(new, old))
+            {
+                errors.push(format!("the {old} is not pruned, because the rejected {new} may replace it"));
+                removed.remove(old);
+                continue;
+            }
+
             match send(api, &change.request).await.with_context(|| format!("cannot {change}")) {
                 Ok(()) => done(change),
-                Err(error) if is(&error, ApiError::is_rejection) => rejections.push(format!("{error:#}")),
+                Err(error) if is(&error, ApiError::is_rejection) => {
+                    errors.push(format!("{error:#}"));
+                    match &change.target {
+                        Some(old) if change.action == ApplyAction::Delete => _ = removed.remove(old),
+                        Some(new) => rejected.push(new),
+                        None => removed.retain(|object| !matches!(object, Object::Setting(..))),
+                    }
+                }
                 Err(error) => return Err(error),
             }
         }
-        if let Some(inventory) = inventory.filter(|_| rejections.is_empty()) {
-            inventory.remove(self.removed.iter().map(Object::encode)).await?;
+
+        if let Some(inventory) = inventory {
+            inventory.remove(removed.into_iter().map(Object::encode)).await?;
         }
-        Ok(rejections)
+        Ok(errors)
     }
 }
 

@@ -48,15 +48,35 @@ pub(super) struct KeySettings {
     optional: bool,
 }
 
+impl ClusterSettings {
+    /// Checks that the settings in the folder of a tenant affect no other tenant.
+    pub(super) fn check_within(&self, tenant: &str) -> anyhow::Result<()> {
+        let key = if self.replication_factor.is_some() {
+            "replication_factor".to_owned()
+        } else if !self.defaults.settings.is_empty() || self.defaults.ingest.is_some() {
+            "defaults".to_owned()
+        } else if let Some(other) = self.tenants.keys().find(|name| *name != tenant) {
+            format!("tenants.{other}")
+        } else if let Some((name, _)) = self.keys.iter().find(|(_, key)| key.tenants != [tenant]) {
+            format!("keys.{name}")
+        } else {
+            return Ok(());
+        };
+        bail!(
+            "{key} is not limited to tenant {tenant}: declare it for that tenant, or move it out of tenants/{tenant}/"
+        )
+    }
+}
+
 /// Validates a tenant setting. Returns its name and value as the API expects them.
 pub(super) fn check_setting(name: &str, text: &str) -> anyhow::Result<(String, String)> {
     let name = TenantSetting::resolve_alias(name);
     let setting =
         TenantSetting::by_name(&name).context("unknown setting: `saturnctl tenant show` lists all")?;
     // Tools that rewrite YAML turn `yes` into `true`.
-    let text = match (setting.unit, text) {
-        (SettingUnit::Boolean, "true") => "yes",
-        (SettingUnit::Boolean, "false") => "no",
+    let text = match (setting.unit, text.to_lowercase().as_str()) {
+        (SettingUnit::Boolean, "true" | "yes") => "yes",
+        (SettingUnit::Boolean, "false" | "no") => "no",
         _ => text,
     };
     match setting.unit.parse(text, |text| saturn_promql::parse_duration(text).ok()) {
@@ -88,7 +108,8 @@ impl KeySettings {
 
     /// Reads the key's file. Returns its ID and the parameters that store it, or `None` if it is skipped.
     pub(super) fn read(&self, name: &str) -> anyhow::Result<Option<(String, KeyForm)>> {
-        if self.optional && !self.file.exists() {
+        // A file that cannot be accessed is an error, because a skipped key is pruned.
+        if self.optional && matches!(self.file.try_exists(), Ok(false)) {
             return Ok(None);
         }
         let key = crate::read_password(&self.file)?;

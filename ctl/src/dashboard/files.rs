@@ -8,7 +8,7 @@ use saturn_model::format_bytes;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use crate::documents::{self, Content, InputFile};
+use crate::documents::{self, Content, DocumentKind, InputFile};
 
 /// A dashboard that has a title and a UID.
 pub(crate) struct DashboardFile {
@@ -56,6 +56,7 @@ pub(super) fn load(paths: &[PathBuf]) -> anyhow::Result<Vec<DashboardFile>> {
     let mut all = Vec::new();
     for file in documents::read(paths)? {
         for document in file.documents().with_context(|| format!("cannot read {}", file.name()))? {
+            document.check_readable(DocumentKind::Dashboard)?;
             let is_json = file.path.extension().is_some_and(|extension| extension == "json");
             match document.content {
                 Content::Dashboard(json) => {

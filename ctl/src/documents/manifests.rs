@@ -4,9 +4,10 @@
 use std::path::Path;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use saturn_formats::yaml::tree::Node;
+use saturn_formats::yaml::tree::{Node, Value};
 use saturn_ruler::slo::is_slo_document;
 
+use super::unreadable::Unreadable;
 use super::yaml::{entries, get, items, text_at};
 use super::{Content, Document, has_known_extension, parse};
 
@@ -23,15 +24,25 @@ pub(super) fn unwrap(origin: &str, manifest: &Node) -> Vec<Document> {
 }
 
 fn unwrap_kind(origin: &str, kind: &str, manifest: &Node) -> Vec<Document> {
+    let parts = ["namespace", "name"].map(|key| text_at(manifest, &["metadata", key]));
+    let name = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/");
+
+    let mistake = Unreadable::of_manifest(kind, manifest).map(|mistake| Document {
+        origin: origin.to_owned(),
+        manifest: Some(name.clone()),
+        content: Content::Unreadable(mistake),
+    });
+    mistake.into_iter().chain(unwrap_content(origin, kind, name, manifest)).collect()
+}
+
+fn unwrap_content(origin: &str, kind: &str, name: String, manifest: &Node) -> Vec<Document> {
     if let Some(of_items) = kind.strip_suffix("List") {
         // The items of a list from the API server may lack their kind.
         let unwrap_item = |item| unwrap_kind(origin, get(item, "kind").map_or(of_items, Node::text), item);
         return get(manifest, "items").map(items).unwrap_or_default().iter().flat_map(unwrap_item).collect();
     }
-    let parts = ["namespace", "name"].map(|key| text_at(manifest, &["metadata", key]));
-    let name = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("/");
     let found = match kind {
-        "ConfigMap" | "Secret" => unwrap_entries(origin, &name, &files(kind, manifest)),
+        "ConfigMap" | "Secret" => unwrap_entries(origin, &name, files(kind, manifest)),
         _ => Vec::new(),
     };
     if !found.is_empty() {
@@ -49,32 +60,83 @@ fn unwrap_kind(origin: &str, kind: &str, manifest: &Node) -> Vec<Document> {
     }]
 }
 
-/// The names and texts of the entries of a ConfigMap or Secret.
-fn files(kind: &str, manifest: &Node) -> Vec<(String, String)> {
+/// An entry of a ConfigMap or Secret.
+struct Entry {
+    name: String,
+    text: Result<String, Unreadable>,
+}
+
+impl Entry {
+    /// Wrong indentation turns the keys of a file into entries, whose names have no extension.
+    fn may_hold_documents(&self) -> bool {
+        has_known_extension(Path::new(&self.name))
+            || self.text.as_ref().is_err_and(|mistake| mistake.kind.is_some())
+    }
+}
+
+fn files(kind: &str, manifest: &Node) -> Vec<Entry> {
     let mut files = Vec::new();
-    for (key, is_encoded) in [("data", kind == "Secret"), ("stringData", false)] {
+    for key in ["data", "stringData", "binaryData"] {
         for (name, value) in get(manifest, key).map(entries).unwrap_or_default() {
-            let decoded = || String::from_utf8(BASE64_STANDARD.decode(value.text().trim()).ok()?).ok();
-            let text = if is_encoded { decoded() } else { Some(value.text().to_owned()) };
-            files.extend(text.map(|text| (name.text().to_owned(), text)));
+            let text = entry_text(kind, key, value).map_err(|problem| Unreadable::of_node(value, problem));
+            files.push(Entry { name: name.text().to_owned(), text });
         }
     }
     files
 }
 
+fn entry_text(kind: &str, key: &str, value: &Node) -> Result<String, &'static str> {
+    let Value::Scalar { text, .. } = &value.value else {
+        return Err("expected a string: add | after the name of the entry, and indent its text");
+    };
+    match (kind, key) {
+        (_, "binaryData") => {
+            Err("binaryData is not supported: save the file as UTF-8, and put it under data")
+        }
+        ("Secret", "data") => {
+            // The `base64` command wraps its output.
+            let encoded: String = text.split_whitespace().collect();
+            let bytes = BASE64_STANDARD
+                .decode(encoded)
+                .map_err(|_| "invalid Base64: put plain text under stringData")?;
+            let text = saturn_model::text::decode(&bytes).map_err(|_| "expected text in UTF-8 or UTF-16")?;
+            Ok(text.into_owned())
+        }
+        _ => Ok(text.clone()),
+    }
+}
+
 /// ConfigMaps hold the files of any program, so only rules, SLOs, dashboards and files named after the Alertmanager
 /// count.
-fn unwrap_entries(origin: &str, manifest: &str, files: &[(String, String)]) -> Vec<Document> {
-    let templates: Vec<_> = files.iter().filter(|(name, _)| name.ends_with(".tmpl")).cloned().collect();
+fn unwrap_entries(origin: &str, manifest: &str, files: Vec<Entry>) -> Vec<Document> {
+    let templates: Vec<_> = files
+        .iter()
+        .filter(|file| file.name.ends_with(".tmpl"))
+        .filter_map(|file| Some((file.name.clone(), file.text.as_ref().ok()?.clone())))
+        .collect();
+
     let mut documents = Vec::new();
-    for (name, text) in files.iter().filter(|(name, _)| has_known_extension(Path::new(name))) {
+    for Entry { name, text } in files.into_iter().filter(Entry::may_hold_documents) {
         let stem = name.rsplit_once('.').map_or(&name[..], |(stem, _)| stem);
-        for document in parse(&format!("{origin}[{manifest}:{name}]"), text) {
+        let origin = format!("{origin}[{manifest}:{name}]");
+        let found = match text {
+            Ok(text) => parse(&origin, &text),
+            Err(mistake) => vec![Document { origin, manifest: None, content: Content::Unreadable(mistake) }],
+        };
+
+        for document in found {
             let content = match document.content {
                 Content::Alertmanager(text, _) if stem == "alertmanager" => {
                     Content::Alertmanager(text, Some(templates.clone()))
                 }
-                content @ (Content::Rules(..) | Content::Dashboard(_) | Content::Slo(_)) => content,
+                content @ (Content::Rules(..)
+                | Content::Dashboard(_)
+                | Content::Slo(_)
+                | Content::Unreadable(_)) => content,
+                Content::Unknown(text) => match Unreadable::of_entry(&name, &text) {
+                    Some(mistake) => Content::Unreadable(mistake),
+                    None => continue,
+                },
                 _ => continue,
             };
             documents.push(Document { manifest: Some(format!("{manifest}/{stem}")), content, ..document });

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use reqwest::header::{ACCEPT, CONTENT_TYPE};
 use reqwest::{RequestBuilder, StatusCode};
 use saturn_tls::{ClientOptions, Trust};
@@ -62,6 +62,7 @@ impl KubernetesClient {
             let Some(mut list) = self.send(path, request, StatusCode::NOT_FOUND).await? else {
                 return Ok(None);
             };
+            ensure!(list.get("items").is_some(), "the Kubernetes API returned no list for {path}");
             items.append(list["items"].as_array_mut().unwrap_or(&mut Vec::new()));
             list["metadata"]["continue"].as_str().unwrap_or_default().clone_into(&mut next);
             if next.is_empty() {

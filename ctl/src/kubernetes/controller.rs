@@ -18,7 +18,8 @@ use super::scaling;
 use crate::api::ApiClient;
 use crate::apply::declared::Declared;
 use crate::apply::inventory::Inventory;
-use crate::apply::plan::{Plan, PlanOptions, Prune};
+use crate::apply::plan::{Plan, PlanOptions};
+use crate::apply::pruning::Prune;
 use crate::terminal::output::print_stderr;
 use crate::{agents, documents};
 use status::Status;
@@ -66,21 +67,21 @@ async fn apply_declarations(
     release: &Release,
     applied: &mut Option<u64>,
 ) -> anyhow::Result<()> {
-    let files = documents::read(std::slice::from_ref(&release.declarations))?;
+    let input = documents::read_input(std::slice::from_ref(&release.declarations))?;
     let mut hasher = DefaultHasher::new();
-    files.iter().for_each(|file| (&file.path, &file.bytes).hash(&mut hasher));
+    input.files.iter().for_each(|file| (&file.path, &file.bytes).hash(&mut hasher));
     for entry in glob::glob(&format!("{}/keys/*", release.declarations.display()))?.flatten() {
         (std::fs::read(&entry).ok(), entry).hash(&mut hasher);
     }
     if *applied != Some(hasher.finish()) {
         let prune = if release.prune { Prune::All } else { Prune::Nothing };
-        apply(&connect()?, &Declared::read(&files)?, &release.inventory("values"), prune).await?;
+        apply(&connect()?, &Declared::read(&input)?, &release.inventory("values"), prune).await?;
         *applied = Some(hasher.finish());
     }
     Ok(())
 }
 
-async fn apply(api: &ApiClient, declared: &Declared, name: &str, prune: Prune<'_>) -> anyhow::Result<()> {
+async fn apply(api: &ApiClient, declared: &Declared, name: &str, prune: Prune) -> anyhow::Result<()> {
     let plan = Plan::new(api, declared, &PlanOptions { name, prune, may_lower_replication: false }).await?;
     let warnings = plan.warnings.iter().map(String::as_str).chain(plan.shorter_retention.lines());
     warnings.for_each(|warning| print_stderr(&format!("warning: {warning}\n")));

@@ -26,7 +26,7 @@ pub(super) async fn run(api: anyhow::Result<ApiClient>, release: &Release) -> an
             .with_context(|| format!("cannot run {program}"))?;
         ensure!(status.success(), "the value {value} is invalid");
     }
-    Declared::read(&documents::read(std::slice::from_ref(&release.declarations))?)?;
+    Declared::read(&documents::read_input(std::slice::from_ref(&release.declarations))?)?;
     let kubernetes = KubernetesClient::new()?;
     let path = format!("/apis/apps/v1/namespaces/{}/statefulsets/{}", release.namespace, release.name);
     if let Some(running) = kubernetes.get(&path).await? {

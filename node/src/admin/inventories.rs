@@ -1,6 +1,7 @@
 //! Inventories: named sets of strings in which `saturnctl apply` records the objects that it manages, so that it
 //! can prune them later. Each string is the row `applied/NAME/STRING` in the store of shard 0.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::extract::{Path, State};
@@ -25,6 +26,7 @@ const INVENTORY_BYTES_MAX: usize = 3 << 20;
 
 #[derive(Message)]
 struct InventoryRequest {
+    /// Empty to list the names of all inventories. Older releases then return none.
     #[prost(string, tag = "1")]
     name: String,
     #[prost(string, repeated, tag = "2")]
@@ -46,6 +48,12 @@ struct InventoryResponse {
 #[derive(Deserialize)]
 pub(super) struct InventoryPath {
     name: String,
+}
+
+/// `GET /api/v1/admin/inventories`: the names of the inventories.
+pub(super) async fn list(State(admin): State<AdminState>) -> Result<Response, ApiError> {
+    let names = call_leader(&admin, InventoryRequest::default()).await?;
+    Ok(success_of(&names, &Warnings::default()))
 }
 
 /// `GET /api/v1/admin/inventories/NAME`: the strings of an inventory.
@@ -97,6 +105,14 @@ impl Service for Inventories {
             let cluster = self.0.cluster()?;
             let leadership = cluster.leadership(request.leader_shard()?).ok_or(ServiceError::NotLeader)?;
             let store = ShardStore::open(cluster, leadership).await?;
+            if name.is_empty() {
+                let rows = store.scan(&store::key(["applied", ""]))?;
+                let names: BTreeSet<_> =
+                    rows.iter().filter_map(|(key, _)| store::parts(key).into_iter().nth(1)).collect();
+                let response = InventoryResponse { entries: Vec::from_iter(names), is_full: false };
+                return Ok(response.encode_to_vec().into());
+            }
+
             let key = |entry: &str| store::key(["applied", &name, entry]);
             let rows = store.scan(&key(""))?;
             let entries: Vec<String> = rows.iter().filter_map(|(key, _)| store::parts(key).pop()).collect();

@@ -104,6 +104,7 @@ fn changes(admin: AdminState) -> Router {
             get(tenants::rule_sources).post(tenants::change_rule_sources),
         )
         .route("/api/v1/admin/blocked_queries/{action}", post(tenants::change_blocked_queries))
+        .route("/api/v1/admin/inventories", get(inventories::list))
         .route("/api/v1/admin/inventories/{name}", get(inventories::show).post(inventories::change))
         .route("/api/v1/admin/keys/{id}/{action}", post(keys::change))
         .route("/api/v1/admin/recover", post(ring::recover))

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::{Cluster, Endpoint};
+use saturn_proto::operator;
 
 const SETTINGS: &str = "
 replication_factor: 1
@@ -60,7 +61,7 @@ async fn apply_is_idempotent_and_prunes_only_its_own_objects() -> Result<()> {
     // What `get` prints is no change, and can be loaded into another tenant.
     let printed = [ctl("rules get --tenant shop")?, ctl("alerts config get --tenant shop")?].join("---\n");
     save("../printed.yml", &printed)?;
-    ensure!(ctl("apply DIR/../printed.yml --tenant shop")? == "0 changes made, 3 unchanged\n");
+    ensure!(ctl("apply DIR/../printed.yml --tenant shop --name default")? == "0 changes made, 3 unchanged\n");
     ensure!(ctl("rules load DIR --tenant other")?.contains("n/m/cart: 1 rule"));
 
     // An error in one file changes nothing.
@@ -96,5 +97,75 @@ async fn apply_is_idempotent_and_prunes_only_its_own_objects() -> Result<()> {
         let log = String::from_utf8(output.stderr)?;
         ensure!(output.status.success() && log.contains("Older samples will be deleted"), "{args:?}: {log}");
     }
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn mistakes_and_moves_delete_nothing() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    for folder in ["a", "b", "m/tenants/shop", "m/tenants/mail"] {
+        std::fs::create_dir_all(cluster.dir().join(folder))?;
+    }
+    let save = |name: &str, text: &str| std::fs::write(cluster.dir().join(name), text);
+    let ctl = |command: &str| {
+        let command = command.replace("DIR", &cluster.dir().display().to_string());
+        cluster.saturnctl(0, &command.split(' ').collect::<Vec<_>>())
+    };
+    let fails = |command: &str, expected: &str| {
+        let outcome = format!("{:?}", ctl(command).err());
+        ensure!(outcome.contains(expected), "{command}: {outcome}");
+        Ok(())
+    };
+    let has = |group: &str| anyhow::Ok(ctl("rules get")?.contains(&format!("Quiet_{group}")));
+    let prune = "apply DIR/a --name a --prune";
+    ctl("tenant set --all rule_interval_min=30s")?;
+    save("a/rules.yml", &rules(&["old", "moved", "shared"]))?;
+    ctl(prune)?;
+
+    // The cluster rejects a renamed group.
+    let renamed = rules(&["new", "moved", "shared"]);
+    save("a/rules.yml", &renamed.replace("name: new,", "name: new, interval: 10s,"))?;
+    fails(prune, "may replace it")?;
+    ensure!(has("old")?);
+
+    // A ConfigMap has a broken rule file, and then a broken file of an unknown kind.
+    let config_map = |text: &str| format!("{{apiVersion: v1, kind: ConfigMap, data: {{x.yml: '{text}'}}}}");
+    save("a/rules.yml", &renamed)?;
+    save("a/map.yml", &config_map("groups: [{rules: ["))?;
+    fails("apply DIR/a --check", "invalid YAML")?;
+    fails("rules check DIR/a", "invalid YAML")?;
+    save("a/map.yml", &config_map("["))?;
+    fails(prune, "unreadable input")?;
+    ensure!(has("old")? && has("new")?);
+    ctl(&format!("{prune} --skip-unreadable"))?;
+    ensure!(!has("old")?);
+    std::fs::remove_file(cluster.dir().join("a/map.yml"))?;
+
+    // One group moves to another folder. An older saturnctl has left the other in two inventories.
+    save("a/rules.yml", &rules(&["new"]))?;
+    save("b/rules.yml", &rules(&["moved"]))?;
+    ctl("apply DIR/b --name b")?;
+    let endpoint = Endpoint::plain(&cluster.url(0));
+    let request = endpoint
+        .request("POST", "/api/v1/admin/inventories/c")?
+        .header("authorization", operator::authorization(operator::LOOPBACK_SECRET))
+        .form(&[("add", r#"["rules","anonymous","n/m","shared"]"#)]);
+    endpoint.send(request).await?.check(200, "")?;
+    ctl(prune)?;
+    ensure!(has("moved")? && has("shared")?);
+    save("b/rules.yml", "groups: []")?;
+    ctl("apply DIR/b --name b --prune")?;
+    ensure!(!has("moved")?);
+
+    // The file of one tenant is applied alone.
+    save("m/tenants/shop/rules.yml", &rules(&["till"]))?;
+    save("m/tenants/mail/rules.yml", &rules(&["queue"]))?;
+    ctl("apply DIR/m")?;
+    save("m/tenants/shop/rules.yml", &rules(&["cart"]))?;
+    let changes = ctl("apply DIR/m/tenants/shop/rules.yml --prune")?;
+    ensure!(
+        changes.matches("of tenant shop\n").count() == 2 && changes.contains("2 changes made"),
+        "{changes}"
+    );
     cluster.finish().await
 }

@@ -8,7 +8,7 @@ use clap::Args;
 use saturn_ruler::alertmanager::config::AlertmanagerConfig;
 use serde::{Deserialize, Serialize};
 
-use crate::documents::{self, Content};
+use crate::documents::{self, Content, DocumentKind};
 use crate::read;
 use crate::terminal::output::print_stderr;
 
@@ -40,11 +40,16 @@ impl ConfigFiles {
         );
         let file = documents::read(std::slice::from_ref(&self.file))?.remove(0);
         let unreadable = || format!("cannot read {}", file.name());
-        let in_manifest = file.documents().with_context(unreadable)?.into_iter().find_map(|document| {
-            match document.content {
-                Content::Alertmanager(text, templates @ Some(_)) => Some((document.origin, text, templates)),
-                _ => None,
+        let documents = file.documents().with_context(unreadable)?;
+        for document in &documents {
+            document.check_readable(DocumentKind::Alertmanager)?;
+        }
+
+        let in_manifest = documents.into_iter().find_map(|document| match document.content {
+            Content::Alertmanager(text, templates @ Some(_)) => {
+                Some((document.origin, text.padded(), templates))
             }
+            _ => None,
         });
         let (origin, text, templates) = match in_manifest {
             Some(found) => found,

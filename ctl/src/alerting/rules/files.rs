@@ -7,7 +7,7 @@ use anyhow::{bail, ensure};
 use saturn_ruler::rules::{RuleFileError, RuleGroup, parse_rule_bytes, parse_rule_file, parse_rule_node};
 use serde::Serialize;
 
-use crate::documents::{self, Content, Document, InputFile};
+use crate::documents::{self, Content, Document, DocumentKind, InputFile};
 use crate::terminal::output::print_stderr;
 
 /// The groups and errors of a rule file.
@@ -63,8 +63,8 @@ pub(crate) fn add_document(checked: &mut Vec<CheckedRuleFile>, file: &InputFile,
         Content::Unknown(text)
         | Content::Settings(text)
         | Content::Links(text)
-        | Content::Alertmanager(text, _) => (parse_rule_file(&text), None),
-        Content::Dashboard(_) | Content::Slo(_) | Content::Foreign(_) => {
+        | Content::Alertmanager(text, _) => (parse_rule_file(&text.padded()), None),
+        Content::Dashboard(_) | Content::Slo(_) | Content::Foreign(_) | Content::Unreadable(_) => {
             (parse_rule_bytes(&file.bytes), None)
         }
     };
@@ -102,10 +102,11 @@ pub(crate) fn load(paths: &[PathBuf]) -> anyhow::Result<Vec<CheckedRuleFile>> {
         }
         let is_plain = documents.first().is_some_and(|first| first.manifest.is_none());
         for document in documents {
+            document.check_readable(DocumentKind::Rules)?;
             let is_expected = file.below.is_none() && document.manifest.is_none();
             let ignored = document.content.text().zip(checked.last_mut().filter(|_| is_plain));
             if let Some((text, CheckedRuleFile { ignored_from_line, .. })) = ignored {
-                ignored_from_line.get_or_insert(text.lines().take_while(|line| line.is_empty()).count() + 1);
+                ignored_from_line.get_or_insert(text.lines_before + 1);
             } else if is_expected || matches!(document.content, Content::Rules(..) | Content::Unknown(_)) {
                 add_document(&mut checked, &file, document);
             }

@@ -56,6 +56,7 @@ impl Plan {
             let request = Request::Admin("/api/v1/admin/ring/replication".into(), vec![factor]);
             self.push(
                 "replication factor",
+                None,
                 [current, wanted].map(|factor| Some(format!("{factor}\n"))),
                 request,
             );
@@ -114,7 +115,7 @@ impl Plan {
             self.shorter_retention.extend(lines.lines().map(|line| format!("{}: {line}\n", owner(tenant))));
             let path =
                 format!("/api/v1/admin/tenants{}", tenant.map(|name| format!("/{name}")).unwrap_or_default());
-            self.push(object, [Some(old), Some(new)], Request::Admin(path, form));
+            self.push(object, None, [Some(old), Some(new)], Request::Admin(path, form));
         }
         self.compare_ingest(api, declared, pruned).await
     }
@@ -142,7 +143,12 @@ impl Plan {
                 tenant.as_ref().map(|name| format!("/{name}")).unwrap_or_default()
             );
             let parameter = text.map_or(("reset", "true".to_owned()), |text| ("text", text.clone()));
-            self.push(object, [Some(current), text.cloned()], Request::Admin(path, vec![parameter]));
+            self.push(
+                object,
+                Some(object.clone()),
+                [Some(current), text.cloned()],
+                Request::Admin(path, vec![parameter]),
+            );
         }
         Ok(())
     }
@@ -167,17 +173,22 @@ impl Plan {
             }
             let texts =
                 [stored.iter().find(|key| key.id == id).map(describe_key), Some(describe_form(&form))];
-            self.push(object, texts, Request::Admin(path, form));
+            self.push(object, Some(Object::Key(id)), texts, Request::Admin(path, form));
         }
         for key in stored.iter().filter(|key| pruned.contains(&Object::Key(key.id.clone()))) {
             let request = Request::Admin(format!("{KEYS}/{}/revoke", key.id), Vec::new());
-            self.push(format!("key {} ({})", key.id, key.name), [Some(describe_key(key)), None], request);
+            let target = Some(Object::Key(key.id.clone()));
+            self.push(
+                format!("key {} ({})", key.id, key.name),
+                target,
+                [Some(describe_key(key)), None],
+                request,
+            );
         }
         Ok(())
     }
 
-    /// Compares Alertmanager configurations, rule groups, SLOs and dashboards. Deletions come last, so that the alerts
-    /// of a renamed group keep firing.
+    /// Compares Alertmanager configurations, rule groups, SLOs and dashboards.
     pub(super) async fn compare_documents(
         &mut self,
         api: &ApiClient,
@@ -254,7 +265,8 @@ impl Plan {
                 tenant: tenant.clone(),
                 body: new.cloned().unwrap_or_default(),
             };
-            self.push(object, [old.as_ref(), new].map(|text| text.map(|text| shown(object, text))), request);
+            let texts = [old.as_ref(), new].map(|text| text.map(|text| shown(object, text)));
+            self.push(object, Some(object.clone()), texts, request);
         }
         Ok(())
     }

@@ -1,6 +1,5 @@
 //! Syncs PrometheusRule objects into tenants. The groups of an object get the namespace `NAMESPACE/NAME`.
 
-use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use anyhow::ensure;
@@ -8,8 +7,9 @@ use serde_json::{Value, json};
 
 use crate::api::ApiClient;
 use crate::apply::declared::Declared;
-use crate::apply::plan::Prune;
-use crate::documents::InputFile;
+use crate::apply::inventory::Object;
+use crate::apply::pruning::Prune;
+use crate::documents::{Input, InputFile};
 use crate::kubernetes::client::KubernetesClient;
 use crate::kubernetes::release::RuleSync;
 
@@ -18,20 +18,22 @@ const PATH: &str = "/apis/monitoring.coreos.com/v1/prometheusrules";
 /// The hash of the objects that were synced last, and the errors of the invalid ones.
 pub(super) type Synced = Option<(u64, Vec<String>)>;
 
-/// An invalid object keeps the groups that it had, and does not hold up the others.
+/// An invalid or rejected object keeps the groups that it had, and does not hold up the others.
 pub(super) async fn sync(
     api: &ApiClient,
     (settings, inventory): (&RuleSync, &str),
     synced: &mut Synced,
 ) -> anyhow::Result<()> {
-    let objects = KubernetesClient::new()?.list(PATH, &settings.selector).await?.unwrap_or_default();
+    // An API server that does not serve the kind at the moment says nothing about the objects.
+    let Some(objects) = KubernetesClient::new()?.list(PATH, &settings.selector).await? else { return Ok(()) };
+
     let mut hasher = DefaultHasher::new();
     objects.iter().for_each(|object| {
         ["uid", "resourceVersion"].map(|key| object["metadata"][key].as_str()).hash(&mut hasher)
     });
     if synced.as_ref().is_none_or(|(hash, _)| *hash != hasher.finish()) {
         let (declared, invalid, errors) = read(settings, &objects);
-        super::apply(api, &declared, inventory, Prune::Except(&invalid)).await?;
+        super::apply(api, &declared, inventory, Prune::BySource { invalid }).await?;
         *synced = Some((hasher.finish(), errors));
     }
     let errors = synced.as_ref().map(|(_, errors)| errors.join("; ")).unwrap_or_default();
@@ -39,9 +41,9 @@ pub(super) async fn sync(
     Ok(())
 }
 
-/// Returns the groups of the valid objects, and the namespaces and errors of the others.
-fn read(settings: &RuleSync, objects: &[Value]) -> (Declared, BTreeSet<String>, Vec<String>) {
-    let (mut all, mut invalid, mut errors) = (Declared::default(), BTreeSet::new(), Vec::new());
+/// Returns the groups of the valid objects, and the groups and errors of the others.
+fn read(settings: &RuleSync, objects: &[Value]) -> (Declared, Vec<Object>, Vec<String>) {
+    let (mut all, mut invalid, mut errors) = (Declared::default(), Vec::new(), Vec::new());
     for object in objects {
         let [namespace, name] =
             ["namespace", "name"].map(|key| object["metadata"][key].as_str().unwrap_or_default());
@@ -51,13 +53,18 @@ fn read(settings: &RuleSync, objects: &[Value]) -> (Declared, BTreeSet<String>, 
         );
         let bytes = json!({"namespace": name, "groups": object["spec"]["groups"]}).to_string().into();
         let file = InputFile { path: format!("PrometheusRule {name}").into(), below: None, bytes };
-        let added = Declared::read(&[file]).and_then(|mut declared| {
+        let input = Input { files: vec![file], ..Input::default() };
+        let added = Declared::read(&input).and_then(|mut declared| {
             declared.set_tenant(tenant)?;
             all.merge(declared)
         });
         if let Err(error) = added {
             errors.push(format!("{error:#}").replace('\n', " "));
-            invalid.insert(name);
+            let groups = object["spec"]["groups"].as_array().into_iter().flatten();
+            // The empty name stands for groups whose names are unreadable.
+            for group in groups.filter_map(|group| group["name"].as_str()).chain([""]) {
+                invalid.push(Object::RuleGroup(tenant.clone(), name.clone(), group.to_owned()));
+            }
         }
     }
     (all, invalid, errors)
@@ -84,7 +91,8 @@ mod tests {
             ["rule group shop/good/g of tenant b"]
         );
         assert!(
-            invalid.contains("shop/bad") && errors[0].contains("PrometheusRule shop/bad:1:"),
+            invalid[0].to_string() == "rule group shop/bad/g of tenant b"
+                && errors[0].contains("PrometheusRule shop/bad:1:"),
             "{errors:?}"
         );
     }

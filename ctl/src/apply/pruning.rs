@@ -1,0 +1,80 @@
+//! Decides which of the objects that are no longer declared may be deleted.
+
+use std::collections::BTreeSet;
+
+use super::inventory::Object;
+
+/// Which of the objects that are no longer declared are deleted.
+#[derive(Clone, Default)]
+pub(crate) enum Prune {
+    #[default]
+    Nothing,
+    All,
+    /// Those of the tenants whose folders were given.
+    OfTenants(BTreeSet<String>),
+    /// Rule groups of independent sources, each with its own namespace. A mistake in one does not hold up the others.
+    BySource {
+        /// The groups of the sources that could not be read.
+        invalid: Vec<Object>,
+    },
+}
+
+impl Prune {
+    pub(super) fn includes(&self, old: &Object) -> bool {
+        match self {
+            Self::Nothing => false,
+            Self::All => true,
+            Self::OfTenants(tenants) => old.tenant().is_some_and(|tenant| tenants.contains(tenant)),
+            Self::BySource { invalid } => !invalid.iter().any(|new| self.may_replace(new, old)),
+        }
+    }
+
+    /// Whether `old` must stay if `new` cannot be stored.
+    pub(super) fn may_replace(&self, new: &Object, old: &Object) -> bool {
+        match (self, new, old) {
+            (
+                Self::BySource { .. },
+                Object::RuleGroup(new_tenant, new_source, new_name),
+                Object::RuleGroup(tenant, source, name),
+            ) => {
+                // A renamed source keeps the names of its groups.
+                new_source == source || (new_tenant == tenant && new_name == name)
+            }
+            // Rules can move to another tenant, or become an SLO. But a revocation waits only for another key.
+            _ => matches!(new, Object::Key(_)) == matches!(old, Object::Key(_)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn group(tenant: &str, source: &str, name: &str) -> Object {
+        Object::RuleGroup(tenant.into(), source.into(), name.into())
+    }
+
+    #[test]
+    fn a_failed_source_keeps_only_the_groups_that_it_may_replace() {
+        let new = group("a", "shop/web", "errors");
+        let prune = Prune::BySource { invalid: vec![new.clone()] };
+        for (old, is_kept) in [
+            (group("a", "shop/web", "former"), true),
+            (group("former", "shop/web", "errors"), true),
+            (group("a", "shop/former", "errors"), true),
+            (group("a", "shop/till", "latency"), false),
+            (group("b", "mail/web", "errors"), false),
+        ] {
+            assert_eq!(prune.may_replace(&new, &old), is_kept, "{old}");
+            assert_eq!(prune.includes(&old), !is_kept, "{old}");
+            assert!(Prune::All.may_replace(&new, &old));
+        }
+    }
+
+    #[test]
+    fn only_a_rejected_key_delays_a_revocation() {
+        let old = Object::Key("1".into());
+        assert!(Prune::All.may_replace(&Object::Key("2".into()), &old));
+        assert!(!Prune::All.may_replace(&group("a", "b", "c"), &old));
+    }
+}
