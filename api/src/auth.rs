@@ -9,6 +9,7 @@ pub(crate) mod authenticator;
 mod basic_auth;
 pub(crate) mod caller;
 mod failure_limiter;
+pub(crate) mod freshness;
 mod jwt;
 pub(crate) mod layers;
 mod oidc;

@@ -33,6 +33,7 @@ mod work_pool;
 pub use auth::audit::AuditLog;
 pub use auth::authenticator::Authenticator;
 pub use auth::caller::Caller;
+pub use auth::freshness::PendingRestore;
 pub use auth::origin::SitePolicy;
 pub use auth::permission::Permission;
 pub use auth::signed_token::{sign_token, verify_token};

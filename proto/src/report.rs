@@ -191,6 +191,9 @@ pub struct NodeReport {
     /// Descriptions of the flags that have no effect, because the cluster has stored another value.
     #[serde(default)]
     pub ignored_flags: Vec<String>,
+    /// Descriptions of the roles that match the groups or subjects of several issuers without listing them.
+    #[serde(default)]
+    pub ambiguous_roles: Vec<String>,
 }
 
 /// The settings of a tenant, or the defaults.

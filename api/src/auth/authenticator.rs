@@ -14,8 +14,10 @@ use super::audit::AuditLog;
 use super::basic_auth::name_and_password;
 use super::caller::{Authentication, Caller, default_grant};
 use super::failure_limiter::FailureLimiter;
+use super::freshness::{Freshness, PendingRestore, unverified};
 use super::jwt::TokenError;
 use super::origin::{ForeignSite, SitePolicy};
+use super::permission::Permission;
 use super::roles::Principal;
 use super::session::SessionUser;
 use super::signed_token;
@@ -36,6 +38,7 @@ pub struct Authenticator {
     pub(crate) web: WebConfig,
     pub(crate) sites: SitePolicy,
     pub(crate) audit: AuditLog,
+    pub(crate) freshness: Freshness,
     /// When each API key was last used here (Unix milliseconds).
     key_uses: Mutex<BTreeMap<String, i64>>,
     failures: FailureLimiter,
@@ -55,6 +58,11 @@ enum Credential {
 }
 
 impl Credential {
+    fn is_api_key(&self) -> bool {
+        let (Self::Token(secret) | Self::Password(_, secret)) = self;
+        saturn_cluster::is_api_key(secret)
+    }
+
     /// The name under which the audit log and the failure counts list the credential. It contains no secret.
     fn name(&self) -> String {
         match self {
@@ -85,6 +93,7 @@ impl Authenticator {
         let mut local_cookie_key = [0; 32];
         getrandom::fill(&mut local_cookie_key).expect("the system has random bytes");
         Self {
+            freshness: Freshness::new(state.clone()),
             state,
             has_secret,
             allows_anonymous,
@@ -98,6 +107,16 @@ impl Authenticator {
         }
     }
 
+    /// Describes the roles that match the groups or subjects of several issuers without listing them.
+    pub fn ambiguous_roles(&self) -> Vec<String> {
+        self.web.current().roles.ambiguous.clone()
+    }
+
+    /// The switch that makes writes with unknown API keys fail temporarily.
+    pub fn pending_restore(&self) -> PendingRestore {
+        self.freshness.pending_restore.clone()
+    }
+
     /// Keys that sign cookies.
     pub(crate) fn cookie_keys(&self) -> Result<signed_token::SigningKeys, ApiError> {
         // The default secret is public, and so are the keys derived from it.
@@ -109,9 +128,14 @@ impl Authenticator {
         self.key_uses.lock().clone()
     }
 
-    /// Identifies the caller of a request.
-    pub(crate) async fn authenticate(&self, parts: &Parts) -> Result<Identity, ApiError> {
-        let identity = self.identify(parts).await?;
+    /// Identifies the caller of a request that needs `permission`. A write whose credentials may still turn out to be
+    /// valid fails with 503, so that its sender retries.
+    pub(crate) async fn authenticate(
+        &self,
+        parts: &Parts,
+        permission: Permission,
+    ) -> Result<Identity, ApiError> {
+        let identity = self.identify(parts, permission).await?;
         // Without a cluster secret, anybody can act as the operator.
         let is_anonymous = match identity.0.authentication {
             Authentication::None => true,
@@ -131,7 +155,7 @@ impl Authenticator {
         ApiError::forbidden(error.to_string())
     }
 
-    async fn identify(&self, parts: &Parts) -> Result<Identity, ApiError> {
+    async fn identify(&self, parts: &Parts, permission: Permission) -> Result<Identity, ApiError> {
         let web = self.web.current();
         let is_open = web.is_open(self.allows_anonymous);
         let foreign = key_of_other_clients(parts).map(|key| format!("Bearer {key}"));
@@ -140,6 +164,11 @@ impl Authenticator {
         let Some(header) = foreign.as_ref().map(String::as_bytes).or(header) else {
             return Ok((self.without_header(&web, parts)?, None));
         };
+        if permission.is_write() {
+            // A node that is starting knows neither the cluster secret nor the API keys.
+            self.state.cluster()?;
+        }
+
         // The default secret is public, so it counts only where anonymous access is allowed.
         if (self.has_secret || is_open)
             && self.state.cluster().is_ok_and(|cluster| cluster.is_operator(header))
@@ -150,18 +179,31 @@ impl Authenticator {
         if let Some(identity) = self.check_key(&credential)? {
             return Ok(identity);
         }
-        if let Some(caller) = check_token(&web, &credential).await? {
+        if let Some(caller) = check_token(&web, &credential, permission).await? {
             return Ok((caller, None));
         }
-        let (from, name) = (client_address(parts), credential.name());
+
+        let from = client_address(parts);
+        let name = credential.name();
         let subjects = [from.as_str(), &name];
-        if let Some(identity) = self.check_password(&web, header, &credential, subjects).await {
+        let is_throttled = self.failures.is_exceeded(subjects);
+        if let Some(identity) = self.check_password(&web, header, &credential, is_throttled).await {
             return Ok(identity);
         }
-        if self.failures.is_exceeded(subjects) {
-            return Err(ApiError::too_many(
-                "too many failed authentication attempts: retry in a minute (err-saturn-auth-throttled)",
-            ));
+        if permission.is_write() && credential.is_api_key() {
+            self.freshness.refresh_all_keys().await?;
+            if let Some(identity) = self.check_key(&credential)? {
+                return Ok(identity);
+            }
+        }
+
+        if is_throttled {
+            let text =
+                "too many failed authentication attempts: retry in a minute (err-saturn-auth-throttled)";
+            // The failures may be those of another client, and this password may be right.
+            let is_unchecked = web.users.is_some() && matches!(credential, Credential::Password(..));
+            let must_retry = is_unchecked && permission.is_write();
+            return Err(if must_retry { ApiError::unavailable(text) } else { ApiError::too_many(text) });
         }
         if self.failures.count(subjects, header) {
             let (who, what) = (name, "sign-in refused".to_owned());
@@ -198,12 +240,12 @@ impl Authenticator {
 
     /// Identifies the caller by its session cookie or client certificate, or as anonymous.
     fn without_header(&self, web: &ActiveWebConfig, parts: &Parts) -> Result<Caller, ApiError> {
-        if web.provider.is_some()
-            && let Some(person) = SessionUser::from_cookie(&parts.headers, &self.cookie_keys()?)
+        if let Some(issuer) = web.provider.as_ref().map(|provider| provider.issuer.name())
+            && let Some(person) = SessionUser::from_cookie(&parts.headers, &self.cookie_keys()?, issuer)
         {
             return Ok(Caller::authenticated(
                 format!("person {}", person.name),
-                web.roles.grants(person.principals(&web.roles)),
+                web.roles.grants(person.principals(issuer, &web.roles)),
             ));
         }
         let names = certificate_names(parts);
@@ -245,7 +287,7 @@ impl Authenticator {
         web: &ActiveWebConfig,
         header: &[u8],
         credential: &Credential,
-        subjects: [&str; 2],
+        is_throttled: bool,
     ) -> Option<Identity> {
         let Credential::Password(name, password) = credential else { return None };
         let Some(users) = &web.users else {
@@ -254,7 +296,7 @@ impl Authenticator {
         };
         let is_valid = match users.cached(header) {
             Some(is_valid) => is_valid,
-            None => !self.failures.is_exceeded(subjects) && users.verify(header).await,
+            None => !is_throttled && users.verify(header).await,
         };
         is_valid.then(|| {
             let everything = || vec![default_grant(self.has_secret)];
@@ -282,7 +324,11 @@ fn is_local_web_ui(from: &str, headers: &HeaderMap) -> bool {
 }
 
 /// Authenticates a token of an external issuer.
-async fn check_token(web: &ActiveWebConfig, credential: &Credential) -> Result<Option<Caller>, ApiError> {
+async fn check_token(
+    web: &ActiveWebConfig,
+    credential: &Credential,
+    permission: Permission,
+) -> Result<Option<Caller>, ApiError> {
     let Credential::Token(token) = credential else { return Ok(None) };
     let mut unknown = None;
     for issuer in &web.issuers {
@@ -292,7 +338,8 @@ async fn check_token(web: &ActiveWebConfig, credential: &Credential) -> Result<O
                 return Ok(Some(Caller::authenticated(format!("subject {}", subject.name), grants)));
             }
             Err(TokenError::Invalid) => {}
-            Err(unverified) => unknown = Some(ApiError::unavailable(unverified.to_string())),
+            Err(TokenError::KeyNotPublished(_) | TokenError::NotValidYet) if !permission.is_write() => {}
+            Err(temporary) => unknown = Some(unverified(temporary)),
         }
     }
     unknown.map_or(Ok(None), Err)

@@ -69,6 +69,10 @@ impl Caller {
         self.key.as_ref().map(|(id, settings)| (id.as_str(), settings))
     }
 
+    pub(crate) fn has_grant(&self, grant: &Grant) -> bool {
+        self.grants.contains(grant)
+    }
+
     /// Whether the caller's requests have priority under overload.
     pub fn is_critical(&self) -> bool {
         self.key().is_some_and(|(_, settings)| settings.get(CRITICAL).is_some_and(|value| *value != 0))

@@ -1,10 +1,11 @@
 //! JSON Web Tokens of external issuers. The public keys come from a file, or from the issuer's key set URL.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, JwkSet, KeyAlgorithm, PublicKeyUse};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use parking_lot::Mutex;
@@ -74,8 +75,8 @@ struct IssuerState {
     endpoints: Option<Endpoints>,
     fetched: Option<Instant>,
     last_error: String,
-    /// Key ids that the last fetch was made for, and did not find.
-    missing_keys: HashSet<String>,
+    /// The key id that the last fetch was made for.
+    fetched_for: Option<String>,
     /// The subjects of verified tokens, by token.
     subjects: HashMap<String, Arc<TokenSubject>>,
 }
@@ -141,6 +142,11 @@ pub(crate) enum TokenError {
     /// The issuer's keys have not been fetched yet.
     #[error("signing keys of token issuer {0} have not been fetched yet")]
     KeysUnknown(String),
+    /// The issuer's keys lack that of the token. It may be published late.
+    #[error("token issuer {0} has not published the signing key of this token")]
+    KeyNotPublished(String),
+    #[error("the token is not valid yet: check the clocks of its issuer and of this node")]
+    NotValidYet,
 }
 
 /// A failed exchange with a token issuer or sign-in provider.
@@ -200,44 +206,61 @@ impl Issuer {
         })
     }
 
+    /// The value of the claim `iss` in this issuer's tokens.
+    pub(crate) fn name(&self) -> &str {
+        &self.settings.issuer
+    }
+
     pub(crate) fn endpoints(&self) -> Option<Endpoints> {
         self.state.lock().endpoints.clone()
     }
 
-    /// Fetches the keys if they lack this id, because some issuers sign with a new key as soon as they
-    /// publish it. Fails temporarily if it is too early for another fetch, so that clients retry instead of
-    /// dropping samples.
+    fn has_key(&self, id: &str) -> bool {
+        let is_meant = |key: &TokenKey| key.id.as_deref().is_none_or(|own| own == id);
+        self.state.lock().keys.iter().any(|keys| keys.iter().any(is_meant))
+    }
+
+    /// Fetches the keys if they lack this id, because some issuers sign with a new key as soon as they publish it, or
+    /// even before.
     async fn look_for_key(&self, id: &str) -> Result<(), TokenError> {
-        let is_settled = || {
-            let state = self.state.lock();
-            let is_meant = |key: &TokenKey| key.id.as_deref().is_none_or(|own| own == id);
-            state.missing_keys.contains(id) || state.keys.iter().any(|keys| keys.iter().any(is_meant))
-        };
-        if self.settings.keys_file.is_some() || is_settled() {
+        if self.has_key(id) {
             return Ok(());
         }
+        if self.settings.keys_file.is_some() {
+            return Err(TokenError::KeyNotPublished(self.name().to_owned()));
+        }
+
         let mut refetched = self.refetched.lock().await;
-        if is_settled() {
-            return Ok(());
-        }
-        if refetched.is_none_or(|last| last.elapsed() >= REFETCH_INTERVAL) {
+        if !self.has_key(id) && refetched.is_none_or(|last| last.elapsed() >= REFETCH_INTERVAL) {
             let is_fetched = self.fetch_keys().await;
             *refetched = Some(Instant::now());
-            if is_fetched {
-                self.state.lock().missing_keys.insert(id.to_owned());
-                return Ok(());
-            }
+            self.state.lock().fetched_for = is_fetched.then(|| id.to_owned());
         }
-        Err(TokenError::KeysUnknown(self.settings.issuer.clone()))
+
+        if self.has_key(id) {
+            Ok(())
+        } else if self.state.lock().fetched_for.as_deref() == Some(id) {
+            Err(TokenError::KeyNotPublished(self.name().to_owned()))
+        } else {
+            Err(TokenError::KeysUnknown(self.name().to_owned()))
+        }
+    }
+
+    /// Whether the claims of a token allow it to be valid. If not, its key does not matter.
+    fn is_plausible(&self, token: &str) -> bool {
+        let Ok(unverified) = jsonwebtoken::dangerous::insecure_decode::<Claims>(token) else { return false };
+        let claims = unverified.claims;
+        let expires = claims.get("exp").and_then(Value::as_f64).unwrap_or_default();
+
+        claims.get("iss").and_then(Value::as_str) == Some(self.name())
+            && claims.strings("aud").contains(&self.settings.audience)
+            && expires + LEEWAY_SECONDS as f64 >= jsonwebtoken::get_current_timestamp() as f64
     }
 
     /// Returns the claims of a token if this issuer signed it for the configured audience.
     pub(crate) async fn verify(&self, token: &str) -> Result<Claims, TokenError> {
         let id = jsonwebtoken::decode_header(token).map_err(|_| TokenError::Invalid)?.kid;
-        let claimed = jsonwebtoken::dangerous::insecure_decode::<Map<String, Value>>(token);
-        if !claimed.is_ok_and(|claimed| {
-            claimed.claims.get("iss").is_some_and(|issuer| *issuer == *self.settings.issuer)
-        }) {
+        if !self.is_plausible(token) {
             return Err(TokenError::Invalid);
         }
         if let Some(id) = &id {
@@ -255,7 +278,10 @@ impl Issuer {
         rules.set_required_spec_claims(&["exp", "iss", "aud", "sub"]);
         rules.validate_nbf = true;
         rules.leeway = LEEWAY_SECONDS;
-        let data = jsonwebtoken::decode(token, &key.key, &rules).map_err(|_| TokenError::Invalid)?;
+        let data = jsonwebtoken::decode(token, &key.key, &rules).map_err(|error| match error.kind() {
+            ErrorKind::ImmatureSignature => TokenError::NotValidYet,
+            _ => TokenError::Invalid,
+        })?;
         Ok(data.claims)
     }
 
@@ -268,8 +294,9 @@ impl Issuer {
             return Ok(subject);
         }
         let claims = self.verify(token).await?;
-        let groups = claims.strings(&self.settings.groups_claim).into_iter().map(Principal::Group);
-        let names = groups.chain([Principal::Subject(claims.sub.clone())]).collect();
+        let groups = claims.strings(&self.settings.groups_claim);
+        let groups = groups.iter().map(|group| Principal::group(self.name(), group));
+        let names = groups.chain([Principal::subject(self.name(), &claims.sub)]).collect();
         let expires = claims.others.get("exp").and_then(Value::as_u64).unwrap_or_default();
         let subject = Arc::new(TokenSubject { name: claims.sub, names, expires });
         let subjects = &mut self.state.lock().subjects;
@@ -468,7 +495,10 @@ mod tests {
         let (issuer, header) = (issuer(&public), Header::new(Algorithm::EdDSA));
         let token = encode(&header, &claims(), &key).expect("signs");
         let (first, again) = (issuer.subject(&token).await.unwrap(), issuer.subject(&token).await.unwrap());
-        assert_eq!(first.names, [Principal::Group("sre".into()), Principal::Subject("ann".into())]);
+        assert_eq!(
+            first.names,
+            [Principal::group(issuer.name(), "sre"), Principal::subject(issuer.name(), "ann")]
+        );
         assert!(Arc::ptr_eq(&first, &again), "its signature is checked once");
         assert!(issuer.subject(&token[..token.len() - 4]).await.is_err());
     }
@@ -564,5 +594,35 @@ mod tests {
         // It is too early for another fetch, so the client must be told to retry.
         *issuer.refetched.lock().await = Instant::now().checked_add(Duration::from_secs(60));
         assert!(matches!(issuer.verify(&rotate("third")).await, Err(TokenError::KeysUnknown(_))));
+
+        // A fetch that misses a key does not prevent the next one.
+        let before = keys.lock().clone();
+        let early = rotate("fourth");
+        let after = std::mem::replace(&mut *keys.lock(), before);
+        *issuer.refetched.lock().await = None;
+        assert!(matches!(issuer.verify(&early).await, Err(TokenError::KeyNotPublished(_))));
+        *keys.lock() = after;
+        *issuer.refetched.lock().await = None;
+        assert!(issuer.verify(&early).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn only_a_token_that_can_become_valid_fails_temporarily() {
+        let (key, public) = key();
+        let header = Header { kid: Some("new".into()), ..Header::new(Algorithm::EdDSA) };
+        let token = |claim: &str, value: Value| {
+            let mut claims = claims();
+            claims[claim] = value;
+            encode(&header, &claims, &key).expect("signs")
+        };
+        let early = token("nbf", json!(get_current_timestamp() + 3600));
+        assert_eq!(issuer(&public).verify(&early).await.unwrap_err(), TokenError::NotValidYet);
+
+        let old_keys = json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": "old", "x": "A".repeat(43)}]});
+        let issuer = issuer(&old_keys.to_string());
+        assert!(matches!(issuer.verify(&early).await, Err(TokenError::KeyNotPublished(_))));
+        for hopeless in [token("exp", json!(1)), token("aud", json!("other"))] {
+            assert_eq!(issuer.verify(&hopeless).await.unwrap_err(), TokenError::Invalid);
+        }
     }
 }

@@ -62,11 +62,22 @@ pub(crate) async fn resolve_tenants(
         return Ok(next.run(Request::from_parts(parts, body)).await);
     }
     let names = tenant::requested_names(&mut parts, &grant, user_tenant).await;
+    if names.is_err() && permission.is_write() {
+        authenticator.freshness.confirm_grant(&caller).await?;
+    }
     let names = names.inspect_err(|error| authenticator.record_denial(&caller, &parts, error))?;
+
     // Operators can still work with suspended tenants.
     let is_operator =
         caller.authentication == Authentication::Secret || permission.scope() == Some(AccessScope::Admin);
-    parts.extensions.insert(tenant::resolve(&names, &authenticator.state, is_operator));
+    let mut tenants = tenant::resolve(&names, &authenticator.state, is_operator);
+    if permission.is_write() && tenants.get().is_err_and(|error| !error.is_unavailable()) {
+        // The tenant may have been resumed.
+        authenticator.freshness.refresh().await?;
+        tenants = tenant::resolve(&names, &authenticator.state, is_operator);
+    }
+
+    parts.extensions.insert(tenants);
     parts.extensions.insert(caller);
     Ok(next.run(Request::from_parts(parts, body)).await)
 }
@@ -108,8 +119,11 @@ pub(crate) async fn audit(State(guard): State<Guard>, request: Request, next: Ne
 
 impl Guard {
     async fn authorize(&self, parts: &Parts) -> Result<Authorization, ApiError> {
-        let (caller, user_tenant) = self.authenticator.authenticate(parts).await?;
+        let (caller, user_tenant) = self.authenticator.authenticate(parts, self.permission).await?;
         let grant = caller.check(self.permission);
+        if grant.is_err() && self.permission.is_write() {
+            self.authenticator.freshness.confirm_grant(&caller).await?;
+        }
         let grant = grant.inspect_err(|error| self.authenticator.record_denial(&caller, parts, error))?;
         let checked = self.authenticator.sites.check_origin(parts, self.permission);
         checked.map_err(|error| self.authenticator.reject_site(&error))?;

@@ -170,7 +170,8 @@ impl OidcProvider {
         let readable =
             ["email", "preferred_username", "name"].iter().find_map(|claim| claims.strings(claim).pop());
         let name = readable.unwrap_or_else(|| claims.sub.clone());
-        Ok(SessionUser { name, groups: claims.strings(groups), sub: claims.sub, digests: String::new() })
+        let groups = claims.strings(groups);
+        Ok(SessionUser::new(self.issuer.name(), claims.sub, name, groups))
     }
 }
 

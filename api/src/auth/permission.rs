@@ -27,6 +27,11 @@ impl Permission {
         }
     }
 
+    /// Whether the requests carry data, which senders drop after a 4xx response.
+    pub(crate) fn is_write(self) -> bool {
+        self.scope() == Some(AccessScope::Write)
+    }
+
     /// Whether a revoked credential could do harm with this permission.
     pub(crate) fn is_administration(self) -> bool {
         matches!(self.scope(), Some(AccessScope::Admin | AccessScope::Rules))

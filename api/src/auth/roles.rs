@@ -30,6 +30,49 @@ pub(crate) struct RoleSettings {
     subjects: Vec<String>,
     #[serde(default)]
     certificates: Vec<String>,
+    /// The issuers whose groups and subjects are meant. Empty means all.
+    #[serde(default)]
+    issuers: Vec<String>,
+}
+
+impl RoleSettings {
+    fn has_token_members(&self) -> bool {
+        !self.groups.is_empty() || !self.subjects.is_empty()
+    }
+
+    fn members(&self, configured: &BTreeSet<&str>) -> Vec<Principal> {
+        let mut members = Vec::from_iter(self.users.iter().cloned().map(Principal::User));
+        members.extend(self.certificates.iter().cloned().map(Principal::Certificate));
+        for issuer in configured {
+            if self.issuers.is_empty() || self.issuers.iter().any(|listed| listed == issuer) {
+                members.extend(self.groups.iter().map(|name| Principal::group(issuer, name)));
+                members.extend(self.subjects.iter().map(|name| Principal::subject(issuer, name)));
+            }
+        }
+        members
+    }
+
+    fn check_issuers(&self, configured: &BTreeSet<&str>) -> Result<(), String> {
+        if !self.issuers.is_empty() && !self.has_token_members() {
+            return Err("has issuers, which apply only to groups and subjects".to_owned());
+        }
+        match self.issuers.iter().find(|issuer| !configured.contains(issuer.as_str())) {
+            Some(unknown) => {
+                Err(format!("has the unknown issuer {unknown:?}: expected one of token_issuers or sign_in"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Describes the entry if several issuers can give its role, and it does not say that this is intended.
+    fn ambiguity(&self, entry: usize, configured: &BTreeSet<&str>) -> Option<String> {
+        if configured.len() < 2 || !self.issuers.is_empty() || !self.has_token_members() {
+            return None;
+        }
+        let members = [&self.groups[..], &self.subjects[..]].concat().join(", ");
+        let issuers = Vec::from_iter(configured.iter().copied()).join(", ");
+        Some(format!("roles entry {entry} matches {members} at each of the issuers {issuers}"))
+    }
 }
 
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq)]
@@ -57,20 +100,43 @@ impl Role {
 pub(crate) enum Principal {
     /// A user of the section `basic_auth_users`.
     User(String),
-    /// The subject of a token.
-    Subject(String),
-    Group(String),
+    /// The subject of a token. Its name is unique only within its issuer.
+    Subject {
+        issuer: String,
+        name: String,
+    },
+    Group {
+        issuer: String,
+        name: String,
+    },
     /// A name in a client certificate.
     Certificate(String),
 }
 
+impl Principal {
+    pub(crate) fn subject(issuer: &str, name: &str) -> Self {
+        Self::Subject { issuer: issuer.to_owned(), name: name.to_owned() }
+    }
+
+    pub(crate) fn group(issuer: &str, name: &str) -> Self {
+        Self::Group { issuer: issuer.to_owned(), name: name.to_owned() }
+    }
+}
+
 /// The grants of each principal.
 #[derive(Default)]
-pub(crate) struct Roles(HashMap<Principal, Vec<Grant>>);
+pub(crate) struct Roles {
+    grants: HashMap<Principal, Vec<Grant>>,
+    /// An entry turns anonymous access off even if it matches nobody, as groups do without an issuer.
+    has_entries: bool,
+    /// Descriptions of the entries that match the names of several issuers without listing them.
+    pub(crate) ambiguous: Vec<String>,
+}
 
 impl Roles {
-    pub(crate) fn new(settings: &[RoleSettings]) -> Result<Self, SettingError> {
-        let mut roles: HashMap<Principal, Vec<Grant>> = HashMap::new();
+    /// `issuers` are those of the sections `token_issuers` and `sign_in`.
+    pub(crate) fn new(settings: &[RoleSettings], issuers: &BTreeSet<&str>) -> Result<Self, SettingError> {
+        let mut roles = Self { has_entries: !settings.is_empty(), ..Self::default() };
         for (number, one) in settings.iter().enumerate() {
             let problem =
                 |text: &str| SettingError::InvalidRole { entry: number + 1, problem: text.to_owned() };
@@ -84,40 +150,39 @@ impl Roles {
                 return Err(problem("has selectors, which only the role reader can have"));
             }
             check_selectors(&one.selectors).map_err(|reason| problem(&format!("is invalid: {reason}")))?;
+            if one.users.is_empty() && one.certificates.is_empty() && !one.has_token_members() {
+                return Err(problem("has no members: set users, groups, subjects or certificates"));
+            }
+            one.check_issuers(issuers).map_err(|reason| problem(&reason))?;
+
             let grant = Grant {
                 scopes: one.role.scopes(),
                 tenants: (!one.all_tenants).then_some(tenants),
                 selectors: one.selectors.clone(),
             };
-            let names = one.users.iter().cloned().map(Principal::User);
-            let names = names.chain(one.groups.iter().cloned().map(Principal::Group));
-            let names = names.chain(one.subjects.iter().cloned().map(Principal::Subject));
-            let mut names =
-                names.chain(one.certificates.iter().cloned().map(Principal::Certificate)).peekable();
-            if names.peek().is_none() {
-                return Err(problem("has no members: set users, groups, subjects or certificates"));
+            for member in one.members(issuers) {
+                roles.grants.entry(member).or_default().push(grant.clone());
             }
-            for name in names {
-                roles.entry(name).or_default().push(grant.clone());
-            }
+            roles.ambiguous.extend(one.ambiguity(number + 1, issuers));
         }
-        Ok(Self(roles))
+        Ok(roles)
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        !self.has_entries
     }
 
-    /// The groups that have a role.
-    pub(crate) fn groups(&self) -> impl Iterator<Item = &str> {
-        self.0
-            .keys()
-            .filter_map(|name| if let Principal::Group(group) = name { Some(group.as_str()) } else { None })
+    /// The groups of an issuer that have a role.
+    pub(crate) fn groups<'a>(&'a self, of_issuer: &'a str) -> impl Iterator<Item = &'a str> {
+        self.grants.keys().filter_map(move |principal| match principal {
+            Principal::Group { issuer, name } if issuer == of_issuer => Some(name.as_str()),
+            _ => None,
+        })
     }
 
     /// The grants of a caller with all these principals.
     pub(crate) fn grants(&self, names: impl IntoIterator<Item = Principal>) -> Vec<Grant> {
-        names.into_iter().filter_map(|name| self.0.get(&name)).flatten().cloned().collect()
+        names.into_iter().filter_map(|name| self.grants.get(&name)).flatten().cloned().collect()
     }
 }
 
@@ -128,7 +193,7 @@ mod tests {
     fn roles(text: &str) -> Result<Roles, String> {
         let settings: Vec<RoleSettings> =
             saturn_formats::yaml::from_str(text).map_err(|error| error.to_string())?;
-        Roles::new(&settings).map_err(|error| error.to_string())
+        Roles::new(&settings, &["live", "test"].into()).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -138,11 +203,12 @@ mod tests {
                     - {role: admin, tenants: [a], groups: [sre]}\n";
         let roles = roles(text).expect("valid");
         let of = |name: Principal| roles.grants([name]);
-        assert_eq!(of(Principal::Group("sre".into())).len(), 2);
+        assert_eq!(of(Principal::group("live", "sre")).len(), 2);
         assert_eq!(of(Principal::User("ann".into()))[0].scopes, [AccessScope::Read].into());
         assert_eq!(of(Principal::Certificate("ann".into()))[0].scopes, [AccessScope::Write].into());
         assert!(
-            of(Principal::Subject("ann".into())).is_empty() && of(Principal::Group("ann".into())).is_empty()
+            of(Principal::subject("live", "ann")).is_empty()
+                && of(Principal::group("live", "ann")).is_empty()
         );
     }
 
@@ -153,10 +219,31 @@ mod tests {
             ("{role: reader, all_tenants: true, tenants: [a], users: [a]}", "either `tenants"),
             ("{role: reader, tenants: [a/b], users: [a]}", "roles entry 1 has an invalid tenant"),
             ("{role: reader, all_tenants: true}", "has no members"),
+            ("{role: reader, all_tenants: true, groups: [a], issuers: [liv]}", "unknown issuer \"liv\""),
+            ("{role: reader, all_tenants: true, users: [a], issuers: [live]}", "only to groups and subjects"),
             ("{role: owner, all_tenants: true, users: [a]}", "owner"),
         ] {
             let problem = roles(&format!("- {entry}\n")).err().expect(entry);
             assert!(problem.contains(expected), "{problem}");
         }
+    }
+
+    #[test]
+    fn a_role_applies_to_the_issuers_that_it_lists_or_else_to_all() {
+        let text = "- {role: writer, tenants: [a], subjects: [ann], groups: [sre], issuers: [live]}\n\
+                    - {role: reader, tenants: [a], subjects: [bob]}\n\
+                    - {role: reader, tenants: [a], subjects: [eve], issuers: [live, test]}\n\
+                    - {role: reader, tenants: [a], users: [ann]}\n";
+        let roles = roles(text).expect("valid");
+        let has_role = |principal| !roles.grants([principal]).is_empty();
+
+        for issuer in ["live", "test"] {
+            assert_eq!(has_role(Principal::subject(issuer, "ann")), issuer == "live");
+            assert_eq!(has_role(Principal::group(issuer, "sre")), issuer == "live");
+            assert!(
+                has_role(Principal::subject(issuer, "bob")) && has_role(Principal::subject(issuer, "eve"))
+            );
+        }
+        assert_eq!(roles.ambiguous, ["roles entry 2 matches bob at each of the issuers live, test"]);
     }
 }

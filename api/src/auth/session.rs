@@ -39,28 +39,38 @@ pub(crate) struct SessionUser {
     pub(crate) groups: Vec<String>,
     /// Replaces `groups` if their names do not fit into a cookie: their digests, concatenated, in Base64.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub(crate) digests: String,
+    digests: String,
+    /// The digest of the provider's issuer, in Base64. The cookies of older releases lack it.
+    #[serde(default)]
+    provider: Option<String>,
 }
 
-fn digest(group: &str) -> [u8; DIGEST_BYTES] {
-    *Sha256::digest(group).first_chunk().expect("a SHA-256 has 32 bytes")
+fn digest(name: &str) -> [u8; DIGEST_BYTES] {
+    *Sha256::digest(name).first_chunk().expect("a SHA-256 has 32 bytes")
 }
 
 impl SessionUser {
-    /// Returns the user of the request's session cookie.
-    pub(crate) fn from_cookie(headers: &HeaderMap, keys: &SigningKeys) -> Option<Self> {
-        SESSION.read(headers, keys)
+    pub(crate) fn new(issuer: &str, sub: String, name: String, groups: Vec<String>) -> Self {
+        let provider = Some(BASE64_STANDARD_NO_PAD.encode(digest(issuer)));
+        Self { sub, name, groups, digests: String::new(), provider }
+    }
+
+    /// Returns the user of the request's session cookie, unless it signed in at another issuer.
+    pub(crate) fn from_cookie(headers: &HeaderMap, keys: &SigningKeys, issuer: &str) -> Option<Self> {
+        let user: Self = SESSION.read(headers, keys)?;
+        let expected = BASE64_STANDARD_NO_PAD.encode(digest(issuer));
+        user.provider.as_ref().is_none_or(|provider| *provider == expected).then_some(user)
     }
 
     /// Makes the user fit into a cookie. If not even the digests of all groups fit, those that have a role
     /// stay.
-    pub(crate) fn compact(mut self, roles: &Roles) -> Self {
+    pub(crate) fn compact(mut self, issuer: &str, roles: &Roles) -> Self {
         self.name.truncate(self.name.floor_char_boundary(NAME_BYTES_MAX));
         if serde_json::to_vec(&self.groups).is_ok_and(|json| json.len() <= GROUPS_BYTES_MAX) {
             return self;
         }
         let (mut groups, with_role): (_, HashSet<&str>) =
-            (std::mem::take(&mut self.groups), roles.groups().collect());
+            (std::mem::take(&mut self.groups), roles.groups(issuer).collect());
         groups.sort_by_key(|group| !with_role.contains(group.as_str()));
         let fitting = groups.iter().take(GROUPS_BYTES_MAX / 4 * 3 / DIGEST_BYTES);
         Self {
@@ -71,12 +81,18 @@ impl SessionUser {
     }
 
     /// The user's subject, and at least those of its groups that have a role.
-    pub(crate) fn principals<'a>(&'a self, roles: &'a Roles) -> impl Iterator<Item = Principal> + 'a {
+    pub(crate) fn principals<'a>(
+        &'a self,
+        issuer: &'a str,
+        roles: &'a Roles,
+    ) -> impl Iterator<Item = Principal> + 'a {
         let digests = BASE64_STANDARD_NO_PAD.decode(&self.digests).unwrap_or_default();
         let is_member =
             move |group: &&str| !digests.is_empty() && digests.as_chunks().0.contains(&digest(group));
-        let groups = self.groups.iter().map(String::as_str).chain(roles.groups().filter(is_member));
-        groups.map(|group| Principal::Group(group.to_owned())).chain([Principal::Subject(self.sub.clone())])
+        let groups = self.groups.iter().map(String::as_str).chain(roles.groups(issuer).filter(is_member));
+        groups
+            .map(move |group| Principal::group(issuer, group))
+            .chain([Principal::subject(issuer, &self.sub)])
     }
 }
 
@@ -115,12 +131,8 @@ mod tests {
     #[test]
     fn a_cookie_is_valid_only_for_its_purpose_and_lifetime() {
         let (old, new) = (vec![[1; 32]], vec![[2; 32]]);
-        let user = || SessionUser {
-            sub: "1".into(),
-            name: "ann".into(),
-            groups: vec!["sre".into()],
-            digests: String::new(),
-        };
+        let user = || SessionUser::new("live", "1".into(), "ann".into(), vec!["sre".into()]);
+        let read = |headers: &HeaderMap, keys: &SigningKeys| SessionUser::from_cookie(headers, keys, "live");
         // The request headers of a browser that received this cookie.
         let sent = |kept: HeaderValue| {
             let pair = kept.to_str().expect("plain").split(';').next().expect("a pair").to_owned();
@@ -130,14 +142,17 @@ mod tests {
         let headers = sent(SESSION.set(user(), &old, true));
         // During a secret rotation, both keys are accepted.
         let both = [&new[..], &old[..]].concat();
-        assert!(SessionUser::from_cookie(&headers, &both).is_some_and(|user| user.groups == ["sre"]));
-        assert!(SessionUser::from_cookie(&headers, &new).is_none());
-        assert!(SessionUser::from_cookie(&sent(ATTEMPT.set(user(), &old, true)), &old).is_none());
-        assert!(SessionUser::from_cookie(&sent(SESSION.clear(true)), &old).is_none());
-        assert!(SessionUser::from_cookie(&HeaderMap::new(), &old).is_none());
+        assert!(read(&headers, &both).is_some_and(|user| user.groups == ["sre"]));
+        assert!(read(&headers, &new).is_none());
+        assert!(SessionUser::from_cookie(&headers, &old, "another issuer").is_none());
+        let of_older_release = serde_json::json!({"sub": "1", "name": "ann", "groups": []});
+        assert!(read(&sent(SESSION.set(of_older_release, &old, true)), &old).is_some());
+        assert!(read(&sent(ATTEMPT.set(user(), &old, true)), &old).is_none());
+        assert!(read(&sent(SESSION.clear(true)), &old).is_none());
+        assert!(read(&HeaderMap::new(), &old).is_none());
         let past = Cookie { name: SESSION.name, lifetime: Duration::ZERO };
         let headers = sent(past.set(user(), &old, true));
         std::thread::sleep(Duration::from_millis(1100));
-        assert!(SessionUser::from_cookie(&headers, &old).is_none());
+        assert!(read(&headers, &old).is_none());
     }
 }

@@ -104,9 +104,10 @@ async fn finish(
     let (Some((attempt, to)), Some(code)) = (begun, params.code) else {
         return Err(denied("sign-in was started in another browser or more than 10 minutes ago".to_owned()));
     };
-    let has_role = |subject: &str| !web.roles.grants([Principal::Subject(subject.to_owned())]).is_empty();
+    let issuer = provider.issuer.name();
+    let has_role = |subject: &str| !web.roles.grants([Principal::subject(issuer, subject)]).is_empty();
     let user = provider.finish(attempt, code, has_role).await.map_err(|error| denied(error.to_string()))?;
-    let has_role = !web.roles.grants(user.principals(&web.roles)).is_empty();
+    let has_role = !web.roles.grants(user.principals(issuer, &web.roles)).is_empty();
     authenticator.audit.record_in_background(AuditEntry {
         who: format!("person {}", user.name),
         from: client_address(&parts),
@@ -119,7 +120,9 @@ async fn finish(
     }
     let mut response = Redirect::to(&to).into_response();
     let is_secure = provider.is_secure();
-    response.headers_mut().append(SET_COOKIE, SESSION.set(user.compact(&web.roles), &keys, is_secure));
+    response
+        .headers_mut()
+        .append(SET_COOKIE, SESSION.set(user.compact(issuer, &web.roles), &keys, is_secure));
     response.headers_mut().append(SET_COOKIE, ATTEMPT.clear(is_secure));
     Ok(response)
 }
@@ -143,7 +146,7 @@ async fn whoami(
     request: Request,
 ) -> Result<Response, ApiError> {
     let (parts, _) = request.into_parts();
-    let caller = match authenticator.authenticate(&parts).await {
+    let caller = match authenticator.authenticate(&parts, Permission::Public).await {
         Ok((caller, _)) => Some(caller),
         Err(error) if error.is_unauthorized() => None,
         Err(error) => return Err(error),

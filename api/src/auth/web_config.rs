@@ -148,6 +148,11 @@ impl WebConfig {
         self.current().requires_authentication()
     }
 
+    /// The scheme of the node's URLs: `http` or `https`.
+    pub fn scheme(&self) -> &'static str {
+        if self.current().tls.is_some() { "https" } else { "http" }
+    }
+
     /// Expiry of the server certificate, in Unix seconds. `None` without TLS.
     pub(crate) fn expires(&self) -> Option<i64> {
         self.current().tls.as_ref().map(Tls::expires)
@@ -273,13 +278,15 @@ impl Files {
             headers.insert(name.parse::<HeaderName>().expect("one of the above"), value);
         }
         let users = Users::new(basic_auth_users).map_err(problem)?;
-        let roles = Roles::new(&self.settings.roles).map_err(problem)?;
         let content = |file: &Option<PathBuf>| file.as_ref().map(|file| self.named[file].as_slice());
         let issuer = |one: &IssuerSettings| Issuer::new(one.clone(), content(&one.keys_file));
         let issuers: Result<Vec<_>, _> = self.settings.token_issuers.iter().map(issuer).collect();
         let provider = self.settings.sign_in.as_ref();
         let provider = provider.map(|one| OidcProvider::new(one.clone(), content(&one.client_secret_file)));
         let (issuers, provider) = (issuers.map_err(problem)?, provider.transpose().map_err(problem)?);
+        let all_issuers = issuers.iter().chain(provider.iter().map(|provider| &provider.issuer));
+        let roles =
+            Roles::new(&self.settings.roles, &all_issuers.map(Issuer::name).collect()).map_err(problem)?;
         if roles.is_empty() && (provider.is_some() || !issuers.is_empty()) {
             let text =
                 "roles is required with token_issuers or sign_in: users without a role have no permissions";
@@ -304,7 +311,20 @@ mod tests {
     fn roles_turn_anonymous_access_off() {
         let roles = "roles: [{role: writer, all_tenants: true, certificates: [agent.example.com]}]\n";
         assert!(!read(roles).expect("valid").current().is_open(true));
+        assert!(!read(&roles.replace("certificates", "groups")).expect("valid").current().is_open(true));
         assert!(read("").expect("valid").current().is_open(true));
+    }
+
+    #[test]
+    fn roles_are_ambiguous_only_with_different_issuers() {
+        for (provider, expected) in [("https://a", 0), ("https://b", 1)] {
+            let text = format!(
+                "roles: [{{role: admin, all_tenants: true, groups: [sre]}}]\n\
+                 token_issuers: [{{issuer: 'https://a', audience: c}}]\n\
+                 sign_in: {{issuer: '{provider}', client_id: d, url: 'https://e'}}"
+            );
+            assert_eq!(read(&text).expect("valid").current().roles.ambiguous.len(), expected);
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use saturn_ring::{
     ApiKey, ApiKeys, Grant, KEY_SETTINGS, KeyChange, MemberChange, NodeId, Placement, SecretDigest,
     TenantChanges,
@@ -70,6 +71,25 @@ impl Cluster {
         let Ok(leader_client) = self.leader_client() else { return true };
         let voters = Placement::metadata_voters(&leader_client.placement.load().members);
         self.0.peer_health.is_cut_off(&voters, Intervals::get().key_cut_off)
+    }
+
+    /// Adopts the keys and tenant settings that a majority of the metadata voters has. Returns false if too few of them
+    /// respond.
+    pub async fn fetch_from_majority(&self) -> bool {
+        let Ok(leader_client) = &self.leader_client() else { return false };
+        let voters = Placement::metadata_voters(&leader_client.placement.load().members);
+        let mut missing = voters.len() / 2 + 1;
+
+        let fetch = |voter: NodeId| async move {
+            voter == leader_client.me || leader_client.fetch_placement(&voter).await.is_ok()
+        };
+        let mut fetches: FuturesUnordered<_> = voters.into_iter().map(fetch).collect();
+        while missing > 0
+            && let Some(succeeded) = fetches.next().await
+        {
+            missing -= usize::from(succeeded);
+        }
+        missing == 0
     }
 
     /// Creates a key that expires after `lifetime`, if that is given.

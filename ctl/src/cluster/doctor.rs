@@ -225,6 +225,10 @@ fn evaluate_report(
     };
     let mut findings = vec![reachable, finding(clock, id, "clock", uncertainty), disk];
     findings.extend(reported_problems(id, report));
+    for role in &report.ambiguous_roles {
+        let detail = format!("{role}. Add `issuers` to the entry in --web.config.file");
+        findings.push(finding(Severity::Warn, id, "roles", detail));
+    }
     findings
 }
 
@@ -394,6 +398,7 @@ mod tests {
             deleting_tenants: Vec::new(),
             host: None,
             ignored_flags: Vec::new(),
+            ambiguous_roles: Vec::new(),
         }
     }
 
@@ -419,6 +424,7 @@ mod tests {
             behind_since: Some("noon".into()),
             unreachable,
             resent_segments_ratio: Some(0.05),
+            ambiguous_roles: vec!["roles entry 2".into()],
             ..report(1_000_000, Some(1.0))
         };
         let findings = evaluate_report("n1", "a:1", &unhealthy, 1_000_000, 50);
@@ -426,6 +432,7 @@ mod tests {
         let parts = [
             "no space",
             "-1.0h",
+            "roles entry 2. Add `issuers`",
             "expires in 3 days, after which clients cannot connect",
             "has expired, so other nodes cannot connect",
             "clock confirm",
@@ -436,7 +443,7 @@ mod tests {
         for part in parts {
             assert!(text.contains(part), "{part} is not in:\n{text}");
         }
-        assert!(text.ends_with("4 failed, 3 warnings.\n"), "{text}");
+        assert!(text.ends_with("4 failed, 4 warnings.\n"), "{text}");
     }
 
     #[test]

@@ -216,6 +216,7 @@ pub(crate) async fn node(State(admin): State<AdminState>) -> Result<Response, Ap
         deleting_tenants: cluster.deleting_tenants().iter().map(ToString::to_string).collect(),
         host: admin.info.host.clone(),
         ignored_flags: health.ignored_flags,
+        ambiguous_roles: admin.authenticator.ambiguous_roles(),
     };
     Ok(success_of(&report, &Warnings::default()))
 }

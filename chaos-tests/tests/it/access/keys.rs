@@ -160,6 +160,8 @@ async fn revocation_reaches_all_nodes_and_isolated_node_rejects_changes() -> Res
     let writer = create(&cluster, &["--scope", "write", "--tenant", "a"])?;
     cluster.kill9(0)?;
     cluster.kill9(1)?;
+    // The others may have created a key, or changed its scopes.
+    ensure!(status(&cluster, 2, "saturn_0_new").await? == 503 && status(&cluster, 2, &admin).await? == 503);
     let admin = KeyClient { cluster: &cluster, key: admin };
     eventually("the third node refuses changes", CUT_OFF_AFTER + Duration::from_secs(15), async || {
         let (status, text) = admin.get(2, "/api/v1/admin/keys").await?;
