@@ -6,6 +6,7 @@
 mod eviction;
 mod group;
 mod metrics;
+mod pending_restore;
 mod restore;
 mod service;
 
@@ -14,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use saturn_archive::{
@@ -64,8 +65,14 @@ pub(crate) struct Archiver {
 #[derive(Default)]
 struct Progress {
     error: Option<String>,
-    /// The numbers of the latest round and of the latest successful round.
-    rounds: (u64, u64),
+    /// The number of the latest round.
+    round: u64,
+    /// The number of the latest successful round.
+    round_done: u64,
+    /// The shards of that round.
+    shards_done: Option<Vec<u16>>,
+    /// Whether the next round must flush the head and list the store, because an operator has requested it.
+    is_requested: bool,
     done_ms: Option<i64>,
     /// The number of objects to upload, by shard.
     waiting: HashMap<ShardId, usize>,
@@ -132,18 +139,43 @@ impl Archiver {
                 // A member that misses this request keeps the day until the next eviction.
                 let _ = serving.cluster.call_members(encode_json(&ArchiveRequest::Evict(eviction))).await;
             }
-            self.progress.lock().rounds.0 += 1;
-            let archived = self.round(&serving, &mut leaders).await;
+
+            // A full disk can fail the flush, and only archiving lets old days leave it. So the round runs anyway.
+            let begun = self.begin_round(&serving, &mut leaders).await;
+            let leads = serving.cluster.leaderships();
+            let archived = self.round(&serving, &leads, &mut leaders).await;
             self.refresh(&serving);
+
+            let is_retry_due = self.record_round(&leads, begun.and(archived));
             let pause = Intervals::get().archive;
-            let pause = if self.record_round(archived) { pause.min(RETRY_AFTER) } else { pause };
-            if tokio::time::timeout(pause, self.wake.notified()).await.is_ok() {
-                leaders.values_mut().for_each(ArchiveLeaderState::request_listing);
-                // Flush the head, so that the requested round includes the newest samples.
-                let engine = serving.engine.clone();
-                let _ = tokio::task::spawn_blocking(move || engine.flush()).await;
-            }
+            let pause = if is_retry_due { pause.min(RETRY_AFTER) } else { pause };
+            let _ = tokio::time::timeout(pause, self.wake.notified()).await;
         }
+    }
+
+    /// Counts a round, and flushes the head if the round was requested. A successful round therefore includes the samples
+    /// from before each request that saw a lower number.
+    async fn begin_round(
+        &self,
+        serving: &Serving,
+        leaders: &mut HashMap<Leadership, ArchiveLeaderState>,
+    ) -> anyhow::Result<()> {
+        let is_requested = {
+            let mut progress = self.progress.lock();
+            progress.round += 1;
+            std::mem::take(&mut progress.is_requested)
+        };
+        if !is_requested {
+            return Ok(());
+        }
+
+        leaders.values_mut().for_each(ArchiveLeaderState::request_listing);
+        let engine = serving.engine.clone();
+        let flushed = tokio::task::spawn_blocking(move || engine.flush()).await?;
+        if flushed.is_err() {
+            self.progress.lock().is_requested = true;
+        }
+        flushed.context("cannot flush the newest samples")
     }
 
     /// Reloads the archive index of each shard on this node.
@@ -162,7 +194,7 @@ impl Archiver {
     }
 
     /// Records the outcome of a round. Returns whether another one should follow soon.
-    fn record_round(&self, archived: anyhow::Result<Vec<PendingObjectReport>>) -> bool {
+    fn record_round(&self, leads: &[Leadership], archived: anyhow::Result<Vec<PendingObjectReport>>) -> bool {
         let mut progress = self.progress.lock();
         let waiting: usize = progress.waiting.values().sum();
         self.metrics.waiting.set(i64::try_from(waiting).unwrap_or(i64::MAX));
@@ -176,8 +208,10 @@ impl Archiver {
                     tracing::info!("the archive is up to date again");
                 }
                 let now_ms = self.clock.now_ms();
-                (progress.done_ms, progress.pending, progress.rounds.1) =
-                    (Some(now_ms), Default::default(), progress.rounds.0);
+                progress.done_ms = Some(now_ms);
+                progress.pending = Default::default();
+                progress.round_done = progress.round;
+                progress.shards_done = Some(leads.iter().map(|lead| lead.shard.0).collect());
                 self.metrics.done.set(now_ms as f64 / 1000.0);
                 return false;
             }
@@ -213,9 +247,9 @@ impl Archiver {
     async fn round(
         &self,
         serving: &Serving,
+        leads: &[Leadership],
         leaders: &mut HashMap<Leadership, ArchiveLeaderState>,
     ) -> anyhow::Result<Vec<PendingObjectReport>> {
-        let leads = serving.cluster.leaderships();
         self.progress.lock().waiting.retain(|shard, _| leads.iter().any(|lead| lead.shard == *shard));
         leaders.retain(|lead, _| leads.contains(lead));
         let accepts_loss = std::mem::take(&mut self.progress.lock().accepts_loss);
@@ -228,7 +262,7 @@ impl Archiver {
         self.check_owner(serving.cluster.settings()?.cluster).await?;
         self.view.resume();
         let (mut pending, mut failure) = (Vec::new(), None);
-        for lead in leads {
+        for &lead in leads {
             let group = group::LedShard { archiver: self, serving, lead };
             match group.archive(leaders.entry(lead).or_default(), accepts_loss).await {
                 Ok(undone) => {
@@ -290,13 +324,20 @@ impl Archiver {
         }
     }
 
-    /// Starts a round now. With `accepts_loss`, it replaces lost objects with the nodes' samples.
-    fn trigger(&self, accepts_loss: bool) {
-        let mut progress = self.progress.lock();
-        if accepts_loss {
-            (progress.accepts_loss, progress.error) = (true, None);
-        }
+    /// Starts a round now. With `accepts_loss`, it replaces lost objects with the nodes' samples. Returns the
+    /// status with the number of the last round that began before the request.
+    fn trigger(&self, accepts_loss: bool) -> ArchiveNodeReport {
+        let round = {
+            let mut progress = self.progress.lock();
+            progress.is_requested = true;
+            if accepts_loss {
+                progress.accepts_loss = true;
+                progress.error = None;
+            }
+            progress.round
+        };
         self.wake.notify_one();
+        ArchiveNodeReport { round, ..self.node_report() }
     }
 
     /// The URL of the archive, and whether it is encrypted.
@@ -311,7 +352,9 @@ impl Archiver {
             let progress = self.progress.lock();
             report.error.clone_from(&progress.error);
             report.done_ms = progress.done_ms;
-            (report.round, report.round_done) = progress.rounds;
+            report.round = progress.round;
+            report.round_done = progress.round_done;
+            report.shards_done.clone_from(&progress.shards_done);
             report.pending = progress.pending.0.iter().take(PENDING_REPORTED_MAX).cloned().collect();
             report.restore.clone_from(&progress.restore);
             report.waiting = progress.waiting.values().sum::<usize>() as u64;

@@ -88,16 +88,11 @@ impl NodeServices {
         };
         let alerting = Arc::new(Alerting::new(context.clone(), config.alerting.clone(), paths, registry)?);
         let archiver = config.archive.clone().map(|archive| {
-            Archiver::new(
-                context.clone(),
-                services.clone(),
-                archive,
-                &config.data_dir,
-                workers.clone(),
-                registry,
-            )
+            let data_dir = &config.data_dir;
+            Archiver::new(context.clone(), services.clone(), archive, data_dir, workers.clone(), registry)
         });
         let archiver = archiver.transpose()?;
+        authenticator.pending_restore().set(archiver.is_some());
         let canary = |tenant| Arc::new(Canary::new(tenant, state.clone(), appender.clone(), registry));
         let canary = config.canary.clone().map(canary);
         let writes = (appender.clone(), Arc::clone(&limiter));
@@ -181,7 +176,12 @@ impl NodeServices {
             TaskGuard::spawn("regions", Arc::clone(&self.admin.replicator).run()),
             TaskGuard::spawn("usage", Arc::clone(&self.usage).run()),
         ];
-        tasks.extend(self.archiver.clone().map(|archiver| TaskGuard::spawn("archive", archiver.run())));
+        if let Some(archiver) = &self.archiver {
+            let watching =
+                Arc::clone(archiver).watch_pending_restore(self.admin.authenticator.pending_restore());
+            tasks.push(TaskGuard::spawn("pending restore", watching));
+            tasks.push(TaskGuard::spawn("archive", Arc::clone(archiver).run()));
+        }
         tasks.extend(self.canary.clone().map(|canary| TaskGuard::spawn("canary", canary.run())));
         tasks
     }

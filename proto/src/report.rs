@@ -423,6 +423,9 @@ pub struct ArchiveNodeReport {
     pub round: u64,
     /// Number of the latest round that archived everything.
     pub round_done: u64,
+    /// The shards that this node led in that round. `None` before it, and from older releases.
+    #[serde(default)]
+    pub shards_done: Option<Vec<u16>>,
     /// Days and windows that are to be archived.
     pub waiting: u64,
     /// Why some of them could not be archived in the last round.

@@ -6,5 +6,6 @@ pub(crate) mod keys;
 pub(crate) mod label_filters;
 pub(crate) mod loopback;
 pub(crate) mod node_tls;
+mod retries;
 mod system;
 pub(crate) mod users;

@@ -1,5 +1,7 @@
 //! `saturnctl archive`: shows the archive's status, uploads to it, verifies it, and restores from it.
 
+mod save;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -118,7 +120,7 @@ pub(crate) async fn run(api: &ApiClient, command: &ArchiveCommand, output: Outpu
             output.print(&report, describe)?;
             Ok(if has_failed { Exit::Problem } else { Exit::Success })
         }
-        ArchiveCommand::Save { accept_loss } => save(api, *accept_loss, output).await,
+        ArchiveCommand::Save { accept_loss } => save::run(api, *accept_loss, output).await,
         ArchiveCommand::Verify(args) => verify(api, args, output).await,
         ArchiveCommand::Restore(RestoreArgs { samples, back: options }) => {
             restore(api, *samples, options, output).await
@@ -177,30 +179,6 @@ fn describe(report: &ArchiveReport) -> String {
         );
     }
     text
-}
-
-async fn save(api: &ApiClient, accept_loss: bool, output: Output) -> anyhow::Result<Exit> {
-    let before: ArchiveReport =
-        api.admin_post("/api/v1/admin/archive/save", &[("accept_loss", accept_loss.to_string())]).await?;
-    // A round that has already begun may miss recent data, so wait for a later one.
-    let is_done = |node: &ArchiveNodeReport| {
-        let before = before.nodes.iter().find(|before| before.node == node.node);
-        before.is_some_and(|before| node.round_done > before.round)
-    };
-    let mut progress = Progress::start();
-    loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        let report: ArchiveReport = api.report(STATUS).await?;
-        let done = report.nodes.iter().filter(|node| is_done(node)).count();
-        let has_failed = report.nodes.iter().any(|node| node.error.is_some());
-        if done == report.nodes.len() || has_failed {
-            progress.clear();
-            output.print(&report, describe)?;
-            return Ok(if has_failed { Exit::Failure } else { Exit::Success });
-        }
-        let waiting: u64 = report.nodes.iter().map(|node| node.waiting).sum();
-        progress.show(done, report.nodes.len(), &format!("{} to upload", pluralize(waiting, "object")));
-    }
 }
 
 async fn restore(

@@ -40,8 +40,8 @@ impl Service for ArchiveService {
                 )
             };
             let archiver = self.0.as_ref().ok_or_else(missing)?;
-            match request.json()? {
-                ArchiveRequest::Report(false) => {}
+            let report = match request.json()? {
+                ArchiveRequest::Report(false) => archiver.node_report(),
                 ArchiveRequest::Report(true) => archiver.trigger(false),
                 ArchiveRequest::AcceptLoss => archiver.trigger(true),
                 ArchiveRequest::Restore(plan) => {
@@ -53,8 +53,8 @@ impl Service for ArchiveService {
                     archiver.evict(&eviction);
                     return Ok(encode_json(&()));
                 }
-            }
-            Ok(encode_json(&archiver.node_report()))
+            };
+            Ok(encode_json(&report))
         })
     }
 }
