@@ -252,7 +252,7 @@ impl Config {
         let sources = sources::read(&raw)?;
         let is_open = secret.is_none() && allows_anonymous && !web.requires_authentication();
         let listeners = [http_listen, grpc_listen].into_iter().chain(sources.addresses()).collect();
-        let alerting = alerting::read(&raw, &data_dir, is_open, listeners)?;
+        let alerting = alerting::read(&raw, &data_dir, is_open, listeners, web.scheme())?;
         let mut config = Self {
             data_dir,
             node_id: node_id(&raw)?,

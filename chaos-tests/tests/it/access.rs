@@ -4,6 +4,7 @@ pub(crate) mod audit;
 pub(crate) mod isolation;
 pub(crate) mod keys;
 pub(crate) mod label_filters;
+mod links;
 pub(crate) mod loopback;
 pub(crate) mod node_tls;
 mod retries;

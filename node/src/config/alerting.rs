@@ -24,12 +24,13 @@ receivers: [{name: nobody}]
 ";
 
 /// Reads the settings. `is_open` says whether clients need no credentials and there is no cluster secret.
-/// `listeners` are the addresses on which the node listens.
+/// `listeners` are the addresses on which the node listens, and `scheme` is that of its HTTP API.
 pub(super) fn read(
     raw: &RawSettings,
     data_dir: &Path,
     is_open: bool,
     listeners: Vec<SocketAddr>,
+    scheme: &str,
 ) -> Result<AlertingConfig, ConfigError> {
     let listen = raw.value(HTTP_LISTEN).listen_address()?;
     let text = raw.explicit(ALERTING_CONFIG_FILE).map_or(Ok(BUILT_IN.to_owned()), read_alertmanager)?;
@@ -47,7 +48,7 @@ pub(super) fn read(
         alertmanagers: urls(ALERTING_ALERTMANAGERS)?.unwrap_or_default(),
         external_labels: raw.explicit(ALERTING_EXTERNAL_LABELS).map_or(Ok(Labels::empty()), read_labels)?,
         external_url: without_wildcard(
-            urls(ALERTING_EXTERNAL_URL)?.map_or(format!("http://{listen}"), |mut urls| urls.remove(0)),
+            urls(ALERTING_EXTERNAL_URL)?.map_or(format!("{scheme}://{listen}"), |mut urls| urls.remove(0)),
             &host_name(),
         ),
         concurrency: raw.value(ALERTING_CONCURRENCY).integer()?,
