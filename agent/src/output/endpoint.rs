@@ -20,6 +20,8 @@ use crate::config::units::HttpUrl;
 const FAILURES_MAX: u32 = 3;
 const OPEN_MIN: Duration = Duration::from_secs(30);
 const OPEN_MAX: Duration = Duration::from_mins(5);
+/// Maximum size of the parts of a collection that an endpoint does not accept whole.
+const PART_SAMPLES_MAX: usize = 10_000;
 /// How long a fallback protocol is used before the preferred one is tried again.
 const FALLBACK_FOR: Duration = Duration::from_hours(1);
 
@@ -110,12 +112,19 @@ fn samples_written(response: &Response) -> Option<u64> {
     WRITTEN_HEADERS[..2].iter().filter_map(|header| number(response, header)).reduce(u64::saturating_add)
 }
 
-fn halves(collections: &[Collection]) -> [Vec<Collection>; 2] {
-    match collections {
-        [only] => [0..only.values.len() / 2, only.values.len() / 2..only.values.len()]
-            .map(|indexes| vec![only.subset(indexes)]),
-        _ => <[_; 2]>::from(collections.split_at(collections.len() / 2)).map(<[_]>::to_vec),
-    }
+/// Splits collections that are too large for one request. The parts of a single collection need dictionaries of
+/// their own, so they are small and built one by one, which lets scrapes run in between.
+fn parts(collections: &[Collection]) -> impl Iterator<Item = Vec<Collection>> {
+    let len = if let [only] = collections { only.values.len() } else { collections.len() };
+    let part_len = len.div_ceil(2).clamp(1, PART_SAMPLES_MAX);
+
+    (0..len).step_by(part_len).map(move |start| {
+        let range = start..len.min(start + part_len);
+        match collections {
+            [only] => vec![only.subset(range)],
+            _ => collections[range].to_vec(),
+        }
+    })
 }
 
 impl Transport {
@@ -184,8 +193,8 @@ impl Endpoint {
             self.samples_max.set((size / 2).max(100));
         }
         let mut all = SendOutcome::default();
-        for half in halves(collections) {
-            let one = Box::pin(self.send(transport, &half, queue)).await?;
+        for part in parts(collections) {
+            let one = Box::pin(self.send(transport, &part, queue)).await?;
             all = SendOutcome {
                 rejected: all.rejected + one.rejected,
                 error_message: all.error_message.or(one.error_message),
@@ -285,6 +294,8 @@ async fn classify_response(response: Response, collections: &[Collection]) -> Re
 mod tests {
     use std::collections::BTreeSet;
 
+    use saturn_formats::collection::{Dictionary, DictionaryEntry};
+
     use super::*;
 
     fn order(tenant: &str, host: usize) -> Vec<String> {
@@ -304,5 +315,17 @@ mod tests {
         assert_eq!(firsts("a"), order("a", 0)[..3].iter().cloned().collect());
         assert_ne!(firsts("a"), firsts("b"));
         assert_eq!(order("a", 0)[3..], ["http://far"]);
+    }
+
+    #[test]
+    fn a_large_collection_is_split_once_into_small_parts() {
+        let values: Vec<f64> = (0..=2 * PART_SAMPLES_MAX).map(|value| value as f64).collect();
+        let series = vec![DictionaryEntry::new(Default::default()); values.len()];
+        let whole = [Collection::new(1, Dictionary::new(series).into(), 0, values)];
+
+        let parts: Vec<_> = parts(&whole).flatten().map(|part| part.values).collect();
+
+        assert_eq!(parts.len(), 3);
+        assert_eq!(parts.concat(), whole[0].values);
     }
 }

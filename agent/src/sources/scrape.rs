@@ -4,6 +4,7 @@
 mod discovery_thread;
 mod fetch;
 pub(crate) mod group;
+mod large;
 mod monitors;
 mod scraper;
 pub(crate) mod target;
@@ -27,6 +28,7 @@ use crate::config::job::Job;
 use crate::config::units::ConfigDuration;
 use crate::output::Output;
 use group::AgentGroup;
+use large::LargeScrape;
 use scraper::Scraper;
 use target::Target;
 use target_set::TargetsById;
@@ -233,8 +235,22 @@ impl ScrapePool {
                     .await
                 }
             };
-            let (collection, outcome) =
-                scraper.collection(fetched, time_ms, began.elapsed().as_micros() as f64 / 1e6);
+            let seconds = began.elapsed().as_micros() as f64 / 1e6;
+
+            let (collection, outcome) = match large::reserve(&fetched, &self.body_memory) {
+                None => scraper.collection(fetched, time_ms, seconds),
+                Some(_memory) => {
+                    let scrape = LargeScrape {
+                        config: Arc::clone(&output.config),
+                        job: self.source.clone(),
+                        target: Arc::clone(&target),
+                        fetched,
+                        time_ms,
+                        seconds,
+                    };
+                    Box::pin(scrape.process(&mut scraper)).await
+                }
+            };
             let is_up = output.health.record(&subject, outcome).is_some();
             output.health.targets().insert(id, (self.source.index(), is_up));
             output.submit(collection);

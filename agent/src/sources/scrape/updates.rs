@@ -16,6 +16,7 @@ pub(super) struct JobUpdate {
     pub(super) targets: TargetsById,
 }
 
+#[derive(Clone)]
 pub(super) enum JobSource {
     /// The job at this index of the configuration.
     Configured(usize),
