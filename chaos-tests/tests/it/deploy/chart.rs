@@ -184,7 +184,7 @@ fn values_configure_the_scrapers() -> Result<()> {
     };
 
     let default = config("monitoring.config=null")?;
-    ensure!(default["agent"]["series_limit"] == 400_000, "{default}");
+    ensure!(default["agent"]["series_limit"] == 300_000, "{default}");
 
     let raised = config("monitoring.config.agent.series_limit=2000000")?;
     ensure!(raised["agent"]["series_limit"] == 2_000_000, "{raised}");

@@ -9,7 +9,7 @@ agent:
 
 # kube-state-metrics exposes a whole cluster as one target. These limits fit the default `monitoring.resources`.
 scraper:
-  agent: {series_limit: 400000}
+  agent: {series_limit: 300000}
   global: {body_size_limit: 128MB}
 
 kubelet:
