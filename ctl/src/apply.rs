@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use clap::Args;
 
 use crate::api::{ApiClient, TenantArg};
@@ -52,7 +52,7 @@ pub(crate) struct ApplyArgs {
     /// Name of this set of files, for --prune. Defaults to `default`, or `tenant-NAME` if a tenant is set.
     #[arg(long, value_name = "NAME", value_parser = inventory::parse_name)]
     name: Option<String>,
-    /// Skip broken links and unreadable parts of Kubernetes manifests. With --prune, this deletes what they declared.
+    /// Skip broken links and unreadable parts of Kubernetes manifests. Parts that look like Saturn's still stop --prune.
     #[arg(long)]
     skip_unreadable: bool,
     /// Allow a lower replication factor.
@@ -66,35 +66,46 @@ pub(crate) struct ApplyArgs {
 }
 
 impl ApplyArgs {
-    fn pruning(&self, files: &[InputFile]) -> Prune {
+    fn pruning(&self, files: &[InputFile], tenant: Option<&str>) -> Prune {
         if !self.prune {
             return Prune::Nothing;
         }
-        if self.name.is_some() || self.tenant.name().is_some() {
+        if self.name.is_some() || tenant.is_some() {
             return Prune::All;
         }
         // The folder of one tenant shares its inventory with those of the others.
         let tenants: Option<_> = files.iter().map(|file| tenant_folders::of_argument(file, files)).collect();
         tenants.map_or(Prune::All, Prune::OfTenants)
     }
+}
 
-    /// Warns about files that go to `tenant`, although they are in the folder of another.
-    fn warn_of_other_folders(&self, files: &[InputFile], tenant: &str) {
-        let goes_to_tenant = |file: &&InputFile| {
-            self.tenant.name().is_some() || tenant_folders::of_argument(file, files).is_none()
-        };
-        let folders: BTreeSet<_> = files
-            .iter()
-            .filter(goes_to_tenant)
-            .filter_map(|file| tenant_folders::around_argument(file, files))
-            .collect();
-        for folder in folders.iter().filter(|folder| *folder != tenant) {
-            print_stderr(&format!(
-                "warning: files below tenants/{folder}/ are applied to tenant {tenant}; if that is not intended, \
+/// Warns about files that go to `tenant`, although they are in the folder of another.
+fn warn_of_other_folders(files: &[InputFile], tenant: &str, is_selected: bool) {
+    let goes_to_tenant =
+        |file: &&InputFile| is_selected || tenant_folders::of_argument(file, files).is_none();
+    let folders: BTreeSet<_> = files
+        .iter()
+        .filter(goes_to_tenant)
+        .filter_map(|file| tenant_folders::around_argument(file, files))
+        .collect();
+    for folder in folders.iter().filter(|folder| *folder != tenant) {
+        print_stderr(&format!(
+            "warning: files below tenants/{folder}/ are applied to tenant {tenant}; if that is not intended, \
                  pass --tenant {folder}\n"
-            ));
-        }
+        ));
     }
+}
+
+/// Earlier releases applied a path into `tenants/NAME/` to the default tenant. The same command must not move its objects.
+async fn check_no_move(api: &ApiClient, files: &[InputFile], plan: &Plan) -> anyhow::Result<()> {
+    // Credentials for several tenants have no default.
+    if files.iter().any(|file| tenant_folders::of_argument(file, files).is_some())
+        && let Ok(default) = api.default_tenant().await
+        && let Some(object) = plan.moved_from(&default)
+    {
+        bail!("the {object} was applied to tenant {default} before: pass --tenant to select one of them");
+    }
+    Ok(())
 }
 
 pub(crate) async fn run(
@@ -109,7 +120,9 @@ pub(crate) async fn run(
         files.iter().any(|file| !file.bytes.trim_ascii().is_empty()),
         "the input is empty: expected .yml, .yaml or .json files"
     );
-    let options = ReadOptions { tenant: args.tenant.name(), skips_unreadable: args.skip_unreadable };
+    let profile_tenant = api.as_ref().ok().and_then(ApiClient::profile_tenant).map(str::to_owned);
+    let tenant = args.tenant.name().or(profile_tenant.as_deref());
+    let options = ReadOptions { tenant, skips_unreadable: args.skip_unreadable };
     let mut declared = Declared::read_with(&input, options)?;
     declared.skipped.iter().for_each(|what| print_stderr(&format!("skipped {what}\n")));
     for problem in &declared.unreadable {
@@ -124,21 +137,27 @@ pub(crate) async fn run(
     }
 
     let api = api?;
-    let tenant = args.tenant.name().or(api.profile_tenant());
     if declared.needs_tenant() {
+        let is_selected = tenant.is_some();
         let tenant = match tenant {
             Some(tenant) => tenant.to_owned(),
             None => api.default_tenant().await?,
         };
-        args.warn_of_other_folders(files, &tenant);
+        warn_of_other_folders(files, &tenant, is_selected);
         declared.set_tenant(&tenant)?;
     }
     let name =
         args.name.clone().or_else(|| Some(format!("tenant-{}", tenant?))).unwrap_or_else(|| "default".into());
-    let prune = args.pruning(files);
-    let plan =
-        Plan::new(&api, &declared, &PlanOptions { name: &name, prune, may_lower_replication: args.force })
-            .await?;
+    let options = PlanOptions {
+        name: &name,
+        prune: args.pruning(files, tenant),
+        takes_over: args.prune || args.name.is_some(),
+        may_lower_replication: args.force,
+    };
+    let plan = Plan::new(&api, &declared, &options).await?;
+    if tenant.is_none() {
+        check_no_move(&api, files, &plan).await?;
+    }
     plan.warnings.iter().for_each(|warning| print_stderr(&format!("warning: {warning}\n")));
     if args.dry_run {
         output.print(&plan.changes, |changes| {

@@ -77,6 +77,10 @@ impl Declared {
 
     pub(super) fn read_with(input: &Input, options: ReadOptions<'_>) -> anyhow::Result<Self> {
         let mut declared = Self { unreadable: input.inaccessible.clone(), ..Self::default() };
+        if options.skips_unreadable {
+            declared.skipped.append(&mut declared.unreadable);
+        }
+
         let mut tenants = BTreeMap::<String, TenantFiles>::new();
         let mut errors = Vec::new();
         for file in &input.files {
@@ -90,9 +94,6 @@ impl Declared {
                 }
                 (Err(error), _) | (_, Err(error)) => errors.push(error),
             }
-        }
-        if options.skips_unreadable {
-            declared.skipped.append(&mut declared.unreadable);
         }
 
         errors.extend(
@@ -137,6 +138,9 @@ impl Declared {
             }
             Content::Settings(text) => self.add_settings(file, tenant, &text.read()?).context(origin)?,
             Content::Foreign(what) => self.skipped.push(format!("{origin}: {what}")),
+            Content::Unreadable(Unreadable { kind: None, problem }) if options.skips_unreadable => {
+                self.skipped.push(format!("{origin}: {problem}"));
+            }
             Content::Unreadable(Unreadable { kind, problem }) => {
                 ensure!(kind.is_none() || options.skips_unreadable, "{origin}: {problem}");
                 self.unreadable.push(format!("{origin}: {problem}"));
@@ -281,7 +285,7 @@ impl Declared {
     }
 }
 
-fn tenant_field(object: &mut Object) -> Option<&mut String> {
+pub(super) fn tenant_field(object: &mut Object) -> Option<&mut String> {
     match object {
         Object::Alertmanager(tenant)
         | Object::RuleGroup(tenant, ..)
@@ -328,6 +332,31 @@ mod tests {
         ];
         assert_eq!(names, expected);
         Ok(())
+    }
+
+    #[test]
+    fn typos_that_hide_a_document_stop_pruning_and_valid_foreign_files_do_not() {
+        let stops_pruning = |text: &str| !read(&[("x.yml", text)]).is_ok_and(|all| all.unreadable.is_empty());
+        let secret = "{apiVersion: v1, kind: Secret, stringData: {alertmanager.yml: '{route: {receiver: a}, receivers: [{name: a}]}'}}";
+        assert!(!stops_pruning(secret));
+        for (right, wrong) in
+            [("stringData", "stringdata"), ("Secret", "secret"), ("alertm", "alerm"), (".yml", ".yl")]
+        {
+            assert!(stops_pruning(&secret.replace(right, wrong)), "{wrong}");
+        }
+        assert!(stops_pruning("{apiVersion: dashboard.grafana.app/v1, kind: dashboard, spec: {}}"));
+        assert!(stops_pruning("{apiVersion: slth.slok.dev/v1, kind: PrometheusServiceLevel, spec: {}}"));
+
+        for entry in [
+            "alertmanager.yml: '[{targets: [a]}]'",
+            "a.yml: 'schemaVersion: 2'",
+            "a.yml: '{group: a, allowed_groups: [], rules: []}'",
+        ] {
+            assert!(
+                !stops_pruning(&format!("{{apiVersion: v1, kind: ConfigMap, data: {{{entry}}}}}")),
+                "{entry}"
+            );
+        }
     }
 
     #[test]

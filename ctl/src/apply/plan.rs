@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde_json::Value;
 use similar::TextDiff;
 
-use super::declared::Declared;
+use super::declared::{Declared, tenant_field};
 use super::inventory::{Inventory, Object};
 use super::pruning::Prune;
 use crate::api::{ApiClient, ApiError};
@@ -21,6 +21,8 @@ pub(crate) struct PlanOptions<'a> {
     /// The name of the inventory.
     pub(crate) name: &'a str,
     pub(crate) prune: Prune,
+    /// Whether declared objects of other inventories move to this one.
+    pub(crate) takes_over: bool,
     pub(crate) may_lower_replication: bool,
 }
 
@@ -79,6 +81,8 @@ pub(crate) struct Plan {
     /// The objects to add to the inventory before the changes, and to remove from it after them.
     added: Vec<Object>,
     removed: Vec<Object>,
+    /// The objects of the inventory that the files no longer declare.
+    undeclared: BTreeSet<Object>,
     /// The objects to remove from other inventories, by name, so that each has one owner.
     taken_over: BTreeMap<String, Vec<Object>>,
     prune: Prune,
@@ -118,7 +122,12 @@ impl Plan {
         let wanted: BTreeSet<Object> =
             declared.objects.keys().cloned().chain(keys.keys().cloned().map(Object::Key)).collect();
         plan.added = wanted.difference(&applied).cloned().collect();
-        plan.take_over(&wanted, &others);
+        plan.undeclared = applied.difference(&wanted).cloned().collect();
+        if options.takes_over {
+            plan.take_over(&wanted, &others);
+        } else {
+            plan.added.retain(|object| !others.values().any(|owned| owned.contains(object)));
+        }
         let pruned = plan.select_pruned(applied.difference(&wanted), declared, &others);
 
         if let Some(factor) = declared.replication_factor {
@@ -132,6 +141,17 @@ impl Plan {
         // Deletions come last, so that they can wait for their replacements, and the alerts of a renamed group keep firing.
         plan.changes.sort_by_key(|change| change.action == ApplyAction::Delete);
         Ok(plan)
+    }
+
+    /// Returns a new object that these files have so far declared for `tenant`.
+    pub(super) fn moved_from(&self, tenant: &str) -> Option<&Object> {
+        self.added.iter().find(|&new| {
+            let mut old = new.clone();
+            if let Some(field) = tenant_field(&mut old) {
+                tenant.clone_into(field);
+            }
+            self.undeclared.contains(&old)
+        })
     }
 
     fn take_over(&mut self, wanted: &BTreeSet<Object>, others: &BTreeMap<String, BTreeSet<Object>>) {
@@ -150,6 +170,13 @@ impl Plan {
         declared: &Declared,
         others: &BTreeMap<String, BTreeSet<Object>>,
     ) -> Vec<Object> {
+        let outside = self.undeclared.iter().filter(|object| !self.prune.includes(object)).count();
+        if outside > 0 && matches!(self.prune, Prune::OfTenants(_)) {
+            self.warnings.push(format!(
+                "settings, keys and other tenants are not pruned ({outside} objects): apply the folder above tenants/ for that"
+            ));
+        }
+
         let mut pruned = Vec::new();
         for object in undeclared {
             if matches!(self.prune, Prune::Nothing) {
@@ -161,7 +188,7 @@ impl Plan {
             if let Some(unreadable) = declared.unreadable.first() {
                 self.errors.push(format!(
                     "the {object} is not pruned, because it may be in unreadable input: correct that, or pass \
-                     --skip-unreadable ({unreadable})"
+                     --skip-unreadable if it is for another program ({unreadable})"
                 ));
                 continue;
             }

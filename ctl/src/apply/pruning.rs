@@ -10,7 +10,7 @@ pub(crate) enum Prune {
     #[default]
     Nothing,
     All,
-    /// Those of the tenants whose folders were given.
+    /// The documents of the tenants whose folders were given. Their settings may be declared outside these folders.
     OfTenants(BTreeSet<String>),
     /// Rule groups of independent sources, each with its own namespace. A mistake in one does not hold up the others.
     BySource {
@@ -24,6 +24,7 @@ impl Prune {
         match self {
             Self::Nothing => false,
             Self::All => true,
+            Self::OfTenants(_) if matches!(old, Object::Setting(..) | Object::Ingest(_)) => false,
             Self::OfTenants(tenants) => old.tenant().is_some_and(|tenant| tenants.contains(tenant)),
             Self::BySource { invalid } => !invalid.iter().any(|new| self.may_replace(new, old)),
         }

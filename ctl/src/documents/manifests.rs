@@ -51,7 +51,10 @@ fn unwrap_content(origin: &str, kind: &str, name: String, manifest: &Node) -> Ve
     let content = match get(manifest, "spec").filter(|_| kind == "PrometheusRule") {
         Some(spec) => Content::Rules(spec.clone(), None),
         None if is_slo_document(manifest) => Content::Slo(manifest.clone()),
-        None => Content::Foreign(format!("{kind} {name}")),
+        None => match Unreadable::of_resource(kind, manifest) {
+            Some(mistake) => Content::Unreadable(mistake),
+            None => Content::Foreign(format!("{kind} {name}")),
+        },
     };
     vec![Document {
         origin: origin.to_owned(),
@@ -70,6 +73,7 @@ impl Entry {
     /// Wrong indentation turns the keys of a file into entries, whose names have no extension.
     fn may_hold_documents(&self) -> bool {
         has_known_extension(Path::new(&self.name))
+            || (self.name == "receivers" && self.text.is_err())
             || self.text.as_ref().is_err_and(|mistake| mistake.kind.is_some())
     }
 }
@@ -116,6 +120,18 @@ fn unwrap_entries(origin: &str, manifest: &str, files: Vec<Entry>) -> Vec<Docume
         .collect();
 
     let mut documents = Vec::new();
+    for Entry { name, text } in &files {
+        let Ok(text) = text else { continue };
+        if let Some(mistake) = Unreadable::of_entry_name(name, has_known_extension(Path::new(name)), text) {
+            let origin = format!("{origin}[{manifest}:{name}]");
+            documents.push(Document {
+                origin,
+                manifest: Some(manifest.to_owned()),
+                content: Content::Unreadable(mistake),
+            });
+        }
+    }
+
     for Entry { name, text } in files.into_iter().filter(Entry::may_hold_documents) {
         let stem = name.rsplit_once('.').map_or(&name[..], |(stem, _)| stem);
         let origin = format!("{origin}[{manifest}:{name}]");

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use saturn_formats::yaml::documents::{DocumentText, entries, format, get};
+use saturn_formats::yaml::documents::{DocumentText, entries, format, get, text_at};
 use saturn_formats::yaml::tree::{Node, Value};
 
 /// The kinds of manifests that are read, and the keys of their content.
@@ -12,6 +12,13 @@ const MANIFESTS: [(&str, &[&str]); 4] = [
     ("ConfigMap", &["data", "stringData"]),
     ("Secret", &["data", "stringData"]),
     ("List", &["items"]),
+];
+
+/// The API groups and kinds of the resources that are SLOs or dashboards.
+const RESOURCES: [(&str, &str, DocumentKind); 3] = [
+    ("dashboard.grafana.app", "Dashboard", DocumentKind::Dashboard),
+    ("openslo", "SLO", DocumentKind::Slo),
+    ("sloth.slok.dev", "PrometheusServiceLevel", DocumentKind::Slo),
 ];
 
 /// The kinds of documents that manifests can hold.
@@ -26,21 +33,36 @@ pub(crate) enum DocumentKind {
 impl DocumentKind {
     /// Recognizes a text by its typical keys, without parsing it.
     fn of(text: &str) -> Option<Self> {
-        let has = |key: &str| [":", "\":", "\\\":"].iter().any(|end| text.contains(&format!("{key}{end}")));
-        if has("panels") || has("schemaVersion") {
+        let has = |key: &str| has_key(text, key);
+        if has("panels") || has("schemaVersion") && has("title") {
             Some(Self::Dashboard)
         } else if has("slos") || has("sli") || text.contains("openslo/") {
             Some(Self::Slo)
         } else if has("expr") && (has("alert") || has("record")) || has("groups") && has("rules") {
             Some(Self::Rules)
+        } else if has("route") && has("receivers") {
+            Some(Self::Alertmanager)
         } else {
             None
         }
     }
 
     fn of_node(node: &Node) -> Option<Self> {
-        Self::of(&format(node, |_| false))
+        let text = format(node, |_| false);
+        // In a Secret, only the name of the entry may be readable.
+        let has_alertmanager = has_key(&text, "alertmanager.yml") || has_key(&text, "alertmanager.yaml");
+        Self::of(&text).or(has_alertmanager.then_some(Self::Alertmanager))
     }
+}
+
+/// Whether YAML or JSON has this key, also within a quoted string.
+fn has_key(text: &str, key: &str) -> bool {
+    text.match_indices(key).any(|(at, _)| {
+        let before = &text[..at];
+        let starts_word =
+            before.ends_with("\\n") || !before.ends_with(|c: char| c.is_alphanumeric() || c == '_');
+        starts_word && text[at + key.len()..].trim_start_matches(['\\', '"']).starts_with(':')
+    })
 }
 
 /// A part of a manifest that cannot be read.
@@ -65,6 +87,11 @@ impl Unreadable {
             Err(error) => return Some(Self { kind, problem: error.to_string() }),
         };
 
+        // Data sources and lists of targets are named after the Alertmanager too.
+        if !matches!(root.value, Value::Scalar { .. }) && DocumentKind::of(&document.text).is_none() {
+            return None;
+        }
+
         // YAML accepts many mistakes in JSON.
         if kind? == DocumentKind::Dashboard
             && name.ends_with(".json")
@@ -79,6 +106,35 @@ impl Unreadable {
         let problem =
             "expected rule groups, SLOs, a dashboard or an Alertmanager configuration at the top level";
         Some(Self { kind: None, problem: problem.to_owned() })
+    }
+
+    /// Finds a typo in the name of an entry, because of which its text would be skipped.
+    pub(super) fn of_entry_name(name: &str, has_known_extension: bool, text: &str) -> Option<Self> {
+        let (stem, extension) = name.rsplit_once('.')?;
+        let is_near = |known: &&str| strsim::damerau_levenshtein(extension, known) <= 1;
+        let is_misspelled = if has_known_extension {
+            stem != "alertmanager"
+                && resembles(stem, "alertmanager")
+                && DocumentKind::of(text) == Some(DocumentKind::Alertmanager)
+        } else {
+            ["yml", "yaml", "json", "rules"].iter().any(is_near) && DocumentKind::of(text).is_some()
+        };
+
+        let problem = "check the name of the entry: expected alertmanager.yml, or the extension .yml, .yaml, .json or .rules";
+        is_misspelled.then(|| Self { kind: None, problem: problem.to_owned() })
+    }
+
+    /// Finds a typo in the API group or the kind of an SLO or a dashboard.
+    pub(super) fn of_resource(kind: &str, manifest: &Node) -> Option<Self> {
+        let group = text_at(manifest, &["apiVersion"]).split('/').next()?;
+        let (known_group, known_kind, meant) =
+            RESOURCES.into_iter().find(|(known_group, known_kind, _)| {
+                resembles(group, known_group) && resembles(kind, known_kind)
+            })?;
+
+        let problem =
+            format!("line {}: unknown resource: expected {known_kind} of {known_group}", manifest.at.line);
+        (group != known_group || kind != known_kind).then_some(Self { kind: Some(meant), problem })
     }
 
     /// Finds a mistake in the top-level keys of a manifest that would hide its content.

@@ -82,7 +82,12 @@ async fn apply_declarations(
 }
 
 async fn apply(api: &ApiClient, declared: &Declared, name: &str, prune: Prune) -> anyhow::Result<()> {
-    let plan = Plan::new(api, declared, &PlanOptions { name, prune, may_lower_replication: false }).await?;
+    let plan = Plan::new(
+        api,
+        declared,
+        &PlanOptions { name, prune, takes_over: true, may_lower_replication: false },
+    )
+    .await?;
     let warnings = plan.warnings.iter().map(String::as_str).chain(plan.shorter_retention.lines());
     warnings.for_each(|warning| print_stderr(&format!("warning: {warning}\n")));
     let rejections = plan.execute(api, |change| print_stderr(&format!("{change}\n"))).await?;

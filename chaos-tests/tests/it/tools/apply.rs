@@ -61,7 +61,7 @@ async fn apply_is_idempotent_and_prunes_only_its_own_objects() -> Result<()> {
     // What `get` prints is no change, and can be loaded into another tenant.
     let printed = [ctl("rules get --tenant shop")?, ctl("alerts config get --tenant shop")?].join("---\n");
     save("../printed.yml", &printed)?;
-    ensure!(ctl("apply DIR/../printed.yml --tenant shop --name default")? == "0 changes made, 3 unchanged\n");
+    ensure!(ctl("apply DIR/../printed.yml --tenant shop")? == "0 changes made, 3 unchanged\n");
     ensure!(ctl("rules load DIR --tenant other")?.contains("n/m/cart: 1 rule"));
 
     // An error in one file changes nothing.
@@ -134,6 +134,7 @@ async fn mistakes_and_moves_delete_nothing() -> Result<()> {
     save("a/map.yml", &config_map("groups: [{rules: ["))?;
     fails("apply DIR/a --check", "invalid YAML")?;
     fails("rules check DIR/a", "invalid YAML")?;
+    fails(&format!("{prune} --skip-unreadable"), "unreadable input")?;
     save("a/map.yml", &config_map("["))?;
     fails(prune, "unreadable input")?;
     ensure!(has("old")? && has("new")?);
@@ -160,6 +161,7 @@ async fn mistakes_and_moves_delete_nothing() -> Result<()> {
     // The file of one tenant is applied alone.
     save("m/tenants/shop/rules.yml", &rules(&["till"]))?;
     save("m/tenants/mail/rules.yml", &rules(&["queue"]))?;
+    save("m/cluster.yml", "tenants: {shop: {settings: {series_max: 5000}}}")?;
     ctl("apply DIR/m")?;
     save("m/tenants/shop/rules.yml", &rules(&["cart"]))?;
     let changes = ctl("apply DIR/m/tenants/shop/rules.yml --prune")?;
@@ -167,5 +169,10 @@ async fn mistakes_and_moves_delete_nothing() -> Result<()> {
         changes.matches("of tenant shop\n").count() == 2 && changes.contains("2 changes made"),
         "{changes}"
     );
+
+    // An earlier release has applied a path with `tenants/` to the default tenant.
+    ctl("apply DIR/m/tenants/mail --name flux --tenant anonymous")?;
+    fails("apply DIR/m/tenants/mail --name flux --prune", "pass --tenant")?;
+    ensure!(has("queue")?);
     cluster.finish().await
 }
