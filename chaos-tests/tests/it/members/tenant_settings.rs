@@ -187,13 +187,18 @@ async fn limits_apply_immediately_and_survive_a_restart() -> Result<()> {
     cluster.finish().await
 }
 
-#[tokio::test]
-async fn results_stay_complete_while_shards_and_retention_change() -> Result<()> {
-    change_under_load(3).await
-}
+/// Their clients never pause, and would starve other tests.
+mod exclusive {
+    use super::*;
 
-/// A single node aggregates shard by shard where it can.
-#[tokio::test]
-async fn results_stay_complete_on_a_single_node() -> Result<()> {
-    change_under_load(1).await
+    #[tokio::test]
+    async fn results_stay_complete_while_shards_and_retention_change() -> Result<()> {
+        change_under_load(3).await
+    }
+
+    /// A single node aggregates shard by shard where it can.
+    #[tokio::test]
+    async fn results_stay_complete_on_a_single_node() -> Result<()> {
+        change_under_load(1).await
+    }
 }

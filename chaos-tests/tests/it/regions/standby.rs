@@ -135,29 +135,6 @@ async fn replication_continues_through_downsampling_moves_and_new_shards() -> Re
     eu.finish().await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_key_for_one_tenant_replicates_within_its_rate_limit() -> Result<()> {
-    let eu = start_primary(1).await?;
-    let us = start_standby(&eu).await?;
-    let scopes = ["--scope=read", "--scope=write", "--scope=rules"];
-    let key = us.saturnctl(0, &[&["key", "create", "eu", "--tenant=replicated"], &scopes[..]].concat())?;
-    let file = eu.dir().join("us.key");
-    std::fs::write(&file, key)?;
-    eu.saturnctl(
-        0,
-        &["region", "add", "us", "--url", &us.url(0), &format!("--region-key-file={}", file.display())],
-    )?;
-    us.saturnctl(0, &["tenant", "set", "--tenant=replicated", "write_rate_max=500", "write_burst_max=500"])?;
-    let [primary, standby] = [&eu, &us].map(|cluster| cluster.endpoint(0, "replicated"));
-    let times: Vec<i64> = (1..=50).map(|minute| now_ms() - minute * 60_000).collect();
-    write(&primary, &samples(&times)).await?;
-    wait_until_equal(&primary, &standby, EVERYTHING, 2000).await?;
-    let metrics = standby.get("/metrics", &[]).await?.text;
-    ensure!(metrics.contains(r#"tenant="replicated",limit="write_rate_max""#), "no batch was delayed");
-    us.finish().await?;
-    eu.finish().await
-}
-
 mod system {
     use super::*;
 
@@ -292,5 +269,37 @@ mod system {
             ensure!(counted.complete()?.single()? == "78", "the series keep their region");
             regions.finish().await
         })
+    }
+}
+
+/// On busy cores, the primary may send too slowly to reach the limit.
+mod exclusive {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_key_for_one_tenant_replicates_within_its_rate_limit() -> Result<()> {
+        let eu = start_primary(1).await?;
+        let us = start_standby(&eu).await?;
+        let scopes = ["--scope=read", "--scope=write", "--scope=rules"];
+        let key =
+            us.saturnctl(0, &[&["key", "create", "eu", "--tenant=replicated"], &scopes[..]].concat())?;
+        let file = eu.dir().join("us.key");
+        std::fs::write(&file, key)?;
+        eu.saturnctl(
+            0,
+            &["region", "add", "us", "--url", &us.url(0), &format!("--region-key-file={}", file.display())],
+        )?;
+        us.saturnctl(
+            0,
+            &["tenant", "set", "--tenant=replicated", "write_rate_max=500", "write_burst_max=500"],
+        )?;
+        let [primary, standby] = [&eu, &us].map(|cluster| cluster.endpoint(0, "replicated"));
+        let times: Vec<i64> = (1..=50).map(|minute| now_ms() - minute * 60_000).collect();
+        write(&primary, &samples(&times)).await?;
+        wait_until_equal(&primary, &standby, EVERYTHING, 2000).await?;
+        let metrics = standby.get("/metrics", &[]).await?.text;
+        ensure!(metrics.contains(r#"tenant="replicated",limit="write_rate_max""#), "no batch was delayed");
+        us.finish().await?;
+        eu.finish().await
     }
 }
