@@ -76,3 +76,17 @@ tests:
           - {labels: 'ALERTS{alertname="SaturnDiskForecast", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
           - {labels: 'ALERTS{alertname="SaturnSeriesForecast", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
           - {labels: 'ALERTS{alertname="SaturnTenantLimitForecast", alertstate="firing", severity="ticket", job="s", tenant="t", limit="series_max"}', value: 1}
+
+  - name: SaturnCellsMissing fires for a cluster that was not converted
+    interval: 5m
+    input_series:
+      - {series: 'saturn_ring_cells{job="s", instance="a"}', values: '1x300'}
+      - {series: 'saturn_ring_possible_cells{job="s", instance="a"}', values: '4x300'}
+      - {series: 'saturn_ring_cells{job="good", instance="a"}', values: '4x300'}
+      - {series: 'saturn_ring_possible_cells{job="good", instance="a"}', values: '4x300'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 23h, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 24h10m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnCellsMissing", alertstate="firing", severity="ticket", job="s"}', value: 1}

@@ -120,20 +120,6 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnNodeDown", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
-  - name: SaturnCellsMissing fires for a cluster that was not converted
-    interval: 5m
-    input_series:
-      - {series: 'saturn_ring_cells{job="s", instance="a"}', values: '1x300'}
-      - {series: 'saturn_ring_possible_cells{job="s", instance="a"}', values: '4x300'}
-      - {series: 'saturn_ring_cells{job="good", instance="a"}', values: '4x300'}
-      - {series: 'saturn_ring_possible_cells{job="good", instance="a"}', values: '4x300'}
-    promql_expr_test:
-      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 23h, exp_samples: []}
-      - expr: ALERTS{alertstate="firing"}
-        eval_time: 24h10m
-        exp_samples:
-          - {labels: 'ALERTS{alertname="SaturnCellsMissing", alertstate="firing", severity="ticket", job="s"}', value: 1}
-
   - name: SaturnNewShardsPending fires for shards that do not start
     interval: 1m
     input_series:
@@ -255,6 +241,21 @@ tests:
           - {labels: 'ALERTS{alertname="SaturnSamplesConflict", alertstate="firing", severity="ticket", job="s", tenant="web"}', value: 1}
           - {labels: 'ALERTS{alertname="SaturnHaGapsUnchecked", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
           - {labels: 'ALERTS{alertname="SaturnKafkaRecordsSkipped", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
+
+  - name: alerts on unrecognized data and unverified credentials ignore a single write
+    interval: 1m
+    input_series:
+      - {series: 'saturn_node_write_warnings_total{job="s", instance="a"}', values: '0+5x20'}
+      - {series: 'saturn_node_write_warnings_total{job="t", instance="b"}', values: '0 1x20'}
+      - {series: 'saturn_auth_unverified_writes_total{job="s", instance="a"}', values: '0+5x20'}
+      - {series: 'saturn_auth_unverified_writes_total{job="s", instance="b"}', values: '0 1x20'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 4m, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 17m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnWritesUnrecognized", alertstate="firing", severity="ticket", job="s"}', value: 1}
+          - {labels: 'ALERTS{alertname="SaturnWritesUnverified", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
   - name: SaturnArchiveBehind fires after hours without progress
     interval: 10m

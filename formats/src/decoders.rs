@@ -23,6 +23,7 @@ mod statsd;
 mod tags;
 mod text;
 mod timestamps;
+mod unknown_keys;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -227,7 +228,7 @@ pub fn fuzz(body: &[u8]) {
     ] {
         let _ = format.decode(body, &mut points);
     }
-    let _ = json_lines::parse_line(body, 1);
+    let _ = json_lines::parse_line(body, 1, &mut Warnings::default());
     let mut statsd = Statsd::new(StatsdDialect::Statsd, BYTES_MAX);
     let _ = statsd.decode(body, &mut points).and_then(|()| statsd.flush(&mut points));
     for (labels, _) in points.iter() {

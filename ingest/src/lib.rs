@@ -34,6 +34,7 @@ mod settings;
 mod sources;
 mod state;
 mod stored_samples;
+mod unrecognized;
 mod writer;
 mod zero_copy;
 

@@ -11,6 +11,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::batch_builder::WriteSummary;
+use crate::unrecognized::UnrecognizedData;
 
 /// The outcome of a write request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -54,6 +55,7 @@ pub(crate) struct WriteMetrics {
     dropped_samples: Counter,
     /// Strings, events and missing values.
     pub(crate) ignored_values: Counter,
+    pub(crate) unrecognized: UnrecognizedData,
     pub(crate) ha_failovers: Counter,
     pub(crate) ha_filled_samples: Counter,
     pub(crate) ha_unchecked_samples: Counter,
@@ -98,6 +100,7 @@ impl WriteMetrics {
             rejected_samples: Counter::default(),
             dropped_samples: Counter::default(),
             ignored_values: Counter::default(),
+            unrecognized: UnrecognizedData::default(),
             ha_failovers: Counter::default(),
             ha_filled_samples: Counter::default(),
             ha_unchecked_samples: Counter::default(),
@@ -140,6 +143,7 @@ impl WriteMetrics {
             "Ignored non-numeric input, such as strings, events and missing values",
             &self.ignored_values,
         );
+        counter("write_warnings", "Accepted writes with unrecognized data", &self.unrecognized.writes);
         counter("ha_failovers", "Failovers to another replica of an HA pair", &self.ha_failovers);
         counter(
             "ha_filled_samples",

@@ -29,6 +29,7 @@ use super::zero_copy::{self, RemoteWriteVersion};
 use crate::error::IngestError;
 use crate::leader_state::total::DeltaSource;
 use crate::state::Ingest;
+use crate::unrecognized::warning_header;
 use crate::{pipeline, pushgateway};
 
 /// Extracts the message and its compression from a body.
@@ -142,6 +143,7 @@ impl PushRequest {
             )
             .await?;
             writer.charge(&charge, &written);
+            writer.ingest.metrics.unrecognized.record(&tenant.id, parts.uri.path(), &written.notes.warnings);
             Ok(written)
         };
         ingest
@@ -235,7 +237,9 @@ impl IngestError {
 /// is stored.
 pub(crate) fn plain_response(result: Result<WriteSummary, IngestError>, success: StatusCode) -> Response {
     match result {
-        Ok(written) if written.rejects.series == 0 => success.into_response(),
+        Ok(written) if written.rejects.series == 0 => {
+            (success, warning_header(&written.notes.warnings), ()).into_response()
+        }
         Ok(written) => (StatusCode::BAD_REQUEST, written.rejects.describe()).into_response(),
         Err(error) => error.response(format!("{}\n", error.message)),
     }

@@ -131,6 +131,7 @@ impl Source {
 
     /// Returns when the points are durable, or permanently rejected.
     async fn store(&self, tenant: &TenantId, points: Points, origin: DeltaSource) {
+        self.ingest.metrics.unrecognized.record(tenant, &self.name, &points.notes.warnings);
         if points.iter().len() + points.skipped.count + points.skipped.ignored == 0 {
             return;
         }
@@ -155,9 +156,6 @@ impl Source {
                 "rejected invalid samples from a source; see saturn_node_rejected_samples_total",
                 first,
             );
-        }
-        if let Some(first) = points.notes.warnings.messages().first() {
-            self.warn("ignored unrecognized data from a source", first);
         }
     }
 

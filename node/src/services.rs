@@ -66,6 +66,7 @@ impl NodeServices {
         let (has_secret, web) = (config.secret.is_some(), (config.web.clone(), config.sites.clone()));
         let authenticator =
             Arc::new(Authenticator::new(state.clone(), has_secret, config.allows_anonymous, web, audit));
+        authenticator.register(registry);
         let limiter = Arc::new(Limiter::new(registry));
         let pool = WorkPool::new(context.memory.low_priority(), registry);
         let ingest = Ingest::new(

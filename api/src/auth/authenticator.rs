@@ -7,6 +7,8 @@ use axum::http::header::{AUTHORIZATION, HeaderName, ORIGIN, REFERER};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Uri};
 use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::registry::Registry;
 use saturn_cluster::{NodeState, clock};
 use saturn_proto::audit::AuditEntry;
 
@@ -39,6 +41,7 @@ pub struct Authenticator {
     pub(crate) sites: SitePolicy,
     pub(crate) audit: AuditLog,
     pub(crate) freshness: Freshness,
+    unverified_writes: Counter,
     /// When each API key was last used here (Unix milliseconds).
     key_uses: Mutex<BTreeMap<String, i64>>,
     failures: FailureLimiter,
@@ -94,6 +97,7 @@ impl Authenticator {
         getrandom::fill(&mut local_cookie_key).expect("the system has random bytes");
         Self {
             freshness: Freshness::new(state.clone()),
+            unverified_writes: Counter::default(),
             state,
             has_secret,
             allows_anonymous,
@@ -104,6 +108,19 @@ impl Authenticator {
             failures,
             denials: FailureLimiter::default(),
             local_cookie_key,
+        }
+    }
+
+    /// Registers the metrics of authentication.
+    pub fn register(&self, registry: &mut Registry) {
+        let help = "Write requests that got a 503 because their credentials could not be verified";
+        registry.register("saturn_auth_unverified_writes", help, self.unverified_writes.clone());
+    }
+
+    /// Counts a write that its sender has to retry. It never reaches the metrics of the write path.
+    pub(crate) fn count_unverified(&self, permission: Permission, error: &ApiError) {
+        if permission.is_write() && error.is_unavailable() {
+            self.unverified_writes.inc();
         }
     }
 

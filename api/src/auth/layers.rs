@@ -44,7 +44,10 @@ pub(crate) async fn authenticate(State(guard): State<Guard>, request: Request, n
             parts.extensions.insert(authorization);
             next.run(Request::from_parts(parts, body)).await
         }
-        Err(error) => guard.denial(&parts, error),
+        Err(error) => {
+            guard.authenticator.count_unverified(guard.permission, &error);
+            guard.denial(&parts, error)
+        }
     }
 }
 
@@ -61,9 +64,11 @@ pub(crate) async fn resolve_tenants(
         parts.extensions.insert(caller);
         return Ok(next.run(Request::from_parts(parts, body)).await);
     }
+
+    let count = |error: &ApiError| authenticator.count_unverified(permission, error);
     let names = tenant::requested_names(&mut parts, &grant, user_tenant).await;
     if names.is_err() && permission.is_write() {
-        authenticator.freshness.confirm_grant(&caller).await?;
+        authenticator.freshness.confirm_grant(&caller).await.inspect_err(count)?;
     }
     let names = names.inspect_err(|error| authenticator.record_denial(&caller, &parts, error))?;
 
@@ -73,7 +78,7 @@ pub(crate) async fn resolve_tenants(
     let mut tenants = tenant::resolve(&names, &authenticator.state, is_operator);
     if permission.is_write() && tenants.get().is_err_and(|error| !error.is_unavailable()) {
         // The tenant may have been resumed.
-        authenticator.freshness.refresh().await?;
+        authenticator.freshness.refresh().await.inspect_err(count)?;
         tenants = tenant::resolve(&names, &authenticator.state, is_operator);
     }
 

@@ -9,6 +9,7 @@ use super::json::each_item;
 use super::points::{DecodeError, Point, Points};
 use super::tags::{Rank, Tags};
 use super::timestamps::probably_seconds_to_ms;
+use super::unknown_keys::KnownKeys;
 
 #[derive(Deserialize)]
 struct ValueList {
@@ -23,6 +24,23 @@ struct ValueList {
     r#type: String,
     #[serde(default)]
     type_instance: String,
+}
+
+impl KnownKeys for ValueList {
+    const NAME: &'static str = "a value list";
+    const KEYS: &'static [&'static str] = &[
+        "values",
+        "dstypes",
+        "dsnames",
+        "time",
+        "host",
+        "plugin",
+        "plugin_instance",
+        "type",
+        "type_instance",
+        "interval",
+        "meta",
+    ];
 }
 
 pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {

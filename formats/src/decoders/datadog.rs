@@ -11,6 +11,7 @@ use super::points::{DecodeError, ItemError, Point, Points, Temporality};
 use super::settings::DeltaMode;
 use super::tags::Tags;
 use super::timestamps::probably_seconds_to_ms;
+use super::unknown_keys::{Checked, CheckedList, KnownKeys};
 
 /// The type of a delta. JSON and protobuf number the other types differently, and those are stored alike.
 const COUNT: i32 = 1;
@@ -21,18 +22,40 @@ struct Body<'a> {
     series: &'a RawValue,
 }
 
+impl KnownKeys for Body<'_> {
+    const NAME: &'static str = "the request";
+    const KEYS: &'static [&'static str] = &["series"];
+}
+
 /// A series of either version. Clients write `null` for absent fields.
-#[derive(Default, Deserialize)]
+#[derive(Deserialize)]
 struct Series {
     metric: String,
-    points: Vec<Sample>,
+    points: CheckedList<Sample>,
     #[serde(default)]
     r#type: serde_json::Value,
     tags: Option<Vec<String>>,
     host: Option<String>,
     device: Option<String>,
-    resources: Option<Vec<Resource>>,
+    resources: Option<CheckedList<Resource>>,
     source_type_name: Option<String>,
+}
+
+impl KnownKeys for Series {
+    const NAME: &'static str = "a series";
+    const KEYS: &'static [&'static str] = &[
+        "metric",
+        "points",
+        "type",
+        "tags",
+        "host",
+        "device",
+        "resources",
+        "source_type_name",
+        "interval",
+        "unit",
+        "metadata",
+    ];
 }
 
 /// A pair in version 1, an object in version 2.
@@ -42,6 +65,11 @@ struct Sample {
     /// `None` if the key is missing, and `Some(None)` if it is `null`.
     #[serde(default, deserialize_with = "present")]
     value: Option<Option<f64>>,
+}
+
+impl KnownKeys for Sample {
+    const NAME: &'static str = "a point";
+    const KEYS: &'static [&'static str] = &["timestamp", "value"];
 }
 
 fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Option<f64>>, D::Error> {
@@ -55,6 +83,11 @@ struct Resource {
     r#type: String,
     #[prost(string, tag = "2")]
     name: String,
+}
+
+impl KnownKeys for Resource {
+    const NAME: &'static str = "a resource";
+    const KEYS: &'static [&'static str] = &["type", "name"];
 }
 
 #[derive(Message)]
@@ -75,9 +108,11 @@ struct PbSeries {
 }
 
 pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
-    let body: Body<'_> = serde_json::from_slice(body)?;
+    let body: Checked<Body<'_>> = serde_json::from_slice(body)?;
+    points.notes.warnings.append(body.warnings);
+
     let mut tags = Tags::default();
-    each_item(("series", body.series.get().as_bytes()), points, |series: Series, points| {
+    each_item(("series", body.value.series.get().as_bytes()), points, |series: Series, points| {
         series.store(&mut tags, points)
     })
 }
@@ -99,22 +134,27 @@ impl Series {
         }
         let PbSeries { resources, metric, tags, points, r#type, source_type_name } =
             PbSeries::decode(bytes).map_err(ItemError::rejected)?;
-        let points = points
+        let points: Vec<_> = points
             .iter()
             .map(|point| Sample { timestamp: Some(point.timestamp as f64), value: Some(Some(point.value)) })
             .collect();
         Ok(Self {
             metric,
-            points,
+            points: points.into(),
             r#type: r#type.into(),
             tags: Some(tags),
-            resources: Some(resources),
+            resources: Some(resources.into()),
             source_type_name,
-            ..Self::default()
+            host: None,
+            device: None,
         })
     }
 
     fn store(self, tags: &mut Tags, points: &mut Points) -> Result<(), ItemError> {
+        let resources = self.resources.unwrap_or_else(|| Vec::new().into());
+        points.notes.warnings.append(resources.warnings);
+        points.notes.warnings.append(self.points.warnings);
+
         let settings = &points.settings;
         tags.truncate(0);
         let is_count = self.r#type == COUNT || self.r#type == "count";
@@ -133,8 +173,7 @@ impl Series {
         let fields =
             [("host", &self.host), ("device", &self.device), ("source_type_name", &self.source_type_name)];
         let fields = fields.into_iter().filter_map(|(key, value)| Some((key, value.as_ref()?)));
-        let resources =
-            self.resources.iter().flatten().map(|resource| (resource.r#type.as_str(), &resource.name));
+        let resources = resources.values.iter().map(|resource| (resource.r#type.as_str(), &resource.name));
         let mut has_host = false;
         for (key, value) in fields.chain(resources) {
             has_host |= key == "host" && !value.is_empty();
@@ -147,7 +186,7 @@ impl Series {
             }
         }
         points.metadata_mut(&name)?.kind = metric_type;
-        for Sample { timestamp, value } in self.points {
+        for Sample { timestamp, value } in self.points.values {
             let time_ms = timestamp
                 .filter(|seconds| *seconds > 0.0)
                 .map_or(points.now_ms, |seconds| probably_seconds_to_ms(seconds, points.now_ms));

@@ -1,8 +1,6 @@
 //! Decoders for plain JSON from custom agents and for the records of prometheus-kafka-adapter, with helpers
 //! for all JSON decoders.
 
-mod unknown_keys;
-
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
@@ -10,23 +8,23 @@ use serde::de::{self, Deserializer as _, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use self::unknown_keys::{Checked, KnownKeys};
 use super::points::{DecodeError, ItemError, Point, Points, utf8};
 use super::tags::{Rank, Tags};
 use super::timestamps::{infer_float_ms, infer_ms};
+use super::unknown_keys::{Checked, KnownKeys};
 
 /// Maximum size of one list item. In memory it can take many times as much.
 pub(super) const ITEM_BYTES_MAX: usize = 1 << 20;
 
 /// Decodes the items of the list `name` one by one, so that an invalid item does not affect the others.
-pub(super) fn each_item<'a, T: Deserialize<'a>>(
+pub(super) fn each_item<'a, T: Deserialize<'a> + KnownKeys>(
     (name, list): (&str, &'a [u8]),
     points: &mut Points,
     mut decode: impl FnMut(T, &mut Points) -> Result<(), ItemError>,
 ) -> Result<(), DecodeError> {
     let (mut at, mut result) = (0, Ok(()));
     let items = ItemVisitor(|item: &'a RawValue| {
-        let outcome = parse(item.get()).and_then(|item| decode(item, points));
+        let outcome = parse_item(item.get(), points).and_then(|item| decode(item, points));
         result = points.record_outcome(outcome, || format!("{name}[{at}]"));
         at += 1;
         result.is_ok()
@@ -34,6 +32,16 @@ pub(super) fn each_item<'a, T: Deserialize<'a>>(
     let mut json = serde_json::Deserializer::from_slice(list);
     let read = json.deserialize_seq(items).and_then(|()| json.end());
     result.and(read.map_err(DecodeError::from))
+}
+
+/// Parses an item, and adds a warning for each of its unknown keys.
+fn parse_item<'a, T: Deserialize<'a> + KnownKeys>(
+    item: &'a str,
+    points: &mut Points,
+) -> Result<T, ItemError> {
+    let Checked { value, warnings } = parse(item)?;
+    points.notes.warnings.append(warnings);
+    Ok(value)
 }
 
 fn parse<'a, T: Deserialize<'a>>(item: &'a str) -> Result<T, ItemError> {
@@ -116,21 +124,16 @@ pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError
 
     let mut tags = body.value.tags(points);
     let shared = tags.len();
-    each_item(("metrics", body.value.metrics.get().as_bytes()), points, |metric, points| {
+    each_item(("metrics", body.value.metrics.get().as_bytes()), points, |metric: Metric, points| {
         tags.truncate(shared);
-        store_checked(metric, &mut tags, points)
+        metric.store(&mut tags, points)
     })
 }
 
 pub(super) fn decode_adapter(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
-    let outcome =
-        utf8(body).and_then(parse).and_then(|metric| store_checked(metric, &mut Tags::default(), points));
+    let metric = utf8(body).and_then(|text| parse_item::<Metric>(text, points));
+    let outcome = metric.and_then(|metric| metric.store(&mut Tags::default(), points));
     points.record_outcome(outcome, || "record".to_owned())
-}
-
-fn store_checked(metric: Checked<Metric>, tags: &mut Tags, points: &mut Points) -> Result<(), ItemError> {
-    points.notes.warnings.append(metric.warnings);
-    metric.value.store(tags, points)
 }
 
 impl Metric {

@@ -9,13 +9,14 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde::de::value::{Error as ValueError, StrDeserializer};
 
+use super::notes::Warnings;
 use super::timestamps::{WrongUnit, infer_float_ms};
 use crate::prometheus::remote_read::{Label, PbSample, TimeSeries};
 
 /// Maximum number of labels of a line. No tenant's limit can be higher.
 const LABELS_MAX: usize = 1000;
 
-/// The fields of a line. Others are ignored.
+/// The fields of a line. Others cause a warning.
 #[derive(Deserialize)]
 #[serde(rename = "Line", rename_all = "lowercase")]
 enum Field {
@@ -74,7 +75,11 @@ pub enum LineError {
 /// # Errors
 ///
 /// If the line is invalid.
-pub fn parse_line(line: &[u8], now_ms: i64) -> Result<Option<TimeSeries>, LineError> {
+pub fn parse_line(
+    line: &[u8],
+    now_ms: i64,
+    warnings: &mut Warnings,
+) -> Result<Option<TimeSeries>, LineError> {
     if let [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [b'{', 0, ..] | [0, b'{', ..] = line {
         return Err(LineError::Utf16);
     }
@@ -90,7 +95,11 @@ pub fn parse_line(line: &[u8], now_ms: i64) -> Result<Option<TimeSeries>, LineEr
             Ok(Field::Metric) => labels.replace(cursor.labels()?).is_some(),
             Ok(Field::Values) => values.replace(cursor.list()?).is_some(),
             Ok(Field::Timestamps) => timestamps.replace(cursor.list()?).is_some(),
-            Err(_) => cursor.json("a JSON value").map(|IgnoredAny| false)?,
+            Err(_) => {
+                cursor.json::<IgnoredAny>("a JSON value")?;
+                warnings.add_unknown_key(&field, "a line");
+                false
+            }
         };
         if is_duplicate { Err(LineError::DuplicateField(field)) } else { Ok(()) }
     })?;
@@ -210,25 +219,29 @@ mod tests {
 
     const NOW_MS: i64 = 1_800_000_000_000;
 
+    fn parse(line: &[u8]) -> Result<Option<TimeSeries>, LineError> {
+        parse_line(line, NOW_MS, &mut Warnings::default())
+    }
+
     fn samples(values: &str, timestamps: &str) -> Result<Vec<(i64, u64)>, LineError> {
         let line =
             format!(r#"{{"metric":{{"__name__":"a"}},"values":[{values}],"timestamps":[{timestamps}]}}"#);
-        let samples = parse_line(line.as_bytes(), NOW_MS)?.unwrap().samples;
+        let samples = parse(line.as_bytes())?.unwrap().samples;
         Ok(samples.iter().map(|sample| (sample.timestamp, sample.value.to_bits())).collect())
     }
 
     #[test]
     fn layout_does_not_change_the_series() {
         let plain = r#"{"metric":{"__name__":"a","b":"]\"é"},"values":[1.5,2],"timestamps":[3,4]}"#;
-        let expected = parse_line(plain.as_bytes(), NOW_MS).unwrap().unwrap();
+        let expected = parse(plain.as_bytes()).unwrap().unwrap();
         assert_eq!((expected.labels[1].value.as_str(), expected.samples.len()), ("]\"é", 2));
         let reordered = r#" { "timestamps" : [ 3, 4.0 ], "x": [{}], "values": ["1.5", 2e0 ],
             "metric": {"b": "]\"\u00e9", "empty": "", "__name__": "a"} } "#;
         for line in [&format!("\u{feff}{plain}\r"), &plain.replace(',', ",\u{a0}"), reordered] {
-            assert_eq!(parse_line(line.as_bytes(), NOW_MS), Ok(Some(expected.clone())), "{line}");
+            assert_eq!(parse(line.as_bytes()), Ok(Some(expected.clone())), "{line}");
         }
         for blank in ["", " \t\r", "\u{feff}"] {
-            assert_eq!(parse_line(blank.as_bytes(), NOW_MS), Ok(None));
+            assert_eq!(parse(blank.as_bytes()), Ok(None));
         }
         assert_eq!(samples(" ", ""), Ok(Vec::new()));
     }
@@ -268,7 +281,7 @@ mod tests {
             (br#"{"values":[1],"values":[1]}"#, "duplicate field \"values\""),
             (b"{}{}", "expected the end of the line at byte 3"),
         ] {
-            let error = parse_line(line, NOW_MS).unwrap_err().to_string();
+            let error = parse(line).unwrap_err().to_string();
             assert!(error.contains(message), "{error}");
         }
         assert_eq!(samples("1,2", "1"), Err(LineError::Lengths { values: 2, timestamps: 1 }));

@@ -1,4 +1,4 @@
-//! What a decoder has to say about a body besides its points and errors.
+//! The warnings and the detected format of a decoded body.
 
 const WARNINGS_MAX: usize = 10;
 

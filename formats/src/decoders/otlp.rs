@@ -33,25 +33,20 @@ const DELTA: u64 = 1;
 const CUMULATIVE: u64 = 2;
 
 pub(super) fn decode_json(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
-    let json::Converted { message, warnings, has_plain_metrics } = json::to_protobuf(body)?;
+    let json::Converted { message, warnings, has_resource_metrics, has_plain_metrics } =
+        json::to_protobuf(body)?;
     if has_plain_metrics && message.is_empty() {
         return super::json::decode(body, points);
     }
-
-    let items = |points: &Points| points.iter().len() + points.skipped.count;
-    let items_before = items(points);
-    points.charge(message.len())?;
-    decode(&message, points)?;
-
     // OTLP requires receivers to accept unknown fields, but a request with nothing else is not OTLP.
-    if let Some(warning) = warnings.messages().first()
-        && items(points) == items_before
-    {
+    if !has_resource_metrics && let Some(warning) = warnings.messages().first() {
         let expected = "expected OTLP with `resourceMetrics`, or Saturn's JSON format with `metrics`";
         return Err(WireError::Invalid(format!("found no data points, and {warning}: {expected}")).into());
     }
+
     points.notes.warnings.append(warnings);
-    Ok(())
+    points.charge(message.len())?;
+    decode(&message, points)
 }
 
 /// Checks a message without data. Any other than the `known` fields may hold data of another OTLP version.

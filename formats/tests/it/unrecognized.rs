@@ -37,6 +37,9 @@ fn no_decoder_silently_discards_the_body_of_another_format() {
         br#"{"resourceMetrics": [{"instrumentationLibraryMetrics": [{}]}]}"#,
     ];
 
+    let is_silent = |points: Points| {
+        points.iter().len() + points.skipped.count == 0 && points.notes.warnings.messages().is_empty()
+    };
     let mut silent = Vec::new();
     for format in [
         IngestFormat::RemoteWrite,
@@ -55,7 +58,7 @@ fn no_decoder_silently_discards_the_body_of_another_format() {
         IngestFormat::KafkaAdapter,
     ] {
         for body in bodies {
-            if decode(&format, body).is_ok_and(|points| points.iter().len() + points.skipped.count == 0) {
+            if decode(&format, body).is_ok_and(is_silent) {
                 silent.push(format!("{format:?}: {}", body.escape_ascii()));
             }
         }
@@ -81,6 +84,34 @@ fn empty_requests_succeed() -> Result<()> {
         let points = decode(&format, body)?;
         assert_eq!(points.skipped.count, 0, "{body}");
         assert!(points.notes.warnings.messages().is_empty(), "{body}");
+    }
+    Ok(())
+}
+
+#[test]
+fn empty_otlp_with_a_field_of_a_later_version_is_accepted() -> Result<()> {
+    let points = decode(&IngestFormat::OtlpJson, r#"{"resourceMetrics": [], "later": 1}"#)?;
+    assert!(points.notes.warnings.messages()[0].contains("`later`"));
+    Ok(())
+}
+
+#[test]
+fn an_otlp_point_without_a_value_is_not_stored_as_zero() -> Result<()> {
+    for (mut point, is_stored) in [
+        (json!({"value": 3}), false),
+        (json!({"asDouble": null}), false),
+        (json!({"asDouble": 0}), true),
+        (json!({"asInt": "0"}), true),
+        // A stale marker.
+        (json!({"flags": 1}), true),
+    ] {
+        point["timeUnixNano"] = json!(empty_points(json!({}))?.now_ms * 1_000_000);
+        let metric = json!({"name": "m", "gauge": {"dataPoints": [point]}});
+        let body = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [metric]}]}]});
+
+        let points = decode(&IngestFormat::OtlpJson, body.to_string())?;
+        assert_eq!(points.iter().len(), usize::from(is_stored), "{point}");
+        assert_eq!(points.skipped.count, usize::from(!is_stored), "{point}");
     }
     Ok(())
 }
@@ -130,6 +161,22 @@ fn ignored_parts_of_accepted_samples_cause_a_warning() -> Result<()> {
         (IngestFormat::Json, r#"{"server_id": [], "metrics": [{"name": "m", "value": 1}]}"#, "`server_id`"),
         (IngestFormat::Json, r#"{"metrics": [{"name": "m", "value": 1, "tag": {}}]}"#, "`tag`"),
         (IngestFormat::KafkaAdapter, r#"{"name": "m", "value": 1, "time": 1}"#, "`time`"),
+        (
+            IngestFormat::Datadog,
+            r#"{"host": "a", "series": [{"metric": "m", "points": [[0, 1]]}]}"#,
+            "`host`",
+        ),
+        (IngestFormat::Datadog, r#"{"series": [{"metric": "m", "points": [[0, 1]], "tag": []}]}"#, "`tag`"),
+        (
+            IngestFormat::Datadog,
+            r#"{"series": [{"metric": "m", "points": [{"time": 1, "value": 1}]}]}"#,
+            "`time`",
+        ),
+        (
+            IngestFormat::Datadog,
+            r#"{"series": [{"metric": "m", "points": [[0, 1]], "resources": [{"id": "a"}]}]}"#,
+            "`id`",
+        ),
         (IngestFormat::Graphite, "m;host:a 1", "`host:a`"),
     ] {
         let points = decode(&format, body)?;

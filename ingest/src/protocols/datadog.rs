@@ -7,6 +7,7 @@ use saturn_formats::decoders::IngestFormat;
 use serde_json::json;
 
 use crate::push::PushRequest;
+use crate::unrecognized::warning_header;
 
 pub(crate) async fn series(push: PushRequest) -> Response {
     let format = if push.media_type() == "application/x-protobuf" {
@@ -15,14 +16,15 @@ pub(crate) async fn series(push: PushRequest) -> Response {
         IngestFormat::Datadog
     };
     let is_1 = push.parts.uri.path().ends_with("/v1/series");
-    match push.store(Ok(format)).await.map(|written| written.rejects.messages) {
-        // The version 1 client treats even an empty list of errors as a failure.
-        Ok(errors) if is_1 && errors.is_empty() => {
-            (StatusCode::ACCEPTED, Json(json!({"status": "ok"}))).into_response()
-        }
-        Ok(errors) => (StatusCode::ACCEPTED, Json(json!({"errors": errors}))).into_response(),
-        Err(error) => error.response(Json(json!({"errors": [error.message]}))),
-    }
+    let written = match push.store(Ok(format)).await {
+        Ok(written) => written,
+        Err(error) => return error.response(Json(json!({"errors": [error.message]}))),
+    };
+
+    let errors = written.rejects.messages;
+    // The version 1 client treats even an empty list of errors as a failure.
+    let body = if is_1 && errors.is_empty() { json!({"status": "ok"}) } else { json!({"errors": errors}) };
+    (StatusCode::ACCEPTED, warning_header(&written.notes.warnings), Json(body)).into_response()
 }
 
 pub(crate) async fn other(uri: Uri) -> impl IntoResponse {

@@ -137,7 +137,11 @@ impl Import {
             }
         }
         self.add_line(&line).await?;
-        self.store().await
+        self.store().await?;
+
+        let warnings = &self.written.notes.warnings;
+        self.ingest.metrics.unrecognized.record(&self.tenant, self.parts.uri.path(), warnings);
+        Ok(())
     }
 
     /// Decompresses the next part of the body into `buffer`. Returns its length, or `None` at the end.
@@ -181,7 +185,7 @@ impl Import {
     async fn add_line(&mut self, line: &[u8]) -> Result<(), IngestError> {
         let _memory =
             self.ingest.memory.reserve(line.len() * PARSED_BYTES).map_err(IngestError::unavailable)?;
-        match parse_line(line, self.ingest.clock.now_ms()) {
+        match parse_line(line, self.ingest.clock.now_ms(), &mut self.written.notes.warnings) {
             Ok(Some(series)) => self.add_series(series).await?,
             Ok(None) => {}
             Err(error) => {

@@ -80,7 +80,8 @@ impl Status {
 pub(crate) async fn http(push: PushRequest) -> Response {
     let format = match push.media_type().as_str() {
         PROTOBUF => Ok(IngestFormat::Otlp),
-        "application/json" => Ok(IngestFormat::OtlpJson),
+        // The second one is the default of `curl -d`.
+        "application/json" | "application/x-www-form-urlencoded" => Ok(IngestFormat::OtlpJson),
         other => Err(IngestError::unsupported(format!(
             "content type {other:?} is not supported: expected {PROTOBUF} or application/json"
         ))),

@@ -158,7 +158,10 @@ mod tests {
         let (mut imported, mut lengths) = (Vec::new(), Vec::new());
         for line in lines(series, 3) {
             serde_json::from_str::<serde_json::Value>(&line).expect("JSON");
-            let samples = parse_line(line.as_bytes(), 0).expect("valid").expect("not blank").samples;
+            let samples = parse_line(line.as_bytes(), 0, &mut Default::default())
+                .expect("valid")
+                .expect("not blank")
+                .samples;
             lengths.push(samples.len());
             imported.extend(samples.iter().map(|sample| (sample.timestamp, sample.value.to_bits())));
         }

@@ -45,6 +45,8 @@ async fn saved_keys_are_retried_until_they_are_restored() -> Result<()> {
     ensure!(write(&new, &key).await? == 503);
     ensure!(new.saturnctl(0, &["archive", "save"]).is_err(), "the archive belongs to another cluster");
     ensure!(write(&new, &key).await? == 503);
+    let operator = new.endpoint(0, "shop").with_header("Authorization", &new.operator_authorization()?);
+    operator.get("/metrics", &[]).await?.check(200, "saturn_auth_unverified_writes_total 2\n")?;
 
     new.saturnctl(0, &["archive", "restore", "--yes"])?;
     ensure!(write(&new, &key).await? == 204);

@@ -92,6 +92,31 @@ async fn valid_parts_are_stored_and_temporary_failures_are_retryable() -> Result
 }
 
 #[tokio::test]
+async fn unknown_keys_are_reported_to_the_sender_and_the_operator() -> Result<()> {
+    let cluster = cluster_with(&[json!({})]).await?;
+    let shop = cluster.endpoint(0, "shop");
+    let collectd = json!([{"values": [1], "dstypes": ["gauge"], "dsnames": ["value"], "host": "h", "plugin": "a", "type": "a", "zone": 1}]);
+    let datadog = json!({"series": [{"metric": "dog", "points": [[0, 1]], "zone": 1}]});
+    let line = json!({"metric": {"__name__": "line"}, "values": [1], "timestamps": [now_ms()], "zone\n": 1});
+
+    for (path, body, series) in [
+        ("/collectd", collectd, "collectd_a"),
+        ("/datadog/api/v1/series", datadog, "dog"),
+        ("/api/v1/import", line, "line"),
+    ] {
+        let response = shop.request("POST", path)?.body(body.to_string()).send().await?.error_for_status()?;
+        ensure!(response.headers()["warning"].to_str()?.contains("unknown key `zone"), "{response:?}");
+        wait_for_value(&shop, series, "1").await?;
+    }
+
+    let as_curl = [("content-type", "application/x-www-form-urlencoded")];
+    let body = json!({"metrics": [{"name": "m", "value": 1}]}).to_string();
+    post(&shop, "/v1/metrics", &as_curl, body).await?.check(202, r#""stored":1"#)?;
+    shop.get("/metrics", &[]).await?.check(200, "saturn_node_write_warnings_total 3\n")?;
+    cluster.finish().await
+}
+
+#[tokio::test]
 async fn settings_change_the_samples_of_their_tenant_only() -> Result<()> {
     let mut cluster = cluster_with(&[json!({})]).await?;
     let rejected = format!(

@@ -343,6 +343,24 @@ groups:
           description: Node {{ $labels.instance }} could not decode {{ $value | humanize }} Kafka records in the last hour, and has committed their offsets.
           runbook_url: docs/alerts.md#saturnkafkarecordsskipped
 
+      - alert: SaturnWritesUnrecognized
+        expr: sum by (cluster, namespace, job) (rate(saturn_node_write_warnings_total[10m])) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: Writes to cluster {{ $labels.job }} have unrecognized data
+          description: Their samples are stored, but unknown keys are ignored. Series may lack labels, and different series may merge.
+          runbook_url: docs/alerts.md#saturnwritesunrecognized
+
+      - alert: SaturnWritesUnverified
+        expr: rate(saturn_auth_unverified_writes_total[5m]) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} cannot verify the credentials of writes"
+          description: Node {{ $labels.instance }} responds with 503 to {{ $value | humanize }} writes per second. Senders retry them until their buffers are full.
+          runbook_url: docs/alerts.md#saturnwritesunverified
+
       - alert: SaturnArchiveBehind
         expr: time() - saturn_archive_done_timestamp_seconds > 3 * 3600
         labels: {severity: ticket}

@@ -108,6 +108,9 @@ impl MetricConverter<'_> {
         let count = count_or_double.number() as f64;
         match self.shape {
             MetricShape::Gauge | MetricShape::Sum => {
+                if !is_stale && !count_or_double.is_present() && !integer.is_present() {
+                    return Err("data point has no value: expected asDouble or asInt".into());
+                }
                 self.float(&context, ("", None), number(count_or_double, integer), exemplars)
             }
             MetricShape::Histogram => self.histogram(&context, (point, count, sum), exemplars),

@@ -140,6 +140,7 @@ fn is_unused(message: FieldType, name: &str) -> bool {
 pub(super) struct Converted {
     pub(super) message: Vec<u8>,
     pub(super) warnings: Warnings,
+    pub(super) has_resource_metrics: bool,
     /// Whether the request has the top-level key of Saturn's plain JSON.
     pub(super) has_plain_metrics: bool,
 }
@@ -297,6 +298,7 @@ impl<'de> Visitor<'de> for FieldWriter<'_> {
         while let Some(Name(name)) = members.next_key()? {
             match field(self.kind, &name).or_else(|| field(self.kind, &camel_case(&name))) {
                 Some((number, kind)) => {
+                    self.out.has_resource_metrics |= kind == FieldType::ResourceMetrics;
                     members.next_value_seed(FieldWriter { number, kind, out: self.out })?
                 }
                 None => {

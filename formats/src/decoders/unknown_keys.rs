@@ -7,11 +7,11 @@ use serde::Deserialize;
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer, StrDeserializer};
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
-use crate::decoders::notes::Warnings;
+use super::notes::Warnings;
 
 /// A struct that is read from a JSON object.
 pub(super) trait KnownKeys {
-    /// What the object is, for messages.
+    /// The name of the object in warnings.
     const NAME: &str;
     const KEYS: &[&str];
 }
@@ -52,6 +52,40 @@ impl<'de, T: Deserialize<'de> + KnownKeys> Visitor<'de> for CheckedVisitor<T> {
     fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<Checked<T>, A::Error> {
         let value = T::deserialize(SeqAccessDeserializer::new(list))?;
         Ok(Checked { value, warnings: Warnings::default() })
+    }
+}
+
+/// A list of values, and the warnings of all of them.
+pub(super) struct CheckedList<T> {
+    pub(super) values: Vec<T>,
+    pub(super) warnings: Warnings,
+}
+
+impl<T> From<Vec<T>> for CheckedList<T> {
+    fn from(values: Vec<T>) -> Self {
+        Self { values, warnings: Warnings::default() }
+    }
+}
+
+impl<'de, T: Deserialize<'de> + KnownKeys> Deserialize<'de> for CheckedList<T> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        from.deserialize_seq(Self::from(Vec::new()))
+    }
+}
+
+impl<'de, T: Deserialize<'de> + KnownKeys> Visitor<'de> for CheckedList<T> {
+    type Value = Self;
+
+    fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("a list")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut list: A) -> Result<Self, A::Error> {
+        while let Some(Checked { value, warnings }) = list.next_element()? {
+            self.values.push(value);
+            self.warnings.append(warnings);
+        }
+        Ok(self)
     }
 }
 
