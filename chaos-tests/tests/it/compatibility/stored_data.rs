@@ -91,8 +91,10 @@ async fn check_in_effect(cluster: &Cluster, dir: &Path, contents: &FixtureConten
     );
     // The rules first evaluate the last hour, 3,600 times. Any sample that is newer than the fixture comes from this version.
     let age = std::fs::metadata(dir.join(CONTENTS))?.modified()?.elapsed()?;
-    let newer =
-        format!("count(present_over_time(ALERTS{{alertstate='firing'}}[{}s]))", age.as_secs().min(86_400));
+    let newer = format!(
+        "count(present_over_time(ALERTS{{alertname='Always', alertstate='firing'}}[{}s]))",
+        age.as_secs().min(86_400)
+    );
     eventually("the rules are evaluated", LIMIT, async || {
         Ok((shop.query(&newer, now_ms()).await?.single()? == "1").then_some(()))
     })
