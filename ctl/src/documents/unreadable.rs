@@ -67,7 +67,7 @@ fn has_key(text: &str, key: &str) -> bool {
 
 /// A part of a manifest that cannot be read.
 pub(crate) struct Unreadable {
-    /// What it is meant to be. `None` if it may belong to another program.
+    /// The intended kind of document. `None` if it may belong to another program.
     pub(crate) kind: Option<DocumentKind>,
     pub(crate) problem: String,
 }

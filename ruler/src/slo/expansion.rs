@@ -15,7 +15,7 @@ const STANDARD_ALERTS: usize = 2;
 const RULE_BYTES: usize = 1 << 10;
 /// The size of a label or annotation besides its strings.
 const ENTRY_BYTES: usize = 96;
-/// What YAML adds to a control character: an escape sequence, or the indentation after a line break.
+/// The bytes that YAML adds to a control character: an escape sequence, or the indentation after a line break.
 const ESCAPE_BYTES: usize = 10;
 /// A group exists as rules, in their serializable form, and twice as text.
 const COPIES: usize = 4;

@@ -23,8 +23,9 @@ async fn all_notifications_arrive_although_a_node_dies() -> Result<()> {
     cluster.tolerate(LogTolerance::Warnings);
     // Kill the node that sends notifications. It also evaluates the rules of a third of the alerts.
     let leaders = shard_leaders(&cluster, 0).await?;
-    let desk = Fingerprint::of(&TenantId::new(TENANT)?, "").shard(u16::try_from(leaders.len())?);
-    let doomed = leaders[usize::from(desk.0)];
+    let alertmanager_shard =
+        Fingerprint::of(&TenantId::new(TENANT)?, "").shard(u16::try_from(leaders.len())?);
+    let doomed = leaders[usize::from(alertmanager_shard.0)];
     let (endpoint, webhook) = (cluster.endpoint((doomed + 1) % 3, TENANT), WebhookReceiver::start().await?);
     // Saturn's defaults: group by alert name, a group wait of 5 seconds, and an evaluation interval of 15
     // seconds.
