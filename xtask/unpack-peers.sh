@@ -15,12 +15,17 @@ fi
 
 echo "unpacking: ${packages[*]}"
 ((EUID != 0)) || apt-get update --quiet=2
+downloads=$(mktemp --directory)
+trap 'rm -rf "$downloads"' EXIT
+if ! (cd "$downloads" && apt-get download --quiet=2 "${packages[@]}"); then
+    echo "cannot download the peers; if the package lists are outdated, run \`sudo apt-get update\`" >&2
+    exit 1
+fi
+
 rm -rf "$peers"
 mkdir -p "$peers/bin"
-(cd "$peers" && apt-get download --quiet=2 "${packages[@]}")
-for package in "$peers"/*.deb; do
+for package in "$downloads"/*.deb; do
     dpkg-deb --extract "$package" "$peers"
-    rm "$package"
 done
 ln -s "$peers"/usr/{bin,sbin}/* "$peers/bin"
 
