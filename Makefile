@@ -60,15 +60,22 @@ rocksdb: build-deps own-checkout
 	@$(XTASK) rocksdb $(CACHE) $(CARGO_TARGET_DIR)
 
 .PHONY: build
-build: rocksdb ## build release binaries into ./bin/ (INCREMENTAL=1 for tuning, WITHOUT_UI=1 if there is no Node.js)
+build: build-server ## build release binaries into ./bin/ (INCREMENTAL=1 for tuning, WITHOUT_UI=1 if there is no Node.js)
+	cargo build --locked --profile agent --package saturn-agent
+	install -m 0755 $(CARGO_TARGET_DIR)/agent/saturn-agent bin/
+
+# The agent has its own profile, and so compiles the libraries again. Most benchmarks do not need it.
+.PHONY: build-server
+build-server: rocksdb ### build only saturn and saturnctl into ./bin/
 	@test -e $(PAGES) -o -n "$(WITHOUT_UI)" || { echo "the web UI is missing: install Node.js 20.19 or newer, or set WITHOUT_UI=1" >&2; exit 1; }
 	$(BUILD_RELEASE) $(addprefix --bin ,$(BINARIES))
-	cargo build --locked --profile agent --package saturn-agent
 	mkdir -p bin
-	install -m 0755 $(addprefix $(CARGO_TARGET_DIR)/release/,$(BINARIES)) $(CARGO_TARGET_DIR)/agent/saturn-agent bin/
+	install -m 0755 $(addprefix $(CARGO_TARGET_DIR)/release/,$(BINARIES)) bin/
 
 # Packages and published figures are never from an incremental build.
 image dist bench: override INCREMENTAL :=
+# Only the packages ship line tables, which are slow to compile.
+dist: export CARGO_PROFILE_RELEASE_DEBUG := line-tables-only
 
 IMAGE ?= localhost/saturn:0.3.0
 
@@ -100,8 +107,12 @@ $(RELEASES)/%/bin/saturn: | rocksdb
 
 IS_CI := $(filter-out false 0,$(CI))
 .PHONY: test
-test: test-deps $(if $(IS_CI),system-deps) lint test-binaries $(if $(IS_CI),$(LAST_RELEASE)) ## run the lints, unit tests and cluster tests; CI=true adds the system tests, which need root
+test: test-deps $(if $(IS_CI),system-deps) lint test-binaries $(if $(IS_CI),$(LAST_RELEASE)) ## run the lints, unit tests and cluster tests; CI=true adds the models and the system tests, which need root
 	SATURN_OLD_SERVER=$(LAST_RELEASE) xtask/test.sh $(if $(IS_CI),all,local)
+
+.PHONY: test-models
+test-models: test-deps test-binaries ### run the seeded models and simulations of storage, the ring, replication and the archive
+	xtask/test.sh models
 
 .PHONY: check
 check: test-deps lint ## run the lints and the unit tests of changed crates
@@ -231,7 +242,7 @@ fmt: ## format the code
 	cd ui && npm run format --silent
 
 .PHONY: bench
-bench: build peers ## measure the README's figures beside VictoriaMetrics, and write their table
+bench: build-server peers ## measure the README's figures beside VictoriaMetrics, and write their table
 	$(BENCH) summary README.md docs/reference/benchmarks.md
 
 .PHONY: bench-latency
@@ -239,16 +250,16 @@ bench-latency: system-deps test-binaries ### check the latencies that black-box 
 	$(CARGO_TARGET_DIR)/debug/saturn-bench latency
 
 .PHONY: bench-ingest
-bench-ingest: build peers ### benchmark ingestion on one node and on three
+bench-ingest: build-server peers ### benchmark ingestion on one node and on three
 	$(BENCH) ingest $(BENCH_FLAGS)
 
 # Half an hour, with 12 GiB of memory and 15 GB of disk.
 .PHONY: bench-node
-bench-node: build ### check that one node holds ten million series in 8 GiB
+bench-node: build-server ### check that one node holds ten million series in 8 GiB
 	$(BENCH) node $(BENCH_FLAGS)
 
 .PHONY: bench-compare
-bench-compare: build ### benchmark ingestion and queries against another build (OLD=path of its server binary)
+bench-compare: build-server ### benchmark ingestion and queries against another build (OLD=path of its server binary)
 	$(BENCH) compare $(OLD) $(BENCH_FLAGS)
 
 .PHONY: bench-agent
@@ -260,36 +271,36 @@ agent-layout: build ### regenerate the agent's linker script if its memory usage
 	agent/layout.sh bin > bin/layout.ld && mv bin/layout.ld agent/
 
 .PHONY: bench-senders
-bench-senders: build ### benchmark each ingestion protocol against remote write 1.0
+bench-senders: build-server ### benchmark each ingestion protocol against remote write 1.0
 	$(BENCH) senders
 
 # VICTORIA_METRICS and VICTORIA_METRICS_CLUSTER select the peer's binaries.
 # BENCH_FLAGS="--hosts 20 --hours 168": 2,000 series over a week.
 .PHONY: bench-queries
-bench-queries: build peers ### benchmark dashboard and label queries against VictoriaMetrics
+bench-queries: build-server peers ### benchmark dashboard and label queries against VictoriaMetrics
 	$(BENCH) queries $(BENCH_FLAGS)
 
 .PHONY: bench-labels
-bench-labels: build ### check that listing a label over 30 days of series churn takes at most 200 ms
+bench-labels: build-server ### check that listing a label over 30 days of series churn takes at most 200 ms
 	$(BENCH) labels $(BENCH_FLAGS)
 
 .PHONY: bench-years
-bench-years: build peers ### benchmark queries over a year against VictoriaMetrics
+bench-years: build-server peers ### benchmark queries over a year against VictoriaMetrics
 	$(BENCH) years $(BENCH_FLAGS)
 
 .PHONY: bench-viewers
-bench-viewers: build peers ### benchmark concurrent dashboard viewers against VictoriaMetrics
+bench-viewers: build-server peers ### benchmark concurrent dashboard viewers against VictoriaMetrics
 	$(BENCH) viewers $(BENCH_FLAGS)
 
 .PHONY: bench-rules
-bench-rules: build peers ### benchmark 1,000 rules against Prometheus
+bench-rules: build-server peers ### benchmark 1,000 rules against Prometheus
 	$(BENCH) rules $(BENCH_FLAGS)
 
 # The recording takes an hour; one that is there is used again.
 RECORDING ?= $(HOME)/.cache/saturn/recording
 
 .PHONY: bench-storage
-bench-storage: build peers ### benchmark disk, CPU and memory usage against Prometheus and VictoriaMetrics
+bench-storage: build-server peers ### benchmark disk, CPU and memory usage against Prometheus and VictoriaMetrics
 	test -s $(RECORDING) || $(BENCH) storage record $(RECORDING)
 	$(BENCH) storage engine --recording $(RECORDING)
 	$(BENCH) storage engine
@@ -305,7 +316,7 @@ bench-promql: rocksdb peers ### benchmark PromQL evaluation against Prometheus
 	$(BENCH) promql $(BENCH_FLAGS)
 
 .PHONY: bench-ring
-bench-ring: build ### measure the idle cost of shards and the time to elect new leaders
+bench-ring: build-server ### measure the idle cost of shards and the time to elect new leaders
 	$(BENCH) ring $(BENCH_FLAGS)
 
 .PHONY: scale
@@ -326,11 +337,11 @@ bench-regions: build ### measure a standby region and queries across regions, ov
 	$(BENCH) regions $(BENCH_FLAGS)
 
 .PHONY: bench-credentials
-bench-credentials: build ### measure the CPU time of authentication
+bench-credentials: build-server ### measure the CPU time of authentication
 	$(BENCH) credentials $(BENCH_FLAGS)
 
 .PHONY: soak
-soak: build ### run an hour of writes, deletions and queries, and check each result against a model
+soak: build-server ### run an hour of writes, deletions and queries, and check each result against a model
 	$(BENCH) soak $(BENCH_FLAGS)
 
 .PHONY: build-deps test-deps system-deps peers dist-deps

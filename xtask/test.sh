@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Runs a tier of the tests: `changed` for `make check`, `local` for `make test`, and `all` for `CI=true make test`.
-# usage: xtask/test.sh changed|local|all
+# Runs a tier of the tests: `changed` for `make check`, `local` for `make test`, `models` for `make test-models`, and
+# `all` for `CI=true make test`.
+# usage: xtask/test.sh changed|local|models|all
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -11,8 +12,8 @@ exclusive_and_models='(group(exclusive) or group(models))'
 packages=(--workspace)
 skipped='none()'
 ui_runnable=''
-if [[ ${1:-} != all ]]; then
-    skipped=$system
+if [[ ${1:-} == local ]]; then
+    skipped="$system or group(models)"
 fi
 if [[ ! -d ../shared ]]; then
     skipped+=' or test(conformance)'
@@ -61,6 +62,8 @@ report_skipped() {
     if [[ $1 != all ]]; then
         echo "== SKIPPED system tests: they need root, peers or a browser; run \`CI=true make test\`"
         list_tests "$system"
+        echo "== SKIPPED seeded models and simulations; run \`make test-models\` or \`CI=true make test\`"
+        list_tests 'group(models)'
     fi
     if [[ ! -d ../shared ]]; then
         echo "== SKIPPED conformance tests: their cases belong in ../shared, which is missing"
@@ -85,6 +88,9 @@ local | all)
     report_skipped "$1"
     report_times
     ;;
+models)
+    phase "models" 'group(models)'
+    ;;
 changed)
     packages=()
     for path in $(changed_paths); do
@@ -101,7 +107,7 @@ changed)
     fi
     ;;
 *)
-    echo "usage: $0 changed|local|all" >&2
+    echo "usage: $0 changed|local|models|all" >&2
     exit 2
     ;;
 esac

@@ -7,7 +7,7 @@ use crate::coverage::Coverage;
 use crate::injected_bugs::Bug;
 use crate::world::run;
 
-/// Seeds of `make test`.
+/// Seeds of `make test-models`.
 const SEEDS: u64 = 150;
 /// One in this many seeds is run twice, to check that runs are deterministic.
 const TWICE_EVERY: u64 = 8;
