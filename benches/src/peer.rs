@@ -98,6 +98,13 @@ impl Peer {
         disk_bytes(&self.data_dir())
     }
 
+    /// Shuts the peer down cleanly, restarts it on the same data, and waits until it is ready.
+    pub(crate) async fn restart(&mut self) -> Result<()> {
+        self.process.terminate().await?;
+        self.process = spawn(self.kind, self.dir.path(), &self.address)?;
+        self.wait_ready().await
+    }
+
     /// Kills the peer, restarts it on the same data, and waits until it is ready.
     pub async fn kill_and_restart(&mut self) -> Result<()> {
         self.process.kill9()?;

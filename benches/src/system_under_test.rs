@@ -206,6 +206,15 @@ impl SystemUnderTest {
         Ok(started.elapsed())
     }
 
+    /// Restarts every process, and keeps all acknowledged samples. For that, a peer must shut down cleanly.
+    pub async fn restart_without_loss(&mut self) -> Result<()> {
+        match self {
+            Self::Saturn(_) => self.kill_and_restart().await.map(drop),
+            Self::Peer(peer) => peer.restart().await,
+            Self::PeerCluster(cluster) => cluster.restart().await,
+        }
+    }
+
     /// Shuts all processes down cleanly and returns the disk usage of their data, in bytes.
     pub async fn stop(self) -> Result<u64> {
         match self {

@@ -85,13 +85,24 @@ impl VictoriaMetricsCluster {
         self.spawn_all().await
     }
 
+    /// Shuts the cluster down cleanly, restarts it on the same data, and waits until it is ready.
+    pub(crate) async fn restart(&mut self) -> Result<()> {
+        self.terminate_all().await?;
+        self.spawn_all().await
+    }
+
     /// Shuts the cluster down cleanly and returns the disk usage of all replicas.
     pub(crate) async fn stop(mut self) -> Result<u64> {
+        self.terminate_all().await?;
+        disk_bytes(&self.dir.path().join("data"))
+    }
+
+    async fn terminate_all(&mut self) -> Result<()> {
         // `vminsert` must stop before `vmstorage`, so that it can deliver its buffers.
-        for process in self.processes.iter_mut().rev() {
+        while let Some(mut process) = self.processes.pop() {
             process.terminate().await?;
         }
-        disk_bytes(&self.dir.path().join("data"))
+        Ok(())
     }
 }
 

@@ -22,8 +22,6 @@ use crate::query_set::{BenchQuery, QUERIES};
 const SAMPLES_PER_LOAD: usize = 4_000_000;
 /// Number of steps of a range query, as in a small panel.
 const STEPS: i64 = 120;
-/// How long VictoriaMetrics keeps new samples only in memory.
-const FLUSH_WAIT: Duration = Duration::from_secs(10);
 /// Maximum relative difference between the item counts of the results.
 const DIFFERENCE_MAX: f64 = 0.02;
 
@@ -127,8 +125,8 @@ pub(crate) async fn measure(mut system: SystemUnderTest, options: &Options) -> R
         send_all(&load, &system.endpoints(), 4).await.with_context(|| name.clone())?;
     }
     let range = TimeRange { start_ms, end_ms: start_ms + i64::try_from(rounds)? * SCRAPE_INTERVAL_MS };
-    tokio::time::sleep(FLUSH_WAIT).await;
-    system.kill_and_restart().await.with_context(|| name.clone())?;
+    wait_until_idle(&system).await?;
+    system.restart_without_loss().await.with_context(|| name.clone())?;
     wait_until_idle(&system).await?;
     let mut queries = Vec::new();
     for (what, bench_query) in QUERIES {
@@ -139,7 +137,7 @@ pub(crate) async fn measure(mut system: SystemUnderTest, options: &Options) -> R
     Ok(Column { name, copies, queries })
 }
 
-/// Waits until a system has finished its background work after startup.
+/// Waits until a system has finished its background work.
 pub(crate) async fn wait_until_idle(system: &SystemUnderTest) -> Result<()> {
     for _ in 0..60 {
         let before = system.cpu_seconds()?;

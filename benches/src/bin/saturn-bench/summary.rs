@@ -22,6 +22,7 @@ const CLIENTS: usize = 8;
 /// The recording has as many samples per series as an hour of scrapes every five seconds.
 const RECORDED_SCRAPES: u32 = 720;
 const RECORDING_INTERVAL: Duration = Duration::from_millis(250);
+const QUERIED_HOSTS: usize = 500;
 const HISTORY_DAYS: i64 = 90;
 
 #[derive(Debug, Args)]
@@ -63,11 +64,11 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     let peer_version = peer_version().await?;
 
     let mut table = ComparisonTable::default();
-    step("ingestion", ingestion(&mut table)).await?;
-    step("queries", recent_queries(&mut table)).await?;
-    step("history", history_query(&mut table)).await?;
-    step("one million series", million_series(&mut table)).await?;
-    step("disk space", disk_space(&mut table)).await?;
+    step("ingestion", &mut table, ingestion).await?;
+    step("queries", &mut table, recent_queries).await?;
+    step("history", &mut table, history_query).await?;
+    step("one million series", &mut table, million_series).await?;
+    step("disk space", &mut table, disk_space).await?;
 
     let text = format!(
         "{}\nSaturn {} and VictoriaMetrics {peer_version}, on {}. The run took {} minutes.\n",
@@ -80,11 +81,16 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     options.pages.iter().try_for_each(|page| write_table(page, "bench", &text))
 }
 
-async fn step(name: &'static str, measurement: impl Future<Output = Result<()>>) -> Result<()> {
+/// Adds rows, and shows the table so far, because a later step may fail.
+async fn step(
+    name: &'static str,
+    table: &mut ComparisonTable,
+    add_rows: impl AsyncFnOnce(&mut ComparisonTable) -> Result<()>,
+) -> Result<()> {
     let started = Instant::now();
     eprintln!("== {name}");
-    measurement.await.context(name)?;
-    eprintln!("== {name} took {} s", started.elapsed().as_secs());
+    add_rows(table).await.context(name)?;
+    eprintln!("{}== {name} took {} s", table.to_markdown(), started.elapsed().as_secs());
     Ok(())
 }
 
@@ -115,7 +121,7 @@ async fn ingestion(table: &mut ComparisonTable) -> Result<()> {
 }
 
 async fn recent_queries(table: &mut ComparisonTable) -> Result<()> {
-    let options = queries::Options::try_parse_from(["queries"])?;
+    let options = queries::Options::try_parse_from(["queries", "--hosts", &QUERIED_HOSTS.to_string()])?;
     let mut columns = Vec::new();
     for system in System::all() {
         columns.push(queries::measure(system.start().await?, &options).await?);
@@ -123,7 +129,10 @@ async fn recent_queries(table: &mut ComparisonTable) -> Result<()> {
     queries::compare(&columns)?;
 
     for (title, query) in [
-        ("Dashboard query over 1,000 hosts, ms", "`sum by (mode) (rate(cpu[5m]))`"),
+        (
+            format!("Dashboard query over {QUERIED_HOSTS} hosts, ms").as_str(),
+            "`sum by (mode) (rate(cpu[5m]))`",
+        ),
         ("Query of one series, ms", "One series"),
     ] {
         let row = QUERIES.iter().position(|(name, _)| *name == query).context(query)?;
@@ -140,7 +149,8 @@ fn geometric_mean(values: &[f64]) -> f64 {
 }
 
 async fn history_query(table: &mut ComparisonTable) -> Result<()> {
-    let options = years::Options::try_parse_from(["years", "--days", &HISTORY_DAYS.to_string()])?;
+    let options =
+        years::Options::try_parse_from(["years", "--hosts=1", "--days", &HISTORY_DAYS.to_string()])?;
     let today = now_ms() / DAY * DAY;
     let range = (today - HISTORY_DAYS * DAY, today, HOUR);
 

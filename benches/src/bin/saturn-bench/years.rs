@@ -109,10 +109,7 @@ pub(crate) async fn fill(system: &mut SystemUnderTest, options: &Options, today:
         send_all(&load, &system.endpoints(), 4).await.with_context(|| name.clone())?;
     }
     eprintln!("{name}: written in {:.0} s", started.elapsed().as_secs_f64());
-    // VictoriaMetrics writes ingested samples to disk every few seconds; an earlier kill would lose the last
-    // days.
-    tokio::time::sleep(Duration::from_secs(15)).await;
-    system.kill_and_restart().await.with_context(|| name.clone())?;
+    system.restart_without_loss().await.with_context(|| name.clone())?;
     wait_until_idle(system).await?;
     eprintln!("{name}: idle after {:.0} s", started.elapsed().as_secs_f64());
     Ok(())
