@@ -96,8 +96,8 @@ fn empty_otlp_with_a_field_of_a_later_version_is_accepted() -> Result<()> {
 }
 
 #[test]
-fn an_otlp_point_without_a_value_is_not_stored_as_zero() -> Result<()> {
-    for (mut point, is_stored) in [
+fn an_otlp_point_without_a_value_causes_a_warning() -> Result<()> {
+    for (mut point, has_value) in [
         (json!({"value": 3}), false),
         (json!({"asDouble": null}), false),
         (json!({"asDouble": 0}), true),
@@ -110,8 +110,9 @@ fn an_otlp_point_without_a_value_is_not_stored_as_zero() -> Result<()> {
         let body = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [metric]}]}]});
 
         let points = decode(&IngestFormat::OtlpJson, body.to_string())?;
-        assert_eq!(points.iter().len(), usize::from(is_stored), "{point}");
-        assert_eq!(points.skipped.count, usize::from(!is_stored), "{point}");
+        let warnings = points.notes.warnings.messages().concat();
+        assert_eq!(points.iter().len(), 1, "{point}");
+        assert_eq!(warnings.contains("without asDouble or asInt"), !has_value, "{point}");
     }
     Ok(())
 }

@@ -109,7 +109,10 @@ impl MetricConverter<'_> {
         match self.shape {
             MetricShape::Gauge | MetricShape::Sum => {
                 if !is_stale && !count_or_double.is_present() && !integer.is_present() {
-                    return Err("data point has no value: expected asDouble or asInt".into());
+                    // Prometheus stores 0 too.
+                    let warning =
+                        format!("stored 0 for a point of {:.100} without asDouble or asInt", self.name);
+                    self.points.notes.warnings.add(warning);
                 }
                 self.float(&context, ("", None), number(count_or_double, integer), exemplars)
             }
