@@ -625,10 +625,6 @@ fn database_options(open_files_max: i32) -> Options {
     db.set_keep_log_file_num(1);
     db.set_stats_dump_period_sec(0);
     db.set_stats_persist_period_sec(0);
-    if cfg!(test) {
-        // The models reopen their database in tmpfs again and again. There, preallocating a file fills it with zeros.
-        return db.get_options_from_string("allow_fallocate=false").expect("RocksDB knows its own option");
-    }
     db
 }
 
