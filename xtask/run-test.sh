@@ -10,15 +10,19 @@ if [[ -r $one_authority ]]; then
     unset SSL_CERT_DIR
 fi
 
-# The system and exclusive tests include those of disks and memory, so they get neither of these savings.
-if [[ $NEXTEST_BINARY_ID == saturn-chaos-tests::it && ! $NEXTEST_TEST_NAME =~ ^deploy::|::(system|exclusive):: ]]; then
-    # A node sums the statistics of jemalloc's arenas ten times a second.
-    export MALLOC_CONF=narenas:1
+# These include the tests of disks and memory, so they get neither of the following savings.
+of_hosts='::exclusive::|^api::(bad_input|expensive_queries)::|^deploy::(packages|install|pods)::|^(faults|agent|archive|members)::(.*::)?system::'
+if [[ $NEXTEST_BINARY_ID == saturn-chaos-tests::it && ! $NEXTEST_TEST_NAME =~ $of_hosts ]]; then
+    # A node sums the statistics of jemalloc's arenas ten times a second, and lives too briefly to return memory.
+    export MALLOC_CONF=narenas:1,dirty_decay_ms:-1
     [[ -z ${MEMORY_TMPDIR:-} ]] || export TMPDIR=$MEMORY_TMPDIR
 fi
 
-if [[ -n ${ONLY_EXCLUSIVE_TESTS_HAVE_PRIORITY:-} && $NEXTEST_TEST_NAME != *exclusive::* ]]; then
-    set -- chrt --idle 0 "$@"
+if [[ $NEXTEST_TEST_NAME != *exclusive::* ]]; then
+    # Under either policy, a thread that wakes does not preempt a running one, which saves context switches.
+    policy=--batch
+    [[ -z ${ONLY_EXCLUSIVE_TESTS_HAVE_PRIORITY:-} ]] || policy=--idle
+    set -- chrt "$policy" 0 "$@"
 fi
 
 TIMEFORMAT="%R %U %S $NEXTEST_BINARY_ID $NEXTEST_TEST_NAME"
