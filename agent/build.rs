@@ -6,7 +6,11 @@
 
 fn main() {
     println!("cargo::rerun-if-changed=layout.ld");
-    if std::env::var("PROFILE").is_ok_and(|profile| profile == "release") {
+
+    // An unoptimized agent has so many functions that matching them against the list takes over a minute.
+    let is_optimized = std::env::var("OPT_LEVEL").is_ok_and(|level| level != "0");
+    let is_release = std::env::var("PROFILE").is_ok_and(|profile| profile == "release");
+    if is_release && is_optimized {
         // Link against a copy, because another checkout may reuse this build.
         let copy = std::env::var("OUT_DIR").expect("cargo sets it") + "/layout.ld";
         std::fs::copy("layout.ld", &copy).expect("it is beside this file");
