@@ -1,7 +1,7 @@
 //! Unit tests of the parser and its limits. The integration tests run Prometheus's own cases.
 
 use crate::ast::{BinaryOp, Expr, ExprKind};
-use crate::{ParseErrorKind, ParseLimits, evaluate, parse, parse_selector, parse_with_limits};
+use crate::{ParseErrorKind, ParseLimits, parse, parse_selector, parse_with_limits};
 
 fn error(query: &str) -> String {
     parse(query).expect_err("an invalid query").to_string()
@@ -107,34 +107,4 @@ fn exceeding_a_limit_is_an_error() {
     let long = parse(&" ".repeat(17_000)).expect_err("too long");
     assert_eq!(long.kind, ParseErrorKind::TooLarge);
     assert!(long.message.contains("query_bytes_max"), "{long}");
-}
-
-/// The largest allowed query can be parsed, printed, evaluated and dropped on a small stack.
-#[test]
-#[expect(clippy::disallowed_methods, reason = "the size of the stack is what is tested")]
-fn the_deepest_query_fits_a_small_stack() {
-    struct EmptySource;
-    impl crate::Queryable for EmptySource {
-        fn select(
-            &self,
-            _: &crate::SelectorRequest,
-        ) -> Result<std::sync::Arc<[saturn_model::SeriesColumns]>, crate::SourceError> {
-            Ok([].into())
-        }
-    }
-    let work = || {
-        let chain = format!("a{}", " + a".repeat(999));
-        let nested = format!("{}a{}", "(".repeat(120), ")".repeat(120));
-        let calls = format!("{}a{}", "abs(".repeat(120), ")".repeat(120));
-        let subqueries = format!("{}a{}", "max_over_time(".repeat(120), "[5m:])".repeat(120));
-        for query in [chain, nested, calls, subqueries] {
-            let expr = parse(&query).expect("within the limits");
-            assert_eq!(parse(&expr.to_string()).expect("valid").to_string(), expr.to_string());
-            let params = crate::EvalParams::instant(saturn_model::TimestampMs(0));
-            assert!(!crate::selector_requests(&expr, &params).is_empty());
-            evaluate(&expr, &params, &EmptySource, &|| false).expect("nothing to fail on");
-        }
-    };
-    let thread = std::thread::Builder::new().stack_size(2 << 20).spawn(work).expect("a thread starts");
-    thread.join().expect("the stack is large enough");
 }

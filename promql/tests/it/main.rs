@@ -6,3 +6,4 @@ mod fuzz;
 mod hostile;
 mod properties;
 mod scripts;
+mod stack;
