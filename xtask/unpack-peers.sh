@@ -9,7 +9,7 @@ peers=$HOME/.cache/saturn/peers
 # The copy of this script says what is unpacked.
 cmp --silent "$0" "$peers/unpacked-by" && exit
 if ! command -v apt-get >/dev/null; then
-    echo "apt-get was not found, so the programs of these packages must be in the PATH: ${packages[*]}" >&2
+    echo "apt-get was not found, so the programs of these packages must be in the PATH: ${packages[*]}, and Prometheus 3 as prometheus3" >&2
     exit
 fi
 
@@ -22,12 +22,27 @@ if ! (cd "$downloads" && apt-get download --quiet=2 "${packages[@]}"); then
     exit 1
 fi
 
+# Only Debian unstable has Prometheus 3. Its package lists stay apart from the system's.
+unstable=$downloads/unstable
+mkdir -p "$unstable/lists/partial"
+echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] ${DEBIAN_MIRROR:-http://deb.debian.org/debian} unstable main" >"$unstable/sources.list"
+apt_unstable() {
+    apt-get --quiet=2 -o Dir::Etc::SourceList="$unstable/sources.list" -o Dir::Etc::SourceParts=- \
+        -o Dir::State::Lists="$unstable/lists" -o Dir::Cache="$unstable" -o APT::Sandbox::User=root "$@"
+}
+if ! (cd "$unstable" && apt_unstable update && apt_unstable download prometheus); then
+    echo "cannot download Prometheus 3 from Debian unstable; this needs a current debian-archive-keyring" >&2
+    exit 1
+fi
+
 rm -rf "$peers"
 mkdir -p "$peers/bin"
 for package in "$downloads"/*.deb; do
     dpkg-deb --extract "$package" "$peers"
 done
 ln -s "$peers"/usr/{bin,sbin}/* "$peers/bin"
+dpkg-deb --extract "$unstable"/prometheus_*.deb "$peers/unstable"
+ln -s "$peers/unstable/usr/bin/prometheus" "$peers/bin/prometheus3"
 
 # Debian's Alertmanager reads its default templates from /usr/share, so it gets its own view of that directory.
 rm "$peers/bin/prometheus-alertmanager"

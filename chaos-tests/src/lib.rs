@@ -12,6 +12,7 @@
 //! - [`Endpoint`], [`QueryResponse`]: a client for the HTTP API. [`compare`] compares two query results.
 //! - [`crash`]: the workload and the check of the storage engine's crash tests.
 //! - [`fixture`]: the stored data of a release, which later versions must open.
+//! - [`workload`]: the metrics of a Kubernetes cluster, for tests and benchmarks.
 //! - [`remote_write`]: an encoder for valid and invalid requests.
 //! - [`Writer`], [`History`]: write load with traceable samples, and the check that all acknowledged ones
 //!   exist.
@@ -36,6 +37,7 @@ pub mod placement;
 pub mod remote_write;
 mod servers;
 mod wait;
+pub mod workload;
 
 pub use comparison::{SeriesOrder, compare};
 pub use endpoint::{Endpoint, HttpResponse, QueryResponse};
@@ -55,7 +57,7 @@ pub use servers::cluster::{Cluster, ClusterOptions, NO_USAGE_SAMPLES, Node, shor
 pub use servers::exporter::Exporter;
 pub use servers::logs::LogTolerance;
 pub use servers::object_store::ObjectStore;
-pub use servers::process::{Process, Signal, cpu_time, peak_bytes, resident_bytes};
+pub use servers::process::{Process, Signal, cpu_time, peak_bytes, reset_peak, resident_bytes};
 pub use servers::reference::{
     Alertmanager, NodeExporter, Prometheus, PrometheusOptions, external_binary, search_path,
 };

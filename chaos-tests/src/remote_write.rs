@@ -58,6 +58,19 @@ pub fn put_series(request: &mut Vec<u8>, labels: &[u8], samples: &[(i64, f64)]) 
     put_bytes(request, 1, &message);
 }
 
+/// Appends a series that has only an exemplar, as Prometheus sends it.
+pub fn put_exemplar(request: &mut Vec<u8>, labels: &[u8], trace_id: &str, (timestamp, value): (i64, f64)) {
+    let mut exemplar = encode_labels(&[("trace_id".to_owned(), trace_id.to_owned())]);
+    exemplar.push(2 << 3 | 1);
+    exemplar.extend_from_slice(&value.to_bits().to_le_bytes());
+    exemplar.push(3 << 3);
+    put_varint(&mut exemplar, timestamp.cast_unsigned());
+
+    let mut message = labels.to_vec();
+    put_bytes(&mut message, 3, &exemplar);
+    put_bytes(request, 1, &message);
+}
+
 /// One series of a remote-write 2.0 request. Strings are given as symbol numbers.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Series2 {

@@ -171,7 +171,7 @@ pub fn peak_bytes(pid: u32) -> Result<u64> {
 }
 
 /// Resets the kernel's measurement of the peak memory.
-pub(crate) fn reset_peak(pid: u32) -> Result<()> {
+pub fn reset_peak(pid: u32) -> Result<()> {
     let path = format!("/proc/{pid}/clear_refs");
     std::fs::write(&path, "5").context(path)
 }

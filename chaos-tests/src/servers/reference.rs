@@ -60,7 +60,15 @@ pub struct Prometheus {
 impl Prometheus {
     /// Starts Prometheus and waits until it is ready. Its files go to `dir`.
     pub async fn start(dir: &Path, options: &PrometheusOptions) -> Result<Self> {
-        let binary = external_binary("prometheus", "prometheus")?;
+        Self::start_binary(&external_binary("prometheus", "prometheus")?, dir, options).await
+    }
+
+    /// Like [`Self::start`], for Prometheus 3.
+    pub async fn start_version_3(dir: &Path, options: &PrometheusOptions) -> Result<Self> {
+        Self::start_binary(&external_binary("prometheus3", "prometheus")?, dir, options).await
+    }
+
+    async fn start_binary(binary: &Path, dir: &Path, options: &PrometheusOptions) -> Result<Self> {
         let address = format!("127.0.0.1:{}", free_ports(1)[0]);
         let config = dir.join("prometheus.yml");
         std::fs::write(&config, config_text(options, &address))?;
