@@ -194,7 +194,27 @@ impl Engine {
         selection: &Selection,
         limits: ReadLimits,
     ) -> Result<SeriesStream<'_>, StorageError> {
-        read::stream(&self.inner.store, shard, selection, &limits, None)
+        read::stream(&self.inner.store, shard, selection, &limits, read::Wanted::default())
+    }
+
+    /// Like [`Engine::select_stream`], but may omit the labels that are not among `names`, if those are given.
+    ///
+    /// # Errors
+    /// As with [`Engine::select_stream`].
+    pub fn select_with_labels<'a>(
+        &'a self,
+        shard: ShardId,
+        selection: &Selection,
+        names: Option<&'a [&'a str]>,
+        limits: ReadLimits,
+    ) -> Result<SeriesStream<'a>, StorageError> {
+        read::stream(
+            &self.inner.store,
+            shard,
+            selection,
+            &limits,
+            read::Wanted { series: None, labels: names },
+        )
     }
 
     /// Estimates the number of series and samples of a selection in a shard. Reads the index, and only a few
@@ -217,7 +237,13 @@ impl Engine {
         fingerprints: &HashSet<Fingerprint>,
         limits: ReadLimits,
     ) -> Result<SeriesStream<'_>, StorageError> {
-        read::stream(&self.inner.store, shard, selection, &limits, Some(fingerprints))
+        read::stream(
+            &self.inner.store,
+            shard,
+            selection,
+            &limits,
+            read::Wanted { series: Some(fingerprints), labels: None },
+        )
     }
 
     /// Returns the fingerprint of each matching series in a shard, with the [`SeriesColumns::digest`] of its

@@ -20,6 +20,10 @@ use crate::segments::label_lists::ListedDays;
 const PRESENT_MS: i64 = 5 * 60_000;
 /// Fewer label lists are not worth starting a thread.
 const DAYS_PER_THREAD_MIN: usize = if cfg!(test) { 1 } else { 4 };
+/// Reading the labels of one series takes about as long as testing this many values of a label.
+const VALUES_PER_SERIES: u64 = if cfg!(test) { 1 } else { 4 };
+/// The labels of at most this many series are read from disk for one shard.
+const DISK_SERIES_MAX: u64 = 1 << 16;
 
 /// The matching series of a shard that may have samples in the range. `days` groups those that are not in
 /// memory by day.
@@ -58,7 +62,7 @@ impl MatchedSeries {
             }
         };
         let mut days = disk_index::disk_series(&shard, start, end);
-        days.retain(|on_disk| !listed.contains(&on_disk.day));
+        days.retain(|on_disk| !listed.contains(&on_disk.day) && !on_disk.ordinals.is_disjoint(&ordinals));
         Ok((!ordinals.is_empty()).then_some(Self { shard, ordinals, days }))
     }
 }
@@ -97,15 +101,26 @@ impl WantedRows<'_> {
         Ok(())
     }
 
-    /// Adds their values of label `name`, until there are more than `max`.
-    fn add_values(&self, name: &str, max: usize, values: &mut Strings) -> Result<(), StorageError> {
+    /// Adds their values of label `name`, until there are more than `max` or no `tries` are left.
+    fn add_values(
+        &self,
+        name: &str,
+        max: usize,
+        tries: &mut u64,
+        values: &mut Strings,
+    ) -> Result<(), StorageError> {
+        if *tries == 0 {
+            return Ok(());
+        }
+
         let from = self.rows.pair(name, "");
         self.store.rocks.each_day_row(self.snapshot, (&from, &day_rows::prefix_end(&from)), |key, bitmap| {
             let value = std::str::from_utf8(key.get(from.len()..)?).ok()?;
             if !values.contains(value) && !bitmap()?.is_disjoint(self.wanted) {
                 values.insert(value.to_owned());
             }
-            Some(values.len() <= max)
+            *tries -= 1;
+            Some(values.len() <= max && *tries > 0)
         })
     }
 }
@@ -140,6 +155,31 @@ impl<'a> DiskRows<'a> {
             let rows = DayRows::new(*day, shard.id, &self.selection.tenant);
             read(WantedRows { store: self.store, snapshot: None, rows, wanted: ordinals })
         })
+    }
+
+    /// Adds the values of label `name` of a shard's series on disk. The number of values is unknown, so they are tested
+    /// until reading the series would have been faster.
+    fn add_values(
+        &self,
+        matched: &MatchedSeries,
+        name: &str,
+        max: usize,
+        values: &mut Strings,
+    ) -> Result<(), StorageError> {
+        let mut series = RoaringBitmap::new();
+        for day in &matched.days {
+            series |= &day.ordinals & &matched.ordinals;
+        }
+
+        let are_few = !self.selection.matchers.is_empty() && series.len() <= DISK_SERIES_MAX;
+        let mut tries = if are_few { series.len() * VALUES_PER_SERIES } else { u64::MAX };
+        self.read_shard(matched, |rows| rows.add_values(name, max, &mut tries, values))?;
+
+        if tries == 0 && !series.is_empty() {
+            let described = disk_index::labels_of(self.store, &matched.shard, &series)?;
+            values.extend(described.iter().filter_map(|series| series.labels.get(name)).map(str::to_owned));
+        }
+        Ok(())
     }
 
     /// Returns the sorted union of `found` and of the strings that `read` takes from the label lists. Threads share
@@ -238,24 +278,39 @@ pub(crate) fn label_values(
     name: &str,
     limit: usize,
 ) -> Result<LimitedList<String>, StorageError> {
+    let symbols = store.dictionary.tenant(&selection.tenant);
+    let in_memory = symbols.value_count(name);
     // Most values occur in many shards, so each is only searched until one shard has it.
-    let mut open = store.dictionary.tenant(&selection.tenant).values(name);
-    let (mut values, mut on_disk) = (Strings::default(), DiskRows::new(store, selection));
+    let mut open: Option<Vec<_>> = None;
+    let mut values = Strings::default();
+    let mut on_disk = DiskRows::new(store, selection);
+
     for shard in shards {
-        if open.is_empty() && is_in_memory(store, *shard, selection) {
+        if open.as_ref().is_some_and(Vec::is_empty) && is_in_memory(store, *shard, selection) {
             continue;
         }
         let Some(matched) = on_disk.find_unlisted(*shard)? else { continue };
         let MatchedSeries { shard, ordinals, .. } = &matched;
-        if let Some(tenant) = shard.index.read().tenant(&selection.tenant) {
-            tenant.move_values(ordinals, &mut open, &mut values);
+
+        let untested = open.as_ref().map_or(in_memory.saturating_sub(values.len()), Vec::len);
+        if ordinals.len() * VALUES_PER_SERIES < untested as u64 {
+            shard.index.read().values_of(&selection.tenant, ordinals, name, &mut values);
+        } else {
+            let is_open = |(value, _): &(Arc<str>, _)| !values.contains(&**value);
+            let open = open.get_or_insert_with(|| symbols.values(name).into_iter().filter(is_open).collect());
+            if let Some(tenant) = shard.index.read().tenant(&selection.tenant) {
+                tenant.move_values(ordinals, open, &mut values);
+            }
         }
-        on_disk.read_shard(&matched, |rows| rows.add_values(name, limit, &mut values))?;
+
+        on_disk.add_values(&matched, name, limit, &mut values)?;
         if values.len() > limit {
             break;
         }
     }
-    let values =
-        on_disk.read_listed(Vec::from_iter(values), |rows, values| rows.add_values(name, limit, values))?;
+    let values = on_disk.read_listed(Vec::from_iter(values), |rows, values| {
+        let mut tries = u64::MAX;
+        rows.add_values(name, limit, &mut tries, values)
+    })?;
     Ok(LimitedList::first_of(values, limit))
 }

@@ -21,6 +21,7 @@ use saturn_model::{
 use crate::engine::options::ReadLimits;
 use crate::engine::store::Store;
 use crate::error::StorageError;
+use crate::head::index::Projection;
 use crate::head::shard::{Head, Shard};
 use crate::rocks::{CacheHint, SegmentReader};
 use crate::segments::disk_index;
@@ -58,8 +59,8 @@ pub(crate) struct Scan<'a> {
     in_memory: Vec<SeriesColumns>,
     copied_from: usize,
     copied_to: usize,
-    /// Whether the caller needs the labels of the series.
-    wants_labels: bool,
+    /// The names of the labels that the caller needs, or `None` for all.
+    label_names: Option<&'a [&'a str]>,
     /// The windows that the query evaluates, and the tier that serves them.
     hints: ReadHints,
     /// Labels of the series from `labels_from` on. `None` for series that retention has removed.
@@ -111,7 +112,7 @@ impl<'a> Scan<'a> {
             in_memory: Vec::new(),
             copied_from: 0,
             copied_to: 0,
-            wants_labels: true,
+            label_names: None,
             hints: ReadHints::default(),
             labels: Vec::new(),
             labels_from: 0,
@@ -126,7 +127,7 @@ impl<'a> Scan<'a> {
 
     /// Skips the labels of in-memory series, for callers that identify series by fingerprint.
     pub(crate) fn without_labels(self) -> Self {
-        Self { wants_labels: false, ..self }
+        Self { label_names: Some(&[]), ..self }
     }
 
     /// Sets the windows that the query evaluates, which allows reading downsampled data.
@@ -195,9 +196,10 @@ impl<'a> Scan<'a> {
         {
             let index = self.shard.index.read();
             let mut lookups = index.lookups();
+            let mut projection = Projection::new(self.label_names);
             for (ordinal, at) in &by_ordinal {
-                self.labels[*at] = if self.wants_labels {
-                    lookups.labels(*ordinal)
+                self.labels[*at] = if self.label_names != Some(&[]) {
+                    lookups.labels(*ordinal, &mut projection)
                 } else {
                     index.ordinals().contains(*ordinal).then(Labels::default)
                 };
@@ -552,13 +554,22 @@ impl std::fmt::Debug for SeriesStream<'_> {
     }
 }
 
-/// See `Engine::select_stream` and `Engine::select_fingerprints`.
+/// The parts of a selection that a stream returns.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Wanted<'a, 's> {
+    /// Only these series.
+    pub(crate) series: Option<&'s HashSet<Fingerprint>>,
+    /// At least the labels with these names.
+    pub(crate) labels: Option<&'a [&'a str]>,
+}
+
+/// See `Engine::select_stream`.
 pub(crate) fn stream<'a>(
     store: &'a Store,
     shard: ShardId,
     selection: &Selection,
     limits: &ReadLimits,
-    some: Option<&HashSet<Fingerprint>>,
+    wanted: Wanted<'a, '_>,
 ) -> Result<SeriesStream<'a>, StorageError> {
     let bytes_max = limits.bytes_max;
     let empty = SeriesStream { scan: None, capacity_hint: 0, bytes: 0, bytes_max };
@@ -569,10 +580,10 @@ pub(crate) fn stream<'a>(
         return Ok(empty);
     }
     let present = shard.head.lock().present(&matched, start, end);
-    let is_wanted = |key: &SeriesKey| some.is_none_or(|some| some.contains(&key.fingerprint()));
+    let is_wanted = |key: &SeriesKey| wanted.series.is_none_or(|some| some.contains(&key.fingerprint()));
     let scan = if present.len() <= SERIES_PER_LOOKUP as u64 {
         // With few series, one lookup gives both the key and the labels.
-        let mut described = disk_index::labels_of(store, &shard, &present)?;
+        let mut described = disk_index::some_labels_of(store, &shard, &present, wanted.labels)?;
         described.sort_unstable_by_key(|series| (series.key, series.ordinal));
         check_series_limit(limits.series_max, described.iter().map(|series| series.key))?;
         described.retain(|series| is_wanted(&series.key));
@@ -582,7 +593,10 @@ pub(crate) fn stream<'a>(
     } else {
         let mut series = in_key_order(store, &shard, &present, limits.series_max)?;
         series.retain(|(key, _)| is_wanted(key));
-        Scan::new(store, shard, series, start..=end, CacheHint::ReadAgain)
+        Scan {
+            label_names: wanted.labels,
+            ..Scan::new(store, shard, series, start..=end, CacheHint::ReadAgain)
+        }
     };
     Ok(SeriesStream { scan: Some(scan.with_windows(selection.windows)), ..empty })
 }
@@ -594,8 +608,7 @@ pub(crate) fn digests(
     selection: &Selection,
     limits: &ReadLimits,
 ) -> Result<Vec<(Fingerprint, u64)>, StorageError> {
-    let mut stream = stream(store, shard, selection, limits, None)?;
-    stream.scan = stream.scan.map(Scan::without_labels);
+    let stream = stream(store, shard, selection, limits, Wanted { series: None, labels: Some(&[]) })?;
     let mut digests = Vec::new();
     stream.for_each(|series, columns| {
         digests.push((series, columns.digest(i64::MIN)));

@@ -17,12 +17,14 @@ use crate::error::StorageError;
 use crate::segments::keys::SeriesKey;
 
 mod postings;
+mod projection;
 mod records;
 mod symbols;
 mod tenant;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use projection::Projection;
 use records::{Cursor, Record, Records};
 pub(crate) use symbols::{Dictionary, INSTANCE, Strings, host_of};
 pub(crate) use tenant::TenantIndex;
@@ -63,6 +65,10 @@ impl Series<'_> {
         self.tenant.symbols.labels(&self.record.pairs)
     }
 
+    pub(crate) fn some_labels(&self, projection: &mut Projection<'_>) -> Labels {
+        projection.labels(&self.tenant.symbols, &self.record.pairs)
+    }
+
     /// The sort key of the series within segments.
     pub(crate) fn key(&self) -> SeriesKey {
         key_of(self.tenant, &self.record)
@@ -84,9 +90,9 @@ impl Lookups<'_> {
     }
 
     /// The labels of a series, if it is in the index.
-    pub(crate) fn labels(&mut self, ordinal: u32) -> Option<Labels> {
+    pub(crate) fn labels(&mut self, ordinal: u32, projection: &mut Projection<'_>) -> Option<Labels> {
         let record = self.cursor.find(ordinal)?;
-        Some(self.index.tenants[record.tenant as usize].symbols.labels(&record.pairs))
+        Some(projection.labels(&self.index.tenants[record.tenant as usize].symbols, &record.pairs))
     }
 }
 
@@ -151,6 +157,30 @@ impl Index {
         if let Some(tenant) = self.tenant(tenant) {
             tenant.names_of(series, &self.records, names);
         }
+    }
+
+    /// Adds the values of label `name` of those of `series` that are in the index.
+    pub(crate) fn values_of(
+        &self,
+        tenant: &TenantId,
+        series: &RoaringBitmap,
+        name: &str,
+        values: &mut Strings,
+    ) {
+        let Some(tenant) = self.tenant(tenant) else { return };
+        let name = tenant.symbols.name_ids(&[name]);
+
+        let mut all = Vec::new();
+        let mut own = Vec::new();
+        self.each(series, |series| {
+            tenant.symbols.select_pairs(&series.record.pairs, &name, &mut own);
+            all.extend_from_slice(&own);
+        });
+        tenant.symbols.for_each(&all, |_, _, value| {
+            if !values.contains(value) {
+                values.insert(value.to_owned());
+            }
+        });
     }
 
     /// The position of a tenant, which is added if it is new.

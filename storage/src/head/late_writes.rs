@@ -95,8 +95,13 @@ fn read_day(
     let (start, end) = (TimestampMs(day.start()), TimestampMs(day.start() + Span::Day.ms() - 1));
     let selection = Selection { tenant: batch.tenant.clone(), matchers, start, end, windows: None };
     let limits = ReadLimits { series_max: usize::MAX, bytes_max: u64::MAX };
-    let mut stream =
-        read::stream(store, batch.shard, &selection, &limits, Some(&HashSet::from([fingerprint])))?;
+    let mut stream = read::stream(
+        store,
+        batch.shard,
+        &selection,
+        &limits,
+        read::Wanted { series: Some(&HashSet::from([fingerprint])), labels: None },
+    )?;
     Ok(stream.next().transpose()?.unwrap_or_default())
 }
 

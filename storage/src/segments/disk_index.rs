@@ -17,7 +17,7 @@ use saturn_model::{Labels, MatchOp, Matcher, Selection, ShardId, TenantId, work}
 use crate::conflicts::Conflicts;
 use crate::engine::store::Store;
 use crate::error::{StorageError, check_cancelled};
-use crate::head::index::Index;
+use crate::head::index::{Index, Projection};
 use crate::head::shard::Shard;
 use crate::rocks::{CacheHint, IndexWrite};
 use crate::segments::day_rows::{self, ALL_SHARDS, Day, DayRows};
@@ -212,14 +212,25 @@ pub(crate) fn labels_of(
     shard: &Shard,
     ordinals: &RoaringBitmap,
 ) -> Result<Vec<SeriesLabels>, StorageError> {
+    some_labels_of(store, shard, ordinals, None)
+}
+
+/// Like [`labels_of`] for series of one tenant, but may omit the labels that are not among `names`.
+pub(crate) fn some_labels_of(
+    store: &Store,
+    shard: &Shard,
+    ordinals: &RoaringBitmap,
+    names: Option<&[&str]>,
+) -> Result<Vec<SeriesLabels>, StorageError> {
     let mut series_labels = Vec::with_capacity(usize::try_from(ordinals.len()).unwrap_or(0));
     let missing = {
         let index = shard.index.read();
+        let mut projection = Projection::new(names);
         index.each(ordinals, |series| {
             series_labels.push(SeriesLabels {
                 ordinal: series.ordinal(),
                 key: series.key(),
-                labels: series.labels(),
+                labels: series.some_labels(&mut projection),
             });
         });
         ordinals - index.ordinals()
@@ -227,9 +238,7 @@ pub(crate) fn labels_of(
     if missing.is_empty() {
         return Ok(series_labels);
     }
-    let mut read = RoaringBitmap::new();
     each_row(store, shard, &missing, CacheHint::ReadAgain, |row| {
-        read.insert(row.ordinal);
         series_labels.push(SeriesLabels {
             ordinal: row.ordinal,
             key: row.key_in_segments(),

@@ -46,6 +46,8 @@ pub(crate) fn host_of(instance: &str) -> &str {
 
 /// The ID of a label pair.
 pub(crate) type PairId = u32;
+/// The ID of a label name.
+pub(crate) type NameId = u32;
 /// Values of one label, with the IDs of their pairs.
 type Values = Vec<(Arc<str>, PairId)>;
 
@@ -204,6 +206,24 @@ impl Symbols {
             append_label_pair(&mut encoded, name, value);
         }
         Labels::from_encoded(&encoded).expect("the pairs of a label set, in its order")
+    }
+
+    /// The IDs of those of `names` that any series has.
+    pub(crate) fn name_ids(&self, names: &[&str]) -> Vec<NameId> {
+        let state = self.state.read();
+        names.iter().filter_map(|name| state.by_name.get(*name).copied()).collect()
+    }
+
+    /// Replaces `selected` with the pairs that have one of these names.
+    pub(crate) fn select_pairs(&self, pairs: &[PairId], names: &[NameId], selected: &mut Vec<PairId>) {
+        let state = self.state.read();
+        selected.clear();
+        selected.extend(pairs.iter().filter(|pair| names.contains(&state.pairs[**pair as usize].name)));
+    }
+
+    /// The number of values of a label.
+    pub(crate) fn value_count(&self, name: &str) -> usize {
+        self.state.read().name(name).map_or(0, |name| name.values.len())
     }
 
     /// Calls `with` with the name and value of a pair.
