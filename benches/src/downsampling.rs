@@ -1,23 +1,18 @@
 //! Downsampling benchmark: compares queries over downsampled and raw data on the storage engine alone, for
 //! month-long dashboards and a one-week increase.
 
-use std::ops::ControlFlow;
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use prometheus_client::registry::Registry;
-use saturn_model::{FingerprintCache, Selection, SeriesColumns, ShardId, TenantId, TimestampMs};
-use saturn_promql::{
-    EvalParams, PartialAggregate, Queryable, SelectorAggregate, SelectorRequest, SeriesAggregator,
-    SourceError, Value, evaluate, parse,
-};
-use saturn_storage::{Engine, EngineOptions, ReadLimits};
+use saturn_model::{FingerprintCache, TenantId, TimestampMs};
+use saturn_promql::EvalParams;
+use saturn_storage::{Engine, EngineOptions};
 
 use crate::Fleet;
-use crate::engine::{FINGERPRINTS_MAX, SHARDS, append, split_by_shard};
+use crate::engine::{FINGERPRINTS_MAX, append, split_by_shard};
+use crate::engine_query::query_engine;
 use crate::load::TENANT;
 use crate::scan::best_of;
 
@@ -111,78 +106,11 @@ fn run_query(
         Some(step_ms) => EvalParams::range(TimestampMs(START + 30 * MINUTE), end, step_ms),
         None => EvalParams::instant(TimestampMs(end.0 - DAY - 7 * MINUTE - 11_000)),
     };
-    let expr = parse(query)?;
     let mut last = None;
     let cpu_seconds = best_of(|| {
-        let source = EngineSource { engine, needs_raw, samples_read: AtomicU64::new(0) };
-        let value = evaluate(&expr, &params, &source, &|| false)?.value;
-        last = Some((source.samples_read.into_inner(), value));
+        last = Some(query_engine(engine, query, &params, needs_raw)?);
         Ok(())
     })?;
-    let (samples, value) = last.context("an evaluation")?;
-    Ok((QueryCost { cpu_seconds, samples }, values(value)))
-}
-
-fn values(value: Value) -> Vec<f64> {
-    match value {
-        Value::Matrix(series) => series.into_iter().flat_map(|series| series.values).collect(),
-        Value::Vector(samples) => samples
-            .into_iter()
-            .filter_map(|sample| match sample.value {
-                saturn_promql::SampleValue::Float(value) => Some(value),
-                saturn_promql::SampleValue::Histogram(_) => None,
-            })
-            .collect(),
-        _ => Vec::new(),
-    }
-}
-
-/// Query source that reads from an engine like a node that holds all shards.
-struct EngineSource<'a> {
-    engine: &'a Engine,
-    needs_raw: bool,
-    samples_read: AtomicU64,
-}
-
-impl EngineSource<'_> {
-    fn for_each_series(
-        &self,
-        request: &SelectorRequest,
-        mut each: impl FnMut(&SeriesColumns),
-    ) -> Result<(), SourceError> {
-        let failed = |error: &dyn std::fmt::Display| SourceError::new(error.to_string());
-        let selection = Selection {
-            tenant: TenantId::new(TENANT).map_err(|error| failed(&error))?,
-            matchers: request.matchers.clone(),
-            start: request.start,
-            end: request.end,
-            windows: request.hints.windows.filter(|_| !self.needs_raw),
-        };
-        let limits = ReadLimits { series_max: usize::MAX, bytes_max: u64::MAX };
-        for shard in (0..SHARDS).map(ShardId) {
-            let stream =
-                self.engine.select_stream(shard, &selection, limits).map_err(|error| failed(&error))?;
-            let read = stream.for_each(|_, series| {
-                self.samples_read.fetch_add(series.len() as u64, Ordering::Relaxed);
-                each(series);
-                ControlFlow::Continue(())
-            });
-            read.map_err(|error| failed(&error))?;
-        }
-        Ok(())
-    }
-}
-
-impl Queryable for EngineSource<'_> {
-    fn select(&self, request: &SelectorRequest) -> Result<Arc<[SeriesColumns]>, SourceError> {
-        let mut found = Vec::new();
-        self.for_each_series(request, |series| found.push(series.clone()))?;
-        Ok(found.into())
-    }
-
-    fn aggregate(&self, aggregate: &SelectorAggregate) -> Result<Option<Arc<PartialAggregate>>, SourceError> {
-        let (mut fold, mut apart) = (SeriesAggregator::new(aggregate.clone()), true);
-        self.for_each_series(aggregate.request(), |series| apart &= fold.add(series).is_ok())?;
-        Ok(apart.then(|| Arc::new(fold.finish())))
-    }
+    let answer = last.context("an evaluation")?;
+    Ok((QueryCost { cpu_seconds, samples: answer.samples_read }, answer.values))
 }

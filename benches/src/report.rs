@@ -96,6 +96,11 @@ fn file_system_of<'a>(dir: &Path, mounts: &'a str) -> Option<&'a str> {
     above.max_by_key(|(mount_point, _)| mount_point.len()).map(|(_, kind)| kind)
 }
 
+/// Returns the geometric mean of positive values.
+pub fn geometric_mean(values: &[f64]) -> f64 {
+    values.iter().product::<f64>().powf(1.0 / values.len() as f64)
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;

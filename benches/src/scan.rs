@@ -1,24 +1,19 @@
-//! Read benchmark of the storage engine alone: a full scan into columns, and aggregations of rates with and
-//! without aggregation pushdown.
+//! Read benchmark of the storage engine alone: a full scan into columns, and aggregations of rates.
 
-use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use prometheus_client::registry::Registry;
 use saturn_model::{
-    Fingerprint, Labels, MatchOp, Matcher, Sample, Selection, SeriesColumns, ShardBatch, ShardId, TenantId,
-    TimestampMs,
+    Fingerprint, Labels, MatchOp, Matcher, Sample, Selection, ShardBatch, ShardId, TenantId, TimestampMs,
 };
-use saturn_promql::{
-    DataRequest, EvalParams, PartialAggregate, Queryable, SampleValue, SelectorAggregate, SelectorRequest,
-    SeriesAggregator, SourceError, Value, data_requests, evaluate, parse,
-};
-use saturn_storage::{Engine, EngineOptions, ReadLimits};
+use saturn_promql::EvalParams;
+use saturn_storage::{Engine, EngineOptions};
 
 use crate::engine::SHARDS;
+use crate::engine_query::{NO_LIMITS, query_engine};
 use crate::load::SCRAPE_INTERVAL_MS;
 use crate::load::TENANT;
 use crate::usage::thread_cpu_seconds;
@@ -39,8 +34,6 @@ const TRIES: usize = 5;
 /// Minimum CPU time of one attempt, in seconds, because the kernel accounts CPU time in ticks.
 const TRY_SECONDS: f64 = 0.2;
 
-const LIMITS: ReadLimits = ReadLimits { series_max: usize::MAX, bytes_max: u64::MAX };
-
 /// Read cost for one state of the data.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ScanResult {
@@ -48,19 +41,10 @@ pub struct ScanResult {
     pub state: &'static str,
     /// Samples per second on one core, when reading all series as columns.
     pub samples_per_second: f64,
-    /// A one-hour rate, evaluated at a single step.
-    pub one_step: AggregationCost,
-    /// Five-minute rates, evaluated every minute for an hour.
-    pub sixty_steps: AggregationCost,
-}
-
-/// CPU time of one core for an aggregation of 10,000 series, in seconds.
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub struct AggregationCost {
-    /// With pushdown: aggregated series by series while reading from the engine.
-    pub pushed_down: f64,
-    /// Without pushdown: all series are read as columns and then passed to the evaluator.
-    pub evaluated: f64,
+    /// CPU seconds for a one-hour rate of 10,000 series, evaluated at a single step.
+    pub one_step: f64,
+    /// CPU seconds for their five-minute rates, evaluated every minute for an hour.
+    pub sixty_steps: f64,
 }
 
 /// Fills an engine in `dir`, and measures reads with the data in memory, flushed and compacted.
@@ -151,7 +135,7 @@ fn measure(engine: &Engine, state: &'static str) -> Result<ScanResult> {
     let scan = best_of(|| {
         samples = 0;
         for shard in (0..SHARDS).map(ShardId) {
-            for series in engine.select_stream(shard, &everything, LIMITS)? {
+            for series in engine.select_stream(shard, &everything, NO_LIMITS)? {
                 samples += series?.timestamps.len();
             }
         }
@@ -168,87 +152,14 @@ fn measure(engine: &Engine, state: &'static str) -> Result<ScanResult> {
     Ok(ScanResult { state, samples_per_second: samples as f64 / scan, one_step, sixty_steps })
 }
 
-/// Measures one query with and without pushdown, and checks that the results are equal.
-fn aggregate(engine: &Engine, query: &str, params: &EvalParams) -> Result<AggregationCost> {
-    let expr = parse(query)?;
-    let Some(DataRequest::Aggregate(plan)) = data_requests(&expr, params).pop() else {
-        bail!("{query} cannot be aggregated at the data");
-    };
-    let fold = || -> Result<PartialAggregate> {
-        let mut fold = SeriesAggregator::new((*plan).clone());
-        for shard in (0..SHARDS).map(ShardId) {
-            engine.select_stream(shard, &to_selection(plan.request())?, LIMITS)?.for_each(|_, series| {
-                match fold.add(series) {
-                    Ok(()) => ControlFlow::Continue(()),
-                    Err(_) => ControlFlow::Break(()),
-                }
-            })?;
-        }
-        Ok(fold.finish())
-    };
-    let mut results = Vec::new();
-    let pushed_down = best_of(|| {
-        let source = PrefetchedSource { groups: Some(Arc::new(fold()?)), series: Arc::default() };
-        results = vec![evaluate(&expr, params, &source, &|| false)?.value];
+/// Returns the CPU seconds of a query that has a series for each target.
+fn aggregate(engine: &Engine, query: &str, params: &EvalParams) -> Result<f64> {
+    let steps = (params.end.0 - params.start.0) / params.step_ms.max(1) + 1;
+    best_of(|| {
+        let values = query_engine(engine, query, params, true)?.values.len();
+        ensure!(i64::try_from(values)? == i64::from(TARGETS) * steps, "{query} has {values} values");
         Ok(())
-    })?;
-    let evaluated = best_of(|| {
-        let mut series = Vec::new();
-        for shard in (0..SHARDS).map(ShardId) {
-            series.extend(engine.select(shard, &to_selection(plan.request())?, usize::MAX)?);
-        }
-        ensure!(series.len() == (TARGETS * COUNTERS) as usize, "{} series", series.len());
-        let source = PrefetchedSource { groups: None, series: series.into() };
-        results.truncate(1);
-        results.push(evaluate(&expr, params, &source, &|| false)?.value);
-        Ok(())
-    })?;
-    let formatted: Vec<Vec<String>> = results.iter().map(rounded).collect();
-    ensure!(
-        formatted[0].len() == TARGETS as usize && formatted[0] == formatted[1],
-        "the answers of {query} differ"
-    );
-    Ok(AggregationCost { pushed_down, evaluated })
-}
-
-/// Formats series and values to 12 digits, because the two methods sum in a different order.
-fn rounded(value: &Value) -> Vec<String> {
-    let digits = |value: &f64| format!("{value:.11e}");
-    match value {
-        Value::Vector(samples) => samples
-            .iter()
-            .map(|sample| match &sample.value {
-                SampleValue::Float(value) => format!("{} {}", sample.labels, digits(value)),
-                SampleValue::Histogram(_) => String::new(),
-            })
-            .collect(),
-        Value::Matrix(series) => series
-            .iter()
-            .map(|one| format!("{} {:?}", one.labels, one.values.iter().map(digits).collect::<Vec<_>>()))
-            .collect(),
-        _ => Vec::new(),
-    }
-}
-
-fn to_selection(request: &SelectorRequest) -> Result<Selection> {
-    let SelectorRequest { matchers, start, end, .. } = request.clone();
-    Ok(Selection { tenant: TenantId::new(TENANT)?, matchers, start, end, windows: None })
-}
-
-/// Prefetched data of one selector: either partial aggregates or series.
-struct PrefetchedSource {
-    groups: Option<Arc<PartialAggregate>>,
-    series: Arc<[SeriesColumns]>,
-}
-
-impl Queryable for PrefetchedSource {
-    fn select(&self, _: &SelectorRequest) -> Result<Arc<[SeriesColumns]>, SourceError> {
-        Ok(Arc::clone(&self.series))
-    }
-
-    fn aggregate(&self, _: &SelectorAggregate) -> Result<Option<Arc<PartialAggregate>>, SourceError> {
-        Ok(self.groups.clone())
-    }
+    })
 }
 
 /// Returns the lowest CPU time of this thread for one run of `work`, in seconds.

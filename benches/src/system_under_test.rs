@@ -78,7 +78,8 @@ impl SystemUnderTest {
         Self::prepare(cluster)
     }
 
-    async fn start(options: ClusterOptions) -> Result<Self> {
+    /// Starts Saturn with these options.
+    pub async fn start(options: ClusterOptions) -> Result<Self> {
         Self::prepare(Cluster::start_with(options).await?)
     }
 
@@ -183,7 +184,8 @@ impl SystemUnderTest {
         self.pids()?.iter().map(|pid| written_bytes(&pid.to_string())).sum()
     }
 
-    fn pids(&self) -> Result<Vec<u32>> {
+    /// The IDs of all processes.
+    pub fn pids(&self) -> Result<Vec<u32>> {
         match self {
             Self::Saturn(cluster) => (0..cluster.size()).map(|index| cluster.pid(index)).collect(),
             Self::Peer(peer) => Ok(vec![peer.pid()]),

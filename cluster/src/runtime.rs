@@ -5,4 +5,5 @@ pub mod clock;
 pub mod failpoints;
 pub(crate) mod files;
 pub(crate) mod intervals;
+pub mod shared_reads;
 pub mod tasks;

@@ -176,6 +176,11 @@ impl WorkBudget {
         poll_fn(|context| self.enter(|| future.as_mut().poll(context))).await
     }
 
+    /// The limits of the budget.
+    pub fn limits(&self) -> WorkLimits {
+        self.limits
+    }
+
     /// The first charge that failed.
     pub fn exceeded(&self) -> Option<OverWork> {
         self.exceeded.get().copied()
@@ -256,6 +261,11 @@ impl Drop for CancelOnDrop {
 pub struct CancelToken(Arc<AtomicBool>);
 
 impl CancelToken {
+    /// The token of the current thread.
+    pub fn current() -> Option<Self> {
+        CANCELLED.with_borrow(Clone::clone)
+    }
+
     /// Whether the work has been cancelled.
     pub fn is_cancelled(&self) -> bool {
         self.0.load(Ordering::Relaxed)
@@ -265,6 +275,11 @@ impl CancelToken {
     pub fn run<T>(self, work: impl FnOnce() -> T) -> T {
         with_local(&CANCELLED, Some(self), work)
     }
+}
+
+/// Runs `work` so that its charges succeed even if the thread is cancelled. A failed charge fails the whole budget.
+pub fn uncancelled<T>(work: impl FnOnce() -> T) -> T {
+    with_local(&CANCELLED, None, work)
 }
 
 /// Whether the work of this thread has been cancelled.
@@ -329,18 +344,41 @@ pub fn check_bytes(bytes: usize) -> Result<(), OverWork> {
 
 /// Runs `work`, whose memory is free again when it returns, and refunds that memory.
 pub fn temporarily<T>(work: impl FnOnce() -> T) -> T {
-    let Some(budget) = WorkBudget::current() else { return work() };
-    let (before, regexes) = (budget.used().0, budget.regexes.lock().len());
-    let result = work();
-    // New regular expressions stay in the budget.
-    if budget.regexes.lock().len() == regexes {
-        let freed = budget.bytes.swap(before, Ordering::Relaxed) - before;
-        let held = budget.held.fetch_sub(freed, Ordering::Relaxed) - freed;
+    let _refund = Refund::of_following_charges();
+    work()
+}
+
+/// Refunds the memory that was charged during its life, on whichever threads.
+#[derive(Debug)]
+pub struct Refund {
+    budget: Arc<WorkBudget>,
+    bytes: usize,
+    regexes: usize,
+}
+
+impl Refund {
+    /// Returns `None` outside a budget.
+    pub fn of_following_charges() -> Option<Self> {
+        let budget = WorkBudget::current()?;
+        let regexes = budget.regexes.lock().len();
+        Some(Self { bytes: budget.used().0, regexes, budget })
+    }
+}
+
+impl Drop for Refund {
+    fn drop(&mut self) {
+        // New regular expressions stay in the budget.
+        let budget = &self.budget;
+        if budget.regexes.lock().len() != self.regexes {
+            return;
+        }
+
+        let freed = budget.bytes.fetch_min(self.bytes, Ordering::Relaxed).saturating_sub(self.bytes);
+        let held = budget.held.fetch_sub(freed, Ordering::Relaxed).saturating_sub(freed);
         for reservation in &budget.reservations {
             reservation.resize(reservation.bytes().min(held - held % RESERVATION_BYTES));
         }
     }
-    result
 }
 
 /// Reserves memory from the pools only. This is for data whose size another limit bounds.

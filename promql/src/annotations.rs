@@ -4,11 +4,13 @@
 //! `util/annotations`. Their number is limited. For the info about repaired histogram buckets, the statistics
 //! are merged too.
 
+use serde::{Deserialize, Serialize};
+
 use crate::go_compat::{format_general, format_two_digits};
 use crate::span::Span;
 
 /// The warnings and infos of an evaluation.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Annotations {
     /// Warnings, which mean that the result may be wrong.
     pub warnings: Vec<Annotation>,
@@ -17,7 +19,7 @@ pub struct Annotations {
 }
 
 /// A warning or info about a part of the query.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Annotation {
     text: String,
     /// The part of the query that the annotation refers to.
@@ -26,7 +28,7 @@ pub struct Annotation {
 }
 
 /// Statistics about the corrections that made cumulative bucket counts monotonic.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct MonotonicityRepair {
     pub(crate) bucket_min: f64,
     pub(crate) bucket_max: f64,
@@ -85,6 +87,13 @@ impl Annotations {
     /// Whether any annotation has statistics that accumulate over all steps of the query.
     pub fn has_step_statistics(&self) -> bool {
         self.infos.iter().any(|info| info.repair.is_some())
+    }
+
+    /// Orders the annotations by their positions and texts, so that the order of the series does not matter.
+    pub(crate) fn sort(&mut self) {
+        for all in [&mut self.warnings, &mut self.infos] {
+            all.sort_by(|a, b| a.span.end.cmp(&b.span.end).then_with(|| a.text.cmp(&b.text)));
+        }
     }
 
     /// Adds all annotations of `other`.

@@ -47,6 +47,16 @@ pub enum EvalError {
     TooManySamples {
         /// The exceeded limit (`samples_max`).
         limit: usize,
+        /// The part of the query that needs the samples.
+        part: Option<Span>,
+    },
+    /// The query exceeds its limit on memory.
+    #[error("{}", saturn_model::OverBudget::Bytes { bytes_max: *limit })]
+    TooManyBytes {
+        /// The exceeded limit (`bytes_max`).
+        limit: usize,
+        /// The part of the query that needs the memory.
+        part: Option<Span>,
     },
     /// The node's memory budget is exhausted.
     #[error(transparent)]
@@ -57,6 +67,24 @@ pub enum EvalError {
     /// The data could not be read.
     #[error(transparent)]
     Source(#[from] SourceError),
+}
+
+impl EvalError {
+    /// The part of the query that exceeds a limit, if this is such an error.
+    pub(crate) fn part_mut(&mut self) -> Option<&mut Option<Span>> {
+        match self {
+            Self::TooManySamples { part, .. } | Self::TooManyBytes { part, .. } => Some(part),
+            _ => None,
+        }
+    }
+
+    /// Names the part of the query that exceeds a limit, unless a smaller one is known.
+    pub(crate) fn in_part(mut self, span: Span) -> Self {
+        if let Some(part) = self.part_mut() {
+            part.get_or_insert(span);
+        }
+        self
+    }
 }
 
 impl From<OverWork> for EvalError {

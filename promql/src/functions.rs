@@ -3,8 +3,6 @@
 //! The parser and type checker use this table. `eval` implements the functions, except for macros, which
 //! `syntax` expands. Source: the `Functions` table in Prometheus's `promql/parser/functions.go`.
 
-use serde::{Deserialize, Serialize};
-
 /// The types of expressions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ValueType {
@@ -69,7 +67,7 @@ pub enum Variadic {
 }
 
 /// Identifies a PromQL function.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[expect(missing_docs, reason = "the names are the documentation")]
 pub enum FunctionId {
     Abs,

@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use saturn_model::{Labels, MatchOp, Matcher, TimestampMs, compile_anchored_regex, work};
 
 use crate::ast::Expr;
-use crate::promqltest::{CheckedSource, PushdownSource, TestStore};
+use crate::promqltest::{Strategy, TestStore};
 use crate::{
-    EvalError, EvalParams, NameRemoval, Queryable, StartTimestamps, Value, data_requests, evaluate, parse,
-    parse_duration, parse_selector, selector_requests,
+    EvalError, EvalParams, NameRemoval, Queryable, StartTimestamps, Value, parse, parse_duration,
+    parse_selector,
 };
 
 /// The number of cancellation checks after which an evaluation is cancelled.
@@ -60,7 +60,7 @@ pub fn regex(data: &[u8]) {
 
 /// Evaluates `data` as a query over a few series. Its first four bytes select the time and the kind of query.
 /// The result must be sorted, free of duplicates and within the steps, or else be a query error. The same
-/// must hold with aggregation pushdown.
+/// must hold if other nodes read the series.
 pub fn evaluator(data: &[u8]) {
     let Some(([start, steps, step, rules], text)) = data.split_first_chunk() else { return };
     let text = String::from_utf8_lossy(text);
@@ -79,16 +79,15 @@ pub fn evaluator(data: &[u8]) {
         params.start_timestamps = StartTimestamps::Used;
     }
     let store = store();
-    let source = CheckedSource { store: &store, requests: selector_requests(&expr, &params) };
-    evaluate_over(&source, &expr, &params, &text);
-    let source = PushdownSource { store: &store, requests: data_requests(&expr, &params) };
-    evaluate_over(&source, &expr, &params, &text);
+    for strategy in [Strategy::Local, Strategy::Distributed(1)] {
+        evaluate_over(strategy, &store, &expr, &params, &text);
+    }
 }
 
-fn evaluate_over(source: &dyn Queryable, expr: &Expr, params: &EvalParams, text: &str) {
+fn evaluate_over(strategy: Strategy, source: &dyn Queryable, expr: &Expr, params: &EvalParams, text: &str) {
     let polls = std::sync::atomic::AtomicUsize::new(0);
     let cancelled = || polls.fetch_add(1, std::sync::atomic::Ordering::Relaxed) > CHECKS_MAX;
-    match evaluate(expr, params, source, &cancelled) {
+    match strategy.evaluate(expr, params, source, &cancelled) {
         Ok(result) => {
             check(&result.value, params, text);
             result.annotations.render(text, 10);

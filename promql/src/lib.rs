@@ -3,10 +3,9 @@
 //!
 //! - [`parse`] parses a query into an [`ast::Expr`]. Its `Display` prints the query back, with macros such as
 //!   `anomaly_score` expanded.
-//! - [`selector_requests`] lists the data that an evaluation will read, so that a caller can fetch it first.
-//! - [`data_requests`] also lists the aggregations that can be pushed down to a [`SeriesAggregator`].
-//! - [`evaluate`] computes the [`QueryResult`] from a [`Queryable`], one series at a time. [`evaluate_on`]
-//!   does so in parallel on an [`Executor`].
+//! - [`Execution`] plans a query and computes its [`QueryResult`]. The caller reads the series of each [`Scan`], and
+//!   passes them to a [`Scanner`] on any thread or node.
+//! - [`evaluate`] does all that on one thread, for a [`Queryable`].
 //! - [`fuzz`] has the fuzz targets.
 //! - [`promqltest`] runs scripts in the format of Prometheus's own PromQL tests.
 //! - [`parse_duration`], [`format_duration`] and [`format_value`] implement the formats of Prometheus's API.
@@ -38,10 +37,10 @@ pub use annotations::{Annotation, Annotations, RenderedAnnotations};
 pub use duration::{InvalidDuration, format_duration, parse_duration};
 pub use error::{EvalError, ParseError, ParseErrorKind};
 pub use eval::{
-    DataRequest, EvalParams, Executor, NameRemoval, PartialAggregate, PushdownUnsupported, QueryPart,
-    QueryResult, Queryable, SampleStats, SampleValue, SelectorAggregate, SelectorHints, SelectorRequest,
-    SequentialExecutor, SeriesAggregator, SourceError, SplitQuery, StartTimestamps, Value, VectorSample,
-    data_requests, evaluate, evaluate_on, is_range_independent, selector_requests, without_source_labels,
+    EvalParams, Execution, IsCancelled, NameRemoval, Progress, QueryPart, QueryResult, Queryable,
+    SampleStats, SampleValue, Scan, ScanPlan, ScanResult, Scanner, SelectorHints, SelectorRequest,
+    SourceError, SplitQuery, StagePlan, StartTimestamps, Value, VectorSample, condensed, evaluate,
+    is_range_independent, without_source_labels,
 };
 pub use functions::{Function, FunctionId, Variadic, function_named};
 pub use go_compat::{format_value, is_printable, push_value, quote, quote_as};

@@ -699,6 +699,27 @@ pub struct ReadReport {
     pub samples: u64,
     /// The memory that the query holds for this data. It is 0 if the data is aggregated while it is read.
     pub bytes: u64,
+    /// The reads of a round begin when those of the previous one have ended. The first round is 1.
+    #[serde(default)]
+    pub round: usize,
+    /// The nodes that read the series.
+    #[serde(default)]
+    pub nodes: Vec<String>,
+    /// One for each use of the series in the query.
+    #[serde(default)]
+    pub stages: Vec<StageReport>,
+}
+
+/// The operations that are applied to series while they are read.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct StageReport {
+    /// The expression that runs on the nodes that store the series.
+    pub on_storage: String,
+    /// What those nodes return, such as `partial aggregates`.
+    pub returns: String,
+    /// The expression that the query frontend applies to these results as they arrive, if there is one.
+    pub joined: Option<String>,
 }
 
 /// Metrics that have active series but are never read.

@@ -68,7 +68,7 @@ pub(crate) struct Admission {
     queue: FairQueue,
     /// Queue for queries that ran out of memory while other queries were running.
     heavy: FairQueue,
-    /// Queue for the partial aggregations of other nodes. If they shared `queue` with the queries that wait for
+    /// Queue for the scans of other nodes. If they shared `queue` with the queries that wait for
     /// them, two full nodes would deadlock.
     pushdowns: FairQueue,
     memory: MemoryPool,
@@ -93,7 +93,7 @@ impl Admission {
         Ok(QueryPermit { _permit: self.queue.acquire(requester(context)).await?, _heavy: None })
     }
 
-    /// Waits until a partial aggregation for another node may run.
+    /// Waits until a scan for another node may run.
     pub(crate) async fn admit_pushdown(&self, context: &QueryContext) -> Result<QueryPermit, QueryError> {
         Ok(QueryPermit { _permit: self.pushdowns.acquire(requester(context)).await?, _heavy: None })
     }

@@ -25,7 +25,10 @@ use crate::fanout::QuorumSource;
 use crate::frontend::{Frontend, FrontendConfig};
 use crate::global::GlobalView;
 use crate::label_usage::LabelUsage;
+use crate::metrics::ScanMetrics;
 use crate::queried_metrics::QueriedMetrics;
+use crate::scans::part::ScanResources;
+use crate::scans::window_cache::WindowCache;
 
 /// The query frontend over the replicas of the cluster.
 pub type QueryFrontend = Frontend<QuorumSource>;
@@ -51,8 +54,18 @@ impl QueryApi {
         registry: &mut Registry,
     ) -> Self {
         let NodeContext { state, clock, memory } = node;
-        let source =
-            Arc::new(QuorumSource { state: state.clone(), queried_metrics: QueriedMetrics::default() });
+        let metrics = ScanMetrics::new(registry);
+        let resources = Arc::new(ScanResources {
+            memory: memory.low_priority(),
+            window_cache: WindowCache::new(
+                config.results_cache_bytes_max,
+                memory.low_priority(),
+                metrics.clone(),
+            ),
+            queried_metrics: QueriedMetrics::default(),
+            metrics,
+        });
+        let source = Arc::new(QuorumSource { state: state.clone(), resources });
         let frontend = Arc::new(Frontend::new(source, config, &memory, registry));
         let view = Arc::new(GlobalView { state: state.clone(), frontend: Arc::clone(&frontend), regions });
         Self { state, clock, pool, limiter, frontend, view }
@@ -70,12 +83,12 @@ impl QueryApi {
 
     /// Returns the metrics that queries have read and that have not been recorded as used yet.
     pub fn take_queried_metrics(&self) -> Vec<(TenantId, String, LabelUsage)> {
-        self.frontend.source.queried_metrics.take()
+        self.frontend.source.resources.queried_metrics.take()
     }
 
     /// Records that a client copies these series.
     pub(crate) fn observe_copy(&self, tenant: &TenantId, series: &[SeriesColumns]) {
         let metrics = series.iter().map(|series| series.labels.metric_name());
-        self.frontend.source.queried_metrics.observe(tenant, metrics, &LabelUsage::ALL);
+        self.frontend.source.resources.queried_metrics.observe(tenant, metrics, &LabelUsage::ALL);
     }
 }

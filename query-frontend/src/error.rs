@@ -1,8 +1,14 @@
 //! Query errors.
 
 use saturn_api::ApiError;
+use saturn_cluster::NotReady;
 use saturn_model::OutOfMemory;
 use saturn_model::work::OverWork;
+use saturn_promql::{EvalError, Span};
+use tokio::task::JoinError;
+
+/// An error quotes at most this many characters of a query.
+const QUOTED_CHARS_MAX: usize = 300;
 
 /// The reason why a query failed.
 #[derive(Debug, thiserror::Error)]
@@ -53,6 +59,44 @@ pub enum QueryError {
     /// A bug in Saturn.
     #[error("{0}")]
     Internal(String),
+}
+
+impl QueryError {
+    /// Converts an error from evaluating `query`.
+    pub(crate) fn of_evaluation(error: EvalError, query: &str) -> Self {
+        let text_of =
+            |part: Option<Span>| part.and_then(|part| query.get(part.start..part.end)).unwrap_or(query);
+        match error {
+            EvalError::Invalid(reason) => Self::Invalid { parameter: "query", reason },
+            EvalError::OutOfMemory(error) => Self::OutOfMemory(error),
+            EvalError::Cancelled => Self::Timeout { stage: "expression evaluation" },
+            EvalError::TooManySamples { limit, part } => {
+                let part = text_of(part);
+                Self::Execution(format!(
+                    "{error}: the limit is {limit} (tenant setting query_samples_max), and `{part:.QUOTED_CHARS_MAX$}` \
+                     exceeds it; aggregate that part, select fewer series, or use a longer step or a shorter time \
+                     range (err-saturn-query-samples-limit)"
+                ))
+            }
+            EvalError::TooManyBytes { part, .. } => Self::Execution(format!(
+                "{error}; the expensive part is `{:.QUOTED_CHARS_MAX$}`",
+                text_of(part)
+            )),
+            EvalError::Execution(_) | EvalError::Source(_) => Self::Execution(error.to_string()),
+        }
+    }
+}
+
+impl From<JoinError> for QueryError {
+    fn from(error: JoinError) -> Self {
+        Self::Internal(format!("evaluation failed: {error}"))
+    }
+}
+
+impl From<NotReady> for QueryError {
+    fn from(error: NotReady) -> Self {
+        Self::Unavailable(error.to_string())
+    }
 }
 
 impl From<OverWork> for QueryError {

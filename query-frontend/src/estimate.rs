@@ -5,7 +5,7 @@
 
 use saturn_model::{Matcher, SelectionEstimate, TimestampMs};
 use saturn_promql::ast::Expr;
-use saturn_promql::{DataRequest, EvalParams, data_requests};
+use saturn_promql::{EvalParams, Execution, ScanPlan, StagePlan};
 
 use crate::error::QueryError;
 use crate::fetch::selections;
@@ -35,6 +35,12 @@ pub struct PlannedRead {
     /// Memory that the query needs for these samples. Zero for a selector that is aggregated while it is
     /// read.
     pub bytes: u64,
+    /// See [`ScanPlan::round`].
+    pub round: usize,
+    /// The nodes that read the series.
+    pub nodes: Vec<String>,
+    /// The operations that are applied while the series are read.
+    pub stages: Vec<StagePlan>,
 }
 
 impl<S: SeriesSource> Frontend<S> {
@@ -46,11 +52,7 @@ impl<S: SeriesSource> Frontend<S> {
     pub async fn explain(&self, request: &QueryRequest) -> Result<QueryPlan, QueryError> {
         let (params, expr) = (params(request)?, parse(request)?);
         let _permit = self.admit(&request.context).await?;
-        let reads = self.plan(request, &expr, &params).await.ok_or_else(|| {
-            QueryError::Unavailable(
-                "this node has no readable shard of the tenant: send the request to another node".into(),
-            )
-        })?;
+        let reads = self.plan(request, &expr, &params).await?;
         let samples: u64 = reads.iter().map(|read| read.estimate.samples).sum();
         let seconds =
             self.query_log.seconds_per_sample().map(|seconds_per_sample| seconds_per_sample * samples as f64);
@@ -78,21 +80,32 @@ impl<S: SeriesSource> Frontend<S> {
         request: &QueryRequest,
         expr: &Expr,
         params: &EvalParams,
-    ) -> Option<Vec<PlannedRead>> {
+    ) -> Result<Vec<PlannedRead>, QueryError> {
+        let scans = Execution::new(expr.clone(), params.clone(), self.memory.clone())
+            .map_err(|error| QueryError::of_evaluation(error, &request.text))?
+            .explain();
+        let no_shard = || {
+            QueryError::Unavailable(
+                "this node has no readable shard of the tenant: send the request to another node".into(),
+            )
+        };
+
         let mut reads = Vec::new();
-        for data in data_requests(expr, params) {
-            for selection in selections(request, data.selector()) {
-                let (selector, range) =
-                    (format_selector(&selection.matchers), (selection.start, selection.end));
-                let estimate = self.source.estimate(selection).await?;
-                let bytes = match &data {
-                    DataRequest::Aggregate(_) => 0,
-                    DataRequest::Series(_) => estimate.bytes(),
-                };
-                reads.push(PlannedRead { selector, range, estimate, bytes });
+        for ScanPlan { round, request: selector, stages } in scans {
+            for selection in selections(request, &selector) {
+                let estimate = self.source.estimate(selection.clone()).await.ok_or_else(no_shard)?;
+                reads.push(PlannedRead {
+                    selector: format_selector(&selection.matchers),
+                    range: (selection.start, selection.end),
+                    estimate,
+                    bytes: stages.iter().map(|stage| stage.bytes(estimate)).sum(),
+                    round,
+                    nodes: self.source.readers(&selection),
+                    stages: stages.clone(),
+                });
             }
         }
-        Some(reads)
+        Ok(reads)
     }
 }
 
@@ -109,10 +122,11 @@ mod tests {
 
     use prometheus_client::registry::Registry;
     use saturn_model::{Limits, MemoryPool, Selection, TenantId};
-    use saturn_promql::{PartialAggregate, SelectorAggregate};
+    use saturn_promql::ScanResult;
 
     use super::*;
-    use crate::frontend::{FetchError, FetchedSeries, ReadScope};
+    use crate::label_usage::LabelUsage;
+    use crate::scans::job::{ScanJob, ScanOutcome};
     use crate::{CacheMode, FrontendConfig, QueryContext, QueryTime, ReadResolution};
     use saturn_api::LabelFilters;
 
@@ -130,28 +144,19 @@ mod tests {
             false
         }
 
-        async fn select(
-            &self,
-            _: Selection,
-            _: usize,
-            _: ReadScope<'_, ()>,
-        ) -> Result<FetchedSeries, FetchError> {
+        async fn scan(&self, job: ScanJob, _: Option<&()>) -> Result<ScanOutcome, QueryError> {
             self.1.fetch_add(1, Ordering::SeqCst);
-            Ok(FetchedSeries::default())
+            Ok(ScanOutcome { result: ScanResult::new(&job.scan), missing: Vec::new(), is_pushed_down: true })
         }
+
+        async fn record_usage(&self, _: &Selection, _: &LabelUsage) {}
 
         async fn estimate(&self, _: Selection) -> Option<SelectionEstimate> {
             Some(SelectionEstimate { series: 1, samples: self.0 })
         }
 
-        async fn aggregate(
-            &self,
-            _: Selection,
-            _: &SelectorAggregate,
-            _: usize,
-            _: ReadScope<'_, ()>,
-        ) -> Result<Option<PartialAggregate>, FetchError> {
-            Ok(None)
+        fn readers(&self, _: &Selection) -> Vec<String> {
+            Vec::new()
         }
     }
 
@@ -171,7 +176,7 @@ mod tests {
         };
         let request = QueryRequest {
             context,
-            text: "up".into(),
+            text: "up[1d]".into(),
             time: QueryTime::Instant(TimestampMs(0)),
             timeout: None,
             lookback_ms: None,

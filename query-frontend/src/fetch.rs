@@ -1,24 +1,25 @@
-//! Fetches the data of a query: each selector for each of its tenants and label filters.
+//! Executes a query: runs each of its scans for each of its tenants and label filters.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
-use saturn_model::{Selection, SeriesColumns, TenantId};
-use saturn_promql::ast::Expr;
-use saturn_promql::{DataRequest, EvalParams, PartialAggregate, SelectorRequest, data_requests};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use saturn_model::work::{Refund, WorkBudget};
+use saturn_model::{METRIC_NAME, MatchOp, Matcher, Selection, TenantId};
+use saturn_promql::{EvalParams, Execution, Progress, QueryResult, Scan, ScanResult, SelectorRequest};
+use tokio::time::{Instant, timeout_at};
 use tracing::{Instrument as _, info_span};
 
 use crate::error::QueryError;
-use crate::evaluation::{Prefetched, too_many_samples};
-use crate::frontend::{FetchError, FetchedSeries, Frontend, QueryRequest, ReadScope, SeriesSource};
-use crate::label_usage::{LabelUsage, selector_usages};
+use crate::evaluation::{evaluate, merge, passes_of};
+use crate::frontend::{CacheMode, Evaluation, Frontend, ParsedQuery, QueryRequest, SeriesSource};
+use crate::label_usage::{LabelUsage, SelectorUsage, selector_usages};
+use crate::scans::job::{ScanJob, ScanOutcome};
 use crate::tenants;
 
-/// The result of one data request.
-enum FetchedData {
-    Series(FetchedSeries),
-    Groups(PartialAggregate),
-}
+/// Maximum number of scans that a query runs at once, and of the tenants and filters that a scan reads at once.
+const CONCURRENT_SCANS_MAX: usize = 8;
 
 /// The reads that one selector of a query needs.
 pub(crate) fn selections(query: &QueryRequest, selector: &SelectorRequest) -> Vec<Selection> {
@@ -38,119 +39,184 @@ pub(crate) fn selections(query: &QueryRequest, selector: &SelectorRequest) -> Ve
 }
 
 impl<S: SeriesSource> Frontend<S> {
-    /// Fetches the data of all selectors of the expression concurrently.
-    pub(crate) async fn fetch(
+    /// Computes the steps of `params`.
+    pub(crate) async fn compute(
         &self,
-        query: &QueryRequest,
-        expr: &Expr,
-        params: &EvalParams,
+        query: &ParsedQuery<'_>,
+        params: EvalParams,
         position: Option<&S::Position>,
-    ) -> Result<(Prefetched, Vec<String>), QueryError> {
-        let requests = data_requests(expr, params);
-        let budget = self.budget(&query.context.limits);
-        let (selectors, filters) =
-            (selector_usages(expr), LabelUsage::of_matchers(query.filters.alternatives().iter().flatten()));
-        let usage_of = |request: &DataRequest| {
-            let same = selectors.iter().filter(|selector| *selector.matchers == *request.selector().matchers);
-            let usage =
-                same.map(|selector| selector.labels.union(&filters)).reduce(|all, one| all.union(&one));
-            usage.unwrap_or(LabelUsage::ALL)
-        };
-        let usages: Vec<LabelUsage> = requests.iter().map(usage_of).collect();
-        let fetches = requests.iter().zip(&usages).map(|(request, usage)| {
-            let SelectorRequest { matchers, start, end, .. } = request.selector();
-            let span = info_span!("read", selector = ?matchers, seconds = (end.0 - start.0) / 1000);
-            let usage = query.context.counts_as_usage.then_some(usage);
-            let scope = ReadScope { budget: &budget, position, age_max: query.age_max, usage };
-            self.fetch_one(query, request, scope).instrument(span)
-        });
-        let mut prefetched =
-            Prefetched { _budget: Arc::clone(&budget), series: Vec::new(), aggregates: Vec::new() };
+    ) -> Result<Evaluation, QueryError> {
+        let _refund = Refund::of_following_charges();
+        let text = &query.request.text;
+        let passes = passes_of(&query.expr);
+        let steps = usize::try_from((params.end.0 - params.start.0) / params.step_ms.max(1) + 1)
+            .unwrap_or(usize::MAX);
+        let usages = selector_usages(&query.expr);
+
+        let expr = query.expr.clone();
+        let memory = self.memory.clone();
+        let planning =
+            evaluate(text, text.len().saturating_pow(2), move |_| Execution::new(expr, params, memory));
+        let mut execution = planning.await?;
+
+        let mut results: Vec<ScanResult> = Vec::new();
         let mut missing = Vec::new();
-        let mut samples = 0;
-        // The first error cancels the other fetches.
-        let all = futures::future::try_join_all(fetches).await.map_err(|e| match e {
-            FetchError::TooManySamples => too_many_samples(&e, query.context.limits.query_samples_max),
-            FetchError::TooLarge(_) => QueryError::Execution(e.to_string()),
-            FetchError::OutOfMemory(e) => QueryError::OutOfMemory(e),
-            FetchError::Unavailable(text) => QueryError::Unavailable(text),
-        })?;
-        for (request, data) in requests.into_iter().zip(all) {
-            match (data, request) {
-                (FetchedData::Groups(groups), DataRequest::Aggregate(aggregate)) => {
-                    self.metrics.aggregated_selectors.inc();
-                    prefetched.aggregates.push((*aggregate, Arc::new(groups)));
-                }
-                (FetchedData::Series(fetched), request) => {
-                    samples += fetched.series.iter().map(SeriesColumns::weight).sum::<usize>();
-                    missing.extend(fetched.missing);
-                    prefetched.series.push((request.selector().clone(), fetched.series.into()));
-                }
-                (FetchedData::Groups(_), DataRequest::Series(_)) => {}
+        let mut scanning = Duration::ZERO;
+        let result: QueryResult = loop {
+            // A pinned row is repeated for all steps.
+            let rows = execution.bytes() + results.iter().map(ScanResult::bytes).sum::<usize>();
+            let bytes =
+                if text.contains('@') { rows.saturating_mul(steps) } else { rows }.saturating_add(8 * steps);
+            let span =
+                if execution.has_scans() { info_span!("prepare scans") } else { info_span!("evaluate") };
+            let advancing = evaluate(text, passes.saturating_mul(bytes), move |cancelled| {
+                Ok((execution.advance(results, cancelled)?, execution))
+            });
+            let advanced = timeout_at(query.deadline, advancing.instrument(span)).await;
+            let progress;
+            (progress, execution) =
+                advanced.map_err(|_| QueryError::Timeout { stage: "expression evaluation" })??;
+
+            let scans = match progress {
+                Progress::Scans(scans) => scans,
+                Progress::Done(result) => break result,
+            };
+            let began = Instant::now();
+            let reads = scans
+                .into_iter()
+                .map(|(selector, scan)| Box::pin(self.scan(query, selector, scan, &usages, position)));
+            let reading =
+                stream::iter(Vec::from_iter(reads)).buffered(CONCURRENT_SCANS_MAX).try_collect::<Vec<_>>();
+            let outcomes = timeout_at(query.deadline, reading).await;
+            scanning += began.elapsed();
+
+            results = Vec::new();
+            for outcome in outcomes.map_err(|_| QueryError::Timeout { stage: "series retrieval" })?? {
+                results.push(outcome.result);
+                missing.extend(outcome.missing);
             }
-        }
-        self.metrics.fetched_samples.inc_by(samples as u64);
+        };
+
         missing.sort();
         missing.dedup();
-        Ok((prefetched, missing))
+        Ok(Evaluation { result, missing, is_approximate: execution.is_approximate(), scanning })
     }
 
-    /// Fetches an aggregation as a whole if the source supports that, otherwise the series.
-    async fn fetch_one(
+    /// Runs a scan over all its selections.
+    async fn scan(
         &self,
-        query: &QueryRequest,
-        request: &DataRequest,
-        scope: ReadScope<'_, S::Position>,
-    ) -> Result<FetchedData, FetchError> {
-        let series_max = query.context.limits.query_series_max;
-        let selection = match <[Selection; 1]>::try_from(selections(query, request.selector())) {
-            Ok([selection]) if query.context.tenants.len() == 1 => selection,
-            Ok(one) => return self.fetch_union(query, one.into(), scope).await.map(FetchedData::Series),
-            Err(several) => return self.fetch_union(query, several, scope).await.map(FetchedData::Series),
+        query: &ParsedQuery<'_>,
+        selector: SelectorRequest,
+        scan: Arc<Scan>,
+        usages: &[SelectorUsage<'_>],
+        position: Option<&S::Position>,
+    ) -> Result<ScanOutcome, QueryError> {
+        let request = query.request;
+        let usage = request.context.counts_as_usage.then(|| usage_of(request, &scan, usages));
+        let selections = selections(request, &selector);
+        let span = info_span!("read", selector = ?selector.matchers, seconds = (selector.end.0 - selector.start.0) / 1000);
+        let read = |at: usize| {
+            let job = job_of(query, &scan, &selections[..=at], usage.clone());
+            self.source.scan(job, position).instrument(span.clone())
         };
-        if let DataRequest::Aggregate(aggregate) = request
-            && let Some(groups) =
-                self.source.aggregate(selection.clone(), aggregate, series_max, scope).await?
-        {
-            return Ok(FetchedData::Groups(groups));
-        }
-        self.source.select(selection, series_max, scope).await.map(FetchedData::Series)
-    }
+        let mut outcomes = stream::iter(0..selections.len()).map(read).buffered(CONCURRENT_SCANS_MAX);
 
-    /// Fetches the series of several selections, each series once. In a query over several tenants, a label names the tenant.
-    async fn fetch_union(
-        &self,
-        query: &QueryRequest,
-        selections: Vec<Selection>,
-        scope: ReadScope<'_, S::Position>,
-    ) -> Result<FetchedSeries, FetchError> {
-        let series_max = query.context.limits.query_series_max;
-        let fetches = selections.into_iter().map(async |selection| -> Result<_, FetchError> {
-            Ok((selection.tenant.clone(), self.source.select(selection, series_max, scope).await?))
-        });
-        let mut by_tenant: BTreeMap<TenantId, Vec<SeriesColumns>> = BTreeMap::new();
-        let mut all = FetchedSeries::default();
-        for (tenant, fetched) in futures::future::try_join_all(fetches).await? {
-            by_tenant.entry(tenant).or_default().extend(fetched.series);
-            all.missing.extend(fetched.missing);
+        let mut all =
+            ScanOutcome { result: ScanResult::new(&scan), missing: Vec::new(), is_pushed_down: true };
+        let mut series: BTreeMap<&TenantId, usize> = BTreeMap::new();
+        for selection in &selections {
+            let outcome = outcomes.next().await.expect("each selection has an outcome")?;
+            let of_tenant = series.entry(&selection.tenant).or_default();
+            *of_tenant += outcome.result.series();
+            // The limit of an aggregation applies to each shard.
+            if !scan.is_aggregated() {
+                check_series_limit(*of_tenant, request.context.limits.query_series_max)?;
+            }
+
+            all.result = merge(&request.text, all.result, outcome.result).await?;
+            all.missing.extend(outcome.missing);
+            all.is_pushed_down &= outcome.is_pushed_down;
         }
-        for (tenant, mut series) in by_tenant {
-            series.sort_by(|a, b| a.labels.cmp(&b.labels));
-            series.dedup_by(|a, b| a.labels == b.labels);
-            if series.len() > series_max {
-                return Err(FetchError::TooLarge(format!(
-                    "selector matches {} series, exceeding the limit of {series_max} (tenant setting \
-                     query_series_max) (err-saturn-query-series-limit)",
-                    series.len()
-                )));
+
+        if let Some(usage) = &usage {
+            for selection in unread_selections(request, &selector, &scan, &series) {
+                self.source.record_usage(&selection, usage).await;
             }
-            if query.context.tenants.len() > 1 {
-                series
-                    .iter_mut()
-                    .for_each(|series| series.labels = tenants::with_tenant_label(&series.labels, &tenant));
-            }
-            all.series.extend(series);
+        }
+
+        if scan.is_aggregated() && all.is_pushed_down {
+            self.metrics.aggregated_selectors.inc();
+        } else {
+            self.metrics.fetched_samples.inc_by(all.result.samples() as u64);
         }
         Ok(all)
     }
+}
+
+/// The job for the last of `selections`. It skips the series of the others.
+fn job_of(
+    query: &ParsedQuery<'_>,
+    scan: &Arc<Scan>,
+    selections: &[Selection],
+    usage: Option<LabelUsage>,
+) -> ScanJob {
+    let QueryRequest { context, text, age_max, cache, .. } = query.request;
+    let (selection, earlier) = selections.split_last().expect("a job has a selection");
+    let overlapping = earlier.iter().filter(|other| other.tenant == selection.tenant);
+
+    ScanJob {
+        scan: Arc::clone(scan),
+        query: text.as_str().into(),
+        selection: selection.clone(),
+        excluded: overlapping.map(|other| other.matchers.clone()).collect(),
+        names_tenant: context.tenants.len() > 1,
+        series_max: context.limits.query_series_max,
+        bytes_max: context.limits.query_memory_max,
+        age_max: *age_max,
+        // Only rules accept stale data, and they go ahead of dashboards.
+        is_critical: context.is_critical || !age_max.is_zero(),
+        uses_cache: *cache == CacheMode::Use,
+        usage,
+        deadline: query.deadline,
+        work: WorkBudget::current(),
+    }
+}
+
+fn usage_of(request: &QueryRequest, scan: &Scan, usages: &[SelectorUsage<'_>]) -> LabelUsage {
+    let filters = LabelUsage::of_matchers(request.filters.alternatives().iter().flatten());
+    let selectors = Vec::from_iter(scan.selectors());
+    let own = usages.iter().filter(|usage| selectors.contains(&usage.matchers));
+    own.map(|usage| usage.labels.union(&filters))
+        .reduce(|all, one| all.union(&one))
+        .unwrap_or(LabelUsage::ALL)
+}
+
+/// The selections that may have metrics of which the matchers copied across a join have left no series. The query
+/// still depends on those metrics.
+fn unread_selections(
+    request: &QueryRequest,
+    read: &SelectorRequest,
+    scan: &Scan,
+    series: &BTreeMap<&TenantId, usize>,
+) -> Vec<Selection> {
+    let narrowed = scan.selectors().filter(|written| *written != read.matchers);
+    let all = narrowed
+        .flat_map(|written| selections(request, &SelectorRequest { matchers: written.to_vec(), ..*read }));
+
+    let is_name = |matcher: &Matcher| matcher.name() == METRIC_NAME && matcher.op() == MatchOp::Equal;
+    let is_recorded = |selection: &Selection| {
+        selection.matchers.iter().any(is_name)
+            && series.get(&selection.tenant).is_some_and(|count| *count > 0)
+    };
+    all.filter(|selection| !is_recorded(selection)).collect()
+}
+
+fn check_series_limit(series: usize, series_max: usize) -> Result<(), QueryError> {
+    if series <= series_max {
+        return Ok(());
+    }
+    Err(QueryError::Execution(format!(
+        "the selection matches {series} series, over the limit of {series_max} (tenant setting query_series_max) \
+         (err-saturn-query-series-limit)"
+    )))
 }

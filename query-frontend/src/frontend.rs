@@ -1,11 +1,9 @@
 //! Query execution: admission, results cache, fetch and evaluation.
 //!
 //! A query that runs out of memory while others are running frees its memory and is retried when they are
-//! done. Evaluation runs off the async threads unless it is cheap, uses idle cores, and is cancelled when the
-//! client disconnects.
+//! done. A query is cancelled on all nodes when its client disconnects.
 
 use std::future::Future;
-use std::num::NonZero;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -13,25 +11,24 @@ use prometheus_client::registry::Registry;
 use saturn_api::{LabelFilters, QueueLimits};
 use saturn_model::work;
 use saturn_model::{
-    GapAggregate, Limits, MemoryPool, MemoryReservation, OutOfMemory, QueryWindows, SampleBudget, Selection,
-    SelectionEstimate, SeriesColumns, TenantId, TimestampMs, format_duration,
+    GapAggregate, Limits, MemoryPool, MemoryReservation, QueryWindows, SampleBudget, Selection,
+    SelectionEstimate, TenantId, TimestampMs, format_duration,
 };
 use saturn_promql::ast::Expr;
 use saturn_promql::{
-    Annotations, EvalParams, ParseLimits, PartialAggregate, QueryResult, RenderedAnnotations, SampleStats,
-    SelectorAggregate, SelectorHints, Value, is_range_independent, parse_with_limits,
+    Annotations, EvalParams, ParseLimits, QueryResult, RenderedAnnotations, SampleStats, SelectorHints,
+    Value, is_range_independent, parse_with_limits,
 };
 use tracing::{Instrument as _, info_span};
 
 use crate::admission::{Admission, QueryContext, QueryPermit};
 use crate::blocked;
 use crate::error::QueryError;
-use crate::evaluation::evaluate;
-use crate::executor::ParallelExecutor;
 use crate::label_usage::LabelUsage;
 use crate::metrics::{Metrics, Outcome};
 use crate::query_log::{QueryLog, QueryLogEntry};
 use crate::results_cache::{self, CacheKey, ResultsCache, StepResults};
+use crate::scans::job::{ScanJob, ScanOutcome};
 
 /// Maximum number of steps of a range query, as in Prometheus.
 const STEPS_MAX: i128 = 11_000;
@@ -41,9 +38,6 @@ pub(crate) const ANNOTATIONS_MAX: usize = 10;
 
 /// Samples younger than this are never downsampled, whatever the retention.
 const RAW_AGE_MIN_MS: i64 = 24 * 3_600_000;
-
-/// Prometheus's error message.
-const TOO_MANY_SAMPLES: &str = "query processing would load too many samples into memory in query execution";
 
 /// The source of series for queries: the merged responses of the shards' replicas.
 pub trait SeriesSource: Send + Sync + 'static {
@@ -61,73 +55,21 @@ pub trait SeriesSource: Send + Sync + 'static {
     /// Whether later reads can be compared with this position.
     fn is_comparable(position: &Self::Position) -> bool;
 
-    /// Returns all matching series with their samples in the selection's range. Samples are charged to the
-    /// query's budget as they arrive.
-    fn select(
+    /// Runs a scan. If its result may be cached, `position` records the replicas that it reads.
+    fn scan(
         &self,
-        selection: Selection,
-        series_max: usize,
-        scope: ReadScope<'_, Self::Position>,
-    ) -> impl Future<Output = Result<FetchedSeries, FetchError>> + Send;
+        job: ScanJob,
+        position: Option<&Self::Position>,
+    ) -> impl Future<Output = Result<ScanOutcome, QueryError>> + Send;
+
+    /// Records the metrics of a selection as used, without reading their samples.
+    fn record_usage(&self, selection: &Selection, usage: &LabelUsage) -> impl Future<Output = ()> + Send;
 
     /// Estimates the size of a selection. Returns `None` if the source cannot.
     fn estimate(&self, selection: Selection) -> impl Future<Output = Option<SelectionEstimate>> + Send;
 
-    /// Aggregates all matching series on the nodes that store them. Returns `None` if that is not possible
-    /// for all of them; the caller then reads the series.
-    fn aggregate(
-        &self,
-        selection: Selection,
-        aggregate: &SelectorAggregate,
-        series_max: usize,
-        scope: ReadScope<'_, Self::Position>,
-    ) -> impl Future<Output = Result<Option<PartialAggregate>, FetchError>> + Send;
-}
-
-/// The properties of a query that apply to each of its reads.
-pub struct ReadScope<'a, M> {
-    /// The query's sample and memory budget.
-    pub budget: &'a Arc<SampleBudget>,
-    /// The query's read position, if its result may be cached.
-    pub position: Option<&'a M>,
-    /// See [`QueryRequest::age_max`].
-    pub age_max: Duration,
-    /// The labels that the query needs of this read. `None` if the read is not recorded.
-    pub usage: Option<&'a LabelUsage>,
-}
-
-impl<M> Clone for ReadScope<'_, M> {
-    fn clone(&self) -> Self {
-        *self
-    }
-}
-
-impl<M> Copy for ReadScope<'_, M> {}
-
-/// The series that a source returned.
-#[derive(Debug, Default)]
-pub struct FetchedSeries {
-    /// The series, each with times strictly ascending.
-    pub series: Vec<SeriesColumns>,
-    /// One message for each shard that the result does not cover. Empty if the result is complete.
-    pub missing: Vec<String>,
-}
-
-/// The reason why a source could not return series.
-#[derive(Debug, Clone, thiserror::Error)]
-pub enum FetchError {
-    /// The selection exceeds the limit that the message names.
-    #[error("{0}")]
-    TooLarge(String),
-    /// The query's budget is used up.
-    #[error("{TOO_MANY_SAMPLES}")]
-    TooManySamples,
-    /// The node needs its memory for other requests.
-    #[error(transparent)]
-    OutOfMemory(#[from] OutOfMemory),
-    /// The data is temporarily unavailable.
-    #[error("{0}")]
-    Unavailable(String),
+    /// The names of the nodes that would scan a selection.
+    fn readers(&self, selection: &Selection) -> Vec<String>;
 }
 
 /// Limits of the frontend as a whole. Tenant limits are in [`Limits`].
@@ -137,22 +79,13 @@ pub struct FrontendConfig {
     pub concurrency_max: usize,
     /// Maximum number of queued queries.
     pub queue_max: usize,
-    /// Maximum number of threads that evaluate one query, and the approximate number for all queries while few
-    /// run.
-    pub evaluation_threads_max: NonZero<usize>,
-    /// Maximum size of the results cache.
+    /// Maximum size of the results cache, and of the cache of long windows.
     pub results_cache_bytes_max: usize,
 }
 
 impl Default for FrontendConfig {
     fn default() -> Self {
-        let executor = std::thread::available_parallelism().unwrap_or(NonZero::<usize>::MIN);
-        Self {
-            concurrency_max: 20,
-            queue_max: 200,
-            evaluation_threads_max: executor,
-            results_cache_bytes_max: 64 << 20,
-        }
+        Self { concurrency_max: 20, queue_max: 200, results_cache_bytes_max: 64 << 20 }
     }
 }
 
@@ -254,9 +187,9 @@ pub struct QueryResponse {
 pub struct QueryTimings {
     /// Waiting in the queue.
     pub queue: Duration,
-    /// Reading the series.
+    /// Reading the series, with the operations that are applied meanwhile.
     pub preparation: Duration,
-    /// Evaluating the expression, the sorting of its result included.
+    /// Evaluating the rest of the expression, the sorting of its result included.
     pub evaluation: Duration,
     /// The whole query.
     pub total: Duration,
@@ -268,30 +201,29 @@ pub struct Frontend<S: SeriesSource> {
     results_cache: ResultsCache<S::Position>,
     pub(crate) memory: MemoryPool,
     admission: Admission,
-    pub(crate) executor: Arc<ParallelExecutor>,
     pub(crate) metrics: Metrics,
     pub(crate) query_log: QueryLog,
 }
 
 /// A parsed and validated query.
-struct ParsedQuery<'a> {
-    request: &'a QueryRequest,
-    expr: Expr,
+pub(crate) struct ParsedQuery<'a> {
+    pub(crate) request: &'a QueryRequest,
+    pub(crate) expr: Expr,
     params: EvalParams,
     /// Set if the results cache may be used.
     cache_key: Option<CacheKey>,
     begin: tokio::time::Instant,
-    deadline: tokio::time::Instant,
+    pub(crate) deadline: tokio::time::Instant,
 }
 
 /// The result of fetching and evaluating some steps.
-struct Evaluation {
-    result: QueryResult,
-    missing: Vec<String>,
+pub(crate) struct Evaluation {
+    pub(crate) result: QueryResult,
+    pub(crate) missing: Vec<String>,
     /// Whether windows were widened. Such steps depend on later samples, so they are not cached.
-    is_approximate: bool,
-    /// The time at which the fetch ended.
-    prepared: tokio::time::Instant,
+    pub(crate) is_approximate: bool,
+    /// The duration of the scans.
+    pub(crate) scanning: Duration,
 }
 
 impl Evaluation {
@@ -299,7 +231,7 @@ impl Evaluation {
     fn empty(annotations: Annotations) -> Self {
         let result =
             QueryResult { value: Value::Matrix(Vec::new()), annotations, samples: SampleStats::default() };
-        Self { result, missing: Vec::new(), is_approximate: false, prepared: tokio::time::Instant::now() }
+        Self { result, missing: Vec::new(), is_approximate: false, scanning: Duration::ZERO }
     }
 }
 
@@ -352,7 +284,6 @@ impl<S: SeriesSource> Frontend<S> {
             source,
             results_cache: ResultsCache::new(config.results_cache_bytes_max),
             admission: Admission::new(limits, metrics.running.clone(), memory.clone()),
-            executor: Arc::new(ParallelExecutor::new(config.evaluation_threads_max, memory.clone())),
             memory,
             metrics,
             query_log: QueryLog::default(),
@@ -365,13 +296,9 @@ impl<S: SeriesSource> Frontend<S> {
         permit.await.map_err(|_| QueryError::Timeout { stage: "the queue" })?
     }
 
-    /// Waits until a partial aggregation for another node may run.
+    /// Waits until a scan for another node may run.
     pub(crate) async fn admit_pushdown(&self, context: &QueryContext) -> Result<QueryPermit, QueryError> {
-        let permit =
-            tokio::time::timeout(context.limits.query_timeout, self.admission.admit_pushdown(context));
-        let permit = permit.await.map_err(|_| QueryError::Timeout { stage: "the queue" })??;
-        self.metrics.pushdowns.inc();
-        Ok(permit)
+        self.admission.admit_pushdown(context).await
     }
 
     /// Creates the sample and memory budget of a read request.
@@ -467,7 +394,7 @@ impl<S: SeriesSource> Frontend<S> {
             }
             None => (None, None),
         };
-        let Evaluation { result, missing, is_approximate, prepared } =
+        let Evaluation { result, missing, is_approximate, scanning } =
             self.complete(query, cached, position.as_ref()).await?;
         let QueryResult { value, annotations, samples } = result;
         let bytes = bytes_of(&value);
@@ -484,8 +411,8 @@ impl<S: SeriesSource> Frontend<S> {
         let RenderedAnnotations { warnings, infos } = annotations.render(&request.text, ANNOTATIONS_MAX);
         let timings = QueryTimings {
             queue: admitted - begin,
-            preparation: prepared - admitted,
-            evaluation: prepared.elapsed(),
+            preparation: scanning,
+            evaluation: admitted.elapsed().saturating_sub(scanning),
             total: begin.elapsed(),
         };
         let memory = self.memory.reserve(bytes)?;
@@ -533,35 +460,6 @@ impl<S: SeriesSource> Frontend<S> {
             }
         }
         self.compute(query, query.params.clone(), position).await
-    }
-
-    /// Fetches and evaluates. If some steps fall between the periods of downsampled data, fetches again with
-    /// the wider windows that these steps need.
-    async fn compute(
-        &self,
-        query: &ParsedQuery<'_>,
-        mut params: EvalParams,
-        position: Option<&S::Position>,
-    ) -> Result<Evaluation, QueryError> {
-        let ParsedQuery { request, deadline, .. } = *query;
-        let (source, missing) = loop {
-            let fetching = self.fetch(request, &query.expr, &params, position);
-            let fetched = tokio::time::timeout_at(deadline, fetching).await;
-            let (source, missing) =
-                fetched.map_err(|_| QueryError::Timeout { stage: "series retrieval" })??;
-            let resolutions = source.resolutions();
-            if params.resolutions.cover(&resolutions) {
-                break (source, missing);
-            }
-            params.resolutions.join(&resolutions);
-        };
-        let (prepared, is_approximate) = (tokio::time::Instant::now(), !params.resolutions.is_empty());
-        let evaluation =
-            evaluate(&self.executor, query.expr.clone(), params, source).instrument(info_span!("evaluate"));
-        let evaluating = tokio::time::timeout_at(deadline, evaluation);
-        let result =
-            evaluating.await.map_err(|_| QueryError::Timeout { stage: "expression evaluation" })??;
-        Ok(Evaluation { result, missing, is_approximate, prepared })
     }
 }
 
@@ -621,6 +519,9 @@ pub(crate) fn params(request: &QueryRequest) -> Result<EvalParams, QueryError> {
         }
     };
     params.samples_max = request.context.limits.query_samples_max;
+    params.bytes_max = request.context.limits.query_memory_max;
+    // Only rules accept stale data.
+    params.ignores_order = !request.age_max.is_zero();
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     params.raw_since = TimestampMs(i64::try_from(now_ms).unwrap_or(i64::MAX).saturating_sub(RAW_AGE_MIN_MS));
     if let Some(lookback_ms) = request.lookback_ms {

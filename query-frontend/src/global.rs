@@ -15,8 +15,10 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use saturn_api::{LabelFilters, REGION_LABEL, Regions, TENANT_LABEL};
 use saturn_cluster::NodeState;
-use saturn_model::{OverBudget, STALE_NAN_BITS, SampleBudget, SeriesColumns};
-use saturn_promql::{QueryPart, QueryResult, RenderedAnnotations, SplitQuery, selector_requests};
+use saturn_model::{OverBudget, STALE_NAN_BITS, SampleBudget, SeriesColumns, work};
+use saturn_promql::{
+    EvalError, Execution, QueryPart, QueryResult, Queryable, RenderedAnnotations, SelectorRequest, SplitQuery,
+};
 use saturn_proto::convert;
 use saturn_proto::region::{self, query_request};
 use tracing::{Instrument as _, info_span};
@@ -25,7 +27,7 @@ use self::parts::LocalRead;
 use self::sources::{Reply, Source, SourceError};
 use crate::blocked;
 use crate::error::QueryError;
-use crate::evaluation::{Prefetched, evaluate, too_many_samples};
+use crate::evaluation::evaluate;
 use crate::fanout::QuorumSource;
 use crate::frontend::{
     ANNOTATIONS_MAX, CacheMode, Frontend, QueryRequest, QueryResponse, QueryTimings, ReadResolution,
@@ -49,6 +51,21 @@ struct Gathered {
     infos: BTreeSet<String>,
     missing: Vec<String>,
     samples_read: u64,
+}
+
+/// The series of each part, for the placeholders in the rest of the query.
+struct PartResults(Vec<Arc<[SeriesColumns]>>);
+
+impl Queryable for PartResults {
+    fn select(
+        &self,
+        placeholder: &SelectorRequest,
+    ) -> Result<Arc<[SeriesColumns]>, saturn_promql::SourceError> {
+        let results = SplitQuery::part_of(placeholder).and_then(|part| self.0.get(part));
+        results
+            .cloned()
+            .ok_or_else(|| saturn_promql::SourceError::new("no part of the query covers a selector"))
+    }
 }
 
 impl GlobalView {
@@ -100,17 +117,16 @@ impl GlobalView {
         let gathering =
             self.gather(request, &parts, (regions, timeout.mul_f32(0.8)), (&budget, params.lookback_ms));
         let Gathered { series, mut warnings, mut infos, missing, samples_read } = gathering.await?;
-        let series: Vec<Arc<[SeriesColumns]>> = series.into_iter().map(Into::into).collect();
-        let results = selector_requests(&rest, &params).into_iter().filter_map(|placeholder| {
-            let results = Arc::clone(series.get(SplitQuery::part_of(&placeholder)?)?);
-            Some((placeholder, results))
-        });
-        let data = Prefetched { _budget: budget, series: results.collect(), aggregates: Vec::new() };
+        let results = PartResults(series.into_iter().map(Into::into).collect());
         let (preparation, _permit) = (began.elapsed(), self.frontend.admit(&request.context).await?);
         let (admitted, first_step) = (began.elapsed(), params.start.0);
-        let evaluating =
-            evaluate(&self.frontend.executor, rest, params, data).instrument(info_span!("evaluate"));
-        let QueryResult { value, annotations, mut samples } = evaluating.await?;
+        let memory = self.frontend.memory.clone();
+        let evaluating = evaluate(&request.text, usize::MAX, move |cancelled| {
+            let _budget = budget;
+            work::temporarily(|| Execution::new(rest, params, memory)?.run_on(&results, cancelled))
+        });
+        let QueryResult { value, annotations, mut samples } =
+            evaluating.instrument(info_span!("evaluate")).await?;
         // The regions report only totals.
         samples.read_per_step = vec![(first_step, samples_read)];
         let RenderedAnnotations { warnings: own_warnings, infos: own_infos } =
@@ -171,9 +187,10 @@ impl GlobalView {
                     series.labels = source.label(&series.labels);
                     mark_gaps(&mut series, &parts[index]);
                     budget.grow(series.footprint()).map_err(|error| match error {
-                        OverBudget::Samples { .. } => {
-                            too_many_samples(&error, context.limits.query_samples_max)
-                        }
+                        OverBudget::Samples { samples_max: limit } => QueryError::of_evaluation(
+                            EvalError::TooManySamples { limit, part: None },
+                            &request.text,
+                        ),
                         OverBudget::Bytes { .. } => QueryError::Execution(error.to_string()),
                         OverBudget::Memory(error) => error.into(),
                     })?;

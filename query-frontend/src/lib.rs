@@ -2,10 +2,10 @@
 //!
 //! - `routes.rs` and `api/`: the HTTP endpoints. `routing.rs` forwards a range query to the node that caches it.
 //! - `frontend.rs`: [`Frontend::query`] admits, plans, fetches and evaluates a query, with `admission.rs`,
-//!   `results_cache.rs`, `estimate.rs`, `fetch.rs`, `evaluation.rs` and `executor.rs`.
+//!   `results_cache.rs`, `estimate.rs`, `fetch.rs` and `evaluation.rs`.
 //! - `global.rs`: queries across regions.
-//! - `fanout.rs`: reads series from a quorum of replicas, as the frontend's [`SeriesSource`]. `pushdown.rs`
-//!   aggregates on the nodes that store the samples.
+//! - `fanout.rs`: divides a scan among the nodes that store its series, as the frontend's [`SeriesSource`].
+//!   `scans.rs` runs it there.
 //!
 //! Every result says whether it is complete ([`QueryResponse::missing`]).
 
@@ -15,19 +15,18 @@ mod blocked;
 mod error;
 mod estimate;
 mod evaluation;
-mod executor;
 mod fanout;
 mod fetch;
 mod frontend;
 mod global;
 mod label_usage;
 mod metrics;
-mod pushdown;
 mod queried_metrics;
 mod query_log;
 mod results_cache;
 mod routes;
 mod routing;
+mod scans;
 mod tenants;
 
 pub use admission::QueryContext;

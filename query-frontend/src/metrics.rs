@@ -75,7 +75,7 @@ impl Metrics {
         );
         registry.register(
             "fetched_samples",
-            "Samples fetched by queries, after replica deduplication",
+            "Samples read by selectors without aggregation pushdown, after replica deduplication",
             metrics.fetched_samples.clone(),
         );
         registry.register(
@@ -94,5 +94,30 @@ impl Metrics {
 
     pub(crate) fn count(&self, outcome: Outcome) {
         self.queries.get_or_create(&OutcomeLabel { outcome }).inc();
+    }
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct ScanMetrics {
+    pub(crate) parts: Counter,
+    pub(crate) fallbacks: Counter,
+    pub(crate) window_lookups: Counter,
+    pub(crate) window_hits: Counter,
+}
+
+impl ScanMetrics {
+    pub(crate) fn new(registry: &mut Registry) -> Self {
+        let metrics = Self::default();
+        let registry = registry.sub_registry_with_prefix("saturn_query_frontend");
+
+        let help = "Scans that queries on this node assigned to a node that stores their series";
+        registry.register("scans", help, metrics.parts.clone());
+        let help = "Scans that fetched raw samples instead, because the assigned node declined or stalled";
+        registry.register("scan_fallbacks", help, metrics.fallbacks.clone());
+        let help = "Reads of a shard that were looked up in the cache of long windows";
+        registry.register("window_cache_requests", help, metrics.window_lookups.clone());
+        let help = "Reads of a shard that were hits in the cache of long windows";
+        registry.register("window_cache_hits", help, metrics.window_hits.clone());
+        metrics
     }
 }

@@ -11,7 +11,7 @@ use crate::label_usage::LabelUsage;
 /// A metric is recorded once per interval, and again when a query needs more of its labels.
 const RECORD_INTERVAL: Duration = Duration::from_secs(3600);
 /// Maximum number of tracked metrics per tenant. Beyond it, metrics are recorded more often.
-const METRICS_MAX: usize = 100_000;
+pub(crate) const METRICS_MAX: usize = 100_000;
 
 /// The metrics that each tenant has queried.
 #[derive(Default)]

@@ -16,13 +16,11 @@ use saturn_cluster::{PeerQueryHandler, PeerResponse};
 use saturn_formats::decoders::isolation::is_filter;
 use saturn_model::TenantId;
 use saturn_proto::peer;
-use saturn_replication::ReadPosition;
 use tracing::{Instrument as _, info_span};
 
 use crate::admission::QueryContext;
 use crate::api::{QueryApi, query};
-use crate::frontend::ReadScope;
-use crate::pushdown;
+use crate::scans::remote;
 
 /// Parameters that ask for the cost of a query. Such queries bypass the cache, and are not forwarded.
 const COST_PARAMETERS: [&str; 3] = ["trace", "stats", "nocache"];
@@ -80,26 +78,29 @@ impl PeerQueryHandler for QueryApi {
     }
 }
 
-/// Computes a partial aggregate for another node. `None` makes that node read the series instead.
-async fn serve_pushdown(api: &QueryApi, pushdown: Bytes) -> Option<PeerResponse> {
-    let pushdown = pushdown::decode(pushdown).await?;
+/// Runs a scan for another node. `None` makes that node read the samples instead.
+async fn serve_scan(api: &QueryApi, request: Bytes) -> Option<PeerResponse> {
     let serving = api.state.serving().ok()?;
-    let tenant = serving.coordinator.tenant(&pushdown.selection.tenant);
-    // Only rules accept stale data, and they go ahead of dashboards.
-    let context =
-        QueryContext { is_critical: !pushdown.age_max.is_zero(), ..QueryContext::of_tenant(&tenant) };
-    let _permit = api.frontend.admit_pushdown(&context).await.ok()?;
-    let (budget, position) = (api.frontend.budget(&tenant.limits), ReadPosition::default());
-    let scope =
-        ReadScope { budget: &budget, position: Some(&position), age_max: pushdown.age_max, usage: None };
-    let groups = api.frontend.source.aggregate_locally(&pushdown, scope).await.ok()??;
-    pushdown::respond(&pushdown, &position, &groups)
+    let resources = Arc::clone(&api.frontend.source.resources);
+    let pool = api.pool.clone();
+    // Regular expressions can take long to compile.
+    let decoding =
+        tokio::task::spawn_blocking(move || remote::decode_request(request, serving, resources, &pool));
+    let (scan, shards) = decoding.await.ok()??;
+    if scan.job.scan.is_aggregated() {
+        api.frontend.metrics.pushdowns.inc();
+    }
+
+    let tenant = scan.serving.coordinator.tenant(&scan.job.selection.tenant);
+    let context = QueryContext { is_critical: scan.job.is_critical, ..QueryContext::of_tenant(&tenant) };
+    let frontend = Arc::clone(&api.frontend);
+    Some(remote::serve(scan, shards, async move { frontend.admit_pushdown(&context).await }))
 }
 
 /// Serves one query of another node. `None` makes that node run the query itself.
 async fn serve_peer(api: &QueryApi, query: peer::QueryRequest) -> Option<PeerResponse> {
     if !query.part.is_empty() {
-        return serve_pushdown(api, query.part).await;
+        return serve_scan(api, query.part).await;
     }
     let names: Result<Vec<TenantId>, _> = query.tenants.iter().map(|name| TenantId::new(name)).collect();
     let coordinator = &api.state.serving().ok()?.coordinator;

@@ -16,9 +16,10 @@ use saturn_ring::{NodeId, ShardRecord, TenantConfigs};
 
 use crate::context::{CoordinatorContext, CoordinatorSettings};
 use crate::metrics::Metrics;
-use crate::reads::compare::{DifferingSeries, Freshness, PeerDigests, ShardAssignment};
+use crate::reads::compare::{Freshness, PeerDigests, ShardAssignment, Subset};
 use crate::reads::confirmation_cache::ConfirmationCache;
 use crate::reads::hedging::ReadLatency;
+use crate::reads::locate::{self, SeriesLocations};
 use crate::reads::position::ReadPosition;
 use crate::reads::{compare, merge, position, scatter_gather};
 use crate::tenants::{Tenant, TenantCache};
@@ -106,7 +107,8 @@ impl<P: Peers> Coordinator<P> {
         budget: &Arc<SampleBudget>,
         freshness: Freshness<'_>,
     ) -> Result<ReadResult<Vec<SeriesColumns>>, ReadError> {
-        let result = compare::select(&self.core, (selection, series_max), budget, freshness).await?;
+        let result =
+            compare::select_all_shards(&self.core, (selection, series_max), budget, freshness).await?;
         if result.value.len() > series_max {
             let reason = format!(
                 "the selection matches {} series, over the limit of {series_max} (tenant setting \
@@ -118,9 +120,8 @@ impl<P: Peers> Coordinator<P> {
         Ok(result)
     }
 
-    /// Chooses a node to aggregate each shard of a selection, preferring this node. Returns `None` if a shard
-    /// has no reader.
-    pub fn assign_shards(&self, selection: &Selection) -> Option<ShardAssignment> {
+    /// Chooses a node to scan each shard of a selection, preferring this node.
+    pub fn assign_shards(&self, selection: &Selection) -> ShardAssignment {
         compare::assign_shards(&self.core, selection)
     }
 
@@ -137,16 +138,33 @@ impl<P: Peers> Coordinator<P> {
         compare::peer_digests(&self.core, (selection, series_max), shards, freshness).await
     }
 
-    /// Reads the series that differ between replicas from the other replicas, and merges them with the local
-    /// series `own`. Returns `None` if a replica no longer responds.
-    pub async fn merge_differing(
+    /// Records that this many series differed from the digests of other replicas.
+    pub fn count_differing(&self, series: usize) {
+        self.core.metrics.differing_series.inc_by(series as u64);
+    }
+
+    /// Like [`Self::select`], for a part of the selection. `series_max` applies to each shard. The caller must check
+    /// that the tenant has not gained shards meanwhile.
+    pub async fn select_subset(
         &self,
         selection: &Selection,
+        subset: &Subset,
         series_max: usize,
-        (own, differing): (Vec<SeriesColumns>, DifferingSeries),
         budget: &Arc<SampleBudget>,
-    ) -> Result<Option<Vec<SeriesColumns>>, ReadError> {
-        compare::merge_differing(&self.core, (selection, series_max), (own, differing), budget).await
+        freshness: Freshness<'_>,
+    ) -> Result<ReadResult<Vec<SeriesColumns>>, ReadError> {
+        compare::select(&self.core, (selection, series_max), subset, budget, freshness).await
+    }
+
+    /// Finds the selected series of these shards in the index. The limit applies to each shard.
+    pub async fn locate(
+        &self,
+        selection: &Selection,
+        shards: &[ShardId],
+        bounds: ListBounds<'_>,
+        position: Option<&ReadPosition>,
+    ) -> Result<ReadResult<SeriesLocations>, ReadError> {
+        locate::locate(&self.core, selection, shards, bounds, position).await
     }
 
     /// Returns the node to which a tenant's query string is routed. All nodes that see the same live nodes

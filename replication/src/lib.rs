@@ -38,7 +38,8 @@ pub use peers::Peers;
 pub use placement_handle::{AdoptError, Adoption, MemberList, PersistError, PersistGuard, PlacementHandle};
 pub use quorum::{QuorumState, QuorumTracker};
 pub use reads::budget::{BudgetTracker, SelectSink};
-pub use reads::compare::{DifferingSeries, Freshness, PeerDigests, ShardAssignment};
+pub use reads::compare::{Freshness, PeerDigests, ShardAssignment, Subset};
+pub use reads::locate::SeriesLocations;
 pub use reads::position::ReadPosition;
 pub use reads::progress::{RESTARTS_MAX, ReadProgress, ReplicaCall};
 pub use requests::{

@@ -7,6 +7,8 @@ pub(crate) mod deletion;
 pub(crate) mod durability;
 pub(crate) mod expensive_queries;
 pub(crate) mod histograms;
+mod kubernetes;
+mod long_windows;
 pub(crate) mod migration;
 pub(crate) mod pushdown;
 pub(crate) mod queries;

@@ -14,8 +14,8 @@ use saturn_model::{
     SeriesColumns, SeriesExemplars, ShardId, TenantId, TimestampMs,
 };
 use saturn_replication::{
-    Coordinator as Generic, DifferingSeries, FailedNodes, Freshness, LabelSource, ListBounds, PeerDigests,
-    ReadError, ReadPosition, ReadResult, RejectedNewSeries, ShardWrite, WriteError,
+    Coordinator as Generic, FailedNodes, Freshness, LabelSource, ListBounds, PeerDigests, ReadError,
+    ReadPosition, ReadResult, RejectedNewSeries, SeriesLocations, ShardWrite, Subset, WriteError,
 };
 use saturn_ring::ShardRecord;
 
@@ -68,16 +68,29 @@ impl Coordinator {
         Box::pin(self.0.peer_digests(selection, series_max, shards, freshness))
     }
 
-    /// See [`Generic::merge_differing`].
+    /// See [`Generic::select_subset`].
     #[inline(never)]
-    pub fn merge_differing<'a>(
+    pub fn select_subset<'a>(
         &'a self,
         selection: &'a Selection,
+        subset: &'a Subset,
         series_max: usize,
-        series: (Vec<SeriesColumns>, DifferingSeries),
         budget: &'a Arc<SampleBudget>,
-    ) -> BoxFuture<'a, Result<Option<Vec<SeriesColumns>>, ReadError>> {
-        Box::pin(self.0.merge_differing(selection, series_max, series, budget))
+        freshness: Freshness<'a>,
+    ) -> BoxFuture<'a, Result<ReadResult<Vec<SeriesColumns>>, ReadError>> {
+        Box::pin(self.0.select_subset(selection, subset, series_max, budget, freshness))
+    }
+
+    /// See [`Generic::locate`].
+    #[inline(never)]
+    pub fn locate<'a>(
+        &'a self,
+        selection: &'a Selection,
+        shards: &'a [ShardId],
+        bounds: ListBounds<'a>,
+        position: Option<&'a ReadPosition>,
+    ) -> BoxFuture<'a, Result<ReadResult<SeriesLocations>, ReadError>> {
+        Box::pin(self.0.locate(selection, shards, bounds, position))
     }
 
     /// See [`Generic::begin_read`].

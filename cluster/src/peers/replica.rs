@@ -21,6 +21,7 @@ use saturn_storage::{AppendOutcome, Engine, ReadLimits, SeriesLimit, SeriesStrea
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockReadGuard, mpsc};
 
 use crate::membership::durability::LostShards;
+use crate::runtime::shared_reads::{Threads, WorkQueue, read_shared};
 use crate::runtime::tasks;
 
 /// Maximum size of the samples in one shard's read response: 64 Mi samples.
@@ -28,6 +29,28 @@ const SHARD_BYTES_MAX: u64 = 1 << 30;
 
 /// Number of shards that one read fetches from the archive concurrently. These threads mostly wait.
 const ARCHIVE_THREADS: usize = 32;
+
+/// A listing reads this many shards at a time.
+const LISTED_SHARDS_MAX: usize = 16;
+
+/// A read of one shard that keeps no samples.
+pub struct ShardScan<'a> {
+    /// The shard.
+    pub shard: ShardId,
+    /// The epoch of its record, as the caller knows it.
+    pub epoch: Epoch,
+    /// See [`SelectRequest::members_version`].
+    pub members_version: u64,
+    /// Maximum number of series.
+    pub series_max: usize,
+    /// If set, labels with other names may be omitted.
+    pub labels: Option<&'a [&'a str]>,
+    /// Called for each series that is read.
+    pub on_progress: &'a dyn Fn(),
+}
+
+/// Gets the series of a [`ShardScan`] one at a time.
+pub type SeriesVisitor<'a> = &'a mut dyn FnMut(Fingerprint, &SeriesColumns) -> ControlFlow<()>;
 
 /// The replica side of this node.
 #[derive(Clone)]
@@ -131,7 +154,7 @@ impl Replica {
 
     /// Returns this replica's position, and the earliest timestamp at which samples of these tenants were
     /// added or removed since an earlier position.
-    pub(crate) fn changes(&self, tenants: &[TenantId], since: Option<ReplicaPosition>) -> ReplicaChanges {
+    pub fn changes(&self, tenants: &[TenantId], since: Option<ReplicaPosition>) -> ReplicaChanges {
         let now = self.position();
         let from = match since {
             Some(since) if (since.process, since.epochs) == (now.process, now.epochs) => {
@@ -243,28 +266,63 @@ impl Replica {
     }
 
     /// How many threads should share the shards of a read.
-    pub fn threads(&self, selection: &Selection) -> usize {
-        if self.needs_archive(selection) { ARCHIVE_THREADS.max(tasks::cores()) } else { tasks::cores() }
+    pub fn threads(&self, selection: &Selection) -> Threads {
+        if self.needs_archive(selection) {
+            Threads::Exactly(ARCHIVE_THREADS.max(tasks::cores()))
+        } else {
+            Threads::UpTo(tasks::cores())
+        }
+    }
+
+    /// Checks that this node may serve a scan.
+    ///
+    /// # Errors
+    ///
+    /// If the shard's record or the member list has changed, or the shard has lost data.
+    pub fn check_scan(&self, scan: &ShardScan<'_>) -> Result<(), ShardRejection> {
+        self.admit((scan.shard, scan.epoch), scan.members_version)
+    }
+
+    /// Passes the selected series of a shard to `each`, until that breaks. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// The caller must then discard the series, because this node may have deleted the shard during the read.
+    pub fn scan_shard(
+        &self,
+        scan: &ShardScan<'_>,
+        selection: &Selection,
+        each: SeriesVisitor<'_>,
+    ) -> Result<(), ShardRejection> {
+        self.check_scan(scan)?;
+        let stream =
+            self.engine.select_with_labels(scan.shard, selection, scan.labels, scan_limits(scan.series_max));
+        let visit = |fingerprint, series: &SeriesColumns| {
+            (scan.on_progress)();
+            each(fingerprint, series)
+        };
+        stream.and_then(|stream| stream.for_each(visit)).map_err(rejection_of)?;
+        self.check(scan.shard, scan.epoch, AccessKind::Read)
     }
 
     /// Reads shards as long as the sink wants more. Blocking work: runs off the async threads.
     pub(crate) async fn select(&self, request: SelectRequest, sink: SelectSink) -> Result<(), PeerError> {
-        let request = Arc::new(request);
-        let reading = read_in_parallel(&request.shards, self.threads(&request.selection), |shards| {
-            let (replica, request, sink) = (self.clone(), Arc::clone(&request), sink.clone());
-            move || {
-                let mut batch = ReplyBatcher::default();
-                for (shard, epoch) in shards {
-                    let (held, result) = replica.collect_shard((shard, epoch), &request, &sink)?;
-                    let full = batch.add(ShardReply { shard, result }, held.bytes);
-                    full.into_iter().for_each(|full| sink.reply_blocking(full));
+        let replica = self.clone();
+        read_in_parallel(request.shards.clone(), self.threads(&request.selection), move |queue| {
+            let mut batch = ReplyBatcher::default();
+            while let Some((shard, epoch)) = queue.take() {
+                let (held, result) = replica.collect_shard((shard, epoch), &request, &sink)?;
+                if let Some(full) = batch.add(ShardReply { shard, result }, held.bytes) {
+                    sink.reply_blocking(full);
                 }
-                batch.finish().into_iter().for_each(|rest| sink.reply_blocking(rest));
-                Ok(())
             }
-        });
-        // If the sink needs no more data, the other threads notice that too.
-        reading.await.into_iter().collect()
+
+            if let Some(rest) = batch.finish() {
+                sink.reply_blocking(rest);
+            }
+            Ok(())
+        })
+        .await
     }
 
     fn collect_shard(
@@ -294,7 +352,7 @@ impl Replica {
     /// Reads one shard and passes its series to `each`, until that breaks. Blocks. If this returns a
     /// rejection, the caller must discard the series: for example, the record may have changed during the
     /// read, and this node may have deleted its copy.
-    pub fn read_shard(
+    pub(crate) fn read_shard(
         &self,
         (shard, epoch): (ShardId, Epoch),
         request: &SelectRequest,
@@ -349,35 +407,49 @@ impl Replica {
             let _ = replies.send(compared).await;
             return Ok(());
         }
-        // Without a selector, the first shards and the label lists have most strings. Each thread would read those.
-        let is_shared = matches!(request.query, LabelsQuery::Names | LabelsQuery::ValuesOf(_))
-            && request.selection.matchers.is_empty();
-        let threads = if is_shared { 1 } else { self.threads(&request.selection) };
-        let request = Arc::new(request);
-        let reading = read_in_parallel(&request.shards, threads, |shards| {
-            let (replica, request, replies) = (self.clone(), Arc::clone(&request), replies.clone());
-            move || {
-                let mut strings = replica.label_strings(&shards, &request).map_err(rejection_of);
-                let mut batch = ReplyBatcher::default();
-                for (shard, epoch) in shards {
-                    let response = replica.admit((shard, epoch), request.members_version).and_then(|()| {
-                        let strings = strings.as_mut().map_err(|rejection| rejection.clone())?;
-                        let response =
-                            replica.labels_of_shard(shard, &request, strings).map_err(rejection_of)?;
-                        replica.check(shard, epoch, AccessKind::Read).map(|()| response)
-                    });
-                    let bytes = response.as_ref().map_or(0, |response| response.footprint().bytes);
-                    let full = batch.add(ShardReply { shard, result: response }, bytes);
-                    if full.is_some_and(|full| replies.blocking_send(full).is_err()) {
-                        return Ok(());
-                    }
-                }
-                // The receiver is dropped once the read has enough responses.
-                let _ = batch.finish().map(|rest| replies.blocking_send(rest));
-                Ok(())
+
+        // Shards that are listed together share the search for their strings. Without a selector, the first shards and
+        // the label lists have most of those.
+        let together = match request.query {
+            LabelsQuery::Names | LabelsQuery::ValuesOf(_) if request.selection.matchers.is_empty() => {
+                usize::MAX
             }
-        });
-        reading.await.into_iter().collect()
+            LabelsQuery::Names | LabelsQuery::ValuesOf(_) => LISTED_SHARDS_MAX,
+            _ => 1,
+        };
+        let groups = request.shards.chunks(together).map(<[_]>::to_vec).collect();
+        let replica = self.clone();
+        read_in_parallel(groups, self.threads(&request.selection), move |queue| {
+            // The receiver is dropped once the read has enough responses.
+            let _ = replica.send_labels(queue, &request, &replies);
+            Ok(())
+        })
+        .await
+    }
+
+    fn send_labels(
+        &self,
+        queue: &WorkQueue<Vec<(ShardId, Epoch)>>,
+        request: &LabelsRequest,
+        replies: &mpsc::Sender<Replies<LabelsResponse>>,
+    ) -> Result<(), mpsc::error::SendError<Replies<LabelsResponse>>> {
+        let mut batch = ReplyBatcher::default();
+        while let Some(shards) = queue.take() {
+            let mut strings = self.label_strings(&shards, request).map_err(rejection_of);
+            for (shard, epoch) in shards {
+                let response = self.admit((shard, epoch), request.members_version).and_then(|()| {
+                    let strings = strings.as_mut().map_err(|rejection| rejection.clone())?;
+                    let response = self.labels_of_shard(shard, request, strings).map_err(rejection_of)?;
+                    self.check(shard, epoch, AccessKind::Read).map(|()| response)
+                });
+
+                let bytes = response.as_ref().map_or(0, |response| response.footprint().bytes);
+                if let Some(full) = batch.add(ShardReply { shard, result: response }, bytes) {
+                    replies.blocking_send(full)?;
+                }
+            }
+        }
+        batch.finish().map_or(Ok(()), |rest| replies.blocking_send(rest))
     }
 
     /// Reads label names or values, if the request is for them. It reads several shards at once, because most
@@ -496,7 +568,7 @@ impl Replica {
                 let from_ms = self.same_before(shard, selection, hashes.get(&shard));
                 let series = if from_ms <= selection.end.0 {
                     let start = selection.start.max(TimestampMs(from_ms));
-                    engine.digests(shard, &Selection { start, ..selection.clone() }, limits(limit))?
+                    engine.digests(shard, &Selection { start, ..selection.clone() }, scan_limits(limit))?
                 } else {
                     Vec::new()
                 };
@@ -514,19 +586,18 @@ fn limits(series_max: usize) -> ReadLimits {
     ReadLimits { series_max, bytes_max: SHARD_BYTES_MAX }
 }
 
-/// Distributes shards over `threads` blocking threads and reads them.
-async fn read_in_parallel<W: FnOnce() -> Result<(), PeerError> + Send + 'static>(
-    shards: &[(ShardId, Epoch)],
-    threads: usize,
-    work: impl Fn(Vec<(ShardId, Epoch)>) -> W,
-) -> Vec<Result<(), PeerError>> {
-    let parts = threads.min(shards.len());
-    // Adjacent shards are read concurrently, so that responses arrive in shard order.
-    let part = |first: usize| shards.iter().skip(first).step_by(parts).copied().collect();
-    let running: Vec<_> = (0..parts).map(|first| tasks::read_blocking(work(part(first)))).collect();
-    let done = futures::future::join_all(running).await.into_iter();
-    done.map(|done| done.unwrap_or_else(|e| Err(PeerError::Failed(format!("read task failed: {e}")))))
-        .collect()
+/// The limits of a read that holds one series at a time.
+fn scan_limits(series_max: usize) -> ReadLimits {
+    ReadLimits { series_max, bytes_max: u64::MAX }
+}
+
+async fn read_in_parallel<T: Send + 'static>(
+    items: Vec<T>,
+    threads: Threads,
+    read: impl Fn(&WorkQueue<T>) -> Result<(), PeerError> + Send + Sync + 'static,
+) -> Result<(), PeerError> {
+    let done = read_shared(items, threads, read).await;
+    done.map_err(|error| PeerError::Failed(format!("read task failed: {error}")))?.map(drop)
 }
 
 fn rejection_of(error: StorageError) -> ShardRejection {

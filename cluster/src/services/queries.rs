@@ -9,7 +9,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use saturn_proto::peer;
 use tonic::Status;
 
-/// Runs forwarded queries and pushed-down aggregations.
+/// Runs forwarded queries and the scans of other nodes.
 pub trait PeerQueryHandler: Send + Sync + 'static {
     /// Returns the response, or `None` if the calling node must run the query itself.
     fn handle(self: Arc<Self>, query: peer::QueryRequest) -> BoxFuture<'static, Option<PeerResponse>>;

@@ -1,4 +1,4 @@
-//! `saturnctl query explain`: estimates the cost of a query without running it.
+//! `saturnctl query explain`: shows the plan of a query and estimates its cost, without running it.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ pub(super) async fn run(api: &ApiClient, args: &ExplainArgs, output: Output) -> 
 
 fn describe(plan: &QueryPlanReport) -> String {
     let row = |read: &ReadReport| {
-        let ReadReport { start, end, series, samples, selector, bytes } = read;
+        let ReadReport { start, end, series, samples, selector, bytes, .. } = read;
         vec![
             start.clone(),
             end.clone(),
@@ -55,11 +55,29 @@ fn describe(plan: &QueryPlanReport) -> String {
         Some(time) => format!("estimated duration: {}, based on recent queries\n", format_duration(time)),
         None => "estimated duration: unknown, because no query has run yet\n".to_owned(),
     };
-    table + &took
+
+    let mut scans = Vec::from_iter(plan.reads.iter().filter(|read| !read.stages.is_empty()));
+    scans.sort_by_key(|read| read.round);
+    table + &took + &scans.into_iter().map(describe_scan).collect::<String>()
+}
+
+/// Says what happens to the series of a read, and where.
+fn describe_scan(read: &ReadReport) -> String {
+    let mut text = format!("\nround {}: {} read {}\n", read.round, read.nodes.join(", "), read.selector);
+    for stage in &read.stages {
+        text += &format!("  on those nodes: {}\n", stage.on_storage);
+        text += &format!("  they return:    {}\n", stage.returns);
+        if let Some(joined) = &stage.joined {
+            text += &format!("  query frontend: {joined}\n");
+        }
+    }
+    text
 }
 
 #[cfg(test)]
 mod tests {
+    use saturn_proto::report::StageReport;
+
     use super::*;
 
     #[test]
@@ -71,12 +89,24 @@ mod tests {
             series: 7,
             samples: 1680,
             bytes: 29_680,
+            round: 2,
+            nodes: vec!["a".into(), "b".into()],
+            stages: vec![StageReport {
+                on_storage: "8 * up".into(),
+                returns: "step values".into(),
+                joined: Some("8 * up and x".into()),
+            }],
         };
         let text = describe(&QueryPlanReport { reads: vec![read], seconds: Some(0.0021) });
         let expected = "\
 FROM                  TO                    SERIES  SAMPLES  MEMORY  SELECTOR
 2026-12-22T10:00:00Z  2026-12-22T11:00:00Z  7       1680     29 KiB  {__name__=\"up\"}
 estimated duration: 2ms, based on recent queries
+
+round 2: a, b read {__name__=\"up\"}
+  on those nodes: 8 * up
+  they return:    step values
+  query frontend: 8 * up and x
 ";
         assert_eq!(text, expected);
     }

@@ -67,6 +67,8 @@ pub struct OmittedSamples {
     pub resolutions: Resolutions,
     /// The time range in which the query needs samples from an archive that was unavailable.
     pub unread: UnreadRange,
+    /// Whether the series has no downsampled data, and a cache has omitted only samples that its windows do not need.
+    pub is_condensed: bool,
 }
 
 /// The first and the last millisecond of the samples that could not be read, if there are any.
@@ -195,6 +197,7 @@ impl OmittedSamples {
         self.counts.clear();
         self.aggregates.clear();
         self.differs = false;
+        self.is_condensed = false;
         self.resolutions = Resolutions::default();
         self.unread = UnreadRange::default();
     }

@@ -7,7 +7,7 @@ use crate::error::EvalError;
 use crate::eval::base::block::Block;
 use crate::eval::base::grid::Grid;
 use crate::eval::base::names::Duplicates;
-use crate::eval::engine::{Evaluator, ResetHints, StepValues};
+use crate::eval::engine::{Evaluator, StepValues};
 use crate::eval::functions::calendar::date_part;
 use crate::eval::functions::instant_functions::{go_max, go_min, value_function};
 use crate::eval::sort::Order;
@@ -18,19 +18,6 @@ use crate::span::Span;
 
 impl Evaluator<'_> {
     pub(super) fn call(&self, call: &Call, span: Span, grid: &Grid) -> Result<StepValues, EvalError> {
-        let resets = match call.function.id {
-            FunctionId::HistogramCount | FunctionId::HistogramSum | FunctionId::HistogramAvg => {
-                ResetHints::Detected
-            }
-            FunctionId::HistogramQuantile
-            | FunctionId::HistogramQuantiles
-            | FunctionId::HistogramFraction => ResetHints::FromSource,
-            _ => self.resets,
-        };
-        self.with_resets(resets).call_function(call, span, grid)
-    }
-
-    fn call_function(&self, call: &Call, span: Span, grid: &Grid) -> Result<StepValues, EvalError> {
         let (id, args) = (call.function.id, call.args.as_slice());
         if let Some(values) = self.scalar_call(id, args, grid)? {
             return Ok(StepValues::Scalar(values));
@@ -40,7 +27,7 @@ impl Evaluator<'_> {
         }
         if let Some(f) = value_function(id) {
             let mut block = self.vector(&args[0], grid)?;
-            block.map_floats(f);
+            block.map_floats(|_, value| f(value));
             return self.drop_names(block, Duplicates::MergeDisjoint).map(StepValues::Vector);
         }
         self.vector_call(call, span, grid).map(StepValues::Vector)
@@ -59,7 +46,7 @@ impl Evaluator<'_> {
             FunctionId::Time => Ok(Some(grid.times().map(|time| to_float(time) / 1000.0).collect())),
             FunctionId::Scalar => {
                 let block = self.vector(&args[0], grid)?;
-                Ok(Some(only_values(&block)))
+                Ok(Some(only_values(&block, grid.count)))
             }
             FunctionId::MinOf | FunctionId::MaxOf => {
                 let (a, b) = (self.scalar(&args[0], grid)?, self.scalar(&args[1], grid)?);
@@ -110,10 +97,10 @@ impl Evaluator<'_> {
 }
 
 /// Implements `scalar()`: at each step, the float of the only series that has one, and otherwise NaN.
-fn only_values(block: &Block) -> Vec<f64> {
-    let mut seen = vec![0_usize; block.steps()];
-    let mut values = vec![f64::NAN; block.steps()];
-    for (_, row) in block.rows() {
+fn only_values(block: &Block, steps: usize) -> Vec<f64> {
+    let mut seen = vec![0_usize; steps];
+    let mut values = vec![f64::NAN; steps];
+    for row in block.rows() {
         for (step, value) in row.floats() {
             seen[step] += 1;
             values[step] = if seen[step] == 1 { value } else { f64::NAN };

@@ -9,8 +9,8 @@ use saturn_model::{CounterResetHint, Histogram};
 use crate::annotations::Annotations;
 use crate::ast::BinaryOp;
 use crate::eval::base::annotator::Operation;
-use crate::eval::base::block::Cell;
 use crate::eval::base::params::SampleValue;
+use crate::eval::base::row::Cell;
 use crate::histogram::{
     AdditionOutcome, HistogramSum, IncompatibleSchemas, KeepSide, divided, multiplied, same_data, trimmed,
 };
@@ -161,7 +161,8 @@ pub(super) fn scalar_result(op: BinaryOp, a: f64, b: f64) -> f64 {
     }
 }
 
-fn compare(op: BinaryOp, a: f64, b: f64) -> bool {
+#[inline]
+pub(super) fn compare(op: BinaryOp, a: f64, b: f64) -> bool {
     match op {
         BinaryOp::Equal => a == b,
         BinaryOp::NotEqual => a != b,

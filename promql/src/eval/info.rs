@@ -3,19 +3,20 @@
 //! A series matches an info series if they have the same identifying labels, `instance` and `job`. Source:
 //! Prometheus's `info.go`.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use saturn_model::{GapAggregate, Labels, METRIC_NAME, MatchOp, Matcher, QueryWindows, TimestampMs};
 
 use crate::ast::{Expr, ExprKind};
 use crate::error::EvalError;
-use crate::eval::base::block::{Block, Cell};
+use crate::eval::base::block::{Block, Series, SeriesName};
 use crate::eval::base::grid::{Grid, ReferenceTime, unique_matchers};
-use crate::eval::base::label_growth::charge_labels;
+use crate::eval::base::label_growth::charge_growth;
 use crate::eval::base::names::BlockBuilder;
 use crate::eval::base::params::{EvalParams, SelectorHints, SelectorRequest};
+use crate::eval::base::row::{Cell, covering};
 use crate::eval::binary::vector_matching::describe;
-use crate::eval::engine::Evaluator;
+use crate::eval::engine::{Evaluator, NodeKey};
 use crate::eval::select::SamplePart;
 
 const IDENTIFYING_LABELS: [&str; 2] = ["instance", "job"];
@@ -102,127 +103,137 @@ pub(super) fn info_request(args: &[Expr], grid: &Grid, params: &EvalParams) -> S
 }
 
 /// The values of the identifying labels.
-type Identity = [Option<String>; 2];
+type Identity<'a> = [Option<&'a str>; 2];
 
-fn identity(labels: &Labels) -> Identity {
-    IDENTIFYING_LABELS.map(|name| labels.get(name).filter(|value| !value.is_empty()).map(str::to_owned))
+fn identity(labels: &Labels) -> Identity<'_> {
+    IDENTIFYING_LABELS.map(|name| labels.get(name))
 }
 
-/// The info series at one step: maps metric name and identity to the series' index and its sample's time.
-type InfoAt<'a> = HashMap<(&'a str, &'a Identity), (usize, f64)>;
-
 impl Evaluator<'_> {
+    /// The sample times of the info series for the first argument of `info`.
+    pub(super) fn info_times(&self, arg: &Expr, grid: &Grid) -> Result<Block, EvalError> {
+        match self.take_computed(NodeKey::of_info(arg)) {
+            Some(times) => Ok(times),
+            None => self.instant_samples(reference_of(arg, self.params), grid, SamplePart::FloatTimestamp),
+        }
+    }
+
     pub(super) fn info(&self, args: &[Expr], grid: &Grid) -> Result<Block, EvalError> {
         let base = self.vector(&args[0], grid)?;
-        if grid.count == 0 {
-            return Ok(base);
-        }
+        let times = self.info_times(&args[0], grid)?;
         let matchers = InfoMatchers::of(args);
-        let enriched: Vec<bool> = base
-            .names
-            .iter()
-            .map(|name| !matchers.is_info_metric(name.labels.get(METRIC_NAME).unwrap_or("")))
-            .collect();
-        let identities: Vec<Identity> = base.names.iter().map(|name| identity(&name.labels)).collect();
-        let info = self.info_series(args, grid, (&identities, &enriched))?;
-        let info_identities: Vec<Identity> = info.0.names.iter().map(|name| identity(&name.labels)).collect();
-        let mut result = BlockBuilder::new(base.empty_like());
-        for step in 0..grid.count {
+        let is_enriched = |series: &Series| !matchers.is_info_metric(series.name.labels.metric_name());
+        let candidates = by_identity(&times, base.series.iter().filter(|series| is_enriched(series)));
+
+        // Ambiguous info series are an error even if no series matches them.
+        let is_evaluated = base.presence(grid.count);
+        let mut chosen = Vec::new();
+        for same in candidates.values() {
             self.check_cancelled()?;
-            let at_step = match base.any_at(step) {
-                true => info_at(&info, &info_identities, step)?,
-                false => continue,
-            };
-            for (index, name) in base.names.iter().enumerate() {
-                let Some(cell) = base.row(index).get(step) else { continue };
-                let labels = match enriched[index] {
-                    false => Some(name.labels.clone()),
-                    true => {
-                        let matching = at_step
-                            .iter()
-                            .filter(|((_, identity), _)| **identity == identities[index])
-                            .map(|(_, (series, _))| &info.0.names[*series].labels);
-                        with_info(&name.labels, matching, &matchers)?
-                    }
-                };
-                if let Some(labels) = labels {
-                    let added = labels.as_encoded().len().saturating_sub(name.labels.as_encoded().len());
-                    let known = result.block.len();
-                    let row = result.row(labels, name.drop_name)?;
-                    if row == known {
-                        charge_labels(&name.labels, added)?;
-                    }
-                    result.set(row, step, cell.into())?;
-                }
+            let steps = same.iter().map(|series| series.row.steps()).fold(0..0, covering);
+            steps.filter(|step| is_evaluated[*step]).try_for_each(|step| choose(same, step, &mut chosen))?;
+        }
+
+        let mut result = BlockBuilder::new(base.empty_like());
+        for series in &base.series {
+            self.check_cancelled()?;
+            if is_enriched(series) {
+                let same = candidates.get(&identity(&series.name.labels)).map_or(&[][..], Vec::as_slice);
+                enrich(series, same, &matchers, &mut result)?;
+            } else {
+                result.add(series.name.clone(), series.row.clone())?;
             }
         }
         Ok(result.block)
     }
-
-    /// Loads the values and sample timestamps of the info series that match some base series on each
-    /// identifying label.
-    fn info_series(
-        &self,
-        args: &[Expr],
-        grid: &Grid,
-        (identities, enriched): (&[Identity], &[bool]),
-    ) -> Result<(Block, Block), EvalError> {
-        let request = info_request(args, grid, self.params);
-        let reference = reference_of(&args[0], self.params);
-        let values = self.instant_samples(&request, reference, grid, SamplePart::Value)?;
-        let times = self.instant_samples(&request, reference, grid, SamplePart::Timestamp)?;
-        let bases: Vec<&Identity> =
-            identities.iter().zip(enriched).filter(|(_, enriched)| **enriched).map(|(id, _)| id).collect();
-        let has_any = |part: usize| bases.iter().any(|identity| identity[part].is_some());
-        let agrees = |identity: &Identity| {
-            (0..IDENTIFYING_LABELS.len()).all(|part| {
-                !has_any(part)
-                    || bases.iter().any(|base| base[part].is_some() && base[part] == identity[part])
-            })
-        };
-        let identified = has_any(0) || has_any(1);
-        let kept: Vec<usize> = (0..values.len())
-            .filter(|index| identified && agrees(&identity(&values.names[*index].labels)))
-            .collect();
-        Ok((values.select(&kept)?, times.select(&kept)?))
-    }
 }
 
-/// Collects the info series at one step. If several have the same metric and identity, the newest is used.
-fn info_at<'a>(
-    (values, times): &'a (Block, Block),
-    identities: &'a [Identity],
-    step: usize,
-) -> Result<InfoAt<'a>, EvalError> {
-    let mut info = InfoAt::new();
-    for (index, identity) in identities.iter().enumerate() {
-        match values.row(index).get(step) {
+/// Groups the info series that match some base series on each identifying label.
+fn by_identity<'a>(
+    times: &'a Block,
+    bases: impl Iterator<Item = &'a Series>,
+) -> HashMap<Identity<'a>, Vec<&'a Series>> {
+    let mut used: [HashSet<&str>; 2] = Default::default();
+    for base in bases {
+        for (used, value) in used.iter_mut().zip(identity(&base.name.labels)) {
+            used.extend(value);
+        }
+    }
+
+    let mut groups: HashMap<Identity<'a>, Vec<&Series>> = HashMap::new();
+    if used.iter().all(HashSet::is_empty) {
+        return groups;
+    }
+    for series in &times.series {
+        let identity = identity(&series.name.labels);
+        let mut labels = used.iter().zip(identity);
+        if labels.all(|(used, value)| used.is_empty() || value.is_some_and(|value| used.contains(value))) {
+            groups.entry(identity).or_default().push(series);
+        }
+    }
+    groups
+}
+
+/// Replaces `chosen` with the indexes of the info series that apply at a step: the newest of each metric.
+fn choose(candidates: &[&Series], step: usize, chosen: &mut Vec<usize>) -> Result<(), EvalError> {
+    chosen.clear();
+    for (index, Series { name, row }) in candidates.iter().enumerate() {
+        let time = match row.get(step) {
             None => continue,
             Some(Cell::Histogram(_)) => {
                 return Err(EvalError::Execution("info sample should be float".into()));
             }
-            Some(Cell::Float(_)) => {}
-        }
-        let time = times.row(index).float(step).unwrap_or(0.0);
-        let labels = &values.names[index].labels;
-        let known = info.entry((labels.metric_name(), identity)).or_insert((index, time));
-        if known.0 == index {
+            Some(Cell::Float(time)) => time,
+        };
+        let is_same_metric =
+            |at: usize| candidates[at].name.labels.metric_name() == name.labels.metric_name();
+        let Some(known) = chosen.iter_mut().find(|known| is_same_metric(**known)) else {
+            chosen.push(index);
             continue;
-        }
-        if known.1 == time {
+        };
+
+        let known_time = candidates[*known].row.float(step);
+        if known_time == Some(time) {
+            let ms = time * 1000.0;
             return Err(EvalError::Execution(format!(
-                "found duplicate series for info metric: existing {} @ {}, new {} @ {}",
-                describe(&values.names[known.0].labels),
-                known.1 * 1000.0,
-                describe(labels),
-                time * 1000.0,
+                "found duplicate series for info metric: existing {} @ {ms}, new {} @ {ms}",
+                describe(&candidates[*known].name.labels),
+                describe(&name.labels),
             )));
         }
-        if known.1 < time {
-            *known = (index, time);
+        if known_time < Some(time) {
+            *known = index;
         }
     }
-    Ok(info)
+    Ok(())
+}
+
+/// Adds the values of a series to `result`, at each step with the labels of its info series.
+fn enrich(
+    Series { name, row }: &Series,
+    candidates: &[&Series],
+    matchers: &InfoMatchers,
+    result: &mut BlockBuilder,
+) -> Result<(), EvalError> {
+    let mut chosen = Vec::new();
+    let mut previous = None;
+    let mut target = None;
+    for (step, cell) in row.cells() {
+        choose(candidates, step, &mut chosen)?;
+        if previous.as_ref() != Some(&chosen) {
+            previous = Some(chosen.clone());
+            let labels =
+                with_info(&name.labels, chosen.iter().map(|at| &candidates[*at].name.labels), matchers)?;
+            let enriched = labels.map(|labels| SeriesName { labels, drop_name: name.drop_name });
+            let charge = |labels: &Labels| charge_growth(&name.labels, labels);
+            target = enriched.map(|enriched| result.index_of(enriched, charge)).transpose()?;
+        }
+
+        if let Some(index) = target {
+            result.set(index, step, cell.into())?;
+        }
+    }
+    Ok(())
 }
 
 /// Adds the labels of the info series to a series. Returns `None` if an info series is required and there is

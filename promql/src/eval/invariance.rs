@@ -4,10 +4,18 @@
 //! A step-invariant expression is evaluated only once. Source: `PreprocessExpr` in Prometheus's `engine.go`.
 
 use crate::ast::{DurationSetting, Expr, ExprKind, Extension, TimeModifiers, VectorSelector};
+use crate::eval::base::grid::Grid;
 use crate::functions::FunctionId;
 
+/// Whether an operand is evaluated for one step of `grid`, and then repeated. For binary expressions, this is decided
+/// for each of their operands, because chains of operators may be long.
+pub(super) fn is_evaluated_once(expr: &Expr, grid: &Grid) -> bool {
+    let is_range = matches!(expr.without_parens().kind, ExprKind::MatrixSelector(_) | ExprKind::Subquery(_));
+    grid.count > 1 && !is_range && !matches!(expr.kind, ExprKind::Binary(_)) && is_step_invariant(expr)
+}
+
 /// Whether `expr` reads data, reads it only at pinned times, and does not use the step's time.
-pub(super) fn is_step_invariant(expr: &Expr) -> bool {
+fn is_step_invariant(expr: &Expr) -> bool {
     let mut reads = false;
     let mut open = vec![expr];
     while let Some(expr) = open.pop() {

@@ -1,9 +1,8 @@
-//! The PromQL evaluator, which processes one series at a time across all steps.
+//! The PromQL engine, which streams the series of each selector.
 //!
-//! Every vector is a dense [`base::block::Block`] of series by steps, and an instant query is a range query
-//! with one step. Selectors decode each series once and slide their window along it. This module does no IO:
-//! data comes from a [`Queryable`] source, which receives exactly the requests that [`selector_requests`]
-//! lists.
+//! `plan` finds the operations that can be applied to a few series at a time, `scan` runs them wherever the series
+//! are read, and `execution` evaluates the rest of the query from their results. All three use the one evaluator in
+//! `engine`, whose vectors have a row of step values for each series. An instant query has one step.
 //!
 //! The semantics follow Prometheus's `promql/engine.go` and `functions.go` (3.x). Each submodule names its
 //! source.
@@ -12,14 +11,18 @@ mod aggregate;
 mod base;
 mod binary;
 mod call;
+mod condense;
 mod element;
 mod engine;
-mod executor;
+mod execution;
+mod explain;
 mod functions;
 mod info;
 mod invariance;
-mod pushdown;
-mod requests;
+mod plan;
+mod ranges;
+mod root;
+mod scan;
 mod select;
 mod sort;
 mod split;
@@ -28,10 +31,12 @@ pub use base::params::{
     EvalParams, NameRemoval, QueryResult, Queryable, SampleStats, SampleValue, SelectorHints,
     SelectorRequest, SourceError, StartTimestamps, Value, VectorSample,
 };
-pub use engine::{evaluate, evaluate_on};
-pub use executor::{Executor, SequentialExecutor};
+pub use condense::condensed;
+pub use engine::IsCancelled;
+pub use execution::{Execution, Progress, evaluate};
+pub use explain::{ScanPlan, StagePlan};
 pub(crate) use functions::calendar::format_rfc3339;
 pub use invariance::is_range_independent;
-pub use pushdown::{PartialAggregate, PushdownUnsupported, SelectorAggregate, SeriesAggregator};
-pub use requests::{DataRequest, data_requests, selector_requests};
+pub(crate) use plan::Optimizations;
+pub use scan::{Scan, ScanResult, Scanner};
 pub use split::{QueryPart, SplitQuery, without_source_labels};

@@ -3,6 +3,7 @@
 //! The window is left-open, so a sample that is exactly `lookback` old is excluded. A stale marker ends the
 //! series until its next sample. `smoothed` selectors interpolate between the samples around the step.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use saturn_model::{SeriesColumns, is_stale_nan};
@@ -10,13 +11,15 @@ use saturn_model::{SeriesColumns, is_stale_nan};
 use crate::ast::{Extension, VectorSelector};
 use crate::error::EvalError;
 use crate::eval::base::annotator::Annotator;
-use crate::eval::base::block::{Block, Column, histogram_cost};
-use crate::eval::base::counts::StepCounts;
-use crate::eval::base::grid::{Grid, ReferenceTime, request_of};
-use crate::eval::base::params::{SampleValue, SelectorRequest};
-use crate::eval::base::window::{has_stale_markers, with_detected_resets, without_stale_markers};
+use crate::eval::base::block::Block;
+use crate::eval::base::counts::StepCount;
+use crate::eval::base::grid::{Grid, ReferenceTime};
+use crate::eval::base::layout::WindowShape;
+use crate::eval::base::params::SampleValue;
+use crate::eval::base::row::{ABSENT, Row, histogram_cost, is_absent};
+use crate::eval::base::samples::{with_detected_resets, without_stale_markers};
+use crate::eval::base::window::advance;
 use crate::eval::engine::{Evaluator, ResetHints};
-use crate::eval::functions::downsampled::SampleUse;
 use crate::eval::functions::smoothed::smooth;
 use crate::go_compat::to_float;
 use crate::span::Span;
@@ -30,6 +33,8 @@ pub(super) enum SamplePart {
     Timestamp,
     /// The sample's start timestamp in seconds, for `start_timestamp()`.
     StartTimestamp,
+    /// The timestamp of a float, and the value of a histogram, for `info()`.
+    FloatTimestamp,
 }
 
 impl Evaluator<'_> {
@@ -41,90 +46,105 @@ impl Evaluator<'_> {
         grid: &Grid,
         part: SamplePart,
     ) -> Result<Block, EvalError> {
-        if grid.count == 0 {
-            return Ok(Block::new(0, &self.budget));
-        }
-        let request = request_of(selector, (0, SampleUse::NEWEST), grid, self.params);
         let reference = ReferenceTime::of_selector(&selector.time, self.params);
         if selector.extension == Some(Extension::Smoothed) && part == SamplePart::Value {
-            return self.smoothed_selector(&request, reference, span, grid);
+            return self.smoothed_selector(reference, span, grid);
         }
-        self.instant_samples(&request, reference, grid, part)
+        self.instant_samples(reference, grid, part)
     }
 
-    /// Selects the newest sample of each series of `request` at the reference time of each step.
+    /// Selects the newest sample of each series at the reference time of each step.
     pub(super) fn instant_samples(
         &self,
-        request: &SelectorRequest,
         reference: ReferenceTime,
         grid: &Grid,
         part: SamplePart,
     ) -> Result<Block, EvalError> {
-        let mut block = Block::new(grid.count, &self.budget);
-        let selected = self.source.select(request)?;
-        let mut reservation = self.budget.reservation();
-        reservation.grow(sample_cost(&selected))?;
-        let mut column = Column::new(grid.count);
-        let mut counts = StepCounts::new(grid.count);
-        for index in sorted_by_labels(&selected) {
+        let shape = WindowShape { grid: *grid, reference, range_ms: self.params.lookback_ms, change: None };
+        let is_plain = part == SamplePart::Value && reference.longest_period_ms() == 0;
+
+        let mut block = Block::new(self.budget);
+        for series in self.selected(grid)? {
             self.check_cancelled()?;
-            let detected = match self.resets {
-                ResetHints::Detected => with_detected_resets(&selected[index]),
-                ResetHints::FromSource => None,
+            let row = if is_plain && series.histograms.values.is_empty() {
+                self.newest_floats(&shape, series)
+            } else {
+                self.newest_samples(&shape, &self.with_reset_hints(series), part)
             };
-            let series = detected.as_ref().unwrap_or(&selected[index]);
-            column.clear();
-            let (mut floats, mut histograms) = (0, 0);
-            let mut counted = (0, 0);
-            for (step, time) in grid.times().enumerate() {
-                let time = reference.at(time);
-                floats += advance(&series.timestamps[floats..], time);
-                histograms += advance(&series.histograms.timestamps[histograms..], time);
-                if let Some(sample) = newest(series, floats, histograms)
-                    && sample.timestamp > time.saturating_sub(self.params.lookback_ms)
-                    && !sample.is_stale()
-                {
-                    column.set(step, sample.part(part));
-                    let is_new = counted != (floats, histograms);
-                    counted = (floats, histograms);
-                    counts.count(step, sample.cost(), if is_new { sample.cost() } else { 0 });
-                }
-            }
-            if !column.as_row().is_empty() {
-                block.push_row(series.labels.clone().into(), column.as_row())?;
+            block.push(series.labels.clone().into(), row)?;
+        }
+        Ok(block)
+    }
+
+    /// The series with the counter reset hints that selectors in the current subtree see.
+    pub(super) fn with_reset_hints<'s>(&self, series: &'s SeriesColumns) -> Cow<'s, SeriesColumns> {
+        let detected = if self.resets == ResetHints::Detected { with_detected_resets(series) } else { None };
+        detected.map_or(Cow::Borrowed(series), Cow::Owned)
+    }
+
+    fn newest_floats(&self, shape: &WindowShape, series: &SeriesColumns) -> Row {
+        let mut layouts = self.layouts.borrow_mut();
+        let layout = layouts.of(shape, series);
+
+        // A stale marker becomes an absent value without a test.
+        let newest =
+            layout.windows.iter().map(|window| series.values[window.samples()].last().unwrap_or(&ABSENT));
+        let values: Vec<f64> = newest.copied().collect();
+
+        let counts = layout.windows.iter().zip(&values).map(|(window, value)| {
+            let is_used = !is_absent(*value);
+            StepCount::of(usize::from(is_used), usize::from(is_used & (window.new > 0)))
+        });
+        self.counts.borrow_mut().add_from(layout.steps.start, counts);
+        Row::of_floats(layout.steps.start, values)
+    }
+
+    fn newest_samples(&self, shape: &WindowShape, series: &SeriesColumns, part: SamplePart) -> Row {
+        let mut row = Row::spanning(shape.steps_near(series, shape.reference.longest_period_ms()));
+        let mut counts = self.counts.borrow_mut();
+        let mut floats = 0;
+        let mut histograms = 0;
+        let mut counted = None;
+
+        for step in row.steps() {
+            let time = shape.reference.at(shape.grid.time(step));
+            floats += advance(&series.timestamps[floats..], time);
+            histograms += advance(&series.histograms.timestamps[histograms..], time);
+            if let Some(sample) = newest(series, floats, histograms)
+                && sample.timestamp > time.saturating_sub(shape.range_ms)
+                && !sample.is_stale()
+            {
+                row.set(step, sample.part(part));
+                let is_new = counted.replace(sample.timestamp) != Some(sample.timestamp);
+                counts.add_from(step, [StepCount::of(sample.cost(), if is_new { sample.cost() } else { 0 })]);
             }
         }
-        self.counts.add(&counts);
-        Ok(block)
+        row
     }
 
     fn smoothed_selector(
         &self,
-        request: &SelectorRequest,
         reference: ReferenceTime,
         span: Span,
         grid: &Grid,
     ) -> Result<Block, EvalError> {
-        let mut block = Block::new(grid.count, &self.budget);
-        let selected = self.source.select(request)?;
-        let mut reservation = self.budget.reservation();
-        reservation.grow(sample_cost(&selected))?;
-        let mut column = Column::new(grid.count);
-        for index in sorted_by_labels(&selected) {
+        let lookback_ms = self.params.lookback_ms;
+        let shape = WindowShape { grid: *grid, reference, range_ms: lookback_ms, change: None };
+
+        let mut block = Block::new(self.budget);
+        for series in self.selected(grid)? {
             self.check_cancelled()?;
-            let cleaned =
-                has_stale_markers(&selected[index]).then(|| without_stale_markers(&selected[index]));
-            let series = cleaned.as_ref().unwrap_or(&selected[index]);
-            column.clear();
+            let cleaned = without_stale_markers(series);
+            let series = cleaned.as_ref().unwrap_or(series);
             let annotator = Annotator { evaluator: self, metric: series.labels.metric_name(), span };
-            for (step, time) in grid.times().enumerate() {
-                if let Some(value) = smooth(series, reference.at(time), self.params.lookback_ms, &annotator) {
-                    column.set(step, value);
+
+            let mut row = Row::default();
+            for step in shape.steps_near(series, lookback_ms.max(reference.longest_period_ms())) {
+                if let Some(value) = smooth(series, reference.at(grid.time(step)), lookback_ms, &annotator) {
+                    row.set(step, value);
                 }
             }
-            if !column.as_row().is_empty() {
-                block.push_row(series.labels.clone().into(), column.as_row())?;
-            }
+            block.push(series.labels.clone().into(), row)?;
         }
         Ok(block)
     }
@@ -162,11 +182,13 @@ impl SampleRef<'_> {
     fn part(&self, part: SamplePart) -> SampleValue {
         let histograms = &self.series.histograms;
         match part {
-            SamplePart::Value if self.is_histogram => {
+            SamplePart::Value | SamplePart::FloatTimestamp if self.is_histogram => {
                 SampleValue::Histogram(Arc::clone(&histograms.values[self.index]))
             }
             SamplePart::Value => SampleValue::Float(self.series.values[self.index]),
-            SamplePart::Timestamp => SampleValue::Float(to_float(self.timestamp) / 1000.0),
+            SamplePart::Timestamp | SamplePart::FloatTimestamp => {
+                SampleValue::Float(to_float(self.timestamp) / 1000.0)
+            }
             SamplePart::StartTimestamp => {
                 let starts = match self.is_histogram {
                     true => &histograms.start_timestamps,
@@ -176,33 +198,4 @@ impl SampleRef<'_> {
             }
         }
     }
-}
-
-/// The number of ascending `timestamps` at or before `time`. It scans the first few linearly, because steps
-/// are usually close together, and then uses binary search.
-pub(super) fn advance(timestamps: &[i64], time: i64) -> usize {
-    const NEAR: usize = 8;
-    match timestamps.iter().take(NEAR).position(|t| *t > time) {
-        Some(count) => count,
-        None if timestamps.len() <= NEAR => timestamps.len(),
-        None => NEAR + timestamps[NEAR..].partition_point(|t| *t <= time),
-    }
-}
-
-/// The budget cost of all selected samples.
-pub(super) fn sample_cost(selected: &Arc<[SeriesColumns]>) -> usize {
-    let histograms = |series: &SeriesColumns| -> usize {
-        series.histograms.values.iter().map(|histogram| histogram_cost(histogram)).sum()
-    };
-    selected.iter().map(|series| series.timestamps.len() + histograms(series)).sum()
-}
-
-/// Returns the indexes of the series sorted by labels, which is the order that the rest of the evaluator
-/// relies on.
-pub(super) fn sorted_by_labels(selected: &Arc<[SeriesColumns]>) -> Vec<usize> {
-    let mut order: Vec<usize> = (0..selected.len()).collect();
-    if !selected.is_sorted_by(|a, b| a.labels <= b.labels) {
-        order.sort_by(|a, b| selected[*a].labels.cmp(&selected[*b].labels));
-    }
-    order
 }

@@ -7,8 +7,7 @@ use std::cmp::Ordering;
 
 use saturn_model::Labels;
 
-use crate::eval::aggregate::rank::{ascending, descending};
-use crate::eval::base::block::Block;
+use crate::eval::base::block::{Block, Series};
 
 /// How series are ordered.
 #[derive(Clone, Debug)]
@@ -23,18 +22,25 @@ pub(super) enum Order {
     ByLabelsDescending(Vec<String>),
 }
 
-/// Returns the sorted indexes of the series in a block that has one step.
-pub(super) fn sorted_indexes(block: &Block, order: &Order) -> Vec<usize> {
-    let mut indexes: Vec<usize> = (0..block.len()).filter(|index| block.row(*index).present[0]).collect();
-    let value = |index: &usize| block.row(*index).values[0];
-    let labels = |index: &usize| &block.names[*index].labels;
-    match order {
-        Order::Ascending => indexes.sort_by(|a, b| ascending(value(a), value(b))),
-        Order::Descending => indexes.sort_by(|a, b| descending(value(a), value(b))),
-        Order::ByLabels(names) => indexes.sort_by(|a, b| by_labels(labels(a), labels(b), names)),
-        Order::ByLabelsDescending(names) => indexes.sort_by(|a, b| by_labels(labels(b), labels(a), names)),
-    }
-    indexes
+/// Sorts the series of a block that has one step.
+pub(super) fn sort_series(block: &mut Block, order: &Order) {
+    let value = |series: &Series| series.row.float(0).unwrap_or(f64::NAN);
+    block.series.sort_by(|a, b| match order {
+        Order::Ascending => ascending(value(a), value(b)),
+        Order::Descending => descending(value(a), value(b)),
+        Order::ByLabels(names) => by_labels(&a.name.labels, &b.name.labels, names),
+        Order::ByLabelsDescending(names) => by_labels(&b.name.labels, &a.name.labels, names),
+    });
+}
+
+/// Ascending, NaN last.
+fn ascending(a: f64, b: f64) -> Ordering {
+    a.is_nan().cmp(&b.is_nan()).then_with(|| a.partial_cmp(&b).unwrap_or(Ordering::Equal))
+}
+
+/// Descending, NaN last.
+fn descending(a: f64, b: f64) -> Ordering {
+    a.is_nan().cmp(&b.is_nan()).then_with(|| b.partial_cmp(&a).unwrap_or(Ordering::Equal))
 }
 
 fn by_labels(a: &Labels, b: &Labels, names: &[String]) -> Ordering {

@@ -7,6 +7,7 @@
 //! - `quantile`: quantiles, fractions and variance.
 //! - `trim`: trimming at a bound.
 //! - `text`: Prometheus's string format.
+//! - `wire`: the encoding between nodes.
 //!
 //! The semantics follow Prometheus's `model/histogram/float_histogram.go` and `promql/quantile.go`.
 
@@ -16,6 +17,7 @@ mod reset;
 mod sum;
 mod text;
 mod trim;
+mod wire;
 
 pub use buckets::{HistogramBucket, histogram_buckets};
 pub(crate) use quantile::{NanObservations, histogram_fraction, histogram_quantile, variance};
@@ -24,3 +26,4 @@ pub(crate) use sum::{AdditionOutcome, HistogramSum, IncompatibleSchemas, divided
 pub use sum::{histogram_difference, histogram_sum};
 pub(crate) use text::describe;
 pub(crate) use trim::{KeepSide, trimmed};
+pub(crate) use wire::EncodedHistogram;

@@ -139,19 +139,41 @@ impl HistogramSum {
 
     /// Returns the sum as a histogram, which may contain empty buckets.
     pub(crate) fn finish(self) -> Histogram {
+        self.to_histogram(KahanSum::corrected)
+    }
+
+    /// The rounded sum and its rounding errors.
+    pub(super) fn terms(&self) -> [Histogram; 2] {
+        let error = |count: KahanSum| if count.sum.is_finite() { count.compensation } else { 0.0 };
+        [self.to_histogram(|count| count.sum), self.to_histogram(error)]
+    }
+
+    /// Adds another sum.
+    pub(crate) fn merge(&mut self, other: &Self) -> Result<AdditionOutcome, IncompatibleSchemas> {
+        let [rounded, errors] = other.terms();
+        let outcome = self.add(&rounded)?;
+        self.add(&errors)?;
+        Ok(outcome)
+    }
+
+    pub(crate) fn bucket_bytes(&self) -> usize {
+        size_of_val(&self.positive[..]) + size_of_val(&self.negative[..])
+    }
+
+    fn to_histogram(&self, value: impl Fn(KahanSum) -> f64) -> Histogram {
         let buckets = |counts: &Counts| {
-            Buckets::from_indexed(counts.iter().map(|(index, count)| (*index, count.corrected())))
+            Buckets::from_indexed(counts.iter().map(|(index, count)| (*index, value(*count))))
         };
         Histogram {
             hint: self.hint,
             schema: self.schema,
             zero_threshold: self.zero_threshold,
-            zero_count: self.zero_count.corrected(),
-            count: self.count.corrected(),
-            sum: self.sum.corrected(),
+            zero_count: value(self.zero_count),
+            count: value(self.count),
+            sum: value(self.sum),
             positive: buckets(&self.positive),
             negative: buckets(&self.negative),
-            custom_values: self.custom_values,
+            custom_values: Arc::clone(&self.custom_values),
         }
     }
 

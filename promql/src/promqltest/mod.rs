@@ -12,9 +12,11 @@ mod runner;
 mod script;
 mod series;
 mod store;
+mod strategies;
 
 pub use check::{almost_equal, points, same_histogram};
 pub use runner::{ScriptReport, run_script};
 pub use script::ScriptFailure;
 pub use series::{parse_metric, parse_series_values};
-pub use store::{CheckedSource, PushdownSource, TestStore};
+pub use store::TestStore;
+pub use strategies::Strategy;

@@ -5,12 +5,10 @@ use saturn_model::TimestampMs;
 
 use super::check::{check_annotations, check_column, check_value};
 use super::script::{Command, CommandKind, Eval, ScriptFailure, Steps, parse_script};
-use super::store::{CheckedSource, PushdownSource, TestStore};
+use super::store::TestStore;
+use super::strategies::Strategy;
 use crate::ast::{At, Expr, ExprKind};
-use crate::{
-    EvalError, EvalParams, NameRemoval, QueryResult, StartTimestamps, data_requests, evaluate, parse,
-    selector_requests,
-};
+use crate::{EvalError, EvalParams, NameRemoval, QueryResult, StartTimestamps, evaluate, parse};
 
 /// Maximum number of samples that an evaluation may hold, as in Prometheus's runner.
 const SAMPLES_MAX: usize = 10_000;
@@ -121,22 +119,16 @@ impl Runner {
 
     fn check(&mut self, expr: &Expr, query: &str, eval: &Eval, steps: Steps) -> Result<(), String> {
         check_result(self.run(expr, steps), query, eval)?;
-        check_result(self.run_with_pushdown(expr, steps), query, eval)
-            .map_err(|e| format!("at the source: {e}"))
+        for strategy in Strategy::ALL.into_iter().filter(|strategy| *strategy != Strategy::Local) {
+            let result = strategy.evaluate(expr, &self.params(steps), &self.store, &|| false);
+            check_result(result, query, eval).map_err(|e| format!("{strategy:?}: {e}"))?;
+        }
+        Ok(())
     }
 
     fn run(&mut self, expr: &Expr, steps: Steps) -> Result<QueryResult, EvalError> {
         self.queries += 1;
-        let params = self.params(steps);
-        let source = CheckedSource { store: &self.store, requests: selector_requests(expr, &params) };
-        evaluate(expr, &params, &source, &|| false)
-    }
-
-    /// Like [`Runner::run`], but with aggregation pushdown where possible.
-    fn run_with_pushdown(&self, expr: &Expr, steps: Steps) -> Result<QueryResult, EvalError> {
-        let params = self.params(steps);
-        let source = PushdownSource { store: &self.store, requests: data_requests(expr, &params) };
-        evaluate(expr, &params, &source, &|| false)
+        evaluate(expr, &self.params(steps), &self.store, &|| false)
     }
 
     fn params(&self, (start, end, step): Steps) -> EvalParams {

@@ -6,10 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::{
-    DataRequest, PartialAggregate, Queryable, SampleValue, SelectorAggregate, SelectorRequest,
-    SeriesAggregator, SourceError,
-};
+use crate::{Queryable, SampleValue, SelectorRequest, SourceError};
 use saturn_model::{
     Buckets, CUSTOM_BUCKETS_SCHEMA, CounterResetHint, Histogram, Labels, SeriesColumns, is_stale_nan,
 };
@@ -265,60 +262,6 @@ impl ClassicHistogram {
             custom_values: bounds.into(),
             ..Histogram::default()
         })
-    }
-}
-
-/// A source that fails if the evaluation makes a request that was not planned in advance.
-pub struct CheckedSource<'a> {
-    /// The underlying store.
-    pub store: &'a TestStore,
-    /// The planned requests.
-    pub requests: Vec<SelectorRequest>,
-}
-
-impl Queryable for CheckedSource<'_> {
-    fn select(&self, request: &SelectorRequest) -> Result<Arc<[SeriesColumns]>, SourceError> {
-        match self.requests.contains(request) {
-            true => self.store.select(request),
-            false => Err(SourceError::new(format!("{request:?} was not announced"))),
-        }
-    }
-}
-
-/// A source that performs aggregation pushdown with one partial aggregate per series, and fails on requests
-/// that were not planned in advance.
-pub struct PushdownSource<'a> {
-    /// The underlying store.
-    pub store: &'a TestStore,
-    /// The planned requests.
-    pub requests: Vec<DataRequest>,
-}
-
-impl Queryable for PushdownSource<'_> {
-    fn select(&self, request: &SelectorRequest) -> Result<Arc<[SeriesColumns]>, SourceError> {
-        match self.requests.iter().any(|planned| planned.selector() == request) {
-            true => self.store.select(request),
-            false => Err(SourceError::new(format!("{request:?} was not announced"))),
-        }
-    }
-
-    fn aggregate(&self, aggregate: &SelectorAggregate) -> Result<Option<Arc<PartialAggregate>>, SourceError> {
-        if !self.requests.contains(&DataRequest::Aggregate(Box::new(aggregate.clone()))) {
-            return Ok(None);
-        }
-        let mut all = SeriesAggregator::new(aggregate.clone()).finish();
-        for series in &*self.store.select(aggregate.request())? {
-            let mut aggregator = SeriesAggregator::new(aggregate.clone());
-            if aggregator.add(series).is_err() {
-                return Ok(None);
-            }
-            // Round-trip through the wire format, as if the partial aggregate came from another node.
-            let part = PartialAggregate::from_bytes(&aggregator.finish().to_bytes(), aggregate);
-            if all.merge(part.expect("groups of this aggregation")).is_err() {
-                return Ok(None);
-            }
-        }
-        Ok(Some(Arc::new(all)))
     }
 }
 

@@ -4,8 +4,7 @@
 //! walk recursively. Duration expressions such as `[step() * 2]` stay unevaluated until the query's step and
 //! range are known.
 
-use saturn_model::Matcher;
-use serde::{Deserialize, Serialize};
+use saturn_model::{METRIC_NAME, Matcher};
 
 use crate::Span;
 use crate::functions::Function;
@@ -180,7 +179,7 @@ pub struct Aggregate {
 }
 
 /// The grouping clause of an aggregation.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Grouping {
     /// Group by these labels.
     By(Vec<String>),
@@ -189,7 +188,7 @@ pub enum Grouping {
 }
 
 /// A binary operation.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Debug, PartialEq)]
 pub struct Binary {
     /// The operator.
     pub op: BinaryOp,
@@ -291,7 +290,7 @@ pub enum BinaryOp {
 }
 
 /// Aggregation operators.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AggregateOp {
     /// `sum`
     Sum,
@@ -412,6 +411,48 @@ impl PartialEq for NumberLiteral {
     fn eq(&self, other: &Self) -> bool {
         let same_value = self.value == other.value || (self.value.is_nan() && other.value.is_nan());
         same_value && self.is_duration == other.is_duration
+    }
+}
+
+impl Clone for Binary {
+    /// Copies a chain of operators without recursion, because it may be long.
+    fn clone(&self) -> Self {
+        let with_left = |binary: &Self, left| Self {
+            left,
+            right: binary.right.clone(),
+            matching: binary.matching.clone(),
+            ..*binary
+        };
+
+        let mut chain = Vec::new();
+        let mut innermost = &self.left;
+        while let ExprKind::Binary(next) = &innermost.kind {
+            chain.push((next, innermost.span));
+            innermost = &next.left;
+        }
+
+        let mut left = innermost.clone();
+        for (binary, span) in chain.into_iter().rev() {
+            left = Expr { span, kind: ExprKind::Binary(Box::new(with_left(binary, left))) };
+        }
+        with_left(self, left)
+    }
+}
+
+impl VectorMatching {
+    /// Whether matching series have the same value of a label.
+    pub(crate) fn compares(&self, name: &str) -> bool {
+        let is_listed = self.labels.iter().any(|label| label == name);
+        if self.on { is_listed } else { !is_listed && name != METRIC_NAME }
+    }
+
+    /// Whether a label is copied from the "one" side.
+    pub(crate) fn includes(&self, name: &str) -> bool {
+        self.include.iter().any(|label| label == name)
+    }
+
+    pub(crate) fn has_fill(&self) -> bool {
+        self.fill.left.is_some() || self.fill.right.is_some()
     }
 }
 

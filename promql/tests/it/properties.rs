@@ -10,11 +10,10 @@ use saturn_model::{
 };
 use saturn_promql::ast::{DurationExpr, DurationExprKind, DurationSetting, Expr, ExprKind, TimeModifiers};
 use saturn_promql::promqltest::{
-    CheckedSource, PushdownSource, TestStore, almost_equal, points, same_histogram,
+    Strategy as ExecutionStrategy, TestStore, almost_equal, points, same_histogram,
 };
 use saturn_promql::{
-    DataRequest, EvalParams, Executor, NameRemoval, SampleValue, Span, Value, data_requests, evaluate,
-    evaluate_on, parse, parse_duration, parse_selector, selector_requests,
+    EvalParams, NameRemoval, SampleValue, Span, Value, evaluate, parse, parse_duration, parse_selector,
 };
 
 // Queries.
@@ -269,23 +268,9 @@ fn params(start: i64, count: i64, step: i64) -> EvalParams {
     EvalParams::range(TimestampMs(start), TimestampMs(start + (count - 1) * step), step)
 }
 
-/// An executor that splits all work and runs the parts in reverse order, to expose any dependence on order
-/// with a single thread.
-struct ReverseExecutor(usize);
-
-impl Executor for ReverseExecutor {
-    fn parts(&self, _work: usize) -> usize {
-        self.0
-    }
-
-    fn run(&self, parts: usize, part: &(dyn Fn(usize) + Sync)) {
-        (0..parts).rev().for_each(part);
-    }
-}
-
 /// Generates queries such as `sum by (a) (rate(m[2m] offset 10s))`.
 fn aggregation_of_a_selector() -> impl Strategy<Value = String> {
-    let op = prop::sample::select(vec!["sum", "avg", "count", "min", "max"]);
+    let op = prop::sample::select(vec!["sum", "avg", "count", "min", "max", "group", "stddev", "stdvar"]);
     let grouping =
         prop::sample::select(vec!["", "by (a)", "by (b, none)", "without (a)", "by (__name__, b)"]);
     let metric = prop::sample::select(vec!["m", "n_total", "h", "n:rule", "m{b=\"\"}"]);
@@ -314,15 +299,14 @@ fn aggregation_of_a_selector() -> impl Strategy<Value = String> {
 
 /// Evaluates a query and returns its series, or the error message.
 fn run_query(expr: &Expr, params: &EvalParams, store: &TestStore) -> Result<Vec<SeriesColumns>, String> {
-    let source = CheckedSource { store, requests: selector_requests(expr, params) };
-    match evaluate(expr, params, &source, &|| false).map_err(|e| e.to_string())?.value {
+    match evaluate(expr, params, store, &|| false).map_err(|e| e.to_string())?.value {
         value @ (Value::Matrix(_) | Value::Vector(_)) => Ok(columns(value)),
         other => Err(format!("not a vector: {other:?}")),
     }
 }
 
 /// A vector or matrix as columns.
-fn columns(value: Value) -> Vec<SeriesColumns> {
+pub(crate) fn columns(value: Value) -> Vec<SeriesColumns> {
     match value {
         Value::Matrix(matrix) => matrix,
         Value::Vector(samples) => samples
@@ -344,7 +328,7 @@ fn columns(value: Value) -> Vec<SeriesColumns> {
 
 type Cells = BTreeMap<(String, i64), SampleValue>;
 
-fn cells(matrix: &[SeriesColumns]) -> Cells {
+pub(crate) fn cells(matrix: &[SeriesColumns]) -> Cells {
     let mut cells = Cells::new();
     for series in matrix {
         for (time, value) in points(series) {
@@ -355,7 +339,7 @@ fn cells(matrix: &[SeriesColumns]) -> Cells {
     cells
 }
 
-fn same(a: &Cells, b: &Cells) -> bool {
+pub(crate) fn same(a: &Cells, b: &Cells) -> bool {
     let same = |a: &SampleValue, b: &SampleValue| match (a, b) {
         (SampleValue::Float(a), SampleValue::Float(b)) => almost_equal(*a, *b),
         (SampleValue::Histogram(a), SampleValue::Histogram(b)) => same_histogram(a, b),
@@ -474,7 +458,7 @@ proptest! {
     }
 
     #[test]
-    fn parallel_evaluation_equals_sequential(
+    fn distributed_evaluation_equals_local(
         left in vector(),
         right in vector(),
         operator in prop_oneof![Just("+"), Just("/ on (a) group_left ()"), Just("or"), Just("and"), Just("> bool")],
@@ -482,20 +466,19 @@ proptest! {
         start in 0..40_i64,
         count in 1..8_i64,
         step in 1..13_i64,
-        parts in 2..5_usize,
+        size in 1..4_usize,
         delayed in any::<bool>(),
     ) {
         let expr = parse(&format!("({left}) {operator} ({right}) or rate(h[2m]) or rate(n_total[3m])"));
         let expr = expr.expect("the strategy makes valid queries");
         let mut range = params(start * 10_000, count, step * 10_000);
         range.name_removal = if delayed { NameRemoval::Delayed } else { NameRemoval::Immediate };
-        let source = CheckedSource { store: &store, requests: selector_requests(&expr, &range) };
-        let whole = evaluate(&expr, &range, &source, &|| false);
-        let cut = evaluate_on(&ReverseExecutor(parts), &expr, &range, &source, &|| false);
+        let whole = evaluate(&expr, &range, &store, &|| false);
+        let cut = ExecutionStrategy::Distributed(size).evaluate(&expr, &range, &store, &|| false);
         match (whole, cut) {
             (Ok(whole), Ok(cut)) => {
-                // Debug prints all digits of a float.
-                prop_assert_eq!(format!("{:?}", whole.value), format!("{:?}", cut.value));
+                let (want, got) = (cells(&columns(whole.value)), cells(&columns(cut.value)));
+                prop_assert!(same(&want, &got), "{}\n{:?}\n{:?}", expr, want, got);
                 prop_assert_eq!(whole.annotations, cut.annotations);
                 prop_assert_eq!(whole.samples.queryable_per_step, cut.samples.queryable_per_step);
                 prop_assert_eq!(whole.samples.read_per_step, cut.samples.read_per_step);
@@ -520,19 +503,15 @@ proptest! {
             _ => params(time.0, count, step * 10_000),
         };
         params.lookback_ms = 60_000;
-        let source = CheckedSource { store: &store, requests: selector_requests(&expr, &params) };
-        let evaluated = evaluate(&expr, &params, &source, &|| false);
-        let requests = data_requests(&expr, &params);
-        prop_assert!(matches!(requests[..], [DataRequest::Aggregate(_)]), "{} is aggregated", query);
-        let source = PushdownSource { store: &store, requests };
-        let aggregated = evaluate(&expr, &params, &source, &|| false);
+        let evaluated = ExecutionStrategy::Unoptimized.evaluate(&expr, &params, &store, &|| false);
+        let aggregated = ExecutionStrategy::Distributed(1).evaluate(&expr, &params, &store, &|| false);
         match (evaluated, aggregated) {
             (Ok(evaluated), Ok(aggregated)) => {
                 let (want, got) = (columns(evaluated.value), columns(aggregated.value));
-                let names = |all: &[SeriesColumns]| all.iter().map(|s| s.labels.clone()).collect::<Vec<_>>();
-                prop_assert_eq!(names(&want), names(&got), "the order is the same");
+                prop_assert!(got.is_sorted_by(|a, b| a.labels < b.labels));
                 prop_assert!(same(&cells(&want), &cells(&got)), "{}\n{:?}\n{:?}", query, want, got);
-                prop_assert_eq!(evaluated.annotations, aggregated.annotations);
+                prop_assert!(evaluated.annotations.contains(&aggregated.annotations));
+                prop_assert!(aggregated.annotations.contains(&evaluated.annotations));
                 prop_assert_eq!(evaluated.samples.queryable_per_step, aggregated.samples.queryable_per_step);
                 prop_assert_eq!(evaluated.samples.read_per_step, aggregated.samples.read_per_step);
             }

@@ -2,10 +2,8 @@
 
 use std::sync::Arc;
 
-use saturn_model::{SeriesColumns, TimestampMs};
-use saturn_promql::{
-    EvalParams, Queryable, SelectorRequest, SourceError, evaluate, parse, selector_requests,
-};
+use saturn_model::{MemoryPool, SeriesColumns, TimestampMs};
+use saturn_promql::{EvalParams, Execution, Queryable, SelectorRequest, SourceError, evaluate, parse};
 
 /// The largest allowed query can be parsed, printed, evaluated and dropped on a small stack.
 #[test]
@@ -26,7 +24,8 @@ fn the_deepest_query_fits_a_small_stack() {
             let expr = parse(&query).expect("within the limits");
             assert_eq!(parse(&expr.to_string()).expect("valid").to_string(), expr.to_string());
             let params = EvalParams::instant(TimestampMs(0));
-            assert!(!selector_requests(&expr, &params).is_empty());
+            let execution = Execution::new(expr.clone(), params.clone(), MemoryPool::unlimited());
+            assert!(!execution.expect("valid").explain().is_empty());
             evaluate(&expr, &params, &EmptySource, &|| false).expect("nothing to fail on");
         }
     };

@@ -11,9 +11,9 @@ use saturn_api::{
 };
 use saturn_cluster::{Cluster, Serving};
 use saturn_model::{Labels, LimitedList, Matcher, SampleBudget, Selection, TenantId, TimestampMs};
-use saturn_promql::{SampleStats, Value};
+use saturn_promql::{SampleStats, StagePlan, Value};
 use saturn_proto::region::list_request::Kind;
-use saturn_proto::report::{QueryPlanReport, ReadReport};
+use saturn_proto::report::{QueryPlanReport, ReadReport, StageReport};
 use saturn_replication::{Completeness, ListBounds, ReadError, ReadResult};
 use tracing::{Instrument as _, Span};
 
@@ -168,6 +168,11 @@ pub(crate) async fn explain(
         let time = jiff::Timestamp::from_millisecond(time.0).unwrap_or_default();
         time.to_string()
     };
+    let stage = |stage: StagePlan| StageReport {
+        on_storage: stage.on_storage,
+        returns: stage.returns.to_owned(),
+        joined: stage.joined,
+    };
     let read = |read: PlannedRead| ReadReport {
         selector: read.selector,
         start: text(read.range.0),
@@ -175,6 +180,9 @@ pub(crate) async fn explain(
         series: read.estimate.series,
         samples: read.estimate.samples,
         bytes: read.bytes,
+        round: read.round,
+        nodes: read.nodes,
+        stages: read.stages.into_iter().map(stage).collect(),
     };
     let report = QueryPlanReport { reads: plan.reads.into_iter().map(read).collect(), seconds: plan.seconds };
     Ok(success_of(&report, &Warnings::default()))

@@ -28,7 +28,7 @@ use crate::reads::scatter_gather::{
 };
 use crate::{
     LabelItems, LabelsQuery, LabelsRequest, LabelsResponse, MissingShard, PeerError, Peers, ReadError,
-    ReadResult, Replies, SelectRequest, ShardRejection, ShardReply,
+    ReadResult, Replies, SelectRequest, ShardRejection, ShardReply, Tenant,
 };
 
 /// The freshness requirements of a read.
@@ -38,6 +38,15 @@ pub struct Freshness<'a> {
     pub position: Option<&'a ReadPosition>,
     /// The read may miss samples that arrived within this time.
     pub age_max: Duration,
+}
+
+/// A part of a selection.
+#[derive(Clone, Debug)]
+pub struct Subset {
+    /// The shards to read.
+    pub shards: BTreeSet<ShardId>,
+    /// If set, only these series are read. They are expected to differ, so a whole quorum sends them.
+    pub series: Option<Arc<HashSet<Fingerprint>>>,
 }
 
 /// One replica's response for a shard.
@@ -76,7 +85,7 @@ pub struct PeerDigests {
 
 /// The series that must be read from other replicas, by node.
 #[derive(Debug, Default)]
-pub struct DifferingSeries(HashMap<NodeId, (BTreeMap<ShardId, Epoch>, HashSet<Fingerprint>)>);
+struct DifferingSeries(HashMap<NodeId, (BTreeMap<ShardId, Epoch>, HashSet<Fingerprint>)>);
 
 impl PeerDigests {
     fn new(shard: ShardId, epoch: Epoch) -> Self {
@@ -98,16 +107,23 @@ impl PeerDigests {
         self.differing.len() == differing
     }
 
-    /// Returns the series that only other replicas have, once [`Self::check_series`] has seen all series of
-    /// the shard.
-    pub fn unseen(&self) -> BTreeSet<Fingerprint> {
-        self.replicas.iter().flat_map(|(_, digests)| digests.series.keys().copied()).collect()
+    /// The timestamp before which all replicas are known to have the same samples.
+    pub fn compared_from(&self) -> i64 {
+        let with_series = self.replicas.iter().filter(|(_, digests)| !digests.series.is_empty());
+        with_series.map(|(_, digests)| digests.from_ms).min().unwrap_or(i64::MAX)
+    }
+
+    /// Returns the series that differ or that only other replicas have, once [`Self::check_series`] has seen all
+    /// series of the shard.
+    pub fn into_differing(self) -> BTreeSet<Fingerprint> {
+        let unseen = self.replicas.into_iter().flat_map(|(_, digests)| digests.series.into_keys());
+        unseen.chain(self.differing.into_iter().map(|(_, series)| series)).collect()
     }
 }
 
 impl DifferingSeries {
     /// Adds the differing series of a fully read shard, including those that only other replicas have.
-    pub fn add(&mut self, digests_of_peers: PeerDigests) {
+    fn add(&mut self, digests_of_peers: PeerDigests) {
         let PeerDigests { shard, epoch, replicas, differing } = digests_of_peers;
         let unseen = replicas.into_iter().flat_map(|(node, digests)| {
             digests.series.into_keys().map(move |series| (node.clone(), series)).collect::<Vec<_>>()
@@ -119,17 +135,8 @@ impl DifferingSeries {
         }
     }
 
-    /// Adds the differing series of other shards.
-    pub fn merge(&mut self, other: Self) {
-        for (node, (shards, only)) in other.0 {
-            let own = self.0.entry(node).or_default();
-            own.0.extend(shards);
-            own.1.extend(only);
-        }
-    }
-
     /// Returns whether all replicas match.
-    pub fn is_empty(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
@@ -138,21 +145,22 @@ impl DifferingSeries {
     }
 }
 
-/// Implements [`crate::Coordinator::select`].
+/// Implements [`crate::Coordinator::select_subset`].
 pub(crate) async fn select<P: Peers>(
     core: &Arc<CoordinatorContext<P>>,
     (selection, series_max): (&Selection, usize),
+    subset: &Subset,
     budget: &Arc<SampleBudget>,
     freshness: Freshness<'_>,
 ) -> Result<ReadResult<Vec<SeriesColumns>>, ReadError> {
-    let result = select_all_shards(core, (selection, series_max), budget, freshness).await?;
+    let result = select_once(core, (selection, series_max), subset, budget, freshness).await?;
     if !differ_in_part(&result.value) {
         return Ok(result);
     }
     // One replica has downsampled a day, and another has not yet.
     let windows = selection.windows.filter(|windows| windows.aggregate == Some(GapAggregate::Values));
     let selection = Selection { windows, ..selection.clone() };
-    let mut raw = select_all_shards(core, (&selection, series_max), budget, freshness).await?;
+    let mut raw = select_once(core, (&selection, series_max), subset, budget, freshness).await?;
     // Where raw samples are gone, the first result is better, because it has the aggregates that the caller
     // requested.
     let mut first: HashMap<Labels, SeriesColumns> =
@@ -172,7 +180,7 @@ fn differ_in_part(series: &[SeriesColumns]) -> bool {
 
 /// Repeats a read if this node has learned of more shards meanwhile. Its later calls carry the newer version of the
 /// member list, so the replicas would not notice that it missed some.
-async fn select_all_shards<P: Peers>(
+pub(crate) async fn select_all_shards<P: Peers>(
     core: &Arc<CoordinatorContext<P>>,
     query: (&Selection, usize),
     budget: &Arc<SampleBudget>,
@@ -180,7 +188,8 @@ async fn select_all_shards<P: Peers>(
 ) -> Result<ReadResult<Vec<SeriesColumns>>, ReadError> {
     loop {
         let (before, _) = core.tenant(&query.0.tenant);
-        let result = select_once(core, query, budget, freshness).await?;
+        let all = Subset { shards: before.read_shards.ids().into_iter().collect(), series: None };
+        let result = select(core, query, &all, budget, freshness).await?;
         if core.tenant(&query.0.tenant).0.read_shards == before.read_shards {
             return Ok(result);
         }
@@ -190,15 +199,20 @@ async fn select_all_shards<P: Peers>(
 async fn select_once<P: Peers>(
     core: &Arc<CoordinatorContext<P>>,
     query: (&Selection, usize),
+    subset: &Subset,
     budget: &Arc<SampleBudget>,
     Freshness { position, age_max }: Freshness<'_>,
 ) -> Result<ReadResult<Vec<SeriesColumns>>, ReadError> {
     let started = Instant::now();
     let budget_tracker = Arc::new(BudgetTracker::new(Arc::clone(budget)));
     let _stop = StopOnDrop(Arc::clone(&budget_tracker));
-    let shards = core.tenant(&query.0.tenant).0.read_shards.ids().into_iter().collect();
-    let (confirmed, shards) = split_confirmed(core, query.0, shards, age_max).await?;
     let mut found = Comparison::default();
+    let (confirmed, shards) = if subset.series.is_some() {
+        found.reread.clone_from(&subset.shards);
+        Default::default()
+    } else {
+        split_confirmed(core, query.0, subset.shards.clone(), age_max).await?
+    };
     if !shards.is_empty() {
         found = read_and_compare(core, query, (shards, started), (&budget_tracker, position)).await?;
     }
@@ -222,8 +236,14 @@ async fn select_once<P: Peers>(
     }
     if !reread.is_empty() {
         missing.retain(|missing| !reread.contains(&missing.shard));
-        let (more, more_missing) =
-            scatter_gather::select(core, query, (reread, started), (&budget_tracker, position)).await?;
+        let (more, more_missing) = scatter_gather::select(
+            core,
+            query,
+            (reread, started),
+            subset.series.clone(),
+            (&budget_tracker, position),
+        )
+        .await?;
         series.extend(more);
         missing.extend(more_missing);
         missing.sort_by_key(|missing: &MissingShard| missing.shard);
@@ -246,26 +266,32 @@ async fn split_confirmed<P: Peers>(
     Ok((confirmed, shards))
 }
 
-/// The nodes that aggregate the shards of a tenant.
+/// The nodes that scan the shards of a tenant.
 #[derive(Debug)]
 pub struct ShardAssignment {
-    /// Version of the member list by which the shards were chosen.
+    /// The tenant's settings in the member list by which the shards were chosen.
+    pub tenant: Arc<Tenant>,
+    /// Version of that member list.
     pub members_version: u64,
-    /// The shards of each node.
-    pub shards: BTreeMap<NodeId, BTreeSet<ShardId>>,
+    /// The shards of each node. `None` has those without a reader.
+    pub shards: BTreeMap<Option<NodeId>, Vec<ShardId>>,
+    /// Whether the shards have other replicas.
+    pub is_replicated: bool,
 }
 
 /// Implements [`crate::Coordinator::assign_shards`].
 pub(crate) fn assign_shards<P: Peers>(
     core: &CoordinatorContext<P>,
     selection: &Selection,
-) -> Option<ShardAssignment> {
+) -> ShardAssignment {
     let (tenant, members_version) = core.tenant(&selection.tenant);
-    let mut shards: BTreeMap<NodeId, BTreeSet<ShardId>> = BTreeMap::new();
+    let mut shards: BTreeMap<Option<NodeId>, Vec<ShardId>> = BTreeMap::new();
     for (shard, node) in first_replicas(core, selection, tenant.read_shards.ids()) {
-        shards.entry(node?).or_default().insert(shard);
+        shards.entry(node).or_default().push(shard);
     }
-    Some(ShardAssignment { members_version, shards })
+
+    let is_replicated = core.placement.load().shards.iter().any(|record| record.quorum() > 1);
+    ShardAssignment { tenant, members_version, shards, is_replicated }
 }
 
 /// The replica that reads each shard's samples.
@@ -343,23 +369,6 @@ pub(crate) async fn peer_digests<P: Peers>(
     Ok(is_whole.then_some(found))
 }
 
-/// Implements [`crate::Coordinator::merge_differing`].
-pub(crate) async fn merge_differing<P: Peers>(
-    core: &Arc<CoordinatorContext<P>>,
-    query: (&Selection, usize),
-    (own, differing): (Vec<SeriesColumns>, DifferingSeries),
-    budget: &Arc<SampleBudget>,
-) -> Result<Option<Vec<SeriesColumns>>, ReadError> {
-    let budget_tracker = Arc::new(BudgetTracker::new(Arc::clone(budget)));
-    let _stop = StopOnDrop(Arc::clone(&budget_tracker));
-    let Some(mut series) = fetch_differing(core, query, differing, &budget_tracker).await? else {
-        return Ok(None);
-    };
-    series.push(own);
-    let joined = crate::reads::merge::join_series(series);
-    Ok((!differ_in_part(&joined)).then_some(joined))
-}
-
 /// Builds a read that requests a shard's series where `is_whole` returns true, and its digests otherwise.
 fn build_read<'a, P: Peers>(
     core: &Arc<CoordinatorContext<P>>,
@@ -432,7 +441,7 @@ fn build_read<'a, P: Peers>(
 }
 
 /// Converts replies and forwards them to another channel.
-async fn forward<A, T>(
+pub(super) async fn forward<A, T>(
     mut from: mpsc::Receiver<Replies<A>>,
     to: &mpsc::Sender<Replies<T>>,
     convert: impl Fn(ShardId, A) -> Result<T, ShardRejection>,

@@ -5,12 +5,14 @@
 //! for one shard are merged at once, to hold as few copies as possible. When the read has enough responses,
 //! or the caller is gone, the remaining requests are dropped.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use saturn_model::{Footprint, LimitedList, OverBudget, Selection, SeriesColumns, ShardId, format_duration};
+use saturn_model::{
+    Fingerprint, Footprint, LimitedList, OverBudget, Selection, SeriesColumns, ShardId, format_duration,
+};
 use saturn_ring::{Epoch, NodeId};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -93,6 +95,7 @@ pub(super) async fn select<P: Peers>(
     core: &Arc<CoordinatorContext<P>>,
     (selection, series_max): (&Selection, usize),
     (shards, started): (BTreeSet<ShardId>, Instant),
+    only: Option<Arc<HashSet<Fingerprint>>>,
     (budget_tracker, position): (&Arc<BudgetTracker>, Option<&ReadPosition>),
 ) -> Result<(Vec<Vec<SeriesColumns>>, Vec<MissingShard>), ReadError> {
     let (_, members_version) = core.tenant(&selection.tenant);
@@ -101,8 +104,13 @@ pub(super) async fn select<P: Peers>(
         (Arc::clone(&core.peers), selection.clone(), Arc::clone(budget_tracker));
     let call = move |ReplicaCall { node, shards }, _, replies| {
         let (peers, sink) = (Arc::clone(&peers), SelectSink::new(Arc::clone(&tracker), replies));
-        let request =
-            SelectRequest { selection: selection.clone(), shards, members_version, series_max, only: None };
+        let request = SelectRequest {
+            selection: selection.clone(),
+            shards,
+            members_version,
+            series_max,
+            only: only.clone(),
+        };
         let positions = positions.clone();
         Box::pin(async move { peers.select(&node, request, sink, &positions).await }) as BoxFuture<'static, _>
     };

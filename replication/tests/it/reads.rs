@@ -10,8 +10,7 @@ use saturn_model::{
     SeriesColumns, ShardId, TimestampMs,
 };
 use saturn_replication::{
-    Completeness, CoordinatorSettings, DifferingSeries, Freshness, ListBounds, ReadError, ReadPosition,
-    ReadResult,
+    Completeness, CoordinatorSettings, Freshness, ListBounds, ReadError, ReadPosition, ReadResult, Subset,
 };
 use saturn_ring::{ShuffleShard, TenantConfigs, TenantRecord, TenantShardSize};
 use tokio::time::Instant;
@@ -229,19 +228,18 @@ async fn peer_digests_confirm_the_local_replica() {
         .expect("an answer")
         .expect("all shards");
     assert_eq!(others.len(), usize::from(SHARDS));
-    let (mut apart, mut differing) = (Vec::new(), DifferingSeries::default());
+    let mut differing = std::collections::HashSet::new();
     for mut others in others {
         for series in env.cluster.series("a", others.shard) {
-            if !others.check_series(&series, Fingerprint::of(&tenant(), series.labels.as_encoded())) {
-                apart.push(series);
-            }
+            others.check_series(&series, Fingerprint::of(&tenant(), series.labels.as_encoded()));
         }
-        differing.add(others);
+        differing.extend(others.into_differing());
     }
-    assert_eq!((apart.len(), differing.is_empty()), (3, false));
+    assert_eq!(differing.len(), 3);
+    let subset = Subset { shards: all_shards(), series: Some(differing.into()) };
     let settled =
-        env.coordinator.merge_differing(&everything(), 1000, (apart, differing), &unlimited()).await;
-    let settled = settled.expect("an answer").expect("all answer");
+        env.coordinator.select_subset(&everything(), &subset, 1000, &unlimited(), Freshness::default()).await;
+    let settled = settled.expect("an answer").value;
     assert!(settled.len() == 3 && settled.iter().all(|series| series.timestamps == [1, 2]), "{settled:?}");
 
     env.cluster.kill("b");

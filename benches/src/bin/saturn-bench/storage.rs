@@ -225,19 +225,12 @@ async fn scan() -> Result<()> {
     println!("{}.\n", describe_machine());
     println!("10,000 of 20,000 series are selected; CPU time of one thread.\n");
     println!(
-        "| samples are | all as columns, M samples/s | `rate` of 1 h, one step: pushed down, ms | evaluated from columns | `rate` of 5 m, 60 steps: pushed down | evaluated from columns |\n|---|---|---|---|---|---|"
+        "| samples are | all as columns, M samples/s | `rate` of 1 h, one step, ms | `rate` of 5 m, 60 steps, ms |\n|---|---|---|---|"
     );
     for result in measure_scan(dir.path()).await? {
         let ScanResult { state, samples_per_second, one_step, sixty_steps } = result;
         let ms = |seconds: f64| format!("{:.1}", seconds * 1e3);
-        println!(
-            "| {state} | {:.0} | {} | {} | {} | {} |",
-            samples_per_second / 1e6,
-            ms(one_step.pushed_down),
-            ms(one_step.evaluated),
-            ms(sixty_steps.pushed_down),
-            ms(sixty_steps.evaluated),
-        );
+        println!("| {state} | {:.0} | {} | {} |", samples_per_second / 1e6, ms(one_step), ms(sixty_steps));
     }
     Ok(())
 }

@@ -107,7 +107,7 @@ async fn pushdown_matches_evaluation_on_raw_samples() -> Result<()> {
     // A selector that occurs twice is read once.
     let before = pushdown_count(&lone).await?;
     let ratio = lone.endpoint(0, "demo").query("sum(q_total) / count(q_total)", end_ms).await?.complete()?;
-    ensure!(ratio.series().len() == 1 && pushdown_count(&lone).await? == before, "{ratio:?}");
+    ensure!(ratio.series().len() == 1 && pushdown_count(&lone).await? == before + 1, "{ratio:?}");
     lone.finish().await?;
 
     // This node misses half of the series, and the last samples of the others.
@@ -152,8 +152,7 @@ async fn a_series_counts_once_after_its_tenant_changes_shards() -> Result<()> {
         Ok(())
     };
     let check = async |time_ms| {
-        // Query one series at a time. With many series, some node finds a series in two of its own shards and
-        // abandons the pushdown.
+        // Query one series at a time. With many series, some node would always notice one in two of its own shards.
         for n in 0..SERIES {
             let query = format!("sum(orders{{n=\"{n}\"}})");
             let result = cluster.endpoint(n % 6, "demo").query(&query, time_ms).await?.complete()?;

@@ -15,10 +15,7 @@ use saturn_model::{
     ShardBatch, ShardId, TenantId, TimestampMs,
 };
 use saturn_promql::ast::Expr;
-use saturn_promql::{
-    EvalParams, PartialAggregate, Queryable, SelectorAggregate, SelectorRequest, SeriesAggregator,
-    SourceError, Value, evaluate, parse,
-};
+use saturn_promql::{EvalParams, Queryable, SelectorRequest, SourceError, Value, evaluate, parse};
 use saturn_storage::{
     Engine, EngineOptions, PerTenant, ReadLimits, Retention, RetentionPolicy, SeriesRetention,
 };
@@ -81,12 +78,6 @@ impl Queryable for EngineSource<'_> {
         let mut found = Vec::new();
         self.each(request, |series| found.push(series.clone()))?;
         Ok(found.into())
-    }
-
-    fn aggregate(&self, aggregate: &SelectorAggregate) -> Result<Option<Arc<PartialAggregate>>, SourceError> {
-        let (mut fold, mut apart) = (SeriesAggregator::new(aggregate.clone()), true);
-        self.each(aggregate.request(), |series| apart &= fold.add(series).is_ok())?;
-        Ok(apart.then(|| Arc::new(fold.finish())))
     }
 }
 
@@ -337,15 +328,9 @@ pub(super) fn evaluate_downsampled(
     mut params: EvalParams,
 ) -> Result<(Value, bool)> {
     params.raw_since = TimestampMs(i64::MAX);
-    loop {
-        let source = EngineSource::new(engine, false);
-        let value = evaluate(expr, &params, &source, &|| false)?.value;
-        let resolutions = source.resolutions.into_inner()?;
-        if params.resolutions.cover(&resolutions) {
-            return Ok((value, !params.resolutions.is_empty()));
-        }
-        params.resolutions.join(&resolutions);
-    }
+    let source = EngineSource::new(engine, false);
+    let value = evaluate(expr, &params, &source, &|| false)?.value;
+    Ok((value, !source.resolutions.into_inner()?.is_empty()))
 }
 
 /// For days whose raw samples have expired, results are either unchanged or reported as coarser.

@@ -36,7 +36,7 @@ async fn every_kind_of_reader_keeps_what_it_needs() -> Result<()> {
     .await?;
     let (endpoint, now) = (cluster.endpoint(0, "shop"), now_ms());
     let samples = Vec::from_iter((-8..12).map(|step| (now + step * 15_000, (step + 10) as f64)));
-    for metric in ["unused", "ruled", "fast", "shown", "queried", "detailed", "federated"] {
+    for metric in ["unused", "ruled", "fast", "shown", "queried", "detailed", "federated", "unmatched"] {
         let series = |pod: usize| {
             let [pod, code, team] = [pod, pod % 2, pod % 3].map(|value| value.to_string());
             Series::new(&[("__name__", metric), ("pod", &pod), ("code", &code), ("team", &team)], &samples)
@@ -53,7 +53,11 @@ async fn every_kind_of_reader_keeps_what_it_needs() -> Result<()> {
         .check(200, "")?;
     cluster
         .saturnctl(0, &["key", "create", "k", "--tenant=shop", "--scope=read", "--selector={team=\"1\"}"])?;
-    for query in ["sum(increase(queried[5m]))", "sum(rate(detailed[5m])) / max(rate(detailed[5m]))"] {
+    for query in [
+        "sum(increase(queried[5m]))",
+        "sum(rate(detailed[5m])) / max(rate(detailed[5m]))",
+        r#"missing{team="none"} unless unmatched"#,
+    ] {
         cluster.endpoint(1, "shop").query(query, now).await?.complete()?;
     }
     endpoint.get("/federate", &[("match[]", "federated")]).await?.check(200, "")?;

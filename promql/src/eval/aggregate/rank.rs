@@ -3,14 +3,15 @@
 //! Each step is decided independently, so a selected series may have gaps. Selected series keep their labels.
 //! In an instant query, the order of the result is significant.
 
-use std::cmp::Ordering;
+use std::collections::BinaryHeap;
 
 use crate::ast::{Aggregate, AggregateOp, Expr};
 use crate::error::EvalError;
-use crate::eval::aggregate::{Group, groups};
-use crate::eval::base::block::{Block, Cell};
+use crate::eval::aggregate::{Members, members};
+use crate::eval::base::block::{Block, Series};
 use crate::eval::base::grid::Grid;
 use crate::eval::base::label_hash::label_hash;
+use crate::eval::base::row::{Row, is_absent};
 use crate::eval::engine::Evaluator;
 use crate::go_compat::{format_general, to_integer};
 use crate::span::Span;
@@ -38,25 +39,28 @@ impl Evaluator<'_> {
         if matches!(aggregate.op, AggregateOp::Topk | AggregateOp::Bottomk) {
             self.ignore_histograms(aggregate.op, span, &mut block);
         }
-        let groups = groups(&block, &aggregate.grouping);
-        let mut order = Vec::new();
-        for group in &groups {
-            for (step, param) in params.iter().enumerate() {
+
+        let counts =
+            Vec::from_iter(params.iter().map(|param| usize::try_from(to_integer(*param)).unwrap_or(0)));
+        let fewest = counts.iter().copied().min().unwrap_or(0);
+        let ranked = counts.iter().copied().fold(0, usize::saturating_add).min(block.footprint().samples);
+        let _heaps = self.budget.memory().reserve(2 * size_of::<Rank>() * (ranked + grid.count))?;
+
+        let groups = members(&block, &aggregate.grouping);
+        let mut ranking = Ranking { op: aggregate.op, counts, best: Vec::new(), thresholds: Vec::new() };
+        for group in groups.iter().filter(|group| group.indexes.len() > fewest) {
+            ranking.begin(group);
+            for (member, index) in group.indexes.iter().enumerate() {
                 self.check_cancelled()?;
-                let count = usize::try_from(to_integer(*param)).unwrap_or(0);
-                let chosen = choose(aggregate.op, &block, group, step, count);
-                for member in &group.members {
-                    block.row_mut(*member).present[step] = false;
-                }
-                for member in &chosen {
-                    block.row_mut(*member).present[step] = true;
-                }
-                if grid.count == 1 {
-                    order.extend(chosen);
-                }
+                ranking.add(group, member, &block.series[*index].row);
             }
+            ranking.remove_others(group, &mut block);
         }
-        if grid.count == 1 { block.select(&order) } else { Ok(block) }
+
+        if grid.count == 1 {
+            sort_by_rank(aggregate.op, &groups, &mut block);
+        }
+        Ok(block)
     }
 
     fn limit_ratio(&self, mut block: Block, mut ratios: Vec<f64>, span: Span) -> Result<Block, EvalError> {
@@ -73,14 +77,13 @@ impl Evaluator<'_> {
             self.annotations().warn(span, &text);
             *ratio = capped;
         }
-        for index in 0..block.len() {
+        for Series { name, row } in &mut block.series {
             self.check_cancelled()?;
-            let position = hash_position(label_hash(&block.names[index].labels));
-            let row = block.row_mut(index);
-            for (present, ratio) in row.present.iter_mut().zip(&ratios) {
-                let kept = if *ratio >= 0.0 { position < *ratio } else { position >= 1.0 + ratio };
-                *present = *present && kept;
-            }
+            let position = hash_position(label_hash(&name.labels));
+            row.retain(|step, _| {
+                let ratio = ratios[step];
+                if ratio >= 0.0 { position < ratio } else { position >= 1.0 + ratio }
+            });
         }
         Ok(block)
     }
@@ -108,44 +111,95 @@ fn check_count_params(params: &[f64]) -> Result<(), EvalError> {
     }
 }
 
-/// Selects members of a group at one step, in the order of an instant query's result.
-fn choose(op: AggregateOp, block: &Block, group: &Group, step: usize, count: usize) -> Vec<usize> {
-    let members = group.members.iter();
-    let mut chosen: Vec<(usize, f64)> =
-        members.filter_map(|member| Some((*member, order_of(block.row(*member).get(step)?)))).collect();
-    match op {
-        AggregateOp::Topk => keep_first(&mut chosen, count, descending),
-        AggregateOp::Bottomk => keep_first(&mut chosen, count, ascending),
-        _ => chosen.truncate(count),
+/// The position of a value among those of its step. Smaller is better, and the earlier member wins a tie.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    key: u64,
+    member: usize,
+}
+
+/// The key of a [`Rank`]. It is never 0, and `u64::MAX` only for an absent value.
+#[inline]
+fn key_of(op: AggregateOp, value: f64) -> u64 {
+    if is_absent(value) {
+        return u64::MAX;
     }
-    chosen.into_iter().map(|(member, _)| member).collect()
-}
-
-/// Keeps the first `count` members in sort order. Ties are ordered by ascending member index.
-fn keep_first(members: &mut Vec<(usize, f64)>, count: usize, order: fn(f64, f64) -> Ordering) {
-    let by_rank = |a: &(usize, f64), b: &(usize, f64)| order(a.1, b.1).then(a.0.cmp(&b.0));
-    if count < members.len() {
-        // `count` is usually small, so avoid sorting the members that are dropped.
-        members.select_nth_unstable_by(count, by_rank);
-        members.truncate(count);
+    if value.is_nan() || op == AggregateOp::Limitk {
+        return u64::MAX - 1;
     }
-    members.sort_unstable_by(by_rank);
+
+    // Adding zero makes both zeros equal.
+    let bits = (if op == AggregateOp::Topk { -value } else { value } + 0.0).to_bits();
+    if bits >> 63 == 1 { !bits } else { bits | 1 << 63 }
 }
 
-/// The value by which a sample is ranked; NaN for a histogram.
-fn order_of(cell: Cell<'_>) -> f64 {
-    match cell {
-        Cell::Float(value) => value,
-        Cell::Histogram(_) => f64::NAN,
+/// Finds the best members of one group at each of its steps, in one pass over their rows.
+struct Ranking {
+    op: AggregateOp,
+    /// The number of members to select at each step of the grid.
+    counts: Vec<usize>,
+    best: Vec<BinaryHeap<Rank>>,
+    /// A later member is among the best only if its key is smaller.
+    thresholds: Vec<u64>,
+}
+
+impl Ranking {
+    fn begin(&mut self, group: &Members) {
+        let counts = &self.counts[group.steps.clone()];
+        self.thresholds.clear();
+        self.thresholds.extend(counts.iter().map(|count| if *count == 0 { 0 } else { u64::MAX }));
+
+        self.best.resize_with(self.best.len().max(counts.len()), BinaryHeap::new);
+        self.best[..counts.len()].iter_mut().for_each(BinaryHeap::clear);
+    }
+
+    fn add(&mut self, group: &Members, member: usize, row: &Row) {
+        let thresholds = &mut self.thresholds[row.steps().start - group.steps.start..];
+        for ((step, value), threshold) in row.steps().zip(row.values()).zip(thresholds) {
+            let key = key_of(self.op, *value);
+            if key >= *threshold {
+                continue;
+            }
+
+            let best = &mut self.best[step - group.steps.start];
+            if best.len() == self.counts[step] {
+                best.pop();
+            }
+            best.push(Rank { key, member });
+            if best.len() == self.counts[step] {
+                *threshold = best.peek().map_or(0, |worst| worst.key);
+            }
+        }
+    }
+
+    fn remove_others(&self, group: &Members, block: &mut Block) {
+        let mut is_selected = vec![false; group.indexes.len()];
+        for rank in self.best[..group.steps.len()].iter().flatten() {
+            is_selected[rank.member] = true;
+        }
+
+        for (member, index) in group.indexes.iter().enumerate() {
+            let row = &mut block.series[*index].row;
+            if !is_selected[member] {
+                *row = Row::default();
+            }
+            row.retain(|step, value| {
+                let at = step - group.steps.start;
+                let key = key_of(self.op, value);
+                key <= self.thresholds[at]
+                    && self.best[at].peek().is_some_and(|worst| Rank { key, member } <= *worst)
+            });
+        }
     }
 }
 
-/// Ascending, NaN last.
-pub(in crate::eval) fn ascending(a: f64, b: f64) -> Ordering {
-    a.is_nan().cmp(&b.is_nan()).then_with(|| a.partial_cmp(&b).unwrap_or(Ordering::Equal))
-}
-
-/// Descending, NaN last.
-pub(in crate::eval) fn descending(a: f64, b: f64) -> Ordering {
-    a.is_nan().cmp(&b.is_nan()).then_with(|| b.partial_cmp(&a).unwrap_or(Ordering::Equal))
+/// Orders the series of a single step by group, and then by rank.
+fn sort_by_rank(op: AggregateOp, groups: &[Members], block: &mut Block) {
+    let mut unsorted: Vec<Option<Series>> = block.series.drain(..).map(Some).collect();
+    for group in groups {
+        let first = block.series.len();
+        let members = group.indexes.iter().filter_map(|index| unsorted[*index].take());
+        block.series.extend(members.filter(|series| !series.row.is_empty()));
+        block.series[first..].sort_by_key(|series| key_of(op, series.row.values()[0]));
+    }
 }

@@ -13,10 +13,7 @@ pub(crate) trait Accumulator: Copy + Default {
 
     /// Returns the result. At least one value must have been added.
     fn finish(self) -> f64;
-}
 
-/// An accumulator whose partial results can be merged.
-pub(crate) trait Mergeable: Accumulator {
     /// Merges another accumulator into this one. Sums and means are independent of the order, up to rounding.
     fn merge(&mut self, other: Self);
 }
@@ -29,9 +26,7 @@ impl Accumulator for KahanSum {
     fn finish(self) -> f64 {
         self.total()
     }
-}
 
-impl Mergeable for KahanSum {
     fn merge(&mut self, other: Self) {
         *self = self.combined(other);
     }
@@ -45,9 +40,7 @@ impl Accumulator for Mean {
     fn finish(self) -> f64 {
         self.order_independent()
     }
-}
 
-impl Mergeable for Mean {
     fn merge(&mut self, other: Self) {
         *self = self.combined(other);
     }
@@ -65,16 +58,14 @@ impl Accumulator for Count {
     fn finish(self) -> f64 {
         self.0
     }
-}
 
-impl Mergeable for Count {
     fn merge(&mut self, other: Self) {
         self.0 += other.0;
     }
 }
 
 /// Accumulator for `group`, whose result is always 1.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Presence;
 
 impl Accumulator for Presence {
@@ -83,6 +74,8 @@ impl Accumulator for Presence {
     fn finish(self) -> f64 {
         1.0
     }
+
+    fn merge(&mut self, _: Self) {}
 }
 
 /// Accumulator for `min`.
@@ -103,9 +96,7 @@ impl Accumulator for Minimum {
     fn finish(self) -> f64 {
         self.0
     }
-}
 
-impl Mergeable for Minimum {
     fn merge(&mut self, other: Self) {
         self.add(other.0);
     }
@@ -129,42 +120,72 @@ impl Accumulator for Maximum {
     fn finish(self) -> f64 {
         self.0
     }
-}
 
-impl Mergeable for Maximum {
     fn merge(&mut self, other: Self) {
         self.add(other.0);
     }
 }
 
-/// Welford's running variance, without compensation, as in Prometheus's aggregators.
-#[derive(Clone, Copy, Debug, Default)]
+/// Accumulator for `stdvar`. Its sums have twice the precision of a float, so that the order of the series does not
+/// show in the result.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Variance {
     count: f64,
-    mean: f64,
-    squares: f64,
+    /// The first value. The sums are of the distances from it, which avoids cancellation.
+    origin: f64,
+    distances: KahanSum,
+    squares: KahanSum,
 }
 
 impl Accumulator for Variance {
     fn add(&mut self, value: f64) {
-        self.count += 1.0;
-        if self.count == 1.0 {
-            self.mean = value;
-            self.squares = if value.is_finite() { 0.0 } else { f64::NAN };
-            return;
+        if self.count == 0.0 {
+            self.origin = value;
         }
-        let delta = value - self.mean;
-        self.mean += delta / self.count;
-        self.squares += delta * (value - self.mean);
+
+        let distance = KahanSum::new(value).plus(-self.origin);
+        self.count += 1.0;
+        self.distances.merge(distance);
+        self.squares.merge(product(distance, distance));
     }
 
     fn finish(self) -> f64 {
-        self.squares / self.count
+        let negated = product(self.distances, KahanSum::new(-1.0));
+        let scaled =
+            product(self.squares, KahanSum::new(self.count)).combined(product(negated, self.distances));
+        let variance = scaled.corrected() / (self.count * self.count);
+
+        let has_overflowed = variance.is_nan() && self.distances.sum.is_finite();
+        if has_overflowed { f64::INFINITY } else { variance }
+    }
+
+    fn merge(&mut self, other: Self) {
+        if self.count == 0.0 {
+            *self = other;
+        } else if other.count > 0.0 {
+            let shift = KahanSum::new(other.origin).plus(-self.origin);
+            let distances = other.distances.combined(product(shift, KahanSum::new(other.count)));
+            let squares = other.squares.combined(product(shift, distances.combined(other.distances)));
+
+            self.count += other.count;
+            self.distances.merge(distances);
+            self.squares.merge(squares);
+        }
+    }
+}
+
+/// Multiplies two sums, and keeps the rounding error.
+fn product(left: KahanSum, right: KahanSum) -> KahanSum {
+    let sum = left.sum * right.sum;
+    let error = left.sum.mul_add(right.sum, -sum);
+    KahanSum {
+        sum,
+        compensation: error + left.sum * right.compensation + left.compensation * right.corrected(),
     }
 }
 
 /// Accumulator for `stddev`: the square root of [`Variance`].
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Deviation(Variance);
 
 impl Accumulator for Deviation {
@@ -174,6 +195,10 @@ impl Accumulator for Deviation {
 
     fn finish(self) -> f64 {
         self.0.finish().sqrt()
+    }
+
+    fn merge(&mut self, other: Self) {
+        self.0.merge(other.0);
     }
 }
 
@@ -198,7 +223,7 @@ mod tests {
     }
 
     /// Returns the result of accumulating all values at once, and the result of merging partial accumulators.
-    fn both_ways<A: Mergeable>(values: &[f64], cuts: &[usize]) -> (f64, f64) {
+    fn both_ways<A: Accumulator>(values: &[f64], cuts: &[usize]) -> (f64, f64) {
         let mut merged = A::default();
         let mut rest = values;
         for cut in cuts {
@@ -248,7 +273,20 @@ mod tests {
             means[0].merge(folded(head));
             prop_assert_eq!(sums[0].finish(), sums[1].finish());
             prop_assert_eq!(means[0].finish(), means[1].finish());
+
+            let mut variances: [Variance; 2] = [folded(tail), folded(&values)];
+            variances[0].merge(folded(head));
+            prop_assert_eq!(variances[0].finish(), variances[1].finish());
         }
+    }
+
+    #[test]
+    fn variances_of_large_and_special_values_are_exact() {
+        let variance = |values: &[f64]| folded::<Variance>(values).finish();
+        assert_eq!(variance(&[1e15 + 1.0, 1e15 + 4.0]), 2.25);
+        assert_eq!(variance(&[0.1; 7]), 0.0);
+        assert_eq!(variance(&[1e200, -1e200]), f64::INFINITY);
+        assert!(variance(&[f64::INFINITY]).is_nan() && variance(&[1.0, f64::INFINITY]).is_nan());
     }
 
     #[test]

@@ -1,7 +1,6 @@
 //! The grid of evaluation steps, and how `@`, `offset` and subqueries shift it.
 //!
-//! The evaluator and [`selector_requests`](crate::selector_requests) both use these functions, so that the
-//! fetched data is exactly what the evaluation reads.
+//! The evaluator and the planner both use these functions, so that a scan reads exactly what its query needs.
 
 use saturn_model::{GapAggregate, Matcher, QueryWindows, Resolutions, TimestampMs};
 use serde::{Deserialize, Serialize};
@@ -12,7 +11,7 @@ use crate::eval::functions::downsampled::SampleUse;
 use crate::syntax::ast::{At, DurationSetting, Extension, Subquery, TimeModifiers, VectorSelector};
 
 /// A sequence of `count` timestamps: `start`, `start + step_ms`, and so on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Grid {
     pub(crate) start: i64,
     pub(crate) step_ms: i64,
@@ -33,6 +32,7 @@ impl Grid {
     }
 
     /// The time of a step.
+    #[inline]
     pub(crate) fn time(&self, step: usize) -> i64 {
         let step = i64::try_from(step).expect("a grid has at most 2^32 steps");
         self.start.saturating_add(step.saturating_mul(self.step_ms))
@@ -67,12 +67,11 @@ impl RangeMargins {
 }
 
 /// Maps each step to the time that a selector reads: shifted by `offset`, or pinned by `@`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct ReferenceTime {
     pinned: Option<i64>,
     offset_ms: i64,
     /// The downsampling resolutions of the selected samples.
-    #[serde(default)]
     resolutions: Resolutions,
 }
 
@@ -116,7 +115,8 @@ impl ReferenceTime {
     }
 
     /// Like [`Self::at`], but without rounding for downsampled data.
-    pub(crate) fn exact_at(self, time: i64) -> i64 {
+    #[inline]
+    pub(crate) fn exact_at(&self, time: i64) -> i64 {
         self.pinned.unwrap_or(time).saturating_sub(self.offset_ms)
     }
 
@@ -127,9 +127,9 @@ impl ReferenceTime {
         Some(((start.div_euclid(period_ms).saturating_mul(period_ms), self.resolutions.ceil(end)), period_ms))
     }
 
-    /// Whether this mapping already accounts for the given downsampling resolutions.
-    pub(crate) fn covers(self, resolutions: &Resolutions) -> bool {
-        self.resolutions.cover(resolutions)
+    /// The longest downsampling period; 0 if no data is downsampled.
+    pub(crate) fn longest_period_ms(&self) -> i64 {
+        self.resolutions.iter().map(|resolution| resolution.period_ms).max().unwrap_or(0)
     }
 }
 

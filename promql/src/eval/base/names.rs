@@ -1,16 +1,17 @@
-//! Label handling for results: drops metric names, filters labels, and merges series whose labels become
-//! equal.
+//! Label handling for results: drops metric names, and merges series whose labels become equal.
 
-use std::collections::HashMap;
-
-use saturn_model::{Labels, METRIC_NAME};
+use foldhash::{HashMap, HashSet};
+use saturn_model::{Labels, METRIC_NAME, append_label_pair};
 
 use crate::error::EvalError;
-use crate::eval::base::block::{Block, SeriesName};
+use crate::eval::base::block::{Block, Series, SeriesName};
+use crate::eval::base::claims::Collision;
 use crate::eval::base::params::SampleValue;
+use crate::eval::base::row::Row;
+use crate::eval::engine::Evaluator;
 
-/// The error for two series with the same labels at the same step.
-pub(crate) const SAME_LABELSET: &str = "vector cannot contain metrics with the same labelset";
+/// The labels that describe the metric itself, and are dropped together with its name.
+pub(crate) const METADATA: [&str; 3] = [METRIC_NAME, "__type__", "__unit__"];
 
 /// How to handle series that have the same labels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,9 +22,8 @@ pub(crate) enum Duplicates {
     MergeDisjoint,
 }
 
-/// Whether a label describes the metric itself, and is dropped together with the metric name.
 pub(crate) fn is_metadata(name: &str) -> bool {
-    matches!(name, METRIC_NAME | "__type__" | "__unit__")
+    METADATA.contains(&name)
 }
 
 /// `labels` without the metric's name, type and unit.
@@ -31,72 +31,111 @@ pub(crate) fn without_metadata(labels: &Labels) -> Labels {
     labels.filter(|name| !is_metadata(name))
 }
 
+/// Replaces `encoded` with the encoding of some labels. This is the key of a group, and needs no allocation.
+pub(crate) fn encode_some(labels: &Labels, keep: impl Fn(&str) -> bool, encoded: &mut String) {
+    encoded.clear();
+    for (name, value) in labels.iter().filter(|(name, _)| keep(name)) {
+        append_label_pair(encoded, name, value);
+    }
+}
+
+impl Evaluator<'_> {
+    /// Drops the metric name of all series, or marks it for delayed removal.
+    pub(crate) fn drop_names(&self, mut block: Block, duplicates: Duplicates) -> Result<Block, EvalError> {
+        if self.delays_name_removal() {
+            for series in &mut block.series {
+                series.name.drop_name = true;
+            }
+            return Ok(block);
+        }
+
+        for series in &mut block.series {
+            series.name.labels = without_metadata(&series.name.labels);
+        }
+        if self.batch.is_some_and(|batch| batch.has_one_metric) {
+            return Ok(block);
+        }
+        self.after_relabeling(block, duplicates)
+    }
+
+    /// Handles the series that have the same labels now, in this block and in those of other batches.
+    pub(crate) fn after_relabeling(&self, block: Block, duplicates: Duplicates) -> Result<Block, EvalError> {
+        let block = merge_duplicates(block, duplicates)?;
+        let Some(batch) = self.batch else { return Ok(block) };
+
+        let mut claims = batch.claims.borrow_mut();
+        claims.begin_operation();
+        let same_step = Row::of_floats(0, vec![0.0]);
+        for Series { name, row } in &block.series {
+            let claimed = if duplicates == Duplicates::Reject { &same_step } else { row };
+            claims.add(Collision::Labels, 0, name, claimed);
+        }
+        Ok(block)
+    }
+}
+
 /// Merges series with equal labels, at the position of the first. Two series stay separate if only one of
 /// them is to lose its name, because their final labels differ.
-pub(crate) fn merge_duplicates(block: Block, duplicates: Duplicates) -> Result<Block, EvalError> {
-    let mut first_with: HashMap<&SeriesName, usize> = HashMap::with_capacity(block.len());
-    let mut target = Vec::with_capacity(block.len());
-    for (index, name) in block.names.iter().enumerate() {
-        target.push(*first_with.entry(name).or_insert(index));
-    }
-    if first_with.len() == block.len() {
+pub(crate) fn merge_duplicates(mut block: Block, duplicates: Duplicates) -> Result<Block, EvalError> {
+    block.series.retain(|series| !series.row.is_empty());
+    let distinct: HashSet<&SeriesName> = block.series.iter().map(|series| &series.name).collect();
+    if distinct.len() == block.series.len() {
         return Ok(block);
     }
-    // Drop series without values first, because they would not exist in Prometheus.
-    let kept: Vec<usize> = (0..block.len()).filter(|index| !block.row(*index).is_empty()).collect();
-    if kept.len() < block.len() {
-        return merge_duplicates(block.select(&kept)?, duplicates);
-    }
     if duplicates == Duplicates::Reject {
-        return Err(EvalError::Execution(SAME_LABELSET.into()));
+        return Err(Collision::Labels.into());
     }
-    let mut merged = block.empty_like();
-    let mut merged_row = vec![0; block.len()];
-    for (index, (name, row)) in block.rows().enumerate() {
-        if target[index] == index {
-            merged_row[index] = merged.len();
-            merged.push_row(name.clone(), row)?;
-            continue;
-        }
-        let into = merged_row[target[index]];
-        for (step, cell) in row.cells() {
-            if merged.row(into).present[step] {
-                return Err(EvalError::Execution(SAME_LABELSET.into()));
-            }
-            merged.set(into, step, cell.into())?;
-        }
+
+    let mut merged = BlockBuilder::new(block.empty_like());
+    for Series { name, row } in block.into_series() {
+        merged.add(name, row)?;
     }
-    Ok(merged)
+    Ok(merged.block)
 }
 
 /// Builds a block from series whose labels are discovered incrementally.
 pub(crate) struct BlockBuilder {
     pub(crate) block: Block,
-    rows: HashMap<SeriesName, usize>,
+    indexes: HashMap<SeriesName, usize>,
 }
 
 impl BlockBuilder {
     pub(crate) fn new(block: Block) -> Self {
-        Self { block, rows: HashMap::new() }
+        Self { block, indexes: HashMap::default() }
     }
 
-    /// Returns the row of the series with these labels, creating it if needed.
-    pub(crate) fn row(&mut self, labels: Labels, drop_name: bool) -> Result<usize, EvalError> {
-        let name = SeriesName { labels, drop_name };
-        if let Some(row) = self.rows.get(&name) {
-            return Ok(*row);
+    /// Returns the index of the series with this name. If the series is new, `charge` is called first.
+    pub(crate) fn index_of(
+        &mut self,
+        name: SeriesName,
+        charge: impl FnOnce(&Labels) -> Result<(), EvalError>,
+    ) -> Result<usize, EvalError> {
+        if let Some(index) = self.indexes.get(&name) {
+            return Ok(*index);
         }
-        let row = self.block.len();
-        self.block.push(name.clone())?;
-        self.rows.insert(name, row);
-        Ok(row)
+
+        charge(&name.labels)?;
+        let index = self.block.series.len();
+        self.indexes.insert(name.clone(), index);
+        self.block.series.push(Series { name, row: Row::default() });
+        Ok(index)
     }
 
-    /// Sets a cell. Fails if it already has a value.
-    pub(crate) fn set(&mut self, row: usize, step: usize, value: SampleValue) -> Result<(), EvalError> {
-        if self.block.row(row).present[step] {
-            return Err(EvalError::Execution(SAME_LABELSET.into()));
+    /// Sets a value. Fails if the step already has one.
+    pub(crate) fn set(&mut self, index: usize, step: usize, value: SampleValue) -> Result<(), EvalError> {
+        if self.block.series[index].row.get(step).is_some() {
+            return Err(Collision::Labels.into());
         }
-        self.block.set(row, step, value)
+        self.block.set(index, step, value)
+    }
+
+    /// Adds all values of a row, which is not empty.
+    pub(crate) fn add(&mut self, name: SeriesName, row: Row) -> Result<(), EvalError> {
+        if let Some(&index) = self.indexes.get(&name) {
+            return row.cells().try_for_each(|(step, cell)| self.set(index, step, cell.into()));
+        }
+
+        self.indexes.insert(name.clone(), self.block.series.len());
+        self.block.push(name, row)
     }
 }

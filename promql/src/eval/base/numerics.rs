@@ -2,10 +2,19 @@
 //!
 //! Source: Prometheus's `functions.go` and `quantile.go`.
 
-use crate::eval::base::window::LANES;
 use crate::go_compat::{count_to_float, to_integer};
 pub(crate) use crate::kahan::KahanSum;
 use serde::{Deserialize, Serialize};
+
+/// The number of windows that a [`Fold`] processes at once.
+pub(crate) const LANES: usize = 4;
+
+/// Reduces the floats of a window to one number, either for [`LANES`] windows at once or for a single window.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Fold {
+    pub(crate) several: fn([&[f64]; LANES]) -> [f64; LANES],
+    pub(crate) one: fn(&[f64]) -> f64,
+}
 
 /// A running mean that switches to incremental computation if the sum would overflow.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -151,7 +160,7 @@ pub(crate) fn variance(values: &[f64]) -> f64 {
     squares.corrected() / count_to_float(values.len())
 }
 
-/// The `phi`-quantile by linear interpolation; sorts `values`, NaN first.
+/// The `phi`-quantile by linear interpolation; reorders `values`. NaN is the smallest value.
 pub(crate) fn quantile(phi: f64, values: &mut [f64]) -> f64 {
     if values.is_empty() || phi.is_nan() {
         return f64::NAN;
@@ -162,13 +171,14 @@ pub(crate) fn quantile(phi: f64, values: &mut [f64]) -> f64 {
     if phi > 1.0 {
         return f64::INFINITY;
     }
-    values.sort_by(|a, b| b.is_nan().cmp(&a.is_nan()).then_with(|| a.total_cmp(b)));
-    let last = count_to_float(values.len() - 1);
-    let rank = phi * last;
-    let lower = rank.floor().max(0.0);
-    let upper = (lower + 1.0).min(last);
+
+    let order = |a: &f64, b: &f64| b.is_nan().cmp(&a.is_nan()).then_with(|| a.total_cmp(b));
+    let rank = phi * count_to_float(values.len() - 1);
+    let (_, lower, above) = values.select_nth_unstable_by(to_index(rank.floor()), order);
+    let upper = above.iter().copied().min_by(order).unwrap_or(*lower);
+
     let weight = rank - rank.floor();
-    values[to_index(lower)] * (1.0 - weight) + values[to_index(upper)] * weight
+    *lower * (1.0 - weight) + upper * weight
 }
 
 /// Converts a non-negative integral float to an index.

@@ -7,11 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::annotations::Annotations;
 use crate::eval::base::grid::Grid;
-use crate::eval::pushdown::{PartialAggregate, SelectorAggregate};
 use crate::syntax::durations::DurationContext;
 
 /// Time range and settings of one evaluation.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EvalParams {
     /// The time of the first step.
     pub start: TimestampMs,
@@ -25,6 +24,10 @@ pub struct EvalParams {
     pub default_subquery_step_ms: i64,
     /// Maximum number of samples held at one time (`query.max-samples`).
     pub samples_max: usize,
+    /// Maximum memory of these samples and their labels, in bytes.
+    pub bytes_max: usize,
+    /// Whether the caller ignores the order of an instant query's groups, which depends on all labels of their members.
+    pub ignores_order: bool,
     /// When functions drop the metric's name.
     pub name_removal: NameRemoval,
     /// Whether counter functions use start timestamps.
@@ -47,7 +50,7 @@ pub enum StartTimestamps {
 }
 
 /// When functions drop the metric's name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NameRemoval {
     /// In each operation that drops it, as in Prometheus by default.
     Immediate,
@@ -57,7 +60,7 @@ pub enum NameRemoval {
 
 /// A read request of an evaluation: the series that satisfy all matchers, with their samples in an inclusive
 /// time range.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SelectorRequest {
     /// The matchers, all of which must hold.
     pub matchers: Vec<Matcher>,
@@ -70,7 +73,7 @@ pub struct SelectorRequest {
 }
 
 /// How the samples of a selector will be used.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SelectorHints {
     /// The interval between the steps at which the selector is evaluated; 0 for a single step.
     pub step_ms: i64,
@@ -80,19 +83,11 @@ pub struct SelectorHints {
     pub windows: Option<QueryWindows>,
 }
 
-/// The data source of an evaluation. The evaluation makes exactly the requests listed by
-/// [`selector_requests`](crate::selector_requests), possibly more than once each.
+/// The data source of [`evaluate`](crate::evaluate).
 pub trait Queryable: Sync {
     /// Returns the series for a request, each at most once, in any order. Samples outside the requested range
     /// are allowed. Stale markers must be included.
     fn select(&self, request: &SelectorRequest) -> Result<Arc<[SeriesColumns]>, SourceError>;
-
-    /// Returns the result of a pushed-down aggregation, if the source has computed it. Otherwise, the
-    /// evaluator reads the selector and aggregates it itself.
-    fn aggregate(&self, aggregate: &SelectorAggregate) -> Result<Option<Arc<PartialAggregate>>, SourceError> {
-        let _ = aggregate;
-        Ok(None)
-    }
 }
 
 /// An error from a data source.
@@ -147,7 +142,7 @@ pub enum Value {
         /// The string.
         value: String,
     },
-    /// An instant vector: one sample per series, in the same order as in Prometheus.
+    /// An instant vector: one sample per series. Only the sort functions, `topk` and `bottomk` define an order.
     Vector(Vec<VectorSample>),
     /// A range vector or range query result, sorted by labels.
     Matrix(Vec<SeriesColumns>),
@@ -188,6 +183,8 @@ impl EvalParams {
             lookback_ms: 5 * 60_000,
             default_subquery_step_ms: 60_000,
             samples_max: 50_000_000,
+            bytes_max: usize::MAX,
+            ignores_order: false,
             name_removal: NameRemoval::Immediate,
             start_timestamps: StartTimestamps::Ignored,
             raw_since: TimestampMs(i64::MIN),

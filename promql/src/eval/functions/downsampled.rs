@@ -6,7 +6,6 @@
 //! that sums add the same numbers in a different order.
 
 use saturn_model::GapAggregate;
-use serde::{Deserialize, Serialize};
 
 use crate::eval::base::numerics::KahanSum;
 use crate::eval::base::window::Window;
@@ -16,10 +15,9 @@ use crate::functions::FunctionId;
 use crate::go_compat::count_to_float;
 
 /// The samples of a selector that the evaluation needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SampleUse {
     /// Every sample.
-    #[serde(rename = "Samples")]
     All,
     /// The edges of each window, the number of samples between them, and optionally an aggregate of those
     /// samples.

@@ -13,7 +13,7 @@ use crate::go_compat::{count_to_float, to_float};
 use crate::histogram::{HistogramSum, multiplied};
 
 /// The function to compute: `rate`, `increase` or `delta`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum ChangeFunction {
     /// The per-second increase of a counter.
     Rate,
@@ -48,9 +48,27 @@ struct CachedTiming {
 #[derive(Clone, Debug)]
 pub(crate) struct PlainTiming {
     timing: Timing,
+    pub(crate) usual: Extrapolation,
+}
+
+/// The extrapolation of a window, unless its counter is close to zero.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Extrapolation {
     factor: f64,
+    is_counter: bool,
     /// Whether the extrapolation to the left is no longer than the sampled interval.
     short_start: bool,
+}
+
+impl Extrapolation {
+    /// Extrapolates the change `result` of a window whose first value is `first`. Returns `None` if the
+    /// extrapolated interval may contain the counter's zero point.
+    #[inline]
+    pub(crate) fn apply(self, first: f64, result: f64) -> Option<f64> {
+        let is_far_from_zero = self.short_start && first >= result;
+        let may_reach_zero = !is_far_from_zero && self.is_counter && result > 0.0 && first >= 0.0;
+        (!may_reach_zero).then_some(result * self.factor)
+    }
 }
 
 impl PlainTiming {
@@ -62,43 +80,25 @@ impl PlainTiming {
         change: ChangeFunction,
     ) -> Option<Self> {
         let timing = Timing::of((timestamps, samples), &[], (start, end), change)?;
-        let (factor, short_start) = (timing.factor(), timing.to_start <= timing.sampled);
-        Some(Self { timing, factor, short_start })
-    }
-
-    /// Computes the same result as [`extrapolated_change`], with fewer divisions. `has_decrease` says whether
-    /// a value may be smaller than its predecessor.
-    #[inline]
-    pub(crate) fn change(&self, values: &[f64], has_decrease: bool) -> Option<f64> {
-        let ([first, ..], [.., last]) = (values, values) else {
-            return None;
-        };
-        let mut result = last - first;
-        if has_decrease && self.timing.change.is_counter() {
-            let resets = values.windows(2).filter(|pair| pair[1] < pair[0]);
-            resets.for_each(|pair| result += pair[0]);
-        }
-        Some(self.extrapolate(*first, result))
+        let short_start = timing.to_start <= timing.sampled;
+        let usual = Extrapolation { factor: timing.factor(), is_counter: change.is_counter(), short_start };
+        Some(Self { timing, usual })
     }
 
     /// Extrapolates the change `result` of a window whose first value is `first`.
-    #[inline]
     pub(crate) fn extrapolate(&self, first: f64, result: f64) -> f64 {
-        // If the first value is at least the increase, the counter's zero point lies before the extrapolated
-        // interval.
-        let far_from_zero = self.short_start && first >= result;
-        if result > 0.0 && first >= 0.0 && !far_from_zero {
+        self.usual.apply(first, result).unwrap_or_else(|| {
             let mut timing = self.timing.clone();
             timing.limit_to_zero(first / result);
-            return result * timing.factor();
-        }
-        result * self.factor
+            result * timing.factor()
+        })
     }
 }
 
 impl TimingCache {
     /// Returns the timing of a window without start timestamps, from the cache if possible. `samples`
     /// includes omitted samples.
+    #[inline]
     pub(crate) fn of(
         &mut self,
         (timestamps, samples): (&[i64], usize),
@@ -160,18 +160,6 @@ pub(crate) fn extrapolated_change(
     Some(SampleValue::Histogram(Arc::new(multiplied(result, timing.factor()))))
 }
 
-/// Fast path of [`extrapolated_change`] for floats without start timestamps. It needs fewer divisions and
-/// emits no annotations.
-pub(crate) fn plain_change(
-    window: Window<'_>,
-    change: ChangeFunction,
-    cache: &mut TimingCache,
-) -> Option<f64> {
-    cache
-        .of((window.timestamps, window.timestamps.len()), (window.start, window.end), change)?
-        .change(window.values, window.has_decrease)
-}
-
 /// Returns the change over a window of floats, and its extrapolation factor.
 fn float_change(window: Window<'_>, change: ChangeFunction, overlap: impl FnOnce()) -> Option<(f64, f64)> {
     let mut timing = Timing::of(
@@ -185,10 +173,10 @@ fn float_change(window: Window<'_>, change: ChangeFunction, overlap: impl FnOnce
     };
     let mut result = last - first;
     if change.is_counter() {
-        if window.starts.is_empty() && window.has_decrease {
+        if window.starts.is_empty() {
             let resets = window.values.windows(2).filter(|pair| pair[1] < pair[0]);
             resets.for_each(|pair| result += pair[0]);
-        } else if !window.starts.is_empty() {
+        } else {
             result += resets_with_starts(window, overlap);
         }
     }
@@ -294,7 +282,6 @@ mod tests {
             starts: &[],
             histograms,
             omitted,
-            has_decrease: true,
             time: end,
             start,
             end,
@@ -334,7 +321,10 @@ mod tests {
                     for before in [3000, 3000, 30_000] {
                         let window = window(times, values, times[0] - before, times[len - 1] + 5000);
                         let known = cache.0.as_ref().map(|cache| cache.gaps);
-                        let fast = plain_change(window, change, &mut cache);
+                        let timing = cache.of((times, len), (window.start, window.end), change);
+                        let difference =
+                            float_change(window, change, || {}).map_or(0.0, |(result, _)| result);
+                        let fast = timing.map(|timing| timing.extrapolate(values[0], difference));
                         let wanted = change_of(window, change);
                         assert_eq!(fast.map(f64::to_bits), wanted.map(f64::to_bits), "{window:?}");
                         remembered +=

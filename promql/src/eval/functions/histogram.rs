@@ -12,13 +12,13 @@ use crate::annotations::MonotonicityRepair;
 use crate::ast::Expr;
 use crate::error::EvalError;
 use crate::eval::base::annotator::{Annotator, for_metric};
-use crate::eval::base::block::{Block, Cell, SeriesName};
+use crate::eval::base::block::{Block, Series, SeriesName};
 use crate::eval::base::grid::Grid;
 use crate::eval::base::label_growth::charge_labels;
 use crate::eval::base::names::{BlockBuilder, Duplicates};
 use crate::eval::base::numerics::almost_equal;
 use crate::eval::base::params::SampleValue;
-use crate::eval::base::window::metric_name;
+use crate::eval::base::row::{Cell, Row, covering};
 use crate::eval::engine::Evaluator;
 use crate::go_compat::{format_openmetrics, parse_float, quote};
 use crate::histogram::{histogram_fraction, histogram_quantile};
@@ -57,7 +57,7 @@ impl Evaluator<'_> {
         let phis = self.scalar(&args[0], grid)?;
         self.warn_invalid_quantiles(&phis, args[0].span);
         let input = self.vector(&args[1], grid)?;
-        let block = self.map_histograms(&input, args[1].span, grid, |name, step, histogram| {
+        let block = self.map_histograms(&input, args[1].span, |name, step, histogram| {
             self.quantile_of(phis[step], (name, args[1].span), grid.time(step), histogram)
         })?;
         self.drop_names(block, Duplicates::MergeDisjoint)
@@ -75,18 +75,15 @@ impl Evaluator<'_> {
         let input = self.vector(&args[0], grid)?;
         let mut result = BlockBuilder::new(input.empty_like());
         for values in phis {
-            let block = self.map_histograms(&input, args[0].span, grid, |name, step, histogram| {
+            let block = self.map_histograms(&input, args[0].span, |name, step, histogram| {
                 self.quantile_of(values[step], (name, args[0].span), grid.time(step), histogram)
             })?;
-            for (name, row) in block.rows() {
+            for Series { name, row } in &block.series {
                 for (step, value) in row.floats() {
                     let labels =
                         name.labels.to_builder().set(&label, &format_openmetrics(values[step])).build();
-                    let (bytes, known) = (labels.as_encoded().len(), result.block.len());
-                    let at = result.row(labels, name.drop_name)?;
-                    if at == known {
-                        charge_labels(&Labels::empty(), bytes)?;
-                    }
+                    let charge = |labels: &Labels| charge_labels(&Labels::empty(), labels.as_encoded().len());
+                    let at = result.index_of(SeriesName { labels, drop_name: name.drop_name }, charge)?;
                     result.set(at, step, SampleValue::Float(value))?;
                 }
             }
@@ -127,7 +124,7 @@ impl Evaluator<'_> {
         let upper = self.scalar(&args[1], grid)?;
         let input = self.vector(&args[2], grid)?;
         let span = args[2].span;
-        let block = self.map_histograms(&input, span, grid, |name, step, histogram| match histogram {
+        let block = self.map_histograms(&input, span, |name, step, histogram| match histogram {
             HistogramInput::Classic(buckets) => bucket_fraction(lower[step], upper[step], buckets),
             HistogramInput::Native(histogram) => {
                 let (value, nan) = histogram_fraction(lower[step], upper[step], histogram);
@@ -143,20 +140,21 @@ impl Evaluator<'_> {
         &self,
         input: &Block,
         span: Span,
-        grid: &Grid,
         compute: impl Fn(&SeriesName, usize, HistogramInput<'_>) -> f64,
     ) -> Result<Block, EvalError> {
         let mut block = input.empty_like();
         let mut buckets = Vec::new();
         for histogram in self.histogram_series(input, span) {
             self.check_cancelled()?;
-            let mut row = block.push(histogram.name.clone())?;
-            for step in 0..grid.count {
+            let indexes = histogram.buckets.iter().map(|(_, index)| *index).chain(histogram.native);
+            let mut row =
+                Row::spanning(indexes.map(|index| input.series[index].row.steps()).fold(0..0, covering));
+            for step in row.steps() {
                 buckets.clear();
                 buckets.extend(histogram.buckets.iter().filter_map(|(upper, index)| {
-                    Some(Bucket { upper: *upper, count: input.row(*index).float(step)? })
+                    Some(Bucket { upper: *upper, count: input.series[*index].row.float(step)? })
                 }));
-                let native = match histogram.native.and_then(|index| input.row(index).get(step)) {
+                let native = match histogram.native.and_then(|index| input.series[index].row.get(step)) {
                     Some(Cell::Histogram(native)) => Some(native),
                     _ => None,
                 };
@@ -171,6 +169,7 @@ impl Evaluator<'_> {
                 };
                 row.set_float(step, compute(&histogram.name, step, found));
             }
+            block.push(histogram.name, row)?;
         }
         Ok(block)
     }
@@ -186,7 +185,7 @@ impl Evaluator<'_> {
                 histograms.len() - 1
             })
         };
-        for (index, (name, row)) in input.rows().enumerate() {
+        for (index, Series { name, row }) in input.series.iter().enumerate() {
             if row.has_histograms() {
                 let at = index_for(name.labels.clone(), name.drop_name, &mut histograms);
                 histograms[at].native = Some(index);
@@ -217,7 +216,7 @@ impl Evaluator<'_> {
     /// Returns an annotator for a histogram. It names the metric only with delayed name removal, because
     /// otherwise the name is already dropped.
     fn histogram_annotator<'a>(&'a self, name: &'a SeriesName, span: Span) -> Annotator<'a> {
-        let metric = if self.delays_name_removal() { metric_name(name) } else { "" };
+        let metric = if self.delays_name_removal() { name.labels.metric_name() } else { "" };
         Annotator { evaluator: self, metric, span }
     }
 }

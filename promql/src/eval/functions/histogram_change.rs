@@ -7,8 +7,8 @@ use std::sync::Arc;
 use saturn_model::{CounterResetHint, Histogram};
 
 use crate::eval::base::annotator::Annotator;
-use crate::eval::base::block::Cell;
 use crate::eval::base::params::SampleValue;
+use crate::eval::base::row::Cell;
 use crate::eval::base::window::{HistogramWindow, Window};
 use crate::eval::functions::extrapolate::ChangeFunction;
 use crate::eval::functions::start_timestamps::{started_between, starts_overlap};
@@ -97,6 +97,17 @@ pub(crate) enum InstantChange {
     Delta,
 }
 
+impl InstantChange {
+    /// The change between two floats that are `interval_ms` apart.
+    #[inline]
+    pub(crate) fn of_floats(self, old: f64, new: f64, is_reset: bool, interval_ms: i64) -> f64 {
+        match self {
+            Self::Rate => (if is_reset { new } else { new - old }) / (to_float(interval_ms) / 1000.0),
+            Self::Delta => new - old,
+        }
+    }
+}
+
 /// Computes the change between the last two samples. After a counter reset, the change is the last sample
 /// itself.
 pub(crate) fn instant_change(
@@ -112,9 +123,8 @@ pub(crate) fn instant_change(
     let rate = change == InstantChange::Rate;
     match (before.cell, last.cell) {
         (Cell::Float(old), Cell::Float(new)) => {
-            let reset = rate && (new < old || started_between(before, last));
-            let difference = if reset { new } else { new - old };
-            Some(SampleValue::Float(if rate { difference / seconds } else { difference }))
+            let is_reset = new < old || started_between(before, last);
+            Some(SampleValue::Float(change.of_floats(old, new, is_reset, last.timestamp - before.timestamp)))
         }
         (Cell::Histogram(old), Cell::Histogram(new)) => {
             match change {

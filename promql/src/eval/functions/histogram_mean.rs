@@ -3,12 +3,13 @@
 //! Source: `funcAvgOverTime` in Prometheus's `functions.go`, and `aggregation` in `engine.go`.
 
 use saturn_model::{CounterResetHint, Histogram};
+use serde::{Deserialize, Serialize};
 
 use crate::eval::base::annotator::{Annotator, Operation};
 use crate::histogram::{AdditionOutcome, HistogramSum, IncompatibleSchemas, divided};
 
 /// A running mean of histograms that switches to incremental computation if the sum would overflow.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct HistogramMean {
     count: f64,
     sum: HistogramSum,
@@ -39,6 +40,30 @@ impl HistogramMean {
         self.sum.add(&divided(histogram.clone(), self.count))
     }
 
+    /// Adds the histograms of another mean.
+    pub(crate) fn merge(&mut self, mut other: Self) -> Result<AdditionOutcome, IncompatibleSchemas> {
+        let count = self.count + other.count;
+        if !self.incremental && !other.incremental {
+            let mut sum = self.sum.clone();
+            let outcome = sum.merge(&other.sum)?;
+            if !sum.has_overflow() {
+                *self = Self { count, sum, incremental: false };
+                return Ok(outcome);
+            }
+        }
+
+        for mean in [&mut *self, &mut other] {
+            mean.sum.divide(if mean.incremental { count / mean.count } else { count });
+        }
+        self.count = count;
+        self.incremental = true;
+        self.sum.merge(&other.sum)
+    }
+
+    pub(crate) fn bucket_bytes(&self) -> usize {
+        self.sum.bucket_bytes()
+    }
+
     /// Returns the mean.
     pub(crate) fn finish(mut self) -> Histogram {
         if !self.incremental {
@@ -49,7 +74,7 @@ impl HistogramMean {
 }
 
 /// Tracks reset hints and reconciled buckets while histograms are combined, to emit annotations afterwards.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct HintTracker {
     reset: bool,
     not_reset: bool,
@@ -69,6 +94,12 @@ impl HintTracker {
     /// Records the outcome of an addition.
     pub(crate) fn record_addition(&mut self, outcome: AdditionOutcome) {
         self.reconciled |= outcome.bounds_reconciled;
+    }
+
+    pub(crate) fn merge(&mut self, other: Self) {
+        self.reset |= other.reset;
+        self.not_reset |= other.not_reset;
+        self.reconciled |= other.reconciled;
     }
 
     /// Emits the annotations for conflicting hints and reconciled buckets.

@@ -1,17 +1,20 @@
 //! Instant vector functions: element-wise maths, dates, timestamps, sorting and `absent`.
 
+use std::cmp::Ordering;
+
 use saturn_model::{Histogram, Labels, METRIC_NAME, MatchOp, Matcher};
 
 use crate::ast::{Call, Expr, ExprKind};
 use crate::error::EvalError;
-use crate::eval::base::block::Block;
+use crate::eval::base::block::{Block, Series};
 use crate::eval::base::grid::Grid;
 use crate::eval::base::names::Duplicates;
-use crate::eval::base::params::StartTimestamps;
-use crate::eval::engine::Evaluator;
+use crate::eval::base::params::{SampleValue, StartTimestamps};
+use crate::eval::base::row::Row;
+use crate::eval::engine::{Evaluator, NodeKey};
 use crate::eval::functions::calendar::date_part;
 use crate::eval::select::SamplePart;
-use crate::eval::sort::{Order, sorted_indexes};
+use crate::eval::sort::{Order, sort_series};
 use crate::functions::FunctionId;
 use crate::go_compat::{quote, to_float};
 use crate::span::Span;
@@ -75,44 +78,33 @@ impl Evaluator<'_> {
         grid: &Grid,
     ) -> Result<Block, EvalError> {
         let mut block = self.vector(arg, grid)?;
-        block.remove_histograms();
         let min = min.map(|expr| self.scalar(expr, grid)).transpose()?;
         let max = max.map(|expr| self.scalar(expr, grid)).transpose()?;
-        for index in 0..block.len() {
-            self.check_cancelled()?;
-            let row = block.row_mut(index);
-            for (step, value) in row.values.iter_mut().enumerate() {
-                let min = min.as_ref().map(|min| min[step]);
-                let max = max.as_ref().map(|max| max[step]);
-                if let (Some(min), Some(max)) = (min, max)
-                    && max < min
-                {
-                    row.present[step] = false;
-                }
-                *value = max.map_or(*value, |max| go_min(max, *value));
-                *value = min.map_or(*value, |min| go_max(min, *value));
+
+        if let (Some(min), Some(max)) = (&min, &max) {
+            for row in block.rows_mut() {
+                row.retain(|step, _| max[step].partial_cmp(&min[step]).is_none_or(Ordering::is_ge));
             }
         }
+        block.map_floats(|step, value| {
+            let value = max.as_ref().map_or(value, |max| go_min(max[step], value));
+            min.as_ref().map_or(value, |min| go_max(min[step], value))
+        });
         self.drop_names(block, Duplicates::MergeDisjoint)
     }
 
     /// `round`: rounds to the nearest multiple, with halves rounded up.
     pub(crate) fn round(&self, args: &[Expr], grid: &Grid) -> Result<Block, EvalError> {
         let mut block = self.vector(&args[0], grid)?;
-        block.remove_histograms();
         let nearest = match args.get(1) {
             Some(expr) => self.scalar(expr, grid)?,
             None => vec![1.0; grid.count],
         };
-        for index in 0..block.len() {
-            self.check_cancelled()?;
-            let row = block.row_mut(index);
-            for (value, nearest) in row.values.iter_mut().zip(&nearest) {
-                // Using the inverse keeps multiples such as 0.1 exact.
-                let inverse = 1.0 / nearest;
-                *value = (*value * inverse + 0.5).floor() / inverse;
-            }
-        }
+        block.map_floats(|step, value| {
+            // Using the inverse keeps multiples such as 0.1 exact.
+            let inverse = 1.0 / nearest[step];
+            (value * inverse + 0.5).floor() / inverse
+        });
         self.drop_names(block, Duplicates::MergeDisjoint)
     }
 
@@ -125,14 +117,8 @@ impl Evaluator<'_> {
             }
             _ => {
                 let mut block = self.vector(arg, grid)?;
-                for index in 0..block.len() {
-                    let mut row = block.row_mut(index);
-                    for (step, time) in grid.times().enumerate() {
-                        if row.present[step] {
-                            row.set_float(step, to_float(time) / 1000.0);
-                        }
-                    }
-                }
+                block.rows_mut().for_each(Row::flatten_histograms);
+                block.map_floats(|step, _| to_float(grid.time(step)) / 1000.0);
                 block
             }
         };
@@ -160,12 +146,13 @@ impl Evaluator<'_> {
         grid: &Grid,
         function: impl Fn(&Histogram) -> f64,
     ) -> Result<Block, EvalError> {
-        let input = self.vector(arg, grid)?;
-        let mut block = input.empty_like();
-        for (name, row) in input.rows().filter(|(_, row)| row.has_histograms()) {
+        let mut block = self.vector(arg, grid)?;
+        for Series { row, .. } in &mut block.series {
             self.check_cancelled()?;
-            let mut result = block.push(name.clone())?;
-            row.histograms().for_each(|(step, histogram)| result.set_float(step, function(histogram)));
+            let input = std::mem::take(row);
+            for (step, histogram) in input.histograms() {
+                row.set_float(step, function(histogram));
+            }
         }
         self.drop_names(block, Duplicates::MergeDisjoint)
     }
@@ -177,7 +164,7 @@ impl Evaluator<'_> {
             return self.one_series(grid.times().map(|time| part(to_float(time) / 1000.0)));
         };
         let mut block = self.vector(arg, grid)?;
-        block.map_floats(part);
+        block.map_floats(|_, seconds| part(seconds));
         self.drop_names(block, Duplicates::MergeDisjoint)
     }
 
@@ -186,42 +173,44 @@ impl Evaluator<'_> {
         self.one_series(self.scalar(arg, grid)?.into_iter())
     }
 
-    fn one_series(&self, values: impl ExactSizeIterator<Item = f64>) -> Result<Block, EvalError> {
-        let mut block = Block::new(values.len(), &self.budget);
-        let mut row = block.push(Labels::empty().into())?;
-        values.enumerate().for_each(|(step, value)| row.set_float(step, value));
+    fn one_series(&self, values: impl Iterator<Item = f64>) -> Result<Block, EvalError> {
+        let mut row = Row::default();
+        for (step, value) in values.enumerate() {
+            row.set_float(step, value);
+        }
+
+        let mut block = Block::new(self.budget);
+        block.push(Labels::empty().into(), row)?;
         Ok(block)
     }
 
     /// `absent`: 1 where no series has a value.
     pub(crate) fn absent(&self, arg: &Expr, grid: &Grid) -> Result<Block, EvalError> {
-        let block = self.vector(arg, grid)?;
-        let mut found = vec![false; grid.count];
-        for (_, row) in block.rows() {
-            found.iter_mut().zip(row.present).for_each(|(found, present)| *found |= *present);
-        }
-        self.absence(arg, &found)
+        self.absence(arg, &self.vector(arg, grid)?, grid)
     }
 
     /// `absent_over_time`: 1 where no series has a sample in the window.
     pub(crate) fn absent_over_time(&self, arg: &Expr, grid: &Grid) -> Result<Block, EvalError> {
-        let mut found = vec![false; grid.count];
-        self.ranges((Some(FunctionId::AbsentOverTime), arg), grid)?.for_each_window(
-            self,
-            grid,
-            |_, step, _| {
-                found[step] = true;
-                Ok(())
-            },
-        )?;
-        self.absence(arg, &found)
+        let found = match self.take_computed(NodeKey::of(arg.without_parens())) {
+            Some(found) => found,
+            None => self.windows_with_samples(arg, grid)?,
+        };
+        self.absence(arg, &found, grid)
     }
 
-    fn absence(&self, arg: &Expr, found: &[bool]) -> Result<Block, EvalError> {
-        let mut block = Block::new(found.len(), &self.budget);
-        let mut row = block.push(labels_of_absent(arg).into())?;
-        let absent = found.iter().enumerate().filter(|(_, found)| !**found);
-        absent.for_each(|(step, _)| row.set_float(step, 1.0));
+    /// 1 for each window of a range vector that has samples.
+    pub(crate) fn windows_with_samples(&self, arg: &Expr, grid: &Grid) -> Result<Block, EvalError> {
+        let ranges = self.ranges(Some(FunctionId::AbsentOverTime), arg, grid)?;
+        ranges.map(arg.span, None, |_, _, _| Some(SampleValue::Float(1.0)))
+    }
+
+    fn absence(&self, arg: &Expr, found: &Block, grid: &Grid) -> Result<Block, EvalError> {
+        let is_found = found.presence(grid.count);
+        let mut row = Row::of_floats(0, vec![1.0; grid.count]);
+        row.retain(|step, _| !is_found[step]);
+
+        let mut block = Block::new(self.budget);
+        block.push(labels_of_absent(arg).into(), row)?;
         Ok(block)
     }
 
@@ -233,7 +222,7 @@ impl Evaluator<'_> {
         order: Order,
         grid: &Grid,
     ) -> Result<Block, EvalError> {
-        let block = self.vector(&call.args[0], grid)?;
+        let mut block = self.vector(&call.args[0], grid)?;
         if !self.params.is_instant() {
             let text = format!(
                 "{} is ineffective for range queries since results are always ordered by labels",
@@ -241,14 +230,14 @@ impl Evaluator<'_> {
             );
             self.annotations().warn(span, &text);
         }
-        let mut block = block;
+
         if matches!(order, Order::Ascending | Order::Descending) {
-            block.remove_histograms();
+            block.rows_mut().for_each(Row::remove_histograms);
         }
-        if grid.count != 1 {
-            return Ok(block);
+        if grid.count == 1 {
+            sort_series(&mut block, &order);
         }
-        block.select(&sorted_indexes(&block, &order))
+        Ok(block)
     }
 
     /// Evaluates string arguments and validates them as label names.

@@ -6,10 +6,10 @@ use saturn_model::{Labels, METRIC_NAME, compile_anchored_regex, work};
 
 use crate::ast::Expr;
 use crate::error::EvalError;
-use crate::eval::base::block::Block;
+use crate::eval::base::block::{Block, Series};
 use crate::eval::base::grid::Grid;
 use crate::eval::base::label_growth::charge_labels;
-use crate::eval::base::names::{Duplicates, merge_duplicates};
+use crate::eval::base::names::Duplicates;
 use crate::eval::engine::Evaluator;
 
 impl Evaluator<'_> {
@@ -28,7 +28,7 @@ impl Evaluator<'_> {
         let references = replacement.matches('$').count();
         // Many series share a value, so each distinct value is expanded once.
         let mut expanded: HashMap<String, Option<String>> = HashMap::new();
-        for name in &mut block.names {
+        for Series { name, .. } in &mut block.series {
             self.check_cancelled()?;
             let value = name.labels.get(&source).unwrap_or("");
             if !expanded.contains_key(value) {
@@ -49,7 +49,7 @@ impl Evaluator<'_> {
                 name.drop_name &= destination != METRIC_NAME;
             }
         }
-        merge_duplicates(block, Duplicates::MergeDisjoint)
+        self.after_relabeling(block, Duplicates::MergeDisjoint)
     }
 
     /// `label_join(v, destination, separator, sources...)`
@@ -61,7 +61,7 @@ impl Evaluator<'_> {
             .map(|arg| self.label_argument(arg, "source", "label_join", grid))
             .collect::<Result<_, _>>()?;
         let mut block = self.vector(&args[0], grid)?;
-        for name in &mut block.names {
+        for Series { name, .. } in &mut block.series {
             self.check_cancelled()?;
             let values: Vec<&str> =
                 sources.iter().map(|source| name.labels.get(source).unwrap_or("")).collect();
@@ -70,7 +70,7 @@ impl Evaluator<'_> {
             name.labels = with_label(&name.labels, &destination, &values.join(&separator));
             name.drop_name &= destination != METRIC_NAME;
         }
-        merge_duplicates(block, Duplicates::MergeDisjoint)
+        self.after_relabeling(block, Duplicates::MergeDisjoint)
     }
 
     fn utf8_argument(

@@ -4,9 +4,9 @@
 //! Source: the `..._over_time` family and related functions in Prometheus's `functions.go`.
 
 use crate::ast::Extension;
-use crate::eval::base::block::Cell;
 use crate::eval::base::numerics::{KahanSum, linear_regression, quantile, variance};
 use crate::eval::base::params::SampleValue;
+use crate::eval::base::row::Cell;
 use crate::eval::base::window::{Window, WindowSample};
 use crate::eval::functions::start_timestamps::started_between;
 use crate::functions::FunctionId;

@@ -7,24 +7,25 @@ use std::sync::Arc;
 
 use saturn_model::Histogram;
 
-use crate::ast::{Call, Expr, ExprKind, Extension};
+use crate::ast::{Call, Expr, ExprKind, Extension, ValueType};
 use crate::error::EvalError;
 use crate::eval::base::annotator::Annotator;
-use crate::eval::base::block::{Block, SeriesName};
+use crate::eval::base::block::Block;
 use crate::eval::base::grid::Grid;
 use crate::eval::base::names::Duplicates;
-use crate::eval::base::numerics::{mean, means, quantile, sums};
+use crate::eval::base::numerics::{Fold, mean, means, quantile, sums};
 use crate::eval::base::params::SampleValue;
-use crate::eval::base::window::{Fold, RangeInput, Window, WindowSample, metric_name};
+use crate::eval::base::window::{Window, WindowSample};
 use crate::eval::engine::Evaluator;
 use crate::eval::functions::extended::extended_change;
-use crate::eval::functions::extrapolate::{ChangeFunction, extrapolated_change, plain_change};
+use crate::eval::functions::extrapolate::{ChangeFunction, extrapolated_change};
 use crate::eval::functions::histogram_change::{InstantChange, instant_change};
 use crate::eval::functions::histogram_mean::{HintTracker, HistogramMean};
 use crate::eval::functions::over_time::{
     count_pairs, double_exponential_smoothing, float_function, is_change, is_reset, predict_linear,
     sample_function, sum,
 };
+use crate::eval::ranges::{FloatKernel, RangeInput};
 use crate::functions::FunctionId;
 use crate::histogram::{HistogramSum, IncompatibleSchemas};
 use crate::span::Span;
@@ -36,192 +37,183 @@ impl Evaluator<'_> {
     /// Evaluates the call if it is a range vector function, and returns `None` otherwise.
     pub(crate) fn range_call(&self, call: &Call, grid: &Grid) -> Result<Option<Block>, EvalError> {
         let (id, args) = (call.function.id, call.args.as_slice());
-        args.iter().try_for_each(|arg| check_extension(call, arg))?;
-        let block = match id {
-            FunctionId::Rate => self.change_call(ChangeFunction::Rate, (id, &args[0]), grid)?,
-            FunctionId::Increase => self.change_call(ChangeFunction::Increase, (id, &args[0]), grid)?,
-            FunctionId::Delta => self.change_call(ChangeFunction::Delta, (id, &args[0]), grid)?,
-            FunctionId::Irate => self.instant_change_call(InstantChange::Rate, (id, &args[0]), grid)?,
-            FunctionId::Idelta => self.instant_change_call(InstantChange::Delta, (id, &args[0]), grid)?,
-            FunctionId::Changes => self.count_call((id, &args[0]), grid, is_change)?,
-            FunctionId::Resets => self.count_call((id, &args[0]), grid, is_reset)?,
-            FunctionId::SumOverTime => self.fold_call((id, &args[0]), grid, SUM, sum_histograms)?,
-            FunctionId::AvgOverTime => self.fold_call((id, &args[0]), grid, MEAN, average_histograms)?,
-            FunctionId::QuantileOverTime => self.quantile_over_time(args, grid)?,
-            FunctionId::PredictLinear => self.predict_linear(args, grid)?,
-            FunctionId::DoubleExponentialSmoothing => self.double_exponential_smoothing(args, grid)?,
-            FunctionId::AbsentOverTime => return self.absent_over_time(&args[0], grid).map(Some),
-            _ => match (float_function(id), sample_function(id)) {
-                (Some(function), _) => {
-                    let ranges = self.ranges((Some(id), &args[0]), grid)?;
-                    self.map_floats(&ranges, args[0].span, grid, |_, _, window| function(window))?
-                }
-                (None, Some(function)) => {
-                    let ranges = self.ranges((Some(id), &args[0]), grid)?;
-                    ranges.map_windows(self, grid, |_, _, _, window| function(window))?
-                }
-                (None, None) => return Ok(None),
-            },
+        let Some(at) = call.function.args.iter().position(|kind| *kind == ValueType::Matrix) else {
+            return Ok(None);
         };
+        check_extension(call, &args[at])?;
+        if id == FunctionId::AbsentOverTime {
+            return self.absent_over_time(&args[at], grid).map(Some);
+        }
+
+        let scalars = args.iter().enumerate().filter(|(position, _)| *position != at);
+        let scalars: Vec<Vec<f64>> =
+            scalars.map(|(_, arg)| self.scalar(arg, grid)).collect::<Result<_, _>>()?;
+        let ranges = self.ranges(Some(id), &args[at], grid)?;
+        self.apply_range_function(call, ranges, &scalars).map(Some)
+    }
+
+    #[inline(never)]
+    fn apply_range_function(
+        &self,
+        call: &Call,
+        ranges: Box<RangeInput<'_>>,
+        scalars: &[Vec<f64>],
+    ) -> Result<Block, EvalError> {
+        let id = call.function.id;
+        let ranges = *ranges;
+        // As in Prometheus, annotations point at the first argument, even if that is a quantile.
+        let span = call.args[0].span;
+
+        let block = match id {
+            FunctionId::Rate => self.changes(ranges, span, ChangeFunction::Rate),
+            FunctionId::Increase => self.changes(ranges, span, ChangeFunction::Increase),
+            FunctionId::Delta => self.changes(ranges, span, ChangeFunction::Delta),
+            FunctionId::Irate => instant_changes(ranges, span, InstantChange::Rate),
+            FunctionId::Idelta => instant_changes(ranges, span, InstantChange::Delta),
+            FunctionId::Changes => pair_counts(ranges, span, is_change),
+            FunctionId::Resets => pair_counts(ranges, span, is_reset),
+            FunctionId::SumOverTime => folds(ranges, span, SUM, sum_histograms),
+            FunctionId::AvgOverTime => folds(ranges, span, MEAN, average_histograms),
+            FunctionId::QuantileOverTime => map_floats(ranges, span, &mut |step, window| {
+                self.warn_invalid_quantiles(&scalars[0][step..=step], span);
+                Some(quantile(scalars[0][step], &mut window.values.to_vec()))
+            }),
+            FunctionId::PredictLinear => {
+                map_floats(ranges, span, &mut |step, window| predict_linear(window, scalars[0][step]))
+            }
+            FunctionId::DoubleExponentialSmoothing => smoothed_levels(ranges, span, &scalars[0], &scalars[1]),
+            _ => match (float_function(id), sample_function(id)) {
+                (Some(function), _) => map_floats(ranges, span, &mut |_, window| function(window)),
+                (None, Some(function)) => ranges.map(span, None, |_, _, window| function(window)),
+                (None, None) => {
+                    Err(EvalError::Invalid(format!("unknown function with name {:?}", call.function.name)))
+                }
+            },
+        }?;
+
         match id {
-            FunctionId::FirstOverTime | FunctionId::LastOverTime => Ok(Some(block)),
-            _ => self.drop_names(block, Duplicates::Reject).map(Some),
+            FunctionId::FirstOverTime | FunctionId::LastOverTime => Ok(block),
+            _ => self.drop_names(block, Duplicates::Reject),
         }
     }
 
-    fn annotator_for<'a>(&'a self, name: &'a SeriesName, span: Span) -> Annotator<'a> {
-        Annotator { evaluator: self, metric: metric_name(name), span }
-    }
-
-    fn change_call(
+    fn changes(
         &self,
+        ranges: RangeInput<'_>,
+        span: Span,
         change: ChangeFunction,
-        (id, arg): (FunctionId, &Expr),
-        grid: &Grid,
     ) -> Result<Block, EvalError> {
-        let ranges = self.ranges((Some(id), arg), grid)?;
-        let block = ranges.map_windows_with(self, grid, |own, cache, name, window| {
-            if window.is_plain() && ranges.extension.is_none() {
-                return plain_change(window, change, cache).map(SampleValue::Float);
-            }
-            let annotator = own.annotator_for(name, arg.span);
-            match ranges.extension {
-                None => extrapolated_change(window, change, &annotator),
-                Some(extension) => extended_change(window, extension, change, &annotator),
-            }
-        })?;
-        if change.is_counter() {
-            for (name, _) in block.rows().filter(|(_, row)| row.floats().next().is_some()) {
-                self.check_counter_name(metric_name(name), arg.span);
+        let extension = ranges.windows.extension;
+        let block =
+            ranges.map(span, Some(FloatKernel::Change(change)), |annotator, _, window| match extension {
+                None => extrapolated_change(window, change, annotator),
+                Some(extension) => extended_change(window, extension, change, annotator),
+            })?;
+
+        let mut previous = "";
+        for series in
+            block.series.iter().filter(|series| change.is_counter() && series.row.floats().next().is_some())
+        {
+            let metric = series.name.labels.metric_name();
+            let is_new = !metric.is_empty() && std::mem::replace(&mut previous, metric) != metric;
+            if is_new && !COUNTER_SUFFIXES.iter().any(|suffix| metric.ends_with(suffix)) {
+                Annotator { evaluator: self, metric, span }.possible_non_counter();
             }
         }
         Ok(block)
     }
-
-    /// Adds an info annotation if the metric name does not look like a counter's.
-    pub(crate) fn check_counter_name(&self, metric: &str, span: Span) {
-        let counter = COUNTER_SUFFIXES.iter().any(|suffix| metric.ends_with(suffix));
-        if !metric.is_empty() && !counter {
-            Annotator { evaluator: self, metric, span }.possible_non_counter();
-        }
-    }
-
-    fn instant_change_call(
-        &self,
-        change: InstantChange,
-        (id, arg): (FunctionId, &Expr),
-        grid: &Grid,
-    ) -> Result<Block, EvalError> {
-        let ranges = self.ranges((Some(id), arg), grid)?;
-        ranges.map_windows(self, grid, |own, name, _, window| {
-            instant_change(window, change, &own.annotator_for(name, arg.span))
-        })
-    }
-
-    fn count_call(
-        &self,
-        (id, arg): (FunctionId, &Expr),
-        grid: &Grid,
-        predicate: fn(WindowSample<'_>, WindowSample<'_>) -> bool,
-    ) -> Result<Block, EvalError> {
-        let ranges = self.ranges((Some(id), arg), grid)?;
-        ranges.map_windows(self, grid, |_, _, _, window| {
-            count_pairs(window, ranges.extension, predicate).map(SampleValue::Float)
-        })
-    }
-
-    /// Evaluates a function that reduces either floats or histograms, but not a mix of both.
-    fn fold_call(
-        &self,
-        (id, arg): (FunctionId, &Expr),
-        grid: &Grid,
-        of_floats: Fold,
-        of_histograms: HistogramFold,
-    ) -> Result<Block, EvalError> {
-        let ranges = self.ranges((Some(id), arg), grid)?;
-        ranges.fold_windows(self, grid, of_floats, |own, name, window| {
-            let histograms = window.histograms.values;
-            let annotator = own.annotator_for(name, arg.span);
-            if !window.values.is_empty() {
-                annotator.mixed_types();
-                return None;
-            }
-            let mut hints = HintTracker::default();
-            histograms.iter().for_each(|histogram| hints.observe(histogram));
-            match of_histograms(histograms, &mut hints) {
-                Ok(result) => {
-                    hints.annotate(&annotator);
-                    Some(SampleValue::Histogram(Arc::new(result)))
-                }
-                Err(IncompatibleSchemas) => {
-                    annotator.mixed_schemas();
-                    None
-                }
-            }
-        })
-    }
-
-    /// Evaluates a function that uses only floats. If a window also has histograms, an annotation reports
-    /// that they were ignored.
-    fn map_floats(
-        &self,
-        ranges: &RangeInput,
-        span: Span,
-        grid: &Grid,
-        function: impl Fn(&Evaluator<'_>, usize, Window<'_>) -> Option<f64> + Sync,
-    ) -> Result<Block, EvalError> {
-        ranges.map_windows(self, grid, |own, name, step, window| {
-            if window.values.is_empty() {
-                return None;
-            }
-            if !window.histograms.is_empty() {
-                own.annotator_for(name, span).ignored_histograms();
-            }
-            function(own, step, window).map(SampleValue::Float)
-        })
-    }
-
-    fn quantile_over_time(&self, args: &[Expr], grid: &Grid) -> Result<Block, EvalError> {
-        let phis = self.scalar(&args[0], grid)?;
-        let ranges = self.ranges((Some(FunctionId::QuantileOverTime), &args[1]), grid)?;
-        // As in Prometheus, all annotations point at the quantile argument.
-        self.map_floats(&ranges, args[0].span, grid, |own, step, window| {
-            own.warn_invalid_quantiles(&phis[step..=step], args[0].span);
-            Some(quantile(phis[step], &mut window.values.to_vec()))
-        })
-    }
-
-    fn predict_linear(&self, args: &[Expr], grid: &Grid) -> Result<Block, EvalError> {
-        let seconds = self.scalar(&args[1], grid)?;
-        let ranges = self.ranges((Some(FunctionId::PredictLinear), &args[0]), grid)?;
-        self.map_floats(&ranges, args[0].span, grid, |_, step, window| predict_linear(window, seconds[step]))
-    }
-
-    fn double_exponential_smoothing(&self, args: &[Expr], grid: &Grid) -> Result<Block, EvalError> {
-        let smoothing = self.scalar(&args[1], grid)?;
-        let trend = self.scalar(&args[2], grid)?;
-        let ranges = self.ranges((Some(FunctionId::DoubleExponentialSmoothing), &args[0]), grid)?;
-        let valid = |factor: f64| !(factor <= 0.0 || factor >= 1.0);
-        let mut invalid = None;
-        let block = ranges.map_windows_in_order(self, grid, |name, step, window| {
-            let (smoothing, trend) = (smoothing[step], trend[step]);
-            if !valid(smoothing) {
-                invalid =
-                    Some(format!("invalid smoothing factor. Expected: 0 < sf < 1, got: {smoothing:.6}"));
-            } else if !valid(trend) {
-                invalid = Some(format!("invalid trend factor. Expected: 0 < tf < 1, got: {trend:.6}"));
-            }
-            if !window.values.is_empty() && !window.histograms.is_empty() {
-                self.annotator_for(name, args[0].span).ignored_histograms();
-            }
-            double_exponential_smoothing(window, smoothing, trend).map(SampleValue::Float)
-        })?;
-        invalid.map_or(Ok(block), |text| Err(EvalError::Execution(text)))
-    }
 }
 
-pub(crate) const SUM: Fold = Fold { several: |windows| sums(windows, sum), one: sum };
-pub(crate) const MEAN: Fold = Fold { several: means, one: mean };
+fn instant_changes(ranges: RangeInput<'_>, span: Span, change: InstantChange) -> Result<Block, EvalError> {
+    let kernel = FloatKernel::InstantChange(change);
+    ranges.map(span, Some(kernel), |annotator, _, window| instant_change(window, change, annotator))
+}
+
+fn pair_counts(
+    ranges: RangeInput<'_>,
+    span: Span,
+    predicate: fn(WindowSample<'_>, WindowSample<'_>) -> bool,
+) -> Result<Block, EvalError> {
+    let extension = ranges.windows.extension;
+    ranges.map(span, None, |_, _, window| count_pairs(window, extension, predicate).map(SampleValue::Float))
+}
+
+/// Evaluates a function that reduces either floats or histograms, but not a mix of both.
+fn folds(
+    ranges: RangeInput<'_>,
+    span: Span,
+    of_floats: Fold,
+    of_histograms: HistogramFold,
+) -> Result<Block, EvalError> {
+    ranges.map(span, Some(FloatKernel::Fold(of_floats)), |annotator, _, window| {
+        let histograms = window.histograms.values;
+        if histograms.is_empty() {
+            return Some(SampleValue::Float((of_floats.one)(window.values)));
+        }
+        if !window.values.is_empty() {
+            annotator.mixed_types();
+            return None;
+        }
+
+        let mut hints = HintTracker::default();
+        histograms.iter().for_each(|histogram| hints.observe(histogram));
+        match of_histograms(histograms, &mut hints) {
+            Ok(result) => {
+                hints.annotate(annotator);
+                Some(SampleValue::Histogram(Arc::new(result)))
+            }
+            Err(IncompatibleSchemas) => {
+                annotator.mixed_schemas();
+                None
+            }
+        }
+    })
+}
+
+/// Evaluates a function that uses only floats. If a window also has histograms, an annotation reports that they
+/// were ignored.
+fn map_floats(
+    ranges: RangeInput<'_>,
+    span: Span,
+    function: &mut dyn FnMut(usize, Window<'_>) -> Option<f64>,
+) -> Result<Block, EvalError> {
+    ranges.map(span, None, |annotator, step, window| {
+        if window.values.is_empty() {
+            return None;
+        }
+        if !window.histograms.is_empty() {
+            annotator.ignored_histograms();
+        }
+        function(step, window).map(SampleValue::Float)
+    })
+}
+
+/// Evaluates `double_exponential_smoothing`.
+fn smoothed_levels(
+    ranges: RangeInput<'_>,
+    span: Span,
+    smoothing: &[f64],
+    trend: &[f64],
+) -> Result<Block, EvalError> {
+    let valid = |factor: f64| !(factor <= 0.0 || factor >= 1.0);
+    let mut invalid = None;
+    let block = ranges.map(span, None, |annotator, step, window| {
+        let (smoothing, trend) = (smoothing[step], trend[step]);
+        if !valid(smoothing) {
+            invalid = Some(format!("invalid smoothing factor. Expected: 0 < sf < 1, got: {smoothing:.6}"));
+        } else if !valid(trend) {
+            invalid = Some(format!("invalid trend factor. Expected: 0 < tf < 1, got: {trend:.6}"));
+        }
+        if !window.values.is_empty() && !window.histograms.is_empty() {
+            annotator.ignored_histograms();
+        }
+        double_exponential_smoothing(window, smoothing, trend).map(SampleValue::Float)
+    })?;
+    invalid.map_or(Ok(block), |text| Err(EvalError::Execution(text)))
+}
+
+const SUM: Fold = Fold { several: |windows| sums(windows, sum), one: sum };
+const MEAN: Fold = Fold { several: means, one: mean };
 
 /// Reduces one or more histograms to one.
 type HistogramFold = fn(&[Arc<Histogram>], &mut HintTracker) -> Result<Histogram, IncompatibleSchemas>;

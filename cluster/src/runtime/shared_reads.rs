@@ -1,0 +1,157 @@
+//! Shares the shards of a read among threads. A read starts on one thread, and gets more in proportion to the work
+//! that remains, so the cost of a small read does not depend on the number of cores.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+use tokio::task::JoinError;
+
+use crate::runtime::tasks::read_blocking;
+
+/// With less work for a thread, waking it costs more than it saves.
+const TIME_PER_THREAD: Duration = Duration::from_micros(300);
+
+/// The number of threads of a read.
+#[derive(Clone, Copy, Debug)]
+pub enum Threads {
+    /// As many as pay off, up to this number.
+    UpTo(usize),
+    /// This many from the start, because they mostly wait.
+    Exactly(usize),
+}
+
+/// One thread's access to the items of a read.
+pub struct WorkQueue<T> {
+    items: Arc<Mutex<std::vec::IntoIter<T>>>,
+    /// Only the first thread starts others.
+    pace: Option<Pace>,
+}
+
+struct Pace {
+    started: Instant,
+    /// The number of items that the first thread has taken.
+    taken: Cell<usize>,
+    threads: Cell<usize>,
+    threads_max: usize,
+    more_threads: mpsc::UnboundedSender<()>,
+}
+
+impl<T> WorkQueue<T> {
+    /// Takes the next item that no thread has taken.
+    pub fn take(&self) -> Option<T> {
+        self.check_pace();
+        if let Some(pace) = &self.pace {
+            pace.taken.set(pace.taken.get() + 1);
+        }
+        self.items.lock().next()
+    }
+
+    /// Starts more threads if the read turns out to be long. Call it often within an item that may take long.
+    pub fn check_pace(&self) {
+        let Some(pace) = self.pace.as_ref().filter(|pace| pace.threads.get() < pace.threads_max) else {
+            return;
+        };
+        let wanted = useful_threads(pace.started.elapsed(), pace.taken.get(), self.items.lock().len());
+
+        for threads in pace.threads.get()..wanted.min(pace.threads_max) {
+            pace.threads.set(threads + 1);
+            // The receiver is gone if the read was cancelled.
+            let _ = pace.more_threads.send(());
+        }
+    }
+}
+
+/// The number of threads for the `left` items, after one thread has spent `elapsed` on `taken` of them.
+fn useful_threads(elapsed: Duration, taken: usize, left: usize) -> usize {
+    let spent = elapsed.div_duration_f64(TIME_PER_THREAD);
+    let remaining = spent * left as f64 / taken.max(1) as f64;
+    // The first items are slower than the rest, so an early estimate is too high.
+    (remaining.min(spent + 1.0) as usize).min(left + 1)
+}
+
+/// Runs `read` on blocking threads that share `items`, and returns the result of each thread. The first error, or
+/// dropping the future, cancels the others.
+///
+/// # Errors
+///
+/// The outer error if a thread panics, or the runtime shuts down.
+pub async fn read_shared<T: Send + 'static, R: Send + 'static, E: Send + 'static>(
+    items: Vec<T>,
+    threads: Threads,
+    read: impl Fn(&WorkQueue<T>) -> Result<R, E> + Send + Sync + 'static,
+) -> Result<Result<Vec<R>, E>, JoinError> {
+    let (at_once, threads_max) = match threads {
+        Threads::UpTo(most) => (1, most),
+        Threads::Exactly(count) => (count.min(items.len()), 0),
+    };
+    let items = Arc::new(Mutex::new(items.into_iter()));
+    let read = Arc::new(read);
+    let thread = |more_threads: Option<mpsc::UnboundedSender<()>>| {
+        let items = Arc::clone(&items);
+        let read = Arc::clone(&read);
+        read_blocking(move || {
+            let started = Instant::now();
+            let pace = more_threads.map(|more_threads| Pace {
+                started,
+                taken: Cell::new(0),
+                threads: Cell::new(1),
+                threads_max,
+                more_threads,
+            });
+            read(&WorkQueue { items, pace })
+        })
+    };
+
+    let (more_threads, mut requests) = mpsc::unbounded_channel();
+    let mut running: FuturesUnordered<_> = (1..at_once).map(|_| thread(None)).collect();
+    running.push(thread(Some(more_threads.clone())));
+
+    let mut results = Vec::new();
+    loop {
+        tokio::select! {
+            biased;
+            ended = running.next() => match ended.transpose()? {
+                Some(Ok(result)) => results.push(result),
+                Some(Err(error)) => return Ok(Err(error)),
+                None => return Ok(Ok(results)),
+            },
+            Some(()) = requests.recv() => running.push(thread(None)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Barrier;
+
+    use super::*;
+
+    #[test]
+    fn threads_are_in_proportion_to_the_remaining_work() {
+        let threads = |micros, taken| useful_threads(Duration::from_micros(micros), taken, 64 - taken).max(1);
+        assert_eq!([threads(100, 1), threads(400, 40), threads(5000, 63)], [1, 1, 1]);
+        assert_eq!([threads(400, 10), threads(3100, 32), threads(100_000, 1)], [2, 10, 64]);
+    }
+
+    #[tokio::test]
+    async fn a_long_read_uses_all_its_threads_and_takes_each_item_once() {
+        let running = Barrier::new(4);
+        let read = move |queue: &WorkQueue<usize>| {
+            let first = queue.take();
+            std::thread::sleep(4 * TIME_PER_THREAD);
+            queue.check_pace();
+            running.wait();
+            Ok::<_, ()>(Vec::from_iter(std::iter::successors(first, |_| queue.take())))
+        };
+
+        let parts = read_shared((0..20).collect(), Threads::UpTo(4), read).await.unwrap().unwrap();
+        let mut items = parts.concat();
+        items.sort_unstable();
+        assert_eq!((parts.len(), items), (4, (0..20).collect()));
+    }
+}

@@ -1,0 +1,189 @@
+//! Computes range functions over a series of floats, for all its steps at once.
+
+use saturn_model::SeriesColumns;
+
+use super::Windows;
+use crate::error::EvalError;
+use crate::eval::base::counts::StepCount;
+use crate::eval::base::layout::{Layout, WindowShape};
+use crate::eval::base::numerics::{Fold, LANES};
+use crate::eval::base::params::SampleValue;
+use crate::eval::base::row::{ABSENT, Row};
+use crate::eval::base::window::{HistogramWindow, Window};
+use crate::eval::functions::downsampled::{self, OmittedWindow};
+use crate::eval::functions::extrapolate::{ChangeFunction, PlainTiming};
+use crate::eval::functions::histogram_change::InstantChange;
+
+/// The functions that have a faster implementation for floats.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum FloatKernel {
+    Change(ChangeFunction),
+    InstantChange(InstantChange),
+    Fold(Fold),
+}
+
+impl Windows<'_> {
+    /// Computes the row of a series for which [`Windows::are_plain`] holds.
+    pub(super) fn map_floats(
+        &self,
+        series: &SeriesColumns,
+        kernel: Option<FloatKernel>,
+        compute: impl FnMut(usize, Window<'_>) -> Option<SampleValue>,
+    ) -> Result<Row, EvalError> {
+        let change = match kernel {
+            Some(FloatKernel::Change(change)) => Some(change),
+            _ => None,
+        };
+        let mut layouts = self.evaluator.layouts.borrow_mut();
+        let layout = layouts.of(&WindowShape { change, ..self.shape }, series);
+        self.count(layout)?;
+
+        let values = match kernel {
+            Some(FloatKernel::Change(change)) => match resets(series, change) {
+                Some(resets) => self.changes(layout, series, change, &resets)?,
+                None => self.each_window(layout, series, compute)?,
+            },
+            Some(FloatKernel::InstantChange(change)) => instant_changes(layout, series, change),
+            Some(FloatKernel::Fold(fold)) if series.omitted.is_empty() => {
+                self.folds(layout, &series.values, fold)?
+            }
+            _ => self.each_window(layout, series, compute)?,
+        };
+        Ok(Row::of_floats(layout.steps.start, values))
+    }
+
+    fn count(&self, layout: &Layout) -> Result<(), EvalError> {
+        let counts = layout.windows.iter().map(|window| {
+            StepCount::of(window.samples().len(), if self.is_subquery { 0 } else { window.new as usize })
+        });
+        self.evaluator.counts.borrow_mut().add_from(layout.steps.start, counts);
+        self.evaluator.budget.check(layout.widest)
+    }
+
+    /// Computes `rate`, `increase` or `delta`.
+    fn changes(
+        &self,
+        layout: &Layout,
+        series: &SeriesColumns,
+        change: ChangeFunction,
+        mut resets: &[usize],
+    ) -> Result<Vec<f64>, EvalError> {
+        let values = &series.values[..];
+        let mut results = vec![ABSENT; layout.windows.len()];
+        let mut work = 0;
+
+        let windows = layout.windows.iter().zip(&layout.extrapolations);
+        for ((step, result), (window, usual)) in layout.steps.clone().zip(&mut results).zip(windows) {
+            let Some(usual) = usual else { continue };
+            let samples = window.samples();
+            let first = values[samples.start];
+            let mut difference = values[samples.end - 1] - first;
+
+            if resets.first().is_some_and(|at| *at < samples.end) {
+                resets = &resets[resets.iter().take_while(|at| **at <= samples.start).count()..];
+                for at in resets.iter().take_while(|at| **at < samples.end) {
+                    difference += values[at - 1];
+                }
+                self.add_work(&mut work, samples.len())?;
+            }
+
+            *result = usual.apply(first, difference).unwrap_or_else(|| {
+                let omitted = series.omitted.counts.get(samples.clone()).unwrap_or_default();
+                let count = downsampled::count(samples.len(), omitted);
+                let timing =
+                    PlainTiming::of((&series.timestamps[samples], count), self.shape.bounds(step), change);
+                timing.expect("the window has an extrapolation").extrapolate(first, difference)
+            });
+        }
+        Ok(results)
+    }
+
+    /// Computes the sum or mean of each window, several windows at a time.
+    fn folds(&self, layout: &Layout, values: &[f64], fold: Fold) -> Result<Vec<f64>, EvalError> {
+        let mut results = Vec::with_capacity(layout.windows.len());
+        let mut work = 0;
+
+        let (several, rest) = layout.windows.as_chunks::<LANES>();
+        for windows in several {
+            results.extend((fold.several)(windows.map(|window| &values[window.samples()])));
+            self.add_work(&mut work, LANES * layout.widest)?;
+        }
+        results.extend(rest.iter().map(|window| (fold.one)(&values[window.samples()])));
+
+        for (result, window) in results.iter_mut().zip(&layout.windows) {
+            if window.samples().is_empty() {
+                *result = ABSENT;
+            }
+        }
+        Ok(results)
+    }
+
+    fn each_window(
+        &self,
+        layout: &Layout,
+        series: &SeriesColumns,
+        mut compute: impl FnMut(usize, Window<'_>) -> Option<SampleValue>,
+    ) -> Result<Vec<f64>, EvalError> {
+        let mut results = vec![ABSENT; layout.windows.len()];
+        let mut work = 0;
+
+        for ((step, result), window) in layout.steps.clone().zip(&mut results).zip(&layout.windows) {
+            let samples = window.samples();
+            if samples.is_empty() {
+                continue;
+            }
+            self.add_work(&mut work, samples.len())?;
+
+            let (start, end) = self.shape.bounds(step);
+            let window = Window {
+                timestamps: &series.timestamps[samples.clone()],
+                values: &series.values[samples.clone()],
+                starts: &[],
+                histograms: HistogramWindow::default(),
+                omitted: OmittedWindow {
+                    counts: series.omitted.counts.get(samples.clone()).unwrap_or_default(),
+                    aggregates: series.omitted.aggregates.get(samples).unwrap_or_default(),
+                },
+                time: self.shape.grid.time(step),
+                start,
+                end,
+                requested: None,
+            };
+            if let Some(SampleValue::Float(value)) = compute(step, window) {
+                *result = value;
+            }
+        }
+        Ok(results)
+    }
+}
+
+/// The indexes of the samples that follow a counter reset. `None` if omitted samples may hide one.
+fn resets(series: &SeriesColumns, change: ChangeFunction) -> Option<Vec<usize>> {
+    if !change.is_counter() {
+        return Some(Vec::new());
+    }
+
+    let omitted = &series.omitted;
+    if omitted.aggregates.len() < omitted.counts.len() || omitted.aggregates.iter().any(|lost| *lost != 0.0) {
+        return None;
+    }
+
+    // Most counters have no reset, and a scan without branches uses vector instructions.
+    let values = &series.values;
+    if !values.windows(2).fold(false, |any, pair| any | (pair[1] < pair[0])) {
+        return Some(Vec::new());
+    }
+    let is_adjacent = |at: usize| omitted.counts.get(at).is_none_or(|count| *count == 0);
+    Some((1..values.len()).filter(|at| values[*at] < values[at - 1] && is_adjacent(*at)).collect())
+}
+
+/// Computes `irate` or `idelta`.
+fn instant_changes(layout: &Layout, series: &SeriesColumns, change: InstantChange) -> Vec<f64> {
+    let results = layout.windows.iter().map(|window| {
+        match (&series.timestamps[window.samples()], &series.values[window.samples()]) {
+            ([.., before, last], [.., old, new]) => change.of_floats(*old, *new, new < old, last - before),
+            _ => ABSENT,
+        }
+    });
+    results.collect()
+}

@@ -1,0 +1,183 @@
+//! Collects the series that one thread reads into batches, and evaluates them.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use saturn_model::{Labels, METRIC_NAME, MemoryReservation, SeriesColumns};
+
+use super::{Scan, ScanResult};
+use crate::error::EvalError;
+use crate::eval::base::layout::LayoutCache;
+use crate::eval::base::names::is_metadata;
+use crate::eval::engine::IsCancelled;
+use crate::eval::plan::pipeline::Sink;
+
+/// Limits of a batch, which keep it in the processor's cache.
+const BATCH_SERIES_MAX: usize = 256;
+const BATCH_SAMPLES_MAX: usize = 16 << 10;
+const BATCH_STEPS_MAX: usize = 256 << 10;
+/// A series with this many samples is a batch of its own, which saves copying it.
+const ALONE_SAMPLES_MIN: usize = 4 << 10;
+/// The share of a query's limit of samples that a batch may have.
+const LIMIT_DIVISOR: usize = 64;
+
+/// The sizes at which a result should be passed on. Groups and candidates grow more slowly the longer they stay.
+const ROW_BYTES_MAX: usize = 1 << 20;
+const GROUP_BYTES_MAX: usize = 16 << 20;
+
+/// The size of a result is extrapolated from at least this many of the largest series, and may then be too high by
+/// a few percent.
+const EXTRAPOLATED_SERIES_MIN: usize = 256;
+
+/// Evaluates a [`Scan`] for the series that one thread reads.
+#[derive(Debug)]
+pub struct Scanner {
+    result: ScanResult,
+    batch: Vec<SeriesColumns>,
+    batch_samples: usize,
+    batch_series_max: usize,
+    layouts: RefCell<LayoutCache>,
+    /// Covers the batch and the layouts.
+    buffers: MemoryReservation,
+    /// The samples of each pipeline in the results that were taken.
+    taken_samples: Vec<usize>,
+    /// The most samples that one series can add to a result.
+    series_samples_max: usize,
+}
+
+impl Scanner {
+    /// Creates a scanner that has seen no series.
+    pub fn new(scan: &Arc<Scan>) -> Self {
+        let samples_max = scan.params.samples_max.min(scan.params.bytes_max / size_of::<f64>());
+        let steps_max = BATCH_STEPS_MAX.min(samples_max / LIMIT_DIVISOR);
+        Self {
+            result: ScanResult::new(scan),
+            batch: Vec::new(),
+            batch_samples: 0,
+            batch_series_max: BATCH_SERIES_MAX.min(steps_max / scan.steps_max()),
+            layouts: RefCell::default(),
+            buffers: scan.budget.memory().empty_reservation(),
+            taken_samples: vec![0; scan.pipelines.len()],
+            series_samples_max: scan.steps_max(),
+        }
+    }
+
+    /// Adds a series with its samples in the requested range, including stale markers. It may have other samples too.
+    ///
+    /// # Errors
+    ///
+    /// If the query fails, exceeds a limit, or is cancelled.
+    pub fn add(&mut self, series: &SeriesColumns, cancelled: IsCancelled<'_>) -> Result<(), EvalError> {
+        let samples = series.weight();
+        if !self.observe(series, samples) {
+            return Ok(());
+        }
+        if samples >= ALONE_SAMPLES_MIN {
+            return self.evaluate(std::slice::from_ref(series), samples, cancelled);
+        }
+
+        self.batch.push(series.clone());
+        self.batch_samples += samples;
+        if self.batch.len() >= self.batch_series_max || self.batch_samples >= BATCH_SAMPLES_MAX {
+            self.flush(cancelled)?;
+        }
+        Ok(())
+    }
+
+    /// Records a series. Returns false if the query will be planned again, so that evaluating it is useless.
+    fn observe(&mut self, series: &SeriesColumns, samples: usize) -> bool {
+        let ScanResult { scan, found, .. } = &mut self.result;
+        found.series += 1;
+        found.samples += samples;
+        found.resolutions.join(&series.resolutions());
+        self.series_samples_max = self.series_samples_max.max(samples);
+
+        let expects_none =
+            scan.pipelines.iter().any(|pipeline| pipeline.has_one_metric && pipeline.drops_names);
+        found.has_unexpected_labels |= expects_none && has_type_or_unit(&series.labels);
+        !found.has_unexpected_labels && scan.params.resolutions.cover(&found.resolutions)
+    }
+
+    fn flush(&mut self, cancelled: IsCancelled<'_>) -> Result<(), EvalError> {
+        let mut batch = std::mem::take(&mut self.batch);
+        if !batch.is_empty() {
+            self.evaluate(&batch, self.batch_samples, cancelled)?;
+        }
+
+        batch.clear();
+        self.batch = batch;
+        self.batch_samples = 0;
+        Ok(())
+    }
+
+    fn evaluate(
+        &mut self,
+        batch: &[SeriesColumns],
+        samples: usize,
+        cancelled: IsCancelled<'_>,
+    ) -> Result<(), EvalError> {
+        let sample_bytes = samples * size_of::<(i64, f64)>();
+        let scan = &self.result.scan;
+        if let Some(pipeline) = scan.pipelines.iter().find(|pipeline| !pipeline.is_aggregated()) {
+            scan.budget.check_bytes(sample_bytes).map_err(|error| scan.blame(pipeline, error))?;
+        }
+
+        // Removing stale markers copies a series.
+        let bytes = 2 * sample_bytes + self.layouts.get_mut().bytes();
+        if bytes > self.buffers.bytes() {
+            self.buffers.grow(bytes - self.buffers.bytes())?;
+        }
+        self.result.add_batch(batch, &self.layouts, cancelled)
+    }
+
+    /// Whether the result should be taken and passed on, so that the memory of a query does not grow with its threads.
+    pub fn is_full(&self) -> bool {
+        self.batch.is_empty()
+            && self.result.scan.pipelines.iter().zip(&self.result.partials).any(|(pipeline, partial)| {
+                let is_reduced = matches!(pipeline.sink, Sink::Groups(_) | Sink::Candidates(_));
+                let bytes_max = if is_reduced { GROUP_BYTES_MAX } else { ROW_BYTES_MAX };
+                partial.footprint().bytes > bytes_max.min(self.result.scan.params.samples_max)
+            })
+    }
+
+    /// Returns the result for the series since the last call.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Scanner::add`].
+    pub fn take(&mut self, cancelled: IsCancelled<'_>) -> Result<ScanResult, EvalError> {
+        self.flush(cancelled)?;
+        for (taken, partial) in self.taken_samples.iter_mut().zip(&self.result.partials) {
+            *taken += partial.footprint().samples;
+        }
+
+        let empty = ScanResult::new(&self.result.scan);
+        Ok(std::mem::replace(&mut self.result, empty))
+    }
+
+    /// Refuses a query before it has used its memory. The series are divided at random into `parts`, and this
+    /// scanner has seen `read` of them.
+    ///
+    /// # Errors
+    ///
+    /// [`EvalError::TooManySamples`] if the rows of all series would be far above the limit.
+    pub fn check_extrapolated(&self, read: usize, parts: usize) -> Result<(), EvalError> {
+        let scan = &self.result.scan;
+        for (at, pipeline) in scan.pipelines.iter().enumerate() {
+            let samples = self.taken_samples[at] + self.result.partials[at].footprint().samples;
+            let expected = samples.saturating_mul(parts) / read.max(1);
+            if matches!(pipeline.sink, Sink::Rows | Sink::Samples)
+                && samples / EXTRAPOLATED_SERIES_MIN >= self.series_samples_max
+                && expected / 3 * 2 > scan.params.samples_max
+            {
+                return Err(scan.blame(pipeline, scan.budget.exceeded()));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn has_type_or_unit(labels: &Labels) -> bool {
+    let mut names = labels.iter().map(|(name, _)| name).take_while(|name| *name < "a");
+    names.any(|name| name != METRIC_NAME && is_metadata(name))
+}
