@@ -201,6 +201,10 @@ QUERIES ?= 50000
 random-queries: build test-deps test-binaries ### compare 50,000 random queries with and without the results cache and pushdown (QUERIES=n)
 	SATURN_BIN_DIR=$(CURDIR)/bin SATURN_TEST_QUERIES=$(QUERIES) $(LONG_TEST) -E 'test(cached_results_are_correct)'
 
+.PHONY: differential
+differential: build-server peers test-binaries ### compare 50,000 generated queries with Prometheus 3, half on one node and half on six (QUERIES=n, SATURN_SEED=n)
+	SATURN_BIN_DIR=$(CURDIR)/bin SATURN_TEST_QUERIES=$$(($(QUERIES) / 2)) $(LONG_TEST) -E 'test(generated_queries_agree)'
+
 SEEDS ?= 10000
 .PHONY: simulate
 simulate: rocksdb ### simulate 10,000 clusters with faults and shard moves (SEEDS=n; SATURN_SEED=n SATURN_TRACE=1 repeats one)
@@ -279,6 +283,10 @@ bench-senders: build-server ### benchmark each ingestion protocol against remote
 .PHONY: bench-queries
 bench-queries: build-server peers ### benchmark dashboard and label queries against VictoriaMetrics
 	$(BENCH) queries $(BENCH_FLAGS)
+
+.PHONY: bench-kubernetes
+bench-kubernetes: build-server peers ### benchmark Kubernetes dashboards and rules against VictoriaMetrics
+	$(BENCH) kubernetes $(BENCH_FLAGS)
 
 .PHONY: bench-labels
 bench-labels: build-server ### check that listing a label over 30 days of series churn takes at most 200 ms

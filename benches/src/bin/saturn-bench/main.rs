@@ -9,6 +9,7 @@ mod churn;
 mod compare;
 mod credentials;
 mod ingest;
+mod kubernetes;
 mod labels;
 mod latency;
 mod node;
@@ -44,6 +45,8 @@ enum Benchmark {
     Credentials(credentials::Options),
     /// Samples per second, CPU and bytes per sample.
     Ingest(ingest::Options),
+    /// CPU time and memory of Kubernetes dashboards and rules, compared with VictoriaMetrics.
+    Kubernetes(kubernetes::Options),
     /// Latency of a label listing over a month of series churn.
     Labels(labels::Options),
     /// The limits of the latencies that black-box tests measure.
@@ -86,6 +89,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Compare(options) => compare::execute(options),
         Benchmark::Credentials(options) => credentials::execute(options),
         Benchmark::Ingest(options) => ingest::execute(options),
+        Benchmark::Kubernetes(options) => kubernetes::execute(options),
         Benchmark::Labels(options) => labels::execute(options),
         Benchmark::Latency => latency::execute(),
         Benchmark::Node(options) => node::execute(options),

@@ -10,13 +10,13 @@ use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Parser as _};
 use saturn_benches::{
     Better, ComparisonTable, Load, LoadOptions, PeerSystem, SystemUnderTest, check_count, describe_machine,
-    measure, record, send_all,
+    geometric_mean, measure, record, send_all,
 };
 use saturn_chaos_tests::{now_ms, write_table};
 
 use crate::query_set::QUERIES;
 use crate::years::{DAY, DIFFERENCE_MAX, HOUR, PANELS};
-use crate::{queries, storage, years};
+use crate::{kubernetes, queries, storage, years};
 
 const CLIENTS: usize = 8;
 /// The recording has as many samples per series as an hour of scrapes every five seconds.
@@ -66,6 +66,7 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     let mut table = ComparisonTable::default();
     step("ingestion", &mut table, ingestion).await?;
     step("queries", &mut table, recent_queries).await?;
+    step("Kubernetes", &mut table, kubernetes_queries).await?;
     step("history", &mut table, history_query).await?;
     step("one million series", &mut table, million_series).await?;
     step("disk space", &mut table, disk_space).await?;
@@ -144,8 +145,24 @@ async fn recent_queries(table: &mut ComparisonTable) -> Result<()> {
     Ok(())
 }
 
-fn geometric_mean(values: &[f64]) -> f64 {
-    values.iter().product::<f64>().powf(1.0 / values.len() as f64)
+async fn kubernetes_queries(table: &mut ComparisonTable) -> Result<()> {
+    let workload = kubernetes::workload(0.1);
+    let mut columns = Vec::new();
+    for system in SINGLE_NODES {
+        let mut system = match system {
+            System::Saturn { nodes } => kubernetes::start_saturn(nodes).await?,
+            System::Peer(peer) => peer.start().await?,
+        };
+        kubernetes::fill(&mut system, &workload).await?;
+        columns.push(kubernetes::measure_costs(&system, &workload).await?);
+        system.stop().await?;
+    }
+    kubernetes::check_results(&columns[0], &columns[1])?;
+
+    let means: Vec<f64> = columns.iter().map(|costs| kubernetes::mean_cpu_ms(costs)).collect();
+    let title = format!("Geometric mean of {} Kubernetes queries, CPU ms", columns[0].len());
+    table.add(&title, Better::Lower, &means);
+    Ok(())
 }
 
 async fn history_query(table: &mut ComparisonTable) -> Result<()> {
