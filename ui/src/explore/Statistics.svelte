@@ -17,6 +17,10 @@
     series: number;
     samples: number;
     bytes: number;
+    // A node of an earlier version sends no plan.
+    round?: number;
+    nodes?: string[];
+    stages?: { onStorage: string; returns: string; joined: string | null }[];
   }
   interface Stats {
     timings: Record<string, number>;
@@ -77,7 +81,7 @@
         </tr>
       </thead>
       <tbody>
-        {#each reads as read (read.selector + read.start)}
+        {#each reads as read, index (index)}
           <tr>
             <td class="mono">{read.selector}</td>
             <td class="number">{read.series}</td>
@@ -88,6 +92,35 @@
       </tbody>
     </table>
   </ScrollArea>
+  {#if reads.some((read) => read.stages?.length)}
+    <h2>Query plan</h2>
+    <ScrollArea label="Query plan">
+      <table>
+        <thead>
+          <tr>
+            <th class="number">Round</th>
+            <th>Nodes</th>
+            <th>They evaluate</th>
+            <th>They return</th>
+            <th>Joined by the query frontend</th>
+          </tr>
+        </thead>
+        <tbody>
+          {#each reads as read, index (index)}
+            {#each read.stages ?? [] as stage, position (position)}
+              <tr>
+                <td class="number">{read.round}</td>
+                <td>{read.nodes?.join(', ')}</td>
+                <td class="mono">{stage.onStorage}</td>
+                <td>{stage.returns}</td>
+                <td class="mono">{stage.joined}</td>
+              </tr>
+            {/each}
+          {/each}
+        </tbody>
+      </table>
+    </ScrollArea>
+  {/if}
   {#if trace}
     <h2>Query trace</h2>
     <ul class="tree">{@render span(trace, trace.duration_msec || 1)}</ul>
