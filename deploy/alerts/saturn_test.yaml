@@ -257,6 +257,19 @@ tests:
           - {labels: 'ALERTS{alertname="SaturnWritesUnrecognized", alertstate="firing", severity="ticket", job="s"}', value: 1}
           - {labels: 'ALERTS{alertname="SaturnWritesUnverified", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
+  - name: SaturnPushdownFailing ignores occasional fallbacks
+    interval: 1m
+    input_series:
+      - {series: 'saturn_query_frontend_scans_total{job="s", instance="a"}', values: '0+100x35'}
+      - {series: 'saturn_query_frontend_scans_total{job="s", instance="b"}', values: '0+100x35'}
+      - {series: 'saturn_query_frontend_scan_fallbacks_total{job="s", instance="a"}', values: '0+50x35'}
+      - {series: 'saturn_query_frontend_scan_fallbacks_total{job="s", instance="b"}', values: '0+5x35'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 33m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnPushdownFailing", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
+
   - name: SaturnArchiveBehind fires after hours without progress
     interval: 10m
     input_series:

@@ -361,6 +361,15 @@ groups:
           description: Node {{ $labels.instance }} responds with 503 to {{ $value | humanize }} writes per second. Senders retry them until their buffers are full.
           runbook_url: docs/alerts.md#saturnwritesunverified
 
+      - alert: SaturnPushdownFailing
+        expr: rate(saturn_query_frontend_scan_fallbacks_total[10m]) / rate(saturn_query_frontend_scans_total[10m]) > 0.2
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: Queries on {{ $labels.instance }} fetch raw samples
+          description: "{{ $value | humanizePercentage }} of its scans were declined by the storing node, or stalled there. Results are correct, but slower."
+          runbook_url: docs/alerts.md#saturnpushdownfailing
+
       - alert: SaturnArchiveBehind
         expr: time() - saturn_archive_done_timestamp_seconds > 3 * 3600
         labels: {severity: ticket}
