@@ -12,16 +12,18 @@ use prometheus_client::registry::Registry;
 
 /// Number of counter samples that are kept. One is taken with every heartbeat, so they cover 15 seconds.
 const SAMPLES_MAX: usize = 6;
-/// The retransmission ratio from which packet loss is reported. Smaller ratios are common.
+/// The share of lost segments from which packet loss is reported. Smaller ratios are common.
 const RATIO_THRESHOLD: f64 = 0.01;
 /// Minimum number of segments for a meaningful ratio.
 const SEGMENTS_MIN: u64 = 200;
 
 /// TCP segments since the host started.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct TcpCounters {
     sent: u64,
     retransmitted: u64,
+    /// Retransmissions that their receiver reported as duplicates. A busy host causes them by acknowledging late.
+    spurious: u64,
 }
 
 impl TcpCounters {
@@ -29,11 +31,20 @@ impl TcpCounters {
     /// UDP-Lite.
     fn read() -> Option<Self> {
         let text = std::fs::read_to_string("/proc/net/snmp").ok()?;
-        let mut rows = text.lines().filter(|line| line.starts_with("Tcp:"));
-        let counts = rows.next()?.split(' ').zip(rows.next()?.split(' '));
-        let count = |wanted| counts.clone().find(|(name, _)| *name == wanted)?.1.parse().ok();
-        Some(Self { sent: count("OutSegs")?, retransmitted: count("RetransSegs")? })
+        let extended = std::fs::read_to_string("/proc/net/netstat").unwrap_or_default();
+        Some(Self {
+            sent: counter(&text, "Tcp:", "OutSegs")?,
+            retransmitted: counter(&text, "Tcp:", "RetransSegs")?,
+            spurious: counter(&extended, "TcpExt:", "TCPDSACKRecv").unwrap_or(0),
+        })
     }
+}
+
+/// Reads a counter from a table that has a row of names and a row of values for each protocol.
+fn counter(table: &str, protocol: &str, wanted: &str) -> Option<u64> {
+    let mut rows = table.lines().filter(|line| line.starts_with(protocol));
+    let mut counts = rows.next()?.split(' ').zip(rows.next()?.split(' '));
+    counts.find(|(name, _)| *name == wanted)?.1.parse().ok()
 }
 
 /// The recent TCP retransmission ratio of this host.
@@ -42,6 +53,8 @@ pub(crate) struct PacketLoss {
     /// Recent samples, oldest first.
     counts: Mutex<VecDeque<TcpCounters>>,
     ratio: Gauge<f64, AtomicU64>,
+    /// The same without spurious retransmissions.
+    lost_ratio: Gauge<f64, AtomicU64>,
 }
 
 impl PacketLoss {
@@ -65,15 +78,20 @@ impl PacketLoss {
         if counts.len() > SAMPLES_MAX {
             counts.pop_front();
         }
+
         let before = counts.front().copied().unwrap_or(now);
         let sent = now.sent.saturating_sub(before.sent);
         let retransmitted = now.retransmitted.saturating_sub(before.retransmitted);
-        self.ratio.set(if sent < SEGMENTS_MIN { 0.0 } else { retransmitted as f64 / sent as f64 });
+        let spurious = now.spurious.saturating_sub(before.spurious);
+
+        let share = |segments: u64| if sent < SEGMENTS_MIN { 0.0 } else { segments as f64 / sent as f64 };
+        self.ratio.set(share(retransmitted));
+        self.lost_ratio.set(share(retransmitted.saturating_sub(spurious)));
     }
 
-    /// Returns the recent retransmission ratio, if it reaches the threshold.
+    /// Returns the recent retransmission ratio, if the lost segments reach the threshold.
     pub(crate) fn high_ratio(&self) -> Option<f64> {
-        Some(self.ratio.get()).filter(|share| *share >= RATIO_THRESHOLD)
+        (self.lost_ratio.get() >= RATIO_THRESHOLD).then(|| self.ratio.get())
     }
 }
 
@@ -84,9 +102,13 @@ mod tests {
     #[test]
     fn packet_loss_is_reported_and_expires() {
         let packets = PacketLoss::default();
-        let mut now = TcpCounters { sent: 1_000_000, retransmitted: 500_000 };
+        let mut now = TcpCounters { sent: 1_000_000, retransmitted: 500_000, spurious: 0 };
         let mut pass = |sent, retransmitted| {
-            now = TcpCounters { sent: now.sent + sent, retransmitted: now.retransmitted + retransmitted };
+            now = TcpCounters {
+                sent: now.sent + sent,
+                retransmitted: now.retransmitted + retransmitted,
+                ..now
+            };
             packets.add(now);
             packets.high_ratio()
         };
@@ -95,6 +117,15 @@ mod tests {
         assert_eq!(pass(900, 50), Some(0.1));
         let later: Vec<Option<f64>> = (0..6).map(|_| pass(1000, 1)).collect();
         assert_eq!(later.last(), Some(&None), "{later:?}");
+    }
+
+    #[test]
+    fn spurious_retransmissions_are_not_packet_loss() {
+        let packets = PacketLoss::default();
+        packets.add(TcpCounters::default());
+        packets.add(TcpCounters { sent: 1000, retransmitted: 50, spurious: 49 });
+        assert_eq!(packets.high_ratio(), None);
+        assert!(packets.ratio.get() > RATIO_THRESHOLD, "the metric counts all retransmissions");
     }
 
     #[test]
