@@ -7,3 +7,4 @@ pub(crate) mod files;
 pub(crate) mod intervals;
 pub mod shared_reads;
 pub mod tasks;
+mod time_slices;

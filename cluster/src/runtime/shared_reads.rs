@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinError;
 
 use crate::runtime::tasks::read_blocking;
+use crate::runtime::time_slices::TimeSlice;
 
 /// With less work for a thread, waking it costs more than it saves.
 const TIME_PER_THREAD: Duration = Duration::from_micros(300);
@@ -30,6 +31,8 @@ pub struct WorkQueue<T> {
     items: Arc<Mutex<std::vec::IntoIter<T>>>,
     /// Only the first thread starts others.
     pace: Option<Pace>,
+    /// `None` for threads that mostly wait.
+    slice: Option<TimeSlice>,
 }
 
 struct Pace {
@@ -51,8 +54,13 @@ impl<T> WorkQueue<T> {
         self.items.lock().next()
     }
 
-    /// Starts more threads if the read turns out to be long. Call it often within an item that may take long.
+    /// Starts more threads if the read turns out to be long, and takes turns with other long reads. Call it often within
+    /// an item that may take long, and without holding a lock.
     pub fn check_pace(&self) {
+        if let Some(slice) = &self.slice {
+            slice.renew();
+        }
+
         let Some(pace) = self.pace.as_ref().filter(|pace| pace.threads.get() < pace.threads_max) else {
             return;
         };
@@ -103,7 +111,8 @@ pub async fn read_shared<T: Send + 'static, R: Send + 'static, E: Send + 'static
                 threads_max,
                 more_threads,
             });
-            read(&WorkQueue { items, pace })
+            let slice = matches!(threads, Threads::UpTo(_)).then(TimeSlice::begin);
+            read(&WorkQueue { items, pace, slice })
         })
     };
 
