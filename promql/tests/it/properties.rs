@@ -508,7 +508,8 @@ proptest! {
         match (evaluated, aggregated) {
             (Ok(evaluated), Ok(aggregated)) => {
                 let (want, got) = (columns(evaluated.value), columns(aggregated.value));
-                prop_assert!(got.is_sorted_by(|a, b| a.labels < b.labels));
+                let names = |all: &[SeriesColumns]| all.iter().map(|s| s.labels.clone()).collect::<Vec<_>>();
+                prop_assert_eq!(names(&want), names(&got), "the order is the same");
                 prop_assert!(same(&cells(&want), &cells(&got)), "{}\n{:?}\n{:?}", query, want, got);
                 prop_assert!(evaluated.annotations.contains(&aggregated.annotations));
                 prop_assert!(aggregated.annotations.contains(&evaluated.annotations));
