@@ -7,14 +7,17 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 black_box='binary_id(saturn-chaos-tests::it)'
 system="($black_box and test(/^deploy::|::system::/))"
-exclusive_and_models='(group(exclusive) or group(models))'
+# These only compute, and get the CPU time that the exclusive tests leave idle.
+background='group(models)'
 
 packages=(--workspace)
 skipped='none()'
 ui_runnable=''
 if [[ ${1:-} == local ]]; then
     skipped="$system or group(models)"
+    background='package(saturn-promql) or package(saturn-ruler) or (package(saturn-ring) and test(/^ownership::/))'
 fi
+last_phase="(group(exclusive) or $background)"
 if [[ ! -d ../shared ]]; then
     skipped+=' or test(conformance)'
     ui_runnable='^(?!.*conformance)'
@@ -82,9 +85,9 @@ report_times() {
 case ${1:-} in
 local | all)
     ui_tests
-    phase "unit tests" "not $black_box and not $exclusive_and_models" --test-threads "$((2 * $(nproc)))"
-    phase "black-box tests" "$black_box and not $exclusive_and_models" --test-threads "$((4 * $(nproc)))"
-    ONLY_EXCLUSIVE_TESTS_HAVE_PRIORITY=1 phase "exclusive tests and models" "$exclusive_and_models" --test-threads "$((2 + $(nproc)))"
+    phase "unit tests" "not $black_box and not $last_phase" --test-threads "$((2 * $(nproc)))"
+    phase "black-box tests" "$black_box and not $last_phase" --test-threads "$((4 * $(nproc)))"
+    ONLY_EXCLUSIVE_TESTS_HAVE_PRIORITY=1 phase "exclusive and background tests" "$last_phase" --test-threads "$((2 + $(nproc)))"
     report_skipped "$1"
     report_times
     ;;
