@@ -59,8 +59,13 @@ pub enum EvalError {
         part: Option<Span>,
     },
     /// The node's memory budget is exhausted.
-    #[error(transparent)]
-    OutOfMemory(#[from] OutOfMemory),
+    #[error("{error}")]
+    OutOfMemory {
+        /// The rejected reservation.
+        error: OutOfMemory,
+        /// The part of the query that needs the memory.
+        part: Option<Span>,
+    },
     /// The caller cancelled the evaluation.
     #[error("query was canceled in expression evaluation")]
     Cancelled,
@@ -73,7 +78,9 @@ impl EvalError {
     /// The part of the query that exceeds a limit, if this is such an error.
     pub(crate) fn part_mut(&mut self) -> Option<&mut Option<Span>> {
         match self {
-            Self::TooManySamples { part, .. } | Self::TooManyBytes { part, .. } => Some(part),
+            Self::TooManySamples { part, .. }
+            | Self::TooManyBytes { part, .. }
+            | Self::OutOfMemory { part, .. } => Some(part),
             _ => None,
         }
     }
@@ -87,10 +94,16 @@ impl EvalError {
     }
 }
 
+impl From<OutOfMemory> for EvalError {
+    fn from(error: OutOfMemory) -> Self {
+        Self::OutOfMemory { error, part: None }
+    }
+}
+
 impl From<OverWork> for EvalError {
     fn from(error: OverWork) -> Self {
         match error {
-            OverWork::Memory(error) => Self::OutOfMemory(error),
+            OverWork::Memory(error) => error.into(),
             OverWork::Cancelled => Self::Cancelled,
             OverWork::Bytes(_) | OverWork::Steps(_) => Self::Execution(error.to_string()),
         }

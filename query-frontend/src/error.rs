@@ -40,8 +40,8 @@ pub enum QueryError {
         stage: &'static str,
     },
     /// The node has too little memory for the query, even when no other heavy query runs.
-    #[error(transparent)]
-    OutOfMemory(#[from] OutOfMemory),
+    #[error("{0}")]
+    OutOfMemory(String),
     /// The query queue is full.
     #[error(
         "too many queries: {running_max} are running and {queue_max} are waiting; retry later \
@@ -66,9 +66,13 @@ impl QueryError {
     pub(crate) fn of_evaluation(error: EvalError, query: &str) -> Self {
         let text_of =
             |part: Option<Span>| part.and_then(|part| query.get(part.start..part.end)).unwrap_or(query);
+        let with_part = |error: &EvalError, part| {
+            format!("{error}; the expensive part is `{:.QUOTED_CHARS_MAX$}`", text_of(part))
+        };
+
         match error {
             EvalError::Invalid(reason) => Self::Invalid { parameter: "query", reason },
-            EvalError::OutOfMemory(error) => Self::OutOfMemory(error),
+            EvalError::OutOfMemory { part, .. } => Self::OutOfMemory(with_part(&error, part)),
             EvalError::Cancelled => Self::Timeout { stage: "expression evaluation" },
             EvalError::TooManySamples { limit, part } => {
                 let part = text_of(part);
@@ -78,12 +82,15 @@ impl QueryError {
                      range (err-saturn-query-samples-limit)"
                 ))
             }
-            EvalError::TooManyBytes { part, .. } => Self::Execution(format!(
-                "{error}; the expensive part is `{:.QUOTED_CHARS_MAX$}`",
-                text_of(part)
-            )),
+            EvalError::TooManyBytes { part, .. } => Self::Execution(with_part(&error, part)),
             EvalError::Execution(_) | EvalError::Source(_) => Self::Execution(error.to_string()),
         }
+    }
+}
+
+impl From<OutOfMemory> for QueryError {
+    fn from(error: OutOfMemory) -> Self {
+        Self::OutOfMemory(error.to_string())
     }
 }
 

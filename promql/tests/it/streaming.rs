@@ -161,6 +161,8 @@ fn the_limit_counts_the_samples_that_are_held_at_once() {
         "sum by (node) (used) / scalar(sum(used))",
         "stddev(max_over_time(rate(used[5m])[10m:1m]))",
         "sum(max by (pod) (job))",
+        "timestamp(used) % 6000 == 0",
+        "sum by (pod) (timestamp(used) % 6000 == 0)",
     ] {
         let result = evaluate(&parse(query).unwrap(), &params, &store, &|| false).expect(query);
         assert!(!columns(result.value).is_empty(), "{query}");
@@ -186,7 +188,7 @@ fn a_low_memory_limit_allows_pushdown_and_names_the_expensive_part() {
 
 #[test]
 fn a_query_far_above_the_limit_is_refused_after_a_part_of_its_series() {
-    let run = |query: &str, parts: usize| {
+    let run_within = |query: &str, parts: usize, memory: MemoryPool| {
         let params = EvalParams { samples_max: 10_000, ..minutes(0) };
         let read = |_: &SelectorRequest, scan: &Arc<Scan>| {
             let mut scanner = Scanner::new(scan);
@@ -197,8 +199,13 @@ fn a_query_far_above_the_limit_is_refused_after_a_part_of_its_series() {
             scanner.check_extrapolated(1, parts)?;
             scanner.take(&|| false)
         };
-        Execution::new(parse(query).unwrap(), params, MemoryPool::unlimited())?.run(read, &|| false)
+        Execution::new(parse(query).unwrap(), params, memory)?.run(read, &|| false)
     };
+    let on_small_node = |parts| run_within("a", parts, MemoryPool::new(256 << 10));
+    assert!(matches!(on_small_node(20), Err(EvalError::OutOfMemory { part: Some(_), .. })));
+    assert!(on_small_node(1).is_ok());
+
+    let run = |query, parts| run_within(query, parts, MemoryPool::unlimited());
     assert!(matches!(run("a", 64), Err(EvalError::TooManySamples { .. })));
     assert!(run("a", 20).is_ok());
     assert!(run("sum by (pod) (a)", 64).is_ok(), "other parts may have the same groups");

@@ -43,6 +43,8 @@ struct Group {
     drop_name: bool,
     /// The steps at which any member may have a value.
     steps: Range<usize>,
+    /// An upper bound for the number of steps with a float.
+    floats: usize,
     /// Members that are not in `totals` yet, because together they are smaller than accumulators would be. A group
     /// therefore never needs more memory than its members.
     waiting: Vec<Row>,
@@ -58,6 +60,7 @@ impl Group {
             smallest_member: None,
             drop_name: false,
             steps: 0..0,
+            floats: 0,
             waiting: Vec::with_capacity(1),
             waiting_bytes: 0,
             totals: Totals::new(op),
@@ -82,15 +85,23 @@ impl Group {
         }
 
         row.flatten_histograms();
+        self.count_floats(row.steps(), || row.footprint().samples);
         self.add_floats(row);
+    }
+
+    /// Records further floats within `steps`. They need not be counted if the group has no gaps.
+    fn count_floats(&mut self, steps: Range<usize>, count: impl FnOnce() -> usize) {
+        self.steps = covering(self.steps.clone(), steps);
+        if self.floats < self.steps.len() {
+            self.floats = self.floats.saturating_add(count()).min(self.steps.len());
+        }
     }
 
     fn add_floats(&mut self, row: Row) {
         if row.steps().is_empty() {
             return;
         }
-        self.steps = covering(self.steps.clone(), row.steps());
-        self.waiting_bytes += row.footprint().bytes;
+        self.waiting_bytes += size_of::<Row>() + size_of_val(row.values());
         self.waiting.push(row);
 
         let new_steps = self.steps.len().saturating_sub(self.totals.len());
@@ -115,7 +126,7 @@ impl Group {
         }
 
         self.drop_name |= other.drop_name;
-        self.steps = covering(self.steps.clone(), other.steps);
+        self.count_floats(other.steps, || other.floats);
         self.totals.merge(other.totals);
         for row in other.waiting {
             self.add_floats(row);
@@ -132,7 +143,7 @@ impl Group {
         let member_bytes = self.smallest_member.as_ref().map_or(0, |name| name.labels.as_encoded().len());
         let total_bytes = self.totals.len() * self.totals.step_bytes();
         Footprint {
-            samples: self.steps.len() + self.histogram_bytes / 48,
+            samples: self.floats + self.histogram_bytes / 48,
             bytes: member_bytes + self.waiting_bytes + total_bytes + self.histogram_bytes,
         }
     }

@@ -121,10 +121,11 @@ impl Block {
 
         let row = &mut self.series[index].row;
         let before = row.steps().len();
+        let samples = usize::from(row.get(step).is_none()) + histogram;
         row.set(step, value);
 
-        let samples = row.steps().len() - before + histogram;
-        self.grow(Footprint { samples, bytes: 16 * samples })
+        let bytes = 16 * (row.steps().len() - before + histogram);
+        self.grow(Footprint { samples, bytes })
     }
 
     fn grow(&mut self, more: Footprint) -> Result<(), EvalError> {

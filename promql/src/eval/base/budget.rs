@@ -78,8 +78,24 @@ impl Budget {
         Ok(())
     }
 
+    /// Checks that a result could fit if nothing else were reserved, by this query or by others.
+    pub(crate) fn check_alone(&self, result: Footprint) -> Result<(), EvalError> {
+        let Usage { limit, memory, .. } = &*self.0;
+        if result.samples > limit.samples {
+            return Err(self.exceeded());
+        }
+        if result.bytes > limit.bytes {
+            return Err(EvalError::TooManyBytes { limit: limit.bytes, part: None });
+        }
+        if result.bytes > memory.bytes_max() {
+            // The pool counts and describes the rejection.
+            memory.reserve(result.bytes)?;
+        }
+        Ok(())
+    }
+
     /// The error for a query that exceeds its limit of samples.
-    pub(crate) fn exceeded(&self) -> EvalError {
+    fn exceeded(&self) -> EvalError {
         EvalError::TooManySamples { limit: self.0.limit.samples, part: None }
     }
 }

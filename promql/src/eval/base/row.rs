@@ -229,8 +229,10 @@ impl Row {
 
     pub(crate) fn footprint(&self) -> Footprint {
         let histograms: usize = self.histograms().map(|(_, histogram)| histogram_cost(histogram)).sum();
+        let gaps =
+            self.values.iter().fold(0_usize, |gaps, value| gaps.wrapping_add(is_absent(*value).into()));
         Footprint {
-            samples: self.values.len() + histograms,
+            samples: self.values.len() - gaps + histograms,
             bytes: size_of::<Self>() + 8 * (self.values.len() + self.histograms.len()) + 16 * histograms,
         }
     }

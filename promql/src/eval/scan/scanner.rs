@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use saturn_model::{Labels, METRIC_NAME, MemoryReservation, SeriesColumns};
+use saturn_model::{Footprint, Labels, METRIC_NAME, MemoryReservation, SeriesColumns};
 
 use super::{Scan, ScanResult};
 use crate::error::EvalError;
@@ -39,8 +39,8 @@ pub struct Scanner {
     layouts: RefCell<LayoutCache>,
     /// Covers the batch and the layouts.
     buffers: MemoryReservation,
-    /// The samples of each pipeline in the results that were taken.
-    taken_samples: Vec<usize>,
+    /// The size of the results that were taken, for each pipeline.
+    taken: Vec<Footprint>,
     /// The most samples that one series can add to a result.
     series_samples_max: usize,
 }
@@ -57,7 +57,7 @@ impl Scanner {
             batch_series_max: BATCH_SERIES_MAX.min(steps_max / scan.steps_max()),
             layouts: RefCell::default(),
             buffers: scan.budget.memory().empty_reservation(),
-            taken_samples: vec![0; scan.pipelines.len()],
+            taken: vec![Footprint::default(); scan.pipelines.len()],
             series_samples_max: scan.steps_max(),
         }
     }
@@ -147,8 +147,8 @@ impl Scanner {
     /// As for [`Scanner::add`].
     pub fn take(&mut self, cancelled: IsCancelled<'_>) -> Result<ScanResult, EvalError> {
         self.flush(cancelled)?;
-        for (taken, partial) in self.taken_samples.iter_mut().zip(&self.result.partials) {
-            *taken += partial.footprint().samples;
+        for (taken, partial) in self.taken.iter_mut().zip(&self.result.partials) {
+            *taken += partial.footprint();
         }
 
         let empty = ScanResult::new(&self.result.scan);
@@ -160,17 +160,19 @@ impl Scanner {
     ///
     /// # Errors
     ///
-    /// [`EvalError::TooManySamples`] if the rows of all series would be far above the limit.
+    /// If the rows of all series would be far above a limit of the query, or the node's memory.
     pub fn check_extrapolated(&self, read: usize, parts: usize) -> Result<(), EvalError> {
         let scan = &self.result.scan;
+        let at_least = |seen: usize| seen.saturating_mul(parts) / read.max(1) / 3 * 2;
+
         for (at, pipeline) in scan.pipelines.iter().enumerate() {
-            let samples = self.taken_samples[at] + self.result.partials[at].footprint().samples;
-            let expected = samples.saturating_mul(parts) / read.max(1);
+            let mut seen = self.taken[at];
+            seen += self.result.partials[at].footprint();
             if matches!(pipeline.sink, Sink::Rows | Sink::Samples)
-                && samples / EXTRAPOLATED_SERIES_MIN >= self.series_samples_max
-                && expected / 3 * 2 > scan.params.samples_max
+                && seen.samples / EXTRAPOLATED_SERIES_MIN >= self.series_samples_max
             {
-                return Err(scan.blame(pipeline, scan.budget.exceeded()));
+                let expected = Footprint { samples: at_least(seen.samples), bytes: at_least(seen.bytes) };
+                scan.budget.check_alone(expected).map_err(|error| scan.blame(pipeline, error))?;
             }
         }
         Ok(())
