@@ -33,7 +33,7 @@ pub(crate) fn workload(scale: f64) -> Workload {
 }
 
 pub(crate) async fn start_saturn(nodes: usize) -> Result<SystemUnderTest> {
-    let flags = ["--memory.max=2GiB", "--web.enable-admin-api", "--storage.tsdb.retention.time=40d"];
+    let flags = ["--memory.max=2048", "--web.enable-admin-api", "--storage.tsdb.retention.time=40d"];
     let extra_args = flags.map(String::from).into();
     let options = ClusterOptions {
         nodes,
