@@ -27,6 +27,7 @@ use crate::global::GlobalView;
 use crate::label_usage::LabelUsage;
 use crate::metrics::ScanMetrics;
 use crate::queried_metrics::QueriedMetrics;
+use crate::scans::comparison_cache::ComparisonCache;
 use crate::scans::part::ScanResources;
 use crate::scans::window_cache::WindowCache;
 
@@ -62,6 +63,7 @@ impl QueryApi {
                 memory.low_priority(),
                 metrics.clone(),
             ),
+            comparisons: ComparisonCache::default(),
             queried_metrics: QueriedMetrics::default(),
             metrics,
         });

@@ -3,6 +3,7 @@
 //! The shards of a scan are divided into one `part` for each node. That node reads its replica (`local`), for itself
 //! or for the node with the query (`remote`). What it cannot read alone comes as samples from a quorum (`quorum`).
 
+pub(crate) mod comparison_cache;
 pub(crate) mod job;
 pub(crate) mod local;
 pub(crate) mod owners;
@@ -10,4 +11,5 @@ pub(crate) mod part;
 pub(crate) mod quorum;
 pub(crate) mod remote;
 pub(crate) mod window_cache;
+mod window_key;
 mod wire;

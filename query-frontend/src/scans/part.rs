@@ -14,6 +14,7 @@ use tokio::sync::mpsc;
 use crate::error::QueryError;
 use crate::metrics::ScanMetrics;
 use crate::queried_metrics::QueriedMetrics;
+use crate::scans::comparison_cache::ComparisonCache;
 use crate::scans::job::{ScanError, ScanJob};
 use crate::scans::owners::Owners;
 use crate::scans::window_cache::WindowCache;
@@ -23,6 +24,7 @@ use crate::tenants::with_tenant_label;
 pub(crate) struct ScanResources {
     pub(crate) memory: MemoryPool,
     pub(crate) window_cache: WindowCache,
+    pub(crate) comparisons: ComparisonCache,
     pub(crate) queried_metrics: QueriedMetrics,
     pub(crate) metrics: ScanMetrics,
 }

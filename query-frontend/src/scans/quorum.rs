@@ -17,6 +17,8 @@ use crate::scans::part::{Feed, Part, ScanContext};
 const READ_SAMPLES_MAX: usize = 1 << 20;
 /// Maximum number of series that one read names.
 const READ_SERIES_MAX: usize = 1 << 14;
+/// The number of series that the first read names. Their samples tell how many fit into the next.
+const FIRST_READ_SERIES: usize = 64;
 /// After a read that was too large, the following ones are smaller by this factor.
 const SHRINK_FACTOR: usize = 4;
 
@@ -27,7 +29,7 @@ pub(crate) async fn scan(part: &Arc<Part>, position: Option<&ReadPosition>) -> R
     while !open.is_empty() {
         let (shards, rest) = open.split_at(size.min(open.len()));
         let subset = Subset { shards: shards.iter().copied().collect(), series: None };
-        if read(part, &subset, position).await? {
+        if read(part, &subset, position).await?.is_some() {
             open = rest;
         } else if shards.len() > 1 {
             size = shards.len().div_ceil(SHRINK_FACTOR);
@@ -70,16 +72,18 @@ pub(crate) async fn scan_series(
     series.sort_unstable_by(|a, b| a.1.cmp(&b.1));
 
     let mut open = &series[..];
-    let mut size = READ_SERIES_MAX;
+    let mut size = FIRST_READ_SERIES;
     while !open.is_empty() {
         let (some, rest) = open.split_at(size.min(open.len()));
         let subset = Subset {
             shards: some.iter().flat_map(|(_, shards)| shards).copied().collect(),
             series: Some(Arc::new(some.iter().map(|(series, _)| *series).collect())),
         };
-        if read(part, &subset, position).instrument(info_span!("merge replicas", series = some.len())).await?
-        {
+        let reading =
+            read(part, &subset, position).instrument(info_span!("merge replicas", series = some.len()));
+        if let Some(samples) = reading.await? {
             open = rest;
+            size = (READ_SAMPLES_MAX / 2 * some.len() / samples.max(1)).clamp(1, READ_SERIES_MAX);
         } else {
             size = some.len().div_ceil(SHRINK_FACTOR);
         }
@@ -87,8 +91,12 @@ pub(crate) async fn scan_series(
     Ok(())
 }
 
-/// Reads and evaluates a subset. Returns false if it is too large, and can be divided.
-async fn read(part: &Arc<Part>, subset: &Subset, position: Option<&ReadPosition>) -> Result<bool, ScanError> {
+/// Reads and evaluates a subset. Returns the number of its samples, or `None` if it is too large, and can be divided.
+async fn read(
+    part: &Arc<Part>,
+    subset: &Subset,
+    position: Option<&ReadPosition>,
+) -> Result<Option<usize>, ScanError> {
     let ScanContext { job, serving, resources, .. } = &*part.context;
     let is_divisible = subset.series.as_ref().is_none_or(|series| series.len() > 1);
     let samples_max = if is_divisible { READ_SAMPLES_MAX } else { usize::MAX };
@@ -101,16 +109,17 @@ async fn read(part: &Arc<Part>, subset: &Subset, position: Option<&ReadPosition>
         .await
     {
         Ok(result) => note_gaps(part, result),
-        Err(ReadError::OverBudget(_)) if is_divisible => return Ok(false),
+        Err(ReadError::OverBudget(_)) if is_divisible => return Ok(None),
         Err(error) => return Err(QueryError::from(error).into()),
     };
 
+    let samples = series.iter().map(SeriesColumns::weight).sum();
     let part = Arc::clone(part);
     let whole_shards = subset.series.is_none().then(|| Vec::from_iter(subset.shards.iter().copied()));
     read_blocking(move || evaluate(&part, series, whole_shards.as_deref()))
         .await
         .map_err(QueryError::from)??;
-    Ok(true)
+    Ok(Some(samples))
 }
 
 /// If the series are all those of `whole_shards`, some may belong to other parts.

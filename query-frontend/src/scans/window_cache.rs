@@ -12,21 +12,24 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use saturn_cluster::{Replica, SeriesVisitor, ShardScan};
 use saturn_model::{
-    BoundedCache, Fingerprint, GapAggregate, MatchOp, MemoryPool, MemoryReservation, QueryWindows, Selection,
-    SeriesColumns, ShardId, TenantId, TimestampMs, work,
+    BoundedCache, Fingerprint, GapAggregate, MemoryPool, MemoryReservation, QueryWindows, Selection,
+    SeriesColumns, TimestampMs, work,
 };
 use saturn_promql::condensed;
 use saturn_replication::{ReplicaPosition, ShardRejection};
 
 use crate::metrics::ScanMetrics;
 use crate::scans::job::ScanJob;
+use crate::scans::window_key::WindowKey;
 
 const MINUTE_MS: i64 = 60_000;
 const DAY_MS: i64 = 24 * 60 * MINUTE_MS;
 /// How far the windows may move before their entry is replaced.
-const LIFE_MS: i64 = 30 * MINUTE_MS;
+pub(super) const LIFE_MS: i64 = 30 * MINUTE_MS;
+/// How far they may move back. A panel computes its last steps again if late samples have changed them.
+pub(super) const REWIND_MS: i64 = 2 * MINUTE_MS;
 /// Samples that are at most this late leave the aggregate valid.
-const LATENESS_MS: i64 = 15 * MINUTE_MS;
+pub(super) const LATENESS_MS: i64 = 15 * MINUTE_MS;
 /// Downsampled data is exact for ranges that begin and end at multiples of this.
 const PERIOD_MS: i64 = 30 * MINUTE_MS;
 /// Filling an entry costs more than a plain read. After two fills without a hit, because the cache is too small or
@@ -36,31 +39,11 @@ const MISSES_PER_FILL: u64 = 16;
 type SeriesMap = BTreeMap<Fingerprint, SeriesColumns>;
 
 pub(crate) struct WindowCache {
-    entries: Mutex<BoundedCache<Key, Arc<Entry>>>,
+    entries: Mutex<BoundedCache<WindowKey, Arc<Entry>>>,
     /// The lookups since the last hit. They outlast an evicted entry.
-    misses: Mutex<BoundedCache<Key, u64>>,
+    misses: Mutex<BoundedCache<WindowKey, u64>>,
     memory: MemoryPool,
     metrics: ScanMetrics,
-}
-
-#[derive(Clone, PartialEq, Eq, Hash)]
-struct Key {
-    tenant: TenantId,
-    shard: ShardId,
-    matchers: Vec<(String, MatchOp, String)>,
-    labels: Option<Vec<String>>,
-    range_ms: i64,
-    aggregate: Option<GapAggregate>,
-    offset_ms: i64,
-}
-
-impl Key {
-    /// The memory of a key in a cache.
-    fn bytes(&self) -> usize {
-        let matchers = self.matchers.iter().flat_map(|(name, _, value)| [name, value]);
-        let texts = matchers.chain(self.labels.iter().flatten()).map(|text| size_of::<String>() + text.len());
-        2 * (size_of::<Self>() + texts.sum::<usize>())
-    }
 }
 
 struct Entry {
@@ -133,7 +116,7 @@ impl WindowCache {
     ) -> Result<(), ShardRejection> {
         let selection = &job.selection;
         let read = Read { replica, source, selection, windows, memory: self.memory.empty_reservation() };
-        let key = read.key(job.scan.start().0.saturating_sub(windows.first_ms));
+        let key = WindowKey::new(job, windows, &[source.shard]);
         let outcome = self.entry_for(key, &read).and_then(|entry| read.complete(&entry, each));
         drop(read);
 
@@ -144,7 +127,7 @@ impl WindowCache {
         }
     }
 
-    fn entry_for(&self, key: Key, read: &Read<'_>) -> Result<Arc<Entry>, Bypass> {
+    fn entry_for(&self, key: WindowKey, read: &Read<'_>) -> Result<Arc<Entry>, Bypass> {
         let QueryWindows { first_ms, last_ms, .. } = read.windows;
         let key_bytes = key.bytes();
         self.metrics.window_lookups.inc();
@@ -167,8 +150,7 @@ impl WindowCache {
             return Err(Bypass::Unsuitable);
         }
 
-        // A panel computes its last steps again if late samples have changed them.
-        let ends = first_ms - 2 * MINUTE_MS..=first_ms + LIFE_MS;
+        let ends = first_ms - REWIND_MS..=first_ms + LIFE_MS;
         let validity = Validity { position: read.replica.changes(&[], None).now, before_ms: ends.end() + 1 };
         let mut entry = Entry { ends, series: None, downsampled_until: None, validity: Mutex::new(validity) };
         let bytes = match read.fill(&mut entry, |bytes| self.entries.lock().accepts(bytes)) {
@@ -193,21 +175,6 @@ struct Read<'a> {
 }
 
 impl Read<'_> {
-    fn key(&self, offset_ms: i64) -> Key {
-        let matchers = self.selection.matchers.iter();
-        Key {
-            tenant: self.selection.tenant.clone(),
-            shard: self.source.shard,
-            matchers: matchers
-                .map(|matcher| (matcher.name().into(), matcher.op(), matcher.value().into()))
-                .collect(),
-            labels: self.source.labels.map(|names| names.iter().map(ToString::to_string).collect()),
-            range_ms: self.windows.range_ms,
-            aggregate: self.windows.aggregate,
-            offset_ms,
-        }
-    }
-
     /// Passes the series of a time range to `each`, which returns whether the read can continue.
     fn scan(
         &self,

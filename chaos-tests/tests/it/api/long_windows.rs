@@ -88,6 +88,10 @@ async fn long_windows_are_reused_until_their_samples_change() -> Result<()> {
     let deletion = [("match[]", r#"{code="500"}"#.to_owned()), ("end", ((now - DAY_MS) / 1000).to_string())];
     endpoint.post_form("/api/v1/admin/tsdb/delete_series", &deletion).await?.check(204, "")?;
     check(endpoint, now).await.context("after a deletion")?;
+    ensure!(
+        lookups_of_check(&cluster, now).await? >= healthy,
+        "a shard without checksums bypassed the cache"
+    );
 
     write_without_first_node(&mut cluster, &late(30 * HOUR_MS)).await?;
     check(endpoint, now).await.context("on a replica that missed an old sample")?;
