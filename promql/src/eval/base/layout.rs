@@ -34,6 +34,13 @@ impl WindowShape {
         (end.saturating_sub(self.range_ms), end)
     }
 
+    /// Whether each window is exactly one step after the one before. Pinned and saturated times are not.
+    fn moves_evenly(&self) -> bool {
+        let last = self.grid.count.saturating_sub(1);
+        let length = i128::from(self.bounds(last).1) - i128::from(self.bounds(0).0);
+        length == i128::from(self.range_ms) + last as i128 * i128::from(self.grid.step_ms)
+    }
+
     /// The steps whose windows come within `margin_ms` of a series' samples.
     pub(crate) fn steps_near(&self, series: &SeriesColumns, margin_ms: i64) -> Range<usize> {
         let columns = [&series.timestamps, &series.histograms.timestamps];
@@ -99,8 +106,9 @@ impl Layout {
         let mut first = StridingCursor::default();
         let mut end = StridingCursor::default();
         let mut timings = TimingCache::default();
-        for step in steps {
-            let bounds = shape.bounds(step);
+        let may_repeat = series.omitted.counts.is_empty() && steps.len() > 2 && shape.moves_evenly();
+        while self.windows.len() < steps.len() {
+            let bounds = shape.bounds(steps.start + self.windows.len());
             let seen = end.at;
             end.pass(timestamps, bounds.1);
             first.pass(&timestamps[..end.at], bounds.0);
@@ -115,11 +123,71 @@ impl Layout {
                 let timing = timings.of((&timestamps[first.at..end.at], samples), bounds, change);
                 self.extrapolations.push(timing.map(|timing| timing.usual));
             }
+
+            if may_repeat && first.at < end.at && end.stride > 0 {
+                let window = MovingWindow { samples: first.at..end.at, bounds, stride: end.stride };
+                let repeats =
+                    window.repeats(timestamps, shape.grid.step_ms, steps.len() - self.windows.len());
+                self.repeat_last(repeats, index(end.stride));
+                first.at += repeats * end.stride;
+                end.at += repeats * end.stride;
+            }
+        }
+    }
+
+    /// Appends copies of the last window, each `stride` samples after the one before.
+    fn repeat_last(&mut self, count: usize, stride: u32) {
+        let Some(mut window) = self.windows.last().copied().filter(|_| count > 0) else { return };
+        window.new = stride.min(window.end - window.first);
+        self.windows.extend((0..count).map(move |_| {
+            window.first = window.first.wrapping_add(stride);
+            window.end = window.end.wrapping_add(stride);
+            window
+        }));
+
+        if let Some(last) = self.extrapolations.last().copied() {
+            self.extrapolations.resize(self.windows.len(), last);
         }
     }
 
     fn bytes(&self) -> usize {
         size_of_val(&self.windows[..]) + size_of_val(&self.extrapolations[..])
+    }
+}
+
+/// A window with samples, which has last moved by `stride` of them.
+struct MovingWindow {
+    samples: Range<usize>,
+    bounds: (i64, i64),
+    stride: usize,
+}
+
+impl MovingWindow {
+    /// The number of following steps, up to `max`, whose windows have as many samples, and the same distances from
+    /// their bounds to the first and the last one. That is most, if the step is a multiple of the scrape interval.
+    #[inline(never)]
+    fn repeats(&self, timestamps: &[i64], step_ms: i64, max: usize) -> usize {
+        let first_ms = timestamps[self.samples.start];
+        let last_ms = timestamps[self.samples.end - 1];
+        let with_neighbours = self.samples.len() + 2;
+
+        let mut at = self.samples.start + self.stride - 1;
+        let mut moved = step_ms;
+        for count in 0..max {
+            let around = timestamps.get(at..at.wrapping_add(with_neighbours)).unwrap_or_default();
+            let ([before, first, ..], [.., last, after]) = (around, around) else { return count };
+            if *first != first_ms.wrapping_add(moved)
+                || *last != last_ms.wrapping_add(moved)
+                || *before > self.bounds.0.wrapping_add(moved)
+                || *after <= self.bounds.1.wrapping_add(moved)
+            {
+                return count;
+            }
+
+            at = at.wrapping_add(self.stride);
+            moved = moved.wrapping_add(step_ms);
+        }
+        max
     }
 }
 
@@ -205,6 +273,55 @@ impl LayoutCache {
                 *entry = Some(Box::new(CachedLayout { shape: *shape, timestamps, omitted, layout }));
             }
             Some(Some(_)) => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use fastrand::Rng;
+    use saturn_model::{Labels, TimestampMs};
+
+    use super::*;
+    use crate::eval::base::params::EvalParams;
+    use crate::eval::functions::extrapolate::PlainTiming;
+
+    #[test]
+    fn repeated_windows_equal_those_of_a_search() {
+        for seed in 0..2000 {
+            let mut random = Rng::with_seed(seed);
+            let is_scraped = |time: &i64| if time % 4 == 0 { random.u8(..) > 20 } else { random.u8(..) < 8 };
+            let times = Vec::from_iter((0..300).filter(is_scraped));
+            let series = SeriesColumns::floats(Labels::empty(), times.clone(), vec![0.0; times.len()]);
+
+            let params =
+                EvalParams::range(TimestampMs(random.i64(0..8)), TimestampMs(280), 2 * random.i64(1..7));
+            let shape = WindowShape {
+                grid: params.grid(),
+                reference: ReferenceTime::new(&Default::default(), &params),
+                range_ms: random.i64(1..30),
+                change: Some(ChangeFunction::Rate),
+            };
+            let layout = LayoutCache::default().of(&shape, &series).clone();
+            assert_eq!(layout.windows.len(), layout.steps.len());
+
+            let mut seen = 0;
+            for (at, step) in layout.steps.enumerate() {
+                let (start, end) = shape.bounds(step);
+                let samples = advance(&times, start)..advance(&times, end);
+                assert_eq!(layout.windows[at].samples(), samples, "seed {seed}");
+                assert_eq!(
+                    layout.windows[at].new as usize,
+                    samples.end - samples.start.max(seen),
+                    "seed {seed}"
+                );
+                seen = samples.end;
+
+                let own = &times[samples];
+                let timing = PlainTiming::of((own, own.len()), (start, end), ChangeFunction::Rate);
+                let apply = |usual: Extrapolation| usual.apply(9.0, 1.0);
+                assert_eq!(layout.extrapolations[at].map(apply), timing.map(|timing| apply(timing.usual)));
+            }
         }
     }
 }

@@ -18,9 +18,28 @@ pub(crate) fn is_absent(value: f64) -> bool {
     value.to_bits() == STALE_NAN_BITS
 }
 
-/// Whether any value is absent or a stale marker. A vectorized scan of all values is faster than stopping at the first.
+/// Whether any value is absent or a stale marker.
 pub(crate) fn any_absent(values: &[f64]) -> bool {
-    values.iter().fold(false, |any, value| any | is_absent(*value))
+    first_absent(values).is_some()
+}
+
+/// The index of the first value that is absent or a stale marker.
+fn first_absent(values: &[f64]) -> Option<usize> {
+    // The test for NaN in a whole group uses vector instructions.
+    const GROUP: usize = 32;
+    let has_no_nan = |group: &&[f64; GROUP]| !group.iter().fold(false, |any, value| any | value.is_nan());
+    let skipped = GROUP * values.as_chunks().0.iter().take_while(has_no_nan).count();
+    values[skipped..].iter().position(|value| is_absent(*value)).map(|at| skipped + at)
+}
+
+/// The ranges of consecutive values that are neither absent nor stale markers.
+pub(crate) fn present_runs(values: &[f64]) -> impl Iterator<Item = Range<usize>> {
+    let mut end = 0;
+    std::iter::from_fn(move || {
+        let start = end + values[end..].iter().position(|value| !is_absent(*value))?;
+        end = first_absent(&values[start..]).map_or(values.len(), |gap| start + gap);
+        Some(start..end)
+    })
 }
 
 /// The number of samples as which a histogram counts (Prometheus's `totalHPointSize`).
@@ -134,15 +153,7 @@ impl Row {
 
     /// The ranges of consecutive steps that have values.
     pub(crate) fn runs(&self) -> impl Iterator<Item = Range<usize>> {
-        let has_gaps = any_absent(&self.values);
-        let mut end = 0;
-        std::iter::from_fn(move || {
-            let start = end + self.values[end..].iter().position(|value| !is_absent(*value))?;
-            let rest = &self.values[start..];
-            let gap = if has_gaps { rest.iter().position(|value| is_absent(*value)) } else { None };
-            end = start + gap.unwrap_or(rest.len());
-            Some(self.first + start..self.first + end)
-        })
+        present_runs(&self.values).map(|run| self.first + run.start..self.first + run.end)
     }
 
     pub(crate) fn set_float(&mut self, step: usize, value: f64) {
@@ -229,8 +240,8 @@ impl Row {
 
     pub(crate) fn footprint(&self) -> Footprint {
         let histograms: usize = self.histograms().map(|(_, histogram)| histogram_cost(histogram)).sum();
-        let gaps =
-            self.values.iter().fold(0_usize, |gaps, value| gaps.wrapping_add(is_absent(*value).into()));
+        let after_gap = &self.values[first_absent(&self.values).unwrap_or(self.values.len())..];
+        let gaps = after_gap.iter().filter(|value| is_absent(**value)).count();
         Footprint {
             samples: self.values.len() - gaps + histograms,
             bytes: size_of::<Self>() + 8 * (self.values.len() + self.histograms.len()) + 16 * histograms,

@@ -1,12 +1,11 @@
 //! Prepares the samples of a series for evaluation: stale markers and counter reset hints.
 
+use std::ops::Range;
 use std::sync::Arc;
 
-use saturn_model::{
-    CounterResetHint, Histogram, HistogramColumns, OmittedSamples, SeriesColumns, is_stale_nan,
-};
+use saturn_model::{CounterResetHint, Histogram, HistogramColumns, OmittedSamples, SeriesColumns};
 
-use crate::eval::base::row::any_absent;
+use crate::eval::base::row::{any_absent, present_runs};
 use crate::histogram::detect_reset;
 
 /// Clears the counter reset hints of histograms, because they do not apply to the steps of a subquery.
@@ -47,21 +46,22 @@ pub(crate) fn with_detected_resets(columns: &SeriesColumns) -> Option<SeriesColu
 
 /// Returns a copy of the series without its stale markers, or `None` if it has none.
 pub(crate) fn without_stale_markers(columns: &SeriesColumns) -> Option<SeriesColumns> {
-    fn kept<T: Clone>(column: &[T], keep: &[bool]) -> Vec<T> {
+    fn kept<T: Clone>(column: &[T], runs: &[Range<usize>]) -> Vec<T> {
         let mut kept = Vec::with_capacity(column.len());
-        kept.extend(column.iter().zip(keep).filter(|(_, keep)| **keep).map(|(value, _)| value.clone()));
+        for run in runs.iter().take_while(|run| run.start < column.len()) {
+            kept.extend_from_slice(&column[run.start..run.end.min(column.len())]);
+        }
         kept
     }
 
-    if !any_absent(&columns.values) && !columns.histograms.values.iter().any(|histogram| histogram.is_stale())
-    {
+    let histograms = &columns.histograms;
+    if !any_absent(&columns.values) && !histograms.values.iter().any(|histogram| histogram.is_stale()) {
         return None;
     }
 
-    let keep: Vec<bool> = columns.values.iter().map(|value| !is_stale_nan(*value)).collect();
-    let histograms = &columns.histograms;
-    let keep_histograms: Vec<bool> =
-        histograms.values.iter().map(|histogram| !histogram.is_stale()).collect();
+    let keep = Vec::from_iter(present_runs(&columns.values));
+    let fresh = (0..histograms.values.len()).filter(|at| !histograms.values[*at].is_stale());
+    let keep_histograms = Vec::from_iter(fresh.map(|at| at..at + 1));
     Some(SeriesColumns {
         labels: columns.labels.clone(),
         timestamps: kept(&columns.timestamps, &keep),

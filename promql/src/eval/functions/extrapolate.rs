@@ -65,8 +65,12 @@ impl Extrapolation {
     /// extrapolated interval may contain the counter's zero point.
     #[inline]
     pub(crate) fn apply(self, first: f64, result: f64) -> Option<f64> {
-        let is_far_from_zero = self.short_start && first >= result;
-        let may_reach_zero = !is_far_from_zero && self.is_counter && result > 0.0 && first >= 0.0;
+        if self.short_start && first >= result {
+            return Some(result * self.factor);
+        }
+
+        std::hint::cold_path();
+        let may_reach_zero = self.is_counter && result > 0.0 && first >= 0.0;
         (!may_reach_zero).then_some(result * self.factor)
     }
 }

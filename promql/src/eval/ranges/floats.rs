@@ -14,6 +14,9 @@ use crate::eval::functions::downsampled::{self, OmittedWindow};
 use crate::eval::functions::extrapolate::{ChangeFunction, PlainTiming};
 use crate::eval::functions::histogram_change::InstantChange;
 
+/// The number of samples that are searched for a counter reset at once.
+const RESET_GROUP: usize = 64;
+
 /// The functions that have a faster implementation for floats.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum FloatKernel {
@@ -72,10 +75,15 @@ impl Windows<'_> {
         let mut results = vec![ABSENT; layout.windows.len()];
         let mut work = 0;
 
-        let windows = layout.windows.iter().zip(&layout.extrapolations);
-        for ((step, result), (window, usual)) in layout.steps.clone().zip(&mut results).zip(windows) {
-            let Some(usual) = usual else { continue };
-            let samples = window.samples();
+        let mut next = 0;
+        loop {
+            let reset = resets.first().copied().unwrap_or(values.len());
+            let at = next + usual_changes(layout, next, &values[..reset], &mut results[next..]);
+            let Some(Some(usual)) = layout.extrapolations.get(at) else { break };
+            next = at + 1;
+
+            let step = layout.steps.start + at;
+            let samples = layout.windows[at].samples();
             let first = values[samples.start];
             let mut difference = values[samples.end - 1] - first;
 
@@ -87,7 +95,7 @@ impl Windows<'_> {
                 self.add_work(&mut work, samples.len())?;
             }
 
-            *result = usual.apply(first, difference).unwrap_or_else(|| {
+            results[at] = usual.apply(first, difference).unwrap_or_else(|| {
                 let omitted = series.omitted.counts.get(samples.clone()).unwrap_or_default();
                 let count = downsampled::count(samples.len(), omitted);
                 let timing =
@@ -157,6 +165,21 @@ impl Windows<'_> {
     }
 }
 
+/// Computes the changes of the windows from index `from` on, until one reaches beyond `values` or is close to zero.
+/// Returns their number. As a function of its own, the loop keeps its state in registers.
+#[inline(never)]
+fn usual_changes(layout: &Layout, from: usize, values: &[f64], results: &mut [f64]) -> usize {
+    let windows = &layout.windows[from..][..results.len()];
+    let extrapolations = &layout.extrapolations[from..][..results.len()];
+    for at in 0..results.len() {
+        let Some(usual) = extrapolations[at] else { continue };
+        let Some([first, .., last]) = values.get(windows[at].samples()) else { return at };
+        let Some(change) = usual.apply(*first, last - first) else { return at };
+        results[at] = change;
+    }
+    results.len()
+}
+
 /// The indexes of the samples that follow a counter reset. `None` if omitted samples may hide one.
 fn resets(series: &SeriesColumns, change: ChangeFunction) -> Option<Vec<usize>> {
     if !change.is_counter() {
@@ -168,13 +191,18 @@ fn resets(series: &SeriesColumns, change: ChangeFunction) -> Option<Vec<usize>> 
         return None;
     }
 
-    // Most counters have no reset, and a scan without branches uses vector instructions.
-    let values = &series.values;
-    if !values.windows(2).fold(false, |any, pair| any | (pair[1] < pair[0])) {
-        return Some(Vec::new());
-    }
     let is_adjacent = |at: usize| omitted.counts.get(at).is_none_or(|count| *count == 0);
-    Some((1..values.len()).filter(|at| values[*at] < values[at - 1] && is_adjacent(*at)).collect())
+    let values = &series.values;
+    let mut resets = Vec::new();
+    for start in (1..values.len()).step_by(RESET_GROUP) {
+        // Most groups have no reset, and a scan without branches uses vector instructions.
+        let end = values.len().min(start + RESET_GROUP);
+        let pairs = values[start - 1..].iter().zip(&values[start..end]);
+        if pairs.fold(false, |any, (before, value)| any | (value < before)) {
+            resets.extend((start..end).filter(|at| values[*at] < values[at - 1] && is_adjacent(*at)));
+        }
+    }
+    Some(resets)
 }
 
 /// Computes `irate` or `idelta`.

@@ -17,7 +17,7 @@ const BATCH_SERIES_MAX: usize = 256;
 const BATCH_SAMPLES_MAX: usize = 16 << 10;
 const BATCH_STEPS_MAX: usize = 256 << 10;
 /// A series with this many samples is a batch of its own, which saves copying it.
-const ALONE_SAMPLES_MIN: usize = 4 << 10;
+const ALONE_SAMPLES_MIN: usize = 1 << 10;
 /// The share of a query's limit of samples that a batch may have.
 const LIMIT_DIVISOR: usize = 64;
 
