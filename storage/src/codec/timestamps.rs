@@ -30,9 +30,6 @@ const JITTER: u8 = 0x02;
 /// The interval is the median of at most this many differences.
 const SAMPLE: usize = 31;
 
-/// Up to this many timestamps whose jitter differs from the usual one are patched individually.
-const EXCEPTIONS_MAX: usize = 32;
-
 /// The header of a timestamp vector.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct TimestampSummary {
@@ -94,24 +91,6 @@ pub(crate) fn encode_timestamps(
         ints::encode(jitter, &plan, LastNumber::Omitted, buffers, out);
     }
 }
-
-/// Fills `points` with the grid points after `before`. Computes four at a time, to avoid a dependency on the
-/// previous point.
-fn fill_points(before: i64, interval: i64, points: &mut [i64]) {
-    let mut next: [i64; 4] =
-        std::array::from_fn(|lane| before.wrapping_add(interval.wrapping_mul(LANES[lane])));
-    let mut groups = points.chunks_exact_mut(4);
-    for group in &mut groups {
-        group.copy_from_slice(&next);
-        next = next.map(|point| point.wrapping_add(interval.wrapping_mul(4)));
-    }
-    for (point, next) in groups.into_remainder().iter_mut().zip(next) {
-        *point = next;
-    }
-}
-
-/// The distance of each of four points from the point before their group, in intervals.
-const LANES: [i64; 4] = [1, 2, 3, 4];
 
 fn any_nonzero(numbers: &[i64]) -> bool {
     numbers.iter().any(|number| *number != 0)
@@ -205,51 +184,68 @@ pub(crate) fn decode_timestamps(
             return None;
         }
     }
+
+    // Most scrapes have the same jitter.
     let mut off = 0;
-    let mut exceptions = [(0, 0); EXCEPTIONS_MAX];
-    let mut exception_count = 0;
+    let mut exceptions = Vec::new();
+    jitter.clear();
     if flags & JITTER > 0 {
-        // Most scrapes have the same jitter.
         let column = reader.clone();
-        let usual = ints::decode_exceptions(&mut reader, count, |at, jitter| {
-            if let Some(exception) = exceptions.get_mut(exception_count) {
-                *exception = (at, jitter);
-            }
-            exception_count += 1;
-        });
-        jitter.clear();
-        match usual {
-            Some(usual) if exception_count <= EXCEPTIONS_MAX => off = usual?,
-            _ => {
-                (reader, exception_count) = (column, 0);
-                ints::decode(&mut reader, count, 0..count, LastNumber::Omitted, Integers, jitter)?;
-            }
+        exceptions.reserve(count / 16);
+        if let Some(usual) = ints::decode_exceptions(&mut reader, count, |at, own| exceptions.push((at, own)))
+        {
+            off = usual?;
+        } else {
+            reader = column;
+            exceptions.clear();
+            ints::decode(&mut reader, count, 0..count, LastNumber::Omitted, Integers, jitter)?;
         }
     }
     if !reader.is_empty() {
         return None;
     }
+
     let start = timestamps.len();
-    timestamps.resize(start + count, first);
-    let decoded = &mut timestamps[start..];
+    let mut point = first.wrapping_add(off);
+    let mut advance = move |steps: i64| {
+        point = point.wrapping_add(interval.wrapping_mul(steps));
+        point
+    };
+    timestamps.reserve(count);
+    timestamps.push(first);
     if flags & SKIPS > 0 {
-        let mut point = first.wrapping_add(off);
-        for (timestamp, skip) in decoded[1..].iter_mut().zip(&*skips) {
-            point = point.wrapping_add(interval.wrapping_mul(skip.wrapping_add(1)));
-            *timestamp = point;
-        }
+        timestamps.extend(skips.iter().map(move |skip| advance(skip.wrapping_add(1))));
     } else {
-        fill_points(first.wrapping_add(off), interval, &mut decoded[1..]);
+        timestamps.extend((1..count).map(move |_| advance(1)));
     }
-    for (at, jitter) in &exceptions[..exception_count] {
-        decoded[*at] = decoded[*at].wrapping_sub(off).wrapping_add(*jitter);
+
+    let decoded = &mut timestamps[start..];
+    for (at, own) in &exceptions {
+        decoded[*at] = decoded[*at].wrapping_sub(off).wrapping_add(*own);
     }
-    if let Some((_, jitter)) = jitter.split_first().filter(|_| flags & JITTER > 0) {
-        for (timestamp, jitter) in decoded[1..].iter_mut().zip(jitter) {
-            *timestamp = timestamp.wrapping_add(*jitter);
-        }
+    for (timestamp, own) in decoded.iter_mut().zip(&*jitter).skip(1) {
+        *timestamp = timestamp.wrapping_add(*own);
     }
-    // Checking all pairs is faster than exiting early.
-    let ascending = decoded.windows(2).fold(true, |ascending, pair| ascending & (pair[0] < pair[1]));
-    (ascending && decoded.last() == Some(&last)).then_some(())
+
+    let ascends = if flags & SKIPS == 0
+        && jitter.is_empty()
+        && grid_ascends(first.wrapping_add(off), interval, count)
+    {
+        let ascends_at =
+            |at: usize| decoded[at.saturating_sub(1)..count.min(at + 2)].is_sorted_by(|a, b| a < b);
+        ascends_at(0) && exceptions.iter().all(|(at, _)| ascends_at(*at))
+    } else {
+        is_ascending(decoded)
+    };
+    (ascends && decoded.last() == Some(&last)).then_some(())
+}
+
+fn grid_ascends(first: i64, interval: i64, count: usize) -> bool {
+    interval > 0 && i128::from(first) + i128::from(interval) * count as i128 <= i128::from(i64::MAX)
+}
+
+fn is_ascending(timestamps: &[i64]) -> bool {
+    // The differences of non-negative numbers do not overflow, and collecting sign bits is faster than comparing.
+    let signs = |pair: &[i64]| pair[0] | pair[1] | pair[1].wrapping_sub(pair[0]).wrapping_sub(1);
+    timestamps.windows(2).fold(0, |all, pair| all | signs(pair)) >= 0 || timestamps.is_sorted_by(|a, b| a < b)
 }

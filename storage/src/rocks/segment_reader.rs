@@ -238,6 +238,7 @@ impl SegmentReader<'_> {
             return Err(self.corrupt("a series is missing"));
         };
         loop {
+            self.page.load(at, self.rows.value().expect("the cursor is at the parsed page"));
             each(self, at)?;
             at += 1;
             self.position = CursorPosition::Chunk(at);
@@ -406,7 +407,7 @@ impl SegmentReader<'_> {
             return read.map(|()| false).map_err(|e| self.corrupt(&e.into_string()));
         };
         self.bytes_read += bytes.len() as u64;
-        if self.page.parse(bytes).is_none() {
+        if self.page.parse_directory(bytes).is_none() {
             self.position = CursorPosition::End;
             return Err(self.corrupt("a page is damaged"));
         }

@@ -271,11 +271,12 @@ fn byte(len: usize) -> u8 {
 pub(crate) struct Page {
     origin: i64,
     scratch: Scratch,
+    /// The loaded parts of the page.
     bytes: Vec<u8>,
     continues_in_next: bool,
     chunks: Vec<ParsedChunk>,
-    /// The position of each timestamp vector in `bytes`.
-    vectors: Vec<Range<usize>>,
+    /// The timestamp vectors.
+    vectors: Vec<Field>,
     /// The vectors that have been decoded so far; the others are empty.
     times: Vec<Vec<i64>>,
 }
@@ -287,7 +288,28 @@ struct ParsedChunk {
     prefix_len: usize,
     continues: bool,
     vector: usize,
-    values: Range<usize>,
+    values: Field,
+}
+
+/// The position of some bytes of a page.
+#[derive(Debug, Default)]
+struct Field {
+    stored: Range<usize>,
+    /// Their position in [`Page::bytes`]. Empty until they are loaded.
+    loaded: Range<usize>,
+}
+
+impl Field {
+    fn shift(&mut self, by: usize) {
+        self.stored = self.stored.start + by..self.stored.end + by;
+    }
+
+    fn load(&mut self, page: &[u8], loaded: &mut Vec<u8>) {
+        if self.loaded.is_empty() {
+            self.loaded = loaded.len()..loaded.len() + self.stored.len();
+            loaded.extend_from_slice(&page[self.stored.clone()]);
+        }
+    }
 }
 
 impl Page {
@@ -299,8 +321,21 @@ impl Page {
     /// Parses a page, replacing the content. Returns `None` if the bytes are corrupt; the page must not be
     /// used then.
     pub(crate) fn parse(&mut self, bytes: &[u8]) -> Option<()> {
+        self.parse_directory(bytes)?;
+        (0..self.len()).for_each(|at| self.load(at, bytes));
+        Some(())
+    }
+
+    /// Makes the samples of chunk `at` readable. `bytes` are those that were parsed.
+    pub(crate) fn load(&mut self, at: usize, bytes: &[u8]) {
+        let chunk = &mut self.chunks[at];
+        self.vectors[chunk.vector].load(bytes, &mut self.bytes);
+        chunk.values.load(bytes, &mut self.bytes);
+    }
+
+    /// Like [`Page::parse`], but loads no chunk. Most queries need few of them.
+    pub(crate) fn parse_directory(&mut self, bytes: &[u8]) -> Option<()> {
         self.bytes.clear();
-        self.bytes.extend_from_slice(bytes);
         self.chunks.clear();
         self.vectors.clear();
         for times in &mut self.times {
@@ -321,14 +356,14 @@ impl Page {
         let mut time_bytes = 0;
         for _ in 0..vectors {
             let len = reader.count()?;
-            self.vectors.push(time_bytes..time_bytes + len);
+            self.vectors.push(Field { stored: time_bytes..time_bytes + len, loaded: 0..0 });
             time_bytes += len;
         }
         let mut value_bytes = 0;
         for entry in &mut self.chunks {
             entry.vector = usize::try_from(reader.varint()?).ok().filter(|at| *at < vectors)?;
             let len = reader.count()?;
-            entry.values = value_bytes..value_bytes + len;
+            entry.values.stored = value_bytes..value_bytes + len;
             value_bytes += len;
         }
         let rest = reader.rest().len();
@@ -337,11 +372,11 @@ impl Page {
         }
         let times_at = bytes.len() - rest;
         for vector in &mut self.vectors {
-            *vector = vector.start + times_at..vector.end + times_at;
+            vector.shift(times_at);
         }
         let values_at = times_at + time_bytes;
         for entry in &mut self.chunks {
-            entry.values = entry.values.start + values_at..entry.values.end + values_at;
+            entry.values.shift(values_at);
         }
         if self.times.len() < vectors {
             self.times.resize_with(vectors, Vec::new);
@@ -382,7 +417,10 @@ impl Page {
 
     /// The number and the bounds of the timestamps of chunk `at`. Returns `None` if they are corrupt.
     pub(crate) fn summary(&self, at: usize) -> Option<TimestampSummary> {
-        codec::summarize_timestamps(&self.bytes[self.vectors[self.chunks[at].vector].clone()], self.origin)
+        codec::summarize_timestamps(
+            &self.bytes[self.vectors[self.chunks[at].vector].loaded.clone()],
+            self.origin,
+        )
     }
 
     /// The timestamps of chunk `at`. Returns `None` if they are corrupt.
@@ -390,7 +428,7 @@ impl Page {
         let vector = self.chunks[at].vector;
         let times = &mut self.times[vector];
         if times.is_empty() {
-            let bytes = &self.bytes[self.vectors[vector].clone()];
+            let bytes = &self.bytes[self.vectors[vector].loaded.clone()];
             codec::decode_timestamps(bytes, self.origin, &mut self.scratch, times)?;
         }
         Some(times)
@@ -403,7 +441,7 @@ impl Page {
         range: Range<usize>,
         values: &mut Vec<f64>,
     ) -> Option<()> {
-        let chunk = &self.bytes[self.chunks[at].values.clone()];
+        let chunk = &self.bytes[self.chunks[at].values.loaded.clone()];
         codec::decode_value_range(chunk, range, &mut self.scratch, values)
     }
 
@@ -416,18 +454,18 @@ impl Page {
     ) -> Option<()> {
         self.times(at)?;
         let (chunk, times) =
-            (&self.bytes[self.chunks[at].values.clone()], &self.times[self.chunks[at].vector]);
+            (&self.bytes[self.chunks[at].values.loaded.clone()], &self.times[self.chunks[at].vector]);
         codec::decode_downsampled(chunk, times, wanted, &mut self.scratch, columns)
     }
 
     /// The encoded values of chunk `at`.
     pub(crate) fn value_bytes(&self, at: usize) -> &[u8] {
-        &self.bytes[self.chunks[at].values.clone()]
+        &self.bytes[self.chunks[at].values.loaded.clone()]
     }
 
     /// Whether chunk `at` holds native histograms.
     pub(crate) fn has_histograms(&self, at: usize) -> bool {
-        codec::is_histograms(&self.bytes[self.chunks[at].values.clone()])
+        codec::is_histograms(&self.bytes[self.chunks[at].values.loaded.clone()])
     }
 
     /// Appends all histograms of chunk `at`. Returns `None` if they are corrupt.
@@ -436,7 +474,7 @@ impl Page {
         at: usize,
         histograms: &mut Vec<Arc<Histogram>>,
     ) -> Option<()> {
-        let chunk = &self.bytes[self.chunks[at].values.clone()];
+        let chunk = &self.bytes[self.chunks[at].values.loaded.clone()];
         codec::decode_histograms(chunk, &mut self.scratch, histograms)
     }
 }
@@ -451,7 +489,7 @@ fn read_directory_entry(reader: &mut Reader<'_>, before: Option<&ParsedChunk>) -
         prefix_len: 0,
         continues: false,
         vector: 0,
-        values: 0..0,
+        values: Field::default(),
     };
     let shared = reader.u8()?;
     if shared == SAME_SERIES {
