@@ -138,7 +138,8 @@ impl Rocks {
     /// Opens or creates the database in `path`.
     pub(crate) fn open(path: &Path, options: &EngineOptions) -> Result<Self, StorageError> {
         write_counter::reject_recreation(path)?;
-        let cache = Cache::new_lru_cache(options.block_cache_bytes);
+        // The LRU cache has shards of a few megabytes. A larger Bloom filter would be read again for each lookup.
+        let cache = Cache::new_hyper_clock_cache(options.block_cache_bytes, 0);
         let db = DB::open_cf_descriptors(&database_options(options.open_files_max), path, families(&cache))
             .map_err(|e| opening_error(path, options, e))?;
         remove_old_options(path);

@@ -13,6 +13,8 @@ use crate::segments::keys::SeriesRow;
 const BATCH_BYTES: usize = 4 << 20;
 /// Maximum number of rows to step over before seeking. A step costs a fraction of a seek.
 const STEPS_MAX: u32 = 8;
+/// The number of scattered series rows that are looked up together.
+const LOOKUP_ROWS: usize = 64;
 
 /// One write to the `index` column family.
 #[derive(Debug)]
@@ -147,6 +149,26 @@ impl Rocks {
         self.read_series_rows(options, shard, ordinals, each)
     }
 
+    /// Reads rows that are far apart. Unlike a seek, a lookup skips the files that lack its row.
+    fn look_up_series_rows(
+        &self,
+        options: &ReadOptions,
+        shard: ShardId,
+        ordinals: &RoaringBitmap,
+        each: &mut dyn FnMut(SeriesRow),
+    ) -> Result<(), StorageError> {
+        for some in Vec::from_iter(ordinals).chunks(LOOKUP_ROWS) {
+            let keys = Vec::from_iter(some.iter().map(|ordinal| SeriesRow::key(shard, *ordinal)));
+            let rows = self.db.batched_multi_get_cf_opt(self.family(INDEX), &keys, true, options);
+            for (key, row) in keys.iter().zip(rows) {
+                if let Some(value) = row.map_err(|e| self.error("read", e))? {
+                    each(SeriesRow::from_row(key, &value).ok_or_else(|| self.corrupt_row(INDEX, key))?);
+                }
+            }
+        }
+        Ok(())
+    }
+
     fn read_series_rows(
         &self,
         mut options: ReadOptions,
@@ -157,22 +179,26 @@ impl Rocks {
         let (Some(first), Some(last)) = (ordinals.min(), ordinals.max()) else {
             return Ok(());
         };
+        if u64::from((last - first) / STEPS_MAX) + 1 >= ordinals.len() {
+            return self.look_up_series_rows(&options, shard, ordinals, &mut each);
+        }
+
         options.set_iterate_lower_bound(SeriesRow::key(shard, first));
         options.set_iterate_upper_bound(day_rows::prefix_end(&SeriesRow::key(shard, last)));
         let mut rows = self.db.raw_iterator_cf_opt(self.family(INDEX), options);
         rows.seek_to_first();
-        let mut steps = 0;
+
+        let mut previous = first;
         for ordinal in ordinals {
             let wanted = SeriesRow::key(shard, ordinal);
             while rows.key().is_some_and(|key| key < wanted.as_slice()) {
-                steps += 1;
-                if steps > STEPS_MAX {
+                if ordinal - previous > STEPS_MAX {
                     rows.seek(&wanted);
                 } else {
                     rows.next();
                 }
             }
-            steps = 0;
+            previous = ordinal;
             let Some((key, value)) = rows.item() else {
                 break;
             };
@@ -201,6 +227,21 @@ impl Rocks {
 mod tests {
     use super::*;
     use crate::engine::options::EngineOptions;
+
+    #[test]
+    fn cache_keeps_a_large_bloom_filter() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let options = EngineOptions { block_cache_bytes: 4 << 20, ..EngineOptions::new(dir.path()) };
+        let rocks = Rocks::open(&dir.path().join("db"), &options).expect("opened");
+
+        // The files overlap, so that the compaction merges them.
+        let row = |key: u32| IndexWrite::Put(key.to_le_bytes().to_vec(), Vec::new());
+        rocks.write_index((0..500_000).map(row)).expect("written");
+        rocks.db.compact_range_cf(rocks.family(INDEX), None::<&[u8]>, None::<&[u8]>);
+
+        assert!(rocks.day_row(b"absent").expect("read").is_empty());
+        assert!(rocks.cache_bytes() > 500_000 * 10 / 8, "{} bytes are cached", rocks.cache_bytes());
+    }
 
     #[test]
     fn cache_keeps_no_blocks_of_removed_files() {
