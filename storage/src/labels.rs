@@ -10,10 +10,11 @@ use crate::engine::parallel;
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::index::Strings;
-use crate::head::shard::Shard;
+use crate::head::shard::{Head, Shard};
 use crate::rocks::RowSnapshot;
 use crate::segments::day_rows::{self, ALL_SHARDS, Day, DayRows};
-use crate::segments::disk_index::{self, DiskSeries};
+use crate::segments::disk_index::matches::Matches;
+use crate::segments::disk_index::{self, postings};
 use crate::segments::label_lists::ListedDays;
 
 /// A selection that ends at most this long ago reaches the present, and includes every series in memory.
@@ -22,56 +23,40 @@ const PRESENT_MS: i64 = 5 * 60_000;
 const DAYS_PER_THREAD_MIN: usize = if cfg!(test) { 1 } else { 4 };
 /// Reading the labels of one series takes about as long as testing this many values of a label.
 const VALUES_PER_SERIES: u64 = if cfg!(test) { 1 } else { 4 };
+/// The labels of this many series are read from disk without trying the postings first.
+const FEW_SERIES: u64 = if cfg!(test) { 1 } else { 96 };
 /// The labels of at most this many series are read from disk for one shard.
 const DISK_SERIES_MAX: u64 = 1 << 16;
 
-/// The matching series of a shard that may have samples in the range. `days` groups those that are not in
-/// memory by day.
+/// The matching series of a shard that may have samples in the range.
 struct MatchedSeries {
     shard: Arc<Shard>,
     ordinals: RoaringBitmap,
-    days: Vec<DiskSeries>,
+    /// The days that the label lists cover. Their series on disk are omitted.
+    listed: BTreeSet<Day>,
 }
 
-impl MatchedSeries {
-    /// Omits the days that `is_listed` accepts.
-    fn find(
-        store: &Store,
-        shard: ShardId,
-        selection: &Selection,
-        mut is_listed: impl FnMut(&Shard, Day) -> Result<bool, StorageError>,
-    ) -> Result<Option<Self>, StorageError> {
-        let Some(shard) = store.existing_shard(shard) else {
-            return Ok(None);
-        };
-        let (start, end) = (selection.start.0, selection.end.0);
-        let mut listed = BTreeSet::new();
-        let matched = disk_index::matching_except(store, &shard, selection, |day| {
-            Ok(is_listed(&shard, day)? && listed.insert(day))
-        })?;
-        if matched.is_empty() {
-            return Ok(None);
-        }
-        let now = store.options.clock.now_ms();
-        let ordinals = {
-            let head = shard.head.lock();
-            if start <= now && end >= now - PRESENT_MS && head.tombstones.is_empty() {
-                matched
-            } else {
-                head.present(&matched, start, end)
-            }
-        };
-        let mut days = disk_index::disk_series(&shard, start, end);
-        days.retain(|on_disk| !listed.contains(&on_disk.day) && !on_disk.ordinals.is_disjoint(&ordinals));
-        Ok((!ordinals.is_empty()).then_some(Self { shard, ordinals, days }))
+/// The series of a listing in one shard.
+fn listed_series(store: &Store, shard: &Shard, selection: &Selection) -> Result<RoaringBitmap, StorageError> {
+    let matches = Matches::find(store, shard, selection)?;
+    if matches.is_empty() {
+        return Ok(RoaringBitmap::new());
     }
+
+    let head = shard.head.lock();
+    Ok(if includes_all(store, &head, selection) { matches.all() } else { matches.present(&head, selection) })
+}
+
+/// Whether a listing includes the matching series without a test for samples.
+fn includes_all(store: &Store, head: &Head, selection: &Selection) -> bool {
+    let now = store.options.clock.now_ms();
+    selection.start.0 <= now && selection.end.0 >= now - PRESENT_MS && head.tombstones.is_empty()
 }
 
 /// Whether all series of a shard that have samples in the range are in memory. Their labels are then in the
 /// symbol table, so the shard adds nothing to a listing that already has all of those.
 fn is_in_memory(store: &Store, shard: ShardId, selection: &Selection) -> bool {
-    let (start, end) = (selection.start.0, selection.end.0);
-    store.existing_shard(shard).is_none_or(|shard| disk_index::disk_series(&shard, start, end).is_empty())
+    store.existing_shard(shard).is_none_or(|shard| !disk_index::has_disk_series(&shard, selection))
 }
 
 /// The index rows of a day whose bitmaps have any of the `wanted` ordinals or shards.
@@ -101,26 +86,15 @@ impl WantedRows<'_> {
         Ok(())
     }
 
-    /// Adds their values of label `name`, until there are more than `max` or no `tries` are left.
-    fn add_values(
-        &self,
-        name: &str,
-        max: usize,
-        tries: &mut u64,
-        values: &mut Strings,
-    ) -> Result<(), StorageError> {
-        if *tries == 0 {
-            return Ok(());
-        }
-
+    /// Adds their values of label `name`, until there are more than `max`.
+    fn add_values(&self, name: &str, max: usize, values: &mut Strings) -> Result<(), StorageError> {
         let from = self.rows.pair(name, "");
         self.store.rocks.each_day_row(self.snapshot, (&from, &day_rows::prefix_end(&from)), |key, bitmap| {
             let value = std::str::from_utf8(key.get(from.len()..)?).ok()?;
             if !values.contains(value) && !bitmap()?.is_disjoint(self.wanted) {
                 values.insert(value.to_owned());
             }
-            *tries -= 1;
-            Some(values.len() <= max && *tries > 0)
+            Some(values.len() <= max)
         })
     }
 }
@@ -130,55 +104,86 @@ struct DiskRows<'a> {
     store: &'a Store,
     selection: &'a Selection,
     listed: ListedDays<'a>,
+    /// Whether an earlier shard had too many values for its postings to be useful.
+    has_many_values: bool,
 }
 
 impl<'a> DiskRows<'a> {
     fn new(store: &'a Store, selection: &'a Selection) -> Self {
-        Self { store, selection, listed: ListedDays::default() }
+        Self { store, selection, listed: ListedDays::default(), has_many_values: false }
     }
 
     /// Finds a shard's series, except in the days that [`DiskRows::read_listed`] will cover.
     fn find_unlisted(&mut self, shard: ShardId) -> Result<Option<MatchedSeries>, StorageError> {
-        let Self { store, selection, listed } = self;
-        MatchedSeries::find(store, shard, selection, |shard, day| {
-            listed.include(store, (shard, day), selection)
-        })
+        let Self { store, selection, .. } = *self;
+        let Some(shard) = store.existing_shard(shard) else { return Ok(None) };
+
+        let mut listed = BTreeSet::new();
+        let ordinals = if selection.matchers.is_empty() {
+            let is_listed =
+                |day| Ok(self.listed.include(store, (&shard, day), selection)? && listed.insert(day));
+            let matched = disk_index::matching_except(store, &shard, selection, is_listed)?;
+            let head = shard.head.lock();
+            if includes_all(store, &head, selection) {
+                matched
+            } else {
+                head.present(&matched, selection.start.0, selection.end.0)
+            }
+        } else {
+            listed_series(store, &shard, selection)?
+        };
+        Ok((!ordinals.is_empty()).then_some(MatchedSeries { shard, ordinals, listed }))
     }
 
     /// Passes a shard's own rows to `read`.
     fn read_shard(
         &self,
-        MatchedSeries { shard, ordinals, days }: &MatchedSeries,
+        MatchedSeries { shard, ordinals, listed }: &MatchedSeries,
         mut read: impl FnMut(WantedRows<'_>) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        days.iter().try_for_each(|DiskSeries { day, .. }| {
-            let rows = DayRows::new(*day, shard.id, &self.selection.tenant);
-            read(WantedRows { store: self.store, snapshot: None, rows, wanted: ordinals })
-        })
+        for on_disk in disk_index::disk_series(shard, self.selection.start.0, self.selection.end.0) {
+            if !listed.contains(&on_disk.day) && !on_disk.ordinals.is_disjoint(ordinals) {
+                let rows = DayRows::new(on_disk.day, shard.id, &self.selection.tenant);
+                read(WantedRows { store: self.store, snapshot: None, rows, wanted: ordinals })?;
+            }
+        }
+        Ok(())
     }
 
-    /// Adds the values of label `name` of a shard's series on disk. The number of values is unknown, so they are tested
-    /// until reading the series would have been faster.
+    /// Adds the values of label `name` of a shard's series on disk. The number of values is unknown, so postings are
+    /// read until reading the series would have been faster.
     fn add_values(
-        &self,
+        &mut self,
         matched: &MatchedSeries,
         name: &str,
         max: usize,
         values: &mut Strings,
     ) -> Result<(), StorageError> {
-        let mut series = RoaringBitmap::new();
-        for day in &matched.days {
-            series |= &day.ordinals & &matched.ordinals;
+        let series = &matched.ordinals - matched.shard.index.read().ordinals();
+        if series.is_empty() {
+            return Ok(());
+        }
+        if self.selection.matchers.is_empty() || series.len() > DISK_SERIES_MAX {
+            return self.read_shard(matched, |rows| rows.add_values(name, max, values));
         }
 
-        let are_few = !self.selection.matchers.is_empty() && series.len() <= DISK_SERIES_MAX;
-        let mut tries = if are_few { series.len() * VALUES_PER_SERIES } else { u64::MAX };
-        self.read_shard(matched, |rows| rows.add_values(name, max, &mut tries, values))?;
-
-        if tries == 0 && !series.is_empty() {
-            let described = disk_index::labels_of(self.store, &matched.shard, &series)?;
-            values.extend(described.iter().filter_map(|series| series.labels.get(name)).map(str::to_owned));
+        if series.len() > FEW_SERIES && !self.has_many_values {
+            let rows_max = series.len() * VALUES_PER_SERIES;
+            if let Some(postings) =
+                postings::of_label(self.store, &matched.shard, self.selection, name, rows_max)?
+            {
+                for (value, own) in &*postings {
+                    if !values.contains(value) && !own.is_disjoint(&series) {
+                        values.insert(value.clone());
+                    }
+                }
+                return Ok(());
+            }
+            self.has_many_values = true;
         }
+
+        let described = disk_index::labels_of(self.store, &matched.shard, &series)?;
+        values.extend(described.iter().filter_map(|series| series.labels.get(name)).map(str::to_owned));
         Ok(())
     }
 
@@ -215,19 +220,19 @@ pub(crate) fn series(
     selection: &Selection,
     limit: usize,
 ) -> Result<LimitedList<Labels>, StorageError> {
-    let Some(matched_series) = MatchedSeries::find(store, shard, selection, |_, _| Ok(false))? else {
+    let Some(shard) = store.existing_shard(shard) else {
         return Ok(LimitedList::empty());
     };
     // A series that was evicted and came back has several ordinals, so a few more than the limit may be
     // needed.
     let mut seen = HashSet::new();
     let mut items = Vec::new();
-    let mut left = matched_series.ordinals;
+    let mut left = listed_series(store, &shard, selection)?;
     while !left.is_empty() && items.len() <= limit {
         let count = (limit - items.len()).saturating_add(1).clamp(64, 1 << 16);
         let some: RoaringBitmap = left.iter().take(count).collect();
         left -= &some;
-        for series in disk_index::labels_of(store, &matched_series.shard, &some)? {
+        for series in disk_index::labels_of(store, &shard, &some)? {
             if seen.insert(series.key) {
                 items.push(series.labels);
             }
@@ -308,9 +313,7 @@ pub(crate) fn label_values(
             break;
         }
     }
-    let values = on_disk.read_listed(Vec::from_iter(values), |rows, values| {
-        let mut tries = u64::MAX;
-        rows.add_values(name, limit, &mut tries, values)
-    })?;
+    let values =
+        on_disk.read_listed(Vec::from_iter(values), |rows, values| rows.add_values(name, limit, values))?;
     Ok(LimitedList::first_of(values, limit))
 }

@@ -25,6 +25,7 @@ use crate::head::index::Projection;
 use crate::head::shard::{Head, Shard};
 use crate::rocks::{CacheHint, SegmentReader};
 use crate::segments::disk_index;
+use crate::segments::disk_index::matches::Matches;
 use crate::segments::downsampling::Tier;
 use crate::segments::keys::{CompactionScope, Segment, SeriesKey, Span, TierSegment, Tombstone};
 use crate::segments::mask::TombstoneMask;
@@ -41,6 +42,10 @@ const SERIES_PER_LOOKUP: usize = 1024;
 const ORDINALS_PER_SERIES: usize = 16;
 /// An estimate counts the in-memory samples of about this many series.
 const SERIES_COUNTED: u64 = 16;
+/// Reads of up to this time range always fill the block cache.
+const CACHED_MS_MAX: i64 = 6 * 3_600_000;
+/// For each of its series in one shard, a longer read loads about this many bytes in all shards of a node.
+const LONG_READ_BYTES: u64 = 512 << 10;
 /// Bytes of one sample in columns.
 const SAMPLE_BYTES: u64 = 16;
 
@@ -443,10 +448,10 @@ pub(crate) fn estimate(
     selection: &Selection,
 ) -> Result<SelectionEstimate, StorageError> {
     let Some(shard) = store.existing_shard(shard) else { return Ok(SelectionEstimate::default()) };
-    let matching = disk_index::matching(store, &shard, selection)?;
+    let matching = Matches::find(store, &shard, selection)?;
     let (start, end) = (selection.start.0, selection.end.0);
     let head = shard.head.lock();
-    let series = head.present(&matching, start, end);
+    let series = matching.present(&head, selection);
     let hints = ReadHints::of(selection.windows);
     let touched = head.segments.iter().enumerate().filter(|(_, segment)| segment.touches(start, end));
     let on_disk = touched.map(|(at, day)| {
@@ -575,30 +580,36 @@ pub(crate) fn stream<'a>(
     let empty = SeriesStream { scan: None, capacity_hint: 0, bytes: 0, bytes_max };
     let Some(shard) = store.existing_shard(shard) else { return Ok(empty) };
     let (start, end) = (selection.start.0, selection.end.0);
-    let matched = disk_index::matching(store, &shard, selection)?;
+    let matched = Matches::find(store, &shard, selection)?;
     if matched.is_empty() {
         return Ok(empty);
     }
-    let present = shard.head.lock().present(&matched, start, end);
+    let present = matched.present(&shard.head.lock(), selection);
+    let blocks = cache_hint(store, selection, present.len());
+
     let is_wanted = |key: &SeriesKey| wanted.series.is_none_or(|some| some.contains(&key.fingerprint()));
     let scan = if present.len() <= SERIES_PER_LOOKUP as u64 {
         // With few series, one lookup gives both the key and the labels.
-        let mut described = disk_index::some_labels_of(store, &shard, &present, wanted.labels)?;
+        let mut described = disk_index::some_labels_of(store, &shard, &present, wanted.labels, blocks)?;
         described.sort_unstable_by_key(|series| (series.key, series.ordinal));
         check_series_limit(limits.series_max, described.iter().map(|series| series.key))?;
         described.retain(|series| is_wanted(&series.key));
         let series = described.iter().map(|series| (series.key, series.ordinal)).collect();
         let labels = described.into_iter().map(|series| Some(series.labels)).collect();
-        Scan::new(store, shard, series, start..=end, CacheHint::ReadAgain).with_labels(labels)
+        Scan::new(store, shard, series, start..=end, blocks).with_labels(labels)
     } else {
         let mut series = in_key_order(store, &shard, &present, limits.series_max)?;
         series.retain(|(key, _)| is_wanted(key));
-        Scan {
-            label_names: wanted.labels,
-            ..Scan::new(store, shard, series, start..=end, CacheHint::ReadAgain)
-        }
+        Scan { label_names: wanted.labels, ..Scan::new(store, shard, series, start..=end, blocks) }
     };
     Ok(SeriesStream { scan: Some(scan.with_windows(selection.windows)), ..empty })
+}
+
+/// A read that does not fit into the block cache would only displace the blocks of other reads.
+fn cache_hint(store: &Store, selection: &Selection, series: u64) -> CacheHint {
+    let is_long = selection.end.0.saturating_sub(selection.start.0) > CACHED_MS_MAX;
+    let fits = !is_long || series * LONG_READ_BYTES < store.options.block_cache_bytes as u64;
+    if fits { CacheHint::ReadAgain } else { CacheHint::ReadOnce }
 }
 
 /// See `Engine::digests`.

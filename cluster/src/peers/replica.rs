@@ -31,7 +31,7 @@ const SHARD_BYTES_MAX: u64 = 1 << 30;
 const ARCHIVE_THREADS: usize = 32;
 
 /// A listing reads this many shards at a time.
-const LISTED_SHARDS_MAX: usize = 16;
+const LISTED_SHARDS_MAX: usize = 8;
 
 /// A read of one shard that keeps no samples.
 pub struct ShardScan<'a> {

@@ -682,14 +682,25 @@ impl Head {
         for segment in self.segments.iter().filter(|s| s.touches(start, end)) {
             present |= visible_ordinals(segment, &self.tombstones, start, end) & wanted;
         }
+        self.add_unflushed(wanted, start, end, &mut present);
+        present
+    }
+
+    /// Adds the series of `wanted` that may have a sample from `start` to `end` in memory to `present`.
+    pub(crate) fn add_unflushed(
+        &self,
+        wanted: &RoaringBitmap,
+        start: i64,
+        end: i64,
+        present: &mut RoaringBitmap,
+    ) {
         for samples in self.flushing.as_deref().into_iter().chain([&self.samples]) {
-            present |= samples.present(wanted - &present, start, end);
+            *present |= samples.present(wanted - &*present, start, end);
         }
         if self.histograms.has_any() {
-            let missing = wanted - &present;
+            let missing = wanted - &*present;
             present.extend(missing.iter().filter(|ordinal| self.histograms.touches(*ordinal, start, end)));
         }
-        present
     }
 
     /// The in-memory buffers of a series: the one that is being flushed, then the current one.

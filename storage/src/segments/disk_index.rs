@@ -7,7 +7,10 @@
 //! rows are written before it becomes live.
 
 pub(crate) mod cache;
+pub(crate) mod matches;
+pub(crate) mod postings;
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -21,7 +24,7 @@ use crate::head::index::{Index, Projection};
 use crate::head::shard::Shard;
 use crate::rocks::{CacheHint, IndexWrite};
 use crate::segments::day_rows::{self, ALL_SHARDS, Day, DayRows};
-use crate::segments::disk_index::cache::MatcherCacheKey;
+use crate::segments::disk_index::cache::{Lookup, touched};
 use crate::segments::keys::{Segment, SegmentKey, SeriesKey, SeriesRow};
 
 /// Up to this many candidate series are checked individually, instead of scanning all values of a label.
@@ -77,13 +80,21 @@ pub(crate) fn disk_series(shard: &Shard, start: i64, end: i64) -> Vec<DiskSeries
     group_by_day(&head.segments, shard.index.read().ordinals(), start, end)
 }
 
+/// Whether [`disk_series`] would return any.
+pub(crate) fn has_disk_series(shard: &Shard, selection: &Selection) -> bool {
+    let head = shard.head.lock();
+    let index = shard.index.read();
+    touched(&head.segments, selection).any(|segment| !segment.ordinals.is_subset(index.ordinals()))
+}
+
 fn group_by_day(segments: &[Arc<Segment>], known: &RoaringBitmap, start: i64, end: i64) -> Vec<DiskSeries> {
+    let known_plain = LazyCell::new(|| without_runs(known));
     let mut days: BTreeMap<Day, DiskSeries> = BTreeMap::new();
     for segment in segments.iter().filter(|segment| segment.touches(start, end)) {
         if !segment.ordinals.is_subset(known) {
             let day = Day::of(segment.key.window);
             let on_disk = DiskSeries { day, version: 0, ordinals: RoaringBitmap::new() };
-            days.entry(day).or_insert(on_disk).ordinals |= &segment.ordinals - known;
+            days.entry(day).or_insert(on_disk).ordinals |= without_runs(&segment.ordinals) - &*known_plain;
         }
     }
     for segment in segments {
@@ -92,6 +103,13 @@ fn group_by_day(segments: &[Arc<Segment>], known: &RoaringBitmap, start: i64, en
         }
     }
     days.into_values().collect()
+}
+
+/// Subtracting and joining containers with many short runs takes quadratic time.
+fn without_runs(series: &RoaringBitmap) -> RoaringBitmap {
+    let mut copy = series.clone();
+    copy.remove_run_compression();
+    copy
 }
 
 impl DiskSeries {
@@ -138,22 +156,19 @@ impl DiskSeries {
         rows: &DayRows,
         matcher: Option<&Matcher>,
     ) -> Result<Arc<RoaringBitmap>, StorageError> {
-        let (name, op, value) = matcher
-            .map_or(("", MatchOp::Equal, ""), |matcher| (matcher.name(), matcher.op(), matcher.value()));
-        let version = self.version;
-        let cache_key =
-            MatcherCacheKey { rows: rows.clone(), version, name: name.into(), op, value: value.into() };
-        if let Some(known) = store.disk_index_cache.0.lock().get(&cache_key) {
-            return Ok(Arc::clone(known));
+        let cache = &store.disk_index_cache;
+        let key = cache.key(&Lookup::Matcher { rows, version: self.version, matcher });
+        if let Some(known) = cache.get(key) {
+            return Ok(known);
         }
+
         let mut found = match matcher {
             Some(matcher) => read_matcher(store, rows, matcher)?,
             None => store.rocks.day_row(&rows.all())?,
         };
         found.optimize();
         let found = Arc::new(found);
-        let bytes = found.serialized_size() + name.len() + value.len() + 256;
-        store.disk_index_cache.0.lock().insert(cache_key, Arc::clone(&found), bytes);
+        cache.insert(key, &found, found.serialized_size());
         Ok(found)
     }
 }
@@ -212,7 +227,7 @@ pub(crate) fn labels_of(
     shard: &Shard,
     ordinals: &RoaringBitmap,
 ) -> Result<Vec<SeriesLabels>, StorageError> {
-    some_labels_of(store, shard, ordinals, None)
+    some_labels_of(store, shard, ordinals, None, CacheHint::ReadAgain)
 }
 
 /// Like [`labels_of`] for series of one tenant, but may omit the labels that are not among `names`.
@@ -221,6 +236,7 @@ pub(crate) fn some_labels_of(
     shard: &Shard,
     ordinals: &RoaringBitmap,
     names: Option<&[&str]>,
+    cache_hint: CacheHint,
 ) -> Result<Vec<SeriesLabels>, StorageError> {
     let mut series_labels = Vec::with_capacity(usize::try_from(ordinals.len()).unwrap_or(0));
     let missing = {
@@ -238,7 +254,7 @@ pub(crate) fn some_labels_of(
     if missing.is_empty() {
         return Ok(series_labels);
     }
-    each_row(store, shard, &missing, CacheHint::ReadAgain, |row| {
+    each_row(store, shard, &missing, cache_hint, |row| {
         series_labels.push(SeriesLabels {
             ordinal: row.ordinal,
             key: row.key_in_segments(),

@@ -52,3 +52,53 @@ fn listings_follow_shards_days_late_samples_and_deletions() {
     assert_eq!(pods(&[0, 1, 2], &all), "aef");
     assert_eq!(engine.scrub().expect("read").corruptions, []);
 }
+
+#[test]
+fn repeated_selectors_follow_flushes_evictions_and_deletions() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let engine = open_for_history(dir.path());
+    let add_zone = |name: &str, zone: &str, day: i64| {
+        let all = (0..100).map(|pod| labels(&[("__name__", "m"), ("pod", &pod.to_string()), ("zone", zone)]));
+        let all = Vec::from_iter(all);
+        let samples = [(day * DAY_MS + 5, 1.0)];
+        let series = Vec::from_iter(all.iter().map(|labels| (labels, &samples[..])));
+        append(&engine, vec![batch(&tenant(name), ShardId(0), LabelMode::WithLabels, &series)])
+            .expect("appended");
+    };
+    let select = |name: &str, zones: &str, days: i64| Selection {
+        matchers: vec![matcher("zone", MatchOp::Regex, zones)],
+        ..within(&tenant(name), 0, days * DAY_MS)
+    };
+    let check = |selection: &Selection, zones: &str| {
+        for _ in 0..2 {
+            let listed = engine.label_values(&[ShardId(0)], selection, "zone", 100).expect("listed");
+            assert_eq!(listed.items.concat(), zones);
+            assert_eq!(
+                engine.series(ShardId(0), selection, 1000).expect("listed").items.len(),
+                100 * zones.len()
+            );
+        }
+    };
+
+    let all = select("demo", ".+", 2);
+    add_zone("other", "x", 0);
+    for (zone, day, expected) in [("a", 0, "a"), ("b", 1, "ab"), ("c", 0, "abc")] {
+        add_zone("demo", zone, day);
+        check(&all, expected);
+        engine.flush().expect("flushed");
+        check(&all, expected);
+        compact_days(&engine);
+        check(&all, expected);
+    }
+    assert_eq!(engine.stats().series, 0, "all series are only on disk");
+    check(&select("demo", ".+", 1), "ac");
+    check(&select("demo", "b|c", 2), "bc");
+    check(&select("other", ".+", 2), "x");
+
+    engine.delete_series(&select("demo", "a", 2)).expect("deleted");
+    check(&all, "bc");
+    engine.drop_shards(&[ShardId(0)]).expect("dropped");
+    add_zone("demo", "d", 0);
+    compact_days(&engine);
+    check(&all, "d");
+}
