@@ -164,6 +164,14 @@ impl SystemUnderTest {
         Ok(())
     }
 
+    /// Makes a cluster drop all series from memory, which normally takes an hour without samples.
+    pub async fn evict_series(&mut self) -> Result<()> {
+        let Self::Saturn(cluster) = self else { return Ok(()) };
+        restart_flushed(cluster, "--storage.series-idle=1m").await?;
+        tokio::time::sleep(Duration::from_secs(70)).await;
+        restart_flushed(cluster, "--storage.series-idle=1h").await
+    }
+
     /// User and system CPU time of all processes so far, in seconds.
     pub fn cpu_seconds(&self) -> Result<f64> {
         self.pids()?.iter().map(|pid| process_cpu_seconds(&pid.to_string())).sum()
@@ -248,6 +256,16 @@ impl SystemUnderTest {
             Self::PeerCluster(cluster) => Ok((cluster.stop().await?, None)),
         }
     }
+}
+
+async fn restart_flushed(cluster: &mut Cluster, flag: &str) -> Result<()> {
+    for index in 0..cluster.size() {
+        cluster.saturnctl(index, &["flush"])?;
+        cluster.add_arg(index, flag.to_owned());
+    }
+    cluster.set_ready_timeout(RESTART_TIMEOUT);
+    cluster.kill9_all()?;
+    cluster.restart_all().await
 }
 
 async fn stop_nodes(cluster: &mut Cluster) -> Result<u64> {

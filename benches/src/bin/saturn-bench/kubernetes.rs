@@ -10,8 +10,8 @@ use clap::{Args, ValueEnum};
 use saturn_benches::{PeerSystem, SystemUnderTest, describe_machine};
 use saturn_chaos_tests::workload::Workload;
 
-use costs::{Cost, added_mib, repeated_share};
-pub(crate) use costs::{check_results, fill, mean_cpu_ms, measure_costs, start_saturn, workload};
+use costs::{Cost, added_mib, measure_costs, repeated_share};
+pub(crate) use costs::{check_results, fill, mean_cpu_ms, start_saturn, workload};
 use requests::{REQUESTS, Request, View};
 
 const MEAN_RATIO_MAX: f64 = 0.5;
@@ -76,7 +76,18 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
 
     let mut saturn = start_saturn(options.nodes).await?;
     fill(&mut saturn, &workload).await?;
-    let costs = measure_costs(&saturn, &workload).await?;
+    if has(Part::Peer) {
+        let [own, peer] =
+            costs_beside(&saturn, PeerSystem::VictoriaMetrics.start().await?, &workload).await?;
+        report_peer(&own, &peer, &mut misses);
+        check_results(&own, &peer)?;
+    }
+    if has(Part::Series) {
+        let tenth = Workload { scale: options.scale / 10.0, ..workload.clone() };
+        let [large, small] = costs_beside(&saturn, start_saturn(options.nodes).await?, &tenth).await?;
+        report_tenfold_series(&large, &small, &mut misses);
+    }
+
     let day = View::day_until(workload.times.end);
     if has(Part::Memory) {
         report_memory(&mut saturn, day, &mut misses).await?;
@@ -86,25 +97,19 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     }
     saturn.stop().await?;
 
-    if has(Part::Series) {
-        let tenth = Workload { scale: options.scale / 10.0, ..workload.clone() };
-        let small = costs_of(start_saturn(options.nodes).await?, &tenth).await?;
-        report_tenfold_series(&costs, &small, &mut misses);
-    }
-    if has(Part::Peer) {
-        let peer = costs_of(PeerSystem::VictoriaMetrics.start().await?, &workload).await?;
-        report_peer(&costs, &peer, &mut misses);
-        check_results(&costs, &peer)?;
-    }
-
     ensure!(misses.0.is_empty(), "{}", misses.0.join("\n"));
     Ok(())
 }
 
-async fn costs_of(mut system: SystemUnderTest, workload: &Workload) -> Result<Vec<Cost>> {
-    fill(&mut system, workload).await?;
-    let costs = measure_costs(&system, workload).await?;
-    system.stop().await?;
+/// Writes `workload` to the `other` system, and returns the costs on both.
+pub(crate) async fn costs_beside(
+    saturn: &SystemUnderTest,
+    mut other: SystemUnderTest,
+    workload: &Workload,
+) -> Result<[Vec<Cost>; 2]> {
+    fill(&mut other, workload).await?;
+    let costs = measure_costs([saturn, &other], workload).await?;
+    other.stop().await?;
     Ok(costs)
 }
 

@@ -147,16 +147,11 @@ async fn recent_queries(table: &mut ComparisonTable) -> Result<()> {
 
 async fn kubernetes_queries(table: &mut ComparisonTable) -> Result<()> {
     let workload = kubernetes::workload(0.1);
-    let mut columns = Vec::new();
-    for system in SINGLE_NODES {
-        let mut system = match system {
-            System::Saturn { nodes } => kubernetes::start_saturn(nodes).await?,
-            System::Peer(peer) => peer.start().await?,
-        };
-        kubernetes::fill(&mut system, &workload).await?;
-        columns.push(kubernetes::measure_costs(&system, &workload).await?);
-        system.stop().await?;
-    }
+    let mut saturn = kubernetes::start_saturn(1).await?;
+    kubernetes::fill(&mut saturn, &workload).await?;
+    let columns =
+        kubernetes::costs_beside(&saturn, PeerSystem::VictoriaMetrics.start().await?, &workload).await?;
+    saturn.stop().await?;
     kubernetes::check_results(&columns[0], &columns[1])?;
 
     let means: Vec<f64> = columns.iter().map(|costs| kubernetes::mean_cpu_ms(costs)).collect();

@@ -14,8 +14,11 @@ use serde_json::Value;
 use super::requests::{REQUESTS, Request, View};
 use crate::queries::wait_until_idle;
 
-/// A request is repeated for this long, because the kernel reports CPU time in ticks.
-const MEASURED_TIME: Duration = Duration::from_secs(1);
+/// In its turn, a system repeats a request for this long, because the kernel reports CPU time in ticks.
+const TURN_TIME: Duration = Duration::from_millis(350);
+const TURNS: usize = 3;
+/// A request gets no further turn after this time.
+const REQUEST_TIME: Duration = Duration::from_secs(5);
 /// The largest relative difference between the sizes of two systems' results.
 const DIFFERENCE_MAX: f64 = 0.05;
 
@@ -45,20 +48,35 @@ pub(crate) async fn start_saturn(nodes: usize) -> Result<SystemUnderTest> {
     SystemUnderTest::start(options).await
 }
 
-/// Writes the metrics that the requests read.
+/// Writes the metrics that the requests read. As on a node that has received them live, only the series of the last
+/// hour stay in memory.
 pub(crate) async fn fill(system: &mut SystemUnderTest, workload: &Workload) -> Result<()> {
     eprintln!("writing scale {} to {}", workload.scale, system.name());
-    let mut listed = workload.series(|name| name == "kube_pod_info");
-    listed.iter_mut().for_each(|series| series.interval_ms = HOUR_MS);
-    write(system, &listed, workload.history(), DAY_MS).await?;
-
     let texts: String = REQUESTS.iter().map(|(_, request)| request.text()).collect();
-    let series = workload.series(|name| texts.contains(name));
-    write(system, &series, workload.times.clone(), HOUR_MS).await?;
+    let all = workload.series(|name| texts.contains(name));
+    let last_hour = workload.times.end - HOUR_MS..workload.times.end;
+    let (idle, active): (Vec<_>, Vec<_>) =
+        all.into_iter().partition(|series| series.floats(last_hour.clone()).is_empty());
+
+    write_with_history(system, &idle, workload).await?;
+    system.evict_series().await?;
+    write_with_history(system, &active, workload).await?;
 
     system.compact()?;
     system.restart_without_loss().await?;
     wait_until_idle(system).await
+}
+
+async fn write_with_history(
+    system: &SystemUnderTest,
+    series: &[WorkloadSeries],
+    workload: &Workload,
+) -> Result<()> {
+    let listed = series.iter().filter(|series| series.label("__name__") == "kube_pod_info");
+    let mut hourly = Vec::from_iter(listed.cloned());
+    hourly.iter_mut().for_each(|series| series.interval_ms = HOUR_MS);
+    write(system, &hourly, workload.history(), DAY_MS).await?;
+    write(system, series, workload.times.clone(), HOUR_MS).await
 }
 
 async fn write(
@@ -76,37 +94,75 @@ async fn write(
     Ok(())
 }
 
-/// Returns the cost of each of the [`REQUESTS`].
-pub(crate) async fn measure_costs(system: &SystemUnderTest, workload: &Workload) -> Result<Vec<Cost>> {
-    let mut costs = Vec::new();
-    for (name, request) in REQUESTS {
-        let cost = measure_cost(system, *request, View::day_until(workload.times.end)).await;
-        let cost = cost.with_context(|| format!("{}: {name}", system.name()))?;
-        eprintln!("{name}: {:.1} CPU ms, {} items", cost.cpu_ms, cost.items);
-        costs.push(cost);
+/// Returns the cost of each of the [`REQUESTS`] on two systems. They take turns, because a machine's speed drifts.
+pub(super) async fn measure_costs(
+    systems: [&SystemUnderTest; 2],
+    workload: &Workload,
+) -> Result<[Vec<Cost>; 2]> {
+    let view = View::day_until(workload.times.end);
+    let mut columns = [Vec::new(), Vec::new()];
+    for &(name, request) in REQUESTS {
+        eprintln!("measuring: {name}");
+        let mut meters = Vec::new();
+        for system in systems {
+            let meter = Meter::warm_up(system, request, view).await;
+            meters.push(meter.with_context(|| format!("{}: {name}", system.name()))?);
+        }
+
+        let started = Instant::now();
+        for _ in (0..TURNS).take_while(|_| started.elapsed() < REQUEST_TIME) {
+            for meter in &mut meters {
+                meter.take_turn(request, view).await.context(name)?;
+            }
+        }
+        for (column, meter) in columns.iter_mut().zip(meters) {
+            column.push(meter.cost());
+        }
     }
-    Ok(costs)
+    Ok(columns)
 }
 
-async fn measure_cost(system: &SystemUnderTest, request: Request, view: View) -> Result<Cost> {
-    let send = sender(system, request, view);
-    let response: Value = serde_json::from_str(&send().await?)?;
-    ensure!(response["warnings"].is_null(), "the result has warnings: {}", response["warnings"]);
-    let data = &response["data"];
-    let items = data["result"].as_array().or(data.as_array()).context("the result is not a list")?.len();
+/// The totals of one request on one system.
+struct Meter<'a> {
+    system: &'a SystemUnderTest,
+    items: usize,
+    runs: u32,
+    cpu_seconds: f64,
+    elapsed: Duration,
+}
 
-    let cpu_before = system.cpu_seconds()?;
-    let started = Instant::now();
-    let mut runs = 0.0;
-    while started.elapsed() < MEASURED_TIME {
-        send().await?;
-        runs += 1.0;
+impl<'a> Meter<'a> {
+    async fn warm_up(system: &'a SystemUnderTest, request: Request, view: View) -> Result<Self> {
+        let response: Value = serde_json::from_str(&sender(system, request, view)().await?)?;
+        ensure!(response["warnings"].is_null(), "the result has warnings: {}", response["warnings"]);
+
+        let data = &response["data"];
+        let items = data["result"].as_array().or(data.as_array()).context("the result is not a list")?.len();
+        Ok(Self { system, items, runs: 0, cpu_seconds: 0.0, elapsed: Duration::ZERO })
     }
-    Ok(Cost {
-        latency_ms: started.elapsed().as_secs_f64() * 1000.0 / runs,
-        cpu_ms: (system.cpu_seconds()? - cpu_before) * 1000.0 / runs,
-        items,
-    })
+
+    async fn take_turn(&mut self, request: Request, view: View) -> Result<()> {
+        let send = sender(self.system, request, view);
+        let cpu_before = self.system.cpu_seconds()?;
+        let started = Instant::now();
+        while started.elapsed() < TURN_TIME {
+            send().await?;
+            self.runs += 1;
+        }
+
+        self.elapsed += started.elapsed();
+        self.cpu_seconds += self.system.cpu_seconds()? - cpu_before;
+        Ok(())
+    }
+
+    fn cost(&self) -> Cost {
+        let ms_per_run = |seconds: f64| seconds * 1000.0 / f64::from(self.runs);
+        Cost {
+            cpu_ms: ms_per_run(self.cpu_seconds),
+            latency_ms: ms_per_run(self.elapsed.as_secs_f64()),
+            items: self.items,
+        }
+    }
 }
 
 /// Returns a function that sends the request and returns the body of the response.
