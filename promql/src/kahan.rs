@@ -31,6 +31,16 @@ impl KahanSum {
         Self { sum, compensation }
     }
 
+    /// The same as [`Self::plus`]. It is faster for a row of independent sums, and slower for a single one.
+    #[inline]
+    pub(crate) fn plus_without_branches(self, value: f64) -> Self {
+        let sum = self.sum + value;
+        let (large, small) =
+            if self.sum.abs() >= value.abs() { (self.sum, value) } else { (value, self.sum) };
+        let compensation = self.compensation + ((large - sum) + small);
+        Self { sum, compensation: std::hint::select_unpredictable(sum.is_infinite(), 0.0, compensation) }
+    }
+
     /// Adds `value`.
     pub(crate) fn add(&mut self, value: f64) {
         *self = self.plus(value);

@@ -3,6 +3,7 @@
 //! Each thread passes its series to a [`Scanner`]. Their [`ScanResult`]s are merged in any order. Every series must
 //! reach exactly one scanner, with all its samples.
 
+mod batch;
 mod partial;
 mod result;
 mod scanner;

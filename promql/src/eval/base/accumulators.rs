@@ -20,7 +20,7 @@ pub(crate) trait Accumulator: Copy + Default {
 
 impl Accumulator for KahanSum {
     fn add(&mut self, value: f64) {
-        KahanSum::add(self, value);
+        *self = self.plus_without_branches(value);
     }
 
     fn finish(self) -> f64 {

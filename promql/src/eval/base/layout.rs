@@ -72,14 +72,14 @@ impl WindowShape {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct StepWindow {
     first: u32,
-    end: u32,
+    pub(crate) len: u32,
     pub(crate) new: u32,
 }
 
 impl StepWindow {
     #[inline]
     pub(crate) fn samples(self) -> Range<usize> {
-        self.first as usize..self.end as usize
+        self.first as usize..self.first as usize + self.len as usize
     }
 }
 
@@ -113,13 +113,14 @@ impl Layout {
             end.pass(timestamps, bounds.1);
             first.pass(&timestamps[..end.at], bounds.0);
 
+            let len = end.at - first.at;
             let new = end.at - seen.max(first.at);
-            self.windows.push(StepWindow { first: index(first.at), end: index(end.at), new: index(new) });
-            self.widest = self.widest.max(end.at - first.at);
+            self.windows.push(StepWindow { first: index(first.at), len: index(len), new: index(new) });
+            self.widest = self.widest.max(len);
 
             if let Some(change) = shape.change {
                 let omitted = series.omitted.counts.get(first.at..end.at).unwrap_or_default();
-                let samples = downsampled::count(end.at - first.at, omitted);
+                let samples = downsampled::count(len, omitted);
                 let timing = timings.of((&timestamps[first.at..end.at], samples), bounds, change);
                 self.extrapolations.push(timing.map(|timing| timing.usual));
             }
@@ -138,10 +139,9 @@ impl Layout {
     /// Appends copies of the last window, each `stride` samples after the one before.
     fn repeat_last(&mut self, count: usize, stride: u32) {
         let Some(mut window) = self.windows.last().copied().filter(|_| count > 0) else { return };
-        window.new = stride.min(window.end - window.first);
+        window.new = stride.min(window.len);
         self.windows.extend((0..count).map(move |_| {
             window.first = window.first.wrapping_add(stride);
-            window.end = window.end.wrapping_add(stride);
             window
         }));
 

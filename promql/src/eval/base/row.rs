@@ -25,9 +25,14 @@ pub(crate) fn any_absent(values: &[f64]) -> bool {
 
 /// The index of the first value that is absent or a stale marker.
 fn first_absent(values: &[f64]) -> Option<usize> {
-    // The test for NaN in a whole group uses vector instructions.
-    const GROUP: usize = 32;
-    let has_no_nan = |group: &&[f64; GROUP]| !group.iter().fold(false, |any, value| any | value.is_nan());
+    // A NaN shows in the sum of its group, which uses vector instructions. So do opposite infinities.
+    const GROUP: usize = 16;
+    let has_no_nan = |group: &&[f64; GROUP]| {
+        let add = |sums: [f64; 2], pair: &[f64; 2]| [sums[0] + pair[0], sums[1] + pair[1]];
+        let [even, odd] = group.as_chunks().0.iter().fold([-0.0; 2], add);
+        !(even + odd).is_nan()
+    };
+
     let skipped = GROUP * values.as_chunks().0.iter().take_while(has_no_nan).count();
     values[skipped..].iter().position(|value| is_absent(*value)).map(|at| skipped + at)
 }

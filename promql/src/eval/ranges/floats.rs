@@ -56,9 +56,11 @@ impl Windows<'_> {
     }
 
     fn count(&self, layout: &Layout) -> Result<(), EvalError> {
-        let counts = layout.windows.iter().map(|window| {
-            StepCount::of(window.samples().len(), if self.is_subquery { 0 } else { window.new as usize })
-        });
+        // The results of a subquery are not read from storage.
+        let is_read = usize::from(!self.is_subquery);
+        let windows = layout.windows.iter();
+        let counts =
+            windows.map(move |window| StepCount::of(window.len as usize, is_read * window.new as usize));
         self.evaluator.counts.borrow_mut().add_from(layout.steps.start, counts);
         self.evaluator.budget.check(layout.widest)
     }

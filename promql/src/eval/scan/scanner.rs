@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use saturn_model::{Footprint, Labels, METRIC_NAME, MemoryReservation, SeriesColumns};
 
+use super::batch::SeriesBatch;
 use super::{Scan, ScanResult};
 use crate::error::EvalError;
 use crate::eval::base::layout::LayoutCache;
@@ -14,7 +15,6 @@ use crate::eval::plan::pipeline::Sink;
 
 /// Limits of a batch, which keep it in the processor's cache.
 const BATCH_SERIES_MAX: usize = 256;
-const BATCH_SAMPLES_MAX: usize = 16 << 10;
 const BATCH_STEPS_MAX: usize = 256 << 10;
 /// A series with this many samples is a batch of its own, which saves copying it.
 const ALONE_SAMPLES_MIN: usize = 1 << 10;
@@ -33,8 +33,7 @@ const EXTRAPOLATED_SERIES_MIN: usize = 256;
 #[derive(Debug)]
 pub struct Scanner {
     result: ScanResult,
-    batch: Vec<SeriesColumns>,
-    batch_samples: usize,
+    batch: SeriesBatch,
     batch_series_max: usize,
     layouts: RefCell<LayoutCache>,
     /// Covers the batch and the layouts.
@@ -52,8 +51,7 @@ impl Scanner {
         let steps_max = BATCH_STEPS_MAX.min(samples_max / LIMIT_DIVISOR);
         Self {
             result: ScanResult::new(scan),
-            batch: Vec::new(),
-            batch_samples: 0,
+            batch: SeriesBatch::default(),
             batch_series_max: BATCH_SERIES_MAX.min(steps_max / scan.steps_max()),
             layouts: RefCell::default(),
             buffers: scan.budget.memory().empty_reservation(),
@@ -76,9 +74,8 @@ impl Scanner {
             return self.evaluate(std::slice::from_ref(series), samples, cancelled);
         }
 
-        self.batch.push(series.clone());
-        self.batch_samples += samples;
-        if self.batch.len() >= self.batch_series_max || self.batch_samples >= BATCH_SAMPLES_MAX {
+        self.batch.push(series, samples);
+        if self.batch.is_full(self.batch_series_max) {
             self.flush(cancelled)?;
         }
         Ok(())
@@ -100,13 +97,12 @@ impl Scanner {
 
     fn flush(&mut self, cancelled: IsCancelled<'_>) -> Result<(), EvalError> {
         let mut batch = std::mem::take(&mut self.batch);
-        if !batch.is_empty() {
-            self.evaluate(&batch, self.batch_samples, cancelled)?;
+        if !batch.series().is_empty() {
+            self.evaluate(batch.series(), batch.samples(), cancelled)?;
         }
 
         batch.clear();
         self.batch = batch;
-        self.batch_samples = 0;
         Ok(())
     }
 
@@ -132,7 +128,7 @@ impl Scanner {
 
     /// Whether the result should be taken and passed on, so that the memory of a query does not grow with its threads.
     pub fn is_full(&self) -> bool {
-        self.batch.is_empty()
+        self.batch.series().is_empty()
             && self.result.scan.pipelines.iter().zip(&self.result.partials).any(|(pipeline, partial)| {
                 let is_reduced = matches!(pipeline.sink, Sink::Groups(_) | Sink::Candidates(_));
                 let bytes_max = if is_reduced { GROUP_BYTES_MAX } else { ROW_BYTES_MAX };
