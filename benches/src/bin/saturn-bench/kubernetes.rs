@@ -63,41 +63,50 @@ impl Misses {
 
 #[tokio::main]
 pub(crate) async fn execute(options: Options) -> Result<()> {
-    let has = |part| options.parts.contains(&part);
-    let workload = workload(options.scale);
     let mut misses = Misses::default();
     println!("Scale {}, on {}.", options.scale, describe_machine());
 
-    if has(Part::Repeat) {
-        let share = repeated_share(options.scale / 10.0).await?;
+    if options.parts.contains(&Part::Repeat) {
+        let share = repeated_share(options.scale / 10.0, options.nodes).await?;
         println!("\nA repeated query over 30 days takes {share:.3} of the first one's CPU time.");
         misses.check("A repeated query", share, REPEATED_SHARE_MAX);
     }
+    if options.parts != [Part::Repeat] {
+        report_requests(&options, &mut misses).await?;
+    }
 
+    ensure!(misses.0.is_empty(), "{}", misses.0.join("\n"));
+    Ok(())
+}
+
+/// Runs the parts that measure the [`REQUESTS`].
+async fn report_requests(options: &Options, misses: &mut Misses) -> Result<()> {
+    let has = |part| options.parts.contains(&part);
+    let workload = workload(options.scale);
     let mut saturn = start_saturn(options.nodes).await?;
     fill(&mut saturn, &workload).await?;
+
     if has(Part::Peer) {
         let [own, peer] =
             costs_beside(&saturn, PeerSystem::VictoriaMetrics.start().await?, &workload).await?;
-        report_peer(&own, &peer, &mut misses);
+        report_peer(&own, &peer, misses);
         check_results(&own, &peer)?;
     }
     if has(Part::Series) {
         let tenth = Workload { scale: options.scale / 10.0, ..workload.clone() };
         let [large, small] = costs_beside(&saturn, start_saturn(options.nodes).await?, &tenth).await?;
-        report_tenfold_series(&large, &small, &mut misses);
+        report_tenfold_series(&large, &small, misses);
     }
 
     let day = View::day_until(workload.times.end);
     if has(Part::Memory) {
-        report_memory(&mut saturn, day, &mut misses).await?;
+        report_memory(&mut saturn, day, misses).await?;
     }
     if has(Part::Range) {
-        report_tenfold_range(&mut saturn, day, &mut misses).await?;
+        report_tenfold_range(&mut saturn, day, misses).await?;
     }
-    saturn.stop().await?;
 
-    ensure!(misses.0.is_empty(), "{}", misses.0.join("\n"));
+    saturn.stop().await?;
     Ok(())
 }
 

@@ -129,6 +129,13 @@ async fn recent_queries(table: &mut ComparisonTable) -> Result<()> {
     }
     queries::compare(&columns)?;
 
+    let latencies_of = |row: usize| Vec::from_iter(columns.iter().map(|column| column.latencies_ms()[row]));
+    let mut details = ComparisonTable::default();
+    for (row, (name, _)) in QUERIES.iter().enumerate() {
+        details.add(name, Better::Lower, &latencies_of(row));
+    }
+    println!("{}", details.to_markdown());
+
     for (title, query) in [
         (
             format!("Dashboard query over {QUERIED_HOSTS} hosts, ms").as_str(),
@@ -137,8 +144,7 @@ async fn recent_queries(table: &mut ComparisonTable) -> Result<()> {
         ("Query of one series, ms", "One series"),
     ] {
         let row = QUERIES.iter().position(|(name, _)| *name == query).context(query)?;
-        let latencies: Vec<f64> = columns.iter().map(|column| column.latencies_ms()[row]).collect();
-        table.add(title, Better::Lower, &latencies);
+        table.add(title, Better::Lower, &latencies_of(row));
     }
     let means: Vec<f64> = columns.iter().map(|column| geometric_mean(&column.latencies_ms())).collect();
     table.add(&format!("Geometric mean of {} queries, ms", QUERIES.len()), Better::Lower, &means);

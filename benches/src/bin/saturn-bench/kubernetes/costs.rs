@@ -202,11 +202,11 @@ pub(super) async fn added_mib(system: &mut SystemUnderTest, request: Request, vi
 }
 
 /// Returns the CPU time of a rule over 30 days in its later evaluations, relative to the first.
-pub(super) async fn repeated_share(scale: f64) -> Result<f64> {
+pub(super) async fn repeated_share(scale: f64, nodes: usize) -> Result<f64> {
     const REPEATS: i64 = 10;
     let end = now_ms() / HOUR_MS * HOUR_MS;
     let workload = Workload { seed: 1, scale, times: end - 31 * DAY_MS..end, history_days: 0 };
-    let system = start_saturn(1).await?;
+    let system = start_saturn(nodes).await?;
     write(&system, &workload.series(|name| name == "http_requests_total"), workload.times, DAY_MS).await?;
     system.compact()?;
     wait_until_idle(&system).await?;
