@@ -1,38 +1,50 @@
 //! Tests the cache of long windows: a repeated query uses it, and its result equals that of a full read.
 
+use std::time::Duration;
+
 use anyhow::{Context as _, Result, ensure};
+use saturn_chaos_tests::placement::settled;
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::workload::{DAY_MS, HOUR_MS, MINUTE_MS, TENANTS, Workload, deliver, write_requests};
 use saturn_chaos_tests::{
     Cluster, ClusterOptions, Endpoint, LogTolerance, NO_USAGE_SAMPLES, QueryResponse, SeriesOrder, compare,
-    now_ms,
+    eventually, now_ms,
 };
 
 use super::cache_consistency::count;
 
+const LIMIT: Duration = Duration::from_secs(120);
 const HITS: &str = "saturn_query_frontend_window_cache_hits_total";
 const LOOKUPS: &str = "saturn_query_frontend_window_cache_requests_total";
 const QUERIES: [&str; 9] = [
-    "increase(http_requests_total[2d])",
-    "sum by (job) (rate(http_requests_total[2d]))",
-    "avg_over_time(http_requests_total[2d])",
-    "count_over_time(http_requests_total[2d])",
-    "max_over_time(http_requests_total[2d] offset 3h)",
-    "min_over_time(http_requests_total[2d])",
-    "resets(http_requests_total[2d])",
-    "changes(http_requests_total[2d])",
-    "histogram_count(sum(increase(rpc_duration_seconds[2d])))",
+    "increase(http_requests_total[$window])",
+    "sum by (job) (rate(http_requests_total[$window]))",
+    "avg_over_time(http_requests_total[$window])",
+    "count_over_time(http_requests_total[$window])",
+    "max_over_time(http_requests_total[$window] offset 3h)",
+    "min_over_time(http_requests_total[$window])",
+    "resets(http_requests_total[$window])",
+    "changes(http_requests_total[$window])",
+    "histogram_count(sum(increase(rpc_duration_seconds[$window])))",
 ];
 
 async fn check(endpoint: &Endpoint, time_ms: i64) -> Result<()> {
+    check_window(endpoint, "2d", time_ms).await
+}
+
+async fn check_window(endpoint: &Endpoint, window: &str, time_ms: i64) -> Result<()> {
     let time = (time_ms / 1000).to_string();
-    for query in QUERIES {
+    for template in QUERIES {
+        let query = &template.replace("$window", window);
         let uncached =
             endpoint.get("/api/v1/query", &[("query", query), ("time", &time), ("nocache", "1")]).await?;
         let expected = QueryResponse::parse(&uncached.text)?;
         ensure!(!expected.is_empty(), "{query}");
+
         for _ in 0..2 {
-            compare(&expected, &endpoint.query(query, time_ms).await?, SeriesOrder::Any).context(query)?;
+            let actual = endpoint.query(query, time_ms).await?;
+            compare(&expected, &actual, SeriesOrder::Any).context(template)?;
+            ensure!(expected.warnings == actual.warnings, "{query}: {:?}", actual.warnings);
         }
     }
     Ok(())
@@ -97,6 +109,48 @@ async fn long_windows_are_reused_until_their_samples_change() -> Result<()> {
     check(endpoint, now).await.context("on a replica that missed an old sample")?;
     let samples = endpoint.query(r#"count_over_time(http_requests_total{job=""}[2d])"#, now).await?;
     assert_eq!(samples.single()?, "6");
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn windows_that_begin_in_downsampled_days_are_reused_before_and_after_a_move() -> Result<()> {
+    let extra_args = ["--cluster.shards=2", "--web.enable-admin-api"].map(String::from).into();
+    let mut cluster =
+        Cluster::start_with(ClusterOptions { nodes: 3, extra_args, ..ClusterOptions::default() }).await?;
+    cluster.tolerate(LogTolerance::Warnings);
+    let endpoints = [cluster.endpoint(0, TENANTS[0])];
+    let endpoint = &endpoints[0];
+
+    let now = now_ms() / DAY_MS * DAY_MS - 12 * HOUR_MS + 7000;
+    let workload = Workload { seed: 6, scale: 0.007, times: now - 7 * DAY_MS..now, history_days: 0 };
+    let mut series = workload.series(|name| QUERIES.iter().any(|query| query.contains(name)));
+    series.iter_mut().for_each(|series| series.interval_ms = 5 * MINUTE_MS);
+    deliver(&endpoints, &write_requests(&series, workload.times, None)).await?;
+
+    cluster.saturnctl(0, &["tenant", "set", "--tenant", TENANTS[0], "retention=3d", "retention_30m=30d"])?;
+    eventually("the first days have only downsampled data", LIMIT, async || {
+        cluster.flush_and_compact().await?;
+        let response = endpoint.query("increase(http_requests_total[6d])", now).await?;
+        Ok(response.warnings.concat().contains("approximate").then_some(()))
+    })
+    .await?;
+
+    let check_reuse = async |cluster: &Cluster, time_ms: i64| {
+        let before = count(cluster, HITS).await?;
+        check_window(endpoint, "6d", time_ms).await?;
+        ensure!(count(cluster, HITS).await? > before, "the cache was not used");
+        Ok(())
+    };
+    check_reuse(&cluster, now - 9 * MINUTE_MS).await?;
+    check_reuse(&cluster, now).await.context("as time passes")?;
+
+    let added = cluster.add("zone-2");
+    cluster.restart(added).await?;
+    cluster.saturnctl(0, &["ring", "drain", &cluster.nodes()[1].id, "--yes"])?;
+    settled(&cluster, 0, &[0, 2, added]).await?;
+    let late = Series::new(&[("__name__", "http_requests_total")], &[(now - DAY_MS, 1.0)]);
+    endpoint.write(&[late]).await?.check(204, "")?;
+    check_reuse(&cluster, now).await.context("after a move")?;
     cluster.finish().await
 }
 
