@@ -104,7 +104,6 @@ async fn scripts_run_in_three_formats_and_within_their_limits() -> Result<()> {
         script("check", "nagios", "echo \"LOW | 'free space'=12.5MB;20;10 x=U\"; exit 1"),
         script("slow", "prometheus", "sleep 100 & echo $! >>children; wait"),
         script("loud", "prometheus", "yes"),
-        {"name": "user", "user": "nobody", "command": ["/bin/sh", "-c", "echo uid $(id -u)"]},
     ]);
     let mut agent = Agent::new(config)?;
     agent.restart_as(agent.command().env("KEY", "0"))?;
@@ -112,7 +111,6 @@ async fn scripts_run_in_three_formats_and_within_their_limits() -> Result<()> {
         ("backups", 3.0),
         ("room_degrees{floor", 21.5),
         ("nagios_state", 1.0),
-        ("uid", 65_534.0),
         (r#"nagios_value{instance="h", job="node", label="free space", name="check", unit="MB"}"#, 12.5),
         (r#"saturn_agent_exec_success{instance="h", job="node", name="slow"}"#, 0.0),
     ] {
@@ -141,6 +139,18 @@ async fn scripts_run_in_three_formats_and_within_their_limits() -> Result<()> {
 
 mod system {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_script_runs_as_its_user() -> Result<()> {
+        let receiver = Receiver::start().await?;
+        let mut config = receiver.config(json!([]));
+        config["agent"]["exec"] =
+            json!([{"name": "user", "user": "nobody", "command": ["/bin/sh", "-c", "echo uid $(id -u)"]}]);
+
+        let _agent = Agent::start(config)?;
+        receiver.ends_with("uid", 65_534.0).await?;
+        Ok(())
+    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn two_gateways_deliver_through_outages_of_the_cluster_and_of_one_gateway() -> Result<()> {
