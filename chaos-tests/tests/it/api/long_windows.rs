@@ -121,7 +121,8 @@ async fn windows_that_begin_in_downsampled_days_are_reused_before_and_after_a_mo
     let endpoints = [cluster.endpoint(0, TENANTS[0])];
     let endpoint = &endpoints[0];
 
-    let now = now_ms() / DAY_MS * DAY_MS - 12 * HOUR_MS + 7000;
+    // The windows begin amid an interval of the downsampled data, so their results are estimated.
+    let now = now_ms() / DAY_MS * DAY_MS - 12 * HOUR_MS + 22 * MINUTE_MS;
     let workload = Workload { seed: 6, scale: 0.007, times: now - 7 * DAY_MS..now, history_days: 0 };
     let mut series = workload.series(|name| QUERIES.iter().any(|query| query.contains(name)));
     series.iter_mut().for_each(|series| series.interval_ms = 5 * MINUTE_MS);
