@@ -185,7 +185,16 @@ impl Windows<'_> {
             && self.extension.is_none()
             && (self.starts == StartTimestamps::Ignored
                 || series.start_timestamps.iter().all(|start| *start == 0))
-            && (series.omitted.is_empty() || self.shape.reference.longest_period_ms() == 0)
+            && !self.is_estimated(series)
+    }
+
+    /// Whether the windows of a series are fitted to downsampled data. A series that begins later is exact, even if a
+    /// tier or a cache has omitted samples that its windows do not need.
+    fn is_estimated(&self, series: &SeriesColumns) -> bool {
+        let SeriesColumns { timestamps, omitted, histograms, .. } = series;
+        let is_raw = omitted.is_condensed || omitted.is_empty() && histograms.omitted.is_empty();
+        let mut firsts = timestamps.first().into_iter().chain(histograms.timestamps.first());
+        !is_raw && firsts.any(|time| self.shape.reference.is_downsampled(*time))
     }
 
     /// The start and end of a step's window, and the requested range if the result must be prorated.
@@ -236,9 +245,7 @@ impl Windows<'_> {
             StartTimestamps::Used => (&columns.start_timestamps, &histograms.start_timestamps),
             StartTimestamps::Ignored => (&[], &[]),
         };
-        let is_raw =
-            columns.omitted.is_condensed || columns.omitted.is_empty() && histograms.omitted.is_empty();
-        let fitting = if is_raw { WindowFit::Exact } else { self.fitting };
+        let fitting = if self.is_estimated(columns) { self.fitting } else { WindowFit::Exact };
         let costs = running_costs(histograms);
         let reach_ms = self.margins.back_ms.saturating_add(2 * self.shape.reference.longest_period_ms());
 

@@ -127,6 +127,11 @@ impl ReferenceTime {
         Some(((start.div_euclid(period_ms).saturating_mul(period_ms), self.resolutions.ceil(end)), period_ms))
     }
 
+    /// Whether the samples at this time are too coarse for an exact result.
+    pub(crate) fn is_downsampled(&self, time: i64) -> bool {
+        self.resolutions.period_at(time).is_some()
+    }
+
     /// The longest downsampling period; 0 if no data is downsampled.
     pub(crate) fn longest_period_ms(&self) -> i64 {
         self.resolutions.iter().map(|resolution| resolution.period_ms).max().unwrap_or(0)
