@@ -50,11 +50,11 @@ ui_tests() {
     (cd ui && npm test --silent -- --testNamePattern "$ui_runnable") || failed+=("web UI tests")
 }
 
-# The top-level files and folders that differ from the upstream branch, or from the last commit if there is no such branch.
+# The crates and top-level paths that differ from the upstream branch, or from the last commit if there is no such branch.
 changed_paths() {
     local base
     base=$(git merge-base HEAD '@{upstream}' 2>/dev/null || git rev-parse HEAD)
-    { git diff --name-only "$base" && git ls-files --others --exclude-standard; } | cut -d/ -f1 | sort -u
+    { git diff --name-only "$base" && git ls-files --others --exclude-standard; } | grep -Eo '^(services/|libs/)?[^/]+' | sort -u
 }
 
 list_tests() {

@@ -2,7 +2,7 @@
 
 mod aggregation;
 mod clients;
-#[path = "../../../formats/tests/it/expected.rs"]
+#[path = "../../../libs/formats/tests/it/expected.rs"]
 mod expected;
 mod failover;
 mod pushgateway;

@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Finding;
 
 /// A directory whose modules may import each other.
-const EXCEPT: &str = "promql/src/eval";
+const EXCEPT: &str = "libs/promql/src/eval";
 
 /// The crates whose top-level folders are checked too.
-const LAYERED: [&str; 6] = ["alerting", "api", "formats", "ingest", "node", "query-frontend"];
+const LAYERED: [&str; 6] = ["services/alerting", "api", "libs/formats", "ingest", "node", "query-frontend"];
 
 /// A module path from the crate root.
 type Module = Vec<String>;

@@ -12,7 +12,7 @@ use cargo_metadata::{Dependency, DependencyKind, Metadata, MetadataCommand, Pack
 use super::Finding;
 use super::features::{self, TEST_SUPPORT};
 
-/// Each workspace crate by its directory, and the workspace crates that it may depend on.
+/// Each workspace crate by the name of its directory, and the workspace crates that it may depend on.
 const EDGES: &[(&str, &[&str])] = &[
     ("model", &[]),
     ("proto", &["model"]),
@@ -137,7 +137,7 @@ fn check_package(metadata: &Metadata, package: &Package) -> Result<Vec<Finding>>
         .manifest_path
         .strip_prefix(&metadata.workspace_root)
         .context("a workspace crate lies in the workspace")?;
-    let folder = manifest.parent().map_or("", |parent| parent.as_str());
+    let folder = manifest.parent().and_then(|parent| parent.file_name()).unwrap_or_default();
     let text = std::fs::read_to_string(&package.manifest_path).with_context(|| manifest.to_string())?;
     if allowed_edges(folder).is_none() {
         let text = format!("crate {folder} has no row in the table of xtask/src/tidy/edges.rs");

@@ -1,5 +1,5 @@
 //! Checks that the tests of each crate compile the libraries with the same features as those of the workspace.
-//! `test-support/Cargo.toml` explains how.
+//! `libs/test-support/Cargo.toml` explains how.
 
 use cargo_metadata::{Dependency, DependencyKind, Package};
 
@@ -12,7 +12,8 @@ pub(super) fn check(package: &Package, test_support: &Package) -> Vec<String> {
     for dependency in &package.dependencies {
         let is_listed = test_support.dependencies.iter().any(|listed| covers(listed, dependency));
         if dependency.path.is_none() && !is_listed {
-            problems.push(format!("add {} with its features to test-support/Cargo.toml", dependency.name));
+            problems
+                .push(format!("add {} with its features to libs/test-support/Cargo.toml", dependency.name));
         }
     }
 
@@ -53,7 +54,7 @@ mod tests {
             }
         }
         let expected = [
-            "add clap with its features to test-support/Cargo.toml",
+            "add clap with its features to libs/test-support/Cargo.toml",
             "saturn-test-support must be a dev-dependency, and no other kind",
         ];
         assert_eq!(check(&node, &test_support), expected);

@@ -192,7 +192,7 @@ fn scripts_are_run() -> Result<()> {
     let run = |args: &[&str]| {
         Command::new(&SaturnBinaries::locate().saturnctl).args(args).output().context("saturnctl")
     };
-    let own = "../promql/testdata/staleness.test";
+    let own = "../libs/promql/testdata/staleness.test";
     let folder = tempfile::tempdir()?;
     let wrong = folder.path().join("wrong.test");
     std::fs::write(&wrong, "load 1m\n  m 1 2\n\neval instant at 1m m + 1\n  {} 4\n")?;

@@ -1,5 +1,5 @@
 /**
- * Types of Grafana's dashboard JSON, as the server converts it. `dashboards/supported-options.txt` lists the options
+ * Types of Grafana's dashboard JSON, as the server converts it. `services/dashboards/supported-options.txt` lists the options
  * that the web UI renders, and the import report relies on that list.
  */
 

@@ -14,7 +14,9 @@ it('the code names every supported option, panel type and transformation', () =>
   const words = new Set(
     files.flatMap((name) => readFileSync(join(SOURCES, name), 'utf8').match(/[\w-]+/g) ?? []),
   );
-  const lines = readFileSync(join(SOURCES, '../../dashboards/supported-options.txt'), 'utf8').split('\n');
+  const lines = readFileSync(join(SOURCES, '../../services/dashboards/supported-options.txt'), 'utf8').split(
+    '\n',
+  );
   const options = lines
     .filter((line) => /^\w/.test(line) && !line.includes(' = '))
     .flatMap((line) => line.split(/[ .]/));

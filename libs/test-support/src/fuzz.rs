@@ -4,7 +4,8 @@ use fastrand::Rng;
 
 /// Returns the inputs in `fuzz/seeds/TARGET`, followed by `count` mutations of them.
 pub fn inputs(target: &str, count: usize) -> Vec<Vec<u8>> {
-    let files = std::fs::read_dir(format!("../fuzz/seeds/{target}")).expect("the folder of seeds");
+    let files =
+        std::fs::read_dir(crate::in_workspace("fuzz/seeds").join(target)).expect("the folder of seeds");
     let read = |file: std::io::Result<std::fs::DirEntry>| std::fs::read(file?.path());
     let mut seeds: Vec<Vec<u8>> = files.map(read).collect::<Result<_, _>>().expect("readable seeds");
     seeds.sort();

@@ -3,11 +3,11 @@
 //! A test that reads them has `conformance` in its name. `make test` skips such tests by that name if the cases are missing, so no test
 //! passes without comparing anything.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use serde_json::Value;
 
-const DIRECTORY: &str = "../../shared";
+const DIRECTORY: &str = "../shared";
 const MARKER: &str = "conformance";
 
 /// The absolute path of a file or directory of cases, such as `promqltest/parse_cases.json`.
@@ -18,7 +18,7 @@ pub fn path(name: &str) -> PathBuf {
     if let Ok(test) = std::env::var("NEXTEST_TEST_NAME") {
         assert!(test.contains(MARKER), "{test} reads conformance cases, so its name must contain {MARKER:?}");
     }
-    let path = Path::new(DIRECTORY).join(name);
+    let path = crate::in_workspace(DIRECTORY).join(name);
     path.canonicalize().unwrap_or_else(|error| {
         panic!("{}: {error}; without the cases, skip this test with -E 'not test({MARKER})'", path.display())
     })

@@ -280,7 +280,7 @@ fn import_all(directory: &std::path::Path) -> Vec<Value> {
 
 #[test]
 fn built_in_dashboards_use_only_supported_options() {
-    for dashboard in import_all("../deploy/dashboards".as_ref()) {
+    for dashboard in import_all("../../deploy/dashboards".as_ref()) {
         assert_eq!(messages(&dashboard), [""; 0], "{}", dashboard["title"]);
     }
 }

@@ -1,11 +1,11 @@
-//! The lists in `test-support/public-interface/` name everything that programs outside Saturn may rely on. Nothing may leave them.
+//! The lists in `libs/test-support/public-interface/` name everything that programs outside Saturn may rely on. Nothing may leave them.
 //!
 //! `make reference` adds new entries and never removes one.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-const DIRECTORY: &str = "../test-support/public-interface";
+const DIRECTORY: &str = "libs/test-support/public-interface";
 const HEADER: &str = "# `make reference` adds lines. Never remove one: released programs rely on it.\n";
 
 /// Compares a list with everything that exists today.
@@ -48,7 +48,7 @@ pub fn read(list: &str) -> BTreeSet<String> {
 }
 
 fn file(list: &str) -> PathBuf {
-    Path::new(DIRECTORY).join(format!("{list}.txt"))
+    crate::in_workspace(DIRECTORY).join(format!("{list}.txt"))
 }
 
 /// The entries of a command line: all commands, flags, fixed values and environment variables, including hidden ones and aliases.
