@@ -21,8 +21,6 @@ pub(crate) fn float_function(id: FunctionId) -> Option<FloatFunction> {
     Some(match id {
         FunctionId::Deriv => deriv,
         FunctionId::MadOverTime => |w| Some(median_absolute_deviation(w.values)),
-        FunctionId::MaxOverTime => |w| w.values.iter().copied().reduce(larger),
-        FunctionId::MinOverTime => |w| w.values.iter().copied().reduce(smaller),
         FunctionId::StddevOverTime => |w| Some(variance(w.values).sqrt()),
         FunctionId::StdvarOverTime => |w| Some(variance(w.values)),
         FunctionId::TsOfMaxOverTime => |w| time_of(w, |value, best| value >= best),
@@ -59,6 +57,16 @@ pub(crate) fn sum(values: &[f64]) -> f64 {
     let mut sum = KahanSum::default();
     values.iter().for_each(|value| sum.add(*value));
     sum.total()
+}
+
+/// `max_over_time` of floats.
+pub(crate) fn max(values: &[f64]) -> f64 {
+    values.iter().copied().fold(f64::NAN, larger)
+}
+
+/// `min_over_time` of floats.
+pub(crate) fn min(values: &[f64]) -> f64 {
+    values.iter().copied().fold(f64::NAN, smaller)
 }
 
 /// The larger of two values, ignoring NaN.

@@ -22,7 +22,7 @@ use crate::eval::functions::extrapolate::{ChangeFunction, extrapolated_change};
 use crate::eval::functions::histogram_change::{InstantChange, instant_change};
 use crate::eval::functions::histogram_mean::{HintTracker, HistogramMean};
 use crate::eval::functions::over_time::{
-    count_pairs, double_exponential_smoothing, float_function, is_change, is_reset, predict_linear,
+    count_pairs, double_exponential_smoothing, float_function, is_change, is_reset, max, min, predict_linear,
     sample_function, sum,
 };
 use crate::eval::ranges::{FloatKernel, RangeInput};
@@ -74,16 +74,18 @@ impl Evaluator<'_> {
             FunctionId::Resets => pair_counts(ranges, span, is_reset),
             FunctionId::SumOverTime => folds(ranges, span, SUM, sum_histograms),
             FunctionId::AvgOverTime => folds(ranges, span, MEAN, average_histograms),
-            FunctionId::QuantileOverTime => map_floats(ranges, span, &mut |step, window| {
+            FunctionId::MaxOverTime => extremes(ranges, span, MAX),
+            FunctionId::MinOverTime => extremes(ranges, span, MIN),
+            FunctionId::QuantileOverTime => map_floats(ranges, span, None, &mut |step, window| {
                 self.warn_invalid_quantiles(&scalars[0][step..=step], span);
                 Some(quantile(scalars[0][step], &mut window.values.to_vec()))
             }),
             FunctionId::PredictLinear => {
-                map_floats(ranges, span, &mut |step, window| predict_linear(window, scalars[0][step]))
+                map_floats(ranges, span, None, &mut |step, window| predict_linear(window, scalars[0][step]))
             }
             FunctionId::DoubleExponentialSmoothing => smoothed_levels(ranges, span, &scalars[0], &scalars[1]),
             _ => match (float_function(id), sample_function(id)) {
-                (Some(function), _) => map_floats(ranges, span, &mut |_, window| function(window)),
+                (Some(function), _) => map_floats(ranges, span, None, &mut |_, window| function(window)),
                 (None, Some(function)) => ranges.map(span, None, |_, _, window| function(window)),
                 (None, None) => {
                     Err(EvalError::Invalid(format!("unknown function with name {:?}", call.function.name)))
@@ -170,14 +172,19 @@ fn folds(
     })
 }
 
+fn extremes(ranges: RangeInput<'_>, span: Span, fold: Fold) -> Result<Block, EvalError> {
+    map_floats(ranges, span, Some(FloatKernel::Fold(fold)), &mut |_, window| Some((fold.one)(window.values)))
+}
+
 /// Evaluates a function that uses only floats. If a window also has histograms, an annotation reports that they
 /// were ignored.
 fn map_floats(
     ranges: RangeInput<'_>,
     span: Span,
+    kernel: Option<FloatKernel>,
     function: &mut dyn FnMut(usize, Window<'_>) -> Option<f64>,
 ) -> Result<Block, EvalError> {
-    ranges.map(span, None, |annotator, step, window| {
+    ranges.map(span, kernel, |annotator, step, window| {
         if window.values.is_empty() {
             return None;
         }
@@ -212,6 +219,8 @@ fn smoothed_levels(
     invalid.map_or(Ok(block), |text| Err(EvalError::Execution(text)))
 }
 
+const MAX: Fold = Fold { several: |windows| windows.map(max), one: max };
+const MIN: Fold = Fold { several: |windows| windows.map(min), one: min };
 const SUM: Fold = Fold { several: |windows| sums(windows, sum), one: sum };
 const MEAN: Fold = Fold { several: means, one: mean };
 

@@ -108,7 +108,7 @@ impl Windows<'_> {
         Ok(results)
     }
 
-    /// Computes the sum or mean of each window, several windows at a time.
+    /// Reduces each window to one value, several windows at a time.
     fn folds(&self, layout: &Layout, values: &[f64], fold: Fold) -> Result<Vec<f64>, EvalError> {
         let mut results = Vec::with_capacity(layout.windows.len());
         let mut work = 0;
