@@ -302,9 +302,12 @@ fn first_replicas<P: Peers>(
 ) -> BTreeMap<ShardId, Option<NodeId>> {
     let (placement, rotation) = (core.placement.load(), rotation_of(selection));
     let first = |shard| {
-        let order = preference_order(placement.record(shard)?, (&core.me, rotation), |node| {
-            core.peers.is_alive(node)
-        });
+        let record = placement.record(shard)?;
+        if record.readers().any(|node| *node == core.me) {
+            return Some(core.me.clone());
+        }
+
+        let order = preference_order(record, (&core.me, rotation), |node| core.peers.is_alive(node));
         order.into_iter().next().map(|(node, _)| node)
     };
     shards.into_iter().map(|shard| (shard, first(shard))).collect()
@@ -347,6 +350,15 @@ pub(crate) async fn peer_digests<P: Peers>(
         let own = core.peers.changes(&core.me, &[], None).await.ok();
         position.add_node(core.me.clone(), own.map(|changes| changes.now));
     }
+
+    let without_peers = |shard: &ShardId| {
+        let record = placement.record(*shard)?;
+        record.readers().all(|node| *node == core.me).then(|| PeerDigests::new(*shard, record.epoch))
+    };
+    if let Some(all) = shards.iter().map(without_peers).collect() {
+        return Ok(Some(all));
+    }
+
     let (confirmed, shards) = split_confirmed(core, selection, shards, age_max).await?;
     let mut found: Vec<PeerDigests> =
         confirmed.into_iter().map(|(shard, epoch)| PeerDigests::new(shard, epoch)).collect();
