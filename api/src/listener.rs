@@ -25,7 +25,7 @@ use saturn_cluster::accept;
 use saturn_model::MemoryPool;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{sleep, timeout};
 use tower::ServiceExt as _;
 
@@ -36,6 +36,8 @@ use crate::request_line::EscapedStream;
 
 /// A new connection must send its first bytes within this time.
 const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same limit once the server stops. Connection pools open spare connections, which must not delay that.
+const FIRST_BYTES_AFTER_STOP: Duration = Duration::from_secs(1);
 /// The header of the next request must be complete within this time. This is also how long an idle connection
 /// lives.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(90);
@@ -154,6 +156,7 @@ impl HttpListener {
         stop: impl Future<Output = ()>,
     ) -> io::Result<()> {
         let connections = GracefulShutdown::new();
+        let accepting = watch::Sender::new(());
         let mut stop = std::pin::pin!(stop);
         loop {
             let stream = tokio::select! {
@@ -168,12 +171,13 @@ impl HttpListener {
                         is_tls_optional: self.is_tls_optional,
                         watcher: connections.watcher(),
                     };
-                    spawn_connection(stream, permit, http);
+                    spawn_connection(stream, permit, http, accepting.subscribe());
                 }
                 None => _ = self.rejected.inc(),
             }
         }
         drop(listener);
+        drop(accepting);
         connections.shutdown().await;
         Ok(())
     }
@@ -189,17 +193,37 @@ fn raise_file_limit() -> u64 {
 
 /// Neither generic nor inlined, so that the HTTP server is not compiled again in each crate that listens.
 #[inline(never)]
-fn spawn_connection(stream: TcpStream, permit: ConnectionPermit, http: Connection) {
-    tokio::spawn(serve_connection(stream, permit, http));
+fn spawn_connection(
+    stream: TcpStream,
+    permit: ConnectionPermit,
+    http: Connection,
+    accepting: watch::Receiver<()>,
+) {
+    tokio::spawn(serve_connection(stream, permit, http, accepting));
 }
 
 /// Serves one connection. Errors are ignored: the client disconnected or violated the protocol.
-async fn serve_connection(stream: TcpStream, permit: ConnectionPermit, http: Connection) {
+async fn serve_connection(
+    stream: TcpStream,
+    permit: ConnectionPermit,
+    http: Connection,
+    mut accepting: watch::Receiver<()>,
+) {
     let _ = stream.set_nodelay(true);
     let write_timeout = u32::try_from(RESPONSE_WRITE_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
     let _ = rustix::net::sockopt::set_tcp_user_timeout(&stream, write_timeout);
     let Ok(address) = stream.peer_addr().map(|address| address.ip()) else { return };
-    let Ok(Ok(first)) = timeout(FIRST_BYTES_TIMEOUT, first_bytes(&stream)).await else { return };
+
+    let stopped = async {
+        let _ = accepting.changed().await;
+        sleep(FIRST_BYTES_AFTER_STOP).await;
+    };
+    let first = tokio::select! {
+        first = timeout(FIRST_BYTES_TIMEOUT, first_bytes(&stream)) => first,
+        () = stopped => return,
+    };
+    let Ok(Ok(first)) = first else { return };
+
     let bytes = CONNECTION_BYTES + if http.web.tls.is_some() { TLS_BYTES } else { 0 };
     let Ok(_buffers) = permit.memory.reserve(bytes) else { return };
     let web = Arc::clone(&http.web);

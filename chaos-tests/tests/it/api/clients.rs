@@ -77,6 +77,18 @@ async fn grafana_data_source_requests_succeed() -> Result<()> {
     cluster.finish().await
 }
 
+#[tokio::test]
+async fn spare_connection_is_closed_before_its_timeout_when_the_node_stops() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let _spare = tokio::net::TcpStream::connect(cluster.http_address(0)).await?;
+    cluster.endpoint(0, TENANT).get("/-/ready", &[]).await?.check(200, "")?;
+
+    let started = std::time::Instant::now();
+    cluster.finish().await?;
+    ensure!(started.elapsed().as_secs() < 9, "the node has waited for the connection");
+    Ok(())
+}
+
 mod system {
     use super::*;
 
