@@ -16,6 +16,7 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Registry, reload};
 
+use super::log_writer::LogWriter;
 use crate::config::{Config, LogFormat};
 
 /// Handle for changing the log level at run time.
@@ -59,11 +60,10 @@ pub(crate) fn start(config: &Config) -> anyhow::Result<(LogLevel, SdkTracerProvi
         .with_level(false)
         .with_tracked_inactivity(false)
         .with_filter(WithinTraced);
+    let writer = LogWriter::start(std::io::stderr()).context("cannot start the log thread")?;
     let lines = match config.log_format {
-        LogFormat::Logfmt => {
-            tracing_logfmt::builder().with_target(false).layer().with_writer(std::io::stderr).boxed()
-        }
-        LogFormat::Json => tracing_subscriber::fmt::layer().json().with_writer(std::io::stderr).boxed(),
+        LogFormat::Logfmt => tracing_logfmt::builder().with_target(false).layer().with_writer(writer).boxed(),
+        LogFormat::Json => tracing_subscriber::fmt::layer().json().with_writer(writer).boxed(),
     };
     let subscriber = tracing_subscriber::registry().with(lines.with_filter(filter)).with(spans);
     subscriber.try_init().context("logging is already initialized")?;
