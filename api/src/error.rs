@@ -128,6 +128,7 @@ impl From<ClusterError> for ApiError {
             ClusterError::Invalid(message) => Self::bad_data(message),
             ClusterError::NotFound(message) => Self::not_found(message),
             ClusterError::Unsafe(message) => Self::conflict(message),
+            ClusterError::Rejected(rejection) => rejection.into(),
             ClusterError::Unavailable(message) => Self::unavailable(message),
         }
     }
@@ -158,6 +159,7 @@ impl From<Rejection> for ApiError {
             Ok(StatusCode::NOT_FOUND) => Self::not_found(message),
             Ok(StatusCode::CONFLICT) => Self::conflict(message),
             Ok(StatusCode::UNPROCESSABLE_ENTITY) => Self::execution(message),
+            Ok(StatusCode::TOO_MANY_REQUESTS) => Self::too_many(message),
             Ok(StatusCode::SERVICE_UNAVAILABLE) => Self::unavailable(message),
             _ => Self::bad_data(message),
         }

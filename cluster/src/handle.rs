@@ -14,12 +14,13 @@ use crate::membership::durability::{DurablePositions, LostShards};
 use crate::membership::gossip::{GossipRequest, GossipView};
 use crate::membership::peer_health::PeerHealth;
 use crate::metadata::leader_client::LeaderClient;
-use crate::metadata::raft::ProposeError;
+use crate::metadata::raft::{ProposeError, Rejection};
 use crate::operator::blocked::BlockedLog;
 use crate::operator::ring_status::RingStatus;
 use crate::peers::clients::Connections;
 use crate::peers::rpc_auth::ClusterToken;
 use crate::services::quota::StoreUsage;
+use crate::services::requests::ServiceError;
 use crate::shards::markers::RepairMarkers;
 
 /// The handle through which the rest of a node uses its cluster. Clones share their state.
@@ -77,6 +78,9 @@ pub enum ClusterError {
     /// The operation would lose data or availability, and was not forced.
     #[error("{0}")]
     Unsafe(String),
+    /// A service rejected the request.
+    #[error(transparent)]
+    Rejected(Rejection),
     /// The operation is temporarily impossible.
     #[error("{0}")]
     Unavailable(String),
@@ -86,7 +90,21 @@ impl From<ProposeError> for ClusterError {
     fn from(error: ProposeError) -> Self {
         match error {
             ProposeError::Rejected(reason) => Self::Invalid(reason),
+            ProposeError::Service(rejection) => Self::Rejected(rejection),
             other => Self::Unavailable(other.to_string()),
+        }
+    }
+}
+
+impl From<ClusterError> for ServiceError {
+    fn from(error: ClusterError) -> Self {
+        let rejected = |status, message| Self::Rejected(Rejection { status, message });
+        match error {
+            ClusterError::Invalid(message) => rejected(400, message),
+            ClusterError::NotFound(message) => rejected(404, message),
+            ClusterError::Unsafe(message) => rejected(409, message),
+            ClusterError::Rejected(rejection) => Self::Rejected(rejection),
+            ClusterError::Unavailable(message) => Self::Unavailable(message),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The control plane: membership, ownership of shards, and the transfer of samples between nodes.
 //!
-//! The rest of a node uses it through [`Cluster`] and [`NodeState`], and receives calls from it through the
-//! traits [`Service`] and [`PeerQueryHandler`].
+//! The rest of a node uses it through [`Cluster`] and [`NodeState`], and receives calls from it through
+//! [`Services`].
 //!
 //! - `membership/`: this node's identity, gossip, and peer health.
 //! - `peers/`: calls between nodes, and the local replica.
@@ -12,9 +12,11 @@
 //! - `services/`: requests between the services of nodes, and the key-value store of each shard.
 //! - `runtime/`: the clock, background tasks, timer intervals and failpoints.
 //! - `peer_service.rs`: the gRPC service, which dispatches the calls of other nodes to the modules above.
-//! - `lifecycle.rs`: startup and shutdown. `handle.rs`: the shared state. `node_state.rs`: the node's phase.
+//! - `lifecycle.rs`: startup and shutdown. `handover.rs`: the transfer of leaderships before a stop.
+//! - `handle.rs`: the shared state. `node_state.rs`: the node's phase.
 
 mod handle;
+mod handover;
 mod joining;
 mod lifecycle;
 mod membership;
@@ -35,8 +37,8 @@ pub use membership::backpressure::ClientWriteGuard;
 pub use membership::data_dir::{DataDir, NodeRole};
 pub use membership::peer_health::SettingText;
 pub use membership::secret_file::{SecretFile, SecretFileError, Secrets};
-pub use metadata::raft::StoreEntry;
 pub use metadata::raft::region_codec::{replication_from_message, replication_message};
+pub use metadata::raft::{Leadership, Rejection, StoreEntry};
 pub use metadata::tenant_sync::TenantFlag;
 pub use node_state::{Lifecycle, NodeContext, NodeState, NotReady, Serving};
 pub use operator::api_keys::{IssuedKey, is_api_key};
@@ -53,10 +55,12 @@ pub use runtime::clock::Clock;
 pub use runtime::files::replace_file;
 pub use runtime::intervals::Intervals;
 pub use runtime::{clock, failpoints, shared_reads, tasks};
-pub use services::calls::{CallError, Rejection, Reply, encode_json};
-pub use services::entries::Leadership;
+pub use services::calls::{CallError, Reply, encode_json};
+pub use services::leader_map::{LeaderKey, LeaderMap, Locked};
+pub use services::leader_tasks::LeaderTask;
 pub use services::queries::{PeerQueryHandler, PeerResponse};
-pub use services::quota::{EntryKind, OverQuota};
-pub use services::registry::{Service, ServiceError, ServiceRequest, Services};
-pub use services::{documents, store};
+pub use services::quota::OverQuota;
+pub use services::registry::{DocumentChanges, Services, StandbyDocuments};
+pub use services::requests::{Decode, Json, Protobuf, Service, ServiceCall, ServiceError, ServiceResult};
+pub use services::{documents, families, store};
 pub use shards::transfer::rate_limit::MovesRate;

@@ -207,6 +207,12 @@ impl ClusterInner {
         let _resolver =
             TaskGuard::spawn("join list lookup", resolver.run(seeds, self.view.clone(), self.gossip.clone()));
         let _waiting = TaskGuard::spawn("startup progress log", Arc::clone(&self).log_waiting());
+        let this = Arc::clone(&self);
+        let _disk =
+            TaskGuard::spawn(
+                "disk probes",
+                async move { this.peer_health.disk().run(&this.node.data).await },
+            );
         let tls = self.options.tls.clone();
         let _tls = tls.map(|tls| {
             TaskGuard::spawn("node certificate reload", tls.watch_files(Arc::clone(&self.node.registry)))
@@ -378,7 +384,9 @@ impl ClusterInner {
                 data.clone(),
             );
             let _repairer = TaskGuard::spawn("repair", repairing);
-            let _heartbeats = TaskGuard::spawn("greetings", heartbeats.run(handles.coordinator.clone()));
+            let groups = Arc::clone(&leader_client.groups);
+            let sending = heartbeats.run(handles.coordinator.clone(), move || groups.has_log_failed());
+            let _heartbeats = TaskGuard::spawn("heartbeats", sending);
             let _stalled_voters = TaskGuard::spawn(
                 "stalled voters",
                 stalled_voters::watch(leader_client.clone(), Arc::clone(&self.peer_health)),
@@ -436,7 +444,13 @@ impl ClusterInner {
         let (id, voter) = (self.node.me.id.clone(), Voter::from(self.node.me.generation));
         let (cluster, view) = (placement.load().cluster, self.view.clone());
         let metadata_version = self.peer_health.metadata_version().clone();
-        let control = ControlClient::new(cluster, view, Arc::clone(&self.connections), metadata_version);
+        let control = ControlClient::new(
+            cluster,
+            view,
+            Arc::clone(&self.connections),
+            metadata_version,
+            self.peer_health.impairments(),
+        );
         let groups = RaftGroups::open(voter, log, control).await?;
         Ok(LeaderClient { me: id, voter, groups, placement: Arc::clone(placement) })
     }

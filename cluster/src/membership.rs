@@ -3,8 +3,10 @@
 pub(crate) mod backpressure;
 pub(crate) mod catch_up;
 pub(crate) mod data_dir;
+pub(crate) mod disk_monitor;
 pub(crate) mod durability;
 pub(crate) mod gossip;
+pub(crate) mod impairments;
 pub(crate) mod metadata_version;
 pub(crate) mod packet_loss;
 pub(crate) mod peer_health;

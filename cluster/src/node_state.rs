@@ -10,7 +10,8 @@ use crate::handle::Cluster;
 use crate::peers::coordinator::Coordinator;
 use crate::peers::replica::Replica;
 use crate::runtime::clock::Clock;
-use crate::services::registry::ServiceError;
+use crate::services::registry::Services;
+use crate::services::requests::ServiceError;
 
 /// The phase of a node's lifecycle.
 #[derive(Clone)]
@@ -64,6 +65,8 @@ pub struct NodeContext {
     pub clock: Arc<Clock>,
     /// The memory budget of all requests.
     pub memory: MemoryPool,
+    /// The registry of all services.
+    pub services: Services,
 }
 
 impl Lifecycle {
@@ -85,7 +88,7 @@ pub struct NotReady(String);
 
 impl From<NotReady> for ServiceError {
     fn from(error: NotReady) -> Self {
-        Self::failed(error)
+        Self::unavailable(error)
     }
 }
 
@@ -103,6 +106,20 @@ impl NodeState {
         match &*self.0.borrow() {
             Lifecycle::Serving(serving) | Lifecycle::Stopping(serving) => Ok(Arc::clone(serving)),
             other => Err(NotReady(other.waiting_for())),
+        }
+    }
+
+    /// Waits until this node has joined its cluster.
+    pub async fn until_serving(&self) -> Arc<Serving> {
+        let mut lifecycle = self.0.clone();
+        loop {
+            if let Ok(serving) = self.serving() {
+                return serving;
+            }
+            if lifecycle.changed().await.is_err() {
+                // The node is ending.
+                return std::future::pending().await;
+            }
         }
     }
 

@@ -1,6 +1,5 @@
 //! The gRPC service for calls from other nodes.
 
-use crate::services::registry::{ServiceRequest, Services};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,11 +31,13 @@ use crate::membership::metadata_version::SUPPORTED_VERSION;
 use crate::membership::peer_health::PeerHealth;
 use crate::metadata::raft::{BootstrapPhase, GroupId, ProposeError, RaftGroups, Voter};
 use crate::operator::canary;
+use crate::peers::relay::Route;
 use crate::peers::replica::Replica;
 use crate::peers::rpc_auth::ClusterToken;
 use crate::peers::tls::NodeTls;
 use crate::peers::{clients, listener, placements, spans, wire};
 use crate::runtime::failpoints;
+use crate::services::registry::Services;
 use crate::shards::transfer::source;
 
 /// Size at which a frame of a response is sent.
@@ -448,8 +449,10 @@ impl Peer for PeerService {
         let (placement, groups) = self.metadata(&message.cluster)?;
         let bootstrap_phase = bootstrap_phase_of(&placement.load(), GroupId(message.group))
             .ok_or_else(|| Status::invalid_argument(format!("there is no Raft group {}", message.group)))?;
+        let is_disk_hung = self.peer_health.disk().probes().is_hung();
         // The handler runs in its own task, so that a caller that hangs up does not cancel it.
-        let response = tokio::spawn(async move { groups.handle_message(&message, bootstrap_phase).await });
+        let response =
+            tokio::spawn(async move { groups.handle_message(&message, bootstrap_phase, is_disk_hung).await });
         let payload = response.await.map_err(|e| Status::internal(e.to_string()))?;
         let payload = payload.map_err(|e| Status::failed_precondition(format!("{e:#}")))?;
         Ok(Response::new(peer::RaftReply { payload: payload.into() }))
@@ -511,18 +514,34 @@ impl Peer for PeerService {
         let leader_client = self.stage.borrow().leader_client().cloned().ok_or_else(not_joined)?;
         check_cluster(&message.cluster, &leader_client.placement)?;
         let shard = message.shard.map(convert::shard_from_number).transpose().map_err(invalid)?;
-        let outcome = match self
-            .services
-            .dispatch(&leader_client, ServiceRequest { shard, body: message.question })
-            .await
-        {
+
+        let outcome =
+            self.services.dispatch(&leader_client.groups, &message.service, shard, message.question).await;
+        let rejection_status = match &outcome {
+            Err(ProposeError::Service(rejection)) => rejection.status.into(),
+            _ => 0,
+        };
+        let outcome = match outcome {
             Ok(response) => Outcome::Answer(response),
             Err(ProposeError::NotLeader(leader)) => {
                 Outcome::Leader(leader.map(|id| id.to_string()).unwrap_or_default())
             }
             Err(error) => Outcome::Unavailable(error.to_string()),
         };
-        Ok(Response::new(peer::AskReply { outcome: Some(outcome) }))
+        Ok(Response::new(peer::AskReply { outcome: Some(outcome), rejection_status }))
+    }
+
+    async fn relay(
+        &self,
+        request: Request<peer::RelayRequest>,
+    ) -> Result<Response<peer::RelayReply>, Status> {
+        let peer::RelayRequest { cluster, target, call } = request.into_inner();
+        let (_, groups) = self.metadata(&cluster)?;
+        let target = NodeId::new(&target).map_err(|e| Status::invalid_argument(e.to_string()))?;
+        let call = call.ok_or_else(|| Status::invalid_argument("the request has no call"))?;
+
+        let client = groups.control().client(&target).map_err(Status::unavailable)?;
+        Route::Direct(client).send(call).await.map(Response::new)
     }
 
     async fn changes(
@@ -534,7 +553,12 @@ impl Peer for PeerService {
         let tenants: Result<Vec<TenantId>, _> = tenants.iter().map(|tenant| TenantId::new(tenant)).collect();
         let tenants = tenants.map_err(|e| Status::invalid_argument(e.to_string()))?;
         let ReplicaChanges { now, from } = replica.changes(&tenants, since.map(wire::position_from));
-        Ok(Response::new(peer::ChangesReply { now: Some(wire::position(now)), from_ms: from.0 }))
+        let is_disk_stalled = self.peer_health.disk().probes().is_stalled();
+        Ok(Response::new(peer::ChangesReply {
+            now: Some(wire::position(now)),
+            from_ms: from.0,
+            is_disk_stalled,
+        }))
     }
 
     async fn query(&self, request: Request<peer::QueryRequest>) -> Result<Response<PieceStream>, Status> {

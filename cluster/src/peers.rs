@@ -6,6 +6,7 @@ pub(crate) mod coordinator;
 pub(crate) mod heartbeat;
 pub(crate) mod listener;
 pub(crate) mod placements;
+pub(crate) mod relay;
 pub(crate) mod replica;
 pub(crate) mod rpc_auth;
 pub(crate) mod secrets;

@@ -1,17 +1,23 @@
-//! The interface for a node's services, such as alerting and ingestion.
+//! The foundation of a node's services, such as alerting and ingestion.
 //!
-//! - `registry.rs`: the [`Service`](registry::Service) trait, and the dispatch of incoming requests.
-//! - `entries.rs`: leadership of shards, and raw access to their key-value stores and leaders.
-//! - `quota.rs`: per-tenant limits on these stores.
-//! - `calls.rs`: typed JSON calls to a service on another node.
-//! - [`store`] and [`documents`]: JSON entries and versioned documents in a shard that this node leads.
+//! - `requests.rs`: the names, encodings and errors of requests. `calls.rs` sends them, and `registry.rs` passes them to
+//!   their handlers.
+//! - `leader_map.rs` and `leader_tasks.rs`: the state and the background work of a shard leader.
+//! - `entries.rs`: leadership of shards, and raw access to their key-value stores. [`store`] and [`documents`]: JSON
+//!   entries and versioned documents in these.
+//! - [`families`]: the declarations of all stored entries. `quota.rs` and `standby.rs` act on them.
 //! - `queries.rs` and `query_forwarding.rs`: queries that one node runs for another.
 
 pub(crate) mod calls;
 pub mod documents;
 pub(crate) mod entries;
+pub mod families;
+pub(crate) mod leader_map;
+pub(crate) mod leader_tasks;
 pub(crate) mod queries;
 mod query_forwarding;
 pub(crate) mod quota;
 pub(crate) mod registry;
+pub(crate) mod requests;
+mod standby;
 pub mod store;

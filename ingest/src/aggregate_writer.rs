@@ -1,18 +1,17 @@
 //! Receives the input of aggregation rules as a shard leader, and writes their outputs.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message as _;
 use saturn_api::{Charge, Resource};
+use saturn_cluster::{Leadership, Protobuf, ServiceCall, ServiceError, ServiceResult};
 use saturn_model::{SeriesColumns, ShardId, TenantId};
 use tokio::time::Instant;
 
-use crate::aggregation::led::{Counts, TenantAggregates};
+use crate::aggregation::led::{Counts, ShardAggregates};
 use crate::aggregation::messages::{AddInputs, InputsAdded};
 use crate::aggregation::metrics::label;
-use crate::error::IngestError;
 use crate::state::Ingest;
 use crate::writer::TenantWriter;
 
@@ -26,21 +25,28 @@ const SERIES_PER_WRITE: usize = 5000;
 const OUTPUT_BYTES: usize = 300;
 
 /// Handles a request with inputs, and returns the encoded response.
-pub(crate) fn add(ingest: &Ingest, body: &[u8]) -> Result<Vec<u8>, IngestError> {
-    let request = AddInputs::decode(body).map_err(IngestError::unavailable)?;
+pub(crate) async fn add(
+    ingest: Ingest,
+    Protobuf(request): Protobuf<AddInputs>,
+    _: ServiceCall,
+) -> ServiceResult {
     let writer =
-        TenantWriter::new(ingest, &TenantId::new(&request.tenant).map_err(IngestError::unavailable)?)?;
+        TenantWriter::new(&ingest, &TenantId::new(&request.tenant).map_err(ServiceError::unavailable)?)?;
     let (cluster, aggregator) = (&writer.serving.cluster, &ingest.aggregator);
     let (mut counts, mut shards, mut samples) = (Counts::default(), Vec::new(), 0);
+    // This applies a changed limit.
+    aggregator.led.budget(&writer.tenant);
     for inputs in &request.shards {
         let Some(lead) =
             u16::try_from(inputs.shard).ok().and_then(|shard| cluster.leadership(ShardId(shard)))
         else {
             continue;
         };
-        let shard = aggregator.led.shard(&writer.tenant, &ingest.memory, lead);
-        let added = shard.lock().add(&writer.aggregation, ingest.clock.now_ms(), lead, inputs, &mut counts);
-        added.ok_or_else(|| IngestError::unavailable("the aggregation rules are changing; retry later"))?;
+        let create = || ShardAggregates::new(&aggregator.led.budget(&writer.tenant), &ingest.memory);
+        let mut shard = aggregator.led.shards.lock_or_create(lead, writer.tenant.id.clone(), create).await;
+        let added = shard.add(&writer.aggregation, ingest.clock.now_ms(), inputs, &mut counts);
+        shard.keep();
+        added.ok_or_else(|| ServiceError::unavailable("the aggregation rules are changing; retry later"))?;
         shards.push(inputs.shard);
         samples += inputs.times_ms.len() as u64;
     }
@@ -49,73 +55,73 @@ pub(crate) fn add(ingest: &Ingest, body: &[u8]) -> Result<Vec<u8>, IngestError> 
     aggregator.metrics.late_samples.get_or_create(&tenant).inc_by(counts.late);
     aggregator.metrics.failed_writes.get_or_create(&tenant).inc_by(0);
     if counts.is_overloaded {
-        return Err(IngestError::unavailable(
+        return Err(ServiceError::unavailable(
             "node has no memory for new input series of aggregation rules; retry later",
         ));
     }
-    Ok(InputsAdded { node: cluster.id().to_string(), shards, rejected: counts.rejected }.encode_to_vec())
+    let added = InputsAdded { node: cluster.id().to_string(), shards, rejected: counts.rejected };
+    Ok(added.encode_to_vec().into())
 }
 
-/// Writes the outputs that are due. Never returns.
+/// Writes the outputs that are due. Never returns. A write outlasts its leadership, because no other node has its samples.
 pub(crate) async fn write_outputs(ingest: &Ingest) {
     let (mut running, mut busy) = (tokio::task::JoinSet::new(), BTreeMap::new());
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         while running.try_join_next().is_some() {}
         busy.retain(|_, task: &mut tokio::task::AbortHandle| !task.is_finished());
-        let mut tenants = ingest.aggregator.led.0.lock();
-        for (tenant, _) in tenants.extract_if(|_, state| state.shards.lock().is_empty()) {
+
+        let mut budgets = ingest.aggregator.led.budgets.lock();
+        let mut tenants: BTreeMap<TenantId, Vec<Leadership>> = BTreeMap::new();
+        for (lead, tenant) in ingest.aggregator.led.shards.keys() {
+            tenants.entry(tenant).or_default().push(lead);
+        }
+        for (tenant, _) in budgets.extract_if(|tenant, _| !tenants.contains_key(tenant)) {
             ingest.aggregator.metrics.input_series.remove(&label(&tenant));
         }
-        for (tenant, state) in &*tenants {
-            busy.entry(tenant.clone()).or_insert_with(|| {
-                running.spawn_on(
-                    write_of_tenant(ingest.clone(), tenant.clone(), Arc::clone(state)),
-                    &ingest.workers,
-                )
-            });
+        for (tenant, leads) in tenants {
+            let writing = write_of_tenant(ingest.clone(), tenant.clone(), leads);
+            busy.entry(tenant).or_insert_with(|| running.spawn_on(writing, &ingest.workers));
         }
     }
 }
 
-async fn write_of_tenant(ingest: Ingest, tenant: TenantId, state: Arc<TenantAggregates>) {
+async fn write_of_tenant(ingest: Ingest, tenant: TenantId, leads: Vec<Leadership>) {
     let Ok(writer) = TenantWriter::new(&ingest, &tenant) else { return };
-    let (cluster, now_ms, mut due, mut series) =
-        (&writer.serving.cluster, ingest.clock.now_ms(), Vec::new(), 0);
-    state.shards.lock().retain(|shard, aggregates| {
-        let mut locked = aggregates.lock();
-        locked.windows.retain(|id, _| writer.aggregation.by_id.contains_key(id));
-        if writer.is_closed() || cluster.leadership(*shard) != Some(locked.lead) {
-            locked.windows.clear();
+    let shards = &ingest.aggregator.led.shards;
+    let now_ms = ingest.clock.now_ms();
+    let mut due = Vec::new();
+    let mut series = 0;
+    for lead in leads {
+        let Some(mut shard) = shards.lock_loaded(lead, tenant.clone()).await else { continue };
+        shard.windows.retain(|id, _| !writer.is_closed() && writer.aggregation.by_id.contains_key(id));
+        if shard.windows.values().any(|window| window.is_due(now_ms)) {
+            due.push(lead);
         }
-        if locked.windows.values().any(|window| window.is_due(now_ms)) {
-            due.push((locked.lead, Arc::clone(aggregates)));
+        series += i64::try_from(shard.series).unwrap_or_default();
+        if !shard.windows.is_empty() {
+            shard.keep();
         }
-        series += locked.series;
-        // A request may be about to add the first window.
-        !locked.windows.is_empty() || Arc::strong_count(aggregates) > 1
-    });
-    ingest
-        .aggregator
-        .metrics
-        .input_series
-        .get_or_create(&label(&tenant))
-        .set(series.try_into().unwrap_or(i64::MAX));
+    }
+    ingest.aggregator.metrics.input_series.get_or_create(&label(&tenant)).set(series);
+
     // A former leader would write its totals between those of its successor.
-    let confirmed =
-        futures::future::join_all(due.iter().map(|(lead, _)| cluster.confirm_leadership(*lead))).await;
+    let confirming = due.iter().map(|lead| writer.serving.cluster.confirm_leadership(*lead));
+    let confirmed = futures::future::join_all(confirming).await;
     let mut outputs = Vec::new();
-    for ((lead, aggregates), _) in due.iter().zip(confirmed).filter(|(_, confirmed)| confirmed.is_ok()) {
+    for (lead, confirmed) in due.into_iter().zip(confirmed) {
+        if confirmed.is_ok()
+            && let Some(mut shard) = shards.lock_loaded(lead, tenant.clone()).await
         {
-            let mut locked = aggregates.lock();
-            if locked.lead == *lead {
-                let windows = locked.windows.values_mut().filter(|window| window.is_due(now_ms));
-                windows.for_each(|window| window.close(&mut outputs));
-                locked.measure();
+            for window in shard.windows.values_mut().filter(|window| window.is_due(now_ms)) {
+                window.close(&mut outputs);
             }
+            shard.measure();
+            shard.keep();
         }
         tokio::task::yield_now().await;
     }
+
     let memory = ingest.memory.empty_reservation();
     memory.resize(outputs.iter().map(|series| OUTPUT_BYTES + series.labels.as_encoded().len()).sum());
     for some in outputs.chunks(SERIES_PER_WRITE) {

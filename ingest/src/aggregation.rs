@@ -17,17 +17,18 @@ use std::sync::Arc;
 use foldhash::HashMap;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
-use prost::Message as _;
-use saturn_cluster::Serving;
+use saturn_cluster::{Service, Services, Serving};
 use saturn_model::{MemoryPool, ShardId};
 use saturn_replication::{LabelSource, Tenant};
 
 use self::led::LedAggregates;
-use self::messages::{AGGREGATION_REQUEST_PREFIX, AddInputs, InputsAdded, ShardInputs};
+use self::messages::{AddInputs, InputsAdded, ShardInputs};
 use self::metrics::AggregationMetrics;
 pub(crate) use self::rules::DroppingRules;
 use crate::batch_builder::Batches;
 use crate::error::IngestError;
+
+pub(crate) const SERVICE: Service = Service::new("aggregation").with_prefix(b"aggregation 1\n").on_workers();
 
 /// The aggregation state of a node.
 pub(crate) struct Aggregator {
@@ -38,9 +39,9 @@ pub(crate) struct Aggregator {
 }
 
 impl Aggregator {
-    pub(crate) fn new(registry: &mut Registry) -> Self {
+    pub(crate) fn new(services: &Services, registry: &mut Registry) -> Self {
         Self {
-            led: LedAggregates::default(),
+            led: LedAggregates { shards: services.leader_map(), budgets: Mutex::default() },
             leaders: Mutex::default(),
             metrics: AggregationMetrics::new(registry),
         }
@@ -98,13 +99,8 @@ impl InputRouter<'_> {
     async fn send(&self, shards: Vec<ShardInputs>) -> Result<u64, IngestError> {
         let first = shards.first().and_then(|inputs| u16::try_from(inputs.shard).ok()).unwrap_or_default();
         let request = AddInputs { tenant: self.tenant.id.to_string(), shards };
-        let mut body = Vec::with_capacity(AGGREGATION_REQUEST_PREFIX.len() + request.encoded_len());
-        body.extend_from_slice(AGGREGATION_REQUEST_PREFIX);
-        request.encode(&mut body).map_err(IngestError::unavailable)?;
-        let response = self.serving.cluster.call_leader(ShardId(first), body.into()).await;
         let InputsAdded { node, shards: led, rejected } =
-            InputsAdded::decode(response.map_err(IngestError::unavailable)?)
-                .map_err(IngestError::unavailable)?;
+            self.serving.cluster.call_leader_protobuf(SERVICE, ShardId(first), &request).await?;
         if !led.contains(&first.into()) {
             return Err(IngestError::unavailable(format!("the leader of shard {first} has changed")));
         }

@@ -90,7 +90,7 @@ async fn add_of_target(
                 }
                 done = end;
             }
-            Err(error) if source == DeltaSource::Client => return Err(error),
+            Err(error) if source == DeltaSource::Client || error.wait_seconds.is_none() => return Err(error),
             Err(_) => tokio::time::sleep(RETRY_INTERVAL).await,
         }
     }

@@ -7,6 +7,7 @@ use std::fmt::Display;
 
 use axum::http::StatusCode;
 use saturn_api::{ApiError, QueueFull, jittered_retry_after};
+use saturn_cluster::{ClusterError, Rejection, ServiceError};
 use saturn_formats::decoders::DecodeError;
 use saturn_model::WireError;
 
@@ -48,6 +49,24 @@ impl From<ApiError> for IngestError {
     fn from(error: ApiError) -> Self {
         let (status, text) = error.into_plain();
         Self::new(status, text)
+    }
+}
+
+impl From<ClusterError> for IngestError {
+    fn from(error: ClusterError) -> Self {
+        let ClusterError::Rejected(Rejection { status, message }) = error else {
+            return Self::unavailable(error);
+        };
+        Self::new(StatusCode::from_u16(status).unwrap_or(StatusCode::SERVICE_UNAVAILABLE), message)
+    }
+}
+
+impl From<IngestError> for ServiceError {
+    fn from(IngestError { status, message, wait_seconds, .. }: IngestError) -> Self {
+        match wait_seconds {
+            Some(_) => Self::Unavailable(message),
+            None => Rejection { status: status.as_u16(), message }.into(),
+        }
     }
 }
 

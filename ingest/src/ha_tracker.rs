@@ -47,12 +47,16 @@ pub(crate) async fn write(
         let stored = select(&batches.shards, &decisions, Verdict::Store);
         let kept = summarize(&stored);
         batches.written = WriteSummary {
-            dropped: batches.written.samples - kept.samples,
+            dropped: batches.written.dropped + batches.written.samples - kept.samples,
             samples: kept.samples,
             histograms: kept.histograms,
             exemplars: kept.exemplars,
             ..batches.written
         };
+        for (samples, message) in &decisions.rejections {
+            batches.written.dropped -= samples;
+            batches.written.rejects.add_several(*samples, std::slice::from_ref(message));
+        }
         batches.shards = stored;
         if !undecided.is_empty() {
             Deferred::spawn(writer, undecided, &*labels, replicas);

@@ -11,84 +11,60 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use foldhash::HashMap;
-use parking_lot::Mutex;
-use saturn_cluster::Leadership;
+use saturn_cluster::{LeaderMap, Services};
 use saturn_formats::decoders::Points;
 use saturn_model::{Fingerprint, MemoryPool, TenantId};
 
-use crate::leader_state::groups::Groups;
+use crate::leader_state::groups::ShardGroups;
 use crate::leader_state::pair::Pair;
 use crate::leader_state::total::Total;
 
 /// Entries that are unused for this long are evicted.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Entries by tenant and by the fingerprint of a target or an HA pair. Each is locked during a request.
-type ByKey<T> = Mutex<HashMap<(TenantId, Fingerprint), Arc<tokio::sync::Mutex<T>>>>;
-
 /// The state that this node holds as a leader.
 pub(crate) struct LeaderCache {
-    pub(crate) totals: Totals,
-    pub(crate) pairs: Pairs,
-    pub(crate) groups: Groups,
+    /// By the fingerprint of the target.
+    pub(crate) totals: LeaderMap<(TenantId, Fingerprint), TargetTotals>,
+    /// By the fingerprint of the cluster label.
+    pub(crate) pairs: LeaderMap<(TenantId, Fingerprint), LedPair>,
+    /// Limits the series of all pairs together. Each counts as one byte.
+    pub(crate) pair_series: MemoryPool,
+    pub(crate) groups: LeaderMap<(), ShardGroups>,
 }
 
 impl LeaderCache {
     /// Creates a cache that tracks at most `ha_series_max` series of HA pairs.
-    pub(crate) fn new(ha_series_max: usize) -> Self {
-        let pairs = Pairs { led: ByKey::default(), series: MemoryPool::new(ha_series_max) };
-        Self { totals: Totals::default(), pairs, groups: Groups::default() }
-    }
-
-    /// Drops everything of a tenant.
-    pub(crate) fn forget(&self, tenant: &TenantId) {
-        self.totals.0.lock().retain(|(owner, _), _| owner != tenant);
-        self.pairs.led.lock().retain(|(owner, _), _| owner != tenant);
-        self.groups.reload();
+    pub(crate) fn new(services: &Services, ha_series_max: usize) -> Self {
+        Self {
+            totals: services.leader_map(),
+            pairs: services.leader_map(),
+            pair_series: MemoryPool::new(ha_series_max),
+            groups: services.leader_map(),
+        }
     }
 
     /// Evicts idle entries. Never returns.
     pub(crate) async fn evict_idle(&self) {
         loop {
             tokio::time::sleep(IDLE_TIMEOUT).await;
-            evict(&self.totals.0, |target| {
+            let has_totals = |target: &mut TargetTotals| {
                 target.totals.retain(|_, (_, used)| used.elapsed() < IDLE_TIMEOUT);
                 !target.totals.is_empty()
-            })
-            .await;
-            evict(&self.pairs.led, |led| {
-                led.take_if(|led| led.used.elapsed() >= IDLE_TIMEOUT);
-                led.as_mut().map(|led| led.pair.evict_idle()).is_some()
-            })
-            .await;
+            };
+            let is_used = |led: &mut LedPair| {
+                led.pair.evict_idle();
+                led.confirmed.elapsed() < IDLE_TIMEOUT
+            };
+            self.totals.retain(has_totals).await;
+            self.pairs.retain(is_used).await;
         }
     }
 }
-
-/// Calls `evict_within` for each entry, and removes the entry if that returns `false` and no request uses it.
-async fn evict<T>(entries: &ByKey<T>, evict_within: impl Fn(&mut T) -> bool) {
-    let all: Vec<_> = entries.lock().iter().map(|(key, entry)| (key.clone(), Arc::clone(entry))).collect();
-    for (key, entry) in all {
-        let mut locked = entry.lock().await;
-        if !evict_within(&mut locked) {
-            let mut entries = entries.lock();
-            if entries.get(&key).is_some_and(|known| Arc::ptr_eq(known, &entry))
-                && Arc::strong_count(&entry) == 2
-            {
-                entries.remove(&key);
-            }
-        }
-    }
-}
-
-/// The totals of the targets that this node leads.
-#[derive(Default)]
-pub(crate) struct Totals(pub(super) ByKey<TargetTotals>);
 
 /// The conditions under which totals were read. If one of them changes, the stored totals may differ.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TotalsVersion {
-    pub(crate) lead: Leadership,
     /// See `Cluster::deletion_stamp`.
     pub(crate) deletions: u64,
     /// See [`total::DeltaContext::is_exact`].
@@ -109,18 +85,9 @@ pub(crate) struct TargetTotals {
     pub(crate) next_entry: u64,
 }
 
-/// The HA pairs that this node leads, by tenant and cluster label.
-pub(crate) struct Pairs {
-    pub(crate) led: ByKey<Option<LedPair>>,
-    /// Limits the series of all pairs together. Each counts as one byte.
-    pub(crate) series: MemoryPool,
-}
-
 /// An HA pair in one leadership term.
 pub(crate) struct LedPair {
     pub(crate) pair: Pair,
-    pub(crate) lead: Leadership,
     /// When a majority last confirmed the leadership.
     pub(crate) confirmed: Instant,
-    pub(crate) used: Instant,
 }

@@ -38,10 +38,8 @@ mod unrecognized;
 mod writer;
 mod zero_copy;
 
-pub use aggregation::messages::AGGREGATION_REQUEST_PREFIX;
 pub use appender::{AppendError, Appender};
 pub use delays::{DelayHistogram, IngestDelays, add_delays, late_percent, rule_wait_ms};
-pub use rpc::{GROUP_REQUEST_PREFIX, REQUEST_PREFIX};
 pub use settings::parse_settings;
 pub use sources::Sources;
 pub use sources::config::SourcesConfig;

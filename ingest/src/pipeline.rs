@@ -47,12 +47,12 @@ pub(crate) async fn write_relabeled(
             && times.contains(&point.time_ms)
             && WrongUnit::detect_ms(point.time_ms, now_ms).is_none()
     };
-    let (batches, labels) = writer.build_points(points, |point| !is_delta(point))?;
+    let (mut batches, labels) = writer.build_points(points, |point| !is_delta(point))?;
     let deltas: Vec<_> = points.iter().enumerate().filter(|(_, (_, point))| is_delta(point)).collect();
-    let (offered, deltas) = (deltas.len(), elected_deltas(writer, deltas, &replicas).await?);
+    let deltas = elected_deltas(writer, deltas, &replicas, &mut batches.written).await?;
     replicas.keep(labels.indexes.iter().copied());
     let mut written = ha_tracker::write(writer, batches, Arc::new(labels), replicas).await?;
-    written.dropped += sent - points.iter().len() + offered - deltas.len();
+    written.dropped += sent - points.iter().len();
     written.join(deltas::add(writer, deltas, source).await?);
     written.rejects.add_several(points.skipped.count, &points.skipped.messages);
     writer.ingest.metrics.ignored_values.inc_by(points.skipped.ignored as u64);
@@ -65,6 +65,7 @@ async fn elected_deltas<'a>(
     writer: &TenantWriter,
     deltas: Vec<(usize, (&'a str, &'a Point))>,
     replicas: &Replicas,
+    written: &mut WriteSummary,
 ) -> Result<Vec<(&'a str, &'a Point)>, IngestError> {
     let replica_of = |at: usize| replicas.of_series.get(at).copied().flatten().map(usize::from);
     let mut newest_ms = vec![None; replicas.names.len()];
@@ -74,11 +75,16 @@ async fn elected_deltas<'a>(
         }
     }
     let elections = ha_tracker::elections(writer, replicas, &newest_ms).await?;
-    let elected = deltas.into_iter().filter(|(at, (_, point))| {
-        replica_of(*at)
-            .is_none_or(|replica| elections[replica].is_elected(&replicas.names[replica][1], point.time_ms))
-    });
-    Ok(elected.map(|(_, delta)| delta).collect())
+
+    let mut elected = Vec::new();
+    for (at, (labels, point)) in deltas {
+        match replica_of(at).map(|replica| (&elections[replica], &replicas.names[replica][1])) {
+            Some((Err(message), _)) => written.rejects.add(1, || message.clone()),
+            Some((Ok(election), name)) if !election.is_elected(name, point.time_ms) => written.dropped += 1,
+            _ => elected.push((labels, point)),
+        }
+    }
+    Ok(elected)
 }
 
 /// The points that remain after relabeling, with their new labels and their HA replicas. `None` if nothing

@@ -9,20 +9,20 @@ mod messages;
 use std::sync::Arc;
 
 use axum::http::Method;
-use prost::Message;
+use saturn_cluster::Service;
 use saturn_formats::decoders::Points;
 use saturn_formats::decoders::isolation::ExtraLabels;
 use saturn_model::{Fingerprint, LabelsBuilder};
 
-pub(crate) use self::leader::keep_alive;
-pub(crate) use self::messages::GroupChange;
-use self::messages::{GroupChanged, Replaces};
+pub(crate) use self::leader::{change_group, keep_alive};
+use self::messages::{GroupChange, GroupChanged, Replaces};
 use crate::batch_builder::WriteSummary;
 use crate::error::IngestError;
 use crate::leader_state::total::DeltaSource;
 use crate::pipeline;
-use crate::rpc::{GROUP_REQUEST_PREFIX, send};
 use crate::writer::TenantWriter;
+
+pub(crate) const SERVICE: Service = Service::new("pushgateway").with_prefix(b"pushgateway 1\n").on_workers();
 
 /// Applies a push or a deletion to its group, and stores the pushed points.
 pub(crate) async fn write(
@@ -49,9 +49,8 @@ pub(crate) async fn write(
         let (key, tenant) = (Fingerprint::of(&writer.tenant.id, &group), writer.tenant.id.to_string());
         let change =
             GroupChange { tenant, group, replaces: replaces.into(), time_ms, series: series.collect() };
-        let response =
-            send(writer, key, [GROUP_REQUEST_PREFIX, &change.encode_to_vec()].concat().into()).await?;
-        match GroupChanged::decode(response).map_err(IngestError::unavailable)? {
+        let shard = key.shard(writer.tenant.write_shards.initial_cluster_shards());
+        match writer.serving.cluster.call_leader_protobuf(SERVICE, shard, &change).await? {
             GroupChanged { rejection: Some(reason), .. } => return Err(IngestError::invalid(reason)),
             GroupChanged { time_ms, .. } => points.set_time(time_ms),
         }

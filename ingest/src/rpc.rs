@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
+use saturn_cluster::Service;
 use saturn_formats::decoders::{Point, PointValue, Temporality};
 use saturn_model::{Exemplar, Fingerprint, Histogram, Labels, TimestampMs};
 use serde::de::DeserializeOwned;
@@ -17,12 +18,9 @@ use crate::error::IngestError;
 use crate::leader_state::total::DeltaSource;
 use crate::writer::TenantWriter;
 
-/// The prefix of requests about deltas and HA pairs. It is followed by the tenant and a [`LeaderRequest`],
-/// encoded with postcard, and then by a protobuf extension. Responses also end with an extension. Older releases
-/// ignore extensions, and send empty ones.
-pub const REQUEST_PREFIX: &[u8] = b"ingest 1\n";
-/// The prefix of requests about Pushgateway groups. It is followed by a protobuf message.
-pub const GROUP_REQUEST_PREFIX: &[u8] = b"pushgateway 1\n";
+/// The service for deltas and HA pairs. A request has the tenant and a [`LeaderRequest`], encoded with postcard, and then
+/// a protobuf extension. Responses also end with an extension. Older releases ignore extensions, and send empty ones.
+pub(crate) const SERVICE: Service = Service::new("ingest").with_prefix(b"ingest 1\n").on_workers();
 
 /// A request to a shard leader. Variants are encoded by their index, and index 2 is taken by the fleet service.
 #[derive(Serialize, Deserialize)]
@@ -130,26 +128,17 @@ pub(crate) fn encode(
     Ok(bytes.into())
 }
 
-/// Sends a request and its extension to the leader of the shard of `key`.
+/// Sends a request and its extension to the leader of the shard of `key`. It may be delivered twice.
 pub(crate) async fn call_leader<A: DeserializeOwned, E: Message + Default>(
     writer: &TenantWriter,
     key: Fingerprint,
     (request, extension): (LeaderRequest<'_>, &impl Message),
 ) -> Result<(A, E), IngestError> {
-    let response =
-        send(writer, key, encode(REQUEST_PREFIX, &(&writer.tenant.id, request), extension)?).await?;
+    let request = encode(SERVICE.prefix(), &(&writer.tenant.id, request), extension)?;
+    let shard = key.shard(writer.tenant.write_shards.initial_cluster_shards());
+    let response = writer.serving.cluster.call_leader(SERVICE, shard, request).await?;
     let (response, extension) = postcard::take_from_bytes(&response).map_err(IngestError::unavailable)?;
     Ok((response, E::decode(extension).map_err(IngestError::unavailable)?))
-}
-
-/// Sends an encoded request to the leader of the shard of `key`. It may be delivered twice.
-pub(crate) async fn send(
-    writer: &TenantWriter,
-    key: Fingerprint,
-    request: Bytes,
-) -> Result<Bytes, IngestError> {
-    let shard = key.shard(writer.tenant.write_shards.initial_cluster_shards());
-    writer.serving.cluster.call_leader(shard, request).await.map_err(IngestError::unavailable)
 }
 
 #[cfg(test)]

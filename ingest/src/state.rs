@@ -62,7 +62,7 @@ impl Ingest {
         limits: Arc<Limiter>,
         registry: &mut Registry,
     ) -> Self {
-        let NodeContext { state, clock, memory } = node;
+        let NodeContext { state, clock, memory, services } = node;
         Self {
             fingerprints: Arc::new(FingerprintCache::new(config.fingerprints_max)),
             metrics: Arc::new(WriteMetrics::new(registry)),
@@ -70,8 +70,8 @@ impl Ingest {
             admission: Arc::new(WriteAdmission::new(registry)),
             settings: Arc::default(),
             dictionaries: Arc::new(DictionaryCache::new(config.dictionaries_bytes_max)),
-            leaders: Arc::new(LeaderCache::new(config.ha_series_max)),
-            aggregator: Arc::new(Aggregator::new(registry)),
+            leaders: Arc::new(LeaderCache::new(&services, config.ha_series_max)),
+            aggregator: Arc::new(Aggregator::new(&services, registry)),
             deferred_memory: MemoryPool::new(config.ha_deferred_bytes_max),
             workers: config.workers,
             state,

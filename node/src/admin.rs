@@ -35,7 +35,6 @@ pub(crate) struct AdminState {
     pub(crate) frontend: Arc<QueryFrontend>,
     pub(crate) clock: Arc<Clock>,
     pub(crate) registry: Arc<Mutex<Registry>>,
-    pub(crate) disk: status::DiskProbe,
     pub(crate) info: Arc<NodeInfo>,
     pub(crate) reloader: Arc<Reloader>,
     /// `None` if no archive is configured.

@@ -34,7 +34,7 @@ use crate::config::ArchiveConfig;
 use metrics::ArchiveMetrics;
 
 pub(crate) use restore::RestoreOptions;
-pub(crate) use service::{ArchiveRequest, ArchiveService};
+pub(crate) use service::{ArchiveRequest, INDEX, SERVICE, handle};
 
 /// How often the archiver checks whether the node has started to serve.
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -96,8 +96,7 @@ struct BucketOwner {
 impl Archiver {
     /// Creates an archiver with its cache in `data_dir`. Requests to the store run on `runtime`.
     pub(crate) fn new(
-        NodeContext { state, clock, .. }: NodeContext,
-        services: Services,
+        NodeContext { state, clock, services, .. }: NodeContext,
         config: ArchiveConfig,
         data_dir: &Path,
         runtime: Handle,
@@ -128,16 +127,16 @@ impl Archiver {
     /// Archives the shards that this node leads. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut leaders: HashMap<Leadership, ArchiveLeaderState> = HashMap::new();
+        let serving = self.state.until_serving().await;
         loop {
-            let Ok(serving) = self.state.serving() else {
-                tokio::time::sleep(STARTUP_POLL_INTERVAL).await;
-                continue;
-            };
             self.resume_restore(&serving);
             self.refresh(&serving);
             if let Some(eviction) = self.next_eviction(&serving) {
                 // A member that misses this request keeps the day until the next eviction.
-                let _ = serving.cluster.call_members(encode_json(&ArchiveRequest::Evict(eviction))).await;
+                let _ = serving
+                    .cluster
+                    .call_members(SERVICE, encode_json(&ArchiveRequest::Evict(eviction)))
+                    .await;
             }
 
             // A full disk can fail the flush, and only archiving lets old days leave it. So the round runs anyway.

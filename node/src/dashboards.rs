@@ -7,16 +7,14 @@ mod built_in;
 mod links;
 mod store;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
-use parking_lot::Mutex;
 use saturn_api::{ApiError, Warnings, WorkPool};
 use saturn_cluster::documents::Documents;
 use saturn_cluster::store::{ShardStore, StoreError};
-use saturn_cluster::{CallError, NodeContext, Reply, Service, ServiceError, ServiceRequest};
+use saturn_cluster::{CallError, Json, LeaderMap, NodeContext, Reply, Service, ServiceCall, ServiceResult};
 use saturn_model::{TenantId, TimestampMs};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -24,6 +22,8 @@ use store::DashboardRequest;
 
 use crate::dashboards::built_in::BUILT_IN;
 use crate::dashboards::store::{Dashboard, DashboardStore};
+
+const SERVICE: Service = Service::new("dashboards");
 
 /// A request to the leader of a tenant's shard. The nesting is that of all requests about a tenant's documents.
 #[derive(Serialize, Deserialize)]
@@ -42,13 +42,16 @@ pub(crate) struct Dashboards {
     node: NodeContext,
     pool: WorkPool,
     /// One lock for each tenant with requests in progress.
-    locks: Mutex<HashMap<TenantId, Arc<tokio::sync::Mutex<()>>>>,
+    locks: LeaderMap<TenantId, ()>,
 }
 
 impl Dashboards {
-    /// Creates the service.
-    pub(crate) fn new(node: NodeContext, pool: WorkPool) -> Self {
-        Self { node, pool, locks: Mutex::default() }
+    /// Creates and registers the service.
+    pub(crate) fn new(node: NodeContext, pool: WorkPool) -> Arc<Self> {
+        let this = Arc::new(Self { locks: node.services.leader_map(), node, pool });
+        this.node.services.declare(&store::ENTRIES);
+        this.node.services.register(SERVICE, &this, Self::handle);
+        this
     }
 
     /// The uids of the tenant's dashboards and of the built-in ones.
@@ -97,7 +100,7 @@ impl Dashboards {
             tenant: tenant.clone(),
             request: DocumentsRequest::Dashboards(request),
         };
-        Ok(serving.cluster.call_leader_json(serving.tenant_shard(tenant), &request).await?)
+        Ok(serving.cluster.call_leader_json(SERVICE, serving.tenant_shard(tenant), &request).await?)
     }
 
     /// Handles a read-only request. Without a quorum, this node's replica responds with a warning, because
@@ -131,25 +134,13 @@ impl Dashboards {
             .handle(request, TimestampMs(self.node.clock.now_ms()))
             .await
     }
-}
 
-impl Service for Dashboards {
-    fn handle(self: Arc<Self>, call: ServiceRequest) -> BoxFuture<'static, Result<Bytes, ServiceError>> {
-        Box::pin(async move {
-            let LeaderRequest::Documents { tenant, request: DocumentsRequest::Dashboards(request) } =
-                call.json()?;
-            let (cluster, shard) = (self.node.state.cluster()?, call.leader_shard()?);
-            let lock = {
-                let mut locks = self.locks.lock();
-                locks.retain(|_, lock| Arc::strong_count(lock) > 1);
-                Arc::clone(locks.entry(tenant.clone()).or_default())
-            };
-            let _one_at_a_time = lock.lock().await;
-            let leadership = cluster.leadership(shard).ok_or(ServiceError::NotLeader)?;
-            let store = ShardStore::open(cluster, leadership).await?;
-            let (this, own) = (Arc::clone(&self), tenant.clone());
-            Ok(self.pool.run(&tenant, async move { this.execute(&store, &own, request).await }).await?)
-        })
+    async fn handle(self: Arc<Self>, Json(request): Json<LeaderRequest>, call: ServiceCall) -> ServiceResult {
+        let LeaderRequest::Documents { tenant, request: DocumentsRequest::Dashboards(request) } = request;
+        let _one_at_a_time = self.locks.lock_or_create(call.leadership()?, tenant.clone(), || ()).await;
+        let store = ShardStore::open(self.node.state.cluster()?, call.leadership()?).await?;
+        let (this, own) = (Arc::clone(&self), tenant.clone());
+        Ok(self.pool.run(&tenant, async move { this.execute(&store, &own, request).await }).await?)
     }
 }
 

@@ -12,47 +12,49 @@ mod partitions;
 mod primary;
 mod rollout;
 mod series;
-pub(crate) mod wire;
+mod wire;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use anyhow::bail;
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use saturn_alerting::{Outage, Outages};
-use saturn_cluster::{Leadership, NodeContext, Service, ServiceError, ServiceRequest, Serving};
+use saturn_cluster::families::{Backup, EntryKind, KeyFamily, Quota, Standby, family};
+use saturn_cluster::{LeaderMap, Leadership, NodeContext, ServiceCall, ServiceError, Serving};
 use saturn_formats::fleet::Heartbeat;
 use saturn_ingest::Appender;
 use saturn_model::{Fingerprint, ShardId, TenantId};
 use serde::de::DeserializeOwned;
 use serde_json::value::{RawValue, to_raw_value};
-use tokio::runtime::Handle;
 
 use crate::fleet::batches::{Batch, Batches};
 use crate::fleet::inventory::{FleetRequest, Inventory, InventoryError};
 use crate::fleet::partitions::{PARTITIONS_MAX, partition_of};
 use crate::fleet::series::AgentSeries;
-use crate::fleet::wire::{decode_request, decode_response, encode_request, encode_response};
+use crate::fleet::wire::{SERVICE, decode_request, decode_response, encode_request, encode_response};
 
 /// The prefix of the keys that list the tenants with a fleet.
 const FLEETS: &str = "fleets/";
+const ENTRIES: [KeyFamily; 2] = [
+    family("fleet/TENANT/**", Quota::Of(EntryKind::Agents), Backup::OnChange, Standby::Local),
+    family("fleets/TENANT", Quota::BoundedBy("one entry for each shard"), Backup::OnChange, Standby::Local),
+];
 
 /// The fleet service of a node.
 pub(crate) struct Fleet {
     node: NodeContext,
     appender: Appender,
     outages: Arc<Outages>,
-    workers: Handle,
     /// The inventories that this node leads.
-    loaded: Mutex<HashMap<(TenantId, ShardId), FleetSlot>>,
+    loaded: LeaderMap<TenantId, LoadedFleet>,
+    /// Keeps a tick from reopening partitions while the inventory is cleared.
+    coordinating: LeaderMap<TenantId, ()>,
     /// The partitions that this node calls directly, because their primary has handed them over.
     handed_over: Mutex<HashSet<(TenantId, u16)>>,
     batches: Batches,
 }
-
-type FleetSlot = Arc<tokio::sync::Mutex<Option<LoadedFleet>>>;
 
 /// The shards of a tenant's partitions: that of the primary, and the following ones.
 #[derive(Clone, Copy)]
@@ -90,22 +92,29 @@ struct LoadedFleet {
     series: Arc<Mutex<AgentSeries>>,
     /// Whether this leader has begun to write the agents' series.
     has_written: bool,
+    /// The number of the last tick, modulo the number of ticks between two writes.
+    phase: u16,
     /// The last outage whose gap in these series has been filled.
     bridged: Option<Outage>,
 }
 
 impl Fleet {
-    /// Creates the service. Requests are handled on `workers`.
-    pub(crate) fn new(node: NodeContext, appender: Appender, outages: Arc<Outages>, workers: Handle) -> Self {
-        Self {
+    /// Creates and registers the service.
+    pub(crate) fn new(node: NodeContext, appender: Appender, outages: Arc<Outages>) -> Arc<Self> {
+        let fleet = Arc::new(Self {
+            loaded: node.services.leader_map(),
+            coordinating: node.services.leader_map(),
             node,
             appender,
             outages,
-            workers,
-            loaded: Mutex::default(),
             handed_over: Mutex::default(),
             batches: Batches::default(),
-        }
+        });
+        fleet.node.services.declare(&ENTRIES);
+        fleet.node.services.register(SERVICE, &fleet, |fleet, body, call| async move {
+            fleet.handle(body, call).await.map_err(ServiceError::unavailable)
+        });
+        fleet
     }
 
     /// Sends a request to the partition that has its agent, or else to the primary. Returns the JSON response.
@@ -166,39 +175,18 @@ impl Fleet {
     ) -> anyhow::Result<Result<T, InventoryError>> {
         let serving = self.node.state.serving()?;
         let shard = PartitionShards::of(&serving, tenant).shard(partition);
-        let response = serving.cluster.call_leader(shard, encode_request(tenant, request)?).await?;
+        let response = serving.cluster.call_leader(SERVICE, shard, encode_request(tenant, request)?).await?;
         decode_response(&response)
     }
-}
 
-impl Service for Fleet {
-    fn handle(self: Arc<Self>, request: ServiceRequest) -> BoxFuture<'static, Result<Bytes, ServiceError>> {
-        Box::pin(async move {
-            let cluster = self.node.state.cluster()?;
-            let leadership =
-                request.shard.map(|shard| cluster.leadership(shard).ok_or(ServiceError::NotLeader));
-            let leadership = leadership.transpose()?;
-            let handling = self.workers.clone().spawn(async move {
-                let (tenant, json) = decode_request(&request.body)?;
-                let Some(leadership) = leadership else {
-                    let batch = serde_json::from_str::<Batch>(json)?.into_iter();
-                    let handle = |(shard, heartbeat)| self.try_heartbeat(&tenant, ShardId(shard), heartbeat);
-                    return encode_response(&Vec::from_iter(batch.map(handle)));
-                };
-                encode_response(
-                    &self.handle_with_partitions(&tenant, leadership, serde_json::from_str(json)?).await?,
-                )
-            });
-            handling.await.map_err(ServiceError::failed)?.map_err(ServiceError::failed)
-        })
-    }
-
-    fn entries_restored(&self, shard: ShardId) {
-        self.loaded.lock().retain(|(_, other), _| *other != shard);
-    }
-
-    fn tenant_deleted(&self, tenant: &TenantId) {
-        self.loaded.lock().retain(|(other, _), _| other != tenant);
+    async fn handle(&self, body: Bytes, call: ServiceCall) -> anyhow::Result<Bytes> {
+        let (tenant, json) = decode_request(&body)?;
+        let Ok(leadership) = call.leadership() else {
+            let batch = serde_json::from_str::<Batch>(json)?.into_iter();
+            let handle = |(shard, heartbeat)| self.try_heartbeat(&tenant, ShardId(shard), heartbeat);
+            return encode_response(&Vec::from_iter(batch.map(handle)));
+        };
+        encode_response(&self.handle_with_partitions(&tenant, leadership, serde_json::from_str(json)?).await?)
     }
 }
 

@@ -1,7 +1,7 @@
 //! `saturn`: the server. It connects the crates that implement the services.
 //!
 //! - [`server`]: the lifecycle of a node. [`services`]: creates and starts its services.
-//! - [`routes`]: collects their HTTP routes. [`rpc`]: finds the service for a request from another node.
+//! - [`routes`]: collects their HTTP routes. [`unnamed_requests`]: routes the requests of older releases.
 //! - [`config`]: the settings. [`reload`]: those that change at run time. [`process`]: logs and process metrics.
 //! - Small services: [`admin`], [`archiver`], [`canary`], [`dashboards`], [`fleet`], [`ui`] and [`usage`].
 //! - [`demo`]: a whole cluster on this machine.
@@ -17,11 +17,11 @@ mod process;
 mod recommendations;
 mod reload;
 mod routes;
-mod rpc;
 mod server;
 mod services;
 mod tenant_deletion;
 mod ui;
+mod unnamed_requests;
 mod usage;
 
 use std::io::Write as _;

@@ -34,7 +34,7 @@ use crate::process::metrics::ProcessMetrics;
 use crate::process::signals::StopSignals;
 use crate::reload::{ReadSettings, Reloader};
 use crate::services::{Host, NodeServices};
-use crate::{routes, rpc, ui};
+use crate::{routes, ui, unnamed_requests};
 
 /// How long requests in flight may take when the node stops.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
@@ -167,7 +167,7 @@ pub(crate) async fn serve(
     let (data, me) = identify(&config, &listeners)?;
     let Listeners { http, grpc, gossip } = listeners;
     let sockets = ClusterSockets { grpc: grpc.into_std()?, gossip: gossip.into_std()? };
-    let (node, opening) = Node::new(&config, me, data, Handle::current());
+    let (node, opening) = Node::new(&config, me, data, runtimes.workers.clone());
     let (draining, drained) = watch::channel(false);
     let (web, memory) = (config.web.clone(), node.memory.clone());
     let listener = HttpListener::new(config.connections_max, memory, web.clone(), &mut node.registry.lock())
@@ -220,6 +220,9 @@ pub(crate) async fn serve(
             tokio::time::sleep(reloader.shutdown_delay()).await;
         }
         let _ = tokio::time::timeout(DRAIN_MAX, sources.stop()).await;
+        if outcome.is_ok() {
+            cluster.hand_over(services.alerting.finish_work()).await;
+        }
         draining.send_replace(true);
         let drained = async { tokio::join!(until_ended(http), running.leave()) };
         tokio::time::timeout(DRAIN_MAX, drained).await.is_ok()
@@ -332,7 +335,7 @@ async fn close(engine: &Engine, cluster: &Cluster) -> anyhow::Result<()> {
 
 impl Node {
     /// Creates a node whose storage is still closed, and the handle that opens it.
-    fn new(config: &Config, me: Member, data: DataDir, runtime: Handle) -> (Self, EngineOpener) {
+    fn new(config: &Config, me: Member, data: DataDir, workers: Handle) -> (Self, EngineOpener) {
         let mut registry = Registry::default();
         let clock = Arc::new(Clock::open(data.clock_path(), &mut registry));
         let options = engine_options(config, &data, &clock);
@@ -344,6 +347,8 @@ impl Node {
         let version = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
         registry.register("saturn_build", "Version of this node", version);
         let audit = AuditLog::start(config.data_dir.join("audit"), me.id.as_str(), &mut registry);
+        let services = Services::new(Handle::current(), workers, unnamed_requests::route);
+        services.register_metrics(&mut registry);
         let node = Self {
             me,
             audit,
@@ -352,7 +357,7 @@ impl Node {
             registry: Arc::new(Mutex::new(registry)),
 
             memory,
-            services: Services::new(runtime, rpc::route),
+            services,
             lifecycle: watch::Sender::new(Lifecycle::Opening("starting".to_owned())),
             started: Instant::now(),
         };
@@ -420,7 +425,12 @@ impl Node {
         workers: Handle,
     ) -> anyhow::Result<NodeServices> {
         let state = NodeState(self.lifecycle.subscribe());
-        let context = NodeContext { state, clock: Arc::clone(&self.clock), memory: self.memory.clone() };
+        let context = NodeContext {
+            state,
+            clock: Arc::clone(&self.clock),
+            memory: self.memory.clone(),
+            services: self.services.clone(),
+        };
         let host = Host {
             me: &self.me,
             context,
@@ -429,8 +439,8 @@ impl Node {
             reloader: Arc::clone(reloader),
             workers,
         };
-        let services = NodeServices::new(config, host, &self.services)?;
-        services.register(&self.services);
+        let services = NodeServices::new(config, host)?;
+        services.register();
         Ok(services)
     }
 
@@ -517,12 +527,11 @@ impl Node {
 mod tests {
     use std::path::Path;
 
+    use saturn_cluster::families::{KeyFamily, Quota};
+
     use super::*;
 
-    /// `chaos-tests/tests/it/access/isolation.rs` reads this list and calls every endpoint in it.
-    #[test]
-    fn the_reference_has_every_endpoint() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn idle_node(folder: &tempfile::TempDir) -> (Node, NodeServices) {
         let arguments = ["saturn".into(), "--data-dir".into(), folder.path().as_os_str().to_owned()];
         let matches = crate::config::command().try_get_matches_from(arguments).expect("valid");
         let config = Config::from_matches(&matches, &|_| None).expect("valid");
@@ -531,16 +540,50 @@ mod tests {
         let [gossip_addr, grpc_addr, http_addr] =
             [config.gossip_listen, config.grpc_listen, config.http_listen];
         let me = Member { id, generation: data.generation, zone, gossip_addr, grpc_addr, http_addr };
-        let workers = tokio::runtime::Runtime::new().expect("threads");
-        let (node, _opening) = Node::new(&config, me, data, workers.handle().clone());
+        let (node, _opening) = Node::new(&config, me, data, Handle::current());
         let (_, log_level) = crate::process::logging::filtering("info").expect("a level");
         let (mut registry, again) = (Registry::default(), config.clone());
         let listener = HttpListener::new(1, node.memory.clone(), config.web.clone(), &mut registry);
         let read_settings = Box::new(move || Ok(again.clone()));
         let reloader =
             Arc::new(Reloader::new(config.clone(), read_settings, log_level, listener, &mut registry));
-        let services = node.create_services(&config, &reloader, workers.handle().clone()).expect("valid");
-        let rows = workers.block_on(routes::table(&services));
+        let services = node.create_services(&config, &reloader, Handle::current()).expect("valid");
+        (node, services)
+    }
+
+    /// `chaos-tests/tests/it/tenants/stored_entries.rs` reads this list and checks every family in it.
+    #[tokio::test]
+    async fn the_reference_has_every_stored_entry() {
+        let (node, _) = idle_node(&tempfile::tempdir().expect("a folder"));
+        let mut rows = String::new();
+        for KeyFamily { pattern, quota, backup, standby } in &node.services.families().0 {
+            let limit = match quota {
+                Quota::Of(kind) => format!("{kind:?}"),
+                Quota::ByValue(_) => "Depends on the value".to_owned(),
+                Quota::BoundedBy(bound) => format!("None; bounded by {bound}"),
+            };
+            rows += &format!("| `{pattern}` | {limit} | {backup:?} | {standby:?} |\n");
+        }
+
+        expect_test::expect_file!["../../docs/internals/stored-entries.md"].assert_eq(&format!(
+            "<!-- Generated by `make reference`. Do not edit. -->
+# Stored entries
+
+Services keep these entries in the Raft groups of shards. A key belongs to the first pattern that matches it.
+`cluster/src/services/families.rs` explains the columns.
+
+| Keys | Quota | Backup | Standby |
+|---|---|---|---|
+{rows}"
+        ));
+    }
+
+    /// `chaos-tests/tests/it/access/isolation.rs` reads this list and calls every endpoint in it.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_reference_has_every_endpoint() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (_node, services) = idle_node(&folder);
+        let rows = routes::table(&services).await;
         let routes = rows.lines().flat_map(|row| {
             let cells: Vec<&str> = row.split('|').map(|cell| cell.trim_matches([' ', '`'])).collect();
             cells[2].split(", ").map(|method| format!("{} {method}", cells[1])).collect::<Vec<_>>()

@@ -7,26 +7,22 @@ use prometheus_client::registry::Registry;
 use saturn_alerting::{Alerting, DataPaths};
 use saturn_api::{AuditLog, Authenticator, Limiter, Pipeline, RateLimitService, Regions, WorkPool};
 use saturn_cluster::tasks::TaskGuard;
-use saturn_cluster::{NodeContext, Services};
+use saturn_cluster::{NodeContext, documents};
 use saturn_ingest::{Ingest, IngestConfig};
 use saturn_query_frontend::{FrontendConfig, QueryApi};
 use saturn_regions::Replicator;
 use saturn_ring::Member;
 use tokio::runtime::Handle;
 
-use crate::admin::forwarding::ForwardedRequests;
-use crate::admin::inventories::Inventories;
-use crate::admin::status::DiskProbe;
-use crate::admin::{self, AdminState, NodeInfo};
-use crate::archiver::{ArchiveService, Archiver};
+use crate::admin::{self, AdminState, NodeInfo, forwarding, inventories};
+use crate::archiver::{self, Archiver};
 use crate::canary::Canary;
 use crate::config::Config;
 use crate::dashboards::Dashboards;
 use crate::fleet::Fleet;
 use crate::recommendations::Recommender;
 use crate::reload::Reloader;
-use crate::rpc;
-use crate::tenant_deletion::TenantDeletion;
+use crate::tenant_deletion;
 use crate::usage::UsageRecorder;
 use crate::usage::limits::LimitUsage;
 
@@ -54,13 +50,13 @@ pub(crate) struct NodeServices {
     /// `None` if no archive is configured.
     pub(crate) archiver: Option<Arc<Archiver>>,
     rate_limits: Arc<RateLimitService>,
-    tenant_deletion: Arc<TenantDeletion>,
+    context: NodeContext,
     canary: Option<Arc<Canary>>,
 }
 
 impl NodeServices {
     /// Creates the services. They respond as unavailable until the node has joined its cluster.
-    pub(crate) fn new(config: &Config, host: Host<'_>, services: &Services) -> anyhow::Result<Self> {
+    pub(crate) fn new(config: &Config, host: Host<'_>) -> anyhow::Result<Self> {
         let Host { me, context, audit, reloader, workers, .. } = host;
         let (state, registry) = (&context.state, &mut *host.registry.lock());
         let (has_secret, web) = (config.secret.is_some(), (config.web.clone(), config.sites.clone()));
@@ -90,14 +86,14 @@ impl NodeServices {
         let alerting = Arc::new(Alerting::new(context.clone(), config.alerting.clone(), paths, registry)?);
         let archiver = config.archive.clone().map(|archive| {
             let data_dir = &config.data_dir;
-            Archiver::new(context.clone(), services.clone(), archive, data_dir, workers.clone(), registry)
+            Archiver::new(context.clone(), archive, data_dir, workers.clone(), registry)
         });
         let archiver = archiver.transpose()?;
         authenticator.pending_restore().set(archiver.is_some());
         let canary = |tenant| Arc::new(Canary::new(tenant, state.clone(), appender.clone(), registry));
         let canary = config.canary.clone().map(canary);
-        let writes = (appender.clone(), Arc::clone(&limiter));
-        let replicator = Replicator::new(context.clone(), regions, Arc::clone(&alerting), writes, registry);
+        let replicator =
+            Replicator::new(context.clone(), regions, appender.clone(), Arc::clone(&limiter), registry);
         let admin = AdminState {
             replicator: Arc::new(replicator),
             alerting: Arc::clone(&alerting),
@@ -106,7 +102,6 @@ impl NodeServices {
             frontend: Arc::clone(frontend),
             clock: Arc::clone(&context.clock),
             registry: Arc::clone(host.registry),
-            disk: DiskProbe::default(),
             info: Arc::new(NodeInfo {
                 node_id: me.id.clone(),
                 zone: me.zone.clone(),
@@ -124,11 +119,11 @@ impl NodeServices {
             limit_usage: LimitUsage::new(registry),
         });
         Ok(Self {
-            fleet: Arc::new(Fleet::new(context.clone(), appender, alerting.outages(), workers)),
+            fleet: Fleet::new(context.clone(), appender, alerting.outages()),
             alerting,
-            tenant_deletion: Arc::new(TenantDeletion(state.clone())),
-            dashboards: Arc::new(Dashboards::new(context.clone(), pool.clone())),
-            rate_limits: Arc::new(RateLimitService::new(state.clone(), Arc::clone(&limiter))),
+            context: context.clone(),
+            dashboards: Dashboards::new(context.clone(), pool.clone()),
+            rate_limits: Arc::new(RateLimitService::new(&context, Arc::clone(&limiter))),
             usage,
             pipeline: Pipeline { authenticator, limiter, pool, admin_api: config.admin },
             ingest,
@@ -150,28 +145,29 @@ impl NodeServices {
     }
 
     /// Lets the services handle the requests of other nodes.
-    pub(crate) fn register(&self, services: &Services) {
+    pub(crate) fn register(&self) {
+        let NodeContext { services, state, .. } = &self.context;
+        self.alerting.register(services);
+        self.ingest.register(services);
+        self.admin.replicator.register();
+        services.declare(&[documents::VERSIONS, inventories::ENTRIES, archiver::INDEX]);
+
         let forwarded = admin::routes::forwarded(&self.admin, self.pipeline.admin_api);
-        services.register(rpc::ADMIN, Arc::new(ForwardedRequests(forwarded)));
-        services.register(rpc::INVENTORIES, Arc::new(Inventories(self.admin.state.clone())));
-        services.register(rpc::ALERTING, Arc::clone(&self.alerting) as _);
-        services.register(rpc::DASHBOARDS, Arc::clone(&self.dashboards) as _);
-        services.register(rpc::FLEET, Arc::clone(&self.fleet) as _);
-        services.register(rpc::INGEST, Arc::new(self.ingest.clone()));
-        services.register(rpc::REGIONS, Arc::clone(&self.admin.replicator) as _);
-        services.register(rpc::RATE_LIMITS, Arc::clone(&self.rate_limits) as _);
-        services.register(rpc::TENANT_DELETION, Arc::clone(&self.tenant_deletion) as _);
-        services.register(rpc::ARCHIVER, Arc::new(ArchiveService(self.archiver.clone())));
+        services.register(forwarding::SERVICE, &forwarded, forwarding::handle);
+        services.register(inventories::SERVICE, state, inventories::handle);
+        services.register(tenant_deletion::SERVICE, state, tenant_deletion::handle);
+        services.register(archiver::SERVICE, &self.archiver, archiver::handle);
         services.register_query_handler(Arc::new(self.queries.clone()));
     }
 
     /// Starts the background tasks, which end when their guards are dropped.
     pub(crate) fn start(&self) -> Vec<TaskGuard> {
         let mut tasks = vec![
-            TaskGuard::spawn("rules and alerts", Arc::clone(&self.alerting).run()),
-            TaskGuard::spawn("ingestion", self.ingest.clone().run()),
+            TaskGuard::spawn("rules and alerts", Arc::clone(&self.alerting).run(self.context.clone())),
+            TaskGuard::spawn("ingestion", self.ingest.clone().run(self.context.clone())),
+            TaskGuard::spawn("leader state", self.context.clone().evict_leader_state()),
             TaskGuard::spawn("rate limits", Arc::clone(&self.rate_limits).run()),
-            TaskGuard::spawn("tenant deletion", Arc::clone(&self.tenant_deletion).run()),
+            TaskGuard::spawn("tenant deletion", tenant_deletion::run(self.context.state.clone())),
             TaskGuard::spawn("fleet", Arc::clone(&self.fleet).run()),
             TaskGuard::spawn("region checks", Arc::clone(&self.queries.global_view().regions).run()),
             TaskGuard::spawn("regions", Arc::clone(&self.admin.replicator).run()),

@@ -140,7 +140,7 @@ pub struct NodeReport {
     pub ready: bool,
     /// Its clock, milliseconds since the Unix epoch.
     pub unix_ms: i64,
-    /// How long a small write with fdatasync to its data directory took just now, in milliseconds;
+    /// How long a small write with fdatasync to its data directory last took, in milliseconds;
     /// `None` if it failed.
     pub fsync_ms: Option<f64>,
     /// Series in its index.
@@ -194,6 +194,15 @@ pub struct NodeReport {
     /// Descriptions of the roles that match the groups or subjects of several issuers without listing them.
     #[serde(default)]
     pub ambiguous_roles: Vec<String>,
+    /// Why its disk keeps it from leading shards, if it hangs or is much slower than those of the other nodes.
+    #[serde(default)]
+    pub disk_problem: Option<String>,
+    /// The receiver that it notifies when it has no quorum.
+    #[serde(default)]
+    pub quorum_loss_receiver: Option<String>,
+    /// Why it cannot notify that receiver.
+    #[serde(default)]
+    pub quorum_loss_problem: Option<String>,
 }
 
 /// The settings of a tenant, or the defaults.

@@ -54,7 +54,7 @@ impl QueryApi {
         regions: Arc<Regions>,
         registry: &mut Registry,
     ) -> Self {
-        let NodeContext { state, clock, memory } = node;
+        let NodeContext { state, clock, memory, .. } = node;
         let metrics = ScanMetrics::new(registry);
         let resources = Arc::new(ScanResources {
             memory: memory.low_priority(),

@@ -38,6 +38,7 @@ pub(crate) async fn range(
 }
 
 /// Forwards the query to its node. Returns `None` if that is this node, or if it gives no complete response.
+/// If its disk stalls, this node runs the query too, and the first response counts.
 async fn forward(api: &QueryApi, tenants: &Tenants, params: &Params) -> Option<Response> {
     if COST_PARAMETERS.iter().any(|name| params.get(name).is_some()) {
         return None;
@@ -68,7 +69,14 @@ async fn forward(api: &QueryApi, tenants: &Tenants, params: &Params) -> Option<R
     };
     let call =
         serving.cluster.forward_query(&target, query).instrument(info_span!("forward query", node = %target));
-    let PeerResponse { status, body } = call.await?;
+    let hedge = async {
+        serving.cluster.until_disk_stalls(&target).await;
+        Box::pin(query::range(api, tenants, params)).await
+    };
+    let PeerResponse { status, body } = tokio::select! {
+        response = call => response?,
+        Ok(response) = hedge => return Some(response),
+    };
     Some(forwarded(StatusCode::from_u16(status).ok()?, Body::from_stream(body)))
 }
 

@@ -12,7 +12,7 @@
 //! - [`IncomingMove`], [`ReplicaCleanup`]: receiving a shard, and deleting the copy of a shard that moved
 //!   away.
 //! - [`RepairRound`]: comparing replicas and copying missing samples.
-//! - [`RaftReconciler`]: decides when Raft groups elect leaders.
+//! - [`RaftReconciler`]: decides when Raft groups elect leaders. [`VoterChoice`]: chooses their voters.
 //! - [`TenantConfigs`], [`ShuffleShard`], [`ApiKeys`]: tenant settings, the shards of a tenant, and API keys.
 //! - [`decide_formation`]: decides how a new cluster forms its placement.
 //!
@@ -28,6 +28,7 @@ mod reconciler;
 mod records;
 #[cfg(test)]
 mod testing;
+mod voters;
 
 pub use formation::{
     FormationDecision, FormationView, WaitReason, check_formation_proposal, decide_formation,
@@ -48,7 +49,9 @@ pub use ownership::rebalance::RebalanceAction;
 pub use ownership::recovery::{RecoveryPlan, Survivor};
 pub use ownership::shuffle_sharding::{ShuffleShard, ShuffleShardSize, WriteShards};
 pub use ownership::update::PlacementUpdate;
-pub use reconciler::{GroupObservation, RaftReconciler, ReconcileAction, should_bootstrap_group};
+pub use reconciler::{
+    ElectionEvent, GroupObservation, RaftReconciler, ReconcileAction, should_bootstrap_group,
+};
 pub use records::api_keys::{AccessScope, ApiKey, ApiKeys, Grant, KeyChange, KeyError, SecretDigest};
 pub use records::archive_index::{ArchiveCatalogue, ArchiveDeletion, ArchiveIndex, ArchivedObject};
 pub use records::cluster_meta::{
@@ -74,3 +77,4 @@ pub use records::tenant_settings::{
     UNLIMITED, split_selector,
 };
 pub use records::tenants::{BlockedQuery, TenantChanges, TenantConfigs, TenantRecord, TenantShardSize};
+pub use voters::{GroupMembers, VoterChoice, has_majority, is_needed_for_majority};

@@ -6,6 +6,9 @@
 //! that has seen a longer log waits longer, because each of its elections would raise the term and make the
 //! other voter's next election fail too.
 //!
+//! A leader that is alive but impaired is replaced in the same way, provided that a majority of the voters is
+//! neither down nor impaired. So a problem of all nodes causes no elections.
+//!
 //! The code is pure: times count from an arbitrary start, and random numbers are passed in. Nodes
 //! (`cluster/src/metadata/reconciler.rs`) and the simulator (`replication/tests/sim/node/raft.rs`) carry out
 //! the action that [`RaftReconciler::reconcile`] returns.
@@ -13,12 +16,14 @@
 use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
+use crate::voters::has_majority;
+
 /// The delay between the campaigns of consecutive voters of a leaderless group.
 const CAMPAIGN_STAGGER: Duration = Duration::from_millis(1000);
 /// How long a leader that no longer holds the shard may take to transfer leadership.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Minimum backoff after a failed election. For this long, voters that have heard from a leader grant no
-/// other votes.
+/// Minimum backoff after a failed election. For this long, voters of release 0.3.0 that have heard from a leader
+/// grant no other votes.
 const BACKOFF_MIN: Duration = Duration::from_millis(2000);
 /// Maximum backoff after a failed election.
 const BACKOFF_MAX: Duration = Duration::from_millis(6000);
@@ -40,6 +45,8 @@ pub struct GroupObservation<'a, V> {
     pub is_leader: bool,
     /// On the leader: the nodes that have not acknowledged its whole log.
     pub lagging: &'a BTreeSet<V>,
+    /// The voters that should not lead: their disks fail, they cannot be reached, or they are about to stop.
+    pub impaired: &'a BTreeSet<V>,
     /// Whether the leader is another node that should have handed over by now.
     pub is_handover_due: bool,
 }
@@ -55,12 +62,25 @@ pub enum ReconcileAction {
     Campaign,
 }
 
+/// What a node has learned from a vote request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ElectionEvent {
+    /// Another voter responded to this node's request with a longer log.
+    LongerLog,
+    /// A candidate has ended the term, but cannot get this node's vote, because its log is shorter.
+    ShorterLog,
+    /// This node votes for a candidate.
+    Voted,
+}
+
 /// Tracks leaderless groups and overdue leadership transfers between reconciliation passes.
 #[derive(Debug, Default)]
 pub struct RaftReconciler {
     leaderless: HashMap<u32, LeaderlessGroup>,
     /// Since when groups are led by a node that should have handed over.
     handing_over: HashMap<u32, Duration>,
+    /// When this node last voted for another one.
+    voted: HashMap<u32, Duration>,
 }
 
 /// Election state of a group without a leader.
@@ -69,16 +89,19 @@ struct LeaderlessGroup {
     since: Duration,
     /// The earliest time of the next campaign.
     backoff_until: Duration,
+    /// Whether this node campaigns without waiting for its turn.
+    is_next: bool,
 }
 
 impl LeaderlessGroup {
     fn new(now: Duration) -> Self {
-        Self { since: now, backoff_until: now }
+        Self { since: now, backoff_until: now, is_next: false }
     }
 
     /// Returns whether the voter with this rank should campaign now. `random` returns a random number.
     fn should_campaign(&mut self, now: Duration, rank: u32, random: impl FnOnce() -> u16) -> bool {
-        if now < self.since + CAMPAIGN_STAGGER * rank || now < self.backoff_until {
+        let is_turn = self.is_next || now >= self.since + CAMPAIGN_STAGGER * rank;
+        if !is_turn || now < self.backoff_until {
             return false;
         }
         self.backoff_until =
@@ -105,25 +128,43 @@ impl RaftReconciler {
             let can_follow = observation.lagging.iter().any(|voter| is_alive(*voter));
             return if can_follow { ReconcileAction::Resend } else { ReconcileAction::Nothing };
         }
-        let leader = observation.leader.filter(|leader| voters.contains(leader) && is_alive(*leader));
+
+        let is_able = |voter| is_alive(voter) && !observation.impaired.contains(&voter);
+        let avoids_impaired = !observation.impaired.is_empty() && has_majority(voters, is_able);
+        let is_avoided = |voter| avoids_impaired && observation.impaired.contains(&voter);
+        let may_lead = |voter| is_alive(voter) && !is_avoided(voter);
+
+        let leader = observation.leader.filter(|leader| voters.contains(leader) && may_lead(*leader));
         let is_led = leader.is_some() && self.is_within_handover_timeout(now, observation);
-        if is_led || !voters.contains(&me) {
+        if is_led || !voters.contains(&me) || is_avoided(me) {
             self.leaderless.remove(&group);
             return ReconcileAction::Nothing;
         }
-        let rank = campaign_rank(group, me, voters, &is_alive);
+
+        let rank = campaign_rank(group, me, voters, may_lead);
+        let awaits_candidate = self.voted.get(&group).is_some_and(|voted| now < *voted + CAMPAIGN_STAGGER);
         let leaderless = self.leaderless.entry(group).or_insert_with(|| LeaderlessGroup::new(now));
-        if leaderless.should_campaign(now, rank, random) {
+        if !awaits_candidate && leaderless.should_campaign(now, rank, random) {
             ReconcileAction::Campaign
         } else {
             ReconcileAction::Nothing
         }
     }
 
-    /// Records that another voter answered a vote request of this node with a longer log.
-    pub fn saw_longer_log(&mut self, now: Duration, group: u32) {
-        if let Some(leaderless) = self.leaderless.get_mut(&group) {
-            leaderless.backoff_until = now + BACKOFF_WITH_SHORT_LOG;
+    /// Moves this node's next campaign in a group forward or back.
+    pub fn observe(&mut self, now: Duration, group: u32, event: ElectionEvent) {
+        match event {
+            ElectionEvent::LongerLog => {
+                if let Some(leaderless) = self.leaderless.get_mut(&group) {
+                    leaderless.backoff_until = now + BACKOFF_WITH_SHORT_LOG;
+                }
+            }
+            ElectionEvent::ShorterLog => {
+                self.leaderless.insert(group, LeaderlessGroup { is_next: true, ..LeaderlessGroup::new(now) });
+            }
+            ElectionEvent::Voted => {
+                self.voted.insert(group, now);
+            }
         }
     }
 
@@ -181,6 +222,7 @@ mod tests {
             leader: None,
             is_leader: false,
             lagging: &no_lagging,
+            impaired: &BTreeSet::new(),
             is_handover_due: false,
         };
         let mut shepherds = [RaftReconciler::default(), RaftReconciler::default()];
@@ -218,6 +260,7 @@ mod tests {
                 leader: None,
                 is_leader: false,
                 lagging: &no_lagging,
+                impaired: &BTreeSet::new(),
                 is_handover_due: false,
             };
             let (mut long, mut short) = (RaftReconciler::default(), RaftReconciler::default());
@@ -230,7 +273,7 @@ mod tests {
                 };
                 if asks(&mut short, 2) {
                     short_term += 1;
-                    short.saw_longer_log(now, group);
+                    short.observe(now, group, ElectionEvent::LongerLog);
                 }
                 if asks(&mut long, 1) {
                     long_term = short_term.max(long_term + 1);
@@ -251,6 +294,7 @@ mod tests {
             leader: Some(3),
             is_leader: false,
             lagging: &lagging,
+            impaired: &BTreeSet::new(),
             is_handover_due: false,
         };
         let at = Duration::from_secs;
@@ -270,6 +314,42 @@ mod tests {
             reconciler.reconcile(at(20), 1, &leads, |voter| voter != 3, || 0),
             ReconcileAction::Nothing
         );
+    }
+
+    /// The voters that campaign at once in a group that voter 1 leads.
+    fn first_candidates(impaired: &[u8], event: Option<ElectionEvent>) -> Vec<u8> {
+        let observation = GroupObservation {
+            group: 0,
+            voters: &BTreeSet::from([1, 2, 3]),
+            leader: Some(1),
+            is_leader: false,
+            lagging: &BTreeSet::new(),
+            impaired: &impaired.iter().copied().collect(),
+            is_handover_due: false,
+        };
+        let campaigns = |me: &u8| {
+            let mut reconciler = RaftReconciler::default();
+            if let Some(event) = event {
+                reconciler.observe(Duration::ZERO, 0, event);
+            }
+            reconciler.reconcile(Duration::ZERO, *me, &observation, |_| true, || 0)
+                == ReconcileAction::Campaign
+        };
+        [2, 3].into_iter().filter(campaigns).collect()
+    }
+
+    #[test]
+    fn an_impaired_leader_is_replaced_only_by_a_healthy_majority() {
+        assert_eq!(first_candidates(&[1], None), [2]);
+        for impaired in [&[2][..], &[1, 2], &[1, 2, 3]] {
+            assert!(first_candidates(impaired, None).is_empty(), "{impaired:?}");
+        }
+    }
+
+    #[test]
+    fn vote_requests_change_the_order_of_campaigns() {
+        assert_eq!(first_candidates(&[1], Some(ElectionEvent::ShorterLog)), [2, 3]);
+        assert!(first_candidates(&[1], Some(ElectionEvent::Voted)).is_empty());
     }
 
     #[test]

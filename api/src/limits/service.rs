@@ -3,15 +3,15 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use futures::future::BoxFuture;
-use saturn_cluster::{Cluster, NodeState, Service, ServiceError, ServiceRequest, encode_json};
+use saturn_cluster::{Cluster, Json, NodeContext, NodeState, Service, encode_json};
 use saturn_model::ShardId;
 use saturn_ring::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::Limiter;
 use crate::limits::demand::{Demand, REPORT_INTERVAL};
+
+const SERVICE: Service = Service::new("rate limits");
 
 /// A request to the rate limit service of another node.
 #[derive(Debug, Serialize, Deserialize)]
@@ -34,8 +34,12 @@ pub struct RateLimitService {
 
 impl RateLimitService {
     /// Creates the service for this node's limiter.
-    pub fn new(state: NodeState, limiter: Arc<Limiter>) -> Self {
-        Self { state, limiter }
+    pub fn new(node: &NodeContext, limiter: Arc<Limiter>) -> Self {
+        node.services.register(SERVICE, &limiter, |limiter, Json(request), _| async move {
+            let RateLimitRequest::ReportDemand { from, demands } = request;
+            Ok(encode_json(&limiter.demands().report(&from, demands)))
+        });
+        Self { state: node.state.clone(), limiter }
     }
 
     /// Reports this node's demand periodically, and updates its shares of the limits. Never returns.
@@ -57,18 +61,9 @@ impl RateLimitService {
     async fn report(&self, cluster: &Cluster, shard: ShardId, demands: Vec<Demand>) {
         let request = RateLimitRequest::ReportDemand { from: cluster.id().clone(), demands: demands.clone() };
         // Without a response, this node keeps its current shares.
-        if let Ok(totals) = cluster.call_leader_json::<Vec<f64>>(shard, &request).await {
+        if let Ok(totals) = cluster.call_leader_json::<Vec<f64>>(SERVICE, shard, &request).await {
             self.limiter.set_shares(&demands, &totals);
         }
-    }
-}
-
-impl Service for RateLimitService {
-    fn handle(self: Arc<Self>, request: ServiceRequest) -> BoxFuture<'static, Result<Bytes, ServiceError>> {
-        Box::pin(async move {
-            let RateLimitRequest::ReportDemand { from, demands } = request.json()?;
-            Ok(encode_json(&self.limiter.demands().report(&from, demands)))
-        })
     }
 }
 

@@ -150,6 +150,11 @@ impl DataDir {
         fs::remove_file(&file).with_context(|| format!("cannot remove {}", file.display()))
     }
 
+    /// Creates a file without a name, which disappears when it is closed.
+    pub(crate) fn temporary_file(&self) -> std::io::Result<fs::File> {
+        tempfile::tempfile_in(&self.path)
+    }
+
     /// Where the storage engine keeps its files.
     pub fn storage_path(&self) -> PathBuf {
         self.path.join("storage")

@@ -5,6 +5,7 @@
 //!
 //! From heartbeats a node learns:
 //! - which members do not respond, so that they are called last (`NodePeers::is_alive`);
+//! - which members should not lead, and which can relay a call (`impairments.rs`);
 //! - the time on the other members' clocks (`clock.rs`);
 //! - whether it missed writes, so that it repairs its shards soon (`repair.rs`);
 //! - which metadata version the members support.
@@ -20,10 +21,13 @@ use saturn_model::ShardId;
 use saturn_proto::peer;
 use saturn_ring::{ClusterId, NodeId, PlacementMember};
 use saturn_storage::Engine;
+use tokio::sync::{Notify, watch};
 
 use crate::membership::backpressure::Backpressure;
 use crate::membership::catch_up::CatchUpState;
 use crate::membership::data_dir::NodeRole;
+use crate::membership::disk_monitor::DiskMonitor;
+use crate::membership::impairments::{Impairments, PeerObservation, UNREACHABLE_AFTER, declines_to_lead};
 use crate::membership::metadata_version::{MetadataVersion, SUPPORTED_VERSION, TENANTS_VERSION};
 use crate::membership::packet_loss::PacketLoss;
 use crate::runtime::clock::{self, Clock, PeerClock};
@@ -32,6 +36,8 @@ use crate::runtime::clock::{self, Clock, PeerClock};
 pub(crate) const HEARTBEAT_EVERY: Duration = Duration::from_secs(3);
 /// A frontend without a heartbeat for this long is considered gone.
 const FRONTEND_TIMEOUT: Duration = Duration::from_secs(15);
+
+const DISK_IMPAIRED: &str = "its disk fails, hangs or is much slower than the others: see `saturnctl doctor`";
 
 /// A setting as its flag name and its formatted value.
 pub type SettingText = (String, String);
@@ -57,6 +63,9 @@ struct PeerState {
     restoring_before_ms: Option<i64>,
     /// The stalled voters of the Raft groups that it leads.
     stalled_voters: Vec<(ShardId, NodeId)>,
+    health: Option<peer::ServiceHealth>,
+    /// Whether gossip reports it down.
+    is_down: bool,
 }
 
 impl PeerState {
@@ -70,9 +79,27 @@ impl PeerState {
 struct HeartbeatFailures {
     since_ms: i64,
     reason: String,
-    /// Number of consecutive failures. A single one may mean that the node has stopped, which gossip reports
-    /// shortly after.
+    /// Number of consecutive failures.
     count: u32,
+}
+
+/// The reasons of this node not to lead.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct OwnCondition {
+    /// Whether writes to the disk fail, or have stopped the storage or the Raft log.
+    pub(crate) has_disk_failed: bool,
+    /// Whether the disk is much slower than those of the other members.
+    pub(crate) is_disk_slow: bool,
+    pub(crate) is_disk_hung: bool,
+    pub(crate) is_stopping: bool,
+    /// Whether it does not reach a quorum of some shards that have one. Samples are not relayed, so its services would stop.
+    pub(crate) is_cut_off: bool,
+}
+
+impl OwnCondition {
+    pub(crate) fn is_disk_impaired(self) -> bool {
+        self.has_disk_failed || self.is_disk_slow
+    }
 }
 
 /// The health of all peers, and the state that this node reports in its own heartbeats.
@@ -92,6 +119,11 @@ pub(crate) struct PeerHealth {
     stalled_voters: RwLock<Vec<(ShardId, NodeId)>>,
     peers: RwLock<BTreeMap<NodeId, PeerState>>,
     unreachable: Gauge,
+    disk: DiskMonitor,
+    condition: RwLock<OwnCondition>,
+    /// Notified when the other nodes should get a heartbeat at once.
+    pub(crate) condition_changed: Notify,
+    impairments: watch::Sender<Impairments>,
 }
 
 impl PeerHealth {
@@ -118,6 +150,10 @@ impl PeerHealth {
             stalled_voters: RwLock::default(),
             peers: RwLock::default(),
             unreachable: Gauge::default(),
+            disk: DiskMonitor::default(),
+            condition: RwLock::default(),
+            condition_changed: Notify::new(),
+            impairments: watch::Sender::default(),
         };
         let registry = registry.sub_registry_with_prefix("saturn_node");
         let help = "Members that are alive according to gossip but do not respond to this node";
@@ -141,11 +177,92 @@ impl PeerHealth {
         &self.backpressure
     }
 
+    pub(crate) fn disk(&self) -> &DiskMonitor {
+        &self.disk
+    }
+
+    pub(crate) fn impairments(&self) -> watch::Receiver<Impairments> {
+        self.impairments.subscribe()
+    }
+
+    pub(crate) fn condition(&self) -> OwnCondition {
+        *self.condition.read()
+    }
+
+    /// Changes this node's condition, and has it announced if it differs.
+    pub(crate) fn change_condition(&self, change: impl FnOnce(&mut OwnCondition)) {
+        let before = self.condition();
+        change(&mut self.condition.write());
+        if self.condition() != before {
+            self.update_impairments(&self.peers.read());
+            self.condition_changed.notify_one();
+        }
+    }
+
+    /// The median disk latency of the other members that respond, if there are any.
+    pub(crate) fn typical_disk_latency(&self) -> Option<Duration> {
+        let peers = self.peers.read();
+        let members = peers
+            .values()
+            .filter(|other| !other.is_down && other.unreachable.is_none() && other.frontend.is_none());
+        // Older releases do not report a latency.
+        let latency_ms =
+            |other: &PeerState| other.health.as_ref().map_or(Some(0), |health| health.disk_latency_ms);
+
+        let mut latencies_ms: Vec<u64> = members.filter_map(latency_ms).collect();
+        latencies_ms.sort_unstable();
+        latencies_ms.get(latencies_ms.len().saturating_sub(1) / 2).copied().map(Duration::from_millis)
+    }
+
+    fn service_health(&self, peers: &BTreeMap<NodeId, PeerState>) -> peer::ServiceHealth {
+        let condition = self.condition();
+        let latency = self.disk.probes().slowest().filter(|_| !condition.has_disk_failed);
+        let unreachable = peers.iter().filter(|(_, other)| other.unreachable.is_some());
+        let reachable = peers.iter().filter(|(_, other)| other.unreachable.is_none());
+        let impaired = reachable.filter(|(_, other)| other.health.as_ref().is_some_and(declines_to_lead));
+        peer::ServiceHealth {
+            is_cut_off: condition.is_cut_off,
+            impaired: impaired.map(|(id, _)| id.to_string()).collect(),
+            disk_latency_ms: latency.and_then(|latency| latency.as_millis().try_into().ok()),
+            is_disk_impaired: condition.is_disk_impaired(),
+            is_disk_unusable: condition.has_disk_failed || condition.is_disk_hung,
+            is_stopping: condition.is_stopping,
+            unreachable: unreachable.map(|(id, _)| id.to_string()).collect(),
+        }
+    }
+
+    fn update_impairments(&self, peers: &BTreeMap<NodeId, PeerState>) {
+        // Members send no heartbeats to frontends, so they do not know whether those could relay.
+        let members = peers.iter().filter(|(_, other)| other.frontend.is_none());
+        let observations = members.map(|(id, other)| PeerObservation {
+            id,
+            failed_heartbeats: other.unreachable.as_ref().map_or(0, |failures| failures.count),
+            health: other.health.as_ref(),
+        });
+
+        let next = Impairments::new(&self.me, &self.service_health(peers), &Vec::from_iter(observations));
+        if *self.impairments.borrow() != next {
+            self.impairments.send_replace(next);
+        }
+    }
+
     /// Returns why this node's storage rejects writes, if it does.
     pub(crate) fn storage_problem(&self) -> Option<String> {
         let refusal = self.engine.rejection_reason()?;
         let cause = std::error::Error::source(&refusal).map(|cause| format!(": {cause}"));
         Some(format!("{refusal}{}", cause.unwrap_or_default()))
+    }
+
+    /// The nodes whose storage rejects writes, which may include this one.
+    pub(crate) fn rejecting_writes(&self) -> Vec<NodeId> {
+        let own = self.storage_problem().map(|_| self.me.clone());
+        let peers = self.peers.read();
+        peers
+            .iter()
+            .filter(|(_, other)| other.storage_problem.is_some())
+            .map(|(id, _)| id.clone())
+            .chain(own)
+            .collect()
     }
 
     /// Whether the storage has stopped until the node restarts.
@@ -159,15 +276,16 @@ impl PeerHealth {
         let peers = self.peers.read();
         let silent = |(id, peer_state): (&NodeId, &PeerState)| {
             let HeartbeatFailures { since_ms, reason: why, .. } =
-                peer_state.unreachable.as_ref().filter(|s| s.count >= 2)?;
+                peer_state.unreachable.as_ref().filter(|s| s.count >= UNREACHABLE_AFTER)?;
             Some((id.to_string(), format!("since {}: {why}", clock::rfc3339(*since_ms))))
         };
         peers.iter().filter_map(silent).collect()
     }
 
-    /// Returns whether the member answered the last heartbeat, or was not sent one yet.
-    pub(crate) fn is_responsive(&self, node: &NodeId) -> bool {
-        self.peers.read().get(node).is_none_or(|peer_state| peer_state.unreachable.is_none())
+    /// Whether a member has missed no heartbeat, and has reported no reason to avoid it.
+    pub(crate) fn is_healthy(&self, node: &NodeId) -> bool {
+        let impairments = self.impairments.borrow();
+        !impairments.silent.contains(node) && !impairments.impaired.contains(node)
     }
 
     /// Returns the metadata version that all members support.
@@ -251,15 +369,23 @@ impl PeerHealth {
 
     /// The problems of a member that this node knows of.
     pub(crate) fn problems(&self, node: &NodeId) -> Vec<String> {
+        if *node == self.me && self.condition().is_disk_impaired() {
+            return vec![DISK_IMPAIRED.to_owned()];
+        }
+
         let peers = self.peers.read();
         let Some(peer_state) = peers.get(node) else { return Vec::new() };
         let mut problems = Vec::new();
-        if let Some(HeartbeatFailures { since_ms, reason: why, count: 2.. }) = &peer_state.unreachable {
+        if let Some(HeartbeatFailures { since_ms, reason: why, count: UNREACHABLE_AFTER.. }) =
+            &peer_state.unreachable
+        {
             let since = clock::rfc3339(*since_ms);
             problems.push(format!("unreachable from {} since {since}: {why}", self.me));
         }
         if let Some(problem) = &peer_state.storage_problem {
             problems.push(format!("its storage rejects writes: {problem}"));
+        } else if peer_state.health.as_ref().is_some_and(|health| health.is_disk_impaired) {
+            problems.push(DISK_IMPAIRED.to_owned());
         }
         if let Some(clock) = peer_state.clock.filter(|clock| clock.ahead_ms.abs() > clock::SKEW_MAX_MS) {
             let ahead = clock::describe_ms(clock.ahead_ms);
@@ -275,7 +401,9 @@ impl PeerHealth {
             node: node.to_string(),
             shard: shard.0.into(),
         };
+        let health = Some(self.service_health(&self.peers.read()));
         peer::Greeting {
+            health,
             cluster: bytes::Bytes::copy_from_slice(cluster.0.as_bytes()),
             node: self.me.to_string(),
             started: self.started,
@@ -317,6 +445,7 @@ impl PeerHealth {
             version,
             restoring_before_ms,
             stalled_voters,
+            health,
             ..
         } = heartbeat;
         let stalled = |voter: &peer::StalledVoter| {
@@ -341,6 +470,13 @@ impl PeerHealth {
             peer_state.missed = missed;
             self.catch_up.record_missed(self.clock.now_ms());
         }
+
+        // An earlier heartbeat can arrive after the one that announces a stop.
+        let was_stopping = peer_state.health.as_ref().is_some_and(|health| health.is_stopping);
+        peer_state.health = health
+            .map(|health| peer::ServiceHealth { is_stopping: health.is_stopping || was_stopping, ..health });
+        peer_state.is_down = false;
+        self.update_impairments(&peers);
     }
 
     /// Forgets all peers except `members` and frontends.
@@ -353,6 +489,8 @@ impl PeerHealth {
         if let Some(peer_state) = self.peers.write().get_mut(node) {
             (peer_state.unreachable, peer_state.clock) = (None, None);
             peer_state.stalled_voters.clear();
+            peer_state.health = None;
+            peer_state.is_down = true;
         }
     }
 
@@ -366,6 +504,7 @@ impl PeerHealth {
         let peers = self.peers.read();
         let clocks: Vec<PeerClock> = peers.values().filter_map(|peer_state| peer_state.clock).collect();
         let silent = peers.values().filter(|peer_state| peer_state.unreachable.is_some()).count();
+        self.update_impairments(&peers);
         drop(peers);
         self.unreachable.set(i64::try_from(silent).unwrap_or(i64::MAX));
         self.clock.compare(count, &clocks);
@@ -378,7 +517,7 @@ impl PeerHealth {
         let new = || HeartbeatFailures { since_ms: clock::unix_ms(), reason: String::new(), count: 0 };
         let failures = peer_state.unreachable.get_or_insert_with(new);
         failures.count += 1;
-        if failures.count == 2 {
+        if failures.count == UNREACHABLE_AFTER {
             tracing::warn!(
                 %node, why,
                 "a member is alive according to gossip but does not respond to this node; check the network \
@@ -386,12 +525,13 @@ impl PeerHealth {
             );
         }
         failures.reason = why;
+        self.update_impairments(&peers);
     }
 
     pub(crate) fn record_success(&self, node: &NodeId) {
         let mut peers = self.peers.write();
         let failures = peers.get_mut(node).and_then(|peer_state| peer_state.unreachable.take());
-        if failures.is_some_and(|failures| failures.count >= 2) {
+        if failures.is_some_and(|failures| failures.count >= UNREACHABLE_AFTER) {
             tracing::info!(%node, "the member responds to this node again");
         }
     }

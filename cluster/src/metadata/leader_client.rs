@@ -1,14 +1,17 @@
 //! The leader client, which sends commands and requests from any node to the leader of any Raft group.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use saturn_model::{Selection, ShardId, TimestampMs};
 use saturn_replication::{Adoption, PlacementHandle};
 use saturn_ring::{
-    ClusterCommand, Epoch, MemberChange, NodeId, Placement, RecordStep, ShardCommand, ShardRecord,
+    ClusterCommand, Epoch, Liveness, MemberChange, NodeId, Placement, RecordStep, ShardCommand, ShardRecord,
+    has_majority, is_needed_for_majority,
 };
 use uuid::Uuid;
 
@@ -18,8 +21,45 @@ use crate::runtime::{clock, failpoints};
 
 /// How long a request searches for the leader.
 const LEADER_SEARCH_TIMEOUT: Duration = Duration::from_secs(15);
-/// Pause after all candidates have failed.
-const LEADER_SEARCH_PAUSE: Duration = Duration::from_millis(250);
+/// Pause after all candidates have failed. It doubles up to the maximum.
+const SEARCH_PAUSE_MIN: Duration = Duration::from_millis(50);
+const SEARCH_PAUSE_MAX: Duration = Duration::from_millis(250);
+/// Maximum number of redirects to another leader between two pauses.
+const REDIRECTS_MAX: usize = 3;
+/// How often a call in progress is checked for a reason to try other nodes as well.
+const HEDGE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A call to a node that may be the leader.
+#[derive(Clone, PartialEq, Eq)]
+struct Attempt {
+    node: NodeId,
+    relay: Option<NodeId>,
+}
+
+/// The voters of all groups by their health, as this node sees them.
+#[derive(Default)]
+pub(crate) struct VoterHealth {
+    /// Includes those that gossip suspects, as long as they respond to heartbeats.
+    pub(crate) alive: BTreeSet<Voter>,
+    /// Those that should not lead.
+    impaired: BTreeSet<Voter>,
+    /// Those of them that are not just slow.
+    pub(crate) unable: BTreeSet<Voter>,
+    /// Those that are alive, and can store a vote.
+    pub(crate) working: BTreeSet<Voter>,
+}
+
+impl VoterHealth {
+    /// The voters that should not lead a group. If too few are healthy, a slow one may replace one that cannot serve at all.
+    pub(crate) fn avoided(&self, voters: &BTreeSet<Voter>) -> &BTreeSet<Voter> {
+        let is_healthy = |voter| self.alive.contains(&voter) && !self.impaired.contains(&voter);
+        if self.impaired.is_empty() || has_majority(voters, is_healthy) {
+            &self.impaired
+        } else {
+            &self.unable
+        }
+    }
+}
 
 /// Finds the leader of a Raft group and has commands committed there. Clones share their state.
 #[derive(Clone)]
@@ -161,8 +201,52 @@ impl LeaderClient {
         .await
     }
 
-    /// Calls one node after the other until the group's leader responds. A node that does not respond may be
-    /// called again.
+    pub(crate) fn voter_health(&self) -> VoterHealth {
+        let control = self.groups.control();
+        let members = Arc::clone(&control.view().borrow().members);
+        let impairments = control.impairments().borrow();
+
+        let mut health = VoterHealth::default();
+        health.alive.insert(self.voter);
+        for state in members.iter() {
+            let id = &state.member.id;
+            let voter = Voter::from(state.member.generation);
+            let is_alive = match state.liveness {
+                Liveness::Alive => true,
+                Liveness::Suspect => !impairments.silent.contains(id),
+                Liveness::Down => false,
+            };
+            let is_impaired = impairments.impaired.contains(id);
+            let is_unreachable = is_impaired && impairments.silent.contains(id);
+
+            if is_alive {
+                health.alive.insert(voter);
+            }
+            if is_impaired {
+                health.impaired.insert(voter);
+            }
+            if is_impaired && !impairments.slow.contains(id) {
+                health.unable.insert(voter);
+            }
+            if state.liveness == Liveness::Alive
+                && !is_unreachable
+                && !impairments.unusable_disks.contains(id)
+            {
+                health.working.insert(voter);
+            }
+        }
+        health
+    }
+
+    /// Whether a group would lose its majority if this node left it now.
+    pub(crate) fn is_needed_in(&self, group: GroupId) -> bool {
+        let Some(status) = self.groups.status(group) else { return false };
+        let health = self.voter_health();
+        is_needed_for_majority(self.voter, &status.voters, |voter| health.working.contains(&voter))
+    }
+
+    /// Calls one node after the other until the group's leader responds. A node may be called again. If one seems
+    /// unable to respond, the search goes on without cancelling its call, because it may only be slow.
     pub(crate) async fn call_leader<T, F>(
         &self,
         group: GroupId,
@@ -173,36 +257,88 @@ impl LeaderClient {
     {
         let started = Instant::now();
         let mut last = ProposeError::Unavailable(format!("the Raft group of {group} has no leader"));
-        while started.elapsed() < LEADER_SEARCH_TIMEOUT {
-            let mut candidates = self.candidates(group);
-            let mut hints = 0;
-            while let Some(node) = candidates.pop_front() {
-                match call(node.clone()).await {
-                    Ok(response) => return Ok(response),
-                    Err(ProposeError::Rejected(text)) => return Err(ProposeError::Rejected(text)),
-                    Err(ProposeError::NotLeader(Some(leader))) if leader != node && hints < 3 => {
-                        hints += 1;
+        let mut calls = FuturesUnordered::new();
+        let mut in_progress: Vec<Attempt> = Vec::new();
+        let mut candidates = self.candidates(group);
+        let mut redirects = 0;
+        let mut pause = SEARCH_PAUSE_MIN;
+        loop {
+            let attempt = candidates
+                .pop_front()
+                .map(|node| Attempt { relay: self.groups.control().relay_to(&node), node });
+            match attempt.clone() {
+                Some(attempt) if in_progress.contains(&attempt) => continue,
+                Some(attempt) => {
+                    in_progress.push(attempt.clone());
+                    calls.push(call(attempt.node.clone()).map(|outcome| (attempt, outcome)));
+                }
+                None if started.elapsed() >= LEADER_SEARCH_TIMEOUT => return Err(last),
+                None => {}
+            }
+
+            let mut waiting = std::pin::pin!(self.until_next_attempt(group, attempt.as_ref(), pause));
+            loop {
+                let (ended, outcome) = tokio::select! {
+                    Some(ended) = calls.next() => ended,
+                    () = &mut waiting => break,
+                };
+                match outcome {
+                    Ok(_) | Err(ProposeError::Rejected(_) | ProposeError::Service(_)) => return outcome,
+                    Err(ProposeError::NotLeader(Some(leader)))
+                        if leader != ended.node && redirects < REDIRECTS_MAX =>
+                    {
+                        redirects += 1;
                         candidates.push_front(leader);
                     }
                     Err(ProposeError::NotLeader(_)) => {}
                     Err(error) => last = error,
                 }
+                in_progress.retain(|other| *other != ended);
+                if attempt == Some(ended) {
+                    break;
+                }
             }
-            tokio::time::sleep(LEADER_SEARCH_PAUSE).await;
+
+            if attempt.is_none() {
+                candidates = self.candidates(group);
+                redirects = 0;
+                pause = SEARCH_PAUSE_MAX.min(2 * pause);
+            }
         }
-        Err(last)
+    }
+
+    /// Waits until an attempt is unlikely to succeed. Without one, waits for `pause`.
+    async fn until_next_attempt(&self, group: GroupId, attempt: Option<&Attempt>, pause: Duration) {
+        let Some(Attempt { node, relay }) = attempt else { return tokio::time::sleep(pause).await };
+        let leader = self.groups.leader(group);
+        loop {
+            tokio::time::sleep(HEDGE_INTERVAL).await;
+            let has_new_route = self.groups.control().relay_to(node) != *relay;
+            if has_new_route || self.is_doubtful(node) || self.groups.leader(group) != leader {
+                return;
+            }
+        }
+    }
+
+    fn is_doubtful(&self, node: &NodeId) -> bool {
+        let control = self.groups.control();
+        let is_alive = control.view().borrow().is_alive(node);
+        let impairments = control.impairments().borrow();
+        !is_alive || impairments.impaired.contains(node) || impairments.silent.contains(node)
     }
 
     /// Returns the nodes to try, the likeliest leader first.
     fn candidates(&self, group: GroupId) -> VecDeque<NodeId> {
         let placement = self.placement.load();
-        let likely: Vec<NodeId> = match group.shard() {
+        let mut likely: Vec<NodeId> = match group.shard() {
             Some(shard) => {
                 placement.record(shard).into_iter().flat_map(ShardRecord::writers).cloned().collect()
             }
             None => Placement::metadata_voters(&placement.members),
         };
-        let leader = self.groups.status(group).and_then(|status| status.leader);
+        likely.sort_by_cached_key(|node| self.is_doubtful(node));
+
+        let leader = self.groups.leader(group);
         let mut candidates = VecDeque::new();
         let others = placement.members.iter().map(|member| member.id.clone());
         for id in self.groups.name_of(leader).into_iter().chain(likely).chain(others) {

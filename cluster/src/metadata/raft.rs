@@ -6,8 +6,8 @@
 //! defines their encoding.
 //!
 //! **No timers.** An idle group sends nothing: openraft's ticks are off, and there are no heartbeats. The
-//! [`reconciler`](crate::metadata::reconciler) watches the leaders, and learns from gossip which nodes are
-//! alive. So a thousand idle groups cost only memory, and one failure detector serves all of them.
+//! [`reconciler`](crate::metadata::reconciler) watches the leaders, and learns from gossip and the
+//! heartbeats of nodes which of them can serve. So a thousand idle groups cost only memory.
 //!
 //! A voter is a node id with the generation of its data directory: a node that lost its disk is another voter.
 
@@ -17,6 +17,7 @@ pub(crate) mod format;
 mod generation_codec;
 mod handlers;
 mod key_codec;
+mod leadership;
 mod log;
 mod meta_codec;
 mod network;
@@ -33,6 +34,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use futures::future::BoxFuture;
+use leadership::LeadershipTracker;
 use openraft::error::{ClientWriteError, InitializeError, RaftError};
 use openraft::{ChangeMembers, EmptyNode, Raft, ServerState, SnapshotPolicy};
 use parking_lot::RwLock;
@@ -42,11 +44,12 @@ use saturn_storage::{GroupLog, KeyValue, StorageError};
 use state_machine::{StateMachine, StoredState};
 use types::{ChangedGroups, Types};
 
-use crate::runtime::failpoints;
+use crate::runtime::{failpoints, tasks};
 
+pub use leadership::Leadership;
 pub(crate) use network::{BootstrapPhase, ControlClient};
-pub use types::StoreEntry;
 pub(crate) use types::{GroupId, MetaCommand, ProposeError, StoreCommand, Voter};
+pub use types::{Rejection, StoreEntry};
 
 /// How long a proposal may take on the node that leads the group.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -63,10 +66,8 @@ struct Group {
 
 impl Group {
     fn led_term(&self) -> Option<u64> {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
-        (metrics.state == ServerState::Leader && metrics.running_state.is_ok())
-            .then_some(metrics.current_term)
+        let term = leadership::led_term(&self.raft.server_metrics().borrow())?;
+        self.raft.metrics().borrow().running_state.is_ok().then_some(term)
     }
 }
 
@@ -102,6 +103,7 @@ pub(crate) struct RaftGroups {
     starting: tokio::sync::Mutex<()>,
     changes: Arc<ChangedGroups>,
     reassembly: chunks::Reassembly,
+    tracker: Arc<LeadershipTracker>,
 }
 
 impl RaftGroups {
@@ -109,8 +111,7 @@ impl RaftGroups {
     pub(crate) async fn open(me: Voter, log: GroupLog, control: ControlClient) -> anyhow::Result<Arc<Self>> {
         let config = openraft::Config {
             cluster_name: "saturn".into(),
-            // With ticks off, these values only set the timeouts of calls, and how long a vote is denied
-            // after a message from a leader.
+            // With ticks off, these values only set the timeouts of calls, and the lease that `handlers.rs` ends.
             heartbeat_interval: 1000,
             election_timeout_min: 1500,
             election_timeout_max: 2000,
@@ -134,6 +135,7 @@ impl RaftGroups {
             starting: tokio::sync::Mutex::default(),
             changes: Arc::default(),
             reassembly: chunks::Reassembly::default(),
+            tracker: Arc::default(),
         });
         for group in known {
             groups.join(GroupId(group)).await?;
@@ -179,7 +181,9 @@ impl RaftGroups {
                 machine,
             );
             let raft = raft.await.with_context(|| format!("cannot start the Raft group of {id}"))?;
+            let following = Arc::clone(&self.tracker).follow(raft.server_metrics());
             self.groups.write().insert(id, Group { raft, stored });
+            tasks::spawn("leadership of a Raft group", following);
             Ok(())
         })
     }
@@ -226,11 +230,13 @@ impl RaftGroups {
         let metrics = metrics.borrow();
         let membership = metrics.membership_config.membership();
         let voters: BTreeSet<Voter> = membership.voter_ids().collect();
+        let was_leader = metrics.state == ServerState::Leader;
+        let is_deposed = was_leader && self.tracker.is_superseded(id, metrics.current_term);
         Some(GroupStatus {
             has_failed: metrics.running_state.is_err(),
             is_initialized: metrics.last_log_index.is_some(),
-            leader: metrics.current_leader,
-            is_leader: metrics.state == ServerState::Leader,
+            leader: metrics.current_leader.filter(|_| !is_deposed),
+            is_leader: was_leader && !is_deposed,
             learners: membership.learner_ids().filter(|id| !voters.contains(id)).collect(),
             voters,
             is_joint: membership.get_joint_config().len() > 1,
@@ -246,20 +252,32 @@ impl RaftGroups {
         })
     }
 
+    /// The leader of a group, as far as this node knows.
+    pub(crate) fn leader(&self, id: GroupId) -> Option<Voter> {
+        self.group(id)?.raft.server_metrics().borrow().current_leader
+    }
+
     /// The member list as this node has applied it.
     pub(crate) fn cluster_meta(&self) -> Option<ClusterMeta> {
         self.group(GroupId::CLUSTER)?.stored.read().state.cluster().cloned()
     }
 
-    /// The shards whose groups this node leads, as far as it knows, with their terms.
-    pub(crate) fn led_shards(&self) -> Vec<(ShardId, u64)> {
-        let groups = self.groups.read();
-        groups.iter().filter_map(|(id, group)| id.shard().zip(group.led_term())).collect()
+    pub(crate) fn tracker(&self) -> &LeadershipTracker {
+        &self.tracker
     }
 
-    /// The term in which this node leads a shard's group, if it does.
-    pub(crate) fn led_term(&self, shard: ShardId) -> Option<u64> {
-        self.group(shard.into())?.led_term()
+    /// The shards whose groups this node leads, as far as it knows.
+    pub(crate) fn leaderships(&self) -> Vec<Leadership> {
+        let groups = self.groups.read();
+        groups
+            .iter()
+            .filter_map(|(id, group)| self.tracker.leadership(id.shard()?, group.led_term()?))
+            .collect()
+    }
+
+    /// This node's leadership of a shard's group, as far as it knows.
+    pub(crate) fn leadership(&self, shard: ShardId) -> Option<Leadership> {
+        self.tracker.leadership(shard, self.group(shard.into())?.led_term()?)
     }
 
     /// The members of the shard groups that this node leads whose logs are behind, each with the length of
@@ -270,6 +288,9 @@ impl RaftGroups {
             let metrics = group.raft.metrics();
             let metrics = metrics.borrow();
             let Some(shard) = id.shard().filter(|_| metrics.state == ServerState::Leader) else { continue };
+            if self.tracker.is_superseded(*id, metrics.current_term) {
+                continue;
+            }
             let members = metrics.replication.iter().flatten().filter(|(voter, _)| **voter != self.me);
             let positions = members.map(|(voter, matched)| {
                 ((shard, *voter), (matched.map(|id| id.index), metrics.last_log_index))
@@ -510,8 +531,13 @@ mod tests {
             Handle::current(),
         ));
         let view = watch::channel(GossipView::default()).1;
-        let control =
-            ControlClient::new(ClusterId(Uuid::nil()), view, connections, MetadataVersion::default());
+        let control = ControlClient::new(
+            ClusterId(Uuid::nil()),
+            view,
+            connections,
+            MetadataVersion::default(),
+            watch::Sender::default().subscribe(),
+        );
         RaftGroups::open(me, GroupLog::open(dir).expect("opens"), control).await.expect("opens")
     }
 
@@ -537,7 +563,7 @@ mod tests {
         let (groups, voters) = (groups(dir.path(), me).await, BTreeSet::from([me, other, dead]));
         let vote = async |candidate| {
             let request = vote_request(me, candidate, 1);
-            granted(&groups.handle_message(&request, BootstrapPhase::Possible).await.expect("answers"))
+            granted(&groups.handle_message(&request, BootstrapPhase::Possible, false).await.expect("answers"))
         };
         assert!(vote(dead).await);
         groups.bootstrap(vec![(GroupId(5), voters.clone())]).await;
@@ -549,24 +575,62 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_follower_votes_right_after_a_message_from_its_leader() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let [me, leader, successor] = [1, 3, 2].map(|number| Voter(Uuid::from_u128(number)));
+        let groups = groups(dir.path(), me).await;
+        let send = async |request| {
+            groups.handle_message(&request, BootstrapPhase::Possible, false).await.expect("responds")
+        };
+        let heartbeat = openraft::raft::AppendEntriesRequest::<Types> {
+            vote: Vote::new_committed(4, leader),
+            prev_log_id: None,
+            entries: Vec::new(),
+            leader_commit: None,
+        };
+        let payload = format::encode(&heartbeat, &MetadataVersion::default()).into();
+        send(peer::RaftRequest {
+            kind: peer::RaftKind::Append.into(),
+            payload,
+            ..vote_request(me, leader, 4)
+        })
+        .await;
+
+        assert!(!granted(&send(vote_request(me, successor, 4)).await));
+        assert!(granted(&send(vote_request(me, successor, 5)).await));
+        groups.close().await;
+    }
+
+    #[tokio::test]
     async fn node_that_left_a_group_stops_voting_but_remembers_its_vote() {
         let dir = tempfile::tempdir().expect("temporary directory");
         // If two votes have the same term, openraft treats the one with the higher id as newer.
         let (me, a, b) = (Voter(Uuid::from_u128(1)), Voter(Uuid::from_u128(3)), Voter(Uuid::from_u128(2)));
         let groups = groups(dir.path(), me).await;
-        let stranger =
-            groups.handle_message(&vote_request(me, a, 1), BootstrapPhase::Over).await.expect_err("no vote");
+        let stranger = groups
+            .handle_message(&vote_request(me, a, 1), BootstrapPhase::Over, false)
+            .await
+            .expect_err("no vote");
         assert!(stranger.to_string().contains("not in the Raft group of shard 4"), "{stranger}");
         assert!(granted(
-            &groups.handle_message(&vote_request(me, a, 7), BootstrapPhase::Possible).await.expect("answers")
+            &groups
+                .handle_message(&vote_request(me, a, 7), BootstrapPhase::Possible, false)
+                .await
+                .expect("answers")
         ));
         groups.leave(GroupId(5)).await;
-        groups.handle_message(&vote_request(me, b, 9), BootstrapPhase::Over).await.expect_err("it has left");
+        groups
+            .handle_message(&vote_request(me, b, 9), BootstrapPhase::Over, false)
+            .await
+            .expect_err("it has left");
         // The group is back, for example because the shard moved here again: the vote that this node gave still
         // counts.
         groups.join(GroupId(5)).await.expect("joins");
         assert!(!granted(
-            &groups.handle_message(&vote_request(me, b, 7), BootstrapPhase::Over).await.expect("answers")
+            &groups
+                .handle_message(&vote_request(me, b, 7), BootstrapPhase::Over, false)
+                .await
+                .expect("answers")
         ));
         groups.close().await;
     }

@@ -4,8 +4,7 @@
 //! Raft's own timers are off, and so are its retries: the reconciler makes a leader resend while a live
 //! member lacks a part of its log. `ring/src/reconciler.rs` decides when to start an election.
 //!
-//! A shard's voters follow its record ([`ShardRecord::voters`]), and the other nodes that it names are
-//! learners. The voters of the member list follow the member list.
+//! `ring/src/voters.rs` chooses the voters and the learners.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -16,15 +15,15 @@ use parking_lot::Mutex;
 use saturn_model::ShardId;
 use saturn_replication::{AdoptError, Adoption, MemberList};
 use saturn_ring::{
-    ClusterMeta, Epoch, GroupObservation, Liveness, MemberChange, NodeId, Placement, PlacementMember,
-    ReconcileAction, RecordStep, ShardCommand, ShardRecord, should_bootstrap_group,
+    ClusterMeta, Epoch, GroupObservation, MemberChange, NodeId, Placement, PlacementMember, ReconcileAction,
+    RecordStep, ShardCommand, ShardRecord, VoterChoice, should_bootstrap_group,
 };
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
 use crate::membership::data_dir::NodeRemoved;
 use crate::membership::gossip;
-use crate::metadata::leader_client::LeaderClient;
+use crate::metadata::leader_client::{LeaderClient, VoterHealth};
 use crate::metadata::raft::{BootstrapPhase, GroupId, GroupStatus, MetaCommand, Voter};
 use crate::runtime::{clock, tasks};
 use crate::shards::deletions;
@@ -35,6 +34,8 @@ const RECONCILE_EVERY: Duration = Duration::from_millis(500);
 const BOOTSTRAP_TAKEOVER: Duration = Duration::from_secs(10);
 /// Time between two comparisons of the placement with some other node.
 const COMPARE_EVERY: Duration = Duration::from_secs(3);
+/// How long a removed node keeps voting in groups that need it. It may never learn that they have replaced it.
+const REMOVAL_WAIT_MAX: Duration = Duration::from_secs(15);
 /// Pause after a committed change could not be stored.
 const ADOPT_RETRY: Duration = Duration::from_secs(2);
 /// Pause between two attempts to remove finished deletions from the records.
@@ -53,6 +54,8 @@ pub(crate) struct Reconciler {
     bootstrap_phase: BootstrapPhase,
     /// The number of shards, and since when this node has known it.
     shards_known: (u16, Instant),
+    /// The health of the voters at the start of this pass.
+    health: VoterHealth,
 }
 
 impl Reconciler {
@@ -65,19 +68,26 @@ impl Reconciler {
             settling: None,
             bootstrap_phase,
             shards_known: (0, Instant::now()),
+            health: VoterHealth::default(),
         }
     }
 
     /// Reconciles the groups forever.
     pub(crate) async fn run(mut self) {
-        let mut view = self.leader_client.groups.control().view();
+        let control = self.leader_client.groups.control().clone();
+        let mut view = control.view();
+        let mut impairments = control.impairments().clone();
         let mut ticks = tokio::time::interval(RECONCILE_EVERY);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 _ = ticks.tick() => {}
                 changed = view.changed() => if changed.is_err() { return },
+                Ok(()) = impairments.changed() => {}
+                () = control.elections().urgent.notified() => {}
             }
+
+            self.health = self.leader_client.voter_health();
             self.bootstrap_groups();
             self.settle_deletions();
             for id in self.leader_client.groups.ids() {
@@ -111,10 +121,8 @@ impl Reconciler {
         }
     }
 
-    /// Whether a voter is alive and has the expected disk, according to gossip.
     fn is_alive(&self, voter: Voter) -> bool {
-        voter == self.leader_client.voter
-            || self.leader_client.groups.control().find(voter).is_some_and(|s| s.liveness == Liveness::Alive)
+        self.health.alive.contains(&voter)
     }
 
     /// Creates the groups of a new cluster, and those of added shards.
@@ -189,15 +197,15 @@ impl Reconciler {
             leader: status.leader,
             is_leader: status.is_leader,
             lagging: &status.lagging,
+            impaired: self.health.avoided(&status.voters),
             is_handover_due: self.is_handover_due(id, status.leader),
         };
         let (now, me) = (self.started.elapsed(), self.leader_client.voter);
-        let mut policy = std::mem::take(&mut self.policy);
-        if self.leader_client.groups.control().take_longer_log(id) {
-            policy.saw_longer_log(now, id.0);
+        if let Some(event) = self.leader_client.groups.control().elections().take(id) {
+            self.policy.observe(now, id.0, event);
         }
-        let action = policy.reconcile(now, me, &observation, |voter| self.is_alive(voter), random_u16);
-        self.policy = policy;
+        let is_alive = |voter| self.health.alive.contains(&voter);
+        let action = self.policy.reconcile(now, me, &observation, is_alive, random_u16);
         match action {
             ReconcileAction::Nothing => {}
             ReconcileAction::Resend => {
@@ -265,7 +273,12 @@ impl Reconciler {
             return None;
         }
         let placement = self.leader_client.placement.load();
-        let (nodes, others) = match id.shard() {
+        let choice = VoterChoice {
+            members: &placement.members,
+            current: &status.voters.iter().copied().map(Into::into).collect(),
+            is_live: &|node| self.health.working.contains(&node.into()),
+        };
+        let next = match id.shard() {
             None => {
                 let meta = self.leader_client.groups.cluster_meta()?;
                 if meta.version == 0 {
@@ -275,7 +288,7 @@ impl Reconciler {
                     let command = saturn_ring::ClusterCommand { at_ms: clock::unix_ms(), change };
                     return Some(LeaderWork::Bootstrap(Box::new(MetaCommand::Cluster(command))));
                 }
-                (Placement::metadata_voters(&meta.members), Vec::new())
+                VoterChoice { members: &meta.members, ..choice }.of_member_list()?
             }
             Some(shard) => {
                 let Some(record) = self.leader_client.groups.shard_meta(shard)?.record else {
@@ -284,20 +297,14 @@ impl Reconciler {
                         ShardCommand::Bootstrap(record),
                     ))));
                 };
-                let voters = record.voters();
-                let others = record.writers().filter(|node| !voters.contains(node)).cloned().collect();
-                (voters, others)
+                choice.of_shard(&record)?
             }
         };
-        let voters = voters_of(&nodes, &placement.members)?;
-        let listed = placement.members.iter().filter(|member| others.contains(&member.id));
-        let learners: BTreeSet<Voter> = listed.map(Voter::from).collect();
-        if status.voters == voters && status.learners == learners && !status.is_joint {
-            return None;
-        }
-        // A voter that is down could not confirm the change in which it is to vote.
-        let coming = voters.iter().chain(&learners).filter(|voter| !status.voters.contains(voter));
-        coming.copied().all(|voter| self.is_alive(voter)).then_some(LeaderWork::SetVoters(voters, learners))
+
+        let voters: BTreeSet<Voter> = next.voters.into_iter().map(Voter::from).collect();
+        let learners: BTreeSet<Voter> = next.learners.into_iter().map(Voter::from).collect();
+        let is_current = status.voters == voters && status.learners == learners && !status.is_joint;
+        (!is_current).then_some(LeaderWork::SetVoters(voters, learners))
     }
 }
 
@@ -403,12 +410,22 @@ pub(crate) async fn sync_placement(
         if adoption == Adoption::Adopted {
             let placement = leader_client.placement.load();
             // A node that is about to join is not in the member list yet.
-            if was_member {
-                check_membership(&placement, &leader_client.me, leader_client.voter)?;
+            if was_member
+                && let Err(error) = check_membership(&placement, &leader_client.me, leader_client.voter)
+            {
+                let _ = tokio::time::timeout(REMOVAL_WAIT_MAX, until_replaced_as_voter(&leader_client)).await;
+                return Err(error);
             }
             let announce = gossip::GossipRequest::SetPlacement(placement.cluster, placement.version);
             gossip.send(announce).await.context("the gossip task stopped unexpectedly")?;
         }
+    }
+}
+
+/// Waits until no group needs this node's vote, for example to commit the change that removes it.
+async fn until_replaced_as_voter(leader_client: &LeaderClient) {
+    while leader_client.groups.ids().into_iter().any(|id| leader_client.is_needed_in(id)) {
+        tokio::time::sleep(RECONCILE_EVERY).await;
     }
 }
 

@@ -162,7 +162,8 @@ impl RingStatus {
     pub(crate) fn reaches_a_quorum(&self) -> bool {
         let Some(placement) = self.placement() else { return false };
         let view = self.view.borrow().clone();
-        let is_reached = |id: &NodeId| view.is_alive(id) && self.peer_health.is_responsive(id);
+        let unreachable = self.peer_health.unreachable();
+        let is_reached = |id: &NodeId| view.is_alive(id) && !unreachable.contains_key(id.as_str());
         let reached = |record: &ShardRecord| record.slots.iter().filter(|id| is_reached(id)).count();
         placement.shards.iter().any(|record| reached(record) >= record.quorum())
     }
@@ -174,12 +175,13 @@ impl RingStatus {
         alive.get(usize::from(shard.0)).is_some_and(|(alive, _, quorum)| alive < quorum)
     }
 
-    /// The shards of which this node reaches too few replicas. Heartbeats notice that sooner than gossip.
-    pub(crate) fn unavailable_shards(&self) -> BTreeSet<ShardId> {
+    /// The shards of which this node reaches too few replicas besides the `excluded` ones. Heartbeats notice that
+    /// sooner than gossip.
+    pub(crate) fn unavailable_shards(&self, excluded: &BTreeSet<NodeId>) -> BTreeSet<ShardId> {
         let Some(placement) = self.placement() else { return BTreeSet::new() };
         let unreachable = self.peer_health.unreachable();
         let mut up = members_up(&self.view.borrow(), &placement);
-        up.retain(|id| !unreachable.contains_key(id.as_str()));
+        up.retain(|id| !unreachable.contains_key(id.as_str()) && !excluded.contains(*id));
         let shards = (0..).map(ShardId).zip(&placement.shards);
         shards
             .filter(|(_, record)| record.slots.iter().filter(|id| up.contains(id)).count() < record.quorum())
@@ -349,7 +351,50 @@ impl Collector for RingStatus {
             let counter = ConstCounter::new(count);
             counter.encode(family.encode_family(&[("reason", reason.as_str())])?)?;
         }
-        Ok(())
+        self.encode_leadership(&mut encoder)
+    }
+}
+
+impl RingStatus {
+    fn encode_leadership(&self, encoder: &mut DescriptorEncoder<'_>) -> Result<(), FmtError> {
+        let groups = self.groups();
+        let led_shards = groups.as_ref().map_or(0, |groups| groups.leaderships().len());
+        let relayed = self.peer_health.impairments().borrow().relays.len();
+        let disk_latency = self.peer_health.disk().probes().slowest().unwrap_or_default();
+        for (name, help, value) in [
+            ("saturn_node_led_shards", "Shards whose Raft groups this node leads", led_shards as f64),
+            (
+                "saturn_node_relayed_members",
+                "Members that this node calls through another node",
+                relayed as f64,
+            ),
+            (
+                "saturn_node_disk_probe_seconds",
+                "Duration of the slowest of the last ten disk probes and the one in progress",
+                disk_latency.as_secs_f64(),
+            ),
+            (
+                "saturn_node_disk_impaired",
+                "1 if the disk fails, or is much slower than those of the other members",
+                f64::from(self.peer_health.condition().is_disk_impaired()),
+            ),
+        ] {
+            ConstGauge::new(value).encode(encoder.encode_descriptor(
+                name,
+                help,
+                None,
+                MetricType::Gauge,
+            )?)?;
+        }
+
+        let elections = ConstCounter::new(groups.map_or(0, |groups| groups.tracker().terms_led()));
+        let help = "Times that this node became the leader of a Raft group";
+        elections.encode(encoder.encode_descriptor(
+            "saturn_node_elections_won",
+            help,
+            None,
+            MetricType::Counter,
+        )?)
     }
 }
 

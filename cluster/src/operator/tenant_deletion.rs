@@ -5,8 +5,7 @@ use saturn_model::TenantId;
 use saturn_ring::{TenantConfigs, TenantControl};
 
 use crate::handle::{Cluster, ClusterError};
-use crate::metadata::raft::GroupId;
-use crate::services::entries::Leadership;
+use crate::metadata::raft::{GroupId, Leadership};
 use crate::services::store::{ShardStore, StoreError, remove};
 
 impl Cluster {

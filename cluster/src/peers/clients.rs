@@ -294,8 +294,7 @@ impl Peers for NodePeers {
     }
 
     fn is_alive(&self, node: &NodeId) -> bool {
-        *node == self.replica.id
-            || (self.view.borrow().is_alive(node) && self.peer_health.is_responsive(node))
+        *node == self.replica.id || (self.view.borrow().is_alive(node) && self.peer_health.is_healthy(node))
     }
 
     fn is_overloaded(&self, node: &NodeId) -> bool {

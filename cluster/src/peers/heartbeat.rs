@@ -1,14 +1,16 @@
-//! Sends heartbeats to all members every few seconds, and passes their responses to [`PeerHealth`].
+//! Sends heartbeats to all members every few seconds, and passes their responses to [`PeerHealth`]. A change of
+//! this node's condition, or a suspicion by gossip, causes additional ones.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use saturn_model::format_duration;
-use saturn_ring::{ClusterId, NodeId};
+use saturn_ring::{ClusterId, Liveness, NodeId, ShardRecord};
 
 use crate::membership::data_dir::NodeRole;
-use crate::membership::peer_health::{HEARTBEAT_EVERY, PeerHealth};
+use crate::membership::peer_health::{HEARTBEAT_EVERY, OwnCondition, PeerHealth};
 use crate::peers::clients::NodePeers;
 use crate::peers::coordinator::Coordinator;
 use crate::runtime::clock::{self, PeerClock};
@@ -50,6 +52,20 @@ impl HeartbeatSender {
             .collect::<()>()
             .await;
         self.peer_health.finish_round(count);
+
+        let is_cut_off = self.is_cut_off(&placement.shards);
+        self.peer_health.change_condition(|own| own.is_cut_off = is_cut_off);
+    }
+
+    fn is_cut_off(&self, records: &[ShardRecord]) -> bool {
+        let unreachable = self.peer_health.unreachable();
+        let view = self.peers.view.borrow();
+        let lacks_quorum = |record: &ShardRecord| {
+            let alive = record.slots.iter().filter(|id| view.is_alive(id));
+            let reached = alive.clone().filter(|id| !unreachable.contains_key(id.as_str()));
+            reached.count() < record.quorum() && alive.count() >= record.quorum()
+        };
+        !unreachable.is_empty() && records.iter().any(lacks_quorum)
     }
 
     async fn send(&self, cluster: ClusterId, node: &NodeId, missed: u64) {
@@ -80,8 +96,78 @@ impl HeartbeatSender {
         }
     }
 
-    /// Sends heartbeats forever.
-    pub(crate) async fn run(self, coordinator: Coordinator) {
+    /// Sends heartbeats forever. `has_log_failed` tells whether a write to the Raft log has failed.
+    pub(crate) async fn run(self, coordinator: Coordinator, has_log_failed: impl Fn() -> bool) {
+        tokio::join!(
+            self.send_regularly(coordinator),
+            self.announce_changes(),
+            self.check_suspects(),
+            self.judge_disk(has_log_failed),
+        );
+    }
+
+    async fn announce_changes(&self) {
+        loop {
+            self.peer_health.condition_changed.notified().await;
+            self.send_all(|_| 0).await;
+        }
+    }
+
+    /// Sends a heartbeat to each node that gossip has begun to suspect. A leader that responds stays the leader.
+    async fn check_suspects(&self) {
+        let mut view = self.peers.view.clone();
+        let mut checked = BTreeSet::new();
+        while view.changed().await.is_ok() {
+            let members = Arc::clone(&view.borrow_and_update().members);
+            let suspects = members.iter().filter(|state| state.liveness == Liveness::Suspect);
+            let mut suspects: BTreeSet<NodeId> = suspects.map(|state| state.member.id.clone()).collect();
+            let placement = self.peers.replica.placement.load();
+            suspects.retain(|id| {
+                *id != self.peers.replica.id && placement.members.iter().any(|member| member.id == *id)
+            });
+
+            let checks = suspects.difference(&checked).map(|node| self.send(placement.cluster, node, 0));
+            futures::future::join_all(checks).await;
+            checked = suspects;
+        }
+    }
+
+    /// Updates this node's condition after each probe of its disk.
+    async fn judge_disk(&self, has_log_failed: impl Fn() -> bool) {
+        let health = &self.peer_health;
+        while health.role() == NodeRole::Member {
+            health.disk().updated.notified().await;
+            let was_slow = health.condition().is_disk_slow;
+            let is_slow = || {
+                let others = health.typical_disk_latency();
+                others.is_some_and(|others| health.disk().probes().is_slower_than(others, was_slow))
+            };
+            let mut is_disk_slow = is_slow();
+            if is_disk_slow && !was_slow {
+                // The other disks may have become slow since their last heartbeats.
+                self.send_all(|_| 0).await;
+                is_disk_slow = is_slow();
+            }
+
+            if is_disk_slow && !was_slow {
+                tracing::warn!(
+                    "the disk hangs or is much slower than those of the other nodes; they take over as shard \
+                     leaders (err-saturn-disk-slow)"
+                );
+            } else if was_slow && !is_disk_slow {
+                tracing::info!("the disk is no longer slower than those of the other nodes");
+            }
+
+            let is_failing = health.disk().probes().is_failing();
+            let has_disk_failed = is_failing || health.has_storage_stopped() || has_log_failed();
+            let is_disk_hung = health.disk().probes().is_hung();
+            health.change_condition(|own| {
+                *own = OwnCondition { has_disk_failed, is_disk_slow, is_disk_hung, ..*own }
+            });
+        }
+    }
+
+    async fn send_regularly(&self, coordinator: Coordinator) {
         loop {
             let slept = Instant::now();
             tokio::time::sleep(HEARTBEAT_EVERY).await;

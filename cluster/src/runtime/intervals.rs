@@ -39,6 +39,8 @@ pub struct Intervals {
     pub replication: Duration,
     /// After a failover, firing alerts do not resolve for this long.
     pub failover_hold: Duration,
+    /// A node that has had no quorum for this long notifies the operator.
+    pub quorum_loss: Duration,
 }
 
 impl Intervals {
@@ -55,6 +57,7 @@ impl Intervals {
         region_poll: Duration::from_secs(5),
         replication: Duration::from_secs(20),
         failover_hold: Duration::from_secs(300),
+        quorum_loss: Duration::from_secs(120),
     };
 
     /// The intervals of this process.
@@ -86,6 +89,7 @@ impl Intervals {
                 "region_poll" => &mut intervals.region_poll,
                 "replication" => &mut intervals.replication,
                 "failover_hold" => &mut intervals.failover_hold,
+                "quorum_loss" => &mut intervals.quorum_loss,
                 "usage" => &mut intervals.usage,
                 "key_cut_off" => &mut intervals.key_cut_off,
                 "rule_balancing" => &mut intervals.rule_balancing,

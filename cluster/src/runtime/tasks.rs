@@ -64,6 +64,10 @@ impl TaskGuard {
     pub fn spawn(name: &'static str, work: impl Future<Output = ()> + Send + 'static) -> Self {
         Self(spawn(name, work))
     }
+
+    pub(crate) fn is_finished(&self) -> bool {
+        self.0.is_finished()
+    }
 }
 
 impl Drop for TaskGuard {

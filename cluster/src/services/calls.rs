@@ -1,6 +1,10 @@
-//! Typed JSON calls to a service on another node.
+//! Calls to a service on a shard leader or on members, which may be this node.
+
+use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
+use prost::Message;
 use saturn_model::ShardId;
 use saturn_model::work::{self, OverWork};
 use saturn_ring::NodeId;
@@ -9,7 +13,15 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::value::RawValue;
 
 use crate::handle::{Cluster, ClusterError};
+use crate::metadata::raft::{ProposeError, Rejection};
 use crate::node_state::NotReady;
+use crate::services::requests::Service;
+
+/// Timeout of a service request.
+const SERVICE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The response of each member to a service request.
+type MemberResponses = Vec<(NodeId, Result<Bytes, ClusterError>)>;
 
 /// The reason why a call to a service has no result.
 #[derive(Debug, thiserror::Error)]
@@ -37,16 +49,6 @@ pub enum CallError {
     /// This node has no memory for the response.
     #[error(transparent)]
     OverWork(#[from] OverWork),
-}
-
-/// A service's rejection of a user's request. Retrying does not help.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{message}")]
-pub struct Rejection {
-    /// The HTTP status for the user.
-    pub status: u16,
-    /// The error message for the user.
-    pub message: String,
 }
 
 /// The outcome of a user's request. It is encoded as an HTTP status and a body, which is the value for
@@ -96,6 +98,118 @@ fn decode_json<T: DeserializeOwned>(response: &[u8]) -> Result<T, CallError> {
 }
 
 impl Cluster {
+    /// Sends a service request to the leader of a shard's Raft group. The request may arrive twice.
+    ///
+    /// # Errors
+    ///
+    /// If the service rejects the request, or no leader responds.
+    #[inline(never)]
+    pub fn call_leader(
+        &self,
+        service: Service,
+        shard: ShardId,
+        request: Bytes,
+    ) -> BoxFuture<'_, Result<Bytes, ClusterError>> {
+        Box::pin(async move {
+            let leader_client = self.leader_client()?;
+            let call = |node| self.call_node(service, node, Some(shard), request.clone(), SERVICE_TIMEOUT);
+            leader_client.call_leader(shard.into(), call).await.map_err(ClusterError::from)
+        })
+    }
+
+    /// Sends a service request to all live members concurrently.
+    ///
+    /// # Errors
+    ///
+    /// If this node has not joined a cluster yet.
+    #[inline(never)]
+    pub fn call_members(
+        &self,
+        service: Service,
+        request: Bytes,
+    ) -> BoxFuture<'_, Result<MemberResponses, ClusterError>> {
+        Box::pin(async move {
+            let leader_client = &self.leader_client()?;
+            let members: Vec<NodeId> = {
+                let (view, placement) = (self.0.view.borrow(), leader_client.placement.load());
+                let members = placement.members.iter().map(|member| &member.id);
+                members.filter(|id| **id == leader_client.me || view.is_alive(id)).cloned().collect()
+            };
+            let responses = members.into_iter().map(|node| {
+                let request = request.clone();
+                async move {
+                    let response =
+                        self.call_node(service, node.clone(), None, request, SERVICE_TIMEOUT).await;
+                    (node, response.map_err(ClusterError::from))
+                }
+            });
+            Ok(futures::future::join_all(responses).await)
+        })
+    }
+
+    /// Sends a service request to one member.
+    ///
+    /// # Errors
+    ///
+    /// If it does not respond.
+    pub async fn call_member(
+        &self,
+        service: Service,
+        node: NodeId,
+        request: Bytes,
+    ) -> Result<Bytes, ClusterError> {
+        self.call_member_within(service, node, request, SERVICE_TIMEOUT).await
+    }
+
+    /// Like [`Self::call_member`], with another timeout.
+    ///
+    /// # Errors
+    ///
+    /// If the member does not respond.
+    pub async fn call_member_within(
+        &self,
+        service: Service,
+        node: NodeId,
+        request: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, ClusterError> {
+        Ok(self.call_node(service, node, None, request, timeout).await?)
+    }
+
+    #[inline(never)]
+    fn call_node(
+        &self,
+        service: Service,
+        node: NodeId,
+        shard: Option<ShardId>,
+        request: Bytes,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<Bytes, ProposeError>> {
+        Box::pin(async move {
+            let groups =
+                self.leader_client().map_err(|error| ProposeError::Unavailable(error.to_string()))?.groups;
+            if node == *self.id() {
+                return self.0.node.services.dispatch(&groups, service.name, shard, request).await;
+            }
+            groups.control().call_service(&node, service.name, shard, request, timeout).await
+        })
+    }
+
+    /// Sends a protobuf request to the leader of a shard. The request may arrive twice.
+    ///
+    /// # Errors
+    ///
+    /// If the service rejects the request, no leader responds, or its response is not a `T`.
+    pub async fn call_leader_protobuf<T: Message + Default>(
+        &self,
+        service: Service,
+        shard: ShardId,
+        request: &impl Message,
+    ) -> Result<T, ClusterError> {
+        let response = self.call_leader(service, shard, service.encode(request)).await?;
+        T::decode(response).map_err(|error| ClusterError::Unavailable(error.to_string()))
+    }
+
     /// Sends a JSON request to the leader of a shard. The request may arrive twice.
     ///
     /// # Errors
@@ -103,10 +217,11 @@ impl Cluster {
     /// If no leader responds, or its response is not a `T`.
     pub async fn call_leader_json<T: DeserializeOwned>(
         &self,
+        service: Service,
         shard: ShardId,
         request: &(impl Serialize + Sync),
     ) -> Result<T, CallError> {
-        match self.call_leader(shard, encode_json(request)).await {
+        match self.call_leader(service, shard, encode_json(request)).await {
             Ok(response) => decode_json(&response),
             Err(ClusterError::Unavailable(reason)) => Err(CallError::LeaderUnavailable { shard, reason }),
             Err(error) => Err(error.into()),
@@ -120,10 +235,11 @@ impl Cluster {
     /// If this node has not joined a cluster yet.
     pub async fn call_members_json<T: DeserializeOwned>(
         &self,
+        service: Service,
         request: &(impl Serialize + Sync),
     ) -> Result<Vec<(NodeId, Result<T, CallError>)>, ClusterError> {
         let decode = |response: Result<Bytes, ClusterError>| decode_json(&response?);
-        let responses = self.call_members(encode_json(request)).await?;
+        let responses = self.call_members(service, encode_json(request)).await?;
         Ok(responses.into_iter().map(|(node, response)| (node, decode(response))).collect())
     }
 }

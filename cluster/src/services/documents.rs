@@ -12,11 +12,17 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::quota::OverQuota;
-use crate::services::calls::{Rejection, Reply, encode_json};
+use crate::metadata::raft::Rejection;
+use crate::services::calls::{Reply, encode_json};
+use crate::services::families::{Backup, EntryKind, KeyFamily, Quota, Standby, family};
+use crate::services::requests::ServiceError;
 use crate::services::store::{ShardStore, StoreError, put, remove};
 
 /// The start of the keys of all tenants' current documents.
 pub const KEY_PREFIX: &str = "desk/";
+/// The earlier versions of all documents.
+pub const VERSIONS: KeyFamily =
+    family("past/TENANT/**", Quota::Of(EntryKind::Versions), Backup::OnChange, Standby::Local);
 /// Number of earlier versions that are kept of a document.
 const VERSIONS_KEPT_MAX: usize = 20;
 
@@ -60,6 +66,15 @@ impl From<OverWork> for RequestError {
 impl From<OverQuota> for RequestError {
     fn from(error: OverQuota) -> Self {
         Self::rejected(400, error.to_string())
+    }
+}
+
+impl From<RequestError> for ServiceError {
+    fn from(error: RequestError) -> Self {
+        match error {
+            RequestError::Rejected(rejection) => rejection.into(),
+            RequestError::Store(error) => error.into(),
+        }
     }
 }
 

@@ -7,63 +7,46 @@
 //! [`Service`](crate::Service).
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use bytes::Bytes;
 use futures::future::BoxFuture;
 use saturn_model::{Limits, ShardId, TenantId};
 use saturn_ring::{NodeId, ShardRecord};
 use saturn_storage::KeyValue;
+use tokio::sync::watch;
 
-use super::quota::{self, EntryKind, OverQuota, TenantEntries};
+use super::families::EntryKind;
+use super::quota::{OverQuota, TenantEntries};
 use crate::handle::{Cluster, ClusterError};
 use crate::membership::metadata_version::{INGEST_STATE_VERSION, SHARD_STORE_VERSION};
-use crate::metadata::leader_client::LeaderClient;
-use crate::metadata::raft::{MetaCommand, ProposeError, StoreCommand, StoreEntry};
-use crate::services::registry::ServiceRequest;
-
-/// Timeout of a service request.
-const SERVICE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The response of each member to a service request.
-type MemberResponses = Vec<(NodeId, Result<Bytes, ClusterError>)>;
-
-/// This node's leadership of a shard's Raft group in one term.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Leadership {
-    /// The shard.
-    pub shard: ShardId,
-    term: u64,
-}
-
-impl Leadership {
-    /// Returns the Raft term, which no other leader of the group has.
-    pub fn term(self) -> u64 {
-        self.term
-    }
-}
+use crate::metadata::raft::{Leadership, MetaCommand, StoreCommand, StoreEntry};
 
 impl Cluster {
     /// This node's leadership of one shard, as far as it knows.
     pub fn leadership(&self, shard: ShardId) -> Option<Leadership> {
-        Some(Leadership { shard, term: self.leader_client().ok()?.groups.led_term(shard)? })
+        self.leader_client().ok()?.groups.leadership(shard)
     }
 
     /// The leader of a shard's Raft group, as far as this node knows. Only the group's members know it.
     pub fn known_leader(&self, shard: ShardId) -> Option<NodeId> {
         let groups = self.leader_client().ok()?.groups;
-        groups.name_of(groups.status(shard.into())?.leader)
+        groups.name_of(groups.leader(shard.into()))
     }
 
     /// The shards whose Raft groups this node leads, as far as it knows.
     pub fn leaderships(&self) -> Vec<Leadership> {
-        let Ok(leader_client) = self.leader_client() else { return Vec::new() };
-        leader_client
-            .groups
-            .led_shards()
-            .into_iter()
-            .map(|(shard, term)| Leadership { shard, term })
-            .collect()
+        self.leader_client().map(|client| client.groups.leaderships()).unwrap_or_default()
+    }
+
+    /// Returns a receiver that is notified when the leaderships of this serving node may have changed.
+    pub(super) fn leadership_changes(&self) -> watch::Receiver<()> {
+        self.leader_client().expect("a serving node has Raft groups").groups.tracker().subscribe()
+    }
+
+    /// Begins a new [`Leadership`] of a shard after a restore has replaced its entries, so that all services load them again.
+    pub fn entries_restored(&self, shard: ShardId) {
+        if let Ok(leader_client) = self.leader_client() {
+            leader_client.groups.tracker().record_restore(shard);
+        }
     }
 
     /// Whether all members support partitioned agent inventories.
@@ -82,7 +65,7 @@ impl Cluster {
         let leader_client = self.leader_client().ok()?;
         let is_replica = leader_client.placement.load().record(shard)?.slots.contains(&leader_client.me);
         // No leader has this term.
-        (is_replica && self.0.ring.lacks_quorum(shard)).then_some(Leadership { shard, term: 0 })
+        (is_replica && self.0.ring.lacks_quorum(shard)).then_some(Leadership { shard, term: 0, restores: 0 })
     }
 
     /// Succeeds if this node still leads the group and has applied everything that was committed before the
@@ -96,7 +79,7 @@ impl Cluster {
         Box::pin(async move {
             let leader_client = self.leader_client()?;
             leader_client.groups.linearize(leadership.shard.into()).await?;
-            if self.leadership(leadership.shard) == Some(leadership) {
+            if self.leadership(leadership.shard).is_some_and(|current| current.term == leadership.term) {
                 return Ok(());
             }
             Err(ClusterError::Unavailable(format!(
@@ -122,11 +105,12 @@ impl Cluster {
         shard: ShardId,
         tenant: &TenantId,
     ) -> Result<Vec<KeyValue>, ClusterError> {
+        let families = self.0.node.services.families();
         let mut entries = Vec::new();
-        for prefix in quota::prefixes(tenant) {
+        for prefix in families.prefixes(tenant) {
             entries.extend(self.read_entries(shard, &prefix)?);
         }
-        entries.retain(|(key, _)| quota::tenant_of(key).as_ref() == Some(tenant));
+        entries.retain(|(key, _)| families.tenant_of(key).as_ref() == Some(tenant));
         Ok(entries)
     }
 
@@ -137,14 +121,13 @@ impl Cluster {
         tenant: &TenantId,
         read: impl FnOnce(&mut TenantEntries) -> T,
     ) -> Result<T, ClusterError> {
-        let groups = self.leader_client()?.groups;
-        let loaded =
-            self.0.store_usage.of((leadership.shard, leadership.term), tenant, || groups.led_shards());
+        let led_terms = || self.leaderships().iter().map(|led| (led.shard, led.term)).collect();
+        let loaded = self.0.store_usage.of((leadership.shard, leadership.term), tenant, led_terms);
         let mut loaded = loaded.lock();
         let usage = match loaded.take() {
             Some(usage) => usage,
             None => {
-                let mut usage = TenantEntries::default();
+                let mut usage = TenantEntries::new(self.0.node.services.families());
                 for (key, value) in self.tenant_entries(leadership.shard, tenant)? {
                     usage.apply(&StoreEntry { key, value: Some(value) });
                 }
@@ -194,14 +177,24 @@ impl Cluster {
     /// Counts entries against their tenants' limits, and adds the deletions that make room for them. New
     /// entries of tenants that are being deleted are dropped.
     fn account(&self, leadership: Leadership, entries: &mut Vec<StoreEntry>) -> Result<(), ClusterError> {
+        let families = self.0.node.services.families();
+        if fail::has_failpoints()
+            && let Some(entry) =
+                entries.iter().find(|entry| entry.value.is_some() && families.of(&entry.key).is_none())
+        {
+            let key = String::from_utf8_lossy(&entry.key);
+            tracing::error!(%key, "no service has declared this key");
+            return Err(ClusterError::Invalid(format!("no service has declared the key {key}")));
+        }
+
         let configs = &self.leader_client()?.placement.load().tenants;
         entries.retain(|entry| {
             entry.value.is_none()
-                || !quota::tenant_of(&entry.key).is_some_and(|tenant| configs.is_deleting(&tenant))
+                || !families.tenant_of(&entry.key).is_some_and(|tenant| configs.is_deleting(&tenant))
         });
         let mut by_tenant: BTreeMap<TenantId, Vec<&StoreEntry>> = BTreeMap::new();
         for entry in entries.iter() {
-            if let Some(tenant) = quota::tenant_of(&entry.key) {
+            if let Some(tenant) = families.tenant_of(&entry.key) {
                 by_tenant.entry(tenant).or_default().push(entry);
             }
         }
@@ -246,70 +239,6 @@ impl Cluster {
         })
     }
 
-    /// Sends a service request to the leader of a shard's Raft group. The request may arrive twice.
-    ///
-    /// # Errors
-    ///
-    /// If no leader responds.
-    #[inline(never)]
-    pub fn call_leader(&self, shard: ShardId, request: Bytes) -> BoxFuture<'_, Result<Bytes, ClusterError>> {
-        Box::pin(async move {
-            let leader_client = self.leader_client()?;
-            let call =
-                |node| self.call_node(&leader_client, node, Some(shard), request.clone(), SERVICE_TIMEOUT);
-            leader_client.call_leader(shard.into(), call).await.map_err(ClusterError::from)
-        })
-    }
-
-    /// Sends a service request to all live members concurrently.
-    ///
-    /// # Errors
-    ///
-    /// If this node has not joined a cluster yet.
-    #[inline(never)]
-    pub fn call_members(&self, request: Bytes) -> BoxFuture<'_, Result<MemberResponses, ClusterError>> {
-        Box::pin(async move {
-            let leader_client = &self.leader_client()?;
-            let members: Vec<NodeId> = {
-                let (view, placement) = (self.0.view.borrow(), leader_client.placement.load());
-                let members = placement.members.iter().map(|member| &member.id);
-                members.filter(|id| **id == leader_client.me || view.is_alive(id)).cloned().collect()
-            };
-            let responses = members.into_iter().map(|node| {
-                let request = request.clone();
-                async move {
-                    let response =
-                        self.call_node(leader_client, node.clone(), None, request, SERVICE_TIMEOUT).await;
-                    (node, response.map_err(ClusterError::from))
-                }
-            });
-            Ok(futures::future::join_all(responses).await)
-        })
-    }
-
-    /// Sends a service request to one member.
-    ///
-    /// # Errors
-    ///
-    /// If it does not respond.
-    pub async fn call_member(&self, node: NodeId, request: Bytes) -> Result<Bytes, ClusterError> {
-        self.call_member_within(node, request, SERVICE_TIMEOUT).await
-    }
-
-    /// Like [`Self::call_member`], with another timeout.
-    ///
-    /// # Errors
-    ///
-    /// If the member does not respond.
-    pub async fn call_member_within(
-        &self,
-        node: NodeId,
-        request: Bytes,
-        timeout: Duration,
-    ) -> Result<Bytes, ClusterError> {
-        Ok(self.call_node(&self.leader_client()?, node, None, request, timeout).await?)
-    }
-
     /// Returns the other live voters of a shard's Raft group. Each of them could become its leader.
     pub fn followers(&self, shard: ShardId) -> Vec<NodeId> {
         let Ok(leader_client) = self.leader_client() else { return Vec::new() };
@@ -318,33 +247,10 @@ impl Cluster {
         voters.into_iter().filter(|id| *id != leader_client.me && view.is_alive(id)).collect()
     }
 
-    /// Starts an election for this node in a shard's Raft group. The voters deny it while they hear from
-    /// another leader.
+    /// Starts an election for this node in a shard's Raft group.
     pub async fn campaign(&self, shard: ShardId) {
         if let Ok(leader_client) = self.leader_client() {
             leader_client.groups.elect(shard.into()).await;
         }
-    }
-
-    #[inline(never)]
-    fn call_node<'a>(
-        &'a self,
-        leader_client: &'a LeaderClient,
-        node: NodeId,
-        shard: Option<ShardId>,
-        request: Bytes,
-        timeout: Duration,
-    ) -> BoxFuture<'a, Result<Bytes, ProposeError>> {
-        Box::pin(async move {
-            if node == leader_client.me {
-                return self
-                    .0
-                    .node
-                    .services
-                    .dispatch(leader_client, ServiceRequest { shard, body: request })
-                    .await;
-            }
-            leader_client.groups.control().call_service(&node, shard, request, timeout).await
-        })
     }
 }

@@ -28,24 +28,14 @@ impl Cluster {
             let address = self.0.view.borrow().member(node)?.member.grpc_addr;
             let cluster = Bytes::copy_from_slice(placement.cluster.0.as_bytes());
             let mut client = self.0.connections.reader(address);
-            let query = peer::QueryRequest { cluster: cluster.clone(), ..query };
+            let query = peer::QueryRequest { cluster, ..query };
             let forwarding = async {
                 let mut pieces = client.query(query).await.ok()?.into_inner();
                 let first = pieces.message().await.ok()??;
                 Some((first, pieces))
             };
             // A query may legitimately take long, so probes distinguish it from a node that hangs.
-            let hanging = async {
-                let mut client = self.0.connections.reader(address);
-                loop {
-                    tokio::time::sleep(PROBE_INTERVAL).await;
-                    let probe = peer::ChangesRequest { cluster: cluster.clone(), ..Default::default() };
-                    if !matches!(tokio::time::timeout(PROBE_INTERVAL, client.changes(probe)).await, Ok(Ok(_)))
-                    {
-                        return;
-                    }
-                }
-            };
+            let hanging = async { while self.probe_later(node).await.is_some() {} };
             let (first, others) = tokio::select! {
                 response = forwarding => response?,
                 () = hanging => return None,
@@ -54,5 +44,30 @@ impl Cluster {
             let others = others.map_ok(|piece| piece.body).map_err(|error| error.message().to_owned());
             Some(PeerResponse { status, body: stream::iter([Ok(first.body)]).chain(others).boxed() })
         })
+    }
+
+    /// Returns when another member waits for its disk, and this node does not.
+    #[inline(never)]
+    pub fn until_disk_stalls<'a>(&'a self, node: &'a NodeId) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            loop {
+                let is_stalled = self.probe_later(node).await.is_some_and(|reply| reply.is_disk_stalled);
+                if is_stalled && !self.0.peer_health.disk().probes().is_slow() {
+                    return;
+                }
+            }
+        })
+    }
+
+    /// Waits for one interval, and sends a request that needs no work. Returns `None` without a timely response.
+    async fn probe_later(&self, node: &NodeId) -> Option<peer::ChangesReply> {
+        tokio::time::sleep(PROBE_INTERVAL).await;
+        let placement = self.leader_client().ok()?.placement.load();
+        let address = self.0.view.borrow().member(node)?.member.grpc_addr;
+        let cluster = Bytes::copy_from_slice(placement.cluster.0.as_bytes());
+
+        let mut client = self.0.connections.reader(address);
+        let probing = client.changes(peer::ChangesRequest { cluster, ..Default::default() });
+        Some(tokio::time::timeout(PROBE_INTERVAL, probing).await.ok()?.ok()?.into_inner())
     }
 }

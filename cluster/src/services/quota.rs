@@ -1,8 +1,7 @@
 //! Per-tenant limits on the entries in a shard store. Every write passes [`TenantEntries::record`].
 //!
-//! This module knows which keys belong to a tenant (see `docs/internals/data-format.md`). At its limit, a
-//! kind of entry either rejects the requests that would add more, or loses its oldest entries. Usage that is
-//! already above a limit may stay, but cannot grow.
+//! At its limit, a kind of entry either rejects the requests that would add more, or loses its oldest entries.
+//! Usage that is already above a limit may stay, but cannot grow.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -12,65 +11,14 @@ use saturn_model::{Limits, ShardId, TenantId, format_bytes};
 use serde::Deserialize;
 
 use crate::metadata::raft::StoreEntry;
+use crate::services::families::{EntryKind, KeyFamilies};
 
-/// The first segments of the keys whose second segment is a tenant.
-const TENANT_ROOTS: [&str; 10] =
-    ["desk", "past", "group", "event", "fleet", "fleets", "pairs", "pushed", "deltas", "standby"];
 /// Maximum size of a tenant's delta journal per shard.
 const DELTA_JOURNAL_BYTES_MAX: u64 = 8 << 20;
 /// When old entries are deleted, this part of the limit is freed, so that it happens rarely.
 const FREED_PART: u64 = 10;
 
-/// A kind of entry with its own limit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum EntryKind {
-    /// Rule groups and the Alertmanager configuration.
-    Rules,
-    /// Dashboards.
-    Dashboards,
-    /// Earlier versions of documents, and deleted dashboards.
-    Versions,
-    /// Alerts, alert groups, acknowledgements and the notification log.
-    Alerts,
-    /// Silences.
-    Silences,
-    /// Graph annotations.
-    Annotations,
-    /// Events of the alert history.
-    History,
-    /// The series of recording rules, which are only needed for stale markers after a failover.
-    RecordedSeries,
-    /// Agents, remote configurations and HA elections.
-    Agents,
-    /// Pushgateway groups.
-    PushedGroups,
-    /// Records of deltas, which are only needed to recognize a retry after a failover.
-    DeltaJournal,
-}
-
 impl EntryKind {
-    /// The kind of an entry. `None` if other limits bound it: copies of rule groups, the alerts of rules
-    /// (`rule_memory_max`), and pending notifications (`work_memory_max`).
-    fn of(key: &str, value: &[u8]) -> Option<Self> {
-        let segments: Vec<&str> = key.splitn(7, '/').collect();
-        Some(match segments[..] {
-            ["desk", _, "dashboards", ..] if value.ends_with(br#""text":null}}"#) => Self::Versions,
-            ["desk", _, "dashboards", ..] => Self::Dashboards,
-            ["desk", _, "notifier", record, ..] if record.starts_with(r#"{"silence""#) => Self::Silences,
-            ["desk", _, "notifier", record, ..] if record.starts_with(r#"{"delivery""#) => return None,
-            ["desk", _, "notifier", ..] => Self::Alerts,
-            ["desk", ..] => Self::Rules,
-            ["past", ..] => Self::Versions,
-            ["event", ..] if Summary::of(value).what == "marked" => Self::Annotations,
-            ["event", ..] => Self::History,
-            ["group", _, _, _, "state", "series", ..] => Self::RecordedSeries,
-            ["fleet" | "pairs", ..] => Self::Agents,
-            ["pushed", ..] => Self::PushedGroups,
-            ["deltas", ..] => Self::DeltaJournal,
-            _ => return None,
-        })
-    }
-
     /// The name of the tenant setting that limits this kind, and its value.
     fn limit(self, limits: &Limits) -> (&'static str, u64) {
         match self {
@@ -99,7 +47,6 @@ impl EntryKind {
 #[serde(default)]
 struct Summary {
     at: i64,
-    what: String,
     document: Option<Box<Summary>>,
 }
 
@@ -125,21 +72,6 @@ pub struct OverQuota {
     bytes_max: u64,
 }
 
-/// The tenant that owns a key.
-pub(crate) fn tenant_of(key: &[u8]) -> Option<TenantId> {
-    let mut segments = key.split(|byte| *byte == b'/').map(|segment| str::from_utf8(segment).ok());
-    segments.next().flatten().filter(|root| TENANT_ROOTS.contains(root))?;
-    TenantId::new(segments.next().flatten()?).ok()
-}
-
-/// The prefixes of all keys of a tenant. They may also match the keys of others: check [`tenant_of`].
-pub(crate) fn prefixes(tenant: &TenantId) -> impl Iterator<Item = String> {
-    TENANT_ROOTS.iter().map(move |root| match *root {
-        "fleets" => format!("{root}/{tenant}"),
-        _ => format!("{root}/{tenant}/"),
-    })
-}
-
 #[derive(Clone, Copy)]
 struct Counted {
     kind: EntryKind,
@@ -149,9 +81,9 @@ struct Counted {
 }
 
 impl Counted {
-    fn of(entry: &StoreEntry) -> Option<Self> {
+    fn of(entry: &StoreEntry, families: &KeyFamilies) -> Option<Self> {
         let value = entry.value.as_ref()?;
-        let kind = EntryKind::of(&String::from_utf8_lossy(&entry.key), value)?;
+        let kind = families.of(&entry.key)?.quota.kind_of(value)?;
         let summary = if kind.drops_oldest() { Summary::of(value) } else { Summary::default() };
         Some(Self {
             kind,
@@ -162,18 +94,22 @@ impl Counted {
 }
 
 /// The limited entries of one tenant in one shard.
-#[derive(Default)]
 pub(crate) struct TenantEntries {
+    families: Arc<KeyFamilies>,
     entries: HashMap<Vec<u8>, Counted>,
     totals: BTreeMap<EntryKind, u64>,
 }
 
 impl TenantEntries {
+    pub(crate) fn new(families: Arc<KeyFamilies>) -> Self {
+        Self { families, entries: HashMap::new(), totals: BTreeMap::new() }
+    }
+
     pub(crate) fn apply(&mut self, entry: &StoreEntry) {
         if let Some(old) = self.entries.remove(&entry.key) {
             *self.totals.entry(old.kind).or_default() -= old.bytes;
         }
-        if let Some(new) = Counted::of(entry) {
+        if let Some(new) = Counted::of(entry, &self.families) {
             *self.totals.entry(new.kind).or_default() += new.bytes;
             self.entries.insert(entry.key.clone(), new);
         }
@@ -202,7 +138,9 @@ impl TenantEntries {
     ) -> Result<(), OverQuota> {
         let mut growths: BTreeMap<EntryKind, i64> = BTreeMap::new();
         for entry in entries {
-            for (counted, sign) in [(self.entries.get(&entry.key).copied(), -1), (Counted::of(entry), 1)] {
+            for (counted, sign) in
+                [(self.entries.get(&entry.key).copied(), -1), (Counted::of(entry, &self.families), 1)]
+            {
                 if let Some(counted) = counted.filter(|counted| !counted.kind.drops_oldest()) {
                     *growths.entry(counted.kind).or_default() += sign * counted.bytes.cast_signed();
                 }
@@ -292,6 +230,15 @@ impl StoreUsage {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::services::documents::VERSIONS;
+    use crate::services::families::{KeyFamily, Quota};
+
+    fn no_entries() -> TenantEntries {
+        let family = |pattern, kind| KeyFamily { pattern, quota: Quota::Of(kind), ..VERSIONS };
+        let rules = family("desk/TENANT/rules/**", EntryKind::Rules);
+        let dashboards = family("desk/TENANT/dashboards/*", EntryKind::Dashboards);
+        TenantEntries::new(Arc::new(KeyFamilies(vec![VERSIONS, rules, dashboards])))
+    }
 
     fn put(key: &str, at: i64, bytes: usize) -> StoreEntry {
         let value = format!(r#"{{"at":{at},"text":"{}"}}"#, "x".repeat(bytes));
@@ -304,8 +251,7 @@ mod tests {
 
     #[test]
     fn usage_above_a_limit_may_shrink_but_not_grow() {
-        let (mut stored, limits) =
-            (TenantEntries::default(), Limits { rules_bytes_max: 1000, ..Limits::default() });
+        let (mut stored, limits) = (no_entries(), Limits { rules_bytes_max: 1000, ..Limits::default() });
         stored.apply(&put("desk/t/rules/a/b", 0, 5000));
         assert!(stored.check(&tenant(), &[put("desk/t/rules/a/b", 0, 4000)], &limits).is_ok());
         let error = stored.check(&tenant(), &[put("desk/t/rules/a/c", 0, 1)], &limits).unwrap_err();
@@ -322,17 +268,10 @@ mod tests {
 
     #[test]
     fn oldest_versions_make_room() {
-        let (mut stored, limits) =
-            (TenantEntries::default(), Limits { versions_bytes_max: 2500, ..Limits::default() });
+        let (mut stored, limits) = (no_entries(), Limits { versions_bytes_max: 2500, ..Limits::default() });
         let old = [put("past/t/z/1", 1, 1000), put("past/t/a/1", 2, 1000)];
         assert_eq!(stored.record(old.iter(), &limits), []);
         let deleted = stored.record([put("past/t/a/2", 3, 1000)].iter(), &limits);
         assert_eq!(deleted, [StoreEntry { key: "past/t/z/1".into(), value: None }]);
-    }
-
-    #[test]
-    fn keys_of_the_archive_belong_to_no_tenant() {
-        assert_eq!(tenant_of(b"fleets/t"), Some(tenant()));
-        assert_eq!(tenant_of(b"archive/t/day"), None);
     }
 }

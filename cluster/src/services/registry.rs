@@ -1,102 +1,46 @@
-//! The registry of a node's services, which passes each request from another node to its service.
+//! The registry of a node's services: their handlers, their kinds of stored entries, and their state as leaders.
 
 use std::collections::BTreeMap;
-use std::error::Error;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
 use saturn_model::{ShardId, TenantId};
 use saturn_proto::peer;
-use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tracing::{Instrument as _, Span};
 
-use crate::metadata::leader_client::LeaderClient;
-use crate::metadata::raft::{GroupId, ProposeError};
+use crate::metadata::raft::{Leadership, ProposeError, RaftGroups};
+use crate::services::families::{KeyFamilies, KeyFamily};
+use crate::services::leader_map::{LeaderKey, LeaderMap, LeaderState};
 use crate::services::queries::{PeerQueryHandler, PeerResponse};
+use crate::services::requests::{Decode, Service, ServiceCall, ServiceError, ServiceResult};
 
-/// A part of a node that handles requests from other nodes, and may keep entries in the shard stores.
-pub trait Service: Send + Sync + 'static {
-    /// Handles a request. It runs to completion even if the caller stops waiting, and may arrive twice.
-    fn handle(self: Arc<Self>, request: ServiceRequest) -> BoxFuture<'static, Result<Bytes, ServiceError>>;
+/// Larger requests are not decoded on the threads for HTTP.
+const INLINE_BYTES_MAX: usize = 64 << 10;
 
-    /// Whether `key` is one of this service's keys that change often. Such a change does not trigger an
-    /// upload to the archive.
-    fn changes_often(&self, _key: &str) -> bool {
-        false
-    }
+/// The paths and new contents of documents. `None` removes one.
+pub type DocumentChanges = Vec<(String, Option<String>)>;
 
-    /// Whether the entry with `key` makes this service contact other systems. A read-only restore omits it.
-    fn causes_notifications(&self, _key: &str) -> bool {
-        false
-    }
+/// Converts the entries with [`Standby::Exported`](crate::families::Standby::Exported), on the leader of a tenant's shard.
+pub trait StandbyDocuments: Send + Sync + 'static {
+    /// Returns the tenant's documents by their paths.
+    fn export<'a>(&'a self, tenant: &'a TenantId) -> BoxFuture<'a, ServiceResult<BTreeMap<String, String>>>;
 
-    /// Called on the leader of a shard after a restore has replaced the shard's entries.
-    fn entries_restored(&self, _shard: ShardId) {}
-
-    /// Called on the leaders of all shards while a tenant is deleted. The service stops the tenant's work and
-    /// drops what it holds in memory. The entries in the shard stores are deleted for it.
-    fn tenant_deleted(&self, _tenant: &TenantId) {}
+    /// Stores what the primary region has exported. Fails if this region is no longer the standby.
+    fn import<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+        changes: DocumentChanges,
+    ) -> BoxFuture<'a, ServiceResult<()>>;
 }
 
-/// A request from a node, possibly this one, to a service on this node.
-#[derive(Debug)]
-pub struct ServiceRequest {
-    /// The shard whose leader must handle the request. With `None`, any node can.
-    pub shard: Option<ShardId>,
-    /// The encoded request.
-    pub body: Bytes,
-}
-
-impl ServiceRequest {
-    /// Decodes a JSON request.
-    ///
-    /// # Errors
-    ///
-    /// If this version does not know the request.
-    pub fn json<T: DeserializeOwned>(&self) -> Result<T, ServiceError> {
-        serde_json::from_slice(&self.body).map_err(ServiceError::UnknownRequest)
-    }
-
-    /// The shard of a request that only a shard leader can handle.
-    ///
-    /// # Errors
-    ///
-    /// If the request was not sent to a shard leader.
-    pub fn leader_shard(&self) -> Result<ShardId, ServiceError> {
-        self.shard.ok_or(ServiceError::NoShard)
-    }
-}
-
-/// The reason why a service could not handle a request. The caller may retry.
-#[derive(Debug, thiserror::Error)]
-pub enum ServiceError {
-    /// The request cannot be decoded.
-    #[error("unknown request; a newer version of saturn may have sent it: {0}")]
-    UnknownRequest(serde_json::Error),
-    /// No service has the name that the router chose.
-    #[error("this node does not run the service {0}")]
-    UnknownService(&'static str),
-    /// A request for a shard leader was sent without a shard.
-    #[error("the request must be sent to the shard leader")]
-    NoShard,
-    /// This node has lost the leadership of the shard.
-    #[error("another node leads the shard now")]
-    NotLeader,
-    /// An error of the service itself.
-    #[error("{0}")]
-    Failed(Box<dyn Error + Send + Sync>),
-}
-
-impl ServiceError {
-    /// Wraps an error of a service.
-    pub fn failed(error: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
-        Self::Failed(error.into())
-    }
-}
+type Handler = Arc<dyn Fn(Bytes, ServiceCall) -> BoxFuture<'static, ServiceResult> + Send + Sync>;
+type DeletionHook = Box<dyn Fn(&TenantId) + Send + Sync>;
 
 /// The services of a node. Clones share the same registry.
 #[derive(Clone)]
@@ -104,31 +48,63 @@ pub struct Services(Arc<Registry>);
 
 struct Registry {
     runtime: Handle,
-    route: fn(&[u8]) -> &'static str,
-    by_name: RwLock<BTreeMap<&'static str, Arc<dyn Service>>>,
+    workers: Handle,
+    route_unnamed: fn(&[u8]) -> &'static str,
+    handlers: RwLock<BTreeMap<&'static str, (Service, Handler)>>,
     query_handler: OnceLock<Arc<dyn PeerQueryHandler>>,
+    families: RwLock<Arc<KeyFamilies>>,
+    standby_documents: OnceLock<Arc<dyn StandbyDocuments>>,
+    leader_states: RwLock<Vec<Box<dyn LeaderState>>>,
+    deletion_hooks: RwLock<Vec<DeletionHook>>,
+    task_failures: Family<[(&'static str, &'static str); 1], Counter>,
 }
 
 impl Services {
-    /// Creates an empty registry. Handlers run on `runtime`, so that they cannot delay gossip and Raft.
-    /// `route` returns the name of the service for an encoded request.
-    pub fn new(runtime: Handle, route: fn(&[u8]) -> &'static str) -> Self {
+    /// Creates an empty registry. Handlers run on `runtime` or on `workers`, so that they cannot delay gossip and Raft.
+    /// `route_unnamed` finds the service for a request of an older release.
+    pub fn new(runtime: Handle, workers: Handle, route_unnamed: fn(&[u8]) -> &'static str) -> Self {
         Self(Arc::new(Registry {
             runtime,
-            route,
-            by_name: RwLock::default(),
+            workers,
+            route_unnamed,
+            handlers: RwLock::default(),
             query_handler: OnceLock::new(),
+            families: RwLock::default(),
+            standby_documents: OnceLock::new(),
+            leader_states: RwLock::default(),
+            deletion_hooks: RwLock::default(),
+            task_failures: Family::default(),
         }))
     }
 
-    /// The runtime of the handlers, which also runs queries.
+    /// Registers the metrics of the leaders' background tasks.
+    pub fn register_metrics(&self, registry: &mut prometheus_client::registry::Registry) {
+        let help = "Failed runs of the background tasks of shard leaders, by task";
+        registry.register("saturn_leader_task_failures", help, self.0.task_failures.clone());
+    }
+
+    pub(crate) fn task_failures(&self, task: &'static str) -> Counter {
+        self.0.task_failures.get_or_create(&[("task", task)]).clone()
+    }
+
+    /// The runtime for HTTP, which also runs queries.
     pub(crate) fn runtime(&self) -> &Handle {
         &self.0.runtime
     }
 
-    /// Adds a service.
-    pub fn register(&self, name: &'static str, service: Arc<dyn Service>) {
-        self.0.by_name.write().insert(name, service);
+    /// Sets the handler of a service. It runs to completion even if the caller stops waiting, and may get a request twice.
+    pub fn register<S, R, F>(&self, service: Service, state: &S, handle: fn(S, R, ServiceCall) -> F)
+    where
+        S: Clone + Send + Sync + 'static,
+        R: Decode,
+        F: Future<Output = ServiceResult> + Send + 'static,
+    {
+        let state = state.clone();
+        let handler: Handler = Arc::new(move |body, call| {
+            let state = state.clone();
+            Box::pin(async move { handle(state, decode(service, body).await?, call).await })
+        });
+        self.0.handlers.write().insert(service.name, (service, handler));
     }
 
     /// Sets the handler of forwarded queries. Only the first call has an effect.
@@ -136,49 +112,85 @@ impl Services {
         self.0.query_handler.get_or_init(|| handler);
     }
 
-    /// See [`Service::changes_often`].
-    pub fn changes_often(&self, key: &[u8]) -> bool {
-        let key = String::from_utf8_lossy(key);
-        self.0.by_name.read().values().any(|service| service.changes_often(&key))
+    /// Declares kinds of stored entries. A key belongs to the first family that matches it.
+    pub fn declare(&self, families: &[KeyFamily]) {
+        Arc::make_mut(&mut self.0.families.write()).0.extend_from_slice(families);
     }
 
-    /// See [`Service::causes_notifications`].
-    pub fn causes_notifications(&self, key: &[u8]) -> bool {
-        let key = String::from_utf8_lossy(key);
-        self.0.by_name.read().values().any(|service| service.causes_notifications(&key))
+    /// All declared kinds of stored entries.
+    pub fn families(&self) -> Arc<KeyFamilies> {
+        Arc::clone(&self.0.families.read())
     }
 
-    /// Tells all services that a restore has replaced the entries of a shard.
-    pub fn entries_restored(&self, shard: ShardId) {
-        self.0.by_name.read().values().for_each(|service| service.entries_restored(shard));
+    /// Sets the service that converts documents for a standby region. Only the first call has an effect.
+    pub fn register_standby_documents(&self, documents: Arc<dyn StandbyDocuments>) {
+        self.0.standby_documents.get_or_init(|| documents);
     }
 
-    /// See [`Service::tenant_deleted`].
+    pub(crate) fn standby_documents(&self) -> ServiceResult<&Arc<dyn StandbyDocuments>> {
+        self.0.standby_documents.get().ok_or_else(|| ServiceError::unavailable("the services are starting"))
+    }
+
+    /// Creates a holder of leader state.
+    pub fn leader_map<K: LeaderKey, T: Send + 'static>(&self) -> LeaderMap<K, T> {
+        let map = LeaderMap::new();
+        self.0.leader_states.write().push(Box::new(map.clone()));
+        map
+    }
+
+    /// Has `hook` called on all shard leaders while a tenant is deleted, to stop its work. Its stored entries and its values
+    /// in a [`LeaderMap`] are dropped without that.
+    pub fn on_tenant_deletion(&self, hook: impl Fn(&TenantId) + Send + Sync + 'static) {
+        self.0.deletion_hooks.write().push(Box::new(hook));
+    }
+
     pub(crate) fn tenant_deleted(&self, tenant: &TenantId) {
-        self.0.by_name.read().values().for_each(|service| service.tenant_deleted(tenant));
+        for state in self.0.leader_states.read().iter() {
+            state.drop_tenant(tenant);
+        }
+        for hook in self.0.deletion_hooks.read().iter() {
+            hook(tenant);
+        }
+    }
+
+    pub(crate) fn drop_ended_leaderships(&self, is_current: &dyn Fn(Leadership) -> bool) {
+        for state in self.0.leader_states.read().iter() {
+            state.drop_ended(is_current);
+        }
     }
 
     /// Passes a request to its service. Fails if it is for a shard that this node does not lead.
     pub(crate) async fn dispatch(
         &self,
-        leader_client: &LeaderClient,
-        request: ServiceRequest,
+        groups: &RaftGroups,
+        name: &str,
+        shard: Option<ShardId>,
+        body: Bytes,
     ) -> Result<Bytes, ProposeError> {
-        if let Some(shard) = request.shard {
-            let status = leader_client.groups.status(GroupId::from(shard));
-            if status.as_ref().is_none_or(|status| !status.is_leader) {
-                let leader = status.and_then(|status| status.leader);
-                return Err(ProposeError::NotLeader(leader_client.groups.name_of(leader)));
-            }
+        let not_leader =
+            || ProposeError::NotLeader(groups.name_of(shard.and_then(|shard| groups.leader(shard.into()))));
+        let leadership = shard.map(|shard| groups.leadership(shard).ok_or_else(not_leader)).transpose()?;
+
+        self.run(name, body, ServiceCall(leadership)).await.map_err(|error| match error {
+            ServiceError::Rejected(rejection) => ProposeError::Service(rejection),
+            ServiceError::NotLeader => not_leader(),
+            ServiceError::Unavailable(reason) => ProposeError::Unavailable(reason),
+        })
+    }
+
+    async fn run(&self, mut name: &str, body: Bytes, call: ServiceCall) -> ServiceResult {
+        let stopping = |_| ServiceError::unavailable("this node is stopping");
+        if name.is_empty() {
+            let route = self.0.route_unnamed;
+            let body = body.clone();
+            name = self.0.runtime.spawn(async move { route(&body) }).await.map_err(stopping)?;
         }
-        let registry = Arc::clone(&self.0);
-        let handling = self.0.runtime.spawn(async move {
-            let name = (registry.route)(&request.body);
-            let service = registry.by_name.read().get(name).cloned();
-            service.ok_or(ServiceError::UnknownService(name))?.handle(request).await
-        });
-        let stopping = |_| ProposeError::Unavailable("this node is stopping".to_owned());
-        handling.await.map_err(stopping)?.map_err(|error| ProposeError::Unavailable(error.to_string()))
+
+        let Some((service, handler)) = self.0.handlers.read().get(name).cloned() else {
+            return Err(ServiceError::unavailable(format!("this node does not run the service {name}")));
+        };
+        let runtime = if service.runs_on_workers { &self.0.workers } else { &self.0.runtime };
+        runtime.spawn(handler(body, call)).await.map_err(stopping)?
     }
 
     /// Runs a forwarded query. Dropping the future cancels it.
@@ -194,4 +206,20 @@ impl Services {
         self.0.runtime.spawn(handling.instrument(Span::current()));
         receiver.await.ok()?
     }
+}
+
+async fn decode<R: Decode>(service: Service, body: Bytes) -> ServiceResult<R> {
+    let body = body.slice_ref(body.strip_prefix(service.prefix()).unwrap_or(&body));
+    let decoded = if service.runs_on_workers || body.len() <= INLINE_BYTES_MAX {
+        R::decode(body)
+    } else {
+        tokio::task::spawn_blocking(|| R::decode(body)).await.map_err(ServiceError::unavailable)?
+    };
+
+    // The next leader may run a newer version.
+    decoded.map_err(|reason| {
+        ServiceError::Unavailable(format!(
+            "unknown request; a newer version of saturn may have sent it: {reason}"
+        ))
+    })
 }

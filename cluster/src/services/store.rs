@@ -1,17 +1,16 @@
 //! The key-value store of a shard that this node leads. Values are JSON, and keys are readable paths.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use saturn_model::{Limits, ShardId, TenantId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::watch;
 
 use super::quota::OverQuota;
 use crate::handle::{Cluster, ClusterError};
-use crate::metadata::raft::StoreEntry;
-use crate::services::entries::Leadership;
-use crate::services::registry::ServiceError;
+use crate::metadata::raft::{Leadership, StoreEntry};
+use crate::runtime::tasks::until_true;
+use crate::services::requests::ServiceError;
 
 /// Maximum size of one Raft entry. Larger commits are split.
 const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -36,7 +35,7 @@ pub enum StoreError {
 
 impl From<StoreError> for ServiceError {
     fn from(error: StoreError) -> Self {
-        Self::failed(error)
+        Self::unavailable(error)
     }
 }
 
@@ -45,7 +44,7 @@ pub struct ShardStore {
     cluster: Cluster,
     leadership: Leadership,
     /// Set when a write fails. This node then does not know what is stored, or is no longer the leader.
-    is_stale: AtomicBool,
+    is_stale: watch::Sender<bool>,
 }
 
 impl ShardStore {
@@ -56,7 +55,7 @@ impl ShardStore {
     /// If this node is not the leader, or no majority confirms it.
     pub async fn open(cluster: Cluster, leadership: Leadership) -> Result<Self, StoreError> {
         cluster.confirm_leadership(leadership).await?;
-        Ok(Self { cluster, leadership, is_stale: AtomicBool::new(false) })
+        Ok(Self { cluster, leadership, is_stale: watch::Sender::new(false) })
     }
 
     /// Opens this node's replica for reading, if it has one and the shard has no quorum. Also returns the
@@ -64,7 +63,7 @@ impl ShardStore {
     pub fn without_quorum(cluster: &Cluster, shard: ShardId) -> Option<(Self, String)> {
         let leadership = cluster.read_only_access(shard)?;
         let warning = format!("shard {shard} has no quorum: the response may lack the latest changes");
-        Some((Self { cluster: cluster.clone(), leadership, is_stale: AtomicBool::new(false) }, warning))
+        Some((Self { cluster: cluster.clone(), leadership, is_stale: watch::Sender::new(false) }, warning))
     }
 
     /// The shard of this store.
@@ -72,9 +71,14 @@ impl ShardStore {
         self.leadership.shard
     }
 
-    /// Whether the store was opened in this term, and all its writes succeeded. If not, it must be opened again.
-    pub fn is_current(&self, leadership: Leadership) -> bool {
-        self.leadership == leadership && !self.is_stale.load(Ordering::Acquire)
+    /// Waits until a write has failed. State in memory must then be loaded again.
+    pub async fn until_stale(&self) {
+        until_true(self.is_stale.subscribe()).await;
+    }
+
+    /// Ends the wait of [`Self::until_stale`].
+    pub fn mark_stale(&self) {
+        self.is_stale.send_replace(true);
     }
 
     /// Returns the entries whose keys start with `prefix`.
@@ -137,7 +141,7 @@ impl ShardStore {
     ///
     /// # Errors
     ///
-    /// If a write fails. It may still have taken effect, so the store is no longer current.
+    /// If a write fails. It may still have taken effect, so the store becomes stale.
     pub async fn commit(&self, entries: Vec<StoreEntry>) -> Result<(), StoreError> {
         let mut batch = Vec::new();
         let mut bytes = 0;
@@ -154,7 +158,7 @@ impl ShardStore {
 
     async fn write(&self, entries: Vec<StoreEntry>) -> Result<(), StoreError> {
         let written = self.cluster.write_entries(self.leadership, entries).await;
-        Ok(written.inspect_err(|_| self.is_stale.store(true, Ordering::Release))?)
+        Ok(written.inspect_err(|_| self.mark_stale())?)
     }
 }
 

@@ -121,13 +121,7 @@ pub(crate) async fn record_for_archive(
             new.push(StoreEntry { key: key.into_bytes(), value: Some(serde_json::to_vec(&deletion)?) });
         }
     }
-    let term = leader_client
-        .groups
-        .led_shards()
-        .into_iter()
-        .find(|(led, _)| *led == shard)
-        .context("this node does not lead the shard")?
-        .1;
+    let term = leader_client.groups.leadership(shard).context("this node does not lead the shard")?.term;
     // One store entry per proposal, because the selectors of all deletions may be too large for one log
     // entry.
     for entry in new {

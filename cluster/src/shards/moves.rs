@@ -379,16 +379,24 @@ impl Mover {
 
     /// Returns whether this node may leave a group in which it is still a voter, as far as it knows. Its vote
     /// may be needed to commit the change of the voters. Nodes are not notified when they stop being voters,
-    /// so the node assumes it after a while.
+    /// so the node assumes it after a while, unless it substitutes for a node that is down.
     fn may_leave(&self, shard: ShardId, status: Option<&GroupStatus>) -> bool {
         let votes = status.is_some_and(|status| status.voters.contains(&self.leader_client.voter));
         let mut leaving = self.leaving.lock();
         let since = leaving.entry(shard).or_insert_with(Instant::now);
+        if self.leader_client.is_needed_in(shard.into()) && !self.are_holders_up(shard) {
+            *since = Instant::now();
+        }
         let may = !votes || since.elapsed() >= STAY_VOTER_FOR;
         if may {
             leaving.remove(&shard);
         }
         may
+    }
+
+    fn are_holders_up(&self, shard: ShardId) -> bool {
+        let placement = self.leader_client.placement.load();
+        placement.record(shard).is_some_and(|record| self.leader_client.are_replicas_alive(record))
     }
 
     /// Returns an error unless the shard's nodes hold the same in all windows that are over.

@@ -44,7 +44,7 @@ use crate::shards::transfer::{DigestScope, Transfers};
 const REPAIR_EVERY: Duration = Duration::from_secs(15 * 60);
 /// Pause before a failed comparison is repeated. It doubles up to the regular interval.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
-/// After a comparison, the next one for missed writes waits this many times its duration.
+/// After a comparison, the next one for missed writes waits this many times as long as it worked.
 const COOLDOWN_FACTOR: u32 = 4;
 /// A comparison can be slow for a passing reason, so the node does not wait longer than this while it lacks writes.
 const COOLDOWN_MAX: Duration = Duration::from_secs(120);
@@ -70,6 +70,8 @@ pub(crate) struct RepairStats {
     pub(crate) failed: u64,
     /// Number of replicas that differed, and from which samples were copied.
     pub(crate) copied: u64,
+    /// The time spent on the shards that did not fail. The others mostly wait for timeouts.
+    worked: Duration,
 }
 
 /// Which windows of a shard are compared.
@@ -175,7 +177,7 @@ impl Repairer {
             let settled = i64::try_from(WRITE_SETTLE_TIME.as_millis()).expect("it is short");
             let until = TimestampMs(self.clock.now_ms() - settled);
             let stats = self.compare(None, until, RepairScope::Incremental).await;
-            cooldown = (began.elapsed() * COOLDOWN_FACTOR).min(COOLDOWN_MAX);
+            cooldown = (stats.worked * COOLDOWN_FACTOR).min(COOLDOWN_MAX);
             if stats.failed == 0 {
                 self.markers.record_full_round();
                 began.checked_sub(WRITE_SETTLE_TIME).inspect(|until| catch_up.caught_up(*until));
@@ -265,12 +267,15 @@ impl Repairer {
             let Some(round) = RepairRound::new(&self.leader_client.me, record) else { continue };
             stats.shards += 1;
             let times = (until, scope);
+            let began = Instant::now();
             if let Err(error) = self.repair(shard, record, round, times, &mut stats.copied).await {
                 stats.failed += 1;
                 tracing::debug!(
                     %shard, error = format!("{error:#}"),
                     "cannot compare a shard with its other replicas; retrying"
                 );
+            } else {
+                stats.worked += began.elapsed();
             }
         }
         if stats.copied > 0 {

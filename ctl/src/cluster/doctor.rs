@@ -26,6 +26,7 @@ use crate::time::now_ms;
 const CLOCK_OFFSET_MS_MAX: i64 = 1000;
 /// A disk slower than this delays every acknowledgement visibly.
 const FSYNC_MS_MAX: f64 = 100.0;
+const HUNG_DISK_MS: f64 = 5000.0;
 /// A certificate that expires sooner than this is a warning.
 const CERTIFICATE_SECONDS_MIN: i64 = 14 * 86_400;
 /// Timeout for a member's response.
@@ -59,11 +60,22 @@ pub(crate) async fn run(api: &ApiClient, output: Output) -> anyhow::Result<Exit>
     let mut findings = vec![finding(Severity::Ok, api.address(), "reachable", "responds")];
     let checks = report.members.iter().map(|member| check_member(api, member, &report.members));
     let mut locations = BTreeMap::new();
+    let mut unconfigured = 0;
     for (found, node) in futures::future::join_all(checks).await {
         findings.extend(found);
+        unconfigured += usize::from(node.as_ref().is_some_and(|node| node.quorum_loss_receiver.is_none()));
         locations.extend(node.and_then(|node| Some((node.id, [node.host?, node.zone]))));
     }
     findings.push(replication(&report));
+    if report.members.len() > 1 && unconfigured > 0 {
+        // A warning would fail the scripts that expect none from a healthy cluster.
+        let advice = format!(
+            "recommended: set --alerting.quorum-loss-receiver, which is missing on {}. Without it, nobody is \
+             notified when the loss of a quorum stops all alerts",
+            pluralize(unconfigured, "node")
+        );
+        findings.push(finding(Severity::Ok, "cluster", "quorum alert", advice));
+    }
     findings
         .extend(ring::cell_advice(&report).map(|advice| finding(Severity::Warn, "cluster", "cells", advice)));
     if report.cluster.is_some() && !locations.is_empty() {
@@ -164,8 +176,8 @@ async fn check_member(
     }
 }
 
-/// Checks that no two replicas of a shard are on one host or in one zone. `locations` has the host and the zone
-/// of each node that reports a host.
+/// Checks that no shard has so many replicas on one host or in one zone that it needs them for its quorum.
+/// `locations` has the host and the zone of each node that reports a host.
 fn placement<'a>(
     shards: impl Iterator<Item = &'a [String]> + Clone,
     locations: &BTreeMap<String, [String; 2]>,
@@ -175,11 +187,14 @@ fn placement<'a>(
         for slots in shards.clone() {
             // While the replication factor changes, one node fills several slots.
             let nodes: BTreeSet<&String> = slots.iter().collect();
-            let mut seen = BTreeSet::new();
-            let places = nodes.into_iter().filter_map(|node| Some(locations.get(node)?[index].as_str()));
-            let repeated: Vec<&str> = places.filter(|place| !seen.insert(*place)).collect();
-            count += usize::from(!repeated.is_empty());
-            shared.extend(repeated);
+            let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+            for location in nodes.iter().filter_map(|node| locations.get(*node)) {
+                *counts.entry(&location[index]).or_default() += 1;
+            }
+            let tolerated = (nodes.len().saturating_sub(1) / 2).max(1);
+            counts.retain(|_, replicas| *replicas > tolerated);
+            count += usize::from(!counts.is_empty());
+            shared.extend(counts.into_keys());
         }
         if count > 0 {
             let detail = format!(
@@ -191,7 +206,7 @@ fn placement<'a>(
             return finding(Severity::Fail, "cluster", "placement", detail);
         }
     }
-    finding(Severity::Ok, "cluster", "placement", "no two replicas of a shard share a host or a zone")
+    finding(Severity::Ok, "cluster", "placement", "the replicas are spread over enough hosts and zones")
 }
 
 /// Derives findings from a member's report. Its clock was read at some point between the request and the
@@ -214,6 +229,15 @@ fn evaluate_report(
     let clock = if offset.abs() > CLOCK_OFFSET_MS_MAX { Severity::Warn } else { Severity::Ok };
     let uncertainty = format!("offset from this host's clock is {offset}ms (round trip {round_trip_ms}ms)");
     let disk = match report.fsync_ms {
+        Some(ms) if report.disk_problem.is_some() => {
+            let verdict = if ms < HUNG_DISK_MS { Severity::Warn } else { Severity::Fail };
+            finding(
+                verdict,
+                id,
+                "disk",
+                format!("slow: {}", report.disk_problem.as_deref().unwrap_or_default()),
+            )
+        }
         Some(ms) if ms <= FSYNC_MS_MAX => {
             finding(Severity::Ok, id, "disk", format!("fdatasync took {ms:.1}ms"))
         }
@@ -225,6 +249,14 @@ fn evaluate_report(
     };
     let mut findings = vec![reachable, finding(clock, id, "clock", uncertainty), disk];
     findings.extend(reported_problems(id, report));
+    if let Some(receiver) = &report.quorum_loss_receiver {
+        findings.push(match &report.quorum_loss_problem {
+            Some(problem) => {
+                finding(Severity::Warn, id, "quorum alert", format!("cannot notify {receiver}: {problem}"))
+            }
+            None => finding(Severity::Ok, id, "quorum alert", format!("notifies {receiver}")),
+        });
+    }
     for role in &report.ambiguous_roles {
         let detail = format!("{role}. Add `issuers` to the entry in --web.config.file");
         findings.push(finding(Severity::Warn, id, "roles", detail));
@@ -399,6 +431,9 @@ mod tests {
             host: None,
             ignored_flags: Vec::new(),
             ambiguous_roles: Vec::new(),
+            disk_problem: None,
+            quorum_loss_receiver: None,
+            quorum_loss_problem: None,
         }
     }
 
@@ -452,14 +487,26 @@ mod tests {
         let locations =
             nodes.map(|(node, host, zone)| (node.to_owned(), [host, zone].map(str::to_owned))).into();
         for (slots, verdict, text) in [
-            (["a", "b", "unknown"], Severity::Ok, "no two"),
-            (["a", "a", "b"], Severity::Ok, "no two"),
+            (["a", "b", "unknown"], Severity::Ok, "enough hosts"),
+            (["a", "a", "b"], Severity::Ok, "enough hosts"),
             (["a", "b", "c"], Severity::Fail, "1 shard share the host h1"),
             (["a", "b", "d"], Severity::Fail, "1 shard share the zone z2"),
         ] {
             let slots = slots.map(str::to_owned);
             let found = placement([&slots[..]].into_iter(), &locations);
             assert!(found.verdict == verdict && found.detail.contains(text), "{found:?}");
+        }
+    }
+
+    #[test]
+    fn five_replicas_may_have_two_in_a_zone() {
+        let slots = ["a", "b", "c", "d", "e"].map(str::to_owned);
+        for (zones, verdict) in [("11223", Severity::Ok), ("11123", Severity::Fail)] {
+            let locations = slots
+                .iter()
+                .zip(zones.chars())
+                .map(|(node, zone)| (node.clone(), [node.clone(), zone.into()]));
+            assert_eq!(placement([&slots[..]].into_iter(), &locations.collect()).verdict, verdict);
         }
     }
 

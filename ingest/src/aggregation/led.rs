@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 use parking_lot::Mutex;
-use saturn_cluster::Leadership;
-use saturn_model::{Histogram, MemoryPool, MemoryReservation, ShardId, TenantId};
+use saturn_cluster::LeaderMap;
+use saturn_model::{Histogram, MemoryPool, MemoryReservation, TenantId};
 use saturn_replication::Tenant;
 
 use super::messages::ShardInputs;
@@ -14,18 +14,14 @@ use super::rules::DroppingRules;
 use super::window::{Added, RuleWindow};
 
 /// The state of all tenants in the shards that this node leads.
-#[derive(Default)]
-pub(crate) struct LedAggregates(pub(crate) Mutex<HashMap<TenantId, Arc<TenantAggregates>>>);
-
-pub(crate) struct TenantAggregates {
-    /// Limited by `rule_memory_max`.
-    memory: MemoryPool,
-    pub(crate) shards: Mutex<HashMap<ShardId, Arc<Mutex<ShardAggregates>>>>,
+pub(crate) struct LedAggregates {
+    pub(crate) shards: LeaderMap<TenantId, ShardAggregates>,
+    /// The memory of each tenant in all shards, which `rule_memory_max` limits.
+    pub(crate) budgets: Mutex<HashMap<TenantId, MemoryPool>>,
 }
 
 /// The state of one tenant in one leadership term.
 pub(crate) struct ShardAggregates {
-    pub(crate) lead: Leadership,
     /// By the ids of the rules.
     pub(crate) windows: HashMap<u64, RuleWindow>,
     pub(crate) series: usize,
@@ -34,25 +30,11 @@ pub(crate) struct ShardAggregates {
 }
 
 impl LedAggregates {
-    pub(crate) fn forget(&self, tenant: &TenantId) {
-        self.0.lock().remove(tenant);
-    }
-
-    pub(crate) fn shard(
-        &self,
-        tenant: &Tenant,
-        pool: &MemoryPool,
-        lead: Leadership,
-    ) -> Arc<Mutex<ShardAggregates>> {
-        let mut tenants = self.0.lock();
-        let new = || Arc::new(TenantAggregates { memory: MemoryPool::unlimited(), shards: Mutex::default() });
-        let state = tenants.entry(tenant.id.clone()).or_insert_with(new);
-        state.memory.set_bytes_max(tenant.limits.rule_memory_max);
-        let mut shards = state.shards.lock();
-        Arc::clone(shards.entry(lead.shard).or_insert_with(|| {
-            let memory = [state.memory.empty_reservation(), pool.low_priority().empty_reservation()];
-            Arc::new(Mutex::new(ShardAggregates { lead, windows: HashMap::default(), series: 0, memory }))
-        }))
+    pub(crate) fn budget(&self, tenant: &Tenant) -> MemoryPool {
+        let budget =
+            self.budgets.lock().entry(tenant.id.clone()).or_insert_with(MemoryPool::unlimited).clone();
+        budget.set_bytes_max(tenant.limits.rule_memory_max);
+        budget
     }
 }
 
@@ -66,19 +48,19 @@ pub(crate) struct Counts {
 }
 
 impl ShardAggregates {
+    pub(crate) fn new(of_tenant: &MemoryPool, of_node: &MemoryPool) -> Self {
+        let memory = [of_tenant.empty_reservation(), of_node.low_priority().empty_reservation()];
+        Self { windows: HashMap::default(), series: 0, memory }
+    }
+
     /// Returns `None` if a rule is unknown here, or the columns do not fit together.
     pub(crate) fn add(
         &mut self,
         rules: &DroppingRules,
         now_ms: i64,
-        lead: Leadership,
         inputs: &ShardInputs,
         counts: &mut Counts,
     ) -> Option<()> {
-        if std::mem::replace(&mut self.lead, lead) != lead {
-            self.windows.clear();
-            self.measure();
-        }
         let [of_tenant, of_node] = &self.memory;
         let mut reserve = |bytes| {
             of_tenant.grow(bytes).is_ok()

@@ -2,9 +2,6 @@
 
 use prost::Message;
 
-/// The prefix of requests with the input of aggregation rules. It is followed by a protobuf message.
-pub const AGGREGATION_REQUEST_PREFIX: &[u8] = b"aggregation 1\n";
-
 #[derive(Message)]
 pub(crate) struct AddInputs {
     #[prost(string, tag = "1")]

@@ -1,20 +1,22 @@
 //! The delta journal: the entries `deltas/TENANT/TARGET/NUMBER` of a shard store. Each has the records of one
 //! request, for the deltas that the samples of their totals do not show.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine as _};
 use foldhash::HashMap;
-use saturn_cluster::{Cluster, Leadership, store};
+use saturn_cluster::store::{self, ShardStore, StoreError};
+use saturn_cluster::{Cluster, LeaderTask, Leadership, NodeContext, Serving};
 use saturn_model::{Fingerprint, TenantId};
 use serde::{Deserialize, Serialize};
 
 use crate::error::IngestError;
 use crate::leader_state::total::{JOURNAL_RETENTION_MS, JournalRecord};
-use crate::state::Ingest;
 
-pub(crate) const KEY_PREFIX: &str = "deltas/";
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
+const KEY_PREFIX: &str = "deltas/";
+const EXPIRY: LeaderTask =
+    LeaderTask { name: "delta_journal", interval: Duration::from_secs(600), concurrency: 1 };
 
 /// Records, each with the fingerprint of its series.
 pub(super) type Records = Vec<(u128, JournalRecord)>;
@@ -47,9 +49,7 @@ impl<'a> Journal<'a> {
     /// Returns the records of each series in the order of writing, and the number for the next entry.
     pub(super) fn read(&self) -> Result<(HashMap<u128, Vec<JournalRecord>>, u64), IngestError> {
         let (mut by_series, mut next) = (HashMap::<_, Vec<_>>::default(), 0);
-        for (key, value) in
-            self.cluster.read_entries(self.lead.shard, &self.prefix).map_err(IngestError::unavailable)?
-        {
+        for (key, value) in self.cluster.read_entries(self.lead.shard, &self.prefix)? {
             let key = String::from_utf8_lossy(&key);
             let entry: Entry = store::read(&key, &value).map_err(IngestError::unavailable)?;
             let bytes = BASE64_STANDARD_NO_PAD.decode(entry.records).map_err(IngestError::unavailable)?;
@@ -79,22 +79,16 @@ impl<'a> Journal<'a> {
 }
 
 /// Deletes the expired entries of the shards that this node leads. Never returns.
-pub(crate) async fn expire(ingest: &Ingest) {
-    loop {
-        tokio::time::sleep(EXPIRY_INTERVAL).await;
-        let Ok(serving) = ingest.state.serving() else { continue };
-        // The margin covers a later leader whose clock is behind.
-        let before_ms = ingest.clock.now_ms() - JOURNAL_RETENTION_MS - 60_000;
-        for lead in serving.cluster.leaderships() {
-            let mut entries = serving.cluster.read_entries(lead.shard, KEY_PREFIX).unwrap_or_default();
-            entries.retain(|(_, value)| {
-                serde_json::from_slice(value).is_ok_and(|entry: Entry| entry.at < before_ms)
-            });
-            if !entries.is_empty() {
-                // After an error, the next round or the next leader deletes them.
-                let removals = entries.into_iter().map(|(key, _)| store::remove(key)).collect();
-                let _ = serving.cluster.write_entries(lead, removals).await;
-            }
-        }
-    }
+pub(crate) async fn expire(node: &NodeContext) {
+    let run = |serving: Arc<Serving>, lead| expire_in(serving.cluster.clone(), lead, node.clock.now_ms());
+    node.while_leading(EXPIRY, |_, leads| leads.to_vec(), run).await;
+}
+
+async fn expire_in(cluster: Cluster, lead: Leadership, now_ms: i64) -> Result<(), StoreError> {
+    // The margin covers a later leader whose clock is behind.
+    let before_ms = now_ms - JOURNAL_RETENTION_MS - 60_000;
+    let store = ShardStore::open(cluster, lead).await?;
+    let mut entries = store.scan(KEY_PREFIX)?;
+    entries.retain(|(_, value)| serde_json::from_slice(value).is_ok_and(|entry: Entry| entry.at < before_ms));
+    store.commit(entries.into_iter().map(|(key, _)| store::remove(key)).collect()).await
 }

@@ -16,7 +16,7 @@ use super::journal::{Journal, Records};
 use crate::batch_builder::{WriteSummary, allowed_times};
 use crate::error::IngestError;
 use crate::leader_state::total::{DeltaContext, DeltaOutcome, Total};
-use crate::leader_state::{TargetTotals, Totals, TotalsVersion};
+use crate::leader_state::{LeaderCache, TargetTotals, TotalsVersion};
 use crate::rpc::{AddDeltas, AddDeltasResponse, DeltaOrigins};
 use crate::stored_samples;
 use crate::writer::TenantWriter;
@@ -44,12 +44,30 @@ fn invalid_request() -> IngestError {
     IngestError::unavailable("received invalid delta samples from another node")
 }
 
-impl Totals {
-    pub(crate) async fn add(
+impl LeaderCache {
+    pub(crate) async fn add_deltas(
         &self,
         writer: &TenantWriter,
         lead: Leadership,
-        (request, origins): (AddDeltas<'_>, DeltaOrigins),
+        request: AddDeltas<'_>,
+        origins: DeltaOrigins,
+    ) -> Result<AddDeltasResponse, IngestError> {
+        let key = (writer.tenant.id.clone(), Fingerprint::of(&writer.tenant.id, request.target));
+        let mut target = self.totals.lock_or_create(lead, key, TargetTotals::default).await;
+        let outcome = target.handle(writer, lead, request, origins).await;
+        // After an error, the next request must write the unwritten totals.
+        target.keep();
+        outcome
+    }
+}
+
+impl TargetTotals {
+    async fn handle(
+        &mut self,
+        writer: &TenantWriter,
+        lead: Leadership,
+        request: AddDeltas<'_>,
+        origins: DeltaOrigins,
     ) -> Result<AddDeltasResponse, IngestError> {
         let (tenant, cluster, clock) = (&writer.tenant.id, &writer.serving.cluster, &writer.ingest.clock);
         let origins = origins.origins.into_iter().chain(std::iter::repeat(0));
@@ -58,48 +76,44 @@ impl Totals {
             Some(SeriesDelta { labels, series: Fingerprint::of(tenant, labels).0, point })
         });
         let deltas: Vec<_> = deltas.collect::<Option<_>>().ok_or_else(invalid_request)?;
-        let key = Fingerprint::of(tenant, request.target);
-        let target = Arc::clone(self.0.lock().entry((tenant.clone(), key)).or_default());
-        let (mut target, journal) = (target.lock().await, Journal::new(cluster, lead, tenant, key));
-        cluster.confirm_leadership(lead).await.map_err(IngestError::unavailable)?;
+        let journal = Journal::new(cluster, lead, tenant, Fingerprint::of(tenant, request.target));
+
+        cluster.confirm_leadership(lead).await?;
         let version =
-            TotalsVersion { lead, deletions: cluster.deletion_stamp(), is_exact: cluster.has_ingest_state() };
-        target.require(version);
-        target.write(writer).await?;
-        let unknown = target.read(writer, &journal, &deltas).await?;
+            TotalsVersion { deletions: cluster.deletion_stamp(), is_exact: cluster.has_ingest_state() };
+        self.require(version);
+        self.write(writer).await?;
+        let unknown = self.read(writer, &journal, &deltas).await?;
         let earliest_ms = *allowed_times(&writer.tenant.limits, clock.latest_ms()).start();
         // The margin lets a sample that was in range here still be in range when it is written.
         let earliest_ms = if earliest_ms > 0 { earliest_ms + 1000 } else { 0 };
         let context = DeltaContext { source: request.source, is_exact: version.is_exact, earliest_ms };
         // If one of the next two steps fails, memory is ahead of everything that is stored.
-        target.version = None;
-        let Added { mut response, samples, records, previous } = target.add(writer, deltas, context)?;
+        self.version = None;
+        let Added { mut response, samples, records, previous } = self.add(writer, deltas, context)?;
         if !records.is_empty() {
-            journal.append(target.next_entry, &records, clock.now_ms()).await?;
-            target.next_entry += 1;
+            journal.append(self.next_entry, &records, clock.now_ms()).await?;
+            self.next_entry += 1;
         }
-        (target.version, target.unwritten) = (Some(version), Some(Arc::new(samples)));
-        let written = target.write(writer).await;
+        (self.version, self.unwritten) = (Some(version), Some(Arc::new(samples)));
+        let written = self.write(writer).await;
         if cluster.deletion_stamp() != version.deletions {
-            target.raced.extend(previous);
+            self.raced.extend(previous);
         }
         let written = written?;
         if written.rejects.series > 0 {
             // Series that a limit rejects must not accumulate here. The others are read again.
-            unknown.iter().for_each(|series| _ = target.totals.remove(series));
+            unknown.iter().for_each(|series| _ = self.totals.remove(series));
         }
         response.written.join(written);
-        cluster.confirm_leadership(lead).await.map_err(IngestError::unavailable)?;
+        cluster.confirm_leadership(lead).await?;
         Ok(response)
     }
-}
 
-impl TargetTotals {
     /// Drops the totals unless they are valid in this version.
     fn require(&mut self, version: TotalsVersion) {
         if self.version != Some(version) {
-            let is_same_term = self.version.is_none_or(|known| known.lead == version.lead);
-            let raced = if is_same_term { std::mem::take(&mut self.raced) } else { HashMap::default() };
+            let raced = std::mem::take(&mut self.raced);
             *self = Self { version: Some(version), raced, ..Self::default() };
         }
     }

@@ -3,10 +3,10 @@
 //! The terms of the election are stored in the leader's Raft group. The coverage of each series is only in
 //! memory, and a new leader has it rebuilt from the stored samples.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use saturn_cluster::{EntryKind, Leadership, store};
+use saturn_cluster::families::EntryKind;
+use saturn_cluster::{Leadership, store};
 use saturn_model::Fingerprint;
 
 use super::replicas::PAIRS_MAX;
@@ -14,45 +14,50 @@ use crate::batch_builder::allowed_times;
 use crate::error::IngestError;
 use crate::leader_state::election::Election;
 use crate::leader_state::pair::{Candidates, Pair};
-use crate::leader_state::{LedPair, Pairs};
+use crate::leader_state::{LeaderCache, LedPair};
 use crate::rpc::{ReplicaReport, Verdicts};
 use crate::writer::TenantWriter;
 
 /// A deposed leader may decide for this long, which can store a few duplicates.
 const CONFIRMATION_INTERVAL: Duration = Duration::from_secs(1);
 
-impl Pairs {
+impl LeaderCache {
     /// Handles the report of a replica. Returns no election if the tenant has too many pairs.
     pub(crate) async fn handle_report(
         &self,
         writer: &TenantWriter,
         lead: Leadership,
-        (report, candidates): (ReplicaReport<'_>, Candidates),
+        report: ReplicaReport<'_>,
+        candidates: Candidates,
     ) -> Result<(Option<Election>, Verdicts), IngestError> {
         let (cluster, key) = (&writer.serving.cluster, Fingerprint::of(&writer.tenant.id, report.cluster));
         let entry_key = format!("pairs/{}/{:032x}", writer.tenant.id, key.0);
-        let slot = Arc::clone(self.led.lock().entry((writer.tenant.id.clone(), key)).or_default());
-        let mut slot = slot.lock().await;
-        slot.take_if(|led| led.lead != lead);
-        if slot.as_ref().is_none_or(|led| led.confirmed.elapsed() >= CONFIRMATION_INTERVAL) {
-            cluster.confirm_leadership(lead).await.map_err(IngestError::unavailable)?;
-            slot.iter_mut().for_each(|led| led.confirmed = Instant::now());
-        }
-        // After an error below, the pair is loaded again.
-        let (mut pair, confirmed) = match slot.take() {
-            Some(led) => (led.pair, led.confirmed),
-            None => match self.load(writer, lead, &entry_key, report.newest_ms)? {
-                Some(pair) => (pair, Instant::now()),
-                None => return Ok(Default::default()),
-            },
+        let loading = async {
+            let loaded = self.load_pair(writer, lead, &entry_key, report.newest_ms).await;
+            loaded.map_err(Some)?.ok_or(None)
         };
+        let mut led = match self.pairs.lock(lead, (writer.tenant.id.clone(), key), loading).await {
+            Ok(led) => led,
+            Err(Some(error)) => return Err(error),
+            Err(None) => return Ok(Default::default()),
+        };
+        if led.confirmed.elapsed() >= CONFIRMATION_INTERVAL {
+            if let Err(error) = cluster.confirm_leadership(lead).await {
+                // Rebuilding the coverage would add to the load that may have caused the error.
+                led.keep();
+                return Err(error.into());
+            }
+            led.confirmed = Instant::now();
+        }
+
+        let pair = &mut led.pair;
         let timeout = writer.settings.ha_pairs.failover_timeout;
         let timeout_ms = i64::try_from(timeout.as_millis()).expect("it is an hour at most");
         let before = pair.election.terms.last().cloned();
         pair.election.observe(report.replica, report.newest_ms, timeout_ms);
         if pair.election.terms.last() != before.as_ref() {
             let entry = store::put(entry_key, &pair.election);
-            cluster.write_entries(lead, vec![entry]).await.map_err(IngestError::unavailable)?;
+            cluster.write_entries(lead, vec![entry]).await?;
             writer.ingest.metrics.ha_failovers.inc_by(before.is_some().into());
             let ReplicaReport { cluster, replica, .. } = report;
             tracing::info!(tenant = %writer.tenant.id, cluster, replica, "elected HA replica");
@@ -67,21 +72,20 @@ impl Pairs {
             pair.horizon_ms = latest_ms(writer);
         }
         let election = pair.election.clone();
-        *slot = Some(LedPair { pair, lead, confirmed, used: Instant::now() });
+        led.keep();
         Ok((Some(election), Verdicts { verdicts }))
     }
 
-    fn load(
+    async fn load_pair(
         &self,
         writer: &TenantWriter,
         lead: Leadership,
         entry_key: &str,
         newest_ms: i64,
-    ) -> Result<Option<Pair>, IngestError> {
+    ) -> Result<Option<LedPair>, IngestError> {
         let (cluster, tenant) = (&writer.serving.cluster, &writer.tenant);
-        let entries = cluster
-            .read_entries(lead.shard, &format!("pairs/{}/", tenant.id))
-            .map_err(IngestError::unavailable)?;
+        cluster.confirm_leadership(lead).await?;
+        let entries = cluster.read_entries(lead.shard, &format!("pairs/{}/", tenant.id))?;
         let (election, horizon_ms) = match entries.iter().find(|(key, _)| key == entry_key.as_bytes()) {
             Some((_, value)) => {
                 // The progress of the elected replica is not stored, so it gets a full timeout to report.
@@ -91,11 +95,12 @@ impl Pairs {
             None if entries.len() >= PAIRS_MAX => return Ok(None),
             None => {
                 let room = cluster.check_room(lead, &tenant.id, &tenant.limits, EntryKind::Agents);
-                room.map_err(IngestError::unavailable)?.map_err(IngestError::invalid)?;
+                room?.map_err(IngestError::invalid)?;
                 (Election::default(), i64::MIN)
             }
         };
-        Ok(Some(Pair::new(election, horizon_ms, self.series.empty_reservation())))
+        let pair = Pair::new(election, horizon_ms, self.pair_series.empty_reservation());
+        Ok(Some(LedPair { pair, confirmed: Instant::now() }))
     }
 }
 

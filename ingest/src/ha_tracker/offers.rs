@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use foldhash::HashMap;
-use futures::{StreamExt as _, TryStreamExt as _};
+use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use saturn_model::{Fingerprint, Labels};
 use saturn_replication::{LabelSource, ShardWrite};
 
@@ -29,6 +29,8 @@ pub(super) struct Decisions {
     pub(super) is_standby: Vec<bool>,
     /// The number of samples of standbys that are to be stored.
     pub(super) filled: u64,
+    /// The number of dropped samples of each pair that exceeds a limit, and the error message.
+    pub(super) rejections: Vec<(usize, String)>,
 }
 
 impl Decisions {
@@ -107,9 +109,22 @@ pub(super) async fn decide(
         .names
         .iter()
         .zip(&offers)
-        .map(|(names, offer)| decide_replica(writer, names, offer, labels))
+        .map(|(names, offer)| decide_replica(writer, names, offer, labels).map(split_rejection))
         .collect();
-    let results: Vec<_> = futures::stream::iter(calls).buffered(CALL_CONCURRENCY).try_collect().await?;
+    let outcomes: Vec<_> = futures::stream::iter(calls).buffered(CALL_CONCURRENCY).try_collect().await?;
+
+    let mut results = Vec::new();
+    let mut rejections = Vec::new();
+    for (outcome, offer) in outcomes.into_iter().zip(&offers) {
+        match outcome {
+            Ok(result) => results.push(result),
+            Err(message) => {
+                rejections.push((offer.positions.len(), message));
+                results.push((true, vec![Verdict::Drop; offer.positions.len()]));
+            }
+        }
+    }
+
     let mut filled = 0;
     for ((is_standby, decided), offer) in results.iter().zip(&offers) {
         for (verdict, (position, _)) in decided.iter().zip(&offer.positions) {
@@ -126,7 +141,15 @@ pub(super) async fn decide(
     } else {
         vec![false; replicas.of_series.len()]
     };
-    Ok(Decisions { verdicts, is_standby, filled })
+    Ok(Decisions { verdicts, is_standby, filled, rejections })
+}
+
+/// Turns the rejection of a pair into the inner error. The client will not retry, so its other series must be stored.
+fn split_rejection<T>(outcome: Result<T, IngestError>) -> Result<Result<T, String>, IngestError> {
+    match outcome {
+        Err(error) if error.wait_seconds.is_none() => Ok(Err(error.message)),
+        outcome => outcome.map(Ok),
+    }
 }
 
 /// Returns whether the replica is a standby, and the verdicts about its samples.
@@ -202,17 +225,20 @@ async fn call(
     Ok((election, verdicts))
 }
 
-/// Reports the newest timestamp of each replica, if it has one, and returns the election of its pair.
+/// Reports the newest timestamp of each replica, if it has one, and returns the election or the rejection of its pair.
 pub(crate) async fn elections(
     writer: &TenantWriter,
     replicas: &Replicas,
     newest_ms: &[Option<i64>],
-) -> Result<Vec<Election>, IngestError> {
+) -> Result<Vec<Result<Election, String>>, IngestError> {
     let mut elections = Vec::new();
     for (names, newest_ms) in replicas.names.iter().zip(newest_ms) {
         elections.push(match newest_ms {
-            Some(newest_ms) => call(writer, names, *newest_ms, &Candidates::default()).await?.0,
-            None => Election::default(),
+            Some(newest_ms) => {
+                let outcome = call(writer, names, *newest_ms, &Candidates::default()).await;
+                split_rejection(outcome.map(|(election, _)| election))?
+            }
+            None => Ok(Election::default()),
         });
     }
     Ok(elections)

@@ -4,20 +4,26 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use saturn_cluster::{Cluster, Leadership, StoreEntry, store};
+use prost::Message as _;
+use saturn_cluster::store::{self, ShardStore};
+use saturn_cluster::{
+    Cluster, LeaderTask, Leadership, NodeContext, Protobuf, ServiceCall, ServiceError, ServiceResult,
+    Serving, StoreEntry,
+};
 use saturn_formats::decoders::Point;
 use saturn_model::{Fingerprint, METRIC_NAME, STALE_NAN_BITS, TenantId, decode_label_pairs};
 
 use super::messages::{GroupChange, GroupChanged, Replaces};
 use crate::batch_builder::WriteSummary;
 use crate::error::IngestError;
-use crate::leader_state::groups::{Group, Groups, KEY_PREFIX, ShardGroups, StoredGroup};
+use crate::leader_state::groups::{Group, KEY_PREFIX, ShardGroups, StoredGroup};
 use crate::state::Ingest;
 use crate::writer::TenantWriter;
 
 /// A group that is not kept alive is forgotten this long after its entry changed. Its series have ended by then.
 const EXPIRY_MS: i64 = 3_600_000;
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const REFRESH: LeaderTask =
+    LeaderTask { name: "pushed_groups", interval: Duration::from_secs(1), concurrency: 64 };
 /// Maximum number of samples per write.
 const SAMPLES_PER_WRITE: usize = 10_000;
 
@@ -43,76 +49,77 @@ impl GroupChange {
     }
 }
 
-impl Groups {
-    pub(crate) async fn apply(
-        &self,
-        writer: &TenantWriter,
-        lead: Leadership,
-        change: GroupChange,
-    ) -> Result<GroupChanged, IngestError> {
-        let (cluster, tenant) = (&writer.serving.cluster, &writer.tenant);
-        let mut slot = self.lock(lead).await;
-        cluster.confirm_leadership(lead).await.map_err(IngestError::unavailable)?;
-        let groups = match &mut *slot {
-            Some(groups) => groups,
-            empty => empty.insert(load(&writer.ingest, cluster, lead)?),
-        };
-        let key = format!("{KEY_PREFIX}{}/{:032x}", tenant.id, Fingerprint::of(&tenant.id, &change.group).0);
-        let group = groups.tenants.entry(tenant.id.clone()).or_default().entry(key.clone()).or_default();
-        // Of two samples with one timestamp, the earlier one might win.
-        let (time_ms, keeps_values) =
-            (change.time_ms.max(group.written_ms + 1), !tenant.limits.push_keep_alive.is_zero());
-        let mut next = StoredGroup { at: time_ms, series: change.applied_to(&group.stored, keeps_values) };
-        let ended: Vec<String> =
-            group.stored.series.keys().filter(|labels| !next.series.contains_key(*labels)).cloned().collect();
-        let is_due = |next: &StoredGroup, stored: &StoredGroup| {
-            next.series != stored.series || !next.series.is_empty() && time_ms - stored.at > EXPIRY_MS / 2
-        };
-        if is_due(&next, &group.stored) {
-            let quota = cluster.check_quota(lead, &tenant.id, &tenant.limits, &[entry(&key, &next)]);
-            match quota.map_err(IngestError::unavailable)? {
-                Err(over) if keeps_values => {
-                    return Ok(GroupChanged { time_ms, rejection: Some(over.to_string()) });
-                }
-                // The samples are still stored, and end after the lookback.
-                Err(_) => next.series.clear(),
-                Ok(()) => {}
+pub(crate) async fn change_group(
+    ingest: Ingest,
+    Protobuf(change): Protobuf<GroupChange>,
+    call: ServiceCall,
+) -> ServiceResult {
+    let writer =
+        TenantWriter::new(&ingest, &TenantId::new(&change.tenant).map_err(ServiceError::unavailable)?)?;
+    let lead = call.leadership()?;
+    let mut groups =
+        ingest.leaders.groups.lock(lead, (), load(&ingest, &writer.serving.cluster, lead)).await?;
+    let changed = apply(&writer, lead, &mut groups, change).await?;
+    groups.keep();
+    Ok(changed.encode_to_vec().into())
+}
+
+async fn apply(
+    writer: &TenantWriter,
+    lead: Leadership,
+    groups: &mut ShardGroups,
+    change: GroupChange,
+) -> ServiceResult<GroupChanged> {
+    let (cluster, tenant) = (&writer.serving.cluster, &writer.tenant);
+    cluster.confirm_leadership(lead).await?;
+    let key = format!("{KEY_PREFIX}{}/{:032x}", tenant.id, Fingerprint::of(&tenant.id, &change.group).0);
+    let group = groups.entry(tenant.id.clone()).or_default().entry(key.clone()).or_default();
+    // Of two samples with one timestamp, the earlier one might win.
+    let (time_ms, keeps_values) =
+        (change.time_ms.max(group.written_ms + 1), !tenant.limits.push_keep_alive.is_zero());
+    let mut next = StoredGroup { at: time_ms, series: change.applied_to(&group.stored, keeps_values) };
+    let ended: Vec<String> =
+        group.stored.series.keys().filter(|labels| !next.series.contains_key(*labels)).cloned().collect();
+    let is_due = |next: &StoredGroup, stored: &StoredGroup| {
+        next.series != stored.series || !next.series.is_empty() && time_ms - stored.at > EXPIRY_MS / 2
+    };
+    if is_due(&next, &group.stored) {
+        match cluster.check_quota(lead, &tenant.id, &tenant.limits, &[entry(&key, &next)])? {
+            Err(over) if keeps_values => {
+                return Ok(GroupChanged { time_ms, rejection: Some(over.to_string()) });
             }
+            // The samples are still stored, and end after the lookback.
+            Err(_) => next.series.clear(),
+            Ok(()) => {}
         }
-        group.written_ms = time_ms;
-        let markers: Vec<Sample<'_>> =
-            ended.iter().map(|labels| (labels.as_str(), time_ms, STALE_NAN_BITS)).collect();
-        write(writer, &markers).await?;
-        if is_due(&next, &group.stored) {
-            if let Err(error) = cluster.write_entries(lead, vec![entry(&key, &next)]).await {
-                // The write may still have taken effect.
-                *slot = None;
-                return Err(IngestError::unavailable(error));
-            }
-            group.stored = next;
-        }
-        if group.stored.series.len() == change.series.len() {
-            group.refreshed_ms = time_ms;
-        }
-        Ok(GroupChanged { time_ms, rejection: None })
     }
+    group.written_ms = time_ms;
+    let markers: Vec<Sample<'_>> =
+        ended.iter().map(|labels| (labels.as_str(), time_ms, STALE_NAN_BITS)).collect();
+    write(writer, &markers).await?;
+    if is_due(&next, &group.stored) {
+        cluster.write_entries(lead, vec![entry(&key, &next)]).await?;
+        group.stored = next;
+    }
+    if group.stored.series.len() == change.series.len() {
+        group.refreshed_ms = time_ms;
+    }
+    Ok(GroupChanged { time_ms, rejection: None })
 }
 
 fn entry(key: &str, group: &StoredGroup) -> StoreEntry {
     if group.series.is_empty() { store::remove(key) } else { store::put(key.to_owned(), group) }
 }
 
-/// Reads the groups of a shard whose leadership was just confirmed.
-fn load(ingest: &Ingest, cluster: &Cluster, lead: Leadership) -> Result<ShardGroups, IngestError> {
-    let mut groups = ShardGroups { lead, tenants: Default::default() };
-    for (key, value) in cluster.read_entries(lead.shard, KEY_PREFIX).map_err(IngestError::unavailable)? {
-        let key = String::from_utf8_lossy(&key).into_owned();
+async fn load(ingest: &Ingest, cluster: &Cluster, lead: Leadership) -> ServiceResult<ShardGroups> {
+    let mut groups = ShardGroups::default();
+    for (key, value) in ShardStore::open(cluster.clone(), lead).await?.scan(KEY_PREFIX)? {
         let tenant =
-            TenantId::new(key.split('/').nth(1).unwrap_or_default()).map_err(IngestError::unavailable)?;
-        let stored: StoredGroup = store::read(&key, &value).map_err(IngestError::unavailable)?;
+            TenantId::new(key.split('/').nth(1).unwrap_or_default()).map_err(ServiceError::unavailable)?;
+        let stored: StoredGroup = store::read(&key, &value)?;
         let group = Group { written_ms: ingest.clock.now_ms().max(stored.at), refreshed_ms: 0, stored };
         if !cluster.is_deleting(&tenant) {
-            groups.tenants.entry(tenant).or_default().insert(key, group);
+            groups.entry(tenant).or_default().insert(key, group);
         }
     }
     Ok(groups)
@@ -132,30 +139,20 @@ async fn write(writer: &TenantWriter, samples: &[Sample<'_>]) -> Result<WriteSum
 }
 
 /// Writes the values of the groups that are kept alive, and forgets the others when they expire. Never returns.
-pub(crate) async fn keep_alive(ingest: &Ingest) {
-    loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
-        let Ok(serving) = ingest.state.serving() else { continue };
-        let leads = serving.cluster.leaderships();
-        ingest.leaders.groups.retain(&leads);
-        // After an error, the same groups are due in the next round.
-        futures::future::join_all(leads.into_iter().map(|lead| refresh(ingest, &serving.cluster, lead)))
-            .await;
-    }
+pub(crate) async fn keep_alive(ingest: &Ingest, node: &NodeContext) {
+    let may_have_groups =
+        |lead: &Leadership| ingest.leaders.groups.try_update(*lead, (), |all| all.is_empty()) != Some(true);
+    let list = |_: &Serving, leads: &[Leadership]| leads.iter().copied().filter(may_have_groups).collect();
+    node.while_leading(REFRESH, list, |serving, lead| refresh(ingest.clone(), serving, lead)).await;
 }
 
-async fn refresh(ingest: &Ingest, cluster: &Cluster, lead: Leadership) -> Result<(), IngestError> {
-    let mut slot = ingest.leaders.groups.lock(lead).await;
-    let groups = match &mut *slot {
-        Some(groups) => groups,
-        empty => {
-            cluster.confirm_leadership(lead).await.map_err(IngestError::unavailable)?;
-            empty.insert(load(ingest, cluster, lead)?)
-        }
-    };
+async fn refresh(ingest: Ingest, serving: Arc<Serving>, lead: Leadership) -> ServiceResult<()> {
+    let cluster = &serving.cluster;
+    let mut groups = ingest.leaders.groups.lock(lead, (), load(&ingest, cluster, lead)).await?;
     let mut expired = Vec::new();
-    for (tenant, groups) in &mut groups.tenants {
-        let (writer, now_ms) = (TenantWriter::new(ingest, tenant)?, ingest.clock.now_ms());
+    let mut outcome = Ok(());
+    for (tenant, groups) in groups.iter_mut() {
+        let (writer, now_ms) = (TenantWriter::new(&ingest, tenant)?, ingest.clock.now_ms());
         let interval_ms = i64::try_from(writer.tenant.limits.push_keep_alive.as_millis()).unwrap_or(i64::MAX);
         let is_kept = |group: &Group| interval_ms > 0 && group.stored.series.values().any(Option::is_some);
         groups.retain(|_, group| !group.stored.series.is_empty() || group.written_ms >= now_ms - 1000);
@@ -171,7 +168,7 @@ async fn refresh(ingest: &Ingest, cluster: &Cluster, lead: Leadership) -> Result
             continue;
         }
         // A deposed leader would bring replaced values back.
-        cluster.confirm_leadership(lead).await.map_err(IngestError::unavailable)?;
+        cluster.confirm_leadership(lead).await?;
         due.iter_mut().for_each(|group| group.written_ms = now_ms.max(group.written_ms + 1));
         let mut samples = Vec::new();
         for group in &due {
@@ -180,16 +177,21 @@ async fn refresh(ingest: &Ingest, cluster: &Cluster, lead: Leadership) -> Result
                 values.filter_map(|(labels, bits)| Some((labels.as_str(), group.written_ms, (*bits)?))),
             );
         }
-        // One tenant's failure must not stop the others.
-        if let Ok(written) = write(&writer, &samples).await {
-            writer.charge_tenant(&written);
-            ingest.metrics.kept_alive_samples.inc_by(written.samples as u64);
-            due.iter_mut().for_each(|group| group.refreshed_ms = now_ms);
+        match write(&writer, &samples).await {
+            Ok(written) => {
+                writer.charge_tenant(&written);
+                ingest.metrics.kept_alive_samples.inc_by(written.samples as u64);
+                due.iter_mut().for_each(|group| group.refreshed_ms = now_ms);
+            }
+            // One tenant's failure must not stop the others.
+            Err(error) => outcome = Err(error.into()),
         }
     }
-    groups.tenants.retain(|_, groups| !groups.is_empty());
-    if !expired.is_empty() && cluster.write_entries(lead, expired).await.is_err() {
-        *slot = None;
+
+    groups.retain(|_, groups| !groups.is_empty());
+    if !expired.is_empty() {
+        cluster.write_entries(lead, expired).await?;
     }
-    Ok(())
+    groups.keep();
+    outcome
 }

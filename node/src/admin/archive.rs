@@ -8,7 +8,7 @@ use saturn_api::{ApiError, Params, Warnings, success_of};
 use saturn_proto::report::{ArchiveNodeReport, ArchiveReport};
 
 use super::AdminState;
-use crate::archiver::{ArchiveRequest, Archiver, RestoreOptions};
+use crate::archiver::{ArchiveRequest, Archiver, RestoreOptions, SERVICE};
 
 /// Default maximum age of the raw samples that are restored.
 const DEFAULT_RAW_AGE_MS: i64 = 30 * 86_400_000;
@@ -37,7 +37,7 @@ pub(crate) async fn save(State(admin): State<AdminState>, params: Params) -> Res
 async fn report(admin: &AdminState, request: ArchiveRequest) -> Result<Response, ApiError> {
     let (url, is_encrypted) = archiver(admin)?.location();
     let mut nodes = Vec::new();
-    for (node, response) in admin.state.cluster()?.call_members_json(&request).await? {
+    for (node, response) in admin.state.cluster()?.call_members_json(SERVICE, &request).await? {
         let node = node.to_string();
         nodes.push(response.unwrap_or_else(|error| ArchiveNodeReport {
             node,
@@ -60,7 +60,9 @@ pub(crate) async fn restore(State(admin): State<AdminState>, params: Params) -> 
     let plan =
         archiver.plan_restore(&serving, RestoreOptions { at_ms, samples, is_read_only, with_settings }).await;
     let plan = plan.map_err(|error| ApiError::unavailable(format!("cannot restore: {error:#}")))?;
-    for (node, response) in serving.cluster.call_members_json::<()>(&ArchiveRequest::Restore(plan)).await? {
+    for (node, response) in
+        serving.cluster.call_members_json::<()>(SERVICE, &ArchiveRequest::Restore(plan)).await?
+    {
         if let Err(error) = response {
             return Err(ApiError::unavailable(format!("cannot start the restore on {node}: {error}")));
         }

@@ -3,7 +3,6 @@
 //! A request names the node with the parameter `node` in its URL. The node that receives it checks the
 //! permission and writes the audit log, and the other node runs the handler.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
@@ -14,25 +13,23 @@ use axum::http::{HeaderMap, HeaderValue};
 use axum::middleware::Next;
 use axum::response::Response;
 use bytes::Bytes;
-use futures::future::BoxFuture;
 use prost::Message;
 use saturn_api::ApiError;
-use saturn_cluster::{Service, ServiceError, ServiceRequest};
+use saturn_cluster::{Protobuf, Service, ServiceCall, ServiceError, ServiceResult};
 use saturn_proto::operator::{NODE_HEADER, NODE_PARAMETER};
 use saturn_ring::NodeId;
 use tower::ServiceExt as _;
 
 use super::AdminState;
 
-/// The first bytes of a forwarded request.
-pub(crate) const REQUEST_PREFIX: &[u8] = b"admin 1\n";
+pub(crate) const SERVICE: Service = Service::new("admin").with_prefix(b"admin 1\n");
 /// How long another node may take to send a report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long another node may take for an operation, such as a compaction.
 const OPERATION_TIMEOUT: Duration = Duration::from_hours(24);
 
 #[derive(Message)]
-struct ForwardedRequest {
+pub(crate) struct ForwardedRequest {
     #[prost(string, tag = "1")]
     method: String,
     #[prost(string, tag = "2")]
@@ -91,33 +88,28 @@ async fn call(admin: &AdminState, node: NodeId, request: Request) -> Result<Resp
         body,
     };
     let timeout = if parts.method.is_safe() { REPORT_TIMEOUT } else { OPERATION_TIMEOUT };
-    let request = [REQUEST_PREFIX, &request.encode_to_vec()].concat();
-    let response = cluster.call_member_within(node, request.into(), timeout).await?;
+    let response = cluster.call_member_within(SERVICE, node, SERVICE.encode(&request), timeout).await?;
     let ForwardedResponse { status, content_type, body } =
         ForwardedResponse::decode(response).map_err(|error| ApiError::internal(error.to_string()))?;
     let response = Response::builder().status(status as u16).header(CONTENT_TYPE, content_type);
     response.body(Body::from(body)).map_err(|error| ApiError::internal(error.to_string()))
 }
 
-/// Handles forwarded requests with these routes.
-pub(crate) struct ForwardedRequests(pub(crate) Router);
-
-impl Service for ForwardedRequests {
-    fn handle(self: Arc<Self>, request: ServiceRequest) -> BoxFuture<'static, Result<Bytes, ServiceError>> {
-        Box::pin(async move {
-            let ForwardedRequest { method, uri, content_type: of_request, body } =
-                ForwardedRequest::decode(request.body.slice(REQUEST_PREFIX.len()..))
-                    .map_err(ServiceError::failed)?;
-            let request = Request::builder().method(&method[..]).uri(uri).header(CONTENT_TYPE, of_request);
-            let request = request.body(Body::from(body)).map_err(ServiceError::failed)?;
-            let Ok(response) = self.0.clone().oneshot(request).await;
-            let (parts, body) = response.into_parts();
-            let response = ForwardedResponse {
-                status: parts.status.as_u16().into(),
-                content_type: content_type(&parts.headers),
-                body: axum::body::to_bytes(body, usize::MAX).await.map_err(ServiceError::failed)?,
-            };
-            Ok(response.encode_to_vec().into())
-        })
-    }
+/// Handles a forwarded request with these routes.
+pub(crate) async fn handle(
+    routes: Router,
+    request: Protobuf<ForwardedRequest>,
+    _: ServiceCall,
+) -> ServiceResult {
+    let ForwardedRequest { method, uri, content_type: of_request, body } = request.0;
+    let request = Request::builder().method(&method[..]).uri(uri).header(CONTENT_TYPE, of_request);
+    let request = request.body(Body::from(body)).map_err(ServiceError::unavailable)?;
+    let Ok(response) = routes.oneshot(request).await;
+    let (parts, body) = response.into_parts();
+    let response = ForwardedResponse {
+        status: parts.status.as_u16().into(),
+        content_type: content_type(&parts.headers),
+        body: axum::body::to_bytes(body, usize::MAX).await.map_err(ServiceError::unavailable)?,
+    };
+    Ok(response.encode_to_vec().into())
 }

@@ -2,30 +2,29 @@
 //! can prune them later. Each string is the row `applied/NAME/STRING` in the store of shard 0.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use axum::extract::{Path, State};
 use axum::response::Response;
-use bytes::Bytes;
-use futures::future::BoxFuture;
 use prost::Message;
 use saturn_api::{ApiError, Params, Warnings, success_of};
+use saturn_cluster::families::{Backup, KeyFamily, Quota, Standby, family};
 use saturn_cluster::store::{self, ShardStore};
-use saturn_cluster::{NodeState, Service, ServiceError, ServiceRequest};
+use saturn_cluster::{NodeState, Protobuf, Service, ServiceCall, ServiceResult};
 use saturn_model::ShardId;
 use serde::Deserialize;
 
 use super::AdminState;
 
-/// The first bytes of a request to the shard leader.
-pub(crate) const REQUEST_PREFIX: &[u8] = b"inventory 1\n";
+pub(crate) const SERVICE: Service = Service::new("inventory").with_prefix(b"inventory 1\n");
+pub(crate) const ENTRIES: KeyFamily =
+    family("applied/*/*", Quota::BoundedBy("the size of an inventory"), Backup::OnChange, Standby::Local);
 const SHARD: ShardId = ShardId(0);
 const NAME_BYTES_MAX: usize = 253;
 /// Maximum size of the strings of one inventory.
 const INVENTORY_BYTES_MAX: usize = 3 << 20;
 
 #[derive(Message)]
-struct InventoryRequest {
+pub(crate) struct InventoryRequest {
     /// Empty to list the names of all inventories. Older releases then return none.
     #[prost(string, tag = "1")]
     name: String,
@@ -80,10 +79,8 @@ async fn call_leader(admin: &AdminState, request: InventoryRequest) -> Result<Ve
     if request.name.len() > NAME_BYTES_MAX {
         return Err(ApiError::bad_data(format!("the name is longer than {NAME_BYTES_MAX} bytes")));
     }
-    let body = [REQUEST_PREFIX, &request.encode_to_vec()].concat();
-    let response = admin.state.cluster()?.call_leader(SHARD, body.into()).await?;
-    let response =
-        InventoryResponse::decode(response).map_err(|error| ApiError::internal(error.to_string()))?;
+    let response: InventoryResponse =
+        admin.state.cluster()?.call_leader_protobuf(SERVICE, SHARD, &request).await?;
     if response.is_full {
         return Err(ApiError::bad_data(format!(
             "inventory {} has too many objects: apply them under several names",
@@ -93,38 +90,29 @@ async fn call_leader(admin: &AdminState, request: InventoryRequest) -> Result<Ve
     Ok(response.entries)
 }
 
-/// The service of the shard leader.
-pub(crate) struct Inventories(pub(crate) NodeState);
-
-impl Service for Inventories {
-    fn handle(self: Arc<Self>, request: ServiceRequest) -> BoxFuture<'static, Result<Bytes, ServiceError>> {
-        Box::pin(async move {
-            let InventoryRequest { name, add, remove } =
-                InventoryRequest::decode(&request.body[REQUEST_PREFIX.len()..])
-                    .map_err(ServiceError::failed)?;
-            let cluster = self.0.cluster()?;
-            let leadership = cluster.leadership(request.leader_shard()?).ok_or(ServiceError::NotLeader)?;
-            let store = ShardStore::open(cluster, leadership).await?;
-            if name.is_empty() {
-                let rows = store.scan(&store::key(["applied", ""]))?;
-                let names: BTreeSet<_> =
-                    rows.iter().filter_map(|(key, _)| store::parts(key).into_iter().nth(1)).collect();
-                let response = InventoryResponse { entries: Vec::from_iter(names), is_full: false };
-                return Ok(response.encode_to_vec().into());
-            }
-
-            let key = |entry: &str| store::key(["applied", &name, entry]);
-            let rows = store.scan(&key(""))?;
-            let entries: Vec<String> = rows.iter().filter_map(|(key, _)| store::parts(key).pop()).collect();
-            let bytes: usize = entries.iter().chain(&add).map(String::len).sum();
-            let is_full = !add.is_empty() && bytes > INVENTORY_BYTES_MAX;
-            if !is_full {
-                let added = add.iter().map(|entry| store::put(key(entry), &true));
-                store
-                    .commit(added.chain(remove.iter().map(|entry| store::remove(key(entry)))).collect())
-                    .await?;
-            }
-            Ok(InventoryResponse { entries, is_full }.encode_to_vec().into())
-        })
+pub(crate) async fn handle(
+    state: NodeState,
+    request: Protobuf<InventoryRequest>,
+    call: ServiceCall,
+) -> ServiceResult {
+    let InventoryRequest { name, add, remove } = request.0;
+    let store = ShardStore::open(state.cluster()?, call.leadership()?).await?;
+    if name.is_empty() {
+        let rows = store.scan(&store::key(["applied", ""]))?;
+        let names: BTreeSet<_> =
+            rows.iter().filter_map(|(key, _)| store::parts(key).into_iter().nth(1)).collect();
+        let response = InventoryResponse { entries: Vec::from_iter(names), is_full: false };
+        return Ok(response.encode_to_vec().into());
     }
+
+    let key = |entry: &str| store::key(["applied", &name, entry]);
+    let rows = store.scan(&key(""))?;
+    let entries: Vec<String> = rows.iter().filter_map(|(key, _)| store::parts(key).pop()).collect();
+    let bytes: usize = entries.iter().chain(&add).map(String::len).sum();
+    let is_full = !add.is_empty() && bytes > INVENTORY_BYTES_MAX;
+    if !is_full {
+        let added = add.iter().map(|entry| store::put(key(entry), &true));
+        store.commit(added.chain(remove.iter().map(|entry| store::remove(key(entry)))).collect()).await?;
+    }
+    Ok(InventoryResponse { entries, is_full }.encode_to_vec().into())
 }

@@ -1,25 +1,23 @@
 //! Status endpoints of the node: health, readiness, metrics, configuration, ring and build information.
 
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::extract::{RawQuery, State};
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use prometheus_client::encoding::{prometheus_text, text};
+use saturn_alerting::QuorumLossAlert;
 use saturn_api::{ApiError, Params, Warnings, success_of};
 use saturn_cluster::{Lifecycle, clock};
 use saturn_model::{MatchOp, Matcher};
 use saturn_proto::report::NodeReport;
-use saturn_storage::Engine;
-use tokio::sync::Mutex;
 
 use super::AdminState;
 use crate::process::exposition;
 
-/// How long a measurement of the disk is cached.
-const MEASUREMENT_TTL: Duration = Duration::from_secs(1);
+/// A node whose disk hangs reports that without the sizes of its data after this time.
+const STATS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// `GET /-/healthy`, with Prometheus's response text.
 pub(crate) async fn healthy() -> &'static str {
@@ -159,46 +157,24 @@ pub(crate) async fn ring(State(admin): State<AdminState>) -> Result<Response, Ap
     Ok(success_of(&admin.state.cluster()?.report(), &Warnings::default()))
 }
 
-/// Measures how long the disk takes for a durable write. The result is cached, because each measurement costs a
-/// write.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct DiskProbe(Arc<Mutex<Option<Measurement>>>);
-
-/// The time and the result of a measurement.
-type Measurement = (Instant, Option<Duration>);
-
-impl DiskProbe {
-    /// The latest measurement, or a new one; `None` if the write failed. One thread measures, and all callers
-    /// wait for it.
-    async fn measure(&self, engine: &Engine) -> Option<Duration> {
-        let mut last = self.0.lock().await;
-        match *last {
-            Some((at, took)) if at.elapsed() < MEASUREMENT_TTL => took,
-            _ => {
-                let engine = engine.clone();
-                let measured = tokio::task::spawn_blocking(move || engine.measure_fsync()).await;
-                let took = measured.ok().and_then(Result::ok);
-                *last = Some((Instant::now(), took));
-                took
-            }
-        }
-    }
-}
-
 /// `GET /api/v1/status/node`: this node's clock, disk and contents.
 pub(crate) async fn node(State(admin): State<AdminState>) -> Result<Response, ApiError> {
     let (engine, cluster) = (admin.state.engine()?, admin.state.cluster()?);
     let health = cluster.health();
-    let fsync = admin.disk.measure(&engine).await;
-    let stats = tokio::task::spawn_blocking(move || engine.stats()).await;
-    let stats = stats.map_err(|e| ApiError::internal(e.to_string()))?;
+    let counting = tokio::task::spawn_blocking(move || engine.stats());
+    let is_disk_hung = health.disk_problem.is_some();
+    let stats = tokio::select! {
+        stats = counting => stats.map_err(|e| ApiError::internal(e.to_string()))?,
+        () = tokio::time::sleep(STATS_TIMEOUT), if is_disk_hung => Default::default(),
+    };
+    let quorum_loss = admin.alerting.quorum_loss.as_ref();
     let report = NodeReport {
         id: admin.info.node_id.to_string(),
         zone: admin.info.zone.to_string(),
         version: env!("CARGO_PKG_VERSION").into(),
         ready: admin.state.serving().is_ok(),
         unix_ms: clock::unix_ms(),
-        fsync_ms: fsync.map(|took| took.as_secs_f64() * 1000.0),
+        fsync_ms: health.disk_latency.map(|took| took.as_secs_f64() * 1000.0),
         series: stats.series,
         head_samples: stats.head_samples,
         wal_bytes: stats.wal_bytes,
@@ -217,6 +193,9 @@ pub(crate) async fn node(State(admin): State<AdminState>) -> Result<Response, Ap
         host: admin.info.host.clone(),
         ignored_flags: health.ignored_flags,
         ambiguous_roles: admin.authenticator.ambiguous_roles(),
+        disk_problem: health.disk_problem,
+        quorum_loss_receiver: quorum_loss.map(QuorumLossAlert::receiver),
+        quorum_loss_problem: quorum_loss.and_then(QuorumLossAlert::problem),
     };
     Ok(success_of(&report, &Warnings::default()))
 }

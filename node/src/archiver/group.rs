@@ -6,6 +6,7 @@ use anyhow::Result;
 use saturn_archive::{
     ArchiveLeaderState, ArchiveRound, ArchiveSpan, PendingObject, ShardDeletions, ShardGroup, StoreWrite,
 };
+use saturn_cluster::families::Backup;
 use saturn_cluster::{Cluster, ClusterError, ClusterSettings, Leadership, Serving, StoreEntry};
 use saturn_model::{ShardId, TenantId, TimestampMs};
 use saturn_ring::{ArchivedObject, PARQUET_EXPORT, TenantSetting};
@@ -89,7 +90,7 @@ impl ShardGroup for LedShard<'_> {
     }
 
     fn changes_often(&self, key: &[u8]) -> bool {
-        self.archiver.services.changes_often(key)
+        self.archiver.services.families().backup_of(key) == Backup::Deferred
     }
 
     async fn write_entries(&self, writes: Vec<StoreWrite>) -> Result<()> {

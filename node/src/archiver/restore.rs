@@ -13,6 +13,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use saturn_archive::restore::{self, Catalogue};
 use saturn_archive::{ArchiveError, PREFIX, StoreWrite};
+use saturn_cluster::families::Backup;
 use saturn_cluster::{ClusterSettings, Leadership, Serving, StoreEntry, replace_file};
 use saturn_model::{ShardId, TimestampMs};
 use saturn_proto::report::RestoreReport;
@@ -333,7 +334,7 @@ impl Archiver {
                 let mut entries = self.entries_to_write(serving, lead.shard, at_ms, action).await?;
                 entries.push(StoreWrite { key: RESTORED.into(), value: Some(mark.clone().into()) });
                 write_in_batches(serving, lead, entries).await?;
-                self.services.entries_restored(lead.shard);
+                serving.cluster.entries_restored(lead.shard);
             }
             missing.retain(|shard| !has_entries(*shard));
             if missing.is_empty() {
@@ -361,7 +362,9 @@ impl Archiver {
         let mut entries = catalogue.store_writes(&self.view).await?;
         let is_of_index = |key: &[u8]| key.starts_with(PREFIX.as_bytes());
         match action {
-            EntriesAction::Drill => entries.retain(|entry| !self.services.causes_notifications(&entry.key)),
+            EntriesAction::Drill => {
+                entries.retain(|entry| self.services.families().backup_of(&entry.key) != Backup::NotForDrills)
+            }
             EntriesAction::Replace => {
                 entries.retain(|entry| !is_of_index(&entry.key));
                 let restored: BTreeSet<Vec<u8>> = entries.iter().map(|entry| entry.key.clone()).collect();

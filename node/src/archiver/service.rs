@@ -2,14 +2,17 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use futures::future::BoxFuture;
-use saturn_cluster::{Service, ServiceError, ServiceRequest, encode_json};
+use saturn_cluster::families::{Backup, KeyFamily, Quota, Standby, family};
+use saturn_cluster::{Json, Service, ServiceCall, ServiceError, ServiceResult, encode_json};
 use serde::{Deserialize, Serialize};
 
 use super::Archiver;
 use crate::archiver::eviction::Eviction;
 use crate::archiver::restore::RestorePlan;
+
+pub(crate) const SERVICE: Service = Service::new("archiver");
+pub(crate) const INDEX: KeyFamily =
+    family("archive/**", Quota::BoundedBy("the retention of the archive"), Backup::OnChange, Standby::Local);
 
 /// A request to the archiver of a node.
 #[derive(Debug, Serialize, Deserialize)]
@@ -27,34 +30,26 @@ pub(crate) enum ArchiveRequest {
     Evict(Eviction),
 }
 
-/// The service of the archiver. A node without an archive rejects all requests.
-pub(crate) struct ArchiveService(pub(crate) Option<Arc<Archiver>>);
-
-impl Service for ArchiveService {
-    fn handle(self: Arc<Self>, request: ServiceRequest) -> BoxFuture<'static, Result<Bytes, ServiceError>> {
-        Box::pin(async move {
-            let missing = || {
-                ServiceError::failed(
-                    "no archive is configured on this node: set --archive.url on all nodes \
-                     (err-saturn-archive-not-configured)",
-                )
-            };
-            let archiver = self.0.as_ref().ok_or_else(missing)?;
-            let report = match request.json()? {
-                ArchiveRequest::Report(false) => archiver.node_report(),
-                ArchiveRequest::Report(true) => archiver.trigger(false),
-                ArchiveRequest::AcceptLoss => archiver.trigger(true),
-                ArchiveRequest::Restore(plan) => {
-                    let begun = archiver.begin_restore(archiver.state.serving()?, plan);
-                    begun.map_err(|error| ServiceError::failed(format!("{error:#}")))?;
-                    return Ok(encode_json(&()));
-                }
-                ArchiveRequest::Evict(eviction) => {
-                    archiver.evict(&eviction);
-                    return Ok(encode_json(&()));
-                }
-            };
-            Ok(encode_json(&report))
-        })
-    }
+pub(crate) async fn handle(
+    archiver: Option<Arc<Archiver>>,
+    Json(request): Json<ArchiveRequest>,
+    _: ServiceCall,
+) -> ServiceResult {
+    let missing = "no archive is configured on this node: set --archive.url on all nodes \
+                   (err-saturn-archive-not-configured)";
+    let archiver = archiver.ok_or_else(|| ServiceError::unavailable(missing))?;
+    let report = match request {
+        ArchiveRequest::Report(false) => archiver.node_report(),
+        ArchiveRequest::Report(true) => archiver.trigger(false),
+        ArchiveRequest::AcceptLoss => archiver.trigger(true),
+        ArchiveRequest::Restore(plan) => {
+            archiver.begin_restore(archiver.state.serving()?, plan).map_err(ServiceError::unavailable)?;
+            return Ok(encode_json(&()));
+        }
+        ArchiveRequest::Evict(eviction) => {
+            archiver.evict(&eviction);
+            return Ok(encode_json(&()));
+        }
+    };
+    Ok(encode_json(&report))
 }

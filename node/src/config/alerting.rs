@@ -4,14 +4,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use reqwest::Url;
-use saturn_alerting::{AlertingConfig, AllowedNetworks};
+use saturn_alerting::{AlertingConfig, AllowedNetworks, QuorumLossConfig};
 use saturn_model::{Labels, TimestampMs};
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
 
 use super::settings::{
     ALERTING_ALERTMANAGERS, ALERTING_BACKLOG_WAIT, ALERTING_CONCURRENCY, ALERTING_CONFIG_FILE,
     ALERTING_EVALUATE_RULES, ALERTING_EXTERNAL_LABELS, ALERTING_EXTERNAL_URL, ALERTING_PRIVATE_NETWORKS,
-    HTTP_LISTEN,
+    ALERTING_QUORUM_LOSS_RECEIVER, ALERTING_QUORUM_LOSS_TENANT, HTTP_LISTEN,
 };
 use super::value::Value;
 use super::{ConfigError, RawSettings, host_name, read_file};
@@ -57,7 +57,31 @@ pub(super) fn read(
         availability_file: data_dir.join("last-available"),
         backlog_wait: raw.value(ALERTING_BACKLOG_WAIT).duration()?,
         crash_log: data_dir.join("rule-crashes"),
+        quorum_loss: read_quorum_loss(raw, data_dir, &text)?,
     })
+}
+
+fn read_quorum_loss(
+    raw: &RawSettings,
+    data_dir: &Path,
+    fallback: &str,
+) -> Result<Option<QuorumLossConfig>, ConfigError> {
+    let tenant = raw.explicit(ALERTING_QUORUM_LOSS_TENANT);
+    let Some(value) = raw.explicit(ALERTING_QUORUM_LOSS_RECEIVER) else {
+        let expected = format!("no value unless --{ALERTING_QUORUM_LOSS_RECEIVER} is set");
+        return tenant.map_or(Ok(None), |tenant| Err(tenant.invalid(expected)));
+    };
+
+    let receiver = value.non_empty()?;
+    let fallback = TenantAlertmanagerConfig::parse(&wrapped(fallback), TimestampMs(0));
+    if tenant.is_none() && !fallback.is_ok_and(|own| own.config.receiver(&receiver).is_some()) {
+        return Err(value.invalid(format!(
+            "a receiver in --{ALERTING_CONFIG_FILE}, or in the configuration of --{ALERTING_QUORUM_LOSS_TENANT}"
+        )));
+    }
+
+    let tenant = tenant.map(Value::tenant).transpose()?;
+    Ok(Some(QuorumLossConfig { receiver, tenant, file: data_dir.join("quorum-loss.json") }))
 }
 
 /// Replaces an address such as `0.0.0.0`, which a link cannot lead to.

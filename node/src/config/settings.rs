@@ -607,6 +607,26 @@ pub(super) const SETTINGS: &[Setting] = &[
                Unset: all on a loopback address without a cluster secret or credentials, otherwise none.",
     },
     Setting {
+        flag: ALERTING_QUORUM_LOSS_RECEIVER,
+        kind: Kind::Receiver,
+        unit: "",
+        min: 0,
+        max: 0,
+        default: "",
+        help: "Alertmanager receiver that this node notifies after two minutes without a quorum, and again \
+               when it has one. Unset: nobody is notified.",
+    },
+    Setting {
+        flag: ALERTING_QUORUM_LOSS_TENANT,
+        kind: Kind::Tenant,
+        unit: "",
+        min: 0,
+        max: 0,
+        default: "",
+        help: "Tenant whose Alertmanager configuration defines that receiver. The node keeps a local copy. \
+               Unset: the receiver is in --alerting.config-file.",
+    },
+    Setting {
         flag: SOURCES_FILE,
         kind: Kind::Path,
         unit: "",

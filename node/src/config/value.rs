@@ -64,6 +64,7 @@ impl Value {
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         match self.setting.kind {
             Kind::Path => self.path().map(drop),
+            Kind::Receiver => self.non_empty().map(drop),
             Kind::Name => self.name().map(drop),
             Kind::Tenant => self.tenant().map(drop),
             Kind::AddressList => self.address_list().map(drop),
@@ -84,12 +85,12 @@ impl Value {
         }
     }
 
+    pub(super) fn non_empty(&self) -> Result<String, ConfigError> {
+        if self.text.is_empty() { Err(self.invalid(self.setting.expected())) } else { Ok(self.text.clone()) }
+    }
+
     pub(super) fn path(&self) -> Result<PathBuf, ConfigError> {
-        if self.text.is_empty() {
-            Err(self.invalid(self.setting.expected()))
-        } else {
-            Ok(PathBuf::from(&self.text))
-        }
+        self.non_empty().map(PathBuf::from)
     }
 
     pub(super) fn name(&self) -> Result<String, ConfigError> {

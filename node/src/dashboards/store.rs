@@ -5,6 +5,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use saturn_cluster::documents::{Document, Documents, RequestError, encode_reply};
+use saturn_cluster::families::{Backup, EntryKind, KeyFamily, Quota, Standby, family};
 use saturn_cluster::store::{StoreError, key};
 use saturn_dashboards::DASHBOARD_BYTES_MAX;
 use saturn_model::TimestampMs;
@@ -16,6 +17,17 @@ const DASHBOARDS_MAX: usize = 1000;
 const LINKS_PATH: &str = "links";
 /// The zstd level of dashboards, which are rarely written.
 const COMPRESSION_LEVEL: i32 = 9;
+
+pub(super) const ENTRIES: [KeyFamily; 2] = [
+    family("desk/TENANT/dashboards/*", Quota::ByValue(dashboard_quota), Backup::OnChange, Standby::Copied),
+    family("desk/TENANT/links", Quota::Of(EntryKind::Rules), Backup::OnChange, Standby::Copied),
+];
+
+/// A deleted dashboard counts as an earlier version.
+fn dashboard_quota(value: &[u8]) -> EntryKind {
+    let is_deleted = serde_json::from_slice(value).is_ok_and(|own: Dashboard| own.document.text.is_none());
+    if is_deleted { EntryKind::Versions } else { EntryKind::Dashboards }
+}
 
 /// A stored dashboard.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::inventory::InventoryError;
-use super::wire::{decode_response, encode_request};
+use super::wire::{SERVICE, decode_response, encode_request};
 
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 const BATCH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -79,7 +79,7 @@ impl Batches {
                 let next = Queue { sent_at: Some(Instant::now()), ..Queue::default() };
                 let Queue { batch, senders, .. } = std::mem::replace(&mut *queue.lock(), next);
                 let request = encode_request(&tenant, &batch)?;
-                let response = cluster.call_member_within(leader, request, BATCH_TIMEOUT).await?;
+                let response = cluster.call_member_within(SERVICE, leader, request, BATCH_TIMEOUT).await?;
                 let responses: Vec<Option<Response>> = decode_response(&response)?;
                 for (sender, response) in senders.into_iter().zip(responses) {
                     if let Some(response) = response {

@@ -11,13 +11,13 @@
 //!
 //! Each partition has these entries in its own shard.
 
-use std::collections::HashMap;
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Result;
-use futures::StreamExt as _;
-use saturn_cluster::{Cluster, EntryKind, Leadership, Serving, StoreEntry};
+use anyhow::{Context as _, Result};
+use saturn_cluster::families::EntryKind;
+use saturn_cluster::{Cluster, LeaderTask, Leadership, Locked, Serving, StoreEntry};
 use saturn_formats::fleet::Heartbeat;
 use saturn_ingest::AppendError;
 use saturn_model::{ShardId, TenantId, TimestampMs};
@@ -28,7 +28,7 @@ use crate::fleet::inventory::{FleetRequest, FleetResponse, Inventory, InventoryE
 use crate::fleet::partitions::{PARTITIONS_MAX, PartitionRequest, Partitions};
 use crate::fleet::series::AgentSeries;
 
-const TICK_INTERVAL: Duration = Duration::from_secs(5);
+const TICKS: LeaderTask = LeaderTask { name: "fleet", interval: Duration::from_secs(5), concurrency: 16 };
 /// An inventory's series are written on one of this many ticks. Its shard chooses which, to spread the load.
 const TICKS_PER_WRITE: u16 = 3;
 /// The partitions of an inventory start their ticks this far apart, so that they do not occupy all cores at once.
@@ -38,7 +38,6 @@ const SAMPLES_PER_WRITE: usize = 2000;
 /// The writes of a large inventory are spread over this time, so that heartbeats do not queue behind them.
 const WRITES_SPREAD_OVER: Duration = Duration::from_secs(4);
 const SERIES_PER_WRITE: usize = 1000;
-const FLEET_CONCURRENCY: usize = 16;
 
 fn stored_version(cluster: &Cluster, tenant: &TenantId, leadership: Leadership) -> Result<u64> {
     let key = format!("{FLEETS}{tenant}");
@@ -66,23 +65,12 @@ impl Fleet {
     pub(super) async fn lock(
         &self,
         tenant: &TenantId,
-        shard: ShardId,
-    ) -> tokio::sync::OwnedMutexGuard<Option<LoadedFleet>> {
-        let cached = Arc::clone(self.loaded.lock().entry((tenant.clone(), shard)).or_default());
-        cached.lock_owned().await
+        leadership: Leadership,
+    ) -> Result<Locked<'_, TenantId, LoadedFleet>> {
+        self.loaded.lock(leadership, tenant.clone(), self.load(tenant, leadership)).await
     }
 
-    /// Takes the fleet out of the cache, or loads it. After an error the caller does not put it back, so that it
-    /// is loaded again.
-    pub(super) async fn take(
-        &self,
-        cached: &mut Option<LoadedFleet>,
-        tenant: &TenantId,
-        leadership: Leadership,
-    ) -> Result<LoadedFleet> {
-        if let Some(fleet) = cached.take().filter(|fleet| fleet.leadership == leadership) {
-            return Ok(fleet);
-        }
+    async fn load(&self, tenant: &TenantId, leadership: Leadership) -> Result<LoadedFleet> {
         let (cluster, prefix) = (self.node.state.cluster()?, format!("fleet/{tenant}/"));
         cluster.confirm_leadership(leadership).await?;
         let shards = PartitionShards::of(&*self.node.state.serving()?, tenant);
@@ -103,6 +91,7 @@ impl Fleet {
             inventory,
             series: Arc::new(series.into()),
             has_written: false,
+            phase: leadership.shard.0,
             bridged: None,
         })
     }
@@ -116,8 +105,7 @@ impl Fleet {
     ) -> Result<Result<FleetResponse, InventoryError>> {
         let serving = self.node.state.serving()?;
         let can_wait = matches!(&request, FleetRequest::Heartbeat(heartbeat) if !heartbeat.retires);
-        let mut cached = self.lock(tenant, leadership.shard).await;
-        let mut fleet = self.take(&mut cached, tenant, leadership).await?;
+        let mut fleet = self.lock(tenant, leadership).await?;
         let is_handover = matches!(request, FleetRequest::Partition(PartitionRequest::Open { .. }));
         let response = self.apply(&serving, tenant, &mut fleet, request)?;
         if is_handover {
@@ -127,7 +115,7 @@ impl Fleet {
         if !can_wait || !fleet.has_written {
             fleet.save(&serving.cluster, tenant).await?;
         }
-        *cached = Some(fleet);
+        fleet.keep();
         Ok(response)
     }
 
@@ -140,10 +128,10 @@ impl Fleet {
     ) -> Option<Result<FleetResponse, InventoryError>> {
         let serving = self.node.state.serving().ok()?;
         let leadership = serving.cluster.leadership(shard).filter(|_| !heartbeat.retires)?;
-        let cached = Arc::clone(self.loaded.lock().get(&(tenant.clone(), shard))?);
-        let mut cached = cached.try_lock().ok()?;
-        let fleet = cached.as_mut().filter(|fleet| fleet.leadership == leadership && fleet.has_written)?;
-        self.apply(&serving, tenant, fleet, FleetRequest::Heartbeat(heartbeat.into())).ok()
+        self.loaded.try_update(leadership, tenant.clone(), |fleet| {
+            let request = fleet.has_written.then(|| FleetRequest::Heartbeat(heartbeat.into()))?;
+            self.apply(&serving, tenant, fleet, request).ok()
+        })?
     }
 
     /// Applies a request to the inventory in memory, within the tenant's limits.
@@ -164,22 +152,12 @@ impl Fleet {
             .and_then(|()| fleet.inventory.handle(request, limits.hosts_max, self.node.clock.now_ms())))
     }
 
-    async fn tick(
-        &self,
-        serving: &Serving,
-        tenant: &TenantId,
-        leadership: Leadership,
-        phase: u16,
-    ) -> Result<()> {
+    async fn tick(&self, serving: &Serving, tenant: &TenantId, leadership: Leadership) -> Result<()> {
         let cluster = &serving.cluster;
         cluster.confirm_leadership(leadership).await?;
-        let mut cached = self.lock(tenant, leadership.shard).await;
-        let mut fleet = self.take(&mut cached, tenant, leadership).await?;
-        // The agents of a suspended tenant cannot send heartbeats. A different version means that the entries
-        // were restored from the archive.
-        if serving.coordinator.tenant(tenant).is_suspended
-            || stored_version(cluster, tenant, leadership)? != fleet.inventory.last_version
-        {
+        let mut fleet = self.lock(tenant, leadership).await?;
+        // The agents of a suspended tenant cannot send heartbeats.
+        if serving.coordinator.tenant(tenant).is_suspended {
             return Ok(());
         }
         let (timestamp, mut agents) = (TimestampMs(self.node.clock.now_ms()), None);
@@ -189,14 +167,14 @@ impl Fleet {
             outage.map(|outage| fleet.inventory.bridge(outage.start.0..outage.end.0)).unwrap_or_default();
         fleet.inventory.expire(timestamp.0);
         fleet.save(cluster, tenant).await?;
-        if !fleet.has_written || leadership.shard.0 % TICKS_PER_WRITE == phase {
+        fleet.phase = (fleet.phase + 1) % TICKS_PER_WRITE;
+        if !fleet.has_written || fleet.phase == 0 {
             fleet.has_written = true;
             agents = Some(fleet.inventory.snapshot());
         }
         let ended = agents.as_ref().map(|_| fleet.inventory.ended());
         let (series, is_primary) = (Arc::clone(&fleet.series), fleet.inventory.partitions.is_primary());
-        *cached = Some(fleet);
-        drop(cached);
+        fleet.keep();
         let written = Arc::clone(&series);
         // Building the labels takes long, and heartbeats must not wait for it.
         let samples = move || agents.map(|agents| series.lock().samples(&agents)).unwrap_or_default();
@@ -214,7 +192,7 @@ impl Fleet {
             outcome = outcome.and(self.appender.append_series(tenant, series).await);
         }
         if !outcome.as_ref().is_err_and(AppendError::is_retryable)
-            && let Some(fleet) = &mut *self.lock(tenant, leadership.shard).await
+            && let Some(mut fleet) = self.loaded.lock_loaded(leadership, tenant.clone()).await
         {
             fleet.bridged = outage.or(fleet.bridged);
             // An inventory that was loaded again meanwhile has not written these markers.
@@ -222,40 +200,42 @@ impl Fleet {
                 fleet.series.lock().confirm_written();
                 fleet.inventory.confirm_ended(&ended);
             }
+            fleet.keep();
         }
         if is_primary {
             self.coordinate(serving, tenant, leadership).await?;
         }
-        Ok(outcome?)
+        // Samples over a limit of the tenant are counted as rejected. The task has not failed.
+        outcome.or_else(|error| if error.is_retryable() { Err(error.into()) } else { Ok(()) })
     }
 
     /// Maintains the fleets of the shards that this node leads, including those whose agents are all silent.
     /// Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
-        let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + TICK_INTERVAL, TICK_INTERVAL);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        for phase in (0..TICKS_PER_WRITE).cycle() {
-            let started = ticks.tick().await;
-            self.batches.remove_idle();
-            let Ok(serving) = self.node.state.serving() else { continue };
-            let mut led = HashMap::new();
-            for leadership in serving.cluster.leaderships() {
-                let entries = serving.cluster.read_entries(leadership.shard, FLEETS).unwrap_or_default();
-                led.extend(entries.iter().filter_map(|(key, _)| {
-                    let tenant = TenantId::new(str::from_utf8(&key[FLEETS.len()..]).ok()?).ok()?;
-                    Some(((tenant, leadership.shard), leadership))
-                }));
+        let tick = |serving: Arc<Serving>, (leadership, tenant): (Leadership, TenantId)| {
+            let partition = PartitionShards::of(&serving, &tenant).partition(leadership.shard);
+            let offset = tokio::time::sleep(PARTITION_OFFSET * u32::from(partition));
+            let fleet = Arc::clone(&self);
+            async move {
+                offset.await;
+                fleet.tick(&serving, &tenant, leadership).await.with_context(|| format!("tenant {tenant}"))
             }
-            self.loaded.lock().retain(|key, cached| led.contains_key(key) || Arc::strong_count(cached) > 1);
-            let (fleet, serving) = (&self, &serving);
-            let tick = |((tenant, shard), leadership)| async move {
-                let partition = PartitionShards::of(serving, &tenant).partition(shard);
-                tokio::time::sleep_until(started + PARTITION_OFFSET * u32::from(partition)).await;
-                if let Err(error) = fleet.tick(serving, &tenant, leadership, phase).await {
-                    tracing::info!(%tenant, %error, "cannot store the state of the agents; retrying");
-                }
-            };
-            futures::stream::iter(led).for_each_concurrent(FLEET_CONCURRENCY, tick).await;
+        };
+        self.node.while_leading(TICKS, |serving, all| self.stored_fleets(&serving.cluster, all), tick).await;
+    }
+
+    /// Lists the fleets in these shards, and frees the memory of all others.
+    fn stored_fleets(&self, cluster: &Cluster, leaderships: &[Leadership]) -> Vec<(Leadership, TenantId)> {
+        let mut fleets = HashSet::new();
+        for leadership in leaderships {
+            for (key, _) in cluster.read_entries(leadership.shard, FLEETS).unwrap_or_default() {
+                let tenant = TenantId::new(&String::from_utf8_lossy(&key[FLEETS.len()..]));
+                fleets.extend(tenant.map(|tenant| (*leadership, tenant)));
+            }
         }
+
+        self.batches.remove_idle();
+        self.loaded.invalidate(|leadership, tenant| !fleets.contains(&(leadership, tenant.clone())));
+        Vec::from_iter(fleets)
     }
 }

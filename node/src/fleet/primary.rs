@@ -8,7 +8,7 @@ use anyhow::{Context as _, Result, anyhow};
 use futures::future::{join_all, try_join_all};
 use saturn_cluster::{Leadership, Serving};
 use saturn_formats::fleet::FleetReport;
-use saturn_model::{ShardId, TenantId};
+use saturn_model::TenantId;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::{Fleet, PartitionShards};
@@ -17,8 +17,6 @@ use crate::fleet::partitions::PartitionStatus;
 
 /// How long another partition may take to respond.
 const PARTITION_TIMEOUT: Duration = Duration::from_secs(5);
-/// No shard has this number. Its lock keeps a tick from reopening partitions while the inventory is cleared.
-const COORDINATION: ShardId = ShardId(u16::MAX);
 
 /// Adds the listing of another partition.
 fn merge(all: &mut FleetReport, other: FleetReport, limit: usize) {
@@ -61,11 +59,10 @@ impl Fleet {
         leadership: Leadership,
         change: impl FnOnce(&mut Inventory) -> T,
     ) -> Result<T> {
-        let mut cached = self.lock(tenant, leadership.shard).await;
-        let mut fleet = self.take(&mut cached, tenant, leadership).await?;
+        let mut fleet = self.lock(tenant, leadership).await?;
         let result = change(&mut fleet.inventory);
         fleet.save(&self.node.state.serving()?.cluster, tenant).await?;
-        *cached = Some(fleet);
+        fleet.keep();
         Ok(result)
     }
 
@@ -96,7 +93,7 @@ impl Fleet {
                 Ok(response)
             }
             FleetRequest::Clear => {
-                let _coordinating = self.lock(tenant, COORDINATION).await;
+                let _coordinating = self.coordinating.lock_or_create(leadership, tenant.clone(), || ()).await;
                 let others = self.with_inventory(tenant, leadership, handed_over).await?.into_iter();
                 try_join_all(others.map(|partition| self.ask::<IgnoredAny>(tenant, partition, &request)))
                     .await?;
@@ -139,7 +136,7 @@ impl Fleet {
         tenant: &TenantId,
         leadership: Leadership,
     ) -> Result<()> {
-        let _coordinating = self.lock(tenant, COORDINATION).await;
+        let _coordinating = self.coordinating.lock_or_create(leadership, tenant.clone(), || ()).await;
         let requests =
             self.with_inventory(tenant, leadership, |inventory| inventory.status_requests()).await?;
         let calls = requests.iter().map(|(partition, request)| self.ask(tenant, *partition, request));
@@ -186,8 +183,7 @@ impl Fleet {
         leadership: Leadership,
         partition: u16,
     ) -> Result<()> {
-        let mut cached = self.lock(tenant, leadership.shard).await;
-        let mut fleet = self.take(&mut cached, tenant, leadership).await?;
+        let mut fleet = self.lock(tenant, leadership).await?;
         serving.cluster.confirm_leadership(leadership).await?;
         let open = fleet.inventory.open_request(partition, self.node.clock.now_ms());
         let opened = self.ask::<IgnoredAny>(tenant, partition, &open).await;
@@ -200,7 +196,7 @@ impl Fleet {
             fleet.series.lock().forget(|name| fleet.inventory.partitions.is_moved(name));
             fleet.save(&serving.cluster, tenant).await?;
         }
-        *cached = Some(fleet);
+        fleet.keep();
         opened.map(drop)
     }
 }

@@ -1,24 +1,24 @@
 //! The encoding of the fleet's requests between nodes.
 
 use bytes::Bytes;
-use saturn_ingest::REQUEST_PREFIX;
+use saturn_cluster::Service;
 use saturn_model::TenantId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// A request is [`REQUEST_PREFIX`] followed by the tenant, this number and a JSON string, encoded with postcard.
+pub(super) const SERVICE: Service = Service::new("fleet").with_prefix(b"ingest 1\n").on_workers();
+/// A request has the tenant, this number and a JSON string, encoded with postcard.
 /// The response is a JSON string too, so that heartbeats can get new fields. A request without a shard is a
 /// batch of heartbeats.
-pub(crate) const REQUEST_VARIANT: u32 = 2;
+const REQUEST_VARIANT: u32 = 2;
 
 pub(super) fn encode_request(tenant: &TenantId, request: &impl Serialize) -> anyhow::Result<Bytes> {
     let request = (tenant, REQUEST_VARIANT, serde_json::to_string(request)?);
-    Ok(postcard::to_extend(&request, REQUEST_PREFIX.to_vec())?.into())
+    Ok(postcard::to_extend(&request, SERVICE.prefix().to_vec())?.into())
 }
 
 pub(super) fn decode_request(request: &[u8]) -> anyhow::Result<(TenantId, &str)> {
-    let body = request.strip_prefix(REQUEST_PREFIX).unwrap_or_default();
-    let (tenant, _, json): (TenantId, u32, &str) = postcard::from_bytes(body)?;
+    let (tenant, _, json): (TenantId, u32, &str) = postcard::from_bytes(request)?;
     Ok((tenant, json))
 }
 

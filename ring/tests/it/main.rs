@@ -7,3 +7,4 @@ mod deletion_model;
 mod membership;
 mod model_checker;
 mod move_model;
+mod voters;

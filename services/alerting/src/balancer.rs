@@ -4,28 +4,26 @@
 //! others restart ends up with all rules. If they use most of its evaluation capacity, it hands some shards
 //! over to other nodes.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use saturn_cluster::{Cluster, Intervals, NodeState, NotReady, encode_json, tasks};
+use saturn_cluster::{Cluster, Intervals, NodeState, encode_json, tasks};
 use saturn_model::ShardId;
 use saturn_ring::NodeId;
 
 use super::leader::ShardLeader;
-use super::rpc::AlertingRequest;
+use super::rpc::{AlertingRequest, SERVICE};
 use crate::leader::LedShards;
 use crate::metrics::AlertingMetrics;
 
 /// The share of its evaluation capacity above which a node hands shards over.
 const BUSY_MAX: f64 = 0.7;
-/// Voters reject candidates for 2 seconds after they last heard from their leader.
-const ELECTION_DELAY: Duration = Duration::from_millis(2500);
-/// How long this node does not take back a shard that it handed over.
+/// If no other node has become the leader after this time, this node resumes the work.
 const HANDOVER_GRACE: Duration = Duration::from_secs(10);
 
-/// The rule load of this node, and its recent handovers.
+/// The rule load of this node.
 pub(crate) struct Balancer {
     state: NodeState,
     led_shards: Arc<LedShards>,
@@ -34,7 +32,6 @@ pub(crate) struct Balancer {
     concurrency: usize,
     /// The share of the evaluation capacity that was used in the last interval.
     busy: Mutex<f64>,
-    handed_over: Mutex<HashMap<ShardId, Instant>>,
 }
 
 impl Balancer {
@@ -44,23 +41,11 @@ impl Balancer {
         metrics: Arc<AlertingMetrics>,
         concurrency: usize,
     ) -> Self {
-        Self {
-            state,
-            led_shards,
-            metrics,
-            concurrency,
-            busy: Mutex::default(),
-            handed_over: Mutex::default(),
-        }
+        Self { state, led_shards, metrics, concurrency, busy: Mutex::default() }
     }
 
     pub(crate) fn busy(&self) -> f64 {
         *self.busy.lock()
-    }
-
-    /// Whether this node recently handed the shard over.
-    pub(crate) fn is_handed_over(&self, shard: ShardId) -> bool {
-        self.handed_over.lock().get(&shard).is_some_and(|since| since.elapsed() < HANDOVER_GRACE)
     }
 }
 
@@ -98,11 +83,13 @@ impl Balancer {
     }
 
     async fn hand_over(&self, cluster: &Cluster, busy: f64, worked: Vec<(Arc<ShardLeader>, f64)>) {
-        let Ok(responses) = cluster.call_members_json::<f64>(&AlertingRequest::Busy).await else { return };
+        let Ok(responses) = cluster.call_members_json::<f64>(SERVICE, &AlertingRequest::Busy).await else {
+            return;
+        };
         let loads = responses.into_iter().filter_map(|(node, load)| Some((node, load.ok()?)));
         let leaders: BTreeMap<ShardId, Arc<ShardLeader>> =
             worked.iter().map(|(leader, _)| (leader.shard(), Arc::clone(leader))).collect();
-        // Notifications in flight are sent twice when a tenant store moves.
+        // A stalled receiver would hold up the handover of a tenant store.
         let movable = worked.iter().filter(|(leader, _)| leader.has_no_tenant_store());
         let shards = movable.map(|(leader, busy)| {
             let shard = leader.shard();
@@ -115,25 +102,18 @@ impl Balancer {
                 busy * 100.0
             );
             // This can take long if many rules are waiting to be evaluated.
-            leaders[&shard].stop_gracefully().await;
-            self.handed_over.lock().insert(shard, Instant::now());
-            self.led_shards.unload(shard);
-            if let Err(error) = cluster.call_member(node, encode_json(&AlertingRequest::Lead(shard.0))).await
-            {
+            leaders[&shard].finish_work().await;
+            let store = Arc::clone(&leaders[&shard].store);
+            let request = encode_json(&AlertingRequest::Lead(shard.0));
+            if let Err(error) = cluster.call_member(SERVICE, node, request).await {
                 tracing::info!(%shard, %error, "cannot move the rules of a shard to another node");
-                self.handed_over.lock().remove(&shard);
+                store.mark_stale();
             }
+            tasks::spawn("shard leadership transfer", async move {
+                tokio::time::sleep(HANDOVER_GRACE).await;
+                store.mark_stale();
+            });
         }
-    }
-
-    /// Takes over a shard that another node hands over.
-    pub(crate) fn lead(&self, shard: ShardId) -> Result<(), NotReady> {
-        let cluster = self.state.cluster()?;
-        tasks::spawn("shard leadership transfer", async move {
-            tokio::time::sleep(ELECTION_DELAY).await;
-            cluster.campaign(shard).await;
-        });
-        Ok(())
     }
 }
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use saturn_model::Labels;
+use saturn_model::{Labels, TenantId};
 
 use crate::networks::AllowedNetworks;
 
@@ -36,4 +36,17 @@ pub struct AlertingConfig {
     pub concurrency: usize,
     /// Private networks to which notifications may be sent.
     pub networks: AllowedNetworks,
+    /// The receiver that this node notifies when it has no quorum.
+    pub quorum_loss: Option<QuorumLossConfig>,
+}
+
+/// The settings of the notification about a lost quorum.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QuorumLossConfig {
+    /// The name of the receiver.
+    pub receiver: String,
+    /// The tenant whose Alertmanager configuration has the receiver. `None` for the fallback configuration.
+    pub tenant: Option<TenantId>,
+    /// The file with this node's copy of that configuration, and with the state of the alert.
+    pub file: PathBuf,
 }

@@ -41,7 +41,7 @@ pub(crate) enum AlertingError {
 
 impl From<AlertingError> for ServiceError {
     fn from(error: AlertingError) -> Self {
-        Self::failed(error)
+        Self::unavailable(error)
     }
 }
 

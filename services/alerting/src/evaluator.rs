@@ -45,8 +45,8 @@ use crate::metrics::RuleCounts;
 use crate::querier::RuleQuery;
 use crate::rule_index::{GroupProgress, IndexedGroup, Registration};
 
-/// An evaluation without state changes is committed only this often. A new leader repeats the later ones,
-/// with the same results.
+/// An evaluation without state changes is committed only this often, and before a handover. After a
+/// failure, the new leader repeats the later ones, with the same results.
 const CHECKPOINT_INTERVAL_MS: i64 = 60_000;
 
 /// The evaluation loop and state of one rule group.
@@ -427,6 +427,13 @@ impl Evaluator {
             failpoints::hit("rules: committed");
         }
         Ok(Some(at))
+    }
+
+    /// The entries that commit the last evaluation, if it changed nothing and is not committed yet.
+    pub(crate) fn checkpoint(&self) -> Vec<StoreEntry> {
+        let state = self.state();
+        let is_due = self.status.lock().stored.is_some_and(|stored| Some(stored) < state.last_evaluation);
+        self.stored.name.state_entries(Vec::from_iter(state.time_entry().filter(|_| is_due)))
     }
 
     /// Sends the alerts that are due at `at`. Rules that wait count as unhealthy only while the cluster

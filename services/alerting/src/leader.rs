@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::join;
+use futures::future::{join, join_all};
 use parking_lot::Mutex;
 use saturn_cluster::store::{ShardStore, parts, put, read, remove};
 use saturn_cluster::tasks::TaskGuard;
@@ -56,23 +56,10 @@ impl LedShards {
         self.0.lock().keys().copied().collect()
     }
 
-    pub(crate) fn insert(&self, leader: Arc<ShardLeader>) {
-        self.0.lock().insert(leader.shard(), leader);
-    }
-
-    /// Stops the shards whose leadership has ended, or whose store must be loaded again.
-    pub(crate) fn retain_current(&self, leaderships: &BTreeMap<ShardId, Leadership>) {
-        let is_outdated = |shard: &ShardId, leader: &mut Arc<ShardLeader>| {
-            !leaderships.get(shard).is_some_and(|leadership| leader.store.is_current(*leadership))
-        };
-        let outdated: Vec<_> = self.0.lock().extract_if(.., is_outdated).collect();
-        outdated.iter().for_each(|(_, leader)| leader.stop());
-    }
-
-    /// Stops the work for a shard.
-    pub(crate) fn unload(&self, shard: ShardId) {
-        let leader = self.0.lock().remove(&shard);
-        leader.iter().for_each(|leader| leader.stop());
+    /// Makes a shard available to requests until the returned guard is dropped.
+    pub(crate) fn insert(&self, leader: &Arc<ShardLeader>) -> LoadedShard<'_> {
+        self.0.lock().insert(leader.shard(), Arc::clone(leader));
+        LoadedShard { shards: self, leader: Arc::clone(leader) }
     }
 
     /// The groups that this node is responsible for, each with the reason if it is quarantined.
@@ -130,6 +117,20 @@ impl LedShards {
     }
 }
 
+/// Stops the work for a shard when it is dropped.
+pub(crate) struct LoadedShard<'a> {
+    shards: &'a LedShards,
+    leader: Arc<ShardLeader>,
+}
+
+impl Drop for LoadedShard<'_> {
+    fn drop(&mut self) {
+        // The shard may already be loaded for a later term.
+        self.shards.0.lock().retain(|_, other| !Arc::ptr_eq(other, &self.leader));
+        self.leader.stop();
+    }
+}
+
 /// A group that is assigned to this shard, or its deletion.
 struct AssignedGroup {
     version: u64,
@@ -141,7 +142,7 @@ struct AssignedGroup {
 pub(crate) struct ShardLeader {
     evaluation: Arc<EvaluationContext>,
     notification: Arc<NotificationContext>,
-    store: Arc<ShardStore>,
+    pub(crate) store: Arc<ShardStore>,
     busy: Arc<BusyTime>,
     /// The tenant stores, each with its background task.
     tenant_stores: Mutex<BTreeMap<TenantId, (Arc<TenantStore>, TaskGuard)>>,
@@ -248,8 +249,8 @@ impl ShardLeader {
         self.cleanups.lock().clear();
     }
 
-    /// Stops all work after the evaluations in progress have finished.
-    pub(crate) async fn stop_gracefully(&self) {
+    /// Completes the evaluations and notifications in progress, and starts no others, so that the next leader repeats none.
+    pub(crate) async fn finish_work(&self) {
         self.is_stopped.store(true, Ordering::Relaxed);
         // Wait concurrently: each evaluation may be queued behind all rules of the node.
         let ends = self.evaluators().into_iter().map(async |evaluator| {
@@ -257,9 +258,14 @@ impl ShardLeader {
             if let Some(assigned) = self.groups.lock().get_mut(&evaluator.stored.name) {
                 assigned.work = None;
             }
+            evaluator.checkpoint()
         });
-        futures::future::join_all(ends).await;
-        self.stop();
+        if let Err(error) = self.store.commit(join_all(ends).await.concat()).await {
+            tracing::info!(shard = %self.shard(), %error, "the next leader will repeat some rule evaluations");
+        }
+
+        let stores: Vec<_> = self.tenant_stores.lock().values().map(|(store, _)| Arc::clone(store)).collect();
+        join_all(stores.iter().map(|store| store.stop_sending())).await;
     }
 
     pub(crate) fn shard(&self) -> ShardId {

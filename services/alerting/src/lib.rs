@@ -27,6 +27,7 @@ mod networks;
 mod notifier;
 mod outages;
 mod querier;
+mod quorum_loss;
 mod rpc;
 mod rule_index;
 mod sender;
@@ -34,8 +35,9 @@ mod service;
 mod stored;
 mod tenant_store;
 
-pub use config::AlertingConfig;
+pub use config::{AlertingConfig, QuorumLossConfig};
 pub use networks::AllowedNetworks;
 pub use outages::Outages;
 pub use outages::tracker::Outage;
+pub use quorum_loss::QuorumLossAlert;
 pub use service::{Alerting, DataPaths};

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use saturn_cluster::{CallError, NodeState, Rejection, Reply};
+use saturn_cluster::{CallError, NodeState, Rejection, Reply, Service};
 use saturn_ingest::{DelayHistogram, add_delays};
 use saturn_model::{ShardId, TenantId, TimestampMs};
 use saturn_ruler::alertmanager::notifier::AlertSource;
@@ -16,6 +16,7 @@ use serde_json::Value;
 use crate::rule_index::{FoundRule, RuleSearch, SearchResult};
 use crate::stored::{Event, GroupName, HistoryProgress, StoredGroup};
 
+pub(crate) const SERVICE: Service = Service::new("alerting");
 /// Maximum number of events in a response.
 pub(crate) const EVENTS_MAX: usize = 10_000;
 
@@ -189,12 +190,12 @@ impl AlertingClient {
     ) -> Result<T, CallError> {
         let serving = self.state.serving()?;
         let request = AlertingRequest::TenantStore { tenant: tenant.clone(), request, source };
-        serving.cluster.call_leader_json(serving.tenant_shard(tenant), &request).await
+        serving.cluster.call_leader_json(SERVICE, serving.tenant_shard(tenant), &request).await
     }
 
     /// Sends new versions of groups to the leader of the shard that evaluates them.
     pub(crate) async fn assign(&self, shard: ShardId, groups: Vec<StoredGroup>) -> Result<(), CallError> {
-        self.state.cluster()?.call_leader_json(shard, &AlertingRequest::Assign(groups)).await
+        self.state.cluster()?.call_leader_json(SERVICE, shard, &AlertingRequest::Assign(groups)).await
     }
 
     /// Calls all members. Returns their responses, and a warning for each member that gave none.
@@ -203,7 +204,7 @@ impl AlertingClient {
         request: &AlertingRequest,
     ) -> Result<(Vec<T>, Vec<String>), CallError> {
         let (mut responses, mut missing) = (Vec::new(), Vec::new());
-        for (node, response) in self.state.cluster()?.call_members_json(request).await? {
+        for (node, response) in self.state.cluster()?.call_members_json(SERVICE, request).await? {
             match response {
                 Ok(response) => responses.push(response),
                 Err(error) => missing.push(format!("no response from {node}: {error}")),

@@ -2,23 +2,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use saturn_api::{FairQueue, Limiter, QueueLimits, WorkPool};
+use saturn_cluster::documents::RequestError;
 use saturn_cluster::store::{StoreError, key, read};
 use saturn_cluster::{
-    Cluster, Leadership, NodeContext, Service, ServiceError, ServiceRequest, encode_json, tasks,
+    Cluster, DocumentChanges, Json, LeaderTask, Leadership, NodeContext, ServiceCall, ServiceError,
+    ServiceResult, Services, Serving, StandbyDocuments, encode_json,
 };
 use saturn_ingest::{Appender, IngestDelays, rule_wait_ms};
 use saturn_model::{ShardId, TenantId, TimestampMs};
 use saturn_query_frontend::GlobalView;
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
 use serde::Serialize;
+use tokio::sync::Semaphore;
 
 use crate::ack_link::AckLinks;
 use crate::balancer::Balancer;
@@ -32,15 +34,16 @@ use crate::metrics::AlertingMetrics;
 use crate::notifier::AlertNotifier;
 use crate::outages::Outages;
 use crate::querier::Querier;
-use crate::rpc::{AlertingClient, AlertingRequest, EVENTS_MAX, EventQuery};
+use crate::quorum_loss::QuorumLossAlert;
+use crate::rpc::{AlertingClient, AlertingRequest, EVENTS_MAX, EventQuery, SERVICE};
 use crate::rule_index::SearchResult;
 use crate::sender::NotificationSender;
 use crate::stored::{self, Event, EventKind, GroupName};
 use crate::tenant_store::TenantStore;
 use crate::tenant_store::context::NotificationContext;
 
-/// How often the node checks which shards it leads.
-const LEADERSHIP_POLL_INTERVAL: Duration = Duration::from_millis(200);
+const LEADING: LeaderTask =
+    LeaderTask { name: "alerting", interval: RETRY_INTERVAL, concurrency: usize::MAX };
 /// Maximum number of shards that are loaded concurrently.
 const LOAD_CONCURRENCY: usize = 32;
 /// How often the lag of rules is measured.
@@ -52,8 +55,6 @@ const DELAYS_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Maximum size of the events in one node's response.
 const EVENTS_BYTES_MAX: usize = 16 << 20;
-/// Larger requests are decoded off the async threads.
-const INLINE_BYTES_MAX: usize = 64 << 10;
 
 /// The parts of the read and write paths that rules use.
 pub struct DataPaths {
@@ -71,6 +72,8 @@ pub struct DataPaths {
 
 /// The rule evaluation and Alertmanager service of a node.
 pub struct Alerting {
+    /// The alert about a lost quorum, if it is configured.
+    pub quorum_loss: Option<QuorumLossAlert>,
     pub(crate) client: AlertingClient,
     pub(crate) evaluation: Arc<EvaluationContext>,
     pub(crate) notification: Arc<NotificationContext>,
@@ -80,6 +83,7 @@ pub struct Alerting {
     /// The tenants for which this node is sending a test notification.
     pub(crate) running_tests: Mutex<BTreeSet<TenantId>>,
     balancer: Balancer,
+    loading: Semaphore,
     delays: Arc<IngestDelays>,
 }
 
@@ -110,7 +114,7 @@ impl Alerting {
             index: Arc::default(),
             clock: Arc::clone(&clock),
             metrics: Arc::clone(&metrics),
-            external_labels: config.external_labels,
+            external_labels: config.external_labels.clone(),
             external_url: config.external_url.clone(),
             pool: paths.pool.clone(),
             is_enabled: config.evaluates_rules,
@@ -130,7 +134,7 @@ impl Alerting {
             limiter: paths.limiter,
             backfilling: tokio::sync::Mutex::default(),
         };
-        let notification = NotificationContext {
+        let notification = Arc::new(NotificationContext {
             pool: paths.pool,
             client: client.clone(),
             sender: NotificationSender::new(config.networks)?,
@@ -139,35 +143,57 @@ impl Alerting {
             clock,
             metrics: Arc::clone(&metrics),
             fallback: Arc::new(fallback),
-        };
+        });
+        let alert = |own| QuorumLossAlert::new(own, Arc::clone(&notification), config.external_labels);
         let led_shards = Arc::new(LedShards::default());
         Ok(Self {
             client,
             evaluation: Arc::new(evaluation),
-            notification: Arc::new(notification),
+            quorum_loss: config.quorum_loss.map(alert),
+            notification,
             balancer: Balancer::new(state, Arc::clone(&led_shards), metrics, config.concurrency),
             led_shards,
+            loading: Semaphore::new(LOAD_CONCURRENCY),
             delays: paths.delays,
             running_tests: Mutex::default(),
             aggregation_errors: Mutex::default(),
         })
     }
 
+    /// Lets the service handle the requests of other nodes.
+    pub fn register(self: &Arc<Self>, services: &Services) {
+        services.declare(&stored::ENTRIES);
+        services.register(SERVICE, self, Self::handle);
+        services.register_standby_documents(Arc::clone(self) as _);
+        let shards = Arc::clone(&self.led_shards);
+        services
+            .on_tenant_deletion(move |tenant| shards.all().iter().for_each(|leader| leader.forget(tenant)));
+    }
+
+    /// Completes the evaluations and notifications in progress, before this node hands its shards over.
+    pub async fn finish_work(&self) {
+        futures::future::join_all(self.led_shards.all().iter().map(|leader| leader.finish_work())).await;
+    }
+
     /// Runs the rules and notifications of the shards that this node leads. Never returns.
     #[inline(never)]
-    pub fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
+    pub fn run(self: Arc<Self>, node: NodeContext) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let check_fallback = async {
                 for warning in self.notification.sender.warnings(&self.notification.fallback).await {
                     tracing::warn!(warning, "a setting in --alerting.config-file will not work");
                 }
             };
+            let lead = |serving, leadership| Arc::clone(&self).lead(serving, leadership);
             tokio::join!(
-                self.follow_leadership(),
+                node.while_leading(LEADING, |_, leaderships| leaderships.to_vec(), lead),
+                self.measure(),
+                self.remove_expired(),
                 self.track_delays(),
                 self.sync_aggregation_rules(),
                 self.balancer.run(),
                 self.evaluation.outages.run(),
+                OptionFuture::from(self.quorum_loss.as_ref().map(QuorumLossAlert::run)),
                 check_fallback
             );
         })
@@ -199,34 +225,6 @@ impl Alerting {
         groups.into_iter().filter_map(describe).chain(errors).collect()
     }
 
-    /// Returns the documents of a tenant that follow it to its standby, by their paths. This node must lead
-    /// the tenant's shard.
-    ///
-    /// # Errors
-    ///
-    /// If this node does not lead it.
-    pub async fn export(&self, tenant: &TenantId) -> Result<BTreeMap<String, String>, ServiceError> {
-        Ok(self.own_tenant_store(tenant)?.export().await)
-    }
-
-    /// Stores or removes documents that [`Alerting::export`] has returned in the tenant's primary region.
-    ///
-    /// # Errors
-    ///
-    /// If this node does not lead the tenant's shard, or a document is invalid or exceeds a limit.
-    pub async fn import(
-        &self,
-        tenant: &TenantId,
-        changes: Vec<(String, Option<String>)>,
-    ) -> Result<(), ServiceError> {
-        let store = self.own_tenant_store(tenant)?;
-        self.evaluation
-            .pool
-            .run(tenant, async move { store.import(changes).await })
-            .await
-            .map_err(ServiceError::failed)
-    }
-
     fn own_tenant_store(&self, tenant: &TenantId) -> Result<Arc<TenantStore>, ServiceError> {
         let shard = self.client.state.serving()?.tenant_shard(tenant);
         Ok(self.led_shards.get(shard).ok_or(AlertingError::Loading(shard))?.tenant_store(tenant)?)
@@ -236,64 +234,36 @@ impl Alerting {
         self.evaluation.now()
     }
 
-    /// Loads the shards whose Raft groups this node leads, and unloads the others.
-    async fn follow_leadership(self: &Arc<Self>) {
-        let loading = Arc::new(Mutex::new(BTreeSet::new()));
-        let (mut cleaned, mut measured) = (Instant::now(), Instant::now());
+    /// Runs the rules and notifications of a shard until its entries must be loaded again.
+    async fn lead(self: Arc<Self>, serving: Arc<Serving>, lead: Leadership) -> Result<(), AlertingError> {
+        let permit = self.loading.acquire().await;
+        let (evaluation, notification) = (Arc::clone(&self.evaluation), Arc::clone(&self.notification));
+        let leader = ShardLeader::load(serving.cluster.clone(), lead, evaluation, notification).await?;
+        let _loaded = self.led_shards.insert(&leader);
+        drop(permit);
+
+        leader.store.until_stale().await;
+        Ok(())
+    }
+
+    async fn remove_expired(&self) {
         loop {
-            tokio::time::sleep(LEADERSHIP_POLL_INTERVAL).await;
-            let Ok(serving) = self.client.state.serving() else { continue };
-            let leaderships: BTreeMap<ShardId, Leadership> = serving
-                .cluster
-                .leaderships()
-                .into_iter()
-                .map(|leadership| (leadership.shard, leadership))
-                .collect();
-            self.led_shards.retain_current(&leaderships);
-            for (shard, leadership) in leaderships {
-                let may_load =
-                    loading.lock().len() < LOAD_CONCURRENCY && !self.balancer.is_handed_over(shard);
-                if may_load && self.led_shards.get(shard).is_none() && loading.lock().insert(leadership) {
-                    let (alerting, loading) = (Arc::clone(self), Arc::clone(&loading));
-                    let cluster = serving.cluster.clone();
-                    tasks::spawn("load rules and alerts", async move {
-                        alerting.load_shard(cluster, leadership).await;
-                        loading.lock().remove(&leadership);
-                    });
-                }
-            }
-            if measured.elapsed() > MEASURE_INTERVAL {
-                measured = Instant::now();
-                self.evaluation.metrics.set_lags(&self.led_shards.lags_ms(self.now()));
-                let quarantined = self.led_shards.count_groups(|group| group.quarantine_reason().is_some());
-                self.evaluation
-                    .metrics
-                    .set_group_counts(&quarantined, &self.led_shards.count_groups(Evaluator::is_recovering));
-                self.evaluation
-                    .metrics
-                    .set_failing_backfills(&self.led_shards.count_groups(Evaluator::is_backfill_failing));
-                self.led_shards.all().iter().for_each(|leader| leader.unload_empty_tenant_stores());
-            }
-            if cleaned.elapsed() > CLEANUP_INTERVAL {
-                cleaned = Instant::now();
-                for leader in self.led_shards.all() {
-                    leader.remove_expired().await;
-                }
+            tokio::time::sleep(CLEANUP_INTERVAL).await;
+            for leader in self.led_shards.all() {
+                leader.remove_expired().await;
             }
         }
     }
 
-    async fn load_shard(&self, cluster: Cluster, leadership: Leadership) {
-        let (evaluation, notification) = (Arc::clone(&self.evaluation), Arc::clone(&self.notification));
-        match ShardLeader::load(cluster, leadership, evaluation, notification).await {
-            Ok(leader) => self.led_shards.insert(leader),
-            Err(error) => {
-                tracing::debug!(
-                    shard = %leadership.shard, %error,
-                    "cannot load the rules and alerts of a shard; retrying"
-                );
-                tokio::time::sleep(RETRY_INTERVAL).await;
-            }
+    async fn measure(&self) {
+        let metrics = &self.evaluation.metrics;
+        loop {
+            tokio::time::sleep(MEASURE_INTERVAL).await;
+            metrics.set_lags(&self.led_shards.lags_ms(self.now()));
+            let quarantined = self.led_shards.count_groups(|group| group.quarantine_reason().is_some());
+            metrics.set_group_counts(&quarantined, &self.led_shards.count_groups(Evaluator::is_recovering));
+            metrics.set_failing_backfills(&self.led_shards.count_groups(Evaluator::is_backfill_failing));
+            self.led_shards.all().iter().for_each(|leader| leader.unload_empty_tenant_stores());
         }
     }
 
@@ -312,8 +282,8 @@ impl Alerting {
         }
     }
 
-    fn leader_for(&self, request: &ServiceRequest) -> Result<Arc<ShardLeader>, ServiceError> {
-        let shard = request.leader_shard()?;
+    fn leader_for(&self, call: ServiceCall) -> Result<Arc<ShardLeader>, ServiceError> {
+        let shard = call.leadership()?.shard;
         Ok(self.led_shards.get(shard).ok_or(AlertingError::Loading(shard))?)
     }
 
@@ -347,78 +317,76 @@ impl Alerting {
         self: Arc<Self>,
         tenant: TenantId,
         read: impl FnOnce(&Self) -> Result<T, ServiceError> + Send + 'static,
-    ) -> Result<Bytes, ServiceError> {
+    ) -> ServiceResult {
         let pool = self.evaluation.pool.clone();
         let budget =
             pool.budget(&tenant, self.client.state.serving()?.coordinator.tenant(&tenant).limits.work());
         pool.run(&tenant, budget.scope(async move { read(&self).map(|response| encode_json(&response)) }))
             .await
     }
-}
 
-impl Service for Alerting {
-    fn handle(self: Arc<Self>, call: ServiceRequest) -> BoxFuture<'static, Result<Bytes, ServiceError>> {
-        Box::pin(async move {
-            let request = if call.body.len() <= INLINE_BYTES_MAX {
-                call.json()?
-            } else {
-                let copy = ServiceRequest { shard: call.shard, body: call.body.clone() };
-                tokio::task::spawn_blocking(move || copy.json()).await.map_err(ServiceError::failed)??
-            };
-            Ok(match request {
-                AlertingRequest::TenantStore { tenant, request, source } => {
-                    self.leader_for(&call)?.tenant_store(&tenant)?.handle(request, source).await?
+    async fn handle(
+        self: Arc<Self>,
+        Json(request): Json<AlertingRequest>,
+        call: ServiceCall,
+    ) -> ServiceResult {
+        Ok(match request {
+            AlertingRequest::TenantStore { tenant, request, source } => {
+                self.leader_for(call)?.tenant_store(&tenant)?.handle(request, source).await?
+            }
+            AlertingRequest::Assign(groups) => {
+                let leader = self.leader_for(call)?;
+                if let Some(tenant) = groups.first().map(|group| group.name.tenant.clone()) {
+                    self.evaluation.pool.run(&tenant, async move { leader.assign(groups).await }).await?;
                 }
-                AlertingRequest::Assign(groups) => {
-                    let leader = self.leader_for(&call)?;
-                    if let Some(tenant) = groups.first().map(|group| group.name.tenant.clone()) {
-                        self.evaluation.pool.run(&tenant, async move { leader.assign(groups).await }).await?;
-                    }
-                    encode_json(&())
-                }
-                AlertingRequest::States(tenant) => {
-                    self.read_for(tenant.clone(), move |this| {
-                        this.led_shards.reports(&tenant).map_err(ServiceError::failed)
+                encode_json(&())
+            }
+            AlertingRequest::States(tenant) => {
+                self.read_for(tenant.clone(), move |this| {
+                    Ok(this.led_shards.reports(&tenant).map_err(RequestError::from)?)
+                })
+                .await?
+            }
+            AlertingRequest::Events(query) => {
+                self.read_for(query.tenant.clone(), move |this| {
+                    Ok(this.events(&this.client.state.cluster()?, &query)?)
+                })
+                .await?
+            }
+            AlertingRequest::Delays(tenants) => encode_json(&self.delays.histograms(&tenants)),
+            AlertingRequest::FindRules(search) => {
+                self.read_for(search.group.tenant.clone(), move |this| {
+                    let shards = this.led_shards.shards_with_all_groups(&search.group.tenant);
+                    Ok(SearchResult {
+                        rules: this.evaluation.index.search(&search).map_err(RequestError::from)?,
+                        shards,
                     })
-                    .await?
-                }
-                AlertingRequest::Events(query) => {
-                    self.read_for(query.tenant.clone(), move |this| {
-                        Ok(this.events(&this.client.state.cluster()?, &query)?)
-                    })
-                    .await?
-                }
-                AlertingRequest::Delays(tenants) => encode_json(&self.delays.histograms(&tenants)),
-                AlertingRequest::FindRules(search) => {
-                    self.read_for(search.group.tenant.clone(), move |this| {
-                        let shards = this.led_shards.shards_with_all_groups(&search.group.tenant);
-                        Ok(SearchResult {
-                            rules: this.evaluation.index.search(&search).map_err(ServiceError::failed)?,
-                            shards,
-                        })
-                    })
-                    .await?
-                }
-                AlertingRequest::Outage => encode_json(&self.evaluation.outages.report()),
-                AlertingRequest::Busy => encode_json(&self.balancer.busy()),
-                AlertingRequest::Lead(shard) => encode_json(&self.balancer.lead(ShardId(shard))?),
-            })
+                })
+                .await?
+            }
+            AlertingRequest::Outage => encode_json(&self.evaluation.outages.report()),
+            AlertingRequest::Busy => encode_json(&self.balancer.busy()),
+            AlertingRequest::Lead(shard) => {
+                self.client.state.cluster()?.campaign(ShardId(shard)).await;
+                encode_json(&())
+            }
         })
     }
+}
 
-    fn changes_often(&self, key: &str) -> bool {
-        stored::is_event_or_state(key)
+impl StandbyDocuments for Alerting {
+    fn export<'a>(&'a self, tenant: &'a TenantId) -> BoxFuture<'a, ServiceResult<BTreeMap<String, String>>> {
+        Box::pin(async { Ok(self.own_tenant_store(tenant)?.export().await) })
     }
 
-    fn causes_notifications(&self, key: &str) -> bool {
-        stored::is_configuration(key)
-    }
-
-    fn entries_restored(&self, shard: ShardId) {
-        self.led_shards.unload(shard);
-    }
-
-    fn tenant_deleted(&self, tenant: &TenantId) {
-        self.led_shards.all().iter().for_each(|leader| leader.forget(tenant));
+    fn import<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+        changes: DocumentChanges,
+    ) -> BoxFuture<'a, ServiceResult<()>> {
+        Box::pin(async {
+            let store = self.own_tenant_store(tenant)?;
+            Ok(self.evaluation.pool.run(tenant, async move { store.import(changes).await }).await?)
+        })
     }
 }

@@ -16,11 +16,26 @@ use std::collections::BTreeMap;
 
 use saturn_cluster::StoreEntry;
 use saturn_cluster::documents::Document;
+use saturn_cluster::families::Backup::{Deferred, NotForDrills, OnChange};
+use saturn_cluster::families::Standby::{Exported, Local};
+use saturn_cluster::families::{EntryKind, KeyFamily, Quota, family};
 use saturn_cluster::store::{key, put};
 use saturn_model::{Fingerprint, ShardId, TenantId, TimestampMs};
 use saturn_ruler::rules::GroupStateEntry;
 use saturn_ruler::slo::{SLO_NAMESPACE, Slo};
 use serde::{Deserialize, Serialize};
+
+pub(crate) const ENTRIES: [KeyFamily; 9] = [
+    family("desk/TENANT/rules/*/*", Quota::Of(EntryKind::Rules), OnChange, Exported),
+    family("desk/TENANT/alertmanager", Quota::Of(EntryKind::Rules), NotForDrills, Exported),
+    family(r#"desk/TENANT/notifier/{"silence"*"#, Quota::Of(EntryKind::Silences), OnChange, Exported),
+    family(r#"desk/TENANT/notifier/{"delivery"*"#, Quota::BoundedBy("work_memory_max"), OnChange, Exported),
+    family("desk/TENANT/notifier/*", Quota::Of(EntryKind::Alerts), OnChange, Exported),
+    family("group/TENANT/*/*/text", Quota::BoundedBy("rules_bytes_max"), OnChange, Local),
+    family("group/TENANT/*/*/state/series/**", Quota::Of(EntryKind::RecordedSeries), Deferred, Local),
+    family("group/TENANT/*/*/state/**", Quota::BoundedBy("rule_memory_max"), Deferred, Local),
+    family("event/TENANT/*/*", Quota::ByValue(event_quota), Deferred, Local),
+];
 
 /// The prefix of the removed rules among a group's state entries.
 pub(crate) const REMOVED_PREFIX: &str = "removed/";
@@ -153,14 +168,11 @@ pub(crate) fn event_entry(tenant: &TenantId, event: &Event) -> StoreEntry {
     put(key(["event", tenant.as_str(), &format!("{:015}", event.at.0), &format!("{number:08x}")]), event)
 }
 
-/// Whether a key is that of a history event or of a group's evaluation state.
-pub(crate) fn is_event_or_state(key: &str) -> bool {
-    key.starts_with("event/") || (key.starts_with("group/") && state_key(key).is_some())
-}
-
-/// Whether a key is that of a tenant's current Alertmanager configuration.
-pub(crate) fn is_configuration(key: &str) -> bool {
-    matches!(key.split('/').collect::<Vec<_>>()[..], ["desk", _, CONFIGURATION_PATH])
+fn event_quota(value: &[u8]) -> EntryKind {
+    match serde_json::from_slice(value) {
+        Ok(Event { kind: EventKind::Annotation, .. }) => EntryKind::Annotations,
+        _ => EntryKind::History,
+    }
 }
 
 /// The progress of the backfill of an SLO.
@@ -195,14 +207,5 @@ mod tests {
         assert_eq!(state_key(&format!("{prefix}text")), None);
         let key = key(["desk", "é/\n", "%"]);
         assert_eq!(parts(&key), ["desk", "é/\n", "%"]);
-    }
-
-    #[test]
-    fn keys_are_classified_by_position_and_not_by_the_names_in_them() {
-        assert!(is_event_or_state("event/a/000000000000001/0") && is_event_or_state("group/a/n/g/state/x"));
-        assert!(!is_event_or_state("desk/a/rules/state/g") && !is_event_or_state("group/a/state/g/text"));
-        assert!(is_configuration("desk/a/alertmanager"));
-        assert!(!is_configuration("desk/a/dashboards/alertmanager"));
-        assert!(!is_configuration("desk/a/rules/n/alertmanager"));
     }
 }

@@ -138,6 +138,13 @@ impl TenantStore {
         self.is_closed.store(true, Ordering::Relaxed);
     }
 
+    /// Waits for the notifications in flight, and leaves all later ones to the next leader.
+    pub(crate) async fn stop_sending(&self) {
+        if let Ok(permits) = self.sending.acquire_many(SENDING_MAX as u32).await {
+            permits.forget();
+        }
+    }
+
     /// Handles a request off the async threads, and returns the encoded response. After an error it is
     /// unknown whether the request took effect.
     pub(crate) async fn handle(

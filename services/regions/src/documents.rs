@@ -4,8 +4,6 @@
 use std::collections::BTreeMap;
 
 use saturn_api::{RegionCall, RegionLink};
-use saturn_cluster::StoreEntry;
-use saturn_cluster::documents::key_prefix;
 use saturn_cluster::store::ShardStore;
 use saturn_model::TenantId;
 use saturn_proto::region::Documents;
@@ -17,9 +15,6 @@ use crate::state::{CALL_TIMEOUT, Replicator};
 const BUCKETS: usize = 64;
 /// A response includes no further bucket once it has this size.
 const RESPONSE_BYTES: usize = 4 << 20;
-/// The starts of the paths of dashboards and link templates. They are copied as they are stored, and the alerting
-/// service handles all other documents.
-const COPIED: [&str; 2] = ["dashboards/", "links"];
 
 fn bucket_of(path: &str) -> usize {
     (xxh3_64(path.as_bytes()) % BUCKETS as u64) as usize
@@ -66,21 +61,6 @@ fn changes(own: &BTreeMap<String, String>, fetched: Documents) -> Vec<(String, O
 }
 
 impl Replicator {
-    /// All documents of a tenant, by their paths. `store` is that of the tenant's shard.
-    pub(crate) async fn documents(
-        &self,
-        store: &ShardStore,
-        tenant: &TenantId,
-    ) -> Result<BTreeMap<String, String>> {
-        let (mut documents, root) = (self.alerting.export(tenant).await?, key_prefix(tenant));
-        for prefix in COPIED {
-            for (key, value) in store.scan(&format!("{root}{prefix}"))? {
-                documents.insert(key[root.len()..].to_owned(), String::from_utf8_lossy(&value).into_owned());
-            }
-        }
-        Ok(documents)
-    }
-
     /// Fetches and stores the documents that differ from those of the primary.
     pub(crate) async fn copy_documents(
         &self,
@@ -89,7 +69,7 @@ impl Replicator {
         link: &RegionLink,
     ) -> Result<()> {
         for _ in 0..BUCKETS {
-            let own = self.documents(store, tenant).await?;
+            let own = self.node.export_documents(store, tenant).await?;
             let hashes = Vec::from_iter(hashes(&own).iter().map(|hash| format!("{hash:x}"))).join("-");
             let call = RegionCall {
                 parameter: Some(("hashes", hashes)),
@@ -97,21 +77,7 @@ impl Replicator {
             };
             let fetched: Documents = link.call(call).await?;
             let is_partial = fetched.is_partial;
-            let (dashboards, others): (Vec<_>, Vec<_>) = changes(&own, fetched)
-                .into_iter()
-                .partition(|(path, _)| COPIED.iter().any(|prefix| path.starts_with(prefix)));
-            // This comes first, because it fails if this region has been promoted meanwhile.
-            let imported = self.alerting.import(tenant, others).await;
-            if imported.is_ok()
-                || self.node.state.serving()?.coordinator.tenant(tenant).standby_error().is_some()
-            {
-                let entry = |(path, content): (String, Option<String>)| StoreEntry {
-                    key: (key_prefix(tenant) + &path).into(),
-                    value: content.map(Into::into),
-                };
-                store.commit(dashboards.into_iter().map(entry).collect()).await?;
-            }
-            imported?;
+            self.node.import_documents(store, tenant, changes(&own, fetched)).await?;
             if !is_partial {
                 break;
             }

@@ -27,4 +27,4 @@ mod sender;
 mod service;
 mod state;
 
-pub use state::{REQUEST_PREFIX, Replicator};
+pub use state::Replicator;

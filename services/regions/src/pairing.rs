@@ -124,7 +124,7 @@ impl Replicator {
         let series =
             series.ok_or_else(|| ReplicationError::Unavailable("some shards have no quorum".into()))?;
         let store = open_store(serving, serving.tenant_shard(tenant)).await?;
-        Ok(!series.value.items.is_empty() || !self.documents(&store, tenant).await?.is_empty())
+        Ok(!series.value.items.is_empty() || !self.node.export_documents(&store, tenant).await?.is_empty())
     }
 
     /// Reads the state of a tenant's peer, follows it, and records any problem.

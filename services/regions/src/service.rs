@@ -1,14 +1,12 @@
 //! The background tasks of the replication, and the requests of other nodes.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures::future::BoxFuture;
 use prost::Message as _;
-use saturn_cluster::tasks::TaskGuard;
-use saturn_cluster::{Intervals, Leadership, Service, ServiceError, ServiceRequest, Serving};
+use saturn_cluster::families::{Backup, KeyFamily, Quota, Standby, family};
+use saturn_cluster::{Intervals, LeaderTask, Leadership, Protobuf, ServiceCall, ServiceResult, Serving};
 use saturn_model::{ShardId, TenantId, WireError};
 use saturn_proto::convert;
 use saturn_proto::region::node_request::Request;
@@ -17,10 +15,15 @@ use tokio::time::Instant;
 
 use crate::error::Result;
 use crate::sender::{Round, ShardSender};
-use crate::state::{
-    KEY_ROOT, REQUEST_PREFIX, Replicator, open_store, progress_id, random_id, replication_of,
-};
+use crate::state::{Replicator, SERVICE, open_store, progress_id, random_id, replication_of};
 use crate::{documents, receiver};
+
+const PROGRESS: KeyFamily = family(
+    "standby/TENANT/*",
+    Quota::BoundedBy("two entries for each shard"),
+    Backup::Deferred,
+    Standby::Local,
+);
 
 /// A background task for a tenant.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -32,37 +35,40 @@ enum Job {
 }
 
 impl Replicator {
-    /// Runs the tasks for the shards that this node leads. Never returns.
-    pub async fn run(self: Arc<Self>) {
-        let mut running: HashMap<Job, TaskGuard> = HashMap::new();
-        loop {
-            tokio::time::sleep(Intervals::get().region_poll / 5).await;
-            let Ok(serving) = self.node.state.serving() else { continue };
-            let mut before = std::mem::take(&mut running);
-            for job in jobs(&serving) {
-                let start = || {
-                    TaskGuard::spawn(
-                        "replication to another region",
-                        Arc::clone(&self).run_job(Arc::clone(&serving), job.clone()),
-                    )
-                };
-                let task = before.remove(&job).unwrap_or_else(start);
-                running.insert(job, task);
-            }
-            for job in before.into_keys() {
-                match job {
-                    Job::Send(tenant, leadership) => {
-                        _ = self.senders.lock().remove(&(tenant, leadership.shard))
-                    }
-                    Job::Pair(tenant, _) => _ = self.pairs.lock().remove(&tenant),
-                }
-            }
-            self.drop_idle_sessions();
-            self.measure_lag(&serving);
-        }
+    /// Lets the service handle the requests of other nodes.
+    pub fn register(self: &Arc<Self>) {
+        let services = &self.node.services;
+        services.declare(&[PROGRESS]);
+        services.register(SERVICE, self, Self::handle);
+        let this = Arc::clone(self);
+        services.on_tenant_deletion(move |tenant| this.sessions.lock().retain(|(own, _), _| own != tenant));
     }
 
-    async fn run_job(self: Arc<Self>, serving: Arc<Serving>, job: Job) {
+    /// Runs the tasks for the shards that this node leads. Never returns.
+    pub async fn run(self: Arc<Self>) {
+        let interval = Intervals::get().region_poll / 5;
+        let task = LeaderTask { name: "regions", interval, concurrency: usize::MAX };
+        let list = |serving: &Serving, leaderships: &[Leadership]| {
+            let jobs = jobs(serving, leaderships);
+            self.drop_reports_without_job(serving, &jobs.iter().collect());
+            self.drop_idle_sessions();
+            self.measure_lag(serving);
+            jobs
+        };
+        self.node.while_leading(task, list, |serving, job| Arc::clone(&self).run_job(serving, job)).await;
+    }
+
+    fn drop_reports_without_job(&self, serving: &Serving, jobs: &HashSet<&Job>) {
+        let runs = |job: fn(TenantId, Leadership) -> Job, tenant: &TenantId, shard| {
+            serving.cluster.leadership(shard).is_some_and(|lead| jobs.contains(&job(tenant.clone(), lead)))
+        };
+        self.senders.lock().retain(|(tenant, shard), _| runs(Job::Send, tenant, *shard));
+        // A pair that is in use may be locked.
+        let is_paired = |tenant: &TenantId| runs(Job::Pair, tenant, serving.tenant_shard(tenant));
+        self.pairs.lock().retain(|tenant, pair| Arc::strong_count(pair) > 1 || is_paired(tenant));
+    }
+
+    async fn run_job(self: Arc<Self>, serving: Arc<Serving>, job: Job) -> Result<()> {
         match job {
             Job::Send(tenant, leadership) => self.send_shard(serving, tenant, leadership.shard).await,
             Job::Pair(tenant, _) => loop {
@@ -71,6 +77,7 @@ impl Replicator {
                 tokio::time::sleep(Intervals::get().region_poll).await;
             },
         }
+        Ok(())
     }
 
     /// Runs the rounds of a shard's sender.
@@ -107,11 +114,21 @@ impl Replicator {
         }
     }
 
-    /// Handles a request, and returns the encoded message of the response.
-    async fn execute(&self, call: &ServiceRequest) -> Result<Vec<u8>> {
-        let body = call.body.strip_prefix(REQUEST_PREFIX).unwrap_or_default();
-        let NodeRequest { tenant, request } =
-            NodeRequest::decode(body).map_err(|error| WireError::Invalid(error.to_string()))?;
+    async fn handle(self: Arc<Self>, request: Protobuf<NodeRequest>, call: ServiceCall) -> ServiceResult {
+        let response = match self.execute(request.0, call).await {
+            Ok(message) => NodeResponse { message, ..NodeResponse::default() },
+            Err(error) => NodeResponse {
+                status: error.status().as_u16().into(),
+                error: error.to_string(),
+                message: Vec::new(),
+            },
+        };
+        Ok(response.encode_to_vec().into())
+    }
+
+    /// Returns the encoded message of the response.
+    async fn execute(&self, request: NodeRequest, call: ServiceCall) -> Result<Vec<u8>> {
+        let NodeRequest { tenant, request } = request;
         let (serving, tenant) = (&*self.node.state.serving()?, || convert::tenant_from_text(&tenant));
         Ok(
             match request.ok_or_else(|| {
@@ -121,15 +138,16 @@ impl Replicator {
                 Request::State(_) => self.state(serving, &tenant()?).await?.encode_to_vec(),
                 Request::Samples(batch) => self.receive(serving, &tenant()?, batch).await?.encode_to_vec(),
                 Request::Sums(request) => {
-                    receiver::sums(serving, (&tenant()?, call.leader_shard()?), request)
+                    receiver::sums(serving, (&tenant()?, call.leadership()?.shard), request)
                         .await?
                         .encode_to_vec()
                 }
                 Request::Documents(hashes) => {
-                    let (tenant, store) = (tenant()?, open_store(serving, call.leader_shard()?).await?);
+                    let (tenant, store) = (tenant()?, open_store(serving, call.leadership()?.shard).await?);
                     // A region that was rebuilt has no documents, and must not make its standby delete them.
                     replication_of(serving, &tenant)?;
-                    documents::differing(self.documents(&store, &tenant).await?, &hashes.sums).encode_to_vec()
+                    documents::differing(self.node.export_documents(&store, &tenant).await?, &hashes.sums)
+                        .encode_to_vec()
                 }
                 Request::Refresh(refresh) => {
                     self.refresh(serving, &tenant()?, &refresh.from).await.map(|()| Vec::new())?
@@ -143,13 +161,12 @@ impl Replicator {
 }
 
 /// The tasks that this node must run.
-fn jobs(serving: &Serving) -> Vec<Job> {
+fn jobs(serving: &Serving, leaderships: &[Leadership]) -> Vec<Job> {
     let (configs, mut jobs) = (serving.coordinator.tenants(), Vec::new());
-    let leaderships = std::cell::LazyCell::new(|| serving.cluster.leaderships());
     for (tenant, state) in configs.replications() {
         let shards: BTreeSet<ShardId> =
             serving.coordinator.tenant(tenant).read_shards.ids().into_iter().collect();
-        for leadership in leaderships.iter() {
+        for leadership in leaderships {
             if leadership.shard == serving.tenant_shard(tenant) {
                 jobs.push(Job::Pair(tenant.clone(), *leadership));
             }
@@ -159,31 +176,4 @@ fn jobs(serving: &Serving) -> Vec<Job> {
         }
     }
     jobs
-}
-
-impl Service for Replicator {
-    fn handle(
-        self: Arc<Self>,
-        call: ServiceRequest,
-    ) -> BoxFuture<'static, std::result::Result<Bytes, ServiceError>> {
-        Box::pin(async move {
-            let response = match self.execute(&call).await {
-                Ok(message) => NodeResponse { message, ..NodeResponse::default() },
-                Err(error) => NodeResponse {
-                    status: error.status().as_u16().into(),
-                    error: error.to_string(),
-                    message: Vec::new(),
-                },
-            };
-            Ok(response.encode_to_vec().into())
-        })
-    }
-
-    fn changes_often(&self, key: &str) -> bool {
-        key.split('/').next() == Some(KEY_ROOT)
-    }
-
-    fn tenant_deleted(&self, tenant: &TenantId) {
-        self.sessions.lock().retain(|(own, _), _| own != tenant);
-    }
 }

@@ -7,10 +7,9 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use prost::Message;
-use saturn_alerting::Alerting;
 use saturn_api::{Limiter, Regions};
 use saturn_cluster::store::ShardStore;
-use saturn_cluster::{NodeContext, ServiceError, Serving};
+use saturn_cluster::{NodeContext, Service, ServiceError, Serving};
 use saturn_ingest::Appender;
 use saturn_model::{MemoryReservation, ShardId, TenantId, WireError};
 use saturn_proto::region::node_request::Request;
@@ -25,8 +24,7 @@ use crate::codec::Decoder;
 use crate::error::{ReplicationError, Result};
 use crate::metrics::Metrics;
 
-/// The first bytes of a request to the replication service of a node.
-pub const REQUEST_PREFIX: &[u8] = b"regions 1\n";
+pub(crate) const SERVICE: Service = Service::new("regions").with_prefix(b"regions 1\n");
 /// The first segment of the keys of the service's entries in the shard stores.
 pub(crate) const KEY_ROOT: &str = "standby";
 /// The timeout of a request to the peer of a tenant.
@@ -38,7 +36,6 @@ const SENDING_MAX: usize = 8;
 pub struct Replicator {
     pub(crate) node: NodeContext,
     pub(crate) regions: Arc<Regions>,
-    pub(crate) alerting: Arc<Alerting>,
     pub(crate) appender: Appender,
     pub(crate) limiter: Arc<Limiter>,
     pub(crate) metrics: Metrics,
@@ -98,9 +95,8 @@ pub(crate) async fn open_store(serving: &Serving, shard: ShardId) -> Result<Shar
 }
 
 fn encode(tenant: Option<&TenantId>, request: Request) -> bytes::Bytes {
-    let request =
-        NodeRequest { tenant: tenant.map(ToString::to_string).unwrap_or_default(), request: Some(request) };
-    [REQUEST_PREFIX, &request.encode_to_vec()].concat().into()
+    let tenant = tenant.map(ToString::to_string).unwrap_or_default();
+    SERVICE.encode(&NodeRequest { tenant, request: Some(request) })
 }
 
 fn decode<M: Message + Default>(bytes: &[u8]) -> Result<M> {
@@ -119,7 +115,7 @@ pub(crate) async fn call_leader<M: Message + Default>(
     (tenant, shard): (&TenantId, ShardId),
     request: Request,
 ) -> Result<M> {
-    decode(&serving.cluster.call_leader(shard, encode(Some(tenant), request)).await?)
+    decode(&serving.cluster.call_leader(SERVICE, shard, encode(Some(tenant), request)).await?)
 }
 
 /// Sends a request to the leader of a tenant's shard.
@@ -137,7 +133,7 @@ pub(crate) async fn call_members<M: Message + Default>(
     tenant: Option<&TenantId>,
     request: Request,
 ) -> Result<Vec<Result<M>>> {
-    let responses = serving.cluster.call_members(encode(tenant, request)).await?;
+    let responses = serving.cluster.call_members(SERVICE, encode(tenant, request)).await?;
     Ok(responses.into_iter().map(|(_, response)| decode(&response?)).collect())
 }
 
@@ -146,14 +142,13 @@ impl Replicator {
     pub fn new(
         node: NodeContext,
         regions: Arc<Regions>,
-        alerting: Arc<Alerting>,
-        (appender, limiter): (Appender, Arc<Limiter>),
+        appender: Appender,
+        limiter: Arc<Limiter>,
         registry: &mut Registry,
     ) -> Self {
         Self {
             node,
             regions,
-            alerting,
             appender,
             limiter,
             metrics: Metrics::new(registry),

@@ -1,14 +1,16 @@
 //! Handlers for Raft messages and forwarded proposals from other nodes.
 
-use openraft::Snapshot;
+use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
+use openraft::{LogId, Raft, Snapshot, Vote};
 use saturn_proto::peer;
 use saturn_proto::peer::propose_reply::Outcome;
+use saturn_ring::ElectionEvent;
 
 use super::RaftGroups;
 use super::codec::SnapshotMessage;
 use super::format::{decode, encode};
 use super::network::BootstrapPhase;
-use super::types::{GroupId, ProposeError};
+use super::types::{GroupId, ProposeError, Types, Voter};
 use crate::peers::wire;
 
 impl RaftGroups {
@@ -20,6 +22,7 @@ impl RaftGroups {
         &self,
         request: &peer::RaftRequest,
         bootstrap_phase: BootstrapPhase,
+        is_disk_hung: bool,
     ) -> anyhow::Result<Vec<u8>> {
         anyhow::ensure!(
             request.generation[..] == self.me.0.as_bytes()[..],
@@ -37,12 +40,22 @@ impl RaftGroups {
             .ok_or_else(|| anyhow::anyhow!("this node has just left the Raft group of {id}"))?;
         let (payload, metadata_version) =
             (&self.reassembly.finish(request)?, self.control.metadata_version());
+        // Messages would pile up in front of the group.
+        let check_disk =
+            || if is_disk_hung { Err(anyhow::anyhow!("the disk of this node hangs")) } else { Ok(()) };
         Ok(match request.kind() {
             peer::RaftKind::Append => {
-                encode(&group.raft.append_entries(decode(payload)?).await?, metadata_version)
+                let request: AppendEntriesRequest<Types> = decode(payload)?;
+                self.tracker.record_other_leader(id, request.vote.leader_id.term);
+                check_disk()?;
+                encode(&group.raft.append_entries(request).await?, metadata_version)
             }
-            peer::RaftKind::Vote => encode(&group.raft.vote(decode(payload)?).await?, metadata_version),
+            peer::RaftKind::Vote => {
+                check_disk()?;
+                encode(&self.vote(id, &group.raft, decode(payload)?).await?, metadata_version)
+            }
             peer::RaftKind::Snapshot => {
+                check_disk()?;
                 let (vote, meta, bytes): SnapshotMessage = decode(payload)?;
                 let snapshot = Snapshot { meta, snapshot: Box::new(bytes) };
                 encode(&group.raft.install_full_snapshot(vote, snapshot).await?, metadata_version)
@@ -51,6 +64,38 @@ impl RaftGroups {
                 anyhow::bail!("unknown kind of Raft message; a newer version of saturn may have sent it")
             }
         })
+    }
+
+    /// Handles a vote request without openraft's leader lease, which denies all votes for two seconds after each
+    /// message from a leader. An impaired or stopping leader keeps sending messages. No read relies on the lease.
+    async fn vote(
+        &self,
+        id: GroupId,
+        raft: &Raft<Types>,
+        request: VoteRequest<Voter>,
+    ) -> anyhow::Result<VoteResponse<Voter>> {
+        let candidate = request.vote.leader_id;
+        let elections = self.control.elections();
+        let response = raft.vote(request.clone()).await?;
+        if response.vote_granted {
+            elections.add(id, ElectionEvent::Voted);
+        }
+        if response.vote.leader_id.term >= candidate.term {
+            return Ok(response);
+        }
+
+        if request.last_log_id >= response.last_log_id {
+            elections.add(id, ElectionEvent::Voted);
+            enter_term(raft, candidate.term).await?;
+            return Ok(raft.vote(request).await?);
+        }
+
+        // A voter in a later term deposes the leader with its next response, so the group needs an election anyway.
+        if self.status(id).is_some_and(|status| status.voters.contains(&candidate.node_id)) {
+            enter_term(raft, candidate.term).await?;
+            elections.add(id, ElectionEvent::ShorterLog);
+        }
+        Ok(response)
     }
 
     /// Proposes on behalf of another node.
@@ -70,9 +115,22 @@ impl RaftGroups {
                 let leader = leader.map(|id| id.to_string()).unwrap_or_default();
                 peer::ProposeReply { leader, ..reply(Outcome::NotLeader) }
             }
-            Err(ProposeError::Unavailable(text)) => {
-                peer::ProposeReply { text, ..reply(Outcome::Unavailable) }
-            }
+            Err(error) => peer::ProposeReply { text: error.to_string(), ..reply(Outcome::Unavailable) },
         }
     }
+}
+
+/// Makes this node enter a later term without voting in it, as any message of that term does in Raft.
+///
+/// openraft has no call for this, but adopts the vote of an append before it checks the log. This vote names no node, so
+/// it is below that of every candidate. The append itself follows no existing entry, and changes nothing.
+async fn enter_term(raft: &Raft<Types>, term: u64) -> anyhow::Result<()> {
+    let request = AppendEntriesRequest {
+        vote: Vote::new(term, Voter::default()),
+        prev_log_id: Some(LogId { index: u64::MAX / 2, ..LogId::default() }),
+        entries: Vec::new(),
+        leader_commit: None,
+    };
+    raft.append_entries(request).await?;
+    Ok(())
 }

@@ -1,6 +1,6 @@
 //! Calls between nodes about metadata: Raft messages, proposals, and the distribution of records.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,16 +17,19 @@ use parking_lot::Mutex;
 use saturn_model::{ShardId, format_duration};
 use saturn_proto::peer;
 use saturn_proto::peer::propose_reply::Outcome;
-use saturn_ring::{ClusterId, Liveness, MemberState, NodeId, Placement, ShardRecord};
-use tokio::sync::watch;
+use saturn_proto::peer::relay_request::Call;
+use saturn_ring::{ClusterId, ElectionEvent, Liveness, MemberState, NodeId, Placement, ShardRecord};
+use tokio::sync::{Notify, watch};
 
 use super::chunks::CHUNK_BYTES;
 use super::codec::SnapshotMessage;
 use super::format::{ProtoCodec, decode, encode};
-use super::types::{GroupId, MetaCommand, ProposeError, StoreEntry, Types, Voter};
+use super::types::{GroupId, MetaCommand, ProposeError, Rejection, StoreEntry, Types, Voter};
 use crate::membership::gossip::GossipView;
+use crate::membership::impairments::Impairments;
 use crate::membership::metadata_version::{MetadataVersion, TENANT_ISOLATION_VERSION};
 use crate::peers::clients::Connections;
+use crate::peers::relay::Route;
 use crate::peers::rpc_auth::RpcClient;
 use crate::peers::{placements, wire};
 
@@ -48,8 +51,29 @@ pub(crate) struct ControlClient {
     view: watch::Receiver<GossipView>,
     connections: Arc<Connections>,
     metadata_version: MetadataVersion,
-    /// The groups in which a voter answered this node's vote request with a longer log.
-    longer_logs: Arc<Mutex<HashSet<GroupId>>>,
+    impairments: watch::Receiver<Impairments>,
+    elections: Arc<ElectionEvents>,
+}
+
+/// The last event of each group's election that the reconciler has not seen yet.
+#[derive(Default)]
+pub(crate) struct ElectionEvents {
+    events: Mutex<HashMap<GroupId, ElectionEvent>>,
+    /// Notified when this node should campaign at once.
+    pub(crate) urgent: Notify,
+}
+
+impl ElectionEvents {
+    pub(super) fn add(&self, group: GroupId, event: ElectionEvent) {
+        self.events.lock().insert(group, event);
+        if event == ElectionEvent::ShorterLog {
+            self.urgent.notify_one();
+        }
+    }
+
+    pub(crate) fn take(&self, group: GroupId) -> Option<ElectionEvent> {
+        self.events.lock().remove(&group)
+    }
 }
 
 impl ControlClient {
@@ -58,13 +82,45 @@ impl ControlClient {
         view: watch::Receiver<GossipView>,
         connections: Arc<Connections>,
         metadata_version: MetadataVersion,
+        impairments: watch::Receiver<Impairments>,
     ) -> Self {
-        Self { cluster, view, connections, metadata_version, longer_logs: Arc::default() }
+        Self { cluster, view, connections, metadata_version, impairments, elections: Arc::default() }
     }
 
-    /// Whether a vote request in this group has met a longer log since the last call.
-    pub(crate) fn take_longer_log(&self, group: GroupId) -> bool {
-        self.longer_logs.lock().remove(&group)
+    pub(crate) fn elections(&self) -> &ElectionEvents {
+        &self.elections
+    }
+
+    pub(crate) fn impairments(&self) -> &watch::Receiver<Impairments> {
+        &self.impairments
+    }
+
+    /// The node through which calls to `node` go, if they do not go directly.
+    pub(crate) fn relay_to(&self, node: &NodeId) -> Option<NodeId> {
+        self.impairments.borrow().relays.get(node).cloned()
+    }
+
+    fn route(&self, node: &NodeId) -> Result<Route, String> {
+        let direct = self.client(node)?;
+        Ok(match self.relay_to(node).and_then(|relay| self.client(&relay).ok()) {
+            Some(relay) => Route::Relayed { relay, cluster: self.cluster_bytes(), target: node.clone() },
+            None => Route::Direct(direct),
+        })
+    }
+
+    async fn send(
+        &self,
+        node: &NodeId,
+        call: Call,
+        timeout: Duration,
+    ) -> Result<peer::RelayReply, ProposeError> {
+        let mut route = self.route(node).map_err(ProposeError::Unavailable)?;
+        let reason = match tokio::time::timeout(timeout, route.send(call)).await {
+            Ok(Ok(reply)) => return Ok(reply),
+            Ok(Err(status)) => status.message().to_owned(),
+            Err(_) => format!("no response within {}", format_duration(timeout)),
+        };
+        Err(ProposeError::Unavailable(format!("{node}: {reason}")))
     }
 
     /// Returns the metadata version that all members support.
@@ -90,10 +146,6 @@ impl ControlClient {
     pub(crate) fn client(&self, node: &NodeId) -> Result<RpcClient, String> {
         let view = self.view.borrow();
         let state = view.member(node).ok_or_else(|| format!("gossip has not reported {node} yet"))?;
-        self.client_of(state)
-    }
-
-    fn client_of(&self, state: &MemberState) -> Result<RpcClient, String> {
         if state.liveness == Liveness::Down {
             return Err(format!("{} is down", state.member.id));
         }
@@ -110,7 +162,7 @@ impl ControlClient {
         let state = self
             .find(voter)
             .ok_or_else(|| CallError::Absent("gossip has not reported the voter yet".into()))?;
-        let mut client = self.client_of(&state).map_err(CallError::Absent)?;
+        let mut route = self.route(&state.member.id).map_err(CallError::Absent)?;
         let mut payload = bytes::Bytes::from(encode(request, &self.metadata_version));
         let is_split = payload.len() > CHUNK_BYTES && self.metadata_version.get() >= TENANT_ISOLATION_VERSION;
         // The receiver needs time to store a large message.
@@ -125,7 +177,7 @@ impl ControlClient {
             ..Default::default()
         };
         let mut call = async |message| {
-            let reply = tokio::time::timeout(timeout, client.raft(message)).await;
+            let reply = tokio::time::timeout(timeout, route.send(Call::Raft(message))).await;
             let reply = reply
                 .map_err(|_| CallError::Failed(format!("no response within {}", format_duration(timeout))))?;
             reply.map_err(|status| CallError::Failed(status.message().to_owned()))
@@ -136,7 +188,7 @@ impl ControlClient {
             message.offset += CHUNK_BYTES as u64;
         }
         let reply = call(peer::RaftRequest { payload, ..message }).await?;
-        decode(&reply.into_inner().payload).map_err(|e| CallError::Failed(e.to_string()))
+        decode(&reply.raft.unwrap_or_default().payload).map_err(|e| CallError::Failed(e.to_string()))
     }
 
     /// Asks a node to propose a command to a group that it may lead.
@@ -146,19 +198,10 @@ impl ControlClient {
         group: GroupId,
         command: &MetaCommand,
     ) -> Result<Option<ShardRecord>, ProposeError> {
-        let mut client = self.client(node).map_err(ProposeError::Unavailable)?;
         let command = encode(command, &self.metadata_version).into();
         let message = peer::ProposeRequest { cluster: self.cluster_bytes(), group: group.0, command };
-        let timed_out = |_| {
-            ProposeError::Unavailable(format!(
-                "{node}: no response within {}",
-                format_duration(PROPOSE_TIMEOUT)
-            ))
-        };
         let reply =
-            tokio::time::timeout(PROPOSE_TIMEOUT, client.propose(message)).await.map_err(timed_out)?;
-        let reply = reply.map_err(|s| ProposeError::Unavailable(format!("{node}: {}", s.message())))?;
-        let reply = reply.into_inner();
+            self.send(node, Call::Propose(message), PROPOSE_TIMEOUT).await?.propose.unwrap_or_default();
         match reply.outcome() {
             Outcome::Applied => {
                 let record = reply.record.map(wire::record_from).transpose();
@@ -174,21 +217,27 @@ impl ControlClient {
     pub(crate) async fn call_service(
         &self,
         node: &NodeId,
+        service: &str,
         shard: Option<ShardId>,
         request: bytes::Bytes,
         timeout: Duration,
     ) -> Result<bytes::Bytes, ProposeError> {
         use peer::ask_reply::Outcome;
         let unavailable = |text: &str| ProposeError::Unavailable(format!("{node}: {text}"));
-        let mut client = self.client(node).map_err(ProposeError::Unavailable)?;
         let shard = shard.map(|shard| u32::from(shard.0));
-        let message = peer::AskRequest { cluster: self.cluster_bytes(), shard, question: request };
-        let reply = tokio::time::timeout(timeout, client.ask(message)).await;
-        let reply =
-            reply.map_err(|_| unavailable(&format!("no response within {}", format_duration(timeout))))?;
-        match reply.map_err(|status| unavailable(status.message()))?.into_inner().outcome {
+        let message = peer::AskRequest {
+            cluster: self.cluster_bytes(),
+            service: service.to_owned(),
+            shard,
+            question: request,
+        };
+
+        let reply = self.send(node, Call::Ask(message), timeout).await?.ask.unwrap_or_default();
+        let status = u16::try_from(reply.rejection_status).unwrap_or_default();
+        match reply.outcome {
             Some(Outcome::Answer(response)) => Ok(response),
             Some(Outcome::Leader(leader)) => Err(ProposeError::NotLeader(NodeId::new(&leader).ok())),
+            Some(Outcome::Unavailable(message)) if status != 0 => Err(Rejection { status, message }.into()),
             Some(Outcome::Unavailable(text)) => Err(unavailable(&text)),
             None => Err(unavailable("unknown response type; a newer version of saturn may have sent it")),
         }
@@ -305,7 +354,7 @@ impl RaftNetwork<Types> for VoterClient {
         let reply = self.control.raft(to, peer::RaftKind::Vote, &rpc, option.hard_ttl()).await;
         let reply: VoteResponse<Voter> = reply.map_err(CallError::into_rpc)?;
         if reply.last_log_id > rpc.last_log_id {
-            self.control.longer_logs.lock().insert(self.group);
+            self.control.elections.add(self.group, ElectionEvent::LongerLog);
         }
         Ok(reply)
     }

@@ -36,6 +36,12 @@ impl From<Generation> for Voter {
     }
 }
 
+impl From<Voter> for Generation {
+    fn from(voter: Voter) -> Self {
+        Self(voter.0)
+    }
+}
+
 impl From<&PlacementMember> for Voter {
     fn from(member: &PlacementMember) -> Self {
         member.generation.into()
@@ -112,12 +118,25 @@ pub(crate) struct CommandResult {
     pub(crate) record: Option<ShardRecord>,
 }
 
-/// Error for a command that is not known to be applied.
+/// A service's rejection of a user's request. Retrying does not help.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct Rejection {
+    /// The HTTP status for the user.
+    pub status: u16,
+    /// The error message for the user.
+    pub message: String,
+}
+
+/// Error for a command or a service request that is not known to have succeeded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ProposeError {
     /// The command contradicts the state. Trying again will not help.
     #[error("{0}")]
     Rejected(String),
+    /// The service rejected the request.
+    #[error(transparent)]
+    Service(#[from] Rejection),
     /// Another node is the leader. Its id is included if it is known.
     #[error("another node leads the Raft group")]
     NotLeader(Option<NodeId>),

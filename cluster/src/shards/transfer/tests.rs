@@ -93,7 +93,11 @@ async fn serve(replica: Replica) -> SocketAddr {
         memory: MemoryPool::unlimited(),
         positions,
         peer_health: neighbours,
-        services: crate::Services::new(tokio::runtime::Handle::current(), |_| "none"),
+        services: crate::Services::new(
+            tokio::runtime::Handle::current(),
+            tokio::runtime::Handle::current(),
+            |_| "none",
+        ),
     };
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
     let address = listener.local_addr().expect("bound");
@@ -107,8 +111,13 @@ async fn serving(replica: Replica, dir: &Path) -> JoinStage {
     let peers = Arc::new(peers(&replica, GossipView::default()));
     let (me, placement) = (replica.id.clone(), Arc::clone(&replica.placement));
     let view = watch::channel(GossipView::default()).1;
-    let control =
-        ControlClient::new(peers.cluster, view, Arc::clone(&peers.connections), MetadataVersion::default());
+    let control = ControlClient::new(
+        peers.cluster,
+        view,
+        Arc::clone(&peers.connections),
+        MetadataVersion::default(),
+        peers.peer_health.impairments(),
+    );
     let log = GroupLog::open(dir).expect("opened");
     let groups = RaftGroups::open(Voter::default(), log, control).await.expect("opened");
     let leader_client = LeaderClient { me: me.clone(), voter: Voter::default(), groups, placement };

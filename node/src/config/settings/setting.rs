@@ -30,6 +30,8 @@ pub(crate) enum Kind {
     Name,
     /// A tenant's name.
     Tenant,
+    /// The name of an Alertmanager receiver.
+    Receiver,
     /// `HOST:PORT` to listen on.
     Address,
     /// The name or the IP address of a host.
@@ -127,6 +129,7 @@ impl Setting {
             Kind::Path => "a path".to_owned(),
             Kind::Name => format!("a name of {min} to {max} letters, digits, '.', '_' and '-'"),
             Kind::Tenant => format!("a tenant name: {}", TenantId::EXPECTED),
+            Kind::Receiver => "the name of an Alertmanager receiver".to_owned(),
             Kind::Address => "an address HOST:PORT or :PORT".to_owned(),
             Kind::Host => "a host name or an IP address".to_owned(),
             Kind::AddressList => format!("{min} to {max} addresses HOST:PORT"),
@@ -172,7 +175,7 @@ impl Setting {
     pub(crate) fn value_name(&self) -> &'static str {
         match self.kind {
             Kind::Path => "PATH",
-            Kind::Name | Kind::Tenant => "NAME",
+            Kind::Name | Kind::Tenant | Kind::Receiver => "NAME",
             Kind::Address => "HOST:PORT",
             Kind::Host => "HOST",
             Kind::AddressList => "HOST:PORT,...",

@@ -124,6 +124,7 @@ impl World {
                 leader,
                 is_leader: leads,
                 lagging: &lagging,
+                impaired: &BTreeSet::new(),
                 is_handover_due: hands_over,
             };
             let (now, draw) = (Duration::from_micros(self.now), self.random.raft.range(0, 65_535) as u16);

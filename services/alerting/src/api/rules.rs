@@ -30,6 +30,8 @@ use crate::tenant_store::replica::{ReadConsistency, read_tenant_store};
 const LATE_PERCENT_MAX: f64 = 1.0;
 /// Memory of a parsed rule and of its part of a response, besides its text.
 const PARSED_RULE_BYTES: usize = 2 << 10;
+/// A new group may take this long to reach the leader of its shard.
+const ASSIGNMENT_MS: i64 = 5000;
 
 /// A rule group with its evaluation state.
 struct GroupWithState {
@@ -114,8 +116,11 @@ impl Alerting {
         let (reports, mut warnings) = states?;
         let mut reports: BTreeMap<GroupName, GroupReport> =
             reports.into_iter().flatten().map(|report| (report.name.clone(), report)).collect();
+        let mut unreported = 0;
         let with_state = |(stored, group): (StoredGroup, RuleGroup)| {
             let report = reports.remove(&stored.name);
+            unreported +=
+                usize::from(report.is_none() && self.now().0 - stored.document.at.0 > ASSIGNMENT_MS);
             let report = report.filter(|report| report.version == stored.document.version);
             let (state, timings) = match report {
                 Some(report) => (report.state, report.timings),
@@ -127,6 +132,11 @@ impl Alerting {
         if with_state.iter().all(|group| group.state.last_evaluation.is_some()) {
             // Other nodes have taken over the groups of the nodes that did not respond.
             warnings.clear();
+        }
+        if unreported > 0 {
+            warnings.push(format!(
+                "the alerts of {unreported} rule groups are missing, because no node has loaded them yet"
+            ));
         }
         if !with_state.is_empty() {
             warnings.extend(delays.get(tenant).and_then(late_samples_warning));

@@ -17,7 +17,8 @@ const RECORD_BYTES: usize = 16;
 /// The counts of the groups that this node evaluates.
 pub(crate) struct CrashLog {
     /// `None` if the file cannot be written. Only panics are counted then.
-    file: Option<File>,
+    file: Mutex<Option<File>>,
+    /// Async threads read these, so they are never locked during a write, which may hang.
     records: Mutex<Records>,
 }
 
@@ -47,7 +48,7 @@ impl CrashLog {
         }
         let file = OpenOptions::new().create(true).truncate(false).write(true).open(path);
         let failed = |error: &_| tracing::warn!(%error, "cannot record which rule groups crash this node");
-        Self { file: file.inspect_err(failed).ok(), records: Mutex::new(records) }
+        Self { file: Mutex::new(file.inspect_err(failed).ok()), records: Mutex::new(records) }
     }
 
     /// The number of evaluations of a group that have crashed since its last successful one.
@@ -56,6 +57,7 @@ impl CrashLog {
     }
 
     pub(crate) fn set(&self, group: u64, count: u64) {
+        let file = self.file.lock();
         let mut records = self.records.lock();
         let known = records.by_group.remove(&group).map(|(position, _)| position);
         let position = known.or_else(|| records.free.pop()).unwrap_or(records.by_group.len());
@@ -63,7 +65,9 @@ impl CrashLog {
             0 => records.free.push(position),
             _ => drop(records.by_group.insert(group, (position, count))),
         }
-        if let Some(file) = &self.file {
+        drop(records);
+
+        if let Some(file) = &*file {
             // Rules must also run on a full disk.
             let _ = file.write_all_at(
                 [group, count].map(u64::to_le_bytes).as_flattened(),

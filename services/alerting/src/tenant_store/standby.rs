@@ -53,7 +53,7 @@ impl TenantStore {
         self.standby_error().map_or(Ok(()), |error| Err(RequestError::rejected(status, error)))
     }
 
-    /// See [`crate::Alerting::export`].
+    /// See [`saturn_cluster::StandbyDocuments::export`].
     pub(crate) async fn export(&self) -> BTreeMap<String, String> {
         let state = self.state.lock().await;
         let groups = state.rules.iter().filter_map(|((namespace, group), document)| {
@@ -72,7 +72,7 @@ impl TenantStore {
         groups.chain(configuration).chain(records).collect()
     }
 
-    /// See [`crate::Alerting::import`]. A document that is rejected does not hold up the others.
+    /// See [`saturn_cluster::StandbyDocuments::import`]. A document that is rejected does not hold up the others.
     pub(crate) async fn import(&self, changes: Vec<(String, Option<String>)>) -> Result<(), RequestError> {
         let state = &mut *self.state.lock().await;
         if self.standby_error().is_none() {

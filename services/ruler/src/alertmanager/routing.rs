@@ -153,7 +153,7 @@ impl RouteNode {
 }
 
 /// Formats labels as in a group key: `{a="1", b="2"}`.
-pub(crate) fn format_labels(labels: &LabelSet) -> String {
+pub fn format_labels(labels: &LabelSet) -> String {
     let pairs: Vec<String> = labels.iter().map(|(name, value)| format!("{name}={}", quote(value))).collect();
     format!("{{{}}}", pairs.join(", "))
 }

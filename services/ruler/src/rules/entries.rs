@@ -88,8 +88,13 @@ impl GroupState {
             let sets = self.orphaned_series.iter().take(STORED_SERIES_MAX);
             entries.push(put("abandoned".to_owned(), &sets.cloned().map(Pairs).collect::<Vec<_>>()));
         }
-        entries.extend(self.last_evaluation.map(|eval_time| put("slot".to_owned(), &eval_time)));
+        entries.extend(self.time_entry());
         entries
+    }
+
+    /// The entry with the time of the last evaluation, if there was one.
+    pub fn time_entry(&self) -> Option<GroupStateEntry> {
+        self.last_evaluation.map(|eval_time| put("slot".to_owned(), &eval_time))
     }
 
     /// Decodes the state from entries. Entries that this version does not know are ignored.
