@@ -21,13 +21,10 @@ pub(crate) mod start;
 pub(crate) mod store;
 
 use std::collections::HashSet;
-use std::fs::{self, File};
-use std::io::Write;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use saturn_model::{
@@ -42,7 +39,7 @@ use crate::check::scrub;
 use crate::engine::archive::{ArchiveBackend, ReplicaAgreement};
 use crate::engine::durability::Durability;
 use crate::engine::options::{EngineStats, PerTenant, ReadLimits};
-use crate::engine::store::{Store, temporary_dir};
+use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::exchange::drop_shard;
 use crate::exchange::snapshot::LogPosition;
@@ -550,24 +547,6 @@ impl Engine {
     /// has failed.
     pub fn has_stopped(&self) -> bool {
         self.inner.store.wal().check().is_err() || self.inner.store.rocks.has_failed()
-    }
-
-    /// Measures a small write and an fdatasync in the data directory, excluding the creation of the file.
-    /// Blocks.
-    pub fn measure_fsync(&self) -> Result<Duration, StorageError> {
-        let path = temporary_dir(&self.inner.store.options.dir).join("fsync-probe");
-        let probe = |path: &Path| {
-            let mut file = File::create(path)?;
-            file.write_all(&[0; 4096])?;
-            file.sync_all()?;
-            let started = Instant::now();
-            file.write_all(&[1; 4096])?;
-            file.sync_data()?;
-            let elapsed = started.elapsed();
-            fs::remove_file(path)?;
-            Ok(elapsed)
-        };
-        probe(&path).map_err(|e| StorageError::io("measure fdatasync with", &path, e))
     }
 
     /// Stops accepting writes, makes the accepted ones durable, and stops the threads. Idempotent; reads

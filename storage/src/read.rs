@@ -7,6 +7,7 @@
 //! series is read at one point in time, so no sample is missed or duplicated.
 
 mod archive;
+mod archived_source;
 mod downsampled_source;
 
 use std::collections::HashSet;
@@ -29,8 +30,8 @@ use crate::segments::disk_index::matches::Matches;
 use crate::segments::downsampling::Tier;
 use crate::segments::keys::{CompactionScope, Segment, SeriesKey, Span, TierSegment, Tombstone};
 use crate::segments::mask::TombstoneMask;
-use archive::ArchivedSource;
-pub(crate) use archive::needs_archive;
+use archived_source::ArchivedSource;
+pub(crate) use archived_source::needs_archive;
 use downsampled_source::{DownsampledSource, ReadHints, SeriesDay};
 
 /// The number of series that are copied from memory per acquisition of the shard's lock.

@@ -1,6 +1,6 @@
 //! The chunk codec: lossless compression of timestamp and value columns.
 //!
-//! - [`encode_values`], [`decode_values`] (`values.rs`): a chunk of values. `decimal.rs` converts them to
+//! - [`encode_values`], [`decode_value_range`] (`values.rs`): a chunk of values. `decimal.rs` converts them to
 //!   integers, and `ints.rs` encodes those with the coder that `plan.rs` chooses (`bitpack.rs`, `sparse.rs`
 //!   or `huffman.rs`). `xor.rs` encodes all other values.
 //! - [`encode_timestamps`], [`decode_timestamps`] (`timestamps.rs`): a vector of timestamps. It is a separate
@@ -39,8 +39,6 @@ pub(crate) use downsampled::{DownsampledColumns, DownsampledPart, decode_downsam
 pub(crate) use head_chunk::HeadChunk;
 pub(crate) use histograms::{decode_histograms, encode_histograms, is_histograms, next_chunk};
 pub(crate) use timestamps::{TimestampSummary, decode_timestamps, encode_timestamps, summarize_timestamps};
-#[cfg(test)]
-use values::decode_values;
 pub(crate) use values::{class_name, decode_value_range, encode_values};
 
 /// Maximum number of samples in one chunk or timestamp vector. It bounds what a corrupt count can allocate.

@@ -1,5 +1,6 @@
 //! Tests of the whole codec: properties, special vectors and golden files.
 
+use super::values::decode_values;
 use super::*;
 use proptest::prelude::*;
 use saturn_model::STALE_NAN_BITS;

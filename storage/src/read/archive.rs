@@ -1,59 +1,21 @@
-//! Reads the raw samples of downsampled days from the archive, for queries that need every sample.
+//! Fetches the raw samples of downsampled days from the archive, for queries that need every sample.
 
 use std::collections::HashSet;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use saturn_model::{Selection, SeriesColumns, TimestampMs};
+use saturn_model::{Selection, TimestampMs};
 
 use crate::engine::archive::{ArchiveRows, ArchivedDay};
-use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::exchange::archived::{ArchivedName, ArchivedRow, read_names};
-use crate::rocks::SegmentReader;
 use crate::segments::disk_index;
 use crate::segments::keys::{SeriesKey, Tombstone};
-use crate::segments::mask::TombstoneMask;
 
-use super::{ReadHints, Scan, SegmentSource};
+use super::archived_source::ArchivedSource;
+use super::{Scan, SegmentSource};
 
 /// The number of series whose pages are fetched together, for all days at once.
 const SERIES_PER_FETCH: usize = 512;
-
-/// See `Engine::needs_archive`.
-pub(crate) fn needs_archive(store: &Store, selection: &Selection) -> bool {
-    store.archive.get().is_some()
-        && ReadHints::of(selection.windows).needs_raw_samples()
-        && store.all_shards().iter().any(|shard| {
-            let (segments, _) = shard.segments_and_tombstones();
-            segments.iter().any(|day| day.is_downsampled && day.touches(selection.start.0, selection.end.0))
-        })
-}
-
-/// A reader over the fetched pages of one archived day.
-pub(super) struct ArchivedSource<'a> {
-    reader: SegmentReader<'a>,
-    /// Includes the deletions that were not yet applied to the object.
-    mask: TombstoneMask,
-    /// The series of the pages, if these have shortened keys.
-    named: Option<HashSet<SeriesKey>>,
-}
-
-impl ArchivedSource<'_> {
-    /// Adds the samples of a series. The object may lack it, for example if it was downsampled before the
-    /// cluster had an archive. Series must be read in ascending order.
-    pub(super) fn read(
-        &mut self,
-        (key, ordinal): (&SeriesKey, u32),
-        range: &RangeInclusive<i64>,
-        columns: &mut SeriesColumns,
-    ) -> Result<(), StorageError> {
-        if self.named.as_ref().is_none_or(|named| named.contains(key)) && self.reader.contains(key)? {
-            self.reader.read(key, ordinal, range, &self.mask, columns)?;
-        }
-        Ok(())
-    }
-}
 
 impl<'a> Scan<'a> {
     fn open_archived(

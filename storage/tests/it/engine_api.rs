@@ -212,7 +212,6 @@ fn flush_removes_the_wal_and_updates_statistics() {
     assert_eq!((after.series, after.head_samples, after.flushed_segments), (1, 0, 1));
     assert!(after.wal_bytes < 100 && before.wal_bytes > 400, "{before:?} {after:?}");
     assert!(after.disk_bytes > 0);
-    assert!(engine.measure_fsync().expect("measured") > std::time::Duration::ZERO);
     let mut text = String::new();
     encode(&mut text, &registry).expect("encoded");
     for line in [

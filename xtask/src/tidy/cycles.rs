@@ -2,7 +2,8 @@
 //! must not import each other either.
 //!
 //! The check reads paths that start with `crate`, `super` or `self`, as text. An item that the crate root
-//! re-exports counts as an import of the module that defines it. Test modules are ignored.
+//! re-exports counts as an import of the module that defines it. In the crates of the database, so does
+//! `use child::Item`. Test modules are ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +14,11 @@ const EXCEPT: &str = "libs/promql/src/eval";
 
 /// The crates whose top-level folders are checked too.
 const LAYERED: [&str; 6] = ["services/alerting", "api", "libs/formats", "ingest", "node", "query-frontend"];
+
+/// The crates in which a module may not import from a child that imports from it.
+const DATABASE: [&str; 4] = ["cluster", "replication", "ring", "storage"];
+
+const PATH_STARTS: [&str; 3] = ["crate::", "super::", "self::"];
 
 /// A module path from the crate root.
 type Module = Vec<String>;
@@ -35,6 +41,8 @@ impl Crates {
             module.pop();
         }
         let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        // The path of another crate then resolves to the module itself, which is no import.
+        let code = if DATABASE.contains(&folder) { with_explicit_self(code) } else { code.to_owned() };
         let code: String = code.lines().map(|line| line.split("//").next().unwrap_or_default()).collect();
         self.0.entry(folder.to_owned()).or_default().insert(module, (path.to_owned(), code));
     }
@@ -47,6 +55,19 @@ impl Crates {
         };
         self.0.iter().filter_map(check).collect()
     }
+}
+
+/// Turns `use child::Item` into `use self::child::Item`.
+fn with_explicit_self(code: &str) -> String {
+    let mut explicit = String::new();
+    for line in code.lines() {
+        let is_relative = |path: &&str| !PATH_STARTS.iter().any(|start| path.starts_with(start));
+        match line.strip_prefix("use ").filter(is_relative) {
+            Some(path) => explicit += &format!("use self::{path}\n"),
+            None => explicit += &format!("{line}\n"),
+        }
+    }
+    explicit
 }
 
 /// Finds the modules that import each other. Modules below `depth` count as their ancestor at that depth.
@@ -103,7 +124,7 @@ fn exports(root: &str) -> BTreeMap<String, Module> {
 /// All paths that begin with `crate`, `super` or `self`.
 fn paths(code: &str) -> Vec<Module> {
     let mut found = Vec::new();
-    for start in ["crate::", "super::", "self::"] {
+    for start in PATH_STARTS {
         for (at, _) in code.match_indices(start) {
             let is_part =
                 code[..at].chars().next_back().is_some_and(|c| c.is_alphanumeric() || c == '_' || c == ':');
@@ -194,6 +215,14 @@ mod tests {
             ("x/src/c.rs", "use crate::{A, b::B};"),
         ];
         assert_eq!(found(&exported), circle("a, b"));
+    }
+
+    #[test]
+    fn a_parent_imports_its_child_without_self() {
+        let child = ("storage/src/a/b.rs", "use super::A;");
+        let cycle = [("storage/src/a.rs", "mod b;\nuse b::B;"), child];
+        assert_eq!(found(&cycle), ["these modules import each other: a, a::b"]);
+        assert!(found(&[("storage/src/a.rs", "mod b;\nuse std::b;"), child]).is_empty());
     }
 
     #[test]

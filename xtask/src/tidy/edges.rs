@@ -30,10 +30,7 @@ const EDGES: &[(&str, &[&str])] = &[
     // Rule files and Alertmanager configurations use the YAML reader in `formats`.
     ("ruler", &["aggregation", "promql", "formats", "model"]),
     ("alerting", &["ingest", "query-frontend", "api", "cluster", "ruler", "ring", "promql", "tls", "model"]),
-    (
-        "regions",
-        &["alerting", "ingest", "api", "cluster", "replication", "ring", "storage", "proto", "model"],
-    ),
+    ("regions", &["ingest", "api", "cluster", "replication", "ring", "storage", "proto", "model"]),
     ("dashboards", &["promql", "model"]),
     ("archive", &["storage", "ring", "model"]),
     ("agent", &["formats", "tls", "model"]),

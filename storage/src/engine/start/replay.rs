@@ -15,7 +15,7 @@ use std::thread::Scope;
 
 use parking_lot::Mutex;
 
-use super::{OpenProgress, Phase};
+use super::progress::{OpenProgress, Phase};
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::activity::Eviction;

@@ -15,6 +15,7 @@ use saturn_model::{
 };
 
 use super::*;
+use crate::StoredObject;
 use crate::{
     AgreedDeletions, ArchiveBackend, ArchiveRows, ArchivedDay, Engine, EngineOptions, Retention,
     RetentionPolicy,

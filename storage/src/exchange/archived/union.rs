@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use saturn_model::{Fingerprint, Labels, Selection, SeriesColumns, TenantId};
+use saturn_model::{Selection, SeriesColumns, TenantId};
 
-use super::{ArchivedName, ArchivedRow, ArchivedSeries, corrupt};
+use super::{ArchivedName, ArchivedRow, ArchivedSeries, corrupt, is_selected, key_of};
 use crate::engine::archive::StoredObject;
 use crate::error::StorageError;
 use crate::exchange::digest::series_hash;
@@ -31,16 +31,6 @@ pub(super) struct UnionSeries {
     pub(super) is_extended: bool,
     /// Raw samples of the objects that their deletions remove.
     pub(super) deleted: u64,
-}
-
-pub(super) fn key_of(tenant: &TenantId, labels: &Labels) -> SeriesKey {
-    SeriesKey::new(labels.metric_name(), Fingerprint::of(tenant, labels.as_encoded()))
-}
-
-/// Whether a selection matches a series, ignoring its time range.
-pub(super) fn is_selected(selection: &Selection, tenant: &TenantId, labels: &Labels) -> bool {
-    selection.tenant == *tenant
-        && selection.matchers.iter().all(|matcher| matcher.matches(labels.get(matcher.name()).unwrap_or("")))
 }
 
 /// A cursor over an object.
