@@ -10,6 +10,7 @@
 //! - [`PrivateNetwork`]: packet loss between nodes, and DNS under the test's control.
 //! - [`TwoRegions`]: two clusters with a slow link between them, in a [`WideAreaNetwork`].
 //! - [`Endpoint`], [`QueryResponse`]: a client for the HTTP API. [`compare`] compares two query results.
+//! - [`alerting`]: rules, and a webhook that records notifications.
 //! - [`crash`]: the workload and the check of the storage engine's crash tests.
 //! - [`fixture`]: the stored data of a release, which later versions must open.
 //! - [`workload`]: the metrics of a Kubernetes cluster, for tests and benchmarks.
@@ -26,6 +27,7 @@
 //! Everything listens on loopback only. Every wait has a limit and polls; nothing sleeps for a fixed time. A
 //! value of any type here that owns a process ends it when it is dropped, by its process id.
 
+pub mod alerting;
 mod comparison;
 pub mod crash;
 mod endpoint;

@@ -23,6 +23,7 @@ struct faults {
     int64_t write_errno;
     int64_t sync_errno;
     int64_t sync_ms;
+    int64_t hangs;
 };
 
 static const struct faults none;
@@ -81,15 +82,22 @@ static int is_data(int fd) {
     static __typeof__(&name) real; \
     if (!real) real = (__typeof__(&name))dlsym(RTLD_NEXT, #name)
 
+#define HANG(fd) \
+    if (faults->hangs && is_data(fd)) while (faults->hangs) usleep(100000);
+
 #define FAIL_WRITE(fd) \
+    HANG(fd) \
     if (faults->write_errno && is_data(fd)) { errno = (int)faults->write_errno; return -1; }
 
 #define FAIL_SYNC(fd) \
+    HANG(fd) \
     if ((faults->sync_errno || faults->sync_ms) && is_data(fd)) { \
         if (faults->sync_ms) usleep((useconds_t)faults->sync_ms * 1000); \
         if (faults->sync_errno) { errno = (int)faults->sync_errno; return -1; } \
     }
 
+ssize_t pread(int fd, void *bytes, size_t length, off_t at) { REAL(pread); HANG(fd) return real(fd, bytes, length, at); }
+ssize_t pread64(int fd, void *bytes, size_t length, off64_t at) { REAL(pread64); HANG(fd) return real(fd, bytes, length, at); }
 ssize_t write(int fd, const void *bytes, size_t length) { REAL(write); FAIL_WRITE(fd) return real(fd, bytes, length); }
 ssize_t writev(int fd, const struct iovec *parts, int count) { REAL(writev); FAIL_WRITE(fd) return real(fd, parts, count); }
 ssize_t pwrite(int fd, const void *bytes, size_t length, off_t at) { REAL(pwrite); FAIL_WRITE(fd) return real(fd, bytes, length, at); }

@@ -21,6 +21,8 @@ pub struct Faults {
     pub sync_errno: i64,
     /// Extra latency of fsync in the data directory.
     pub sync_ms: i64,
+    /// Whether reads, writes and fsync in the data directory wait until the fault ends.
+    pub hangs: bool,
 }
 
 impl Faults {
@@ -36,7 +38,8 @@ impl Faults {
     }
 
     fn to_bytes(self) -> Vec<u8> {
-        let fields = [self.clock_ahead_ms, self.write_errno, self.sync_errno, self.sync_ms];
+        let fields =
+            [self.clock_ahead_ms, self.write_errno, self.sync_errno, self.sync_ms, self.hangs.into()];
         fields.into_iter().flat_map(i64::to_ne_bytes).collect()
     }
 }

@@ -64,6 +64,11 @@ impl PrivateNetwork {
         })
     }
 
+    /// Drops the calls of a node to all others. It still responds to theirs, and takes part in gossip.
+    pub fn block_calls(&self, from: usize) -> Result<()> {
+        self.nft(&format!("add rule inet faults lossy ip saddr {} tcp dport 9095 drop", Self::address(from)))
+    }
+
     /// Drops `percent` percent of all packets between nodes.
     pub fn drop_percent(&self, percent: u32) -> Result<()> {
         let between = "ip saddr 127.0.1.0/24 ip daddr 127.0.1.0/24";

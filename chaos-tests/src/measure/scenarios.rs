@@ -2,15 +2,20 @@
 //! result per fault.
 //!
 //! Each node has a writer and a reader that use only that node, and one more writer rotates over the nodes
-//! like clients behind a load balancer. The result is the longest time without a success among the clients of
-//! unaffected nodes. In the end, every acknowledged sample must be in a complete result of every node.
+//! like clients behind a load balancer. In the end, every acknowledged sample must be in a complete result of every node.
+//! A second tenant measures how long users wait. All its state is in shards that the affected node leads.
 
-use std::fmt;
+mod fault;
+
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 
+pub use self::fault::Fault;
+pub use crate::load::users::{Observation, Observed};
+use crate::load::users::{Users, UsersOptions};
+use crate::placement::shard_leaders;
 use crate::{
     Cluster, ClusterOptions, Faults, LogTolerance, PowerCutDisk, PrivateNetwork, Reader, Signal, Writer,
     WriterOptions, eventually, now_ms,
@@ -22,123 +27,30 @@ const TENANT: &str = "faults";
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(240);
 /// How long `doctor` must report no finding, because nodes exchange heartbeats only every few seconds.
 const HEALTHY_FOR: Duration = Duration::from_secs(4);
-/// Duration of the load before a fault.
-const WARM_UP: Duration = Duration::from_secs(3);
+/// A fault is extended by up to this time, until all clients work. Otherwise its end would hide that they are stalled.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+/// The pause after each node of a rolling restart.
+const RESTART_PAUSE: Duration = Duration::from_secs(3);
+const READY_INTERVAL: Duration = Duration::from_millis(250);
 const HOUR: Duration = Duration::from_secs(3600);
 const EIO: i32 = 5;
 const ENOSPC: i32 = 28;
 /// More than a data directory leaves free.
 const RESERVE_BYTES: u64 = 32 << 20;
 
-/// A fault that is injected into the cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
-    /// SIGKILL of one node, which is started again.
-    Kill,
-    /// SIGSTOP of one node.
-    Pause,
-    /// One node is isolated from all others.
-    Isolate,
-    /// Packets of one node to another are lost, and not those the other way.
-    CutOneWay,
-    /// Two nodes do not reach each other.
-    CutPair,
-    /// A tenth of all packets between nodes is lost.
-    Loss,
-    /// fsync takes half a second on one node.
-    SlowDisk,
-    /// Every write and fsync fails on one node.
-    BrokenDisk,
-    /// No node can write to its disk.
-    BrokenDisks,
-    /// The disk of one node is really full.
-    FullDisk,
-    /// The clock of one node is an hour ahead.
-    ClockAhead,
-    /// The clock of one node is an hour behind.
-    ClockBehind,
-    /// The clock of one node is a year ahead.
-    ClockByAYear,
-    /// One node after the other is stopped and started.
-    RollingRestart,
-    /// SIGKILL of all nodes, which are started again.
-    KillAll,
-    /// All disks lose what was not synced, and all nodes die.
-    PowerCut,
-}
-
-impl Fault {
-    /// All faults, in the order of the table.
-    pub const ALL: [Self; 16] = [
-        Self::Kill,
-        Self::Pause,
-        Self::Isolate,
-        Self::CutOneWay,
-        Self::CutPair,
-        Self::Loss,
-        Self::SlowDisk,
-        Self::BrokenDisk,
-        Self::BrokenDisks,
-        Self::FullDisk,
-        Self::ClockAhead,
-        Self::ClockBehind,
-        Self::ClockByAYear,
-        Self::RollingRestart,
-        Self::KillAll,
-        Self::PowerCut,
-    ];
-
-    /// Returns whether the fault affects all nodes.
-    fn hits_all(self) -> bool {
-        matches!(self, Self::BrokenDisks | Self::RollingRestart | Self::KillAll | Self::PowerCut | Self::Loss)
-    }
-
-    /// Returns whether some node can be queried while the fault lasts.
-    fn is_observable(self) -> bool {
-        !matches!(self, Self::RollingRestart | Self::KillAll | Self::PowerCut)
-    }
-}
-
-impl fmt::Display for Fault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Kill => "one node is killed (SIGKILL) and restarted",
-            Self::Pause => "one node is frozen (SIGSTOP)",
-            Self::Isolate => "one node is partitioned from the others",
-            Self::CutOneWay => "one-way partition between two nodes",
-            Self::CutPair => "two nodes cannot reach each other",
-            Self::Loss => "10% packet loss between nodes",
-            Self::SlowDisk => "fsync takes 500 ms on one node",
-            Self::BrokenDisk => "writes and fsync fail on one node",
-            Self::BrokenDisks => "writes fail on all nodes (ENOSPC)",
-            Self::FullDisk => "the disk of one node is full",
-            Self::ClockAhead => "the clock of one node is an hour ahead",
-            Self::ClockBehind => "the clock of one node is an hour behind",
-            Self::ClockByAYear => "the clock of one node is a year ahead",
-            Self::RollingRestart => "rolling restart",
-            Self::KillAll => "all nodes are killed and restarted",
-            Self::PowerCut => "all nodes lose power",
-        })
-    }
-}
-
 /// The measurements for one fault.
 #[derive(Clone, Debug)]
 pub struct FaultResult {
     /// The fault.
     pub fault: Fault,
-    /// The longest time without an acknowledged write, among the clients of unaffected nodes.
-    pub write_gap: Duration,
-    /// The longest time without a query result, among the same clients.
-    pub query_gap: Duration,
+    /// What users observed.
+    pub observed: Observed,
     /// The time from the end of the fault until `doctor` reported no finding.
     pub recovered_after: Duration,
     /// Acknowledged samples that were checked.
     pub acked: usize,
     /// Number of those samples that were missing in the end.
     pub lost: usize,
-    /// Other errors in query results.
-    pub wrong: Vec<String>,
     /// The findings of `doctor` during the fault, or else right after it.
     pub findings: Vec<String>,
 }
@@ -146,14 +58,46 @@ pub struct FaultResult {
 impl FaultResult {
     /// Fails if something was lost or wrong, or if the operator saw nothing.
     pub fn check(&self) -> Result<()> {
-        if self.lost > 0 || !self.wrong.is_empty() {
-            bail!("{}: {} samples lost; {}", self.fault, self.lost, self.wrong.join("; "));
+        let Observed { wrong, irregular_evaluations, .. } = &self.observed;
+        if self.lost > 0 || !wrong.is_empty() {
+            bail!("{}: {} samples lost; {}", self.fault, self.lost, wrong.join("; "));
+        }
+        if self.fault == Fault::RollingRestart && *irregular_evaluations > 0 {
+            bail!("{}: rule evaluations were lost or repeated {irregular_evaluations} times", self.fault);
         }
         // `doctor` runs well after the last restart, when a fast cluster has caught up.
         if self.findings.is_empty() && self.fault != Fault::RollingRestart {
             bail!("{}: the operator saw nothing", self.fault);
         }
         Ok(())
+    }
+
+    /// Fails if users waited too long. This only holds on a machine without other load.
+    pub fn check_waits(&self) -> Result<()> {
+        for (observation, wait) in &self.observed.waits {
+            let limit = self.fault.wait_limit(*observation).unwrap_or(Duration::MAX);
+            ensure!(
+                *wait <= limit,
+                "{}: {observation:?} waited for {wait:?}; the limit is {limit:?}",
+                self.fault
+            );
+        }
+        Ok(())
+    }
+
+    /// Adds another run of the same fault, and keeps the worse of each time.
+    pub fn merge(&mut self, other: Self) {
+        other
+            .observed
+            .waits
+            .into_iter()
+            .for_each(|(observation, wait)| self.observed.add_wait(observation, wait));
+        self.observed.wrong.extend(other.observed.wrong);
+        self.observed.irregular_evaluations += other.observed.irregular_evaluations;
+        self.recovered_after = self.recovered_after.max(other.recovered_after);
+        self.acked += other.acked;
+        self.lost += other.lost;
+        self.findings.extend(other.findings);
     }
 }
 
@@ -162,14 +106,20 @@ pub struct FaultRunner {
     cluster: Cluster,
     network: PrivateNetwork,
     disks: Vec<PowerCutDisk>,
+    shards: usize,
     writers: u32,
     write_pause: Duration,
 }
 
 impl FaultRunner {
     /// Starts the cluster, with its disks in `dir`. Each writer waits for `write_pause` between two requests,
-    /// and each reader five times as long.
-    pub async fn start(network: PrivateNetwork, dir: &Path, write_pause: Duration) -> Result<Self> {
+    /// each reader five times as long, and each client of the second tenant ten times.
+    pub async fn start(
+        network: PrivateNetwork,
+        dir: &Path,
+        shards: usize,
+        write_pause: Duration,
+    ) -> Result<Self> {
         let disks: Vec<PowerCutDisk> = (0..NODES)
             .map(|index| PowerCutDisk::create(dir, &format!("disk-{index}")))
             .collect::<Result<_>>()?;
@@ -177,12 +127,12 @@ impl FaultRunner {
             nodes: NODES,
             data_dirs: disks.iter().map(|disk| disk.path().join("data")).collect(),
             own_addresses: true,
-            with_default_shards: true,
+            extra_args: vec![format!("--cluster.shards={shards}")],
             ..ClusterOptions::default()
         };
         let mut cluster = Cluster::start_with(options).await?;
         cluster.tolerate(LogTolerance::Errors);
-        Ok(Self { cluster, network, disks, writers: 0, write_pause })
+        Ok(Self { cluster, network, disks, shards, writers: 0, write_pause })
     }
 
     /// Ends the cluster.
@@ -190,79 +140,139 @@ impl FaultRunner {
         self.cluster.finish().await
     }
 
-    /// Injects a fault for `duration`, and measures its impact. `victim` is the affected node.
+    /// The leader of each shard.
+    pub async fn leaders(&self) -> Result<Vec<usize>> {
+        let all =
+            async || Ok(Some(shard_leaders(&self.cluster, 0).await?).filter(|all| all.len() == self.shards));
+        eventually("all shards have leaders", STALL_TIMEOUT, all).await
+    }
+
+    /// Injects a fault for at least `duration`, and measures its impact. `victim` is the affected node.
     pub async fn run(&mut self, fault: Fault, victim: usize, duration: Duration) -> Result<FaultResult> {
         let witness = (victim + 1) % NODES;
         let writers: Vec<Writer> = (0..=NODES).map(|index| self.start_writer(index)).collect();
-        let readers: Vec<Reader> = (0..NODES)
-            .map(|index| {
-                Reader::with_pause(
-                    vec![self.cluster.endpoint(index, TENANT)],
-                    writers[index].counter(),
-                    5 * self.write_pause,
-                )
-            })
-            .collect();
-        tokio::time::sleep(WARM_UP).await;
-        let began = now_ms();
+        let start_reader = |index: usize| {
+            Reader::with_pause(
+                vec![self.cluster.endpoint(index, TENANT)],
+                writers[index].counter(),
+                5 * self.write_pause,
+            )
+        };
+        let readers: Vec<Reader> = (0..NODES).map(start_reader).collect();
+        let users = self.start_users(fault, victim).await.with_context(|| fault.to_string())?;
+
+        let began_ms = now_ms();
         if fault == Fault::PowerCut {
             writers.iter().for_each(Writer::distrust_acks);
         }
         self.begin(fault, victim).await.with_context(|| fault.to_string())?;
-        tokio::time::sleep(duration).await;
-        let mut reported = if fault.is_observable() { self.findings(witness).await? } else { Vec::new() };
+        let held = self.hold(fault, victim, duration, &users).await;
         writers.iter().for_each(Writer::trust_acks);
         self.end(fault, victim).await.with_context(|| fault.to_string())?;
-        let ended = Instant::now();
-        let mut healthy_since = None;
-        let recovered = eventually("doctor is content", RECOVERY_TIMEOUT, async || {
-            let findings = self.findings(witness).await?;
-            if !findings.is_empty() {
-                healthy_since = None;
-                let text = findings.join("; ");
-                if reported.is_empty() {
-                    reported = findings;
-                }
-                bail!("{text}");
-            }
-            let since = *healthy_since.get_or_insert_with(Instant::now);
-            Ok((since.elapsed() >= HEALTHY_FOR).then_some(since))
-        });
-        let recovered_after = recovered.await.with_context(|| fault.to_string())? - ended;
-        let until = now_ms();
-        let mut result = FaultResult {
-            fault,
-            write_gap: Duration::ZERO,
-            query_gap: Duration::ZERO,
-            recovered_after,
-            acked: 0,
-            lost: 0,
-            wrong: Vec::new(),
-            findings: reported,
-        };
-        let is_spared = |index: usize| fault.hits_all() || index != victim;
-        for (index, reader) in readers.into_iter().enumerate() {
-            let gap = reader.longest_gap(began, until);
-            if is_spared(index) {
-                result.query_gap = result.query_gap.max(gap);
-            }
-            result.wrong.extend(reader.stop().await.err().map(|error| format!("{error:#}")));
+
+        let mut findings = held.as_ref().cloned().unwrap_or_default();
+        let recovered_after =
+            self.recovery(witness, &mut findings).await.with_context(|| fault.to_string())?;
+        let mut observed = users.finish(began_ms).await.with_context(|| fault.to_string())?;
+        observed.wrong.extend(held.err().map(|error| format!("{error:#}")));
+        for reader in readers {
+            observed.wrong.extend(reader.stop().await.err().map(|error| format!("{error:#}")));
         }
-        for (index, writer) in writers.into_iter().enumerate() {
+
+        let mut result = FaultResult { fault, observed, recovered_after, acked: 0, lost: 0, findings };
+        for writer in writers {
             let history = writer.stop().await?;
-            // The rotating writer is excluded, because it waits for an unresponsive node until its request
-            // times out.
-            if index < NODES && is_spared(index) {
-                result.write_gap = result.write_gap.max(history.longest_gap(began, until));
-            }
             result.acked += history.count(crate::WriteOutcome::Acked);
             for node in 0..NODES {
                 let discrepancies = history.compare(&self.cluster.endpoint(node, TENANT)).await?;
                 result.lost = result.lost.max(discrepancies.missing.len());
-                result.wrong.extend(discrepancies.changed.into_iter().chain(discrepancies.phantom).take(3));
+                result
+                    .observed
+                    .wrong
+                    .extend(discrepancies.changed.into_iter().chain(discrepancies.phantom).take(3));
             }
         }
         Ok(result)
+    }
+
+    async fn start_users(&self, fault: Fault, victim: usize) -> Result<Users> {
+        let is_hit = |node: usize| fault.hits_all() || node == victim;
+        let options = UsersOptions {
+            prefix: format!("users{}", self.writers),
+            shards: self.leaders().await?.into_iter().map(is_hit).collect(),
+            pinned: (0..NODES).filter(|node| !is_hit(*node)).collect(),
+            pause: 10 * self.write_pause,
+        };
+        Users::start(&self.cluster, &options).await
+    }
+
+    /// Lets a fault last, and checks the cluster meanwhile. Returns the findings of `doctor`.
+    async fn hold(
+        &self,
+        fault: Fault,
+        victim: usize,
+        duration: Duration,
+        users: &Users,
+    ) -> Result<Vec<String>> {
+        let middle_ms = now_ms() + (duration / 2).as_millis() as i64;
+        match fault {
+            Fault::SlowDisks => self.check_stability(duration).await?,
+            _ => tokio::time::sleep(duration).await,
+        }
+
+        eventually("the cluster copes with the fault", STALL_TIMEOUT, async || {
+            if !fault.is_outage() {
+                // If each evaluation takes longer than the interval, notifications continue but fall behind.
+                users.check_progress(middle_ms, if fault == Fault::SlowDisks { 0 } else { middle_ms })?;
+            }
+            if fault == Fault::HungDisk {
+                self.check_readiness(victim, 503).await?;
+            }
+
+            let Some(check) = fault.failed_check() else { return Ok(Some(Vec::new())) };
+            let findings = self.findings((victim + 1) % NODES).await?;
+            ensure!(findings.iter().any(|finding| finding.starts_with(check)), "doctor reports {findings:?}");
+            Ok(Some(findings))
+        })
+        .await
+    }
+
+    /// Fails if a node becomes unready, or a shard gets another leader.
+    async fn check_stability(&self, duration: Duration) -> Result<()> {
+        let started = Instant::now();
+        let leaders = self.leaders().await?;
+        while started.elapsed() < duration {
+            for node in 0..NODES {
+                self.check_readiness(node, 200).await?;
+            }
+            ensure!(self.leaders().await? == leaders, "shards have changed their leaders");
+            tokio::time::sleep(READY_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    async fn check_readiness(&self, node: usize, status: u16) -> Result<()> {
+        self.cluster.endpoint(node, TENANT).get("/-/ready", &[]).await?.check(status, "").context("readiness")
+    }
+
+    /// Returns the time until `doctor` passes. If `reported` is empty, it receives the first findings.
+    async fn recovery(&self, witness: usize, reported: &mut Vec<String>) -> Result<Duration> {
+        let started = Instant::now();
+        let mut healthy_since = None;
+        eventually("doctor passes", RECOVERY_TIMEOUT, async || {
+            let findings = self.findings(witness).await?;
+            if reported.is_empty() {
+                reported.clone_from(&findings);
+            }
+            if !findings.is_empty() {
+                healthy_since = None;
+                bail!("{}", findings.join("; "));
+            }
+
+            let since = *healthy_since.get_or_insert_with(Instant::now);
+            Ok((since.elapsed() >= HEALTHY_FOR).then(|| since - started))
+        })
+        .await
     }
 
     /// Starts the writer of node `index`. With index `NODES`, the writer rotates over all nodes.
@@ -277,6 +287,8 @@ impl FaultRunner {
     async fn begin(&mut self, fault: Fault, victim: usize) -> Result<()> {
         let other = (victim + 2) % NODES;
         let faults = |faults| self.cluster.set_faults(victim, faults);
+        let everywhere = |faults| (0..NODES).try_for_each(|node| self.cluster.set_faults(node, faults));
+        let slow = Faults { sync_ms: 500, ..Faults::default() };
         match fault {
             Fault::Kill => self.cluster.kill9(victim),
             Fault::Pause => self.cluster.process(victim)?.signal(Signal::Stop),
@@ -286,12 +298,13 @@ impl FaultRunner {
                 self.network.cut(victim, other)?;
                 self.network.cut(other, victim)
             }
+            Fault::BlockedCalls => self.network.block_calls(victim),
             Fault::Loss => self.network.drop_percent(10),
-            Fault::SlowDisk => faults(Faults { sync_ms: 500, ..Faults::default() }),
+            Fault::SlowDisk => faults(slow),
+            Fault::SlowDisks => everywhere(slow),
+            Fault::HungDisk => faults(Faults { hangs: true, ..Faults::default() }),
             Fault::BrokenDisk => faults(Faults { sync_errno: EIO.into(), ..Faults::no_writes(EIO) }),
-            Fault::BrokenDisks => {
-                (0..NODES).try_for_each(|node| self.cluster.set_faults(node, Faults::no_writes(ENOSPC)))
-            }
+            Fault::BrokenDisks => everywhere(Faults::no_writes(ENOSPC)),
             Fault::FullDisk => self.disks[victim].fill(RESERVE_BYTES),
             Fault::ClockAhead => faults(Faults::clock(HOUR, 1)),
             Fault::ClockBehind => faults(Faults::clock(HOUR, -1)),
@@ -300,12 +313,14 @@ impl FaultRunner {
                 for node in 0..NODES {
                     self.cluster.terminate(node).await?;
                     self.cluster.restart(node).await?;
-                    tokio::time::sleep(WARM_UP).await;
+                    tokio::time::sleep(RESTART_PAUSE).await;
                 }
                 Ok(())
             }
             Fault::KillAll => self.cluster.kill9_all(),
             Fault::PowerCut => {
+                // An fsync that races with the cut can succeed without having written, so nothing may be acknowledged after it.
+                (0..NODES).try_for_each(|node| self.cluster.process(node)?.signal(Signal::Stop))?;
                 self.disks.iter().try_for_each(PowerCutDisk::cut)?;
                 self.cluster.kill9_all()?;
                 for disk in &self.disks {
@@ -320,7 +335,9 @@ impl FaultRunner {
         match fault {
             Fault::Kill => self.cluster.restart(victim).await,
             Fault::Pause => self.cluster.process(victim)?.signal(Signal::Continue),
-            Fault::Isolate | Fault::CutOneWay | Fault::CutPair | Fault::Loss => self.network.heal(),
+            Fault::Isolate | Fault::CutOneWay | Fault::CutPair | Fault::BlockedCalls | Fault::Loss => {
+                self.network.heal()
+            }
             Fault::FullDisk => self.disks[victim].make_room(),
             Fault::RollingRestart => Ok(()),
             Fault::KillAll | Fault::PowerCut => self.cluster.restart_all().await,
@@ -343,12 +360,10 @@ mod tests {
     fn only_a_rolling_restart_may_go_unreported() {
         let unseen = |fault| FaultResult {
             fault,
-            write_gap: Duration::ZERO,
-            query_gap: Duration::ZERO,
+            observed: Observed::default(),
             recovered_after: Duration::ZERO,
             acked: 1,
             lost: 0,
-            wrong: Vec::new(),
             findings: Vec::new(),
         };
         let allowed: Vec<Fault> =

@@ -2,6 +2,7 @@
 
 pub(crate) mod clocks;
 pub(crate) mod disk_errors;
+mod leaders;
 pub(crate) mod lost_disk;
 pub(crate) mod outages;
 pub(crate) mod overload;

@@ -10,4 +10,5 @@ pub(crate) mod rates;
 mod recommendations;
 pub(crate) mod rule_budgets;
 pub(crate) mod slow_regex;
+mod stored_entries;
 pub(crate) mod stored_state;

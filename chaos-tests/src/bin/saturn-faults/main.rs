@@ -10,6 +10,7 @@ mod overload;
 use std::path::PathBuf;
 
 use clap::Parser;
+use saturn_chaos_tests::scenarios::Fault;
 
 /// Saturn's fault runs. FILE is the page into which a run writes its table.
 #[derive(Parser)]
@@ -19,7 +20,13 @@ enum Run {
     /// Ten times the load that a node can store.
     Excess { file: PathBuf },
     /// One fault after the other, under load. SEED chooses the nodes.
-    Faults { file: PathBuf, seed: Option<usize> },
+    Faults {
+        file: PathBuf,
+        seed: Option<usize>,
+        /// Runs these faults once each, and writes no table.
+        #[arg(long, value_delimiter = ',')]
+        only: Vec<Fault>,
+    },
     /// Stored data of the binaries in SATURN_BIN_DIR, for the compatibility tests of later versions.
     Fixture { folder: PathBuf, name: Option<String> },
     /// Misbehaving clients.
@@ -30,7 +37,7 @@ fn main() -> anyhow::Result<()> {
     match Run::parse() {
         Run::Archive { file } => archive::execute(&file),
         Run::Excess { file } => excess::execute(&file),
-        Run::Faults { file, seed } => faults::execute(&file, seed),
+        Run::Faults { file, seed, only } => faults::execute(&file, seed, &only),
         Run::Fixture { folder, name } => {
             let file = tokio::runtime::Runtime::new()?
                 .block_on(saturn_chaos_tests::fixture::write(&folder, name.as_deref()))?;

@@ -1,11 +1,11 @@
-//! Grows a single node into a cluster with three replicas under load, and shrinks it back.
+//! Changes the replication factor under load, and while nodes are down.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::placement::{equal_replicas, settled};
 use saturn_chaos_tests::{
-    Cluster, ClusterOptions, Endpoint, LogTolerance, Reader, WriteOutcome, Writer, WriterOptions,
+    Cluster, ClusterOptions, Endpoint, LogTolerance, Reader, WriteOutcome, Writer, WriterOptions, eventually,
 };
 
 const TENANT: &str = "replication";
@@ -65,5 +65,50 @@ async fn single_node_grows_to_three_replicas_and_back() -> Result<()> {
     equal_replicas(&cluster, &[0, 1, 2]).await?;
     let history = cluster.saturnctl(0, &["ring", "history"])?;
     ensure!(history.contains("the replication factor is 1 instead of 3"), "{history}");
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn shards_keep_their_leaders_when_the_factor_is_lowered_while_nodes_are_down() -> Result<()> {
+    let extra_args = vec!["--cluster.replication-factor=5".to_owned()];
+    let mut cluster =
+        Cluster::start_with(ClusterOptions { nodes: 5, zones: 3, extra_args, ..ClusterOptions::default() })
+            .await?;
+    cluster.tolerate(LogTolerance::Warnings);
+    let limit = Duration::from_secs(60);
+    // Each dashboard is committed in the shard of its tenant.
+    let commit_in_all_shards = async |cluster: &Cluster, round: usize| {
+        for tenant in 0..32 {
+            let dashboard = serde_json::json!({"uid": "d", "title": format!("round {round}")});
+            let endpoint = cluster.endpoint(0, &format!("tenant{tenant}"));
+            let save =
+                async || endpoint.post_json("/api/v1/dashboards", &dashboard).await?.check(200, "").map(Some);
+            eventually("a shard commits", limit, save).await?;
+        }
+        anyhow::Ok(())
+    };
+    commit_in_all_shards(&cluster, 0).await?;
+
+    cluster.kill9(1)?;
+    cluster.kill9(4)?;
+    eventually("gossip reports the zone down", limit, async || {
+        Ok((Endpoint::plain(&cluster.url(0))
+            .get("/api/v1/status/ring", &[])
+            .await?
+            .text
+            .matches("\"down\"")
+            .count()
+            == 2)
+            .then_some(()))
+    })
+    .await?;
+    eventually("the factor is lowered", limit, async || {
+        cluster.saturnctl(0, &["ring", "replication", "3", "--yes"]).map(Some)
+    })
+    .await?;
+    for round in 1..6 {
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        commit_in_all_shards(&cluster, round).await?;
+    }
     cluster.finish().await
 }

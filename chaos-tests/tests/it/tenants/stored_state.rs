@@ -27,7 +27,7 @@ fn alert(name: &str, text: &str) -> Value {
 }
 
 /// Stores one entry of a kind, with 900 bytes that do not compress well.
-async fn store(endpoint: &Endpoint, kind: &str, number: u64) -> Result<HttpResponse> {
+pub(super) async fn store(endpoint: &Endpoint, kind: &str, number: u64) -> Result<HttpResponse> {
     let (name, mut random) = (format!("entry{number}"), fastrand::Rng::with_seed(number));
     let text: String = (0..900).map(|_| random.alphanumeric()).collect();
     let matchers = [json!({"name": "a", "value": name, "isRegex": false})];

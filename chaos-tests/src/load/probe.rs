@@ -1,0 +1,219 @@
+//! A client that repeats one kind of request. Like Prometheus, it retries after a 5xx status and gives up after a 4xx status.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use parking_lot::Mutex;
+use serde_json::Value;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+use crate::fixture::services::{send_as_replica, send_delta};
+use crate::load::history::longest_gap;
+use crate::remote_write::Series;
+use crate::{Endpoint, HttpResponse, now_ms};
+
+/// The number of series of the metric `present`, which queries read.
+pub(crate) const PRESENT_SERIES: usize = 100;
+/// A client with several nodes tries the next one after this time. The time grows whenever all have failed.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RequestKind {
+    Write,
+    HaPair,
+    Delta,
+    Push,
+    Selector,
+    Aggregation,
+    Listing,
+    /// Writes a new series of the metric `signal`, for an alerting rule.
+    Signal,
+}
+
+/// The times of a successful request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Success {
+    pub(crate) first_sent_ms: i64,
+    pub(crate) answered_ms: i64,
+}
+
+/// The configuration of a [`Probe`].
+#[derive(Clone, Debug)]
+pub(crate) struct Client {
+    pub(crate) kind: RequestKind,
+    /// The name of the job or the HA pair.
+    pub(crate) name: String,
+    /// The nodes to use, round-robin.
+    pub(crate) targets: Vec<Endpoint>,
+    pub(crate) pause: Duration,
+}
+
+impl Client {
+    async fn send(&self, target: &Endpoint, number: usize, time_ms: i64) -> Result<HttpResponse> {
+        let name = self.name.as_str();
+        match self.kind {
+            RequestKind::Write => {
+                let labels = [("__name__", "plain"), ("job", name)];
+                target.write(&[Series::new(&labels, &[(time_ms, number as f64)])]).await
+            }
+            RequestKind::Signal => {
+                let labels = [("__name__", "signal"), ("id", &number.to_string())];
+                target.write(&[Series::new(&labels, &[(time_ms, 1.0)])]).await
+            }
+            RequestKind::HaPair => match send_as_replica(target, name, 1, time_ms).await? {
+                HttpResponse { status: 204, .. } => send_as_replica(target, name, 2, time_ms + 1).await,
+                failure => Ok(failure),
+            },
+            RequestKind::Delta => send_delta(target, name, time_ms).await,
+            RequestKind::Push => {
+                let request = target.request("PUT", &format!("/metrics/job/{name}"))?;
+                target.send(request.body(format!("pushed {number}\n"))).await
+            }
+            RequestKind::Selector => target.get("/api/v1/query", &[("query", "present[1h]")]).await,
+            RequestKind::Aggregation => {
+                let end = (time_ms / 1000 + 1).to_string();
+                let query = "sum by (part) (count_over_time(present[1h]))";
+                let parameters = [("query", query), ("start", &end), ("end", &end), ("step", "1")];
+                target.get("/api/v1/query_range", &parameters).await
+            }
+            RequestKind::Listing => target.get("/api/v1/label/part/values", &[]).await,
+        }
+    }
+
+    /// Returns the first response that a client does not retry.
+    async fn send_with_retries(&self, number: usize, time_ms: i64) -> HttpResponse {
+        let nodes = self.targets.len();
+        let mut failures = 0;
+        loop {
+            let target = &self.targets[(number + failures) % nodes];
+            let limit =
+                if nodes == 1 { STOP_TIMEOUT } else { FAILOVER_TIMEOUT * (1 + failures / nodes) as u32 };
+            if let Ok(Ok(response)) = timeout(limit, self.send(target, number, time_ms)).await
+                && response.status < 500
+            {
+                return response;
+            }
+
+            failures += 1;
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    fn check_response(&self, response: &HttpResponse) -> Result<()> {
+        ensure!(response.status < 300, "{response:?}");
+        let pointer = match self.kind {
+            RequestKind::Selector | RequestKind::Aggregation => "/data/result",
+            RequestKind::Listing => "/data",
+            _ => return Ok(()),
+        };
+
+        let body: Value = serde_json::from_str(&response.text)?;
+        let found = body.pointer(pointer).and_then(Value::as_array).map_or(0, Vec::len);
+        ensure!(
+            found == PRESENT_SERIES || body["warnings"][0].is_string(),
+            "{found} results without a warning"
+        );
+        Ok(())
+    }
+
+    /// Fails unless each of the acknowledged requests counts exactly once.
+    async fn check_stored(&self, acked: usize) -> Result<()> {
+        let selector = match self.kind {
+            RequestKind::Write => "plain{job",
+            RequestKind::HaPair => "paired{cluster",
+            RequestKind::Delta => "visits_total{job",
+            RequestKind::Push => "pushed{job",
+            _ => return Ok(()),
+        };
+        let samples = samples_of(&self.targets[0], &format!("{selector}='{}'}}", self.name)).await?;
+
+        let stored = match self.kind {
+            RequestKind::Delta => samples.last().map_or(0, |(_, total)| *total),
+            // A retried push has a new timestamp.
+            RequestKind::Push => samples.iter().map(|(_, number)| number).collect::<BTreeSet<_>>().len(),
+            _ => samples.len(),
+        };
+        ensure!(stored == acked, "{acked} requests were acknowledged, and {stored} are stored");
+        Ok(())
+    }
+}
+
+/// The timestamps and values of the last hour of one series of whole numbers.
+pub(crate) async fn samples_of(endpoint: &Endpoint, selector: &str) -> Result<Vec<(i64, usize)>> {
+    let found = endpoint.query(&format!("{selector}[1h]"), now_ms() + 1000).await?.complete()?;
+    let points =
+        found.result[0]["values"].as_array().with_context(|| format!("{selector} has no samples"))?;
+    let sample = |point: &Value| {
+        Some(((point[0].as_f64()? * 1000.0).round() as i64, point[1].as_str()?.parse().ok()?))
+    };
+    points
+        .iter()
+        .map(|point| sample(point).with_context(|| format!("{selector} has the sample {point}")))
+        .collect()
+}
+
+/// A running [`Client`].
+#[derive(Debug)]
+pub(crate) struct Probe {
+    pub(crate) client: Client,
+    successes: Arc<Mutex<Vec<Success>>>,
+    stop: oneshot::Receiver<()>,
+    task: JoinHandle<Result<()>>,
+}
+
+impl Probe {
+    pub(crate) fn start(client: Client) -> Self {
+        let successes = Arc::default();
+        let (running, stop) = oneshot::channel();
+        let task = tokio::spawn(run(client.clone(), Arc::clone(&successes), running));
+        Self { client, successes, stop, task }
+    }
+
+    /// The requests so far, by their number.
+    pub(crate) fn successes(&self) -> Vec<Success> {
+        self.successes.lock().clone()
+    }
+
+    /// The longest time without a success, from `from_ms` until now.
+    pub(crate) fn longest_gap(&self, from_ms: i64) -> Duration {
+        longest_gap(self.successes.lock().iter().map(|success| success.answered_ms), from_ms, now_ms())
+    }
+
+    /// Completes the current request. Fails if a response or the stored data is wrong.
+    pub(crate) async fn finish(&mut self) -> Result<()> {
+        self.stop.close();
+        timeout(STOP_TIMEOUT, &mut self.task).await.context("the last request does not succeed")???;
+        self.client.check_stored(self.successes().len()).await
+    }
+}
+
+impl Drop for Probe {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+async fn run(
+    client: Client,
+    successes: Arc<Mutex<Vec<Success>>>,
+    mut running: oneshot::Sender<()>,
+) -> Result<()> {
+    let mut outcome = Ok(());
+    for number in 0.. {
+        let first_sent_ms = now_ms();
+        let response = client.send_with_retries(number, first_sent_ms).await;
+        outcome = outcome.and(client.check_response(&response));
+        successes.lock().push(Success { first_sent_ms, answered_ms: now_ms() });
+
+        if timeout(client.pause, running.closed()).await.is_ok() {
+            break;
+        }
+    }
+    outcome
+}
