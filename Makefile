@@ -134,7 +134,7 @@ docs: ## build the manual into ./site/
 
 # This target and the next three write their tables to docs/reference/fault-tests.md.
 .PHONY: faults
-faults: build system-deps ### inject 16 faults into a cluster under load (root, SEED=n)
+faults: build system-deps ### inject 19 faults into a cluster under load (root, SEED=n)
 	$(FAULTS) faults docs/reference/fault-tests.md $(SEED)
 
 # A control group with a memory limit: as root, 3 minutes.
@@ -299,6 +299,10 @@ bench-years: build-server peers ### benchmark queries over a year against Victor
 .PHONY: bench-viewers
 bench-viewers: build-server peers ### benchmark concurrent dashboard viewers against VictoriaMetrics
 	$(BENCH) viewers $(BENCH_FLAGS)
+
+.PHONY: bench-alerts
+bench-alerts: build-server ### benchmark notification latency while dashboards saturate the query path
+	$(BENCH) alerts $(BENCH_FLAGS)
 
 .PHONY: bench-rules
 bench-rules: build-server peers ### benchmark 1,000 rules against Prometheus

@@ -5,6 +5,7 @@
 
 mod agent;
 mod aggregation;
+mod alerts;
 mod churn;
 mod compare;
 mod credentials;
@@ -37,6 +38,8 @@ enum Benchmark {
     Agent(agent::Options),
     /// Memory, disk and CPU of aggregating series, compared with storing them.
     Aggregation(aggregation::Options),
+    /// Time from a sample to its notification while dashboards saturate the query path.
+    Alerts(alerts::Options),
     /// Memory usage under series churn.
     Churn(churn::Options),
     /// Ingestion and queries, compared with another build of Saturn.
@@ -85,6 +88,7 @@ fn main() -> anyhow::Result<()> {
     match Benchmark::parse() {
         Benchmark::Agent(options) => agent::execute(options),
         Benchmark::Aggregation(options) => aggregation::execute(options),
+        Benchmark::Alerts(options) => alerts::execute(options),
         Benchmark::Churn(options) => churn::execute(options),
         Benchmark::Compare(options) => compare::execute(options),
         Benchmark::Credentials(options) => credentials::execute(options),

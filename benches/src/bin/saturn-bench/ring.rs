@@ -107,7 +107,6 @@ async fn failover(shards: u16) -> Result<()> {
     let writer =
         Writer::start(WriterOptions { number: 1, lanes: 50, targets, retries: 0, pause: Writer::PAUSE });
     writer.wait_acked(500, FAILOVER_LIMIT).await?;
-    // A node that has just voted for a leader does not vote for another one yet.
     tokio::time::sleep(SETTLE_TIME).await;
     cluster.kill9(2)?;
     let clock = Instant::now();

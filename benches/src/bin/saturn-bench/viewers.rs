@@ -16,7 +16,7 @@ use saturn_benches::{
     Fleet, PeerKind, SCRAPE_INTERVAL_MS, SERIES_PER_HOST, SystemUnderTest, describe_machine, send_all,
 };
 use saturn_chaos_tests::{Endpoint, now_ms};
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet};
 
 /// Scrape rounds per load while the history is written, before the viewers start.
 const ROUNDS_PER_LOAD: usize = 40;
@@ -27,7 +27,7 @@ const RANGE_MS: i64 = 3_600_000;
 const MANY_VIEWERS: usize = 1000;
 
 /// The panel queries. Together they read every series.
-const PANELS: [&str; 20] = [
+pub(crate) const PANELS: [&str; 20] = [
     "sum by (mode) (rate(node_cpu_seconds_total[1m]))",
     "sum by (region) (rate(node_cpu_seconds_total{mode!=\"idle\"}[1m]))",
     "topk(5, sum by (instance) (rate(node_cpu_seconds_total{mode=\"user\"}[1m])))",
@@ -124,17 +124,8 @@ fn print(ViewerResult { name, latencies, rejected, cpu_per_panel }: &ViewerResul
 async fn measure(system: SystemUnderTest, options: &Options) -> Result<ViewerResult> {
     let name = system.name();
     eprintln!("measuring {name}");
-    let (fleet, endpoints) = (Arc::new(Fleet::new(options.hosts)), system.endpoints());
-    let start_ms = now_ms() - RANGE_MS;
-    let mut round = 0;
-    let time_of = |round: usize| start_ms + round as i64 * SCRAPE_INTERVAL_MS;
-    while time_of(round) < now_ms() {
-        let due = (now_ms() - time_of(round)) / SCRAPE_INTERVAL_MS + 1;
-        let until = round + usize::try_from(due)?.min(ROUNDS_PER_LOAD);
-        send_all(&Arc::new(fleet.load(round..until, start_ms)), &endpoints, 4).await?;
-        round = until;
-    }
-    let scrapes = tokio::spawn(scrape(Arc::clone(&fleet), endpoints.clone(), (round, start_ms)));
+    let endpoints = system.endpoints();
+    let scrapes = start_ingestion(options.hosts, &endpoints).await?;
     let duration = Duration::from_secs(options.seconds);
     let before = system.cpu_seconds()?;
     tokio::time::sleep(duration / 4).await;
@@ -155,8 +146,24 @@ async fn measure(system: SystemUnderTest, options: &Options) -> Result<ViewerRes
     Ok(ViewerResult { name, latencies, rejected, cpu_per_panel })
 }
 
+/// Writes the last hour of data, and returns the task that keeps writing.
+pub(crate) async fn start_ingestion(hosts: usize, endpoints: &[Endpoint]) -> Result<JoinHandle<Result<()>>> {
+    let fleet = Fleet::new(hosts);
+    let start_ms = now_ms() - RANGE_MS;
+    let mut round = 0;
+    let time_of = |round: usize| start_ms + round as i64 * SCRAPE_INTERVAL_MS;
+    while time_of(round) < now_ms() {
+        let due = (now_ms() - time_of(round)) / SCRAPE_INTERVAL_MS + 1;
+        let until = round + usize::try_from(due)?.min(ROUNDS_PER_LOAD);
+        send_all(&Arc::new(fleet.load(round..until, start_ms)), endpoints, 4).await?;
+        round = until;
+    }
+
+    Ok(tokio::spawn(scrape(fleet, endpoints.to_vec(), round, start_ms)))
+}
+
 /// Sends each scrape in real time, until the task is aborted.
-async fn scrape(fleet: Arc<Fleet>, endpoints: Vec<Endpoint>, (first, start_ms): (usize, i64)) -> Result<()> {
+async fn scrape(fleet: Fleet, endpoints: Vec<Endpoint>, first: usize, start_ms: i64) -> Result<()> {
     let spacing_ms = SCRAPE_INTERVAL_MS / fleet.requests_per_round() as i64;
     for round in first.. {
         let load = fleet.load(round..round + 1, start_ms);
@@ -208,7 +215,7 @@ async fn run_viewers(
 }
 
 /// Runs one panel query and returns its latency, or `None` if the server is overloaded.
-async fn query_panel(endpoint: &Endpoint, query: &str, nocache: bool) -> Result<Option<Duration>> {
+pub(crate) async fn query_panel(endpoint: &Endpoint, query: &str, nocache: bool) -> Result<Option<Duration>> {
     let end_ms = now_ms() / SCRAPE_INTERVAL_MS * SCRAPE_INTERVAL_MS;
     let [start, end, step] =
         [end_ms - RANGE_MS, end_ms, SCRAPE_INTERVAL_MS].map(|ms| (ms / 1000).to_string());
