@@ -157,6 +157,42 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnMembersUnreachable", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
+  - name: SaturnDiskImpaired ignores a short stall
+    interval: 1m
+    input_series:
+      - {series: 'saturn_node_disk_impaired{job="s", instance="a"}', values: '1x30'}
+      - {series: 'saturn_node_disk_impaired{job="s", instance="b"}', values: '1x2 0x30'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 4m, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 6m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnDiskImpaired", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
+
+  - name: SaturnLeadersFlapping ignores a failover
+    interval: 1m
+    input_series:
+      - {series: 'saturn_node_elections_won_total{job="s", instance="a"}', values: '0+1x70'}
+      - {series: 'saturn_node_elections_won_total{job="s", instance="b"}', values: '0 20x70'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 55m, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 65m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnLeadersFlapping", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
+
+  - name: SaturnLeaderTaskFails ignores a failover
+    interval: 1m
+    input_series:
+      - {series: 'saturn_leader_task_failures_total{job="s", instance="a", task="fleet"}', values: '0+12x40'}
+      - {series: 'saturn_leader_task_failures_total{job="s", instance="b", task="fleet"}', values: '0 3x40'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 25m, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 35m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnLeaderTaskFails", alertstate="firing", severity="ticket", job="s", instance="a", task="fleet"}', value: 1}
+
   - name: SaturnNodeRestarts ignores upgrades and other jobs
     interval: 1m
     input_series:

@@ -214,6 +214,10 @@ alerting:
   privateNetworks: []
   # -- Maximum time that rules wait for buffered samples after an outage. If empty, 10m.
   backlogWait: ""
+  # -- Receiver that a node notifies after two minutes without a quorum. If empty, nobody is notified.
+  quorumLossReceiver: ""
+  # -- Tenant whose Alertmanager configuration defines that receiver.
+  quorumLossTenant: ""
 
 networkPolicy:
   # -- Restricts the inter-node ports to the nodes of this cluster.

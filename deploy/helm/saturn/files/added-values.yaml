@@ -46,6 +46,8 @@ alerting:
   externalUrl: ''
   privateNetworks: []
   backlogWait: ''
+  quorumLossReceiver: ''
+  quorumLossTenant: ''
 serviceAccount: {create: true, name: ''}
 topologySpreadConstraints: []
 podSecurityContext:

@@ -123,6 +123,33 @@ groups:
           description: Node {{ $labels.instance }} cannot reach {{ $value }} nodes that the rest of the cluster can reach. Check the network and firewalls between them.
           runbook_url: docs/alerts.md#saturnmembersunreachable
 
+      - alert: SaturnDiskImpaired
+        expr: saturn_node_disk_impaired > 0
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} does not lead shards because of its disk"
+          description: The disk of node {{ $labels.instance }} hangs, fails or is much slower than those of the other nodes, which have taken over its rules and notifications.
+          runbook_url: docs/alerts.md#saturndiskimpaired
+
+      - alert: SaturnLeadersFlapping
+        expr: increase(saturn_node_elections_won_total[5m]) > 0
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} keeps taking over shards"
+          description: Node {{ $labels.instance }} has won elections every few minutes for an hour. Each one briefly delays rules, notifications, HA pairs and deltas.
+          runbook_url: docs/alerts.md#saturnleadersflapping
+
+      - alert: SaturnLeaderTaskFails
+        expr: increase(saturn_leader_task_failures_total[5m]) > 0
+        for: 30m
+        labels: {severity: ticket}
+        annotations:
+          summary: "The task {{ $labels.task }} keeps failing on {{ $labels.instance }}"
+          description: Node {{ $labels.instance }} cannot complete the periodic task {{ $labels.task }} in shards that it leads.
+          runbook_url: docs/alerts.md#saturnleadertaskfails
+
       - alert: SaturnNodeRestarts
         expr: |
           changes(process_start_time_seconds[1h]) > 2

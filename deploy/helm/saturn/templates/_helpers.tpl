@@ -148,6 +148,8 @@ subjects:
 {{- if not (hasKey .Values.config "alerting.external_url") }}{{ $_ := set $alerting "external_url" (include "saturn.externalUrl" .) }}{{ end -}}
 {{- with (.Values.alerting).privateNetworks }}{{ $_ := set $alerting "private_networks" (join "," .) }}{{ end -}}
 {{- with (.Values.alerting).backlogWait }}{{ $_ := set $alerting "backlog_wait" . }}{{ end -}}
+{{- with (.Values.alerting).quorumLossReceiver }}{{ $_ := set $alerting "quorum_loss_receiver" . }}{{ end -}}
+{{- with (.Values.alerting).quorumLossTenant }}{{ $_ := set $alerting "quorum_loss_tenant" . }}{{ end -}}
 {{- $config := dict
       "alerting" $alerting
       "data_dir" "/data"
