@@ -50,24 +50,20 @@ fn tail_start(end_ms: i64) -> i64 {
 
 /// See `Engine::shard_hashes`.
 pub(crate) fn of_query(shard: &Shard, (start_ms, end_ms): (i64, i64)) -> ShardHashes {
-    let recent_sums = shard.recent_sums(start_ms, end_ms);
+    let head = shard.head.lock();
+    let recent_sums = head.recent_sums(start_ms, end_ms);
     let Some((first, last)) =
         Window::of(start_ms).zip(Window::of(end_ms)).filter(|(first, last)| first <= last)
     else {
         return ShardHashes { recent_sums, ..ShardHashes::default() };
     };
-    let (range, tail) =
-        (first.start()..last.end().min(first.start() + QUERY_WINDOWS_MAX * WINDOW_MS), tail_start(end_ms));
-    let (windows, minutes) = {
-        let head = shard.head.lock();
-        (head.checksums(range, WINDOW_MS), head.checksums(round_down(tail, WINDOW_MS)..tail, MINUTE_MS))
-    };
-    let before_tail = minutes.into_iter().try_fold(0_u64, |all, sum| Some(all.wrapping_add(sum?)));
+
+    let range = first.start()..last.end().min(first.start() + QUERY_WINDOWS_MAX * WINDOW_MS);
+    let tail = tail_start(end_ms);
+    let with_seconds = |before_tail| [&[before_tail][..], &head.recent_sums(tail, end_ms)].concat();
     ShardHashes {
-        windows: windows.into_iter().map_while(|sum| sum).collect(),
-        tail_sums: before_tail
-            .map(|sum| [vec![sum], shard.recent_sums(tail, end_ms)].concat())
-            .unwrap_or_default(),
+        windows: head.checksums(range, WINDOW_MS).into_iter().map_while(|sum| sum).collect(),
+        tail_sums: head.checksum_before(tail).map(with_seconds).unwrap_or_default(),
         recent_sums,
     }
 }

@@ -486,11 +486,6 @@ impl Shard {
         self.head.lock().recent_writes.invalidate(last_ms);
     }
 
-    /// The sums of recent writes; see [`RecentWrites::between`].
-    pub(crate) fn recent_sums(&self, start_ms: i64, end_ms: i64) -> Vec<u64> {
-        self.head.lock().recent_writes.between(start_ms, end_ms)
-    }
-
     /// Removes all data of the shard, but keeps its ordinal counters. No flush may be running.
     pub(crate) fn clear(&self) -> ClearedShard {
         let mut head = self.head.lock();

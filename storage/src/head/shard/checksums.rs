@@ -60,6 +60,18 @@ pub(crate) struct UncorrectedSums {
 impl Head {
     /// Adds up the sums of the segments and the head. `range` must consist of whole periods.
     fn periods(&self, range: Range<i64>, period_ms: i64) -> Periods {
+        let mut periods = self.periods_on_disk(range.clone(), period_ms);
+        for sums in self.sums_in_memory() {
+            periods.add(sums.within(range.clone(), period_ms));
+        }
+        periods
+    }
+
+    fn sums_in_memory(&self) -> impl Iterator<Item = &MinuteSums> {
+        self.flushing.as_deref().into_iter().chain([&self.samples]).map(|samples| &samples.sums)
+    }
+
+    fn periods_on_disk(&self, range: Range<i64>, period_ms: i64) -> Periods {
         let count = usize::try_from((range.end - range.start) / period_ms).expect("the range ascends");
         let mut periods =
             Periods { range: range.clone(), period_ms, sums: vec![0; count], is_known: vec![true; count] };
@@ -80,10 +92,21 @@ impl Head {
                 );
             }
         }
-        for samples in self.flushing.as_deref().into_iter().chain([&self.samples]) {
-            periods.add(samples.sums.within(range.clone()));
-        }
         periods
+    }
+
+    /// The checksum of the minutes that precede a minute in its window.
+    pub(crate) fn checksum_before(&self, minute_ms: i64) -> Option<u64> {
+        let length_ms = minute_ms.rem_euclid(WINDOW_MS);
+        if length_ms == 0 {
+            return Some(0);
+        }
+
+        let range = minute_ms - length_ms..minute_ms;
+        let on_disk = self.periods_on_disk(range.clone(), length_ms);
+        let in_memory = self.sums_in_memory().map(|sums| sums.before(minute_ms));
+        let corrections = self.corrections.minutes.range(range).map(|(_, sum)| *sum);
+        on_disk.is_known[0].then(|| in_memory.chain(corrections).fold(on_disk.sums[0], u64::wrapping_add))
     }
 
     /// The checksum of each minute or window of a time range, which must consist of whole ones.
@@ -108,6 +131,11 @@ impl Head {
             .collect()
     }
 
+    /// The sums of recent writes; see [`RecentWrites::between`].
+    pub(crate) fn recent_sums(&self, start_ms: i64, end_ms: i64) -> Vec<u64> {
+        self.recent_writes.between(start_ms, end_ms)
+    }
+
     /// See `Engine::change_sums`.
     pub(crate) fn change_sums(&self) -> Vec<(Range<i64>, u64)> {
         let mut periods: BTreeMap<i64, (i64, u64)> = BTreeMap::new();
@@ -117,8 +145,7 @@ impl Head {
                 if segment.checksums.is_some() { sums.fold(0, u64::wrapping_add) } else { segment.samples };
             (segment.key.window.start()..segment.end(), sum)
         });
-        let heads = self.flushing.as_deref().into_iter().chain([&self.samples]);
-        let of_heads = heads.flat_map(|samples| samples.sums.iter());
+        let of_heads = self.sums_in_memory().flat_map(MinuteSums::iter);
         let of_heads =
             of_heads.filter_map(|(minute, sum)| Window::of(minute).map(|at| (at.start()..at.end(), sum)));
         for (range, sum) in of_segments.chain(of_heads) {
@@ -147,8 +174,7 @@ impl Head {
 
     /// The windows that have samples in memory.
     pub(crate) fn windows(&self) -> BTreeSet<Window> {
-        let heads = self.flushing.as_deref().into_iter().chain([&self.samples]);
-        heads.flat_map(|samples| samples.sums.iter()).filter_map(|(start, _)| Window::of(start)).collect()
+        self.sums_in_memory().flat_map(MinuteSums::iter).filter_map(|(start, _)| Window::of(start)).collect()
     }
 }
 
