@@ -133,31 +133,57 @@ fn key_of(op: AggregateOp, value: f64) -> u64 {
     if bits >> 63 == 1 { !bits } else { bits | 1 << 63 }
 }
 
+/// The limit for further members at one step.
+#[derive(Clone, Copy)]
+struct Threshold {
+    /// A later member is among the best only if its key is smaller.
+    key: u64,
+    /// The value with that key, or NaN if there is none.
+    value: f64,
+}
+
+impl Threshold {
+    fn new(op: AggregateOp, key: u64) -> Self {
+        let value = f64::from_bits(if key >> 63 == 1 { key & !(1 << 63) } else { !key });
+        Self { key, value: if op == AggregateOp::Topk { -value } else { value } }
+    }
+
+    /// Whether a value is certainly worse. This decides about most values without computing their keys.
+    #[inline]
+    fn excludes(self, op: AggregateOp, value: f64) -> bool {
+        if op == AggregateOp::Topk { value < self.value } else { value > self.value }
+    }
+}
+
 /// Finds the best members of one group at each of its steps, in one pass over their rows.
 struct Ranking {
     op: AggregateOp,
     /// The number of members to select at each step of the grid.
     counts: Vec<usize>,
     best: Vec<BinaryHeap<Rank>>,
-    /// A later member is among the best only if its key is smaller.
-    thresholds: Vec<u64>,
+    thresholds: Vec<Threshold>,
 }
 
 impl Ranking {
     fn begin(&mut self, group: &Members) {
         let counts = &self.counts[group.steps.clone()];
+        let keys = counts.iter().map(|count| if *count == 0 { 0 } else { u64::MAX });
         self.thresholds.clear();
-        self.thresholds.extend(counts.iter().map(|count| if *count == 0 { 0 } else { u64::MAX }));
+        self.thresholds.extend(keys.map(|key| Threshold::new(self.op, key)));
 
         self.best.resize_with(self.best.len().max(counts.len()), BinaryHeap::new);
         self.best[..counts.len()].iter_mut().for_each(BinaryHeap::clear);
     }
 
     fn add(&mut self, group: &Members, member: usize, row: &Row) {
+        let op = self.op;
         let thresholds = &mut self.thresholds[row.steps().start - group.steps.start..];
         for ((step, value), threshold) in row.steps().zip(row.values()).zip(thresholds) {
-            let key = key_of(self.op, *value);
-            if key >= *threshold {
+            if threshold.excludes(op, *value) {
+                continue;
+            }
+            let key = key_of(op, *value);
+            if key >= threshold.key {
                 continue;
             }
 
@@ -167,7 +193,7 @@ impl Ranking {
             }
             best.push(Rank { key, member });
             if best.len() == self.counts[step] {
-                *threshold = best.peek().map_or(0, |worst| worst.key);
+                *threshold = Threshold::new(op, best.peek().map_or(0, |worst| worst.key));
             }
         }
     }
@@ -185,9 +211,9 @@ impl Ranking {
             }
             row.retain(|step, value| {
                 let at = step - group.steps.start;
-                let key = key_of(self.op, value);
-                key <= self.thresholds[at]
-                    && self.best[at].peek().is_some_and(|worst| Rank { key, member } <= *worst)
+                let is_among_best = |worst: &Rank| Rank { key: key_of(self.op, value), member } <= *worst;
+                !self.thresholds[at].excludes(self.op, value)
+                    && self.best[at].peek().is_some_and(is_among_best)
             });
         }
     }
