@@ -9,7 +9,8 @@
 //!   Retention then uses the remembered time.
 //! - The node trusts the clock again when a majority of the members has the same time on trusted clocks, when
 //!   the operator confirms it (`saturnctl clock confirm`), or after an hour if it jumped by less than a day.
-//! - If most members have another time than this node, queries and the write path use their time.
+//! - If most members have another time than this node, queries, rules and the write path use their time. After a jump,
+//!   a node assumes this until heartbeats show otherwise. Rules that ran in the future once would pause until then.
 //!
 //! The remembered time is in `clock.json`. If a node was down for more than a day and its host has restarted,
 //! it cannot know for how long, so it treats the difference like a jump.
@@ -101,6 +102,10 @@ struct ClockState {
     jump: Option<ClockJump>,
     /// How far the clocks of most members are ahead, or 0 if they agree with this one.
     majority_ahead_ms: i64,
+    /// Whether other members responded in the last round of heartbeats.
+    has_peers: bool,
+    /// The number of rounds that must end until all other clocks have been read after the last jump.
+    rounds_pending: u8,
     saved_up_ms: i64,
 }
 
@@ -166,7 +171,8 @@ impl Clock {
     /// Returns a warning for queries that rely on the current time, if the clock is untrusted.
     pub fn warning(&self) -> Option<String> {
         let state = self.observe().1;
-        let jump = state.jump.filter(|jump| !jump.was_off && state.majority_ahead_ms == 0)?;
+        let knows_time = state.majority_ahead_ms != 0 && state.rounds_pending == 0;
+        let jump = state.jump.filter(|jump| !jump.was_off && !knows_time)?;
         Some(format!(
             "this node's clock jumped by {}, so \"now\" may be wrong: set the query time explicitly, or run \
              `saturnctl clock confirm` if the clock is correct (err-saturn-clock-jump)",
@@ -176,8 +182,14 @@ impl Clock {
 
     /// Trusts the current time, on the operator's confirmation.
     pub fn confirm(&self) {
-        let now = ClockReading::now();
-        self.state.lock().trust(now);
+        let (now, _) = self.observe();
+        let mut state = self.state.lock();
+        state.trust(now);
+        if state.rounds_pending > 0 || !state.has_peers {
+            state.majority_ahead_ms = 0;
+        }
+        drop(state);
+
         tracing::info!("the operator confirmed this node's clock");
         self.observe();
     }
@@ -187,12 +199,14 @@ impl Clock {
     pub fn compare(&self, members: usize, others: &[PeerClock]) {
         let (now, _) = self.observe();
         let mut state = self.state.lock();
-        if state.jump.is_some() && is_confirmed(members, others) {
-            tracing::info!("a majority of the members confirms this node's clock; trusting it again");
-            state.trust(now);
+        state.compare(now, members, others);
+        if state.rounds_pending > 0 {
+            return;
         }
-        let ahead = majority_ahead(state.jump.is_some(), others);
-        match (state.majority_ahead_ms, ahead) {
+
+        let ahead = state.majority_ahead_ms;
+        let was_ahead = self.ahead.set(ahead as f64 / 1000.0) as i64;
+        match (was_ahead, ahead) {
             (0, 0) => {}
             (0, _) => tracing::warn!(
                 ahead = describe_ms(ahead),
@@ -202,8 +216,7 @@ impl Clock {
             (_, 0) => tracing::info!("this node's clock agrees with the majority of the members again"),
             _ => {}
         }
-        state.majority_ahead_ms = ahead;
-        self.ahead.set(ahead as f64 / 1000.0);
+
         if now.up_ms - state.saved_up_ms >= SAVE_EVERY_MS {
             state.saved_up_ms = now.up_ms;
             let saved = ClockFile { trusted: state.trusted, boot_id: self.boot_id.clone() };
@@ -230,7 +243,14 @@ impl Clock {
 
 impl ClockState {
     fn start(now: ClockReading, saved: Option<ClockFile>, boot_id: &str) -> Self {
-        let mut state = Self { trusted: now, jump: None, majority_ahead_ms: 0, saved_up_ms: i64::MIN / 2 };
+        let mut state = Self {
+            trusted: now,
+            jump: None,
+            majority_ahead_ms: 0,
+            has_peers: false,
+            rounds_pending: 0,
+            saved_up_ms: i64::MIN / 2,
+        };
         let Some(ClockFile { trusted, boot_id: saved_boot_id }) = saved else { return state };
         if saved_boot_id == boot_id && trusted.up_ms <= now.up_ms {
             state.trusted = trusted;
@@ -252,7 +272,10 @@ impl ClockState {
     fn observe(&mut self, now: ClockReading) {
         let by_ms = now.unix_ms - self.trusted.expected_at(now);
         let moved_ms = by_ms - self.jump.map_or(0, |jump| jump.by_ms);
-        if self.majority_ahead_ms != 0 && moved_ms.abs() > SKEW_MAX_MS {
+        let follows_peers = self.majority_ahead_ms != 0 || self.has_peers && by_ms.abs() > SKEW_MAX_MS;
+        if follows_peers && moved_ms.abs() > SKEW_MAX_MS {
+            // The current round may have begun before the jump.
+            self.rounds_pending = 2;
             // Only this clock has moved, so correct the offset to the others.
             let ahead_ms = self.majority_ahead_ms - moved_ms;
             self.majority_ahead_ms = if ahead_ms.abs() > SKEW_MAX_MS { ahead_ms } else { 0 };
@@ -279,6 +302,24 @@ impl ClockState {
                 self.jump = Some(ClockJump { by_ms, was_off: false, seen_up_ms: now.up_ms });
             }
         }
+    }
+
+    fn compare(&mut self, now: ClockReading, members: usize, others: &[PeerClock]) {
+        self.has_peers = !others.is_empty();
+        // A node that is cut off keeps the offset that it knows.
+        if !self.has_peers && members > 1 {
+            return;
+        }
+        self.rounds_pending = self.rounds_pending.saturating_sub(1);
+        if self.rounds_pending > 0 {
+            return;
+        }
+
+        if self.jump.is_some() && is_confirmed(members, others) {
+            tracing::info!("a majority of the members confirms this node's clock; trusting it again");
+            self.trust(now);
+        }
+        self.majority_ahead_ms = majority_ahead(self.jump.is_some(), others);
     }
 
     fn trust(&mut self, now: ClockReading) {
@@ -357,6 +398,26 @@ mod tests {
         assert_eq!(state.majority_ahead_ms, HOUR);
         state.observe(at(3000, 0));
         assert_eq!(state.majority_ahead_ms, 0);
+    }
+
+    #[test]
+    fn member_keeps_the_time_of_the_cluster_from_the_moment_of_its_jump() {
+        let mut state = ClockState::start(at(0, 0), None, "boot");
+        state.compare(at(0, 0), 3, &[other(0, false); 2]);
+        let now = at(1000, HOUR);
+        state.observe(now);
+        assert_eq!(state.majority_ahead_ms, -HOUR);
+
+        let read_before_the_jump = [other(0, false); 2];
+        for others in [&read_before_the_jump[..], &[other(-HOUR, false); 2], &[]] {
+            state.compare(now, 3, others);
+            assert!(state.jump.is_some() && state.majority_ahead_ms == -HOUR, "{others:?}: {state:?}");
+        }
+
+        state.compare(now, 3, &[other(0, true); 2]);
+        assert_eq!(state.majority_ahead_ms, 0, "all clocks have jumped");
+        state.observe(at(2000, 0));
+        assert_eq!(state.majority_ahead_ms, 0, "all clocks are correct again");
     }
 
     #[test]
