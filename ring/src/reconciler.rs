@@ -62,7 +62,7 @@ pub enum ReconcileAction {
     Campaign,
 }
 
-/// What a node has learned from a vote request.
+/// The outcome of a vote request that affects later campaigns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ElectionEvent {
     /// Another voter responded to this node's request with a longer log.

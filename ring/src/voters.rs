@@ -32,7 +32,7 @@ pub struct GroupMembers {
     pub learners: BTreeSet<Generation>,
 }
 
-/// What the leader of a group knows when it chooses the voters.
+/// The inputs from which a group's leader chooses the voters.
 pub struct VoterChoice<'a> {
     /// The member list.
     pub members: &'a [PlacementMember],

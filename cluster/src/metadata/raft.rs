@@ -21,6 +21,7 @@ mod leadership;
 mod log;
 mod meta_codec;
 mod network;
+mod pre_vote;
 pub(crate) mod region_codec;
 pub(crate) mod reseed;
 mod settings_rows;

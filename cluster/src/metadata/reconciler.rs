@@ -212,11 +212,18 @@ impl Reconciler {
                 self.leader_client.groups.resend(id).await;
                 self.check_leadership(id);
             }
-            ReconcileAction::Campaign => self.leader_client.groups.elect(id).await,
+            ReconcileAction::Campaign => self.campaign(id, status),
         }
         if status.is_leader {
             self.run_leader_work(id, status);
         }
+    }
+
+    fn campaign(&self, id: GroupId, status: &GroupStatus) {
+        let groups = Arc::clone(&self.leader_client.groups);
+        let mut able = &self.health.alive - self.health.avoided(&status.voters);
+        able.remove(&self.leader_client.voter);
+        tasks::spawn("election", async move { groups.campaign(id, |voter| able.contains(&voter)).await });
     }
 
     /// Whether the leader of a shard's group does not hold the shard any more, but this node does.

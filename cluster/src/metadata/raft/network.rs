@@ -152,7 +152,7 @@ impl ControlClient {
         Ok(self.connections.control(state.member.grpc_addr))
     }
 
-    async fn raft<Q: ProtoCodec, A: ProtoCodec>(
+    pub(super) async fn raft<Q: ProtoCodec, A: ProtoCodec>(
         &self,
         (group, voter): (GroupId, Voter),
         kind: peer::RaftKind,
@@ -273,7 +273,7 @@ impl ControlClient {
 }
 
 /// The reason why a call to a voter failed.
-enum CallError {
+pub(super) enum CallError {
     /// The voter is down or unknown.
     Absent(String),
     Failed(String),
