@@ -1,15 +1,20 @@
 //! Derives from heartbeats which nodes should not lead, and how calls get around a cut link.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use saturn_proto::peer::ServiceHealth;
 use saturn_ring::NodeId;
+use tokio::sync::watch;
 
 /// A node is unreachable after this many consecutive failed heartbeats. A single failure may mean that it is busy, or
 /// that it has stopped, which gossip reports shortly after.
 pub(crate) const UNREACHABLE_AFTER: u32 = 2;
+/// Even a node that seems to hang gets this long to respond.
+const RESPONSE_TIME_MIN: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// What this node's heartbeats show about another one.
+/// The state of another node, according to this node's heartbeats.
 pub(crate) struct PeerObservation<'a> {
     pub(crate) id: &'a NodeId,
     pub(crate) failed_heartbeats: u32,
@@ -77,6 +82,26 @@ impl Impairments {
     }
 }
 
+/// Waits until a call to `node` that starts now is not going to get a response. Returns the reason.
+pub(crate) async fn until_unresponsive(
+    impairments: &watch::Receiver<Impairments>,
+    node: &NodeId,
+    is_down: impl Fn() -> bool,
+) -> &'static str {
+    let is_unreachable = |known: &Impairments| known.silent.contains(node) && known.impaired.contains(node);
+
+    tokio::time::sleep(RESPONSE_TIME_MIN).await;
+    loop {
+        if impairments.borrow().unusable_disks.contains(node) {
+            return "its disk is unusable";
+        }
+        if is_down() || is_unreachable(&impairments.borrow()) {
+            return "it is unreachable";
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -101,5 +126,23 @@ mod tests {
         assert_eq!(with_third(0, Some(&told)), (Some(c.clone()), true));
         assert_eq!(with_third(1, Some(&cut_off)), (None, false), "all nodes may be overloaded");
         assert_eq!(with_third(0, None), (None, false), "an older release neither relays nor confirms");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn calls_wait_for_a_slow_node_but_not_for_one_that_hangs() {
+        let [me, id] = ["a", "b"].map(|name| NodeId::new(name).expect("valid"));
+        let is_given_up = async |failed_heartbeats, health: &ServiceHealth| {
+            let peers = [PeerObservation { id: &id, failed_heartbeats, health: Some(health) }];
+            let (_, known) = watch::channel(Impairments::new(&me, &ServiceHealth::default(), &peers));
+            tokio::time::timeout(2 * RESPONSE_TIME_MIN, until_unresponsive(&known, &id, || false))
+                .await
+                .is_ok()
+        };
+
+        let slow = ServiceHealth { is_disk_impaired: true, ..ServiceHealth::default() };
+        assert!(!is_given_up(0, &slow).await);
+        assert!(!is_given_up(1, &ServiceHealth::default()).await);
+        assert!(is_given_up(1, &slow).await);
+        assert!(is_given_up(0, &ServiceHealth { is_disk_unusable: true, ..slow }).await);
     }
 }

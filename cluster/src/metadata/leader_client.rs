@@ -15,6 +15,7 @@ use saturn_ring::{
 };
 use uuid::Uuid;
 
+use crate::membership::impairments;
 use crate::metadata::raft::{GroupId, MetaCommand, ProposeError, RaftGroups, Voter};
 use crate::peers::placements;
 use crate::runtime::{clock, failpoints};
@@ -318,6 +319,14 @@ impl LeaderClient {
                 return;
             }
         }
+    }
+
+    /// Returns the error for a call to `node` that starts now, once it is not going to get a response.
+    pub(crate) async fn until_unresponsive(&self, node: &NodeId) -> ProposeError {
+        let control = self.groups.control();
+        let is_down = || *node != self.me && control.client(node).is_err();
+        let reason = impairments::until_unresponsive(control.impairments(), node, is_down).await;
+        ProposeError::Unavailable(format!("{node}: {reason}"))
     }
 
     fn is_doubtful(&self, node: &NodeId) -> bool {

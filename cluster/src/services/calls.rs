@@ -117,7 +117,7 @@ impl Cluster {
         })
     }
 
-    /// Sends a service request to all live members concurrently.
+    /// Sends a service request to all live members concurrently. It waits only briefly for those that hang.
     ///
     /// # Errors
     ///
@@ -130,16 +130,18 @@ impl Cluster {
     ) -> BoxFuture<'_, Result<MemberResponses, ClusterError>> {
         Box::pin(async move {
             let leader_client = &self.leader_client()?;
-            let members: Vec<NodeId> = {
-                let (view, placement) = (self.0.view.borrow(), leader_client.placement.load());
-                let members = placement.members.iter().map(|member| &member.id);
-                members.filter(|id| **id == leader_client.me || view.is_alive(id)).cloned().collect()
-            };
+            let placement = leader_client.placement.load();
+            let is_alive = |id: &&NodeId| **id == leader_client.me || self.0.view.borrow().is_alive(id);
+            let members =
+                Vec::from_iter(placement.members.iter().map(|member| &member.id).filter(is_alive).cloned());
+
             let responses = members.into_iter().map(|node| {
-                let request = request.clone();
+                let calling = self.call_node(service, node.clone(), None, request.clone(), SERVICE_TIMEOUT);
                 async move {
-                    let response =
-                        self.call_node(service, node.clone(), None, request, SERVICE_TIMEOUT).await;
+                    let response = tokio::select! {
+                        response = calling => response,
+                        error = leader_client.until_unresponsive(&node) => Err(error),
+                    };
                     (node, response.map_err(ClusterError::from))
                 }
             });
