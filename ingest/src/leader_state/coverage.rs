@@ -145,6 +145,10 @@ impl Run {
     fn of(time_ms: i64, value: f64, replica: u32) -> Self {
         Self { from_ms: time_ms, to_ms: time_ms, first: value, last: value, replica }
     }
+
+    fn ends_with(self, time_ms: i64, value: f64) -> bool {
+        self.to_ms == time_ms && self.last.to_bits() == value.to_bits()
+    }
 }
 
 fn merge_runs(runs: &mut Vec<Run>, interval: Interval) {
@@ -239,6 +243,10 @@ impl Coverage {
             return self.judge_marker((time_ms, interval_ms), (before, after), offer.replica, is_final);
         }
         if before.is_some_and(|run| run.replica == offer.replica && time_ms <= run.to_ms) {
+            return Verdict::Store;
+        }
+        // The write under the previous leader may have reached only the node from which the sample was read.
+        if before.is_some_and(|run| run.replica == UNKNOWN_REPLICA && run.ends_with(time_ms, value)) {
             return Verdict::Store;
         }
         let [before, after] = [before, after].map(|run| run.filter(|run| run.replica != offer.replica));

@@ -172,6 +172,19 @@ fn the_elected_replica_is_preferred_even_if_the_standby_is_faster() {
 }
 
 #[test]
+fn a_retry_is_written_again_although_the_standby_has_reached_the_new_leader_first() {
+    let mut cluster = Cluster::new();
+    (1..=5).for_each(|scrape| cluster.send("a", scrape * 15_000, 1.0));
+    cluster.change_leader();
+    cluster.send("b", 76_000, 1.0);
+
+    // The only node that had the last sample loses its disk.
+    cluster.stored.pop_last();
+    cluster.send("a", 75_000, 1.0);
+    assert_eq!(cluster.finish().last(), Some(&(75_000, 1.0, "a")));
+}
+
+#[test]
 fn a_series_that_only_the_standby_scrapes_is_stored() {
     let mut cluster = Cluster::new();
     for scrape in 0..10 {
