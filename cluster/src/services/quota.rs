@@ -251,7 +251,8 @@ mod tests {
 
     #[test]
     fn usage_above_a_limit_may_shrink_but_not_grow() {
-        let (mut stored, limits) = (no_entries(), Limits { rules_bytes_max: 1000, ..Limits::default() });
+        let mut stored = no_entries();
+        let limits = Limits { rules_bytes_max: 1000, ..Limits::default() };
         stored.apply(&put("desk/t/rules/a/b", 0, 5000));
         assert!(stored.check(&tenant(), &[put("desk/t/rules/a/b", 0, 4000)], &limits).is_ok());
         let error = stored.check(&tenant(), &[put("desk/t/rules/a/c", 0, 1)], &limits).unwrap_err();
@@ -268,7 +269,8 @@ mod tests {
 
     #[test]
     fn oldest_versions_make_room() {
-        let (mut stored, limits) = (no_entries(), Limits { versions_bytes_max: 2500, ..Limits::default() });
+        let mut stored = no_entries();
+        let limits = Limits { versions_bytes_max: 2500, ..Limits::default() };
         let old = [put("past/t/z/1", 1, 1000), put("past/t/a/1", 2, 1000)];
         assert_eq!(stored.record(old.iter(), &limits), []);
         let deleted = stored.record([put("past/t/a/2", 3, 1000)].iter(), &limits);

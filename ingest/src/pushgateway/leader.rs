@@ -70,7 +70,8 @@ async fn apply(
     groups: &mut ShardGroups,
     change: GroupChange,
 ) -> ServiceResult<GroupChanged> {
-    let (cluster, tenant) = (&writer.serving.cluster, &writer.tenant);
+    let cluster = &writer.serving.cluster;
+    let tenant = &writer.tenant;
     cluster.confirm_leadership(lead).await?;
     let key = format!("{KEY_PREFIX}{}/{:032x}", tenant.id, Fingerprint::of(&tenant.id, &change.group).0);
     let group = groups.entry(tenant.id.clone()).or_default().entry(key.clone()).or_default();
@@ -152,7 +153,8 @@ async fn refresh(ingest: Ingest, serving: Arc<Serving>, lead: Leadership) -> Ser
     let mut expired = Vec::new();
     let mut outcome = Ok(());
     for (tenant, groups) in groups.iter_mut() {
-        let (writer, now_ms) = (TenantWriter::new(&ingest, tenant)?, ingest.clock.now_ms());
+        let writer = TenantWriter::new(&ingest, tenant)?;
+        let now_ms = ingest.clock.now_ms();
         let interval_ms = i64::try_from(writer.tenant.limits.push_keep_alive.as_millis()).unwrap_or(i64::MAX);
         let is_kept = |group: &Group| interval_ms > 0 && group.stored.series.values().any(Option::is_some);
         groups.retain(|_, group| !group.stored.series.is_empty() || group.written_ms >= now_ms - 1000);

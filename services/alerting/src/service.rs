@@ -237,7 +237,8 @@ impl Alerting {
     /// Runs the rules and notifications of a shard until its entries must be loaded again.
     async fn lead(self: Arc<Self>, serving: Arc<Serving>, lead: Leadership) -> Result<(), AlertingError> {
         let permit = self.loading.acquire().await;
-        let (evaluation, notification) = (Arc::clone(&self.evaluation), Arc::clone(&self.notification));
+        let evaluation = Arc::clone(&self.evaluation);
+        let notification = Arc::clone(&self.notification);
         let leader = ShardLeader::load(serving.cluster.clone(), lead, evaluation, notification).await?;
         let _loaded = self.led_shards.insert(&leader);
         drop(permit);

@@ -143,7 +143,8 @@ impl Replicator {
                         .encode_to_vec()
                 }
                 Request::Documents(hashes) => {
-                    let (tenant, store) = (tenant()?, open_store(serving, call.leadership()?.shard).await?);
+                    let tenant = tenant()?;
+                    let store = open_store(serving, call.leadership()?.shard).await?;
                     // A region that was rebuilt has no documents, and must not make its standby delete them.
                     replication_of(serving, &tenant)?;
                     documents::differing(self.node.export_documents(&store, &tenant).await?, &hashes.sums)
