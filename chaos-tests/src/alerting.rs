@@ -14,6 +14,9 @@ use serde_json::Value;
 use crate::remote_write::Series;
 use crate::{Endpoint, now_ms};
 
+/// Samples of this age count as a backfill. More recent ones are late, and make the tenant's rules wait.
+pub const BACKFILL_AGE_MS: i64 = 11 * 60_000;
+
 /// One alert of a received notification.
 #[derive(Clone, Debug)]
 pub struct ReceivedAlert {
@@ -78,7 +81,8 @@ impl WebhookReceiver {
     /// Returns whether each notification of an alert was firing, by the alert's label values. Notifications
     /// with the same idempotency key count once.
     pub fn transitions(&self) -> BTreeMap<String, Vec<bool>> {
-        let (mut seen, mut transitions) = (BTreeSet::new(), BTreeMap::<String, Vec<bool>>::new());
+        let mut seen = BTreeSet::new();
+        let mut transitions = BTreeMap::<String, Vec<bool>>::new();
         for received in self.received() {
             let alert = received.labels.into_values().collect::<Vec<_>>().join(" ");
             if received.key.is_empty() || seen.insert((received.key, alert.clone())) {

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use crate::fixture::services::{send_as_replica, send_delta};
+use crate::fixture::services::send_delta;
 use crate::load::history::longest_gap;
 use crate::remote_write::Series;
 use crate::{Endpoint, HttpResponse, now_ms};
@@ -21,6 +21,10 @@ pub(crate) const PRESENT_SERIES: usize = 100;
 /// A client with several nodes tries the next one after this time. The time grows whenever all have failed.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Deduplication needs regular timestamps, so each request of an HA pair has all scrapes since the previous request.
+const SCRAPE_INTERVAL_MS: i64 = 100;
+/// The first request has the scrapes of this time.
+const FIRST_SCRAPES_MS: i64 = 5 * SCRAPE_INTERVAL_MS;
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,8 +58,23 @@ pub(crate) struct Client {
     pub(crate) pause: Duration,
 }
 
+/// The contents of a request, which are the same in all its attempts.
+#[derive(Clone, Copy)]
+struct Request {
+    number: usize,
+    time_ms: i64,
+    /// The time of the previous request.
+    previous_ms: i64,
+}
+
+fn scrape_times(after_ms: i64, until_ms: i64) -> impl Iterator<Item = i64> {
+    (after_ms / SCRAPE_INTERVAL_MS + 1..=until_ms / SCRAPE_INTERVAL_MS)
+        .map(|scrape| scrape * SCRAPE_INTERVAL_MS)
+}
+
 impl Client {
-    async fn send(&self, target: &Endpoint, number: usize, time_ms: i64) -> Result<HttpResponse> {
+    async fn send(&self, target: &Endpoint, request: Request) -> Result<HttpResponse> {
+        let Request { number, time_ms, .. } = request;
         let name = self.name.as_str();
         match self.kind {
             RequestKind::Write => {
@@ -66,8 +85,8 @@ impl Client {
                 let labels = [("__name__", "signal"), ("id", &number.to_string())];
                 target.write(&[Series::new(&labels, &[(time_ms, 1.0)])]).await
             }
-            RequestKind::HaPair => match send_as_replica(target, name, 1, time_ms).await? {
-                HttpResponse { status: 204, .. } => send_as_replica(target, name, 2, time_ms + 1).await,
+            RequestKind::HaPair => match self.send_scrapes(target, 1, request).await? {
+                HttpResponse { status: 204, .. } => self.send_scrapes(target, 2, request).await,
                 failure => Ok(failure),
             },
             RequestKind::Delta => send_delta(target, name, time_ms).await,
@@ -86,15 +105,22 @@ impl Client {
         }
     }
 
+    async fn send_scrapes(&self, target: &Endpoint, replica: u8, request: Request) -> Result<HttpResponse> {
+        let labels = [("__name__", "paired"), ("__replica__", &replica.to_string()), ("cluster", &self.name)];
+        let times = scrape_times(request.previous_ms, request.time_ms);
+        let samples = Vec::from_iter(times.map(|time_ms| (time_ms + i64::from(replica), f64::from(replica))));
+        target.write(&[Series::new(&labels, &samples)]).await
+    }
+
     /// Returns the first response that a client does not retry.
-    async fn send_with_retries(&self, number: usize, time_ms: i64) -> HttpResponse {
+    async fn send_with_retries(&self, request: Request) -> HttpResponse {
         let nodes = self.targets.len();
         let mut failures = 0;
         loop {
-            let target = &self.targets[(number + failures) % nodes];
+            let target = &self.targets[(request.number + failures) % nodes];
             let limit =
                 if nodes == 1 { STOP_TIMEOUT } else { FAILOVER_TIMEOUT * (1 + failures / nodes) as u32 };
-            if let Ok(Ok(response)) = timeout(limit, self.send(target, number, time_ms)).await
+            if let Ok(Ok(response)) = timeout(limit, self.send(target, request)).await
                 && response.status < 500
             {
                 return response;
@@ -123,7 +149,7 @@ impl Client {
     }
 
     /// Fails unless each of the acknowledged requests counts exactly once.
-    async fn check_stored(&self, acked: usize) -> Result<()> {
+    async fn check_stored(&self, successes: &[Success]) -> Result<()> {
         let selector = match self.kind {
             RequestKind::Write => "plain{job",
             RequestKind::HaPair => "paired{cluster",
@@ -139,7 +165,13 @@ impl Client {
             RequestKind::Push => samples.iter().map(|(_, number)| number).collect::<BTreeSet<_>>().len(),
             _ => samples.len(),
         };
-        ensure!(stored == acked, "{acked} requests were acknowledged, and {stored} are stored");
+        let acked = match successes.first().zip(successes.last()) {
+            Some((first, last)) if self.kind == RequestKind::HaPair => {
+                scrape_times(first.first_sent_ms - FIRST_SCRAPES_MS, last.first_sent_ms).count()
+            }
+            _ => successes.len(),
+        };
+        ensure!(stored == acked, "{acked} samples were acknowledged, and {stored} are stored");
         Ok(())
     }
 }
@@ -189,7 +221,7 @@ impl Probe {
     pub(crate) async fn finish(&mut self) -> Result<()> {
         self.stop.close();
         timeout(STOP_TIMEOUT, &mut self.task).await.context("the last request does not succeed")???;
-        self.client.check_stored(self.successes().len()).await
+        self.client.check_stored(&self.successes()).await
     }
 }
 
@@ -207,7 +239,10 @@ async fn run(
     let mut outcome = Ok(());
     for number in 0.. {
         let first_sent_ms = now_ms();
-        let response = client.send_with_retries(number, first_sent_ms).await;
+        let previous_ms =
+            successes.lock().last().map_or(first_sent_ms - FIRST_SCRAPES_MS, |last| last.first_sent_ms);
+        let response =
+            client.send_with_retries(Request { number, time_ms: first_sent_ms, previous_ms }).await;
         outcome = outcome.and(client.check_response(&response));
         successes.lock().push(Success { first_sent_ms, answered_ms: now_ms() });
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use saturn_model::{Fingerprint, Labels, TenantId};
 
-use crate::alerting::{WebhookReceiver, configure, set_rules};
+use crate::alerting::{BACKFILL_AGE_MS, WebhookReceiver, configure, set_rules};
 use crate::load::probe::{Client, PRESENT_SERIES, Probe, RequestKind, samples_of};
 use crate::remote_write::Series;
 use crate::{Cluster, Endpoint, eventually, now_ms};
@@ -58,7 +58,7 @@ impl Observation {
     }
 }
 
-/// What the users of a tenant have observed.
+/// The observations of a tenant's users.
 #[derive(Clone, Debug, Default)]
 pub struct Observed {
     /// The longest wait of each kind.
@@ -125,7 +125,7 @@ impl Users {
         let endpoint = all[0].clone();
         let tenant = TenantId::new(&tenant)?;
 
-        let sample = [(now_ms() - 60_000, 1.0)];
+        let sample = [(now_ms() - BACKFILL_AGE_MS, 1.0)];
         let present =
             |part: usize| Series::new(&[("__name__", "present"), ("part", &part.to_string())], &sample);
         endpoint.write(&(0..PRESENT_SERIES).map(present).collect::<Vec<_>>()).await?.check(204, "")?;
@@ -162,19 +162,18 @@ impl Users {
         });
 
         let users = Self { endpoint, probes, signals, webhook };
-        eventually("the clients work", LIMIT, async || users.check_progress(0, 0).map(Some)).await?;
+        eventually("the clients work", LIMIT, async || users.check_progress(0).map(Some)).await?;
         Ok(users)
     }
 
-    /// Fails unless every client has completed a request that it first sent after `since_ms`. A notification must have
-    /// arrived since then, and one for a sample after `sample_ms`.
-    pub(crate) fn check_progress(&self, since_ms: i64, sample_ms: i64) -> Result<()> {
+    /// Fails unless every client has completed a request that it first sent after `since_ms`, and a sample of that
+    /// time has caused a notification.
+    pub(crate) fn check_progress(&self, since_ms: i64) -> Result<()> {
         let is_stalled =
             |probe: &&Probe| probe.successes().last().is_none_or(|last| last.first_sent_ms < since_ms);
         let mut stalled: Vec<_> =
             self.probes.iter().filter(is_stalled).map(|probe| describe(&probe.client)).collect();
-        let is_silent = self.webhook.received().last().is_none_or(|last| last.at_ms < since_ms);
-        if is_silent || !self.notification_delays(sample_ms).iter().any(Option::is_some) {
+        if !self.notification_delays(since_ms).iter().any(Option::is_some) {
             stalled.push("notifications".to_owned());
         }
 

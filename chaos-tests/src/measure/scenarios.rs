@@ -43,7 +43,7 @@ const RESERVE_BYTES: u64 = 32 << 20;
 pub struct FaultResult {
     /// The fault.
     pub fault: Fault,
-    /// What users observed.
+    /// The observations of users.
     pub observed: Observed,
     /// The time from the end of the fault until `doctor` reported no finding.
     pub recovered_after: Duration,
@@ -108,6 +108,8 @@ pub struct FaultRunner {
     disks: Vec<PowerCutDisk>,
     shards: usize,
     writers: u32,
+    /// The acknowledged samples of all earlier faults.
+    acked: usize,
     write_pause: Duration,
 }
 
@@ -132,7 +134,7 @@ impl FaultRunner {
         };
         let mut cluster = Cluster::start_with(options).await?;
         cluster.tolerate(LogTolerance::Errors);
-        Ok(Self { cluster, network, disks, shards, writers: 0, write_pause })
+        Ok(Self { cluster, network, disks, shards, writers: 0, acked: 0, write_pause })
     }
 
     /// Ends the cluster.
@@ -149,16 +151,13 @@ impl FaultRunner {
 
     /// Injects a fault for at least `duration`, and measures its impact. `victim` is the affected node.
     pub async fn run(&mut self, fault: Fault, victim: usize, duration: Duration) -> Result<FaultResult> {
+        if !fault.hits_all() {
+            self.make_leader(victim).await?;
+        }
+
         let witness = (victim + 1) % NODES;
         let writers: Vec<Writer> = (0..=NODES).map(|index| self.start_writer(index)).collect();
-        let start_reader = |index: usize| {
-            Reader::with_pause(
-                vec![self.cluster.endpoint(index, TENANT)],
-                writers[index].counter(),
-                5 * self.write_pause,
-            )
-        };
-        let readers: Vec<Reader> = (0..NODES).map(start_reader).collect();
+        let readers: Vec<Reader> = (0..NODES).map(|node| self.start_reader(node, &writers)).collect();
         let users = self.start_users(fault, victim).await.with_context(|| fault.to_string())?;
 
         let began_ms = now_ms();
@@ -192,7 +191,20 @@ impl FaultRunner {
                     .extend(discrepancies.changed.into_iter().chain(discrepancies.phantom).take(3));
             }
         }
+        self.acked += result.acked;
         Ok(result)
+    }
+
+    /// A node leads no shard after its own fault. It gets some when another node restarts.
+    async fn make_leader(&mut self, node: usize) -> Result<()> {
+        let leaders = self.leaders().await?;
+        if leaders.contains(&node) {
+            return Ok(());
+        }
+
+        self.cluster.terminate(leaders[0]).await?;
+        self.cluster.restart(leaders[0]).await?;
+        self.recovery(node, &mut Vec::new()).await.map(drop)
     }
 
     async fn start_users(&self, fault: Fault, victim: usize) -> Result<Users> {
@@ -222,8 +234,7 @@ impl FaultRunner {
 
         eventually("the cluster copes with the fault", STALL_TIMEOUT, async || {
             if !fault.is_outage() {
-                // If each evaluation takes longer than the interval, notifications continue but fall behind.
-                users.check_progress(middle_ms, if fault == Fault::SlowDisks { 0 } else { middle_ms })?;
+                users.check_progress(middle_ms)?;
             }
             if fault == Fault::HungDisk {
                 self.check_readiness(victim, 503).await?;
@@ -282,6 +293,13 @@ impl FaultRunner {
         let (targets, retries) = if index == NODES { (all, 40) } else { (vec![all[index].clone()], 0) };
         let pause = self.write_pause;
         Writer::start(WriterOptions { number: self.writers, lanes: 20, targets, retries, pause })
+    }
+
+    fn start_reader(&self, node: usize, writers: &[Writer]) -> Reader {
+        let earlier = self.acked;
+        let counters: Vec<_> = writers.iter().map(Writer::counter).collect();
+        let acked = move || earlier + counters.iter().map(|counter| counter()).sum::<usize>();
+        Reader::with_pause(vec![self.cluster.endpoint(node, TENANT)], acked, 5 * self.write_pause)
     }
 
     async fn begin(&mut self, fault: Fault, victim: usize) -> Result<()> {

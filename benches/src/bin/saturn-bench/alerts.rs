@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 use clap::Args;
 use futures::future::try_join_all;
 use saturn_benches::{SERIES_PER_HOST, describe_machine};
-use saturn_chaos_tests::alerting::{WebhookReceiver, configure, set_rules, signal};
+use saturn_chaos_tests::alerting::{BACKFILL_AGE_MS, WebhookReceiver, configure, set_rules, signal};
 use saturn_chaos_tests::placement::shard_leaders;
 use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, LogTolerance, eventually, now_ms};
 
@@ -43,7 +43,7 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     let mut cluster = Cluster::start_with(three_nodes).await?;
     cluster.tolerate(LogTolerance::Warnings);
     let endpoints: Vec<_> = (0..NODES).map(|node| cluster.endpoint(node, "shop")).collect();
-    let scrapes = start_ingestion(options.hosts, &endpoints).await?;
+    let scrapes = start_ingestion(options.hosts, &endpoints, BACKFILL_AGE_MS).await?;
 
     let webhook = WebhookReceiver::start().await?;
     configure(&endpoints[0], &webhook.config()).await?;

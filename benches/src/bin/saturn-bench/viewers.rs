@@ -125,7 +125,7 @@ async fn measure(system: SystemUnderTest, options: &Options) -> Result<ViewerRes
     let name = system.name();
     eprintln!("measuring {name}");
     let endpoints = system.endpoints();
-    let scrapes = start_ingestion(options.hosts, &endpoints).await?;
+    let scrapes = start_ingestion(options.hosts, &endpoints, 0).await?;
     let duration = Duration::from_secs(options.seconds);
     let before = system.cpu_seconds()?;
     tokio::time::sleep(duration / 4).await;
@@ -146,19 +146,24 @@ async fn measure(system: SystemUnderTest, options: &Options) -> Result<ViewerRes
     Ok(ViewerResult { name, latencies, rejected, cpu_per_panel })
 }
 
-/// Writes the last hour of data, and returns the task that keeps writing.
-pub(crate) async fn start_ingestion(hosts: usize, endpoints: &[Endpoint]) -> Result<JoinHandle<Result<()>>> {
+/// Writes the last hour of data except for the newest `gap_ms`, and returns the task that keeps writing.
+pub(crate) async fn start_ingestion(
+    hosts: usize,
+    endpoints: &[Endpoint],
+    gap_ms: i64,
+) -> Result<JoinHandle<Result<()>>> {
     let fleet = Fleet::new(hosts);
     let start_ms = now_ms() - RANGE_MS;
     let mut round = 0;
     let time_of = |round: usize| start_ms + round as i64 * SCRAPE_INTERVAL_MS;
-    while time_of(round) < now_ms() {
-        let due = (now_ms() - time_of(round)) / SCRAPE_INTERVAL_MS + 1;
+    while time_of(round) < now_ms() - gap_ms {
+        let due = (now_ms() - gap_ms - time_of(round)) / SCRAPE_INTERVAL_MS + 1;
         let until = round + usize::try_from(due)?.min(ROUNDS_PER_LOAD);
         send_all(&Arc::new(fleet.load(round..until, start_ms)), endpoints, 4).await?;
         round = until;
     }
 
+    round += usize::try_from(gap_ms / SCRAPE_INTERVAL_MS)?;
     Ok(tokio::spawn(scrape(fleet, endpoints.to_vec(), round, start_ms)))
 }
 

@@ -24,7 +24,7 @@ fn run(faults: &'static [Fault]) -> Result<()> {
 
 #[test]
 fn faults_lose_no_data_and_are_detected() -> Result<()> {
-    run(&[Fault::Pause, Fault::BrokenDisks, Fault::PowerCut])
+    run(&[Fault::ClockAhead, Fault::Pause, Fault::BrokenDisks, Fault::PowerCut])
 }
 
 #[test]
