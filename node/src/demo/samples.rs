@@ -50,7 +50,7 @@ pub(super) async fn backfill(demo: &Demo) -> anyhow::Result<()> {
         put_time_series(&mut request, labels.iter(), samples);
     }
     Shop::metadata().iter().for_each(|metadata| put_metadata(&mut request, metadata));
-    write(demo, &request).await?;
+    send(demo, |http, url| remote_write(http, url, &request)).await?;
     for (age_ms, text) in [
         (INCIDENT_AGE_MS + 60_000, "payment 2.4.0 deployed"),
         (INCIDENT_AGE_MS - 240_000, "payment 2.4.1 deployed"),
@@ -73,22 +73,20 @@ pub(super) async fn shop_metrics(State(demo): State<Arc<Demo>>) -> String {
     text
 }
 
+fn remote_write(http: &reqwest::Client, url: &str, request: &[u8]) -> reqwest::RequestBuilder {
+    http.post(format!("{url}/api/v1/write"))
+        .header("content-type", "application/x-protobuf")
+        .header("content-encoding", "snappy")
+        .body(snappy::compress(request))
+}
+
 /// Sends a remote-write request to the first node that accepts it.
 pub(super) async fn write(demo: &Demo, request: &[u8]) -> anyhow::Result<()> {
-    let body = snappy::compress(request);
     let configs: Vec<NodeConfig> = demo.nodes.lock().configs().cloned().collect();
     let mut last_error = anyhow::anyhow!("no node is available");
     for node in configs {
-        let reply = demo
-            .http
-            .post(format!("http://{}/api/v1/write", node.http))
-            .header("content-type", "application/x-protobuf")
-            .header("content-encoding", "snappy")
-            .header("x-scope-orgid", TENANT)
-            .body(body.clone())
-            .send()
-            .await;
-        match reply {
+        let request = remote_write(&demo.http, &format!("http://{}", node.http), request);
+        match request.header("x-scope-orgid", TENANT).send().await {
             Ok(reply) if reply.status().is_success() => return Ok(()),
             Ok(reply) => {
                 let status = reply.status();
