@@ -20,6 +20,8 @@ use crate::{Endpoint, HttpResponse, now_ms};
 pub(crate) const PRESENT_SERIES: usize = 100;
 /// A client with several nodes tries the next one after this time. The time grows whenever all have failed.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
+/// A healthy node needs a second to give up on the node to which it has forwarded a query.
+const QUERY_FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Deduplication needs regular timestamps, so each request of an HA pair has all scrapes since the previous request.
 const SCRAPE_INTERVAL_MS: i64 = 100;
@@ -115,11 +117,15 @@ impl Client {
     /// Returns the first response that a client does not retry.
     async fn send_with_retries(&self, request: Request) -> HttpResponse {
         let nodes = self.targets.len();
+        let first_limit = match self.kind {
+            RequestKind::Selector | RequestKind::Aggregation | RequestKind::Listing => QUERY_FAILOVER_TIMEOUT,
+            _ => FAILOVER_TIMEOUT,
+        };
+
         let mut failures = 0;
         loop {
             let target = &self.targets[(request.number + failures) % nodes];
-            let limit =
-                if nodes == 1 { STOP_TIMEOUT } else { FAILOVER_TIMEOUT * (1 + failures / nodes) as u32 };
+            let limit = if nodes == 1 { STOP_TIMEOUT } else { first_limit * (1 + failures / nodes) as u32 };
             if let Ok(Ok(response)) = timeout(limit, self.send(target, request)).await
                 && response.status < 500
             {

@@ -22,7 +22,6 @@ use crate::{
 };
 
 const NODES: usize = 3;
-const TENANT: &str = "faults";
 /// How long a cluster may take to recover.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(240);
 /// How long `doctor` must report no finding, because nodes exchange heartbeats only every few seconds.
@@ -108,19 +107,21 @@ pub struct FaultRunner {
     disks: Vec<PowerCutDisk>,
     shards: usize,
     writers: u32,
-    /// The acknowledged samples of all earlier faults.
-    acked: usize,
+    /// Each fault has its own, so that the load of the readers does not grow during a run.
+    tenant: String,
     write_pause: Duration,
+    user_pause: Duration,
 }
 
 impl FaultRunner {
     /// Starts the cluster, with its disks in `dir`. Each writer waits for `write_pause` between two requests,
-    /// each reader five times as long, and each client of the second tenant ten times.
+    /// each reader five times as long, and each client of the second tenant for `user_pause`.
     pub async fn start(
         network: PrivateNetwork,
         dir: &Path,
         shards: usize,
         write_pause: Duration,
+        user_pause: Duration,
     ) -> Result<Self> {
         let disks: Vec<PowerCutDisk> = (0..NODES)
             .map(|index| PowerCutDisk::create(dir, &format!("disk-{index}")))
@@ -134,7 +135,16 @@ impl FaultRunner {
         };
         let mut cluster = Cluster::start_with(options).await?;
         cluster.tolerate(LogTolerance::Errors);
-        Ok(Self { cluster, network, disks, shards, writers: 0, acked: 0, write_pause })
+        Ok(Self {
+            cluster,
+            network,
+            disks,
+            shards,
+            writers: 0,
+            tenant: String::new(),
+            write_pause,
+            user_pause,
+        })
     }
 
     /// Ends the cluster.
@@ -155,6 +165,7 @@ impl FaultRunner {
             self.make_leader(victim).await?;
         }
 
+        self.tenant = format!("faults{}", self.writers);
         let witness = (victim + 1) % NODES;
         let writers: Vec<Writer> = (0..=NODES).map(|index| self.start_writer(index)).collect();
         let readers: Vec<Reader> = (0..NODES).map(|node| self.start_reader(node, &writers)).collect();
@@ -183,7 +194,7 @@ impl FaultRunner {
             let history = writer.stop().await?;
             result.acked += history.count(crate::WriteOutcome::Acked);
             for node in 0..NODES {
-                let discrepancies = history.compare(&self.cluster.endpoint(node, TENANT)).await?;
+                let discrepancies = history.compare(&self.cluster.endpoint(node, &self.tenant)).await?;
                 result.lost = result.lost.max(discrepancies.missing.len());
                 result
                     .observed
@@ -191,7 +202,6 @@ impl FaultRunner {
                     .extend(discrepancies.changed.into_iter().chain(discrepancies.phantom).take(3));
             }
         }
-        self.acked += result.acked;
         Ok(result)
     }
 
@@ -213,7 +223,7 @@ impl FaultRunner {
             prefix: format!("users{}", self.writers),
             shards: self.leaders().await?.into_iter().map(is_hit).collect(),
             pinned: (0..NODES).filter(|node| !is_hit(*node)).collect(),
-            pause: 10 * self.write_pause,
+            pause: self.user_pause,
         };
         Users::start(&self.cluster, &options).await
     }
@@ -263,7 +273,12 @@ impl FaultRunner {
     }
 
     async fn check_readiness(&self, node: usize, status: u16) -> Result<()> {
-        self.cluster.endpoint(node, TENANT).get("/-/ready", &[]).await?.check(status, "").context("readiness")
+        self.cluster
+            .endpoint(node, &self.tenant)
+            .get("/-/ready", &[])
+            .await?
+            .check(status, "")
+            .context("readiness")
     }
 
     /// Returns the time until `doctor` passes. If `reported` is empty, it receives the first findings.
@@ -289,17 +304,16 @@ impl FaultRunner {
     /// Starts the writer of node `index`. With index `NODES`, the writer rotates over all nodes.
     fn start_writer(&mut self, index: usize) -> Writer {
         self.writers += 1;
-        let all: Vec<_> = (0..NODES).map(|node| self.cluster.endpoint(node, TENANT)).collect();
+        let all: Vec<_> = (0..NODES).map(|node| self.cluster.endpoint(node, &self.tenant)).collect();
         let (targets, retries) = if index == NODES { (all, 40) } else { (vec![all[index].clone()], 0) };
         let pause = self.write_pause;
         Writer::start(WriterOptions { number: self.writers, lanes: 20, targets, retries, pause })
     }
 
     fn start_reader(&self, node: usize, writers: &[Writer]) -> Reader {
-        let earlier = self.acked;
         let counters: Vec<_> = writers.iter().map(Writer::counter).collect();
-        let acked = move || earlier + counters.iter().map(|counter| counter()).sum::<usize>();
-        Reader::with_pause(vec![self.cluster.endpoint(node, TENANT)], acked, 5 * self.write_pause)
+        let acked = move || counters.iter().map(|counter| counter()).sum();
+        Reader::with_pause(vec![self.cluster.endpoint(node, &self.tenant)], acked, 5 * self.write_pause)
     }
 
     async fn begin(&mut self, fault: Fault, victim: usize) -> Result<()> {

@@ -12,7 +12,9 @@ use saturn_chaos_tests::{in_private_network, write_table};
 const SHARDS: usize = 64;
 /// The shortest duration of a fault.
 const FAULT_DURATION: Duration = Duration::from_secs(15);
-const WRITE_PAUSE: Duration = Duration::from_millis(20);
+/// Shorter pauses overload a machine with two cores.
+const WRITE_PAUSE: Duration = Duration::from_millis(100);
+const USER_PAUSE: Duration = Duration::from_millis(200);
 
 pub(crate) fn execute(file: &Path, seed: Option<usize>, only: &[Fault]) -> Result<()> {
     let seed = seed.unwrap_or(usize::try_from(std::process::id())? % 1000);
@@ -20,7 +22,7 @@ pub(crate) fn execute(file: &Path, seed: Option<usize>, only: &[Fault]) -> Resul
     let started = Instant::now();
     let results = in_private_network(async |network| {
         let dir = tempfile::tempdir()?;
-        let mut runner = FaultRunner::start(network, dir.path(), SHARDS, WRITE_PAUSE).await?;
+        let mut runner = FaultRunner::start(network, dir.path(), SHARDS, WRITE_PAUSE, USER_PAUSE).await?;
         let mut results = Vec::new();
         let mut victim = seed;
         let mut run = async |fault: Fault| {

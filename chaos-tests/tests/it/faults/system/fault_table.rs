@@ -13,7 +13,7 @@ const WRITE_PAUSE: Duration = Duration::from_millis(250);
 fn run(faults: &'static [Fault]) -> Result<()> {
     in_private_network(async |network| {
         let dir = tempfile::tempdir()?;
-        let mut runner = FaultRunner::start(network, dir.path(), 8, WRITE_PAUSE).await?;
+        let mut runner = FaultRunner::start(network, dir.path(), 8, WRITE_PAUSE, 10 * WRITE_PAUSE).await?;
         for fault in faults {
             let victim = runner.leaders().await?[0];
             runner.run(*fault, victim, FAULT_DURATION).await?.check()?;
