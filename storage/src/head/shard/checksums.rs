@@ -131,7 +131,7 @@ impl Head {
             .collect()
     }
 
-    /// The sums of recent writes; see [`RecentWrites::between`].
+    /// The sums of recent writes; see [`RecentWrites::between`](crate::head::recent_writes::RecentWrites::between).
     pub(crate) fn recent_sums(&self, start_ms: i64, end_ms: i64) -> Vec<u64> {
         self.recent_writes.between(start_ms, end_ms)
     }
