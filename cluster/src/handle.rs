@@ -9,8 +9,7 @@ use tokio::sync::{Notify, mpsc, watch};
 
 use crate::joining::recovery::RecoveryParticipant;
 use crate::joining::stage::{ClusterOptions, JoinStage, LocalNode, ServingState};
-use crate::membership::data_dir::DiskLosses;
-use crate::membership::durability::{DurablePositions, LostShards};
+use crate::membership::durability::DurablePositions;
 use crate::membership::gossip::{GossipRequest, GossipView};
 use crate::membership::peer_health::PeerHealth;
 use crate::metadata::leader_client::LeaderClient;
@@ -21,7 +20,10 @@ use crate::peers::clients::Connections;
 use crate::peers::rpc_auth::ClusterToken;
 use crate::services::quota::StoreUsage;
 use crate::services::requests::ServiceError;
+use crate::shards::healing::state::HealingState;
 use crate::shards::markers::RepairMarkers;
+use crate::shards::repair::Repairer;
+use crate::shards::transfer::Transfers;
 
 /// The handle through which the rest of a node uses its cluster. Clones share their state.
 #[derive(Clone)]
@@ -33,13 +35,11 @@ pub(crate) struct ClusterInner {
     pub(crate) options: ClusterOptions,
     pub(crate) token: ClusterToken,
     pub(crate) peer_health: Arc<PeerHealth>,
-    /// The shards for which this node's disk has lost data.
-    pub(crate) lost_shards: Arc<LostShards>,
+    pub(crate) healing: Arc<HealingState>,
     pub(crate) ring: RingStatus,
     pub(crate) stage: watch::Sender<JoinStage>,
     /// Why the node does not serve yet.
     pub(crate) waiting_for: watch::Sender<String>,
-    pub(crate) losses: DiskLosses,
     pub(crate) positions: Arc<DurablePositions>,
     pub(crate) connections: Arc<Connections>,
     pub(crate) view: watch::Receiver<GossipView>,
@@ -60,9 +60,14 @@ impl ClusterInner {
             me: self.node.me.clone(),
             data: self.node.data.clone(),
             peer_health: Arc::clone(&self.peer_health),
-            lost_shards: Arc::clone(&self.lost_shards),
+            healing: Arc::clone(&self.healing),
             restart: Arc::clone(&self.restart),
         }
+    }
+
+    pub(crate) fn repairer(&self, leader_client: &LeaderClient, transfers: Arc<Transfers>) -> Repairer {
+        let (clock, catch_up) = (Arc::clone(&self.node.clock), Arc::clone(self.peer_health.catch_up()));
+        Repairer::new(leader_client.clone(), transfers, clock, catch_up, Arc::clone(&self.healing))
     }
 }
 

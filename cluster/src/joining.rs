@@ -1,11 +1,13 @@
-//! Joining a cluster: `seeds.rs` resolves the join list, `formation.rs` obtains a placement, and
-//! `registration.rs` waits until the cluster accepts the node.
+//! Joining a cluster: `seeds.rs` resolves the join list, `formation.rs` obtains a placement, `disk_check.rs`
+//! detects lost data, and `registration.rs` waits until the cluster accepts the node.
 //!
 //! If the data directory does not fit the cluster, the node stops with an error that says why.
 
+pub(crate) mod disk_check;
 pub(crate) mod formation;
 pub(crate) mod recovery;
 pub(crate) mod registration;
+pub(crate) mod salvage;
 pub(crate) mod seeds;
 pub(crate) mod stage;
 

@@ -6,8 +6,8 @@
 //! - `membership/`: this node's identity, gossip, and peer health.
 //! - `peers/`: calls between nodes, and the local replica.
 //! - `metadata/`: the Raft groups that hold the cluster's metadata, their reconciler, and the leader client.
-//! - `shards/`: moves, repair and deletions.
-//! - `joining/`: cluster formation, member registration, and recovery after the loss of a majority.
+//! - `shards/`: moves, repair, healing and deletions.
+//! - `joining/`: cluster formation, member registration, salvage, and recovery after the loss of a majority.
 //! - `operator/`: operator commands and reports.
 //! - `services/`: requests between the services of nodes, and the key-value store of each shard.
 //! - `runtime/`: the clock, background tasks, timer intervals and failpoints.
@@ -31,6 +31,7 @@ mod shards;
 
 pub use handle::{Cluster, ClusterError, Force};
 pub use joining::RestartRequired;
+pub use joining::salvage::{SalvageReport, salvage};
 pub use joining::stage::{ClusterOptions, ClusterSockets, LocalNode, ServingHandles};
 pub use lifecycle::ClusterTasks;
 pub use membership::backpressure::ClientWriteGuard;
@@ -44,6 +45,7 @@ pub use node_state::{Lifecycle, NodeContext, NodeState, NotReady, Serving};
 pub use operator::api_keys::{IssuedKey, is_api_key};
 pub use operator::backup::ClusterSettings;
 pub use operator::health::ClusterHealth;
+pub use operator::missing::AcceptedLoss;
 pub use operator::tenants::TenantUsage;
 pub use peers::clients::NodePeers;
 pub use peers::coordinator::Coordinator;
@@ -63,4 +65,5 @@ pub use services::quota::OverQuota;
 pub use services::registry::{DocumentChanges, Services, StandbyDocuments};
 pub use services::requests::{Decode, Json, Protobuf, Service, ServiceCall, ServiceError, ServiceResult};
 pub use services::{documents, families, store};
+pub use shards::healing::archive::{ArchiveSource, RestoreStep};
 pub use shards::transfer::rate_limit::MovesRate;

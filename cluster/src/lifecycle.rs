@@ -8,7 +8,6 @@ use saturn_model::ShardId;
 use saturn_proto::operator;
 use saturn_replication::{CoordinatorSettings as ReplicationSettings, PlacementHandle};
 use saturn_ring::{KeyRing, Membership, MembershipConfig, Placement};
-use saturn_storage::GroupLog;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::runtime::Handle;
 use tokio::signal::unix::Signal;
@@ -16,13 +15,14 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use crate::handle::{Cluster, ClusterInner};
+use crate::joining::disk_check::DiskCheck;
 use crate::joining::seeds::{SeedResolver, Seeds};
 use crate::joining::stage::{
     ClusterOptions, ClusterSockets, JoinStage, LocalNode, ServingHandles, ServingState,
 };
-use crate::joining::{JoinContext, RestartRequired, formation, recovery, registration};
+use crate::joining::{JoinContext, RestartRequired, formation, recovery, registration, salvage};
 use crate::membership::data_dir::{NodeRemoved, NodeRole};
-use crate::membership::durability::{DurablePositions, LostShards};
+use crate::membership::durability::DurablePositions;
 use crate::membership::gossip::{self, GossipRequest, GossipView};
 use crate::membership::metadata_version::SUPPORTED_VERSION;
 use crate::membership::peer_health::PeerHealth;
@@ -46,11 +46,14 @@ use crate::runtime::intervals::Intervals;
 use crate::runtime::tasks::{TaskGuard, until_ended, until_true};
 use crate::services::quota::StoreUsage;
 use crate::shards::growth;
+use crate::shards::healing::filler::Filler;
+use crate::shards::healing::metrics::HealingMetrics;
+use crate::shards::healing::recorder::LossRecorder;
+use crate::shards::healing::state::HealingState;
 use crate::shards::markers::RepairMarkers;
 use crate::shards::moves::Mover;
 use crate::shards::quorum_sync::QuorumChecker;
 use crate::shards::rebalance;
-use crate::shards::repair::Repairer;
 use crate::shards::transfer::Transfers;
 use crate::shards::transfer::source::TransferSource;
 
@@ -98,7 +101,7 @@ impl Cluster {
         recovery::apply(&node).context("cannot apply the recovery")?;
         let (gossip, inbox) = mpsc::channel(16);
         let (view_sender, view) = watch::channel(GossipView::default());
-        let inner = Arc::new(ClusterInner::new(node, options, runtime, view, gossip)?);
+        let inner = Arc::new(ClusterInner::new(node, options, runtime, view, gossip));
         inner.positions.load(&inner.node.data.positions_path());
         inner.node.engine.set_replicas(Arc::new(QuorumChecker::new(&inner, runtime)));
         let (leave, left) = watch::channel(false);
@@ -127,6 +130,18 @@ impl Cluster {
             .is_some_and(|leader_client| leader_client.groups.has_log_failed())
     }
 
+    /// Whether the storage has found damage that this node removes by itself at its next start.
+    pub fn needs_salvage(&self) -> bool {
+        let is_replicated = || {
+            self.0
+                .stage
+                .borrow()
+                .placement()
+                .is_some_and(|placement| salvage::is_replicated(&placement.load()))
+        };
+        self.0.node.engine.database_damage().is_some() && is_replicated()
+    }
+
     /// Shuts down the Raft groups, which write metadata to the disk.
     pub async fn close(&self) {
         let leader_client = self.0.stage.borrow().leader_client().cloned();
@@ -143,8 +158,7 @@ impl ClusterInner {
         runtime: &Handle,
         view: watch::Receiver<GossipView>,
         gossip: mpsc::Sender<GossipRequest>,
-    ) -> anyhow::Result<Self> {
-        let losses = node.data.load_losses()?;
+    ) -> Self {
         let secrets =
             options.secret.as_ref().map_or(vec![operator::LOOPBACK_SECRET], |file| file.secrets.expose());
         let token = ClusterToken::derive(&secrets);
@@ -154,21 +168,21 @@ impl ClusterInner {
         let peer_health =
             PeerHealth::new((me, options.role), options.tenant_texts.clone(), clock, engine, &mut registry);
         let peer_health = Arc::new(peer_health);
-        let lost_shards = Arc::new(LostShards::new(losses, options.shards, &mut registry));
+        let healing = Arc::new(HealingState::new(node.me.id.clone(), Arc::clone(&node.data.losses)));
+        registry.register_collector(Box::new(HealingMetrics(Arc::clone(&healing))));
         let ring =
             RingStatus::new(view.clone(), stage.subscribe(), Arc::clone(&peer_health), &node, &options);
         registry.register_collector(Box::new(ring.clone()));
         let blocked = BlockedLog::new(&mut registry);
         drop(registry);
-        Ok(Self {
+        Self {
             blocked,
             store_usage: StoreUsage::default(),
             peer_health,
-            lost_shards,
+            healing,
             ring,
             stage,
             waiting_for: watch::Sender::new("starting".to_owned()),
-            losses,
             positions: Arc::new(DurablePositions::new(node.engine.clone(), node.me.generation)),
             connections: Arc::new(Connections::new(
                 token.clone(),
@@ -184,7 +198,7 @@ impl ClusterInner {
             markers: Arc::new(RepairMarkers::open(node.data.markers_path(), node.data.was_member())),
             node,
             options,
-        })
+        }
     }
 
     /// Runs until the node leaves. An earlier error goes to `failed`.
@@ -213,6 +227,8 @@ impl ClusterInner {
                 "disk probes",
                 async move { this.peer_health.disk().run(&this.node.data).await },
             );
+        let saving = Arc::clone(&self.positions).keep_saving(self.node.data.positions_path());
+        let _positions = TaskGuard::spawn("log positions", saving);
         let tls = self.options.tls.clone();
         let _tls = tls.map(|tls| {
             TaskGuard::spawn("node certificate reload", tls.watch_files(Arc::clone(&self.node.registry)))
@@ -239,7 +255,7 @@ impl ClusterInner {
         let _ = self.gossip.send(GossipRequest::Leave).await;
         until_ended(grpc).await;
         until_ended(gossip).await;
-        self.positions.save(&self.node.data.positions_path());
+        self.positions.remember(&self.node.data.positions_path());
     }
 
     /// Prepares a removed node to join as a new one, and returns the error that restarts it.
@@ -327,85 +343,117 @@ impl ClusterInner {
     /// stop.
     async fn join(&self, seeds: watch::Receiver<Seeds>) -> anyhow::Result<()> {
         let context = &self.join_context(seeds);
-        let data = &self.node.data;
-        let was_member = data.was_member();
-        let (placement, append_locks) =
-            formation::establish(context, &self.node.engine, &self.lost_shards).await?;
+        let mut disk_check = DiskCheck::new(context);
+        let (placement, append_locks) = formation::establish(context, &self.node.engine).await?;
+        self.healing.placement.get_or_init(|| Arc::clone(&placement));
         self.stage.send_replace(JoinStage::Placed(Arc::clone(&placement)));
-        registration::check_for_data_loss(&placement.load(), context).await?;
+
+        disk_check.begin(&placement.load()).await?;
         let leader_client = self.open_raft_groups(&placement).await?;
         self.stage.send_replace(JoinStage::Registering(leader_client.clone()));
-        let bootstrap_phase = self.bootstrap_phase(&placement.load());
-        let _reconciler =
-            TaskGuard::spawn("shepherd", Reconciler::new(leader_client.clone(), bootstrap_phase).run());
+
         let following = reconciler::sync_placement(leader_client.clone(), self.gossip.clone());
         let serving = async {
-            match context.role {
-                NodeRole::Member => {
-                    registration::become_member(&leader_client, context, &self.lost_shards).await?
-                }
-                NodeRole::Frontend => registration::become_frontend(&leader_client, context).await?,
-            }
-            let peers = self.peers(&leader_client, append_locks);
-            // All nodes must use the same tenant settings before the first write or read.
-            let heartbeats =
-                HeartbeatSender { peer_health: Arc::clone(&self.peer_health), peers: Arc::clone(&peers) };
-            heartbeats.send_all(|_| 0).await;
-            let (peer_health, clock) = (Arc::clone(&self.peer_health), Arc::clone(&self.node.clock));
-            let (engine, own) = (self.node.engine.clone(), Arc::clone(&self.options.tenants));
-            let selector = self.options.parse_selector;
-            let tenant_sync =
-                TenantSync::new(leader_client.clone(), peer_health, clock, engine, own, selector);
-            let _tenant_sync = TaskGuard::spawn("tenant settings", tenant_sync.run());
-            tenant_sync::wait_until_initialized(&placement).await;
-            // A new cluster has set its metadata version by now. Only heartbeats tell it to the nodes that
-            // are not in group 0.
-            if self.peer_health.metadata_version().get() < SUPPORTED_VERSION {
-                heartbeats.send_all(|_| 0).await;
-            }
-            self.ring.ignored_flags().iter().for_each(IgnoredFlag::log);
-            let catch_up = Arc::clone(self.peer_health.catch_up());
-            if was_member && placement.load().replication_factor > 1 {
-                catch_up.record_missed(self.node.clock.now_ms());
-            }
-            tokio::time::sleep(Intervals::get().serving_delay).await;
-            let ServingState { handles, mover, .. } = &*self.start_serving(&leader_client, &peers);
-            tracing::info!(
-                cluster = %placement.load().cluster,
-                shards_owned = placement.load().slots_of(&self.node.me.id),
-                ready_after_ms = u64::try_from(self.node.started.elapsed().as_millis()).unwrap_or(u64::MAX),
-                "ready"
-            );
-            let repairer =
-                Repairer::new(leader_client.clone(), mover.transfers(), Arc::clone(&self.node.clock));
-            let repairing = repairer.with_markers(Arc::clone(&self.markers)).run(
-                Arc::clone(&self.lost_shards),
-                catch_up,
-                data.clone(),
-            );
-            let _repairer = TaskGuard::spawn("repair", repairing);
-            let groups = Arc::clone(&leader_client.groups);
-            let sending = heartbeats.run(handles.coordinator.clone(), move || groups.has_log_failed());
-            let _heartbeats = TaskGuard::spawn("heartbeats", sending);
-            let _stalled_voters = TaskGuard::spawn(
-                "stalled voters",
-                stalled_voters::watch(leader_client.clone(), Arc::clone(&self.peer_health)),
-            );
-            let _mover = TaskGuard::spawn("moves", mover.clone().run());
-            let growing = growth::run(
-                leader_client.clone(),
-                Arc::clone(&self.peer_health),
-                Arc::clone(&self.node.clock),
-            );
-            let _growth = TaskGuard::spawn("new shards", growing);
-            let _rebalancer =
-                TaskGuard::spawn("rebalancing", rebalance::run(leader_client.clone(), self.node.started));
-            std::future::pending::<anyhow::Result<()>>().await
+            disk_check.finish(&leader_client).await?;
+            let serving = self.serve(context, &leader_client, append_locks);
+            tokio::try_join!(serving, disk_check.ask_latecomers(&leader_client)).map(|((), ())| ())
         };
-        let myself = (self.node.me.clone(), data.clone());
+        let myself = (self.node.me.clone(), self.node.data.clone());
         let (started, view) = (self.node.started, self.view.clone());
         let watching = formation::watch_for_foreign_cluster(Arc::clone(&placement), myself, started, view);
         tokio::try_join!(following, serving, watching).map(|((), (), ())| ())
+    }
+
+    /// Registers with the cluster, and serves. Returns only if the cluster rejects this node.
+    async fn serve(
+        &self,
+        context: &JoinContext,
+        leader_client: &LeaderClient,
+        append_locks: AppendLocks,
+    ) -> anyhow::Result<()> {
+        let placement = &leader_client.placement;
+        let was_member = self.node.data.was_member();
+        let bootstrap_phase = self.bootstrap_phase(&placement.load());
+        let _reconciler =
+            TaskGuard::spawn("shepherd", Reconciler::new(leader_client.clone(), bootstrap_phase).run());
+        match context.role {
+            NodeRole::Member => registration::become_member(leader_client, context).await?,
+            NodeRole::Frontend => registration::become_frontend(leader_client, context).await?,
+        }
+
+        let peers = self.peers(leader_client, append_locks);
+        // All nodes must use the same tenant settings before the first write or read.
+        let heartbeats =
+            HeartbeatSender { peer_health: Arc::clone(&self.peer_health), peers: Arc::clone(&peers) };
+        heartbeats.send_all(|_| 0).await;
+        let (peer_health, clock) = (Arc::clone(&self.peer_health), Arc::clone(&self.node.clock));
+        let (engine, own) = (self.node.engine.clone(), Arc::clone(&self.options.tenants));
+        let selector = self.options.parse_selector;
+        let tenant_sync = TenantSync::new(leader_client.clone(), peer_health, clock, engine, own, selector);
+        let _tenant_sync = TaskGuard::spawn("tenant settings", tenant_sync.run());
+        tenant_sync::wait_until_initialized(placement).await;
+        // A new cluster has set its metadata version by now. Only heartbeats tell it to the nodes that
+        // are not in group 0.
+        if self.peer_health.metadata_version().get() < SUPPORTED_VERSION {
+            heartbeats.send_all(|_| 0).await;
+        }
+        self.ring.ignored_flags().iter().for_each(IgnoredFlag::log);
+        if was_member && placement.load().replication_factor > 1 {
+            self.peer_health.record_missed_writes();
+        }
+
+        tokio::time::sleep(Intervals::get().serving_delay).await;
+        let ServingState { handles, mover, .. } = &*self.start_serving(leader_client, &peers);
+        tracing::info!(
+            cluster = %placement.load().cluster,
+            shards_owned = placement.load().slots_of(&self.node.me.id),
+            ready_after_ms = u64::try_from(self.node.started.elapsed().as_millis()).unwrap_or(u64::MAX),
+            "ready"
+        );
+
+        let groups = Arc::clone(&leader_client.groups);
+        let sending = heartbeats.run(handles.coordinator.clone(), move || groups.has_log_failed());
+        let _heartbeats = TaskGuard::spawn("heartbeats", sending);
+        let _shard_tasks = self.start_shard_tasks(leader_client, mover);
+        std::future::pending().await
+    }
+
+    /// Starts the tasks that keep the shards complete and in their places.
+    fn start_shard_tasks(&self, leader_client: &LeaderClient, mover: &Mover) -> Vec<TaskGuard> {
+        let LocalNode { engine, clock, data, started, .. } = &self.node;
+        let repairer =
+            self.repairer(leader_client, mover.transfers()).with_markers(Arc::clone(&self.markers));
+        let recorder = LossRecorder {
+            state: Arc::clone(&self.healing),
+            leader_client: leader_client.clone(),
+            engine: engine.clone(),
+            data: data.clone(),
+            clock: Arc::clone(clock),
+            attempted: watch::Sender::default(),
+        };
+        let filler = Filler {
+            state: Arc::clone(&self.healing),
+            leader_client: leader_client.clone(),
+            transfers: mover.transfers(),
+            engine: engine.clone(),
+            clock: Arc::clone(clock),
+            catch_up: Arc::clone(self.peer_health.catch_up()),
+            attempted: recorder.attempted.subscribe(),
+        };
+
+        let peer_health = || Arc::clone(&self.peer_health);
+        vec![
+            TaskGuard::spawn("repair", repairer.run()),
+            TaskGuard::spawn("lost samples", recorder.run()),
+            TaskGuard::spawn("missing ranges", filler.run()),
+            TaskGuard::spawn("stalled voters", stalled_voters::watch(leader_client.clone(), peer_health())),
+            TaskGuard::spawn("moves", mover.clone().run()),
+            TaskGuard::spawn(
+                "new shards",
+                growth::run(leader_client.clone(), peer_health(), Arc::clone(clock)),
+            ),
+            TaskGuard::spawn("rebalancing", rebalance::run(leader_client.clone(), *started)),
+        ]
     }
 
     fn join_context(&self, seeds: watch::Receiver<Seeds>) -> JoinContext {
@@ -433,14 +481,17 @@ impl ClusterInner {
     /// time, and so could an empty data directory that replaces a lost one.
     fn bootstrap_phase(&self, placement: &Placement) -> BootstrapPhase {
         let was_there = self.node.data.was_member() || placement.version == 1;
-        if self.losses.noticed == 0 && was_there { BootstrapPhase::Possible } else { BootstrapPhase::Over }
+        if self.node.data.losses.noticed() == 0 && was_there {
+            BootstrapPhase::Possible
+        } else {
+            BootstrapPhase::Over
+        }
     }
 
     /// Opens the Raft groups that this node is in.
     async fn open_raft_groups(&self, placement: &Arc<PlacementHandle>) -> anyhow::Result<LeaderClient> {
-        let path = self.node.data.raft_path();
-        let log = tokio::task::spawn_blocking(move || GroupLog::open(&path)).await?;
-        let log = log.context("cannot open the cluster metadata log")?;
+        let (data, current) = (self.node.data.clone(), placement.load());
+        let log = tokio::task::spawn_blocking(move || salvage::open_raft_log(&data, &current)).await??;
         let (id, voter) = (self.node.me.id.clone(), Voter::from(self.node.me.generation));
         let (cluster, view) = (placement.load().cluster, self.view.clone());
         let metadata_version = self.peer_health.metadata_version().clone();
@@ -451,7 +502,7 @@ impl ClusterInner {
             metadata_version,
             self.peer_health.impairments(),
         );
-        let groups = RaftGroups::open(voter, log, control).await?;
+        let groups = RaftGroups::open(voter, log, control.enabled_by(self.positions.is_verified())).await?;
         Ok(LeaderClient { me: id, voter, groups, placement: Arc::clone(placement) })
     }
 
@@ -460,7 +511,7 @@ impl ClusterInner {
         let placement = &leader_client.placement;
         let (me, engine) = (self.node.me.id.clone(), self.node.engine.clone());
         let replica =
-            Replica::new(me, engine, Arc::clone(placement), append_locks, Arc::clone(&self.lost_shards));
+            Replica::new(me, engine, Arc::clone(placement), append_locks, Arc::clone(&self.node.data.losses));
         Arc::new(NodePeers {
             replica,
             cluster: placement.load().cluster,

@@ -7,6 +7,7 @@ pub(crate) mod disk_monitor;
 pub(crate) mod durability;
 pub(crate) mod gossip;
 pub(crate) mod impairments;
+pub(crate) mod losses;
 pub(crate) mod metadata_version;
 pub(crate) mod packet_loss;
 pub(crate) mod peer_health;

@@ -107,13 +107,12 @@ impl PeerService {
         Ok((leader_client.placement, leader_client.groups))
     }
 
-    /// Returns whether this node has complete data and sees the node alive with this generation. See
+    /// Returns whether this node has its disk's data and sees the node alive with this generation. See
     /// `ConfirmReply`.
     fn vouches_for(&self, id: &NodeId, generation: Generation) -> bool {
         let view = self.view.borrow();
         let is_seen = view.is_alive(id) && view.member(id).is_some_and(|s| s.member.generation == generation);
-        let stage = self.stage.borrow();
-        is_seen && stage.serving().is_some_and(|serving| serving.handles.replica.is_complete())
+        is_seen && self.stage.borrow().serving().is_some() && !self.recovery.healing.is_refilling_disk()
     }
 
     /// This node's placement, once it has one.
@@ -376,7 +375,9 @@ impl Peer for PeerService {
     ) -> Result<Response<peer::ShardChecksumsReply>, Status> {
         let message = request.into_inner();
         let replica = self.replica(&message.cluster)?;
-        let reply = tokio::task::spawn_blocking(move || source::checksums_reply(&replica, &message)).await;
+        let catch_up = Arc::clone(self.peer_health.catch_up());
+        let reply =
+            tokio::task::spawn_blocking(move || source::checksums_reply(&replica, &catch_up, &message)).await;
         Ok(Response::new(reply.map_err(|error| Status::internal(error.to_string()))?.map_err(invalid)?))
     }
 
@@ -482,13 +483,14 @@ impl Peer for PeerService {
         let generation =
             generation.map_err(|_| Status::invalid_argument("the generation is not 16 bytes"))?;
         // A node can report remembered positions before it takes part in Raft groups.
-        let mut reply = match leader_client {
+        let mut reply = match leader_client.filter(|_| !message.position_only) {
             Some(leader_client) => {
                 registration::check_member(&leader_client, &id, (Voter(generation), message.speaks)).await
             }
             None => peer::ConfirmReply::default(),
         };
         reply.remembered = self.positions.remembered_message(&id, Generation(generation));
+        reply.saved = self.positions.saved_message(&id, Generation(generation));
         reply.vouches = self.vouches_for(&id, Generation(generation));
         Ok(Response::new(reply))
     }

@@ -6,5 +6,6 @@ pub mod failpoints;
 pub(crate) mod files;
 pub(crate) mod intervals;
 pub mod shared_reads;
+pub(crate) mod state_files;
 pub mod tasks;
 mod time_slices;

@@ -4,6 +4,7 @@ pub(crate) mod archive;
 pub(crate) mod clock;
 pub(crate) mod doctor;
 pub(crate) mod maintenance;
+pub(crate) mod missing;
 pub(crate) mod ring;
 pub(crate) mod shard;
 pub(crate) mod storage;

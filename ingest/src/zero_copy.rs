@@ -258,6 +258,7 @@ mod tests {
             write_shards: written.into(),
             limits: Limits::default(),
             replication: None,
+            widened_deletions: Vec::new(),
             id,
             is_suspended,
             delays_writes,

@@ -4,6 +4,7 @@ pub(crate) mod archive;
 pub(crate) mod forwarding;
 pub(crate) mod inventories;
 pub(crate) mod keys;
+pub(crate) mod missing;
 pub(crate) mod queries;
 pub(crate) mod ring;
 pub(crate) mod routes;

@@ -8,6 +8,7 @@ mod group;
 mod metrics;
 mod pending_restore;
 mod restore;
+mod schedule;
 mod service;
 
 use std::collections::{BTreeMap, HashMap};
@@ -19,21 +20,23 @@ use anyhow::{Context as _, bail};
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use saturn_archive::{
-    ArchiveError, ArchiveLeaderState, ArchiveSpan, ArchiveView, OWNERS, ObjectReader, PREFIX, PendingObject,
-    read_index,
+    ArchiveError, ArchiveLeaderState, ArchiveSpan, ArchiveView, NotOwner, ObjectReader, Owner, PREFIX,
+    PendingObject, read_index,
 };
 use saturn_cluster::{Clock, Intervals, Leadership, NodeContext, NodeState, Services, Serving, encode_json};
 use saturn_model::ShardId;
-use saturn_proto::report::{ArchiveNodeReport, PendingObjectReport, RestoreReport};
+use saturn_proto::report::{ArchiveNodeReport, PendingObjectReport};
 use saturn_ring::ClusterId;
-use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, OwnedMutexGuard};
 
 use crate::config::ArchiveConfig;
 use metrics::ArchiveMetrics;
+use restore::progress::RestoreProgress;
+use schedule::{RoundPlan, Schedule};
 
-pub(crate) use restore::RestoreOptions;
+pub(crate) use restore::job::{RestoreOptions, RestoreScope};
+pub(crate) use schedule::SaveOptions;
 pub(crate) use service::{ArchiveRequest, INDEX, SERVICE, handle};
 
 /// How often the archiver checks whether the node has started to serve.
@@ -51,7 +54,7 @@ pub(crate) struct Archiver {
     clock: Arc<Clock>,
     config: ArchiveConfig,
     view: Arc<ArchiveView>,
-    /// The file that holds an unfinished restore.
+    /// The file in which release 0.3.0 kept an unfinished restore.
     restore_file: PathBuf,
     /// The services, which say how to treat their entries in the shard stores.
     services: Services,
@@ -59,38 +62,49 @@ pub(crate) struct Archiver {
     progress: Mutex<Progress>,
     /// Wakes the archiver for an immediate round.
     wake: Notify,
+    restores: Mutex<RestoreProgress>,
+    /// Notified when shards may have new restore jobs.
+    restore_wake: Notify,
+    earlier_restore_wake: Notify,
+    /// Held while a shard's index is changed.
+    index_locks: ShardLocks,
+    /// Held while a shard's restore job is changed.
+    job_locks: ShardLocks,
+    schedule: Mutex<Schedule>,
+}
+
+#[derive(Default)]
+struct ShardLocks(Mutex<HashMap<ShardId, Arc<tokio::sync::Mutex<()>>>>);
+
+impl ShardLocks {
+    async fn lock(&self, shard: ShardId) -> OwnedMutexGuard<()> {
+        let lock = Arc::clone(self.0.lock().entry(shard).or_default());
+        lock.lock_owned().await
+    }
 }
 
 /// The state that `saturnctl archive status` shows.
 #[derive(Default)]
 struct Progress {
     error: Option<String>,
+    /// The number of the round with that error.
+    error_round: u64,
     /// The number of the latest round.
     round: u64,
     /// The number of the latest successful round.
     round_done: u64,
     /// The shards of that round.
     shards_done: Option<Vec<u16>>,
-    /// Whether the next round must flush the head and list the store, because an operator has requested it.
-    is_requested: bool,
     done_ms: Option<i64>,
+    /// The time before which the archive has the samples of those shards.
+    covered_ms: Option<i64>,
+    cleanup_error: Option<String>,
     /// The number of objects to upload, by shard.
     waiting: HashMap<ShardId, usize>,
     /// The objects that the last round left pending, and the number of consecutive rounds that left some.
     pending: (Vec<PendingObjectReport>, u32),
-    /// Whether the next round replaces lost objects with the nodes' samples.
-    accepts_loss: bool,
-    restore: Option<RestoreReport>,
     /// When this node last requested an early eviction.
     last_eviction: Option<Instant>,
-}
-
-/// The record of which cluster writes to a bucket.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct BucketOwner {
-    cluster: ClusterId,
-    since_ms: i64,
 }
 
 impl Archiver {
@@ -105,6 +119,8 @@ impl Archiver {
         let bucket = config.open()?;
         let metrics = ArchiveMetrics::new(registry);
         metrics.done.set(clock.now_ms() as f64 / 1000.0);
+        metrics.covered.set(metrics.done.get());
+        metrics.lag_max.set(config.lag_max.as_secs_f64());
         let reader = ObjectReader::open(bucket, data_dir.join("archive-cache"), config.cache_bytes)?;
         Ok(Arc::new(Self {
             state,
@@ -112,10 +128,16 @@ impl Archiver {
             view: Arc::new(ArchiveView::new(reader, runtime, config.retention)),
             restore_file: data_dir.join("restore.json"),
             services,
+            schedule: Mutex::new(Schedule::new(config.lag_max)),
             config,
             metrics,
             progress: Mutex::default(),
             wake: Notify::new(),
+            restores: Mutex::default(),
+            restore_wake: Notify::new(),
+            earlier_restore_wake: Notify::new(),
+            index_locks: ShardLocks::default(),
+            job_locks: ShardLocks::default(),
         }))
     }
 
@@ -129,7 +151,6 @@ impl Archiver {
         let mut leaders: HashMap<Leadership, ArchiveLeaderState> = HashMap::new();
         let serving = self.state.until_serving().await;
         loop {
-            self.resume_restore(&serving);
             self.refresh(&serving);
             if let Some(eviction) = self.next_eviction(&serving) {
                 // A member that misses this request keeps the day until the next eviction.
@@ -139,61 +160,96 @@ impl Archiver {
                     .await;
             }
 
-            // A full disk can fail the flush, and only archiving lets old days leave it. So the round runs anyway.
-            let begun = self.begin_round(&serving, &mut leaders).await;
             let leads = serving.cluster.leaderships();
-            let archived = self.round(&serving, &leads, &mut leaders).await;
+            let plan = self.plan_round(leads.iter().any(|lead| !leaders.contains_key(lead)));
+            let covered_ms = plan.covers(self.clock.now_ms());
+            // A full disk can fail the flush, and only archiving lets old days leave it. So the round runs anyway.
+            let prepared = self.prepare_round(&serving, plan, &mut leaders).await;
+            let archived = prepared.and(self.round(&serving, &leads, plan, &mut leaders).await);
             self.refresh(&serving);
 
-            let is_retry_due = self.record_round(&leads, begun.and(archived));
+            if archived.as_ref().is_ok_and(Vec::is_empty) {
+                self.record_success(&leads, covered_ms);
+            }
+            let is_retry_due = self.record_problems(archived, plan);
             let pause = Intervals::get().archive;
             let pause = if is_retry_due { pause.min(RETRY_AFTER) } else { pause };
             let _ = tokio::time::timeout(pause, self.wake.notified()).await;
         }
     }
 
-    /// Counts a round, and flushes the head if the round was requested. A successful round therefore includes the samples
-    /// from before each request that saw a lower number.
-    async fn begin_round(
+    /// Counts a round. A successful round includes the samples from before each request that saw a lower number.
+    fn plan_round(&self, has_new_shards: bool) -> RoundPlan {
+        let mut progress = self.progress.lock();
+        progress.round += 1;
+        self.schedule.lock().next(Instant::now(), has_new_shards)
+    }
+
+    /// Flushes the head, if the round must include the newest samples.
+    async fn prepare_round(
         &self,
         serving: &Serving,
+        plan: RoundPlan,
         leaders: &mut HashMap<Leadership, ArchiveLeaderState>,
     ) -> anyhow::Result<()> {
-        let is_requested = {
-            let mut progress = self.progress.lock();
-            progress.round += 1;
-            std::mem::take(&mut progress.is_requested)
-        };
-        if !is_requested {
+        if plan.is_requested || plan.scrubs {
+            leaders.values_mut().for_each(ArchiveLeaderState::request_listing);
+        }
+        if !plan.is_requested && !plan.includes_open_windows {
             return Ok(());
         }
 
-        leaders.values_mut().for_each(ArchiveLeaderState::request_listing);
         let engine = serving.engine.clone();
         let flushed = tokio::task::spawn_blocking(move || engine.flush()).await?;
         if flushed.is_err() {
-            self.progress.lock().is_requested = true;
+            self.schedule.lock().request(RoundPlan { accepts_loss: false, ..plan });
         }
         flushed.context("cannot flush the newest samples")
     }
 
     /// Reloads the archive index of each shard on this node.
     fn refresh(&self, serving: &Serving) {
-        let cluster = &serving.cluster;
-        let Ok(held) = cluster.held_shards() else { return };
-        let refresh = |shard: &ShardId| {
-            self.view.refresh(*shard, &group::deletions(cluster, *shard)?, |prefix| {
-                cluster.read_entries(*shard, prefix)
-            })
-        };
-        if held.iter().filter(|shard| refresh(shard) == Ok(true)).count() > 0 {
-            serving.engine.recheck_retention();
-        }
+        let Ok(held) = serving.cluster.held_shards() else { return };
+        held.iter().for_each(|shard| self.refresh_shard(serving, *shard));
         self.view.retain(&held);
     }
 
-    /// Records the outcome of a round. Returns whether another one should follow soon.
-    fn record_round(&self, leads: &[Leadership], archived: anyhow::Result<Vec<PendingObjectReport>>) -> bool {
+    fn refresh_shard(&self, serving: &Serving, shard: ShardId) {
+        let cluster = &serving.cluster;
+        let refresh = || {
+            self.view.refresh(shard, &group::deletions(cluster, shard)?, |prefix| {
+                cluster.read_entries(shard, prefix)
+            })
+        };
+        if refresh() == Ok(true) {
+            serving.engine.recheck_retention();
+        }
+    }
+
+    fn record_success(&self, leads: &[Leadership], covered_ms: i64) {
+        let mut progress = self.progress.lock();
+        if progress.error.take().is_some() {
+            tracing::info!("the archive is up to date again");
+        }
+
+        let shards: Vec<u16> = leads.iter().map(|lead| lead.shard.0).collect();
+        let were_covered =
+            progress.shards_done.as_ref().is_some_and(|done| shards.iter().all(|shard| done.contains(shard)));
+        let covered_ms =
+            progress.covered_ms.filter(|_| were_covered).map_or(covered_ms, |before| before.max(covered_ms));
+        progress.covered_ms = Some(covered_ms);
+        self.metrics.covered.set(covered_ms as f64 / 1000.0);
+
+        let now_ms = self.clock.now_ms();
+        progress.done_ms = Some(now_ms);
+        progress.pending = Default::default();
+        progress.round_done = progress.round;
+        progress.shards_done = Some(shards);
+        self.metrics.done.set(now_ms as f64 / 1000.0);
+    }
+
+    /// Records what a round has left undone. Returns whether another one should follow soon.
+    fn record_problems(&self, archived: anyhow::Result<Vec<PendingObjectReport>>, plan: RoundPlan) -> bool {
         let mut progress = self.progress.lock();
         let waiting: usize = progress.waiting.values().sum();
         self.metrics.waiting.set(i64::try_from(waiting).unwrap_or(i64::MAX));
@@ -202,22 +258,15 @@ impl Archiver {
             self.metrics.lost.set(i64::try_from(lost).unwrap_or(i64::MAX));
         }
         let error = match archived {
-            Ok(pending) if pending.is_empty() => {
-                if progress.error.take().is_some() {
-                    tracing::info!("the archive is up to date again");
-                }
-                let now_ms = self.clock.now_ms();
-                progress.done_ms = Some(now_ms);
-                progress.pending = Default::default();
-                progress.round_done = progress.round;
-                progress.shards_done = Some(leads.iter().map(|lead| lead.shard.0).collect());
-                self.metrics.done.set(now_ms as f64 / 1000.0);
-                return false;
-            }
+            Ok(pending) if pending.is_empty() => return false,
             Ok(pending) => {
                 let worst = pending.iter().find(|pending| pending.is_loss).unwrap_or(&pending[0]).clone();
                 progress.pending = (pending, progress.pending.1 + 1);
                 if !worst.is_loss && progress.pending.1 < RETRIES_MAX {
+                    self.schedule.lock().request(RoundPlan {
+                        includes_open_windows: plan.includes_open_windows,
+                        ..RoundPlan::default()
+                    });
                     return true;
                 }
                 let advice = if worst.is_loss {
@@ -239,6 +288,7 @@ impl Archiver {
             );
         }
         progress.error = Some(error);
+        progress.error_round = progress.round;
         false
     }
 
@@ -247,90 +297,76 @@ impl Archiver {
         &self,
         serving: &Serving,
         leads: &[Leadership],
+        plan: RoundPlan,
         leaders: &mut HashMap<Leadership, ArchiveLeaderState>,
     ) -> anyhow::Result<Vec<PendingObjectReport>> {
         self.progress.lock().waiting.retain(|shard, _| leads.iter().any(|lead| lead.shard == *shard));
         leaders.retain(|lead, _| leads.contains(lead));
-        let accepts_loss = std::mem::take(&mut self.progress.lock().accepts_loss);
         if leads.is_empty() {
             return Ok(Vec::new());
         }
-        if leads.iter().any(|lead| restore::is_drill(serving, lead.shard)) {
+        if leads.iter().any(|lead| restore::job::is_drill(&serving.cluster, lead.shard)) {
             bail!("this cluster was restored with --read-only, so it does not write to the archive");
         }
-        self.check_owner(serving.cluster.settings()?.cluster).await?;
+        let owner = self.check_owner(serving.cluster.settings()?.cluster).await?;
         self.view.resume();
         let (mut pending, mut failure) = (Vec::new(), None);
         for &lead in leads {
             let group = group::LedShard { archiver: self, serving, lead };
-            match group.archive(leaders.entry(lead).or_default(), accepts_loss).await {
+            match group.archive(leaders.entry(lead).or_default(), &plan, owner).await {
                 Ok(undone) => {
                     let shard = lead.shard.0;
                     pending.extend(undone.into_iter().map(|PendingObject { key, reason, is_loss }| {
                         PendingObjectReport { shard, key, reason, is_loss }
                     }));
                 }
-                Err(error) if ArchiveError::is_outage(&error) => {
+                Err(error)
+                    if ArchiveError::is_outage(&error)
+                        && !Owner::is_store_responding(self.view.bucket()).await =>
+                {
                     return Err(error.context(format!("shard {}", lead.shard)));
                 }
                 Err(error) => failure = Some(error.context(format!("shard {}", lead.shard))),
             }
         }
+        self.progress.lock().cleanup_error = leaders.values().find_map(|state| state.cleanup_error.clone());
         failure.map_or(Ok(pending), Err)
     }
 
-    /// The sequence number of the bucket's latest owner, and whether that is this cluster.
-    async fn owner(&self, cluster: ClusterId) -> anyhow::Result<(u64, bool)> {
-        let bucket = self.view.bucket();
-        let Some(last) = bucket.list(OWNERS).await?.pop() else { return Ok((0, false)) };
-        let owner: BucketOwner = serde_json::from_slice(&bucket.read(&last.name).await?)?;
-        let number = last.name.rsplit_once('/').and_then(|(_, number)| number.parse().ok()).unwrap_or(0);
-        Ok((number, owner.cluster == cluster))
-    }
-
-    /// Whether a cluster has ever written to the archive.
-    async fn was_owner(&self, cluster: ClusterId) -> anyhow::Result<bool> {
-        for found in self.view.bucket().list(OWNERS).await? {
-            if serde_json::from_slice::<BucketOwner>(&self.view.bucket().read(&found.name).await?)?.cluster
-                == cluster
-            {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
     /// Claims an unused bucket, and fails if another cluster owns it: two clusters must not write to one
-    /// archive.
-    async fn check_owner(&self, cluster: ClusterId) -> anyhow::Result<()> {
-        match self.owner(cluster).await? {
-            (_, true) => Ok(()),
-            (0, false) => self.claim(cluster, 1).await,
-            (_, false) => bail!(
-                "another cluster writes to this archive: choose another prefix with --archive.url, or take \
-                 over the archive with `saturnctl archive restore`, which changes no data in a cluster \
-                 that has written to it before (err-saturn-archive-in-use)"
-            ),
+    /// archive. Returns this cluster's number as the owner.
+    async fn check_owner(&self, cluster: ClusterId) -> anyhow::Result<u64> {
+        let bucket = self.view.bucket();
+        let mut owner = Owner::read(bucket).await?;
+        let unstored = match owner {
+            None => Some(Owner { number: 1, cluster, is_inferred: false }),
+            Some(owner) => Some(owner).filter(|owner| owner.is_inferred && owner.cluster == cluster),
+        };
+        if let Some(unstored) = unstored {
+            unstored.store(bucket, self.clock.now_ms()).await?;
+            owner = Owner::read(bucket).await?;
         }
+        Ok(owner.filter(|owner| owner.cluster == cluster).ok_or(NotOwner)?.number)
     }
 
-    async fn claim(&self, cluster: ClusterId, number: u64) -> anyhow::Result<()> {
-        let owner = serde_json::to_vec(&BucketOwner { cluster, since_ms: self.clock.now_ms() })?;
-        match self.view.bucket().create(&format!("{OWNERS}/{number:06}"), &owner).await {
-            // Another node of this cluster may have created it. The next round checks that.
-            Ok(()) | Err(ArchiveError::Exists(_)) => Ok(()),
-            Err(error) => Err(error.into()),
+    /// Starts a round now. Returns the status with the number of the last round that began before the request.
+    fn trigger(
+        &self,
+        SaveOptions { accepts_loss, includes_open_windows, damaged }: SaveOptions,
+    ) -> ArchiveNodeReport {
+        for name in damaged {
+            self.view.suspect(&name, format!("{name} in the archive is damaged"));
         }
-    }
 
-    /// Starts a round now. With `accepts_loss`, it replaces lost objects with the nodes' samples. Returns the
-    /// status with the number of the last round that began before the request.
-    fn trigger(&self, accepts_loss: bool) -> ArchiveNodeReport {
         let round = {
             let mut progress = self.progress.lock();
-            progress.is_requested = true;
+            self.schedule.lock().request(RoundPlan {
+                is_requested: true,
+                accepts_loss,
+                includes_open_windows,
+                scrubs: false,
+            });
             if accepts_loss {
-                progress.accepts_loss = true;
                 progress.error = None;
             }
             progress.round
@@ -350,16 +386,20 @@ impl Archiver {
         {
             let progress = self.progress.lock();
             report.error.clone_from(&progress.error);
+            report.error_round = progress.error.as_ref().map(|_| progress.error_round);
             report.done_ms = progress.done_ms;
             report.round = progress.round;
             report.round_done = progress.round_done;
             report.shards_done.clone_from(&progress.shards_done);
             report.pending = progress.pending.0.iter().take(PENDING_REPORTED_MAX).cloned().collect();
-            report.restore.clone_from(&progress.restore);
+            report.covered_ms = progress.covered_ms;
+            report.cleanup_error.clone_from(&progress.cleanup_error);
             report.waiting = progress.waiting.values().sum::<usize>() as u64;
         }
         let Ok(cluster) = self.state.cluster() else { return report };
         report.node = cluster.id().to_string();
+        report.restore = self.restore_report();
+        report.restoring_ranges = cluster.restoring_ranges() as u64;
         for lead in cluster.leaderships() {
             let entries = cluster.read_entries(lead.shard, PREFIX).unwrap_or_default();
             let objects: BTreeMap<_, _> = read_index(&entries).objects;

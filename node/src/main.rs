@@ -4,7 +4,7 @@
 //! - [`routes`]: collects their HTTP routes. [`unnamed_requests`]: routes the requests of older releases.
 //! - [`config`]: the settings. [`reload`]: those that change at run time. [`process`]: logs and process metrics.
 //! - Small services: [`admin`], [`archiver`], [`canary`], [`dashboards`], [`fleet`], [`ui`] and [`usage`].
-//! - [`demo`]: a whole cluster on this machine.
+//! - [`demo`]: a whole cluster on this machine. [`salvage`]: removes the damage from a data directory.
 
 mod admin;
 mod archiver;
@@ -17,6 +17,7 @@ mod process;
 mod recommendations;
 mod reload;
 mod routes;
+mod salvage;
 mod server;
 mod services;
 mod tenant_deletion;
@@ -41,13 +42,17 @@ const SPAN_EXPORT_TIMEOUT: Duration = Duration::from_secs(1);
 const WORKER_NICENESS: i32 = 5;
 
 fn main() -> ExitCode {
-    let command = config::command().subcommands([demo::command(), config::check_command()]);
+    let command =
+        config::command().subcommands([demo::command(), config::check_command(), salvage::command()]);
     let matches =
         config::matches(if ui::is_embedded() { command } else { command.version(VERSION_WITHOUT_UI) });
     process::memory::tune_allocator();
     let runtime = || tokio::runtime::Runtime::new().expect("the system gives threads to a new process");
     if let Some(("demo", matches)) = matches.subcommand() {
         return report(runtime().block_on(demo::run(demo::Options::from_matches(matches))));
+    }
+    if let Some(("salvage", matches)) = matches.subcommand() {
+        return report(salvage::run(matches));
     }
     let env = |name: &str| std::env::var(name).ok();
     if matches.subcommand_name() == Some("check") {

@@ -193,7 +193,8 @@ pub(crate) async fn serve(
         opened = node.open(opening, |engine| {
             // The archive must be attached before retention first runs.
             services.archiver.iter().for_each(|archiver| engine.set_archive(archiver.view()));
-            node.start(engine, sockets, cluster_options(&config, reloader.moves_rate()), &runtimes.control, hangup)
+            let options = cluster_options(&config, reloader.moves_rate());
+            node.start(engine, sockets, options, &runtimes.control, hangup)
         }) => opened,
         () = stop.next() => {
             tracing::info!("stopped before the storage was open");
@@ -205,6 +206,7 @@ pub(crate) async fn serve(
         Err(error) if error.is::<RestartRequired>() => return Err(restart_process()),
         opened => opened?,
     };
+    services.archiver.iter().for_each(|archiver| cluster.set_archive(archiver.clone()));
 
     let outcome = tokio::select! {
         () = stop.next() => Ok(()),
@@ -235,13 +237,17 @@ pub(crate) async fn serve(
         tracing::info!("aborted the requests still in flight");
     }
     if outcome.as_ref().is_err_and(|error| error.is::<RestartRequired>()) {
-        // Closing may hang forever on a failed disk. The new process then recovers as after a power cut.
-        let _ = tokio::time::timeout(DRAIN_MAX, close(&engine, &cluster)).await;
-        return Err(restart_process());
+        return Err(close_and_restart(&engine, &cluster).await);
     }
     let outcome = outcome.and(close(&engine, &cluster).await);
     let _ = tokio::time::timeout(WORK_WAIT_MAX, services.pipeline.pool.stop()).await;
     outcome.inspect(|()| tracing::info!("stopped"))
+}
+
+/// Closing may hang forever on a failed disk. The new process then recovers as after a power cut.
+async fn close_and_restart(engine: &Engine, cluster: &Cluster) -> anyhow::Error {
+    let _ = tokio::time::timeout(DRAIN_MAX, close(engine, cluster)).await;
+    restart_process()
 }
 
 fn cluster_options(config: &Config, moves_rate: MovesRate) -> ClusterOptions {
@@ -383,7 +389,8 @@ impl Node {
 
     async fn open_engine(&self, opening: EngineOpener) -> anyhow::Result<Engine> {
         let progress = CancelOnDrop(opening.progress());
-        let mut open = tokio::task::spawn_blocking(move || opening.open());
+        let data = self.data.clone();
+        let mut open = tokio::task::spawn_blocking(move || data.open_storage(opening));
         let opened = loop {
             self.lifecycle.send_replace(Lifecycle::Opening(progress.0.to_string()));
             if let Ok(opened) = tokio::time::timeout(PROGRESS_INTERVAL, &mut open).await {
@@ -467,10 +474,10 @@ impl Node {
         });
     }
 
-    /// Waits until the storage has stopped because of a disk error and the disk works again. The storage must
-    /// then be reopened.
+    /// Waits until the storage has stopped because of a disk error or needs a salvage, and the disk works. The storage
+    /// must then be reopened.
     async fn disk_recovered(&self, engine: &Engine, cluster: &Cluster) {
-        let has_stopped = || engine.has_stopped() || cluster.has_log_failed();
+        let has_stopped = || engine.has_stopped() || cluster.has_log_failed() || cluster.needs_salvage();
         // If a disk fails repeatedly, the node must still serve queries in between.
         while !has_stopped() || self.started.elapsed() < STEADY_AFTER {
             tokio::time::sleep(DISK_PROBE_MIN).await;
@@ -490,7 +497,7 @@ impl Node {
                 (pause, good) = ((pause * 2).min(DISK_PROBE_MAX), 0);
             }
         }
-        tracing::warn!("the disk accepts writes again; restarting this node to reopen its storage");
+        tracing::warn!("the disk accepts writes; restarting this node to reopen its storage");
     }
 
     /// Waits until the node's cluster tasks fail, and returns the reason.

@@ -14,7 +14,7 @@ use saturn_regions::Replicator;
 use saturn_ring::Member;
 use tokio::runtime::Handle;
 
-use crate::admin::{self, AdminState, NodeInfo, forwarding, inventories};
+use crate::admin::{self, AdminState, NodeInfo, forwarding, inventories, missing};
 use crate::archiver::{self, Archiver};
 use crate::canary::Canary;
 use crate::config::Config;
@@ -155,6 +155,7 @@ impl NodeServices {
         let forwarded = admin::routes::forwarded(&self.admin, self.pipeline.admin_api);
         services.register(forwarding::SERVICE, &forwarded, forwarding::handle);
         services.register(inventories::SERVICE, state, inventories::handle);
+        services.register(missing::SERVICE, state, missing::handle);
         services.register(tenant_deletion::SERVICE, state, tenant_deletion::handle);
         services.register(archiver::SERVICE, &self.archiver, archiver::handle);
         services.register_query_handler(Arc::new(self.queries.clone()));
@@ -177,6 +178,8 @@ impl NodeServices {
             let watching =
                 Arc::clone(archiver).watch_pending_restore(self.admin.authenticator.pending_restore());
             tasks.push(TaskGuard::spawn("pending restore", watching));
+            tasks.push(TaskGuard::spawn("restores", Arc::clone(archiver).run_restores()));
+            tasks.push(TaskGuard::spawn("earlier restore", Arc::clone(archiver).continue_earlier_restore()));
             tasks.push(TaskGuard::spawn("archive", Arc::clone(archiver).run()));
         }
         tasks.extend(self.canary.clone().map(|canary| TaskGuard::spawn("canary", canary.run())));

@@ -1,9 +1,18 @@
 //! A node's reports for its operator: the JSON of `/api/v1/status/ring`, `/api/v1/status/node` and
 //! `/api/v1/admin/tenants/NAME/shards`, which `saturnctl` reads.
 
+mod archive;
+mod missing;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+
+pub use archive::{
+    ArchiveNodeReport, ArchiveReport, PendingObjectReport, RestorePlanReport, RestoreReport,
+    UndoneDeletionReport,
+};
+pub use missing::{MissingRangeReport, MissingState};
 
 /// The ring as one node sees it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -160,13 +169,16 @@ pub struct NodeReport {
     /// Why its storage rejects writes, if it does.
     #[serde(default)]
     pub storage_problem: Option<String>,
+    /// The damage that its storage has found outside segments, which only a restart or a salvage removes.
+    #[serde(default)]
+    pub storage_damage: Option<String>,
     /// The size of an unconfirmed jump of its clock.
     #[serde(default)]
     pub clock_jump_ms: Option<i64>,
     /// The time since which it may lack writes that the others have, in RFC 3339.
     #[serde(default)]
     pub behind_since: Option<String>,
-    /// Shards that are not read from this node until its disk is repaired from the others.
+    /// Shards in which this node has lost data that it has yet to repair.
     #[serde(default, alias = "lackingShards")]
     pub lost_shards: usize,
     /// Members that gossip reports alive but that do not respond to this node, with the start time and the
@@ -404,86 +416,6 @@ pub struct ShardReport {
     pub digest: Option<String>,
     /// The history of the record. Empty if the reporting node is not in the group.
     pub history: Vec<HistoryEntry>,
-}
-
-/// The status of the archive, with each node's part.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ArchiveReport {
-    /// The archive's URL.
-    pub url: String,
-    /// Whether the archive is encrypted.
-    pub is_encrypted: bool,
-    /// One report per node.
-    pub nodes: Vec<ArchiveNodeReport>,
-}
-
-/// One node's archiving status, for the shards whose Raft groups it leads.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct ArchiveNodeReport {
-    /// The node id.
-    pub node: String,
-    /// Why the last round failed, or why the node does not respond.
-    pub error: Option<String>,
-    /// When the node last had nothing left to archive (Unix milliseconds).
-    pub done_ms: Option<i64>,
-    /// Number of the latest round of archiving.
-    pub round: u64,
-    /// Number of the latest round that archived everything.
-    pub round_done: u64,
-    /// The shards that this node led in that round. `None` before it, and from older releases.
-    #[serde(default)]
-    pub shards_done: Option<Vec<u16>>,
-    /// Days and windows that are to be archived.
-    pub waiting: u64,
-    /// Why some of them could not be archived in the last round.
-    #[serde(default)]
-    pub pending: Vec<PendingObjectReport>,
-    /// Shards with samples in the archive.
-    pub shards: u64,
-    /// Objects with samples.
-    pub objects: u64,
-    /// Total size of those objects.
-    pub bytes: u64,
-    /// Number of samples in them.
-    pub samples: u64,
-    /// The start of the first object (Unix milliseconds).
-    pub first_ms: Option<i64>,
-    /// The end of the last object (Unix milliseconds).
-    pub last_ms: Option<i64>,
-    /// The last restore, if there was one since the node started.
-    pub restore: Option<RestoreReport>,
-}
-
-/// A day or window of a shard that the archive lacks.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct PendingObjectReport {
-    /// The shard.
-    pub shard: u16,
-    /// The key of the object, such as `day/2026-01-31`.
-    pub key: String,
-    /// Why it is not archived.
-    pub reason: String,
-    /// Whether the store has lost samples that the nodes no longer have.
-    pub is_loss: bool,
-}
-
-/// The progress of a restore on one node.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct RestoreReport {
-    /// Whether the restore is still running.
-    pub is_running: bool,
-    /// Objects to restore.
-    pub objects: u64,
-    /// Objects restored so far.
-    pub done: u64,
-    /// Samples restored so far.
-    pub samples: u64,
-    /// The error, if the restore failed.
-    pub error: Option<String>,
 }
 
 /// The result of comparing a node's shards with the other nodes.

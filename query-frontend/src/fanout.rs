@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, try_join_all};
-use saturn_cluster::{Cluster, NodeState, Serving};
+use saturn_cluster::{NodeState, Serving};
 use saturn_model::{
     METRIC_NAME, SampleBudget, Selection, SelectionEstimate, SeriesColumns, ShardId, TenantId, TimestampMs,
     UnreadRange,
@@ -17,6 +17,7 @@ use saturn_model::{
 use saturn_promql::ScanResult;
 use saturn_replication::{Completeness, ListBounds, ReadPosition, ShardAssignment};
 use saturn_ring::NodeId;
+use saturn_ring::WidenedDeletion;
 use tracing::{Instrument as _, info_span};
 
 use crate::error::QueryError;
@@ -51,6 +52,12 @@ impl SeriesSource for QuorumSource {
     ) -> (ReadPosition, Option<TimestampMs>) {
         let Ok(serving) = self.state.serving() else { return (ReadPosition::default(), None) };
         serving.coordinator.begin_read(tenants, earlier).await
+    }
+
+    fn deletion_warnings(&self, selection: &Selection) -> Vec<String> {
+        let Ok(serving) = self.state.serving() else { return Vec::new() };
+        let tenant = serving.coordinator.tenant(&selection.tenant);
+        tenant.widened_deletions.iter().filter_map(|deletion| describe_widened(deletion, selection)).collect()
     }
 
     fn is_comparable(position: &ReadPosition) -> bool {
@@ -124,7 +131,6 @@ impl QuorumSource {
             let written = tenant.write_shards.at(job.selection.end.0).clone();
             let mut owners = Owners { written, members_version: assignment.members_version, moved: None };
             let mut gaps = Gaps::default();
-            let restore = describe_restore(&serving.cluster, &job.selection);
 
             let budget = Arc::new(SampleBudget::new(0, job.bytes_max, &self.resources.memory));
             if locates {
@@ -158,8 +164,7 @@ impl QuorumSource {
                 }
             }
 
-            let mut missing = describe_gaps(gaps, tenant.read_shards.len())?;
-            missing.extend(restore);
+            let missing = describe_gaps(gaps, tenant.read_shards.len())?;
             Ok(ScanOutcome { result, missing, is_pushed_down })
         })
     }
@@ -284,13 +289,20 @@ fn describe_unread_range(unread: UnreadRange) -> Option<String> {
     ))
 }
 
-/// The warning for a selection whose samples are still being restored from the archive.
-pub(crate) fn describe_restore(cluster: &Cluster, selection: &Selection) -> Option<String> {
-    let before = cluster.restoring_before().filter(|before| selection.start < *before)?;
-    let before = jiff::Timestamp::from_millisecond(before.0).unwrap_or_default();
+/// The warning for a deletion that has removed more than was asked, if a selection may have such samples.
+fn describe_widened(deletion: &WidenedDeletion, selection: &Selection) -> Option<String> {
+    let WidenedDeletion { times, metric } = deletion;
+    let mut names = selection.matchers.iter().filter(|matcher| matcher.name() == METRIC_NAME);
+    let is_selected = metric.as_ref().is_none_or(|metric| names.all(|matcher| matcher.matches(metric)));
+    if !is_selected || selection.end.0 < times.start || times.end <= selection.start.0 {
+        return None;
+    }
+
+    let [from, to] =
+        [times.start, times.end].map(|ms| jiff::Timestamp::from_millisecond(ms).unwrap_or_default());
     Some(format!(
-        "incomplete result: samples before {before:.0} are still being restored: see `saturnctl archive \
-         status`"
+        "approximate result: a deletion in downsampled data may have removed more samples from {from:.0} to {to:.0} \
+         than it selected"
     ))
 }
 

@@ -1,6 +1,6 @@
 //! Executes a query: runs each of its scans for each of its tenants and label filters.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,7 +62,8 @@ impl<S: SeriesSource> Frontend<S> {
         let mut results: Vec<ScanResult> = Vec::new();
         let mut missing = Vec::new();
         let mut scanning = Duration::ZERO;
-        let result: QueryResult = loop {
+        let mut warnings = BTreeSet::new();
+        let mut result: QueryResult = loop {
             // A pinned row is repeated for all steps.
             let rows = execution.bytes() + results.iter().map(ScanResult::bytes).sum::<usize>();
             let bytes =
@@ -81,6 +82,9 @@ impl<S: SeriesSource> Frontend<S> {
                 Progress::Scans(scans) => scans,
                 Progress::Done(result) => break result,
             };
+            let selections = scans.iter().flat_map(|(selector, _)| selections(query.request, selector));
+            warnings.extend(selections.flat_map(|selection| self.source.deletion_warnings(&selection)));
+
             let began = Instant::now();
             let reads = scans
                 .into_iter()
@@ -99,7 +103,9 @@ impl<S: SeriesSource> Frontend<S> {
 
         missing.sort();
         missing.dedup();
-        Ok(Evaluation { result, missing, is_approximate: execution.is_approximate(), scanning })
+        warnings.iter().for_each(|warning| result.annotations.warn(query.expr.span, warning));
+        let is_approximate = execution.is_approximate() || !warnings.is_empty();
+        Ok(Evaluation { result, missing, is_approximate, scanning })
     }
 
     /// Runs a scan over all its selections.

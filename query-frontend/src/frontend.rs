@@ -62,6 +62,11 @@ pub trait SeriesSource: Send + Sync + 'static {
         position: Option<&Self::Position>,
     ) -> impl Future<Output = Result<ScanOutcome, QueryError>> + Send;
 
+    /// The warnings about deletions that have removed more of a selection than was asked.
+    fn deletion_warnings(&self, _selection: &Selection) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Records the metrics of a selection as used, without reading their samples.
     fn record_usage(&self, selection: &Selection, usage: &LabelUsage) -> impl Future<Output = ()> + Send;
 

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use saturn_model::{Cardinality, CardinalityFilter, ShardId, TenantId};
-use saturn_ring::{Epoch, NodeId};
+use saturn_ring::{ALL_TIME, Epoch, NodeId};
 
 use crate::context::CoordinatorContext;
 use crate::reads::progress::preference_order;
@@ -36,7 +36,7 @@ pub(crate) async fn count<P: Peers>(
     let pending = |(shard, record): (ShardId, _)| {
         // Counting visits all series, so all nodes share the work.
         let candidates =
-            preference_order(record, (&core.me, shard.0.into()), |node| core.peers.is_alive(node));
+            preference_order(record, (&core.me, shard.0.into()), &ALL_TIME, |node| core.peers.is_alive(node));
         let candidates = candidates.into_iter().rev().map(|(node, _)| node).collect();
         (shard, PendingShard { epoch: record.epoch, candidates, reason: "not queried".into() })
     };

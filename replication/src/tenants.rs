@@ -1,13 +1,14 @@
 //! Cache of tenant handles. A handle carries the tenant's resolved settings, so its holder need not look them
 //! up again.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use saturn_model::{Limits, TenantId};
 use saturn_ring::{
-    BlockedQuery, DELAY_WRITES, Placement, Replication, SUSPENDED, ShuffleShard, TenantConfigs, WriteShards,
+    BlockedQuery, DELAY_WRITES, Placement, Replication, SUSPENDED, ShuffleShard, TenantConfigs,
+    WidenedDeletion, WriteShards,
 };
 
 /// Maximum number of cached handles.
@@ -28,6 +29,8 @@ pub struct Tenant {
     pub blocked_queries: Arc<[BlockedQuery]>,
     /// Its replication to or from another region.
     pub replication: Option<Replication>,
+    /// Where its deletions have removed more than was asked.
+    pub widened_deletions: Vec<WidenedDeletion>,
     /// The shards that its series go to.
     pub write_shards: WriteShards,
     /// The shards that may have series of the tenant. Reads cover all of them.
@@ -76,14 +79,10 @@ impl TenantCache {
             return Arc::clone(tenant);
         }
         let (size, initial) = (configs.shard_size(id), placement.initial_shard_count());
-        let mut write_shards = WriteShards::from(ShuffleShard::for_tenant(id, size.written, initial));
         let mut read_shards = ShuffleShard::for_tenant(id, size.read, initial);
         for generation in &configs.generations.0 {
             read_shards =
                 ShuffleShard::for_tenant(id, size.read, generation.shards).with_earlier(&read_shards);
-            if let Some(from_ms) = generation.from_ms {
-                write_shards.push(from_ms, ShuffleShard::for_tenant(id, size.written, generation.shards));
-            }
         }
         let tenant = Arc::new(Tenant {
             id: id.clone(),
@@ -92,12 +91,40 @@ impl TenantCache {
             delays_writes: configs.is_enabled(id, DELAY_WRITES),
             blocked_queries: configs.blocked_queries(Some(id)).cloned().collect(),
             replication: configs.replication(id).cloned(),
-            write_shards,
+            widened_deletions: configs
+                .records
+                .get(id)
+                .map(|own| own.widened_deletions.clone())
+                .unwrap_or_default(),
+            write_shards: write_shards(configs, id, initial),
             read_shards,
         });
         cached.handles.insert(id.clone(), Arc::clone(&tenant));
         tenant
     }
+}
+
+/// The shards by sample time. They change whenever the cluster has grown, or the tenant's size has changed.
+fn write_shards(configs: &TenantConfigs, id: &TenantId, initial: u16) -> WriteShards {
+    let earlier = &configs.shard_size_record(Some(id)).earlier_shard_sizes;
+    let generations =
+        configs.generations.0.iter().filter_map(|generation| Some((generation.from_ms?, generation.shards)));
+    let generations: Vec<(i64, u16)> = generations.collect();
+    let shards_at = |time_ms: i64| {
+        let size = earlier.iter().find(|size| time_ms < size.until_ms);
+        let written = size.map_or(configs.shard_size(id).written, |size| size.written);
+        let generation = generations.iter().rfind(|(from_ms, _)| *from_ms <= time_ms);
+        ShuffleShard::for_tenant(id, written, generation.map_or(initial, |(_, shards)| *shards))
+    };
+
+    let changes =
+        earlier.iter().map(|size| size.until_ms).chain(generations.iter().map(|(from_ms, _)| *from_ms));
+    let first = earlier.first().map_or(configs.shard_size(id).written, |size| size.written);
+    let mut shards = WriteShards::from(ShuffleShard::for_tenant(id, first, initial));
+    for from_ms in BTreeSet::from_iter(changes) {
+        shards.push(from_ms, shards_at(from_ms));
+    }
+    shards
 }
 
 #[cfg(test)]

@@ -58,6 +58,9 @@ pub use records::cluster_meta::{
     ClusterChange, ClusterCommand, ClusterMeta, LARGE_CLUSTER_VERSION, MemberChange, MemberError,
     REPLICATION_FACTORS,
 };
+pub use records::missing::{
+    ALL_TIME, HEALING_VERSION, LossCause, MissingChange, MissingRange, MissingRanges, TimeRanges,
+};
 pub use records::moves::{CleanupStep, IncomingMove, IncomingMoveStep, ReplicaCleanup};
 pub use records::record::{
     AccessKind, DELETIONS_MAX, Deletion, FenceDecision, MoveError, MoveStep, PendingDeletions, ShardRecord,
@@ -76,5 +79,8 @@ pub use records::tenant_settings::{
     RETENTION_30M, SHARDS, SUSPENDED, SettingUnit, TENANT_SETTING_ALIASES, TENANT_SETTINGS, TenantSetting,
     UNLIMITED, split_selector,
 };
-pub use records::tenants::{BlockedQuery, TenantChanges, TenantConfigs, TenantRecord, TenantShardSize};
+pub use records::tenants::{
+    BlockedQuery, EarlierShardSize, TenantChanges, TenantConfigs, TenantRecord, TenantShardSize,
+    WidenedDeletion,
+};
 pub use voters::{GroupMembers, VoterChoice, has_majority, is_needed_for_majority};

@@ -5,12 +5,14 @@
 //! is acknowledged any more, while reads continue. This file connects the components; each component's own
 //! file explains it.
 
+pub(crate) mod admitted;
 pub(crate) mod archive;
 pub(crate) mod change_tracker;
 pub(crate) mod clock;
 pub(crate) mod disk;
 pub(crate) mod durability;
 pub(crate) mod failpoints;
+mod healing;
 pub(crate) mod maintenance;
 pub(crate) mod metrics;
 pub(crate) mod options;
@@ -437,7 +439,7 @@ impl Engine {
     }
 
     /// Reads all data on disk and verifies its checksums, at the rate that the options allow. Returns a
-    /// report of any corruption; later compactions skip corrupt windows. Only one scrub runs at a time; a
+    /// report of any corruption, which then waits for a salvage. Only one scrub runs at a time; a
     /// second one waits. Blocks.
     ///
     /// # Errors

@@ -8,7 +8,10 @@ use std::sync::Arc;
 use saturn_model::{Labels, format_bytes};
 
 /// A cause of a private type (mostly RocksDB's errors).
-pub(crate) type Cause = Box<dyn Error + Send + Sync>;
+pub type Cause = Box<dyn Error + Send + Sync>;
+
+/// The ID of the error for data of another format version.
+pub(crate) const FORMAT_VERSION_ERROR: &str = "err-saturn-data-format-version";
 
 /// Fails if the read on this thread has been cancelled.
 pub(crate) fn check_cancelled() -> Result<(), StorageError> {
@@ -102,7 +105,7 @@ pub enum StorageError {
         #[source]
         source: Cause,
     },
-    /// Stored data is corrupt. It must be repaired from another replica.
+    /// Stored data is corrupt, or has an unknown format version.
     #[error("corrupt data in {} at byte {offset}: {reason}", path.display())]
     Corrupt {
         /// The corrupt file, or the database's directory.
@@ -118,6 +121,11 @@ pub enum StorageError {
 }
 
 impl StorageError {
+    /// Whether stored data is damaged, so that a salvage can help.
+    pub fn is_damage(&self) -> bool {
+        matches!(self, Self::Corrupt { reason, .. } if !reason.contains(FORMAT_VERSION_ERROR))
+    }
+
     /// Adds the labels of the affected series to a corruption error.
     pub(crate) fn with_series(mut self, labels: &Labels) -> Self {
         if let Self::Corrupt { reason, .. } = &mut self {

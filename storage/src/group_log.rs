@@ -18,10 +18,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
-use rocksdb::{DB, Direction, IteratorMode, Options, WriteBatch, WriteOptions};
+use rocksdb::{DB, DBRecoveryMode, Direction, IteratorMode, Options, WriteBatch, WriteOptions};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::error::StorageError;
+use crate::rocks::{WriteCounter, is_damage};
 
 /// Maximum number of writes queued for the writer thread.
 const WAITING_MAX: usize = 4096;
@@ -29,6 +30,10 @@ const WAITING_MAX: usize = 4096;
 const BATCH_MAX: usize = 1024;
 /// Size of a memtable. It is small because logs are short and are purged.
 const MEMTABLE_BYTES: usize = 8 << 20;
+/// The file with the sequence number of the last synced write, in the database's directory.
+const COUNTER_FILE: &str = "durable";
+/// The highest group that a salvage looks for.
+const GROUPS_MAX: u32 = 1 << 16;
 
 const VALUE: u8 = 0;
 const ENTRY: u8 = 1;
@@ -101,10 +106,11 @@ impl GroupLog {
     /// Opens the database at `path`, or creates it.
     ///
     /// # Errors
-    /// `Unavailable` if RocksDB cannot open it because it is corrupt or in use.
+    /// `Corrupt` if it is damaged or has lost synced writes; `Unavailable` if it is in use.
     pub fn open(path: &Path) -> Result<Self, StorageError> {
+        let counter_file = path.join(COUNTER_FILE);
         let mut options = Options::default();
-        options.create_if_missing(true);
+        options.create_if_missing(!counter_file.exists());
         options.set_paranoid_checks(true);
         options.set_write_buffer_size(MEMTABLE_BYTES);
         options.set_max_total_wal_size(4 * MEMTABLE_BYTES as u64);
@@ -113,18 +119,38 @@ impl GroupLog {
         options.set_stats_dump_period_sec(0);
         options.set_stats_persist_period_sec(0);
         options.set_compression_type(rocksdb::DBCompressionType::Lz4);
-        let db = DB::open(&options, path).map(Arc::new).map_err(|e| error_at(path, "open", e))?;
+        let db = DB::open(&options, path).map(Arc::new).map_err(|e| opening_error(path, e))?;
+        let counter = verify(&db, path, counter_file)?;
         let (writes, waiting) = mpsc::channel(WAITING_MAX);
         let thread = std::thread::Builder::new().name("group-log".into());
         let has_failed = Arc::new(AtomicBool::new(false));
         let (writing, failed) = (Arc::clone(&db), Arc::clone(&has_failed));
         let thread = thread
-            .spawn(move || write_all(&writing, waiting, &failed))
+            .spawn(move || write_all(&writing, waiting, &counter, &failed))
             .map_err(|e| error_at(path, "start a thread for", e))?;
         Ok(Self { db, path: path.into(), writes: Some(writes), thread: Some(thread), has_failed })
     }
 
-    /// Whether a write has failed since the log was opened. Then it must be reopened.
+    /// Returns the readable entries of the key-value stores in a damaged database, by group. Changes nothing.
+    pub fn salvage_store_entries(path: &Path) -> Vec<(u32, KeyValue)> {
+        let mut options = Options::default();
+        options.set_paranoid_checks(false);
+        options.set_wal_recovery_mode(DBRecoveryMode::SkipAnyCorruptedRecord);
+        options.set_info_logger(crate::rocks::info_log::logger());
+        let Ok(db) = DB::open_for_read_only(&options, path, false) else { return Vec::new() };
+
+        let mut entries = Vec::new();
+        for group in 0..=GROUPS_MAX {
+            let prefix = key(group, STORE_ENTRY, &[]);
+            let rows = db.iterator(IteratorMode::From(&prefix, Direction::Forward)).map_while(Result::ok);
+            let own = rows
+                .map_while(|(key, value)| Some((key.strip_prefix(&prefix[..])?.to_vec(), value.into_vec())));
+            entries.extend(own.map(|entry| (group, entry)));
+        }
+        entries
+    }
+
+    /// Whether a write has failed, or a read has found damage, since the log was opened. Then it must be reopened.
     pub fn has_failed(&self) -> bool {
         self.has_failed.load(Ordering::Acquire)
     }
@@ -151,7 +177,7 @@ impl GroupLog {
     /// # Errors
     /// `Unavailable` if it cannot be read.
     pub fn value(&self, group: u32, name: u8) -> Result<Option<Vec<u8>>, StorageError> {
-        self.db.get(key(group, VALUE, &[name])).map_err(|e| error_at(&self.path, "read", e))
+        self.db.get(key(group, VALUE, &[name])).map_err(|e| self.read_error(e))
     }
 
     /// The existing log entries from one index (inclusive) to another (exclusive), ascending.
@@ -162,7 +188,7 @@ impl GroupLog {
         let first = entry_key(group, from);
         let mut entries = Vec::new();
         for row in self.db.iterator(IteratorMode::From(&first, Direction::Forward)) {
-            let (key, value) = row.map_err(|e| error_at(&self.path, "read", e))?;
+            let (key, value) = row.map_err(|e| self.read_error(e))?;
             match index_of(group, &key) {
                 Some(index) if index < to => entries.push((index, value.into_vec())),
                 _ => break,
@@ -180,7 +206,7 @@ impl GroupLog {
         let Some(row) = self.db.iterator(IteratorMode::From(&end, Direction::Reverse)).next() else {
             return Ok(None);
         };
-        let (key, value) = row.map_err(|e| error_at(&self.path, "read", e))?;
+        let (key, value) = row.map_err(|e| self.read_error(e))?;
         Ok(index_of(group, &key).map(|index| (index, value.into_vec())))
     }
 
@@ -192,7 +218,7 @@ impl GroupLog {
         let (first, all) = (key(group, STORE_ENTRY, prefix), key(group, STORE_ENTRY, &[]).len());
         let mut rows = Vec::new();
         for row in self.db.iterator(IteratorMode::From(&first, Direction::Forward)) {
-            let (key, value) = row.map_err(|e| error_at(&self.path, "read", e))?;
+            let (key, value) = row.map_err(|e| self.read_error(e))?;
             if !key.starts_with(&first) {
                 break;
             }
@@ -211,7 +237,7 @@ impl GroupLog {
         loop {
             let mut rows = self.db.iterator(IteratorMode::From(&from, Direction::Forward));
             let Some(row) = rows.next() else { return Ok(groups) };
-            let (key, _) = row.map_err(|e| error_at(&self.path, "read", e))?;
+            let (key, _) = row.map_err(|e| self.read_error(e))?;
             let Some(group) = key.first_chunk().map(|bytes| u32::from_be_bytes(*bytes)) else {
                 return Ok(groups);
             };
@@ -219,6 +245,11 @@ impl GroupLog {
             let Some(next) = group.checked_add(1) else { return Ok(groups) };
             from = next.to_be_bytes().to_vec();
         }
+    }
+
+    fn read_error(&self, error: rocksdb::Error) -> StorageError {
+        self.has_failed.fetch_or(is_damage(&error), Ordering::AcqRel);
+        error_at(&self.path, "read", error)
     }
 }
 
@@ -237,6 +268,25 @@ fn index_of(group: u32, key: &[u8]) -> Option<u64> {
     rest.try_into().ok().map(u64::from_be_bytes)
 }
 
+/// Reads all rows, and checks that no synced write is lost. RocksDB cannot tell that from a torn tail.
+fn verify(db: &DB, path: &Path, counter_file: PathBuf) -> Result<WriteCounter, StorageError> {
+    for row in db.iterator(IteratorMode::Start) {
+        row.map_err(|e| opening_error(path, e))?;
+    }
+
+    let counter = WriteCounter::open_file(counter_file)?;
+    let checked = counter.check(db.latest_sequence_number());
+    checked.map_err(|reason| StorageError::Corrupt { path: path.into(), offset: 0, reason })?;
+    Ok(counter)
+}
+
+fn opening_error(path: &Path, error: rocksdb::Error) -> StorageError {
+    if is_damage(&error) || error.as_ref().contains("does not exist") {
+        return StorageError::Corrupt { path: path.into(), offset: 0, reason: error.into_string() };
+    }
+    error_at(path, "open", error)
+}
+
 fn error_at(path: &Path, action: &str, error: impl Into<crate::error::Cause>) -> StorageError {
     StorageError::Unavailable {
         action: format!("{action} the Raft log {}", path.display()),
@@ -245,17 +295,21 @@ fn error_at(path: &Path, action: &str, error: impl Into<crate::error::Cause>) ->
 }
 
 /// The writer thread: writes batch after batch, until all senders are gone.
-fn write_all(db: &DB, mut waiting: mpsc::Receiver<Write>, has_failed: &AtomicBool) {
+fn write_all(db: &DB, mut waiting: mpsc::Receiver<Write>, counter: &WriteCounter, has_failed: &AtomicBool) {
     let mut writes = Vec::new();
     while waiting.blocking_recv_many(&mut writes, BATCH_MAX) > 0 {
         let mut batch = WriteBatch::default();
         let mut options = WriteOptions::default();
-        options.set_sync(writes.iter().any(|write| write.sync_mode == SyncMode::Now));
+        let is_synced = writes.iter().any(|write| write.sync_mode == SyncMode::Now);
+        options.set_sync(is_synced);
         for write in &writes {
             write.changes.iter().for_each(|change| put(&mut batch, write.group, change));
         }
         let written = db.write_opt(batch, &options).map_err(Arc::new);
         has_failed.fetch_or(written.is_err(), Ordering::AcqRel);
+        if is_synced && written.is_ok() {
+            counter.save(db.latest_sequence_number());
+        }
         for write in writes.drain(..) {
             // The sender may be gone and does not need the result.
             let _ = write.done.send(written.clone());

@@ -19,6 +19,7 @@
 //! - `exchange/`: checksums, digests, snapshots and imports for replicas and the archive, and dropping shards.
 //! - `check.rs`: verifies all data on disk, in a running engine (`check/scrub.rs`) or in a directory that no
 //!   process has open (`check/offline.rs`).
+//! - `salvage.rs`: removes damaged data, and reports what was lost.
 //! - [`GroupLog`] (`group_log.rs`): a separate database for Raft logs, which holds none of the above.
 //!
 //! This crate accepts samples of any age and any tenant: the write path above it checks quotas, limits and
@@ -51,6 +52,7 @@ mod labels;
 mod model_tests;
 mod read;
 mod rocks;
+mod salvage;
 mod segments;
 mod wal;
 mod wire;
@@ -61,7 +63,10 @@ extern crate self as saturn_storage;
 pub use auxiliary::ExportedAuxiliary;
 pub use check::offline::{OfflineInspector, OfflineStats, SegmentInfo, SeriesInfo, WalRecordInfo};
 pub use check::{CheckReport, Corruption};
-pub use engine::archive::{ArchiveBackend, ArchiveRows, ArchivedDay, ReplicaAgreement, StoredObject};
+pub use engine::admitted::AdmittedSeries;
+pub use engine::archive::{
+    ArchiveBackend, ArchiveRows, ArchivedDay, ObjectScope, ReplicaAgreement, StoredObject,
+};
 pub use engine::clock::StorageClock;
 pub use engine::durability::Durability;
 pub use engine::failpoints::{FAILPOINTS, FailpointHook};
@@ -69,7 +74,7 @@ pub use engine::options::{EngineOptions, EngineStats, PerTenant, ReadLimits};
 pub use engine::start::EngineOpener;
 pub use engine::start::progress::OpenProgress;
 pub use engine::{AppendOutcome, Engine};
-pub use error::StorageError;
+pub use error::{Cause, StorageError};
 pub use exchange::archived::{ArchivedRow, ArchivedStats, check_archived, has_selected_series};
 pub use exchange::checksums::WindowChecksums;
 pub use exchange::day_cache::DayDigest;
@@ -83,6 +88,7 @@ pub use group_log::{GroupLog, GroupLogChange, KeyValue, SyncMode};
 pub use head::series_quota::{SeriesLimit, SeriesLimits};
 pub use read::SeriesStream;
 pub use rocks::ChunkInfo;
+pub use salvage::loss::{Loss, Salvage, SegmentLoss};
 pub use segments::days::DayState;
 pub use segments::retention::{Retention, RetentionPolicy, SeriesRetention};
 pub use segments::tombstones::AgreedDeletions;

@@ -21,7 +21,7 @@ use saturn_model::ShardId;
 
 use crate::auxiliary::{self, AuxiliaryRow, RowKey};
 use crate::engine::options::EngineOptions;
-use crate::error::StorageError;
+use crate::error::{FORMAT_VERSION_ERROR, StorageError};
 use crate::segments::day_rows;
 use crate::segments::keys::{
     FORMAT_VERSION, FORMAT_VERSION_MIN, META_DELETED, META_NEXT_SEGMENT, META_ORDINALS, META_REPLAY_FROM,
@@ -32,14 +32,17 @@ use crate::segments::keys::{
 mod index_rows;
 pub(crate) mod info_log;
 mod read_only;
+pub(crate) mod rebuild;
 mod segment_reader;
+pub(crate) mod suspects;
 mod write_counter;
 
 pub(crate) use index_rows::{IndexWrite, RowSnapshot};
 pub(crate) use read_only::TableBytes;
 pub use segment_reader::ChunkInfo;
 pub(crate) use segment_reader::{CacheHint, SegmentReader};
-use write_counter::WriteCounter;
+use suspects::Suspects;
+pub(crate) use write_counter::WriteCounter;
 
 const DATA: &str = "data";
 const INDEX: &str = "index";
@@ -57,6 +60,7 @@ pub(crate) struct Rocks {
     path: PathBuf,
     /// Set when a write failed, because RocksDB may then reject all further writes.
     has_failed: AtomicBool,
+    pub(crate) suspects: Suspects,
 }
 
 /// The content of the `meta` column family at startup.
@@ -145,7 +149,8 @@ impl Rocks {
         remove_old_options(path);
         let writes = WriteCounter::open(path)?;
         let (data_options, has_failed) = (data_options(&cache), AtomicBool::new(false));
-        Ok(Self { db, cache, writes, data_options, path: path.into(), has_failed })
+        let suspects = Suspects::open(path.parent().unwrap_or(path));
+        Ok(Self { db, cache, writes, data_options, path: path.into(), has_failed, suspects })
     }
 
     /// The memory used by the block cache, in bytes.
@@ -158,7 +163,11 @@ impl Rocks {
     }
 
     fn error(&self, action: &str, error: rocksdb::Error) -> StorageError {
-        read_error(&self.path, action, error)
+        let error = read_error(&self.path, action, error);
+        if let StorageError::Corrupt { reason, .. } = &error {
+            self.suspects.add_database(reason);
+        }
+        error
     }
 
     fn write_error(&self, action: &str, error: rocksdb::Error) -> StorageError {
@@ -183,6 +192,13 @@ impl Rocks {
 
     /// Loads all rows of `meta`, and the checksums of the segments.
     pub(crate) fn load_meta(&self) -> Result<Meta, StorageError> {
+        let mut meta = self.load_meta_rows()?;
+        self.writes.check(meta.writes).map_err(|reason| self.inconsistent(reason))?;
+        self.load_checksums(&mut meta)?;
+        Ok(meta)
+    }
+
+    fn load_meta_rows(&self) -> Result<Meta, StorageError> {
         let mut meta = Meta { next_segment: 1, ..Meta::default() };
         let mut version = None;
         let loaded = self.for_each_row(META, |key, value| {
@@ -212,21 +228,22 @@ impl Rocks {
             Some(version) if !(FORMAT_VERSION_MIN..=FORMAT_VERSION).contains(&version) => {
                 return Err(self.inconsistent(format!(
                     "unsupported data format version {version}: this version of Saturn reads versions \
-                     {FORMAT_VERSION_MIN} to {FORMAT_VERSION} (err-saturn-data-format-version)"
+                     {FORMAT_VERSION_MIN} to {FORMAT_VERSION} ({FORMAT_VERSION_ERROR})"
                 )));
             }
             version => meta.version = version,
         }
-        loaded?;
-        self.writes.check(meta.writes).map_err(|reason| self.inconsistent(reason))?;
+        loaded.map(|()| meta)
+    }
+
+    fn load_checksums(&self, meta: &mut Meta) -> Result<(), StorageError> {
         self.for_each_row(CHECKSUMS, |key, value| {
             let at = meta.segments.binary_search_by(|segment| segment.key.to_row_key().as_slice().cmp(key));
             if at.ok().and_then(|at| meta.segments[at].decode_checksums(value)).is_none() {
                 meta.orphaned_checksums.push(key.to_vec());
             }
             Some(())
-        })?;
-        Ok(meta)
+        })
     }
 
     /// Removes the checksums that belong to no segment.
@@ -472,7 +489,7 @@ impl Rocks {
     /// Starts a table file at `path`.
     pub(crate) fn table(&self, path: PathBuf) -> Result<TableWriter<'_>, StorageError> {
         let writer = SstFileWriter::create(&self.data_options);
-        writer.open(&path).map_err(|e| read_error(&path, "create", e))?;
+        writer.open(&path).map_err(|e| unavailable(&path, "create", e))?;
         Ok(TableWriter { writer, path })
     }
 
@@ -537,12 +554,12 @@ impl Rocks {
 impl TableWriter<'_> {
     /// Adds a row. Keys must come in ascending order.
     pub(crate) fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), StorageError> {
-        self.writer.put(key, value).map_err(|e| read_error(&self.path, "write", e))
+        self.writer.put(key, value).map_err(|e| unavailable(&self.path, "write", e))
     }
 
     /// Completes and syncs the file. Returns its size in bytes.
     pub(crate) fn finish(mut self) -> Result<(PathBuf, u64), StorageError> {
-        self.writer.finish().map_err(|e| read_error(&self.path, "finish", e))?;
+        self.writer.finish().map_err(|e| unavailable(&self.path, "finish", e))?;
         let bytes = self.writer.file_size();
         Ok((self.path, bytes))
     }
@@ -681,16 +698,22 @@ fn opening_error(path: &Path, options: &EngineOptions, error: rocksdb::Error) ->
     if error.kind() == rocksdb::ErrorKind::IOError && text.contains("lock ") {
         return StorageError::InUse { dir: options.dir.clone(), source: error.into() };
     }
-    if text.contains("No such file") {
-        return StorageError::Corrupt { path: path.into(), offset: 0, reason: text };
-    }
     read_error(path, "open", error)
 }
 
+/// Whether RocksDB has found a file damaged or missing. Other errors may be temporary.
+pub(crate) fn is_damage(error: &rocksdb::Error) -> bool {
+    error.kind() == rocksdb::ErrorKind::Corruption || error.as_ref().contains("No such file")
+}
+
 fn read_error(path: &Path, action: &str, error: rocksdb::Error) -> StorageError {
-    if error.kind() == rocksdb::ErrorKind::Corruption {
+    if is_damage(&error) {
         return StorageError::Corrupt { path: path.into(), offset: 0, reason: error.into_string() };
     }
+    unavailable(path, action, error)
+}
+
+fn unavailable(path: &Path, action: &str, error: rocksdb::Error) -> StorageError {
     StorageError::Unavailable { action: format!("{action} {}", path.display()), source: error.into() }
 }
 

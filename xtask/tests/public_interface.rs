@@ -7,7 +7,7 @@ use saturn_test_support::interface;
 use syn::{Attribute, Item, LitStr, Token};
 
 /// The sources whose serde types are seen by users: responses, command output and configuration files.
-const PUBLIC_TYPES: [&str; 29] = [
+const PUBLIC_TYPES: [&str; 30] = [
     "agent/src/config.rs",
     "agent/src/config",
     "agent/src/output/aggregate.rs",
@@ -26,6 +26,7 @@ const PUBLIC_TYPES: [&str; 29] = [
     "libs/formats/src/fleet.rs",
     "libs/formats/src/prometheus/relabel.rs",
     "proto/src/report.rs",
+    "proto/src/report",
     "libs/formats/src/decoders/json.rs",
     "libs/formats/src/decoders/json_lines.rs",
     "libs/formats/src/decoders/settings.rs",

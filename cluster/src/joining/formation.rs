@@ -20,7 +20,6 @@ use uuid::Uuid;
 use crate::joining::seeds::Seeds;
 use crate::joining::{JoinContext, RestartRequired};
 use crate::membership::data_dir::{DataDir, NodeRole};
-use crate::membership::durability::LostShards;
 use crate::membership::gossip::{GossipRequest, GossipView};
 use crate::peers::placements;
 use crate::peers::replica::AppendLocks;
@@ -36,7 +35,6 @@ const FOREIGN_CLUSTER_WITHIN: Duration = Duration::from_secs(60);
 pub(crate) async fn establish(
     context: &JoinContext,
     engine: &Engine,
-    lost_shards: &Arc<LostShards>,
 ) -> anyhow::Result<(Arc<PlacementHandle>, AppendLocks)> {
     let placement = match context.data.placement_file().load()? {
         Some(placement) => placement,
@@ -48,16 +46,17 @@ pub(crate) async fn establish(
     let (file, metadata_version) =
         (Mutex::new(context.data.placement_file()), context.metadata_version.clone());
     let (engine, me) = (engine.clone(), context.me.id.clone());
-    let lost_shards = Arc::clone(lost_shards);
-    lost_shards.grow_to(placement.shard_count());
+    let losses = Arc::clone(&context.data.losses);
+    // A salvage may have taken the storage back to before some deletions.
+    tokio::task::block_in_place(|| deletions::apply(&engine, &me, &losses, &placement))?;
+
     let append_locks = AppendLocks::new();
     let locks = append_locks.clone();
     let persist = move |placement: &Placement| {
         let mut guard: PersistGuard = None;
-        lost_shards.grow_to(placement.shard_count());
         if deletions::prepare(&engine, &me, placement)? {
             guard = Some(Box::new(locks.lock_all()));
-            deletions::apply(&engine, &me, &lost_shards, placement)?;
+            deletions::apply(&engine, &me, &losses, placement)?;
         }
         file.lock().save(placement, &metadata_version)?;
         Ok(guard)

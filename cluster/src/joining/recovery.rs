@@ -4,23 +4,21 @@
 //! and then removes the file. Each step can be repeated after a crash. The former Raft log stays in `raft.before-recovery`.
 
 use std::fs;
-use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use prometheus_client::registry::Registry;
 use saturn_ring::{Member, RecoveryPlan, Survivor};
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use crate::joining::stage::LocalNode;
-use crate::membership::data_dir::{DataDir, DiskLosses};
-use crate::membership::durability::LostShards;
+use crate::membership::data_dir::DataDir;
 use crate::membership::peer_health::PeerHealth;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::reseed::reseed;
-use crate::runtime::files::replace_file;
+use crate::runtime::files::{remove, replace_file};
 use crate::shards::deletions;
+use crate::shards::healing::state::HealingState;
 
 /// A request of the coordinating node to each node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -53,7 +51,7 @@ pub(crate) struct RecoveryParticipant {
     pub(crate) me: Member,
     pub(crate) data: DataDir,
     pub(crate) peer_health: Arc<PeerHealth>,
-    pub(crate) lost_shards: Arc<LostShards>,
+    pub(crate) healing: Arc<HealingState>,
     /// Notified when the node must restart.
     pub(crate) restart: Arc<Notify>,
 }
@@ -81,7 +79,7 @@ impl RecoveryParticipant {
         Ok(RecoveryStatus {
             survivor,
             lagging_since_ms: self.peer_health.catch_up().since_ms(),
-            incomplete_shards: self.lost_shards.shards().len(),
+            incomplete_shards: self.healing.lost_shards(),
         })
     }
 }
@@ -111,11 +109,8 @@ pub(crate) fn apply(LocalNode { me, data, engine, .. }: &LocalNode) -> anyhow::R
         }
         fs::rename(&new, &raft).with_context(|| format!("cannot rename {}", new.display()))?;
     }
-    // No replica is left to copy from, and the operator has accepted that.
-    let losses = DiskLosses { needs_repair: false, former: None, ..data.load_losses()? };
-    data.save_losses(losses)?;
-    let none_lost = LostShards::new(losses, placement.shard_count(), &mut Registry::default());
-    deletions::apply(engine, &me.id, &none_lost, placement)?;
+    data.losses.forget_former()?;
+    deletions::apply(engine, &me.id, &data.losses, placement)?;
     data.placement_file().replace(placement)?;
     remove(&file)?;
     remove(&written)?;
@@ -124,15 +119,4 @@ pub(crate) fn apply(LocalNode { me, data, engine, .. }: &LocalNode) -> anyhow::R
         "this node is now a member of a recovered cluster"
     );
     Ok(())
-}
-
-/// Removes a file or directory durably, if it exists.
-fn remove(path: &Path) -> anyhow::Result<()> {
-    if !path.exists() {
-        return Ok(());
-    }
-    let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
-    let synced =
-        removed.and_then(|()| path.parent().map_or(Ok(()), |parent| fs::File::open(parent)?.sync_all()));
-    synced.with_context(|| format!("cannot remove {}", path.display()))
 }

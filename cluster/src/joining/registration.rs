@@ -1,5 +1,4 @@
-//! Member registration: the cluster confirms that this node is a member with this data directory, and that
-//! its disk has lost no data.
+//! Member registration: the cluster confirms that this node is a member with this data directory.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -9,20 +8,17 @@ use anyhow::bail;
 use saturn_proto::peer::confirm_reply::Verdict;
 use saturn_proto::peer::{ConfirmReply, ConfirmRequest};
 use saturn_ring::{
-    ClusterId, DurablePosition, Generation, LARGE_CLUSTER_VERSION, Liveness, Member, MemberChange,
-    MemberError, MemberState, NodeId, Placement, PlacementMember, ShardRecord,
+    Generation, LARGE_CLUSTER_VERSION, Member, MemberChange, MemberError, NodeId, Placement, PlacementMember,
+    ShardRecord,
 };
 
-use crate::joining::{JoinContext, RestartRequired};
+use crate::joining::JoinContext;
 use crate::membership::data_dir::NodeRemoved;
-use crate::membership::durability::{LostShards, position_from};
 use crate::membership::metadata_version::SUPPORTED_VERSION;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::{GroupId, ProposeError, Voter};
 use crate::peers::wire;
 
-/// Interval between requests for the remembered WAL position of this node.
-const POLL_EVERY: Duration = Duration::from_millis(100);
 /// How long the other replicas must know only this process under its id before it replaces a lost data
 /// directory. A process that already has the id defends it within that time.
 const VOUCHED_FOR: Duration = Duration::from_secs(10);
@@ -30,98 +26,41 @@ const VOUCHED_FOR: Duration = Duration::from_secs(10);
 const CONFIRM_EVERY: Duration = Duration::from_millis(300);
 /// How long a member may take to give its verdict.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a node waits for the remembered position from members that gossip does not report as down.
-const POSITION_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long it waits if gossip has not reported any member yet.
-const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a node waits before it changes its generation after a loss. If its data directory is a copy and the
-/// original still runs, gossip reports that within this time, and this node ends.
-const RENEWAL_DELAY: Duration = Duration::from_secs(10);
+/// How long a member may take to give its view of this node.
+const VIEW_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Requests the last durable WAL position of this node from the members, before the node does anything else.
-/// Returns an error if the disk has lost data: the node then restarts under a new generation, see
-/// `durability.rs`.
-pub(crate) async fn check_for_data_loss(placement: &Placement, context: &JoinContext) -> anyhow::Result<()> {
-    let recovered = context.positions.recovered();
-    let remembered =
-        if context.data.was_member() { remembered_position(placement, context).await } else { None };
-    let Some(remembered) = remembered.filter(|remembered| *remembered > recovered) else {
-        context.positions.mark_verified();
-        return Ok(());
-    };
-    tracing::error!(
-        %remembered, found = %recovered,
-        "the disk lost acknowledged data: the write-ahead log ends before the position that other members \
-         recorded. Either the disk does not honor fsync, or the data directory was replaced with an older \
-         copy. This node restarts and copies the missing data from the other replicas before it serves \
-         reads (err-saturn-disk-lost-data)"
-    );
-    context.waiting_for.send_replace("the disk lost acknowledged data; restarting to repair it".to_owned());
-    tokio::time::sleep(RENEWAL_DELAY).await;
-    context.data.record_loss()?;
-    Err(RestartRequired.into())
-}
-
-/// The highest position of this data directory that any member remembers.
-async fn remembered_position(placement: &Placement, context: &JoinContext) -> Option<DurablePosition> {
-    let started = Instant::now();
-    let others = placement.members.iter().map(|member| &member.id).filter(|id| **id != context.me.id);
-    let mut pending: BTreeSet<&NodeId> = others.collect();
-    let (mut remembered, mut has_contact) = (None, false);
-    while !pending.is_empty() {
-        let view = context.view.borrow().clone();
-        pending.retain(|id| view.member(id).is_none_or(|state| state.liveness != Liveness::Down));
-        let known: Vec<&MemberState> = pending.iter().filter_map(|id| view.member(id)).collect();
-        has_contact |= !known.is_empty();
-        let replies = known.iter().map(|state| call_confirm(placement.cluster, &state.member, context));
-        let replies = futures::future::join_all(replies).await;
-        for (state, reply) in known.iter().zip(replies) {
-            if let Ok(reply) = reply {
-                remembered = remembered.max(reply.remembered.as_ref().map(position_from));
-                pending.remove(&state.member.id);
-            }
-        }
-        if started.elapsed() > if has_contact { POSITION_TIMEOUT } else { FIRST_CONTACT_TIMEOUT } {
-            break;
-        }
-        if !pending.is_empty() {
-            context.waiting_for.send_replace(
-                "waiting for the other members to report the last durable position of this node's \
-                 write-ahead log"
-                    .to_owned(),
-            );
-            tokio::time::sleep(POLL_EVERY).await;
-        }
+pub(super) fn confirm_request(placement: &Placement, me: &Member) -> ConfirmRequest {
+    ConfirmRequest {
+        cluster: bytes::Bytes::copy_from_slice(placement.cluster.0.as_bytes()),
+        node: me.id.to_string(),
+        generation: bytes::Bytes::copy_from_slice(me.generation.0.as_bytes()),
+        speaks: SUPPORTED_VERSION,
+        position_only: false,
     }
-    remembered
 }
 
 /// Requests a member's view of this node.
-async fn call_confirm(
-    cluster: ClusterId,
+pub(super) async fn call_confirm(
     member: &Member,
+    request: ConfirmRequest,
     context: &JoinContext,
 ) -> Result<ConfirmReply, tonic::Status> {
     let mut client = context.connections.control(member.grpc_addr);
-    let message = ConfirmRequest {
-        cluster: bytes::Bytes::copy_from_slice(cluster.0.as_bytes()),
-        node: context.me.id.to_string(),
-        generation: bytes::Bytes::copy_from_slice(context.me.generation.0.as_bytes()),
-        speaks: SUPPORTED_VERSION,
-    };
-    let reply = tokio::time::timeout(POSITION_TIMEOUT, client.confirm(message)).await;
+    let reply = tokio::time::timeout(VIEW_TIMEOUT, client.confirm(request)).await;
     let reply = reply.map_err(|_| tonic::Status::deadline_exceeded("no response"))??;
     Ok(reply.into_inner())
 }
 
+/// Whether the member list has a leader with a majority. Waits briefly, because the caller has other things to poll.
+pub(super) async fn has_leader(leader_client: &LeaderClient) -> bool {
+    let verdict = tokio::time::timeout(VIEW_TIMEOUT, request_verdict(leader_client)).await;
+    matches!(verdict, Ok(Ok(_) | Err(ConfirmError::Rejected(_))))
+}
+
 /// Returns when the cluster has confirmed this node, with this data directory, as a member. The node serves
 /// nothing before that. A node that is not in the member list joins it.
-pub(crate) async fn become_member(
-    leader_client: &LeaderClient,
-    context: &JoinContext,
-    lost_shards: &LostShards,
-) -> anyhow::Result<()> {
-    let former = context.data.load_losses()?.former.map(Generation);
+pub(crate) async fn become_member(leader_client: &LeaderClient, context: &JoinContext) -> anyhow::Result<()> {
+    let former = context.data.losses.former();
     let mut vouched_since = None;
     loop {
         let placement = leader_client.placement.load();
@@ -141,8 +80,7 @@ pub(crate) async fn become_member(
                             "this data directory replaces a lost one; copying its data from the other \
                              replicas"
                         );
-                        context.data.record_replacement()?;
-                        lost_shards.mark_replacement();
+                        context.data.losses.record_replacement()?;
                     }
                     return context.data.remember_membership();
                 }
@@ -190,7 +128,8 @@ async fn replace_lost_directory(
     let view = context.view.borrow().clone();
     let known: Vec<&Member> =
         others.iter().filter_map(|id| view.member(id)).map(|state| &state.member).collect();
-    let replies = known.iter().map(|member| call_confirm(placement.cluster, member, context));
+    let replies =
+        known.iter().map(|member| call_confirm(member, confirm_request(&placement, &context.me), context));
     for (member, reply) in known.iter().zip(futures::future::join_all(replies).await) {
         if reply.is_ok_and(|reply| reply.vouches) {
             others.remove(&member.id);
@@ -316,6 +255,7 @@ async fn request_verdict(leader_client: &LeaderClient) -> Result<(NodeId, Confir
                 node: leader_client.me.to_string(),
                 generation: bytes::Bytes::copy_from_slice(leader_client.voter.0.as_bytes()),
                 speaks: SUPPORTED_VERSION,
+                position_only: false,
             };
             match tokio::time::timeout(VERDICT_TIMEOUT, client.confirm(message)).await {
                 Ok(Ok(reply)) => reply.into_inner(),

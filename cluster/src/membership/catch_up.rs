@@ -1,10 +1,13 @@
 //! Tracks whether this node is catching up, meaning that it may lack writes that a quorum has acknowledged.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use saturn_model::ShardId;
+use saturn_proto::peer::shard_checksums_reply::Progress;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -17,6 +20,8 @@ pub(crate) const WRITE_SETTLE_TIME: Duration = Duration::from_secs(12);
 pub(crate) struct CatchUpState {
     /// The time since which the node may lack writes, and when it last learned of missed ones.
     missed: Mutex<Option<(i64, Instant)>>,
+    /// The shards in which the missed writes may have been on replicas that lost them.
+    unconfirmed: Mutex<BTreeSet<ShardId>>,
     pub(crate) wake: Notify,
     gauge: Gauge,
 }
@@ -41,6 +46,24 @@ impl CatchUpState {
     /// Returns the time since which this node may lack writes.
     pub(crate) fn since_ms(&self) -> Option<i64> {
         self.missed.lock().map(|(since_ms, _)| since_ms)
+    }
+
+    /// Records a comparison with all other replicas of a shard, and whether enough of them were intact.
+    pub(crate) fn record_comparison(&self, shard: ShardId, were_enough_intact: bool) {
+        if were_enough_intact {
+            self.unconfirmed.lock().remove(&shard);
+        } else if self.since_ms().is_some() {
+            self.unconfirmed.lock().insert(shard);
+        }
+    }
+
+    /// Whether this node has the writes of a shard that were acknowledged without it.
+    pub(crate) fn progress(&self, shard: ShardId) -> Progress {
+        match self.since_ms() {
+            Some(_) => Progress::CatchingUp,
+            None if self.unconfirmed.lock().contains(&shard) => Progress::Unconfirmed,
+            None => Progress::Current,
+        }
     }
 
     /// Waits until the missed writes have settled. If this node misses writes all the time, they never do; so the

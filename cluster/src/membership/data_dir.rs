@@ -3,37 +3,41 @@
 //! `node.json` is written when the directory is first used. It holds the node id and the generation, a UUID
 //! that identifies this disk and changes only if the disk lost acknowledged data. `placement_file.rs` stores the
 //! cluster's placement as last adopted. The empty file `member` says that the cluster has once confirmed the
-//! node as a member: if the node was removed since then, the directory cannot be used any more. `losses.json`
-//! counts how often the disk lost acknowledged data (`durability.rs`), and is written before the directory
-//! gets its new generation. These files are replaced atomically: temporary file, fsync, rename, fsync of the
+//! node as a member: if the node was removed since then, the directory cannot be used any more. `losses.rs`
+//! records lost data, and does so before the directory gets its new generation. These files are replaced atomically: temporary file, fsync, rename, fsync of the
 //! directory.
 
 use std::fs;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
 use saturn_ring::{Generation, NodeId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::membership::losses::{self, LocalLosses};
 use crate::membership::placement_file::{self, PlacementFile};
-use crate::runtime::files::replace_file;
+use crate::runtime::files::{remove, replace_file};
+use crate::runtime::state_files;
 
 /// Version of the data directory's layout.
 const FORMAT: u32 = 1;
 /// Exists from the moment a node learns that it was removed until it has started as a new node.
 const REMOVAL_FILE: &str = "removal.json";
 /// The files that belong to one membership. The audit log is not among them.
-const MEMBER_FILES: [&str; 10] = [
+const MEMBER_FILES: [&str; 12] = [
     "storage",
     "raft",
     placement_file::BASE,
     placement_file::LOG,
     "member",
-    "losses.json",
+    losses::FILE,
+    "damaged",
     "repair.json",
     "positions.json",
+    "unverified.json",
     "recovery.json",
     "node.json",
 ];
@@ -44,18 +48,6 @@ struct NodeFile {
     format: u32,
     node_id: String,
     generation: Uuid,
-}
-
-/// The contents of `losses.json`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct DiskLosses {
-    /// Number of detected losses.
-    pub(crate) noticed: u32,
-    /// Whether the last loss is still to be repaired.
-    #[serde(rename = "is_lacking")]
-    pub(crate) needs_repair: bool,
-    /// The directory's generation before the last loss.
-    pub(crate) former: Option<Uuid>,
 }
 
 /// The contents of [`REMOVAL_FILE`].
@@ -81,6 +73,7 @@ pub struct DataDir {
     path: PathBuf,
     /// The generation of the directory: another directory under the same name has none of its data.
     pub generation: Generation,
+    pub(crate) losses: Arc<LocalLosses>,
 }
 
 impl DataDir {
@@ -93,12 +86,13 @@ impl DataDir {
             .with_context(|| format!("cannot create the data directory {}", path.display()))?;
         set_aside(path).with_context(|| format!("cannot reset the data directory {}", path.display()))?;
         let file = path.join("node.json");
-        let node = if file.exists() {
-            read_node_file(&file)?
-        } else {
-            let node = NodeFile { format: FORMAT, node_id: id.to_string(), generation: Uuid::new_v4() };
-            replace_file(&file, &serde_json::to_vec_pretty(&node)?)?;
-            node
+        let node = match read_node_file(&file)? {
+            Some(node) => node,
+            None => {
+                let node = NodeFile { format: FORMAT, node_id: id.to_string(), generation: Uuid::new_v4() };
+                state_files::store_twice(&file, &state_files::encode(&node))?;
+                node
+            }
         };
         if node.node_id != id.as_str() {
             bail!(
@@ -110,17 +104,21 @@ impl DataDir {
                 node.node_id
             );
         }
-        let mut data = Self { path: path.to_owned(), generation: Generation(node.generation) };
-        if data.load_losses()?.former == Some(node.generation) {
-            data.renew(node)?;
+
+        let losses = Arc::new(LocalLosses::open(path, id)?);
+        let mut data = Self { path: path.to_owned(), generation: Generation(node.generation), losses };
+        if data.losses.former() == Some(data.generation) {
+            remove(&data.raft_path())?;
+            data.set_generation(id, Generation(Uuid::new_v4()))?;
         }
         Ok(data)
     }
 
-    /// Records that the disk lost acknowledged data. The next [`DataDir::open`] does the rest.
-    pub(crate) fn record_loss(&self) -> anyhow::Result<()> {
-        let noticed = self.load_losses()?.noticed.saturating_add(1);
-        self.save_losses(DiskLosses { noticed, needs_repair: true, former: Some(self.generation.0) })
+    /// The id of the node to which an existing directory belongs.
+    pub(crate) fn owner(path: &Path) -> anyhow::Result<NodeId> {
+        let node = read_node_file(&path.join("node.json"))?;
+        let node = node.with_context(|| format!("{} is not a data directory of Saturn", path.display()))?;
+        Ok(NodeId::new(&node.node_id)?)
     }
 
     /// Makes the next [`DataDir::open`] start a new node. The old files are kept if they contain samples.
@@ -129,18 +127,16 @@ impl DataDir {
         replace_file(&self.path.join(REMOVAL_FILE), &serde_json::to_vec_pretty(&removal)?)
     }
 
-    /// Records that this directory replaces a lost one and still has to copy its data.
-    pub(crate) fn record_replacement(&self) -> anyhow::Result<()> {
-        self.save_losses(DiskLosses { noticed: 1, needs_repair: true, former: None })
+    pub(crate) fn set_generation(&mut self, id: &NodeId, generation: Generation) -> anyhow::Result<()> {
+        let node = NodeFile { format: FORMAT, node_id: id.to_string(), generation: generation.0 };
+        remove(&self.unverified_path())?;
+        state_files::store_twice(&self.path.join("node.json"), &state_files::encode(&node))?;
+        self.generation = generation;
+        Ok(())
     }
 
-    /// Removes the Raft log of this node, and then gives the directory a new generation.
-    fn renew(&mut self, node: NodeFile) -> anyhow::Result<()> {
-        self.remove_raft_log()?;
-        let node = NodeFile { generation: Uuid::new_v4(), ..node };
-        replace_file(&self.path.join("node.json"), &serde_json::to_vec_pretty(&node)?)?;
-        self.generation = Generation(node.generation);
-        Ok(())
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
     }
 
     /// Checks that the disk accepts a durable write.
@@ -170,7 +166,17 @@ impl DataDir {
         self.path.join("repair.json")
     }
 
-    /// Where a stopped node remembers the durable positions of the others.
+    /// Where the node keeps damaged files until it has fetched their data again.
+    pub(crate) fn damaged_path(&self) -> PathBuf {
+        self.path.join("damaged")
+    }
+
+    /// Where the node keeps the WAL position that it started with, until its peers have verified it.
+    pub(crate) fn unverified_path(&self) -> PathBuf {
+        self.path.join("unverified.json")
+    }
+
+    /// Where the node remembers the durable positions of the others.
     pub(crate) fn positions_path(&self) -> PathBuf {
         self.path.join("positions.json")
     }
@@ -195,23 +201,6 @@ impl DataDir {
         if self.was_member() { Ok(()) } else { replace_file(&self.path.join("member"), b"") }
     }
 
-    /// Loads the record of the disk's data losses.
-    pub(crate) fn load_losses(&self) -> anyhow::Result<DiskLosses> {
-        let file = self.path.join("losses.json");
-        match fs::read(&file) {
-            Ok(bytes) => {
-                serde_json::from_slice(&bytes).with_context(|| format!("{} is damaged", file.display()))
-            }
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(DiskLosses::default()),
-            Err(e) => Err(e).with_context(|| format!("cannot read {}", file.display())),
-        }
-    }
-
-    /// Stores the record of the disk's data losses durably.
-    pub(crate) fn save_losses(&self, losses: DiskLosses) -> anyhow::Result<()> {
-        replace_file(&self.path.join("losses.json"), &serde_json::to_vec_pretty(&losses)?)
-    }
-
     /// The files that hold the placement which the node adopted last.
     pub(crate) fn placement_file(&self) -> PlacementFile {
         PlacementFile::new(&self.path)
@@ -220,27 +209,16 @@ impl DataDir {
     /// Removes the placement and the Raft log, so that the node belongs to no cluster.
     pub(crate) fn remove_placement(&self) -> anyhow::Result<()> {
         self.placement_file().remove()?;
-        self.remove_raft_log()
-    }
-
-    fn remove_raft_log(&self) -> anyhow::Result<()> {
-        let raft = self.raft_path();
-        match fs::remove_dir_all(&raft) {
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(()),
-            removed => removed.with_context(|| format!("cannot remove {}", raft.display())),
-        }
+        remove(&self.raft_path())
     }
 }
 
-fn read_node_file(file: &Path) -> anyhow::Result<NodeFile> {
-    let bytes = fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let node: NodeFile =
-        serde_json::from_slice(&bytes).with_context(|| format!("{} is damaged", file.display()))?;
-    if node.format != FORMAT {
+fn read_node_file(file: &Path) -> anyhow::Result<Option<NodeFile>> {
+    let node: Option<NodeFile> = state_files::load_either(file)?;
+    if let Some(NodeFile { format, .. }) = node.as_ref().filter(|node| node.format != FORMAT) {
         bail!(
-            "{} has format {}, but this version of saturn supports only format {FORMAT}",
-            file.display(),
-            node.format
+            "{} has format {format}, but this version of saturn supports only format {FORMAT}",
+            file.display()
         );
     }
     Ok(node)
@@ -307,21 +285,6 @@ mod tests {
     }
 
     #[test]
-    fn damaged_files_are_named_in_errors() {
-        let dir = tempfile::tempdir().expect("temporary directory");
-        let id = NodeId::new("n1").expect("valid");
-        let data = DataDir::open(dir.path(), &id).expect("opens");
-        assert!(data.placement_file().load().expect("nothing there").is_none());
-        assert_eq!(data.load_losses().expect("nothing there"), DiskLosses::default());
-        let losses = DiskLosses { noticed: 2, needs_repair: true, former: None };
-        data.save_losses(losses).expect("writes");
-        assert_eq!(data.load_losses().expect("reads"), losses);
-        fs::write(dir.path().join("losses.json"), br#"{"noticed": 3, "is_lacking": false}"#).expect("writes");
-        let losses = DiskLosses { noticed: 3, needs_repair: false, former: None };
-        assert_eq!(data.load_losses().expect("reads"), losses);
-    }
-
-    #[test]
     fn a_removed_member_starts_anew_and_keeps_its_samples_aside() {
         for has_samples in [false, true] {
             let dir = tempfile::tempdir().expect("temporary directory");
@@ -349,12 +312,14 @@ mod tests {
         let data = open();
         fs::create_dir(data.raft_path()).expect("made");
         fs::write(data.raft_path().join("log"), b"votes").expect("writes");
-        data.record_loss().expect("writes");
+        data.losses
+            .request_renewal(data.generation, Some(saturn_ring::LossCause::RolledBack))
+            .expect("writes");
         let renewed = open();
         assert_ne!(renewed.generation, data.generation);
         assert!(!data.raft_path().exists());
-        let losses = DiskLosses { noticed: 1, needs_repair: true, former: Some(data.generation.0) };
-        assert_eq!(renewed.load_losses().expect("reads"), losses);
+        assert_eq!((renewed.losses.noticed(), renewed.losses.former()), (1, Some(data.generation)));
+        assert!(renewed.losses.affects_all_shards());
         assert_eq!(open().generation, renewed.generation);
         fs::write(dir.path().join("placement.json"), b"{").expect("writes");
         let error = data.placement_file().load().expect_err("damaged");

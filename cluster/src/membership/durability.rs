@@ -3,58 +3,75 @@
 //!
 //! Every node reports its durable WAL position in each gossip packet, and in each response to a write, so
 //! that a coordinator knows the positions of the replicas that acknowledged. The others remember the highest
-//! position of each data directory for as long as they run, and across a clean stop. A starting node requests
-//! it before it does anything else (`check_for_data_loss` in `joining/registration.rs`). If its disk has
-//! less, the disk lost acknowledged data: either it did not honour fdatasync, or an older copy replaced the
-//! data directory.
+//! position of each data directory. A starting node requests it before it takes part in anything
+//! (`joining/disk_check.rs`). If its disk has less, the disk lost acknowledged data: either it did not honour
+//! fdatasync, or an older copy replaced the data directory.
 //!
-//! The node may also have lost Raft votes and entries, and a voter that forgets is worse than one that is
-//! gone. So it continues under a new generation with an empty Raft log (`data_dir.rs`), which the cluster
-//! accepts once (`MemberChange::Renew`). It keeps its samples and stores new writes, but serves no reads of a
-//! shard until it has copied everything that the shard's other nodes have (`repair.rs`).
+//! Positions that a node has heard since its start, or before a clean stop, are *remembered*. Those that it had
+//! written to its disk while running are only *saved*: if all nodes return from snapshots, which are never
+//! simultaneous, the later ones have saved positions that the earlier ones do not reach.
 //!
-//! If a directory is lost altogether, the operator replaces it with an empty one under the same name
-//! (`saturnctl ring replace NODE NODE`). It is filled in the same way.
-//!
-//! Two kinds of loss stay undetected. One is a loss after which every node that knew the position was killed.
-//! The other affects the last writes that a node coordinated itself before it stopped, because its peers
-//! learn of those only with its next packet.
+//! Two kinds of loss stay undetected. One is known only to nodes that stay down. The other affects the last writes
+//! that a node coordinated itself before it stopped, because its peers learn of those only with its next packet.
 
-use std::collections::{BTreeSet, HashMap};
-use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, RwLock};
-use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
-use saturn_model::ShardId;
+use parking_lot::Mutex;
 use saturn_proto::peer;
 use saturn_ring::{DurablePosition, Generation, NodeId};
 use saturn_storage::{Engine, LogPosition};
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::membership::data_dir::DiskLosses;
 use crate::runtime::files::replace_file;
+use crate::runtime::state_files;
 
 /// Maximum number of data directories whose positions are remembered. It is more than a cluster has members.
 const POSITIONS_MAX: usize = 10_000;
+/// Interval between two saves of the positions.
+const SAVE_EVERY: Duration = Duration::from_secs(2);
+/// How long after its start a node keeps the saved positions of peers that it has heard from since. They ask earlier.
+const SAVED_KEPT_FOR: Duration = Duration::from_secs(60);
 
 /// A position in `positions.json`: node, generation, segment and offset.
-type SavedPosition = (NodeId, Uuid, u64, u64);
+type PositionRow = (NodeId, Uuid, u64, u64);
+type Positions = HashMap<(NodeId, Generation), DurablePosition>;
+
+/// The contents of `positions.json`. Releases up to 0.3.0 wrote only the list `remembered`.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+struct PositionsFile {
+    /// As of the last clean stop.
+    remembered: Vec<PositionRow>,
+    saved: Vec<PositionRow>,
+}
 
 /// The durable WAL positions of this node and of its peers.
 pub(crate) struct DurablePositions {
     engine: Engine,
     generation: Generation,
     /// Whether the startup check has passed, so that the own position may be reported.
-    is_verified: AtomicBool,
-    peers: Mutex<HashMap<(NodeId, Generation), DurablePosition>>,
+    is_verified: Arc<AtomicBool>,
+    peers: Mutex<Positions>,
+    /// The saved positions of earlier runs.
+    saved: Mutex<Positions>,
+    /// What the file holds. Locked while it is written.
+    written: Mutex<PositionsFile>,
 }
 
 impl DurablePositions {
     pub(crate) fn new(engine: Engine, generation: Generation) -> Self {
-        Self { engine, generation, is_verified: AtomicBool::new(false), peers: Mutex::default() }
+        Self {
+            engine,
+            generation,
+            is_verified: Arc::default(),
+            peers: Mutex::default(),
+            saved: Mutex::default(),
+            written: Mutex::default(),
+        }
     }
 
     /// Returns the durable position of this node's WAL. It is the lowest possible one until
@@ -72,7 +89,12 @@ impl DurablePositions {
         position(self.engine.recovered_position())
     }
 
-    /// Call this once the peers have reported their positions and nothing was lost.
+    /// The flag that [`DurablePositions::mark_verified`] sets.
+    pub(crate) fn is_verified(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.is_verified)
+    }
+
+    /// Call this once the peers have reported their positions, and any loss is recorded.
     pub(crate) fn mark_verified(&self) {
         self.is_verified.store(true, Ordering::Release);
     }
@@ -87,31 +109,61 @@ impl DurablePositions {
         }
     }
 
-    /// Saves the peers' positions for the next start. This is done only at shutdown: disk snapshots of a
-    /// running cluster are never simultaneous, and if all of them were restored, the later ones would report
-    /// the earlier ones as having lost data.
-    pub(crate) fn save(&self, file: &Path) {
-        let peers = self.peers.lock().clone();
-        let saved: Vec<SavedPosition> = peers
-            .into_iter()
-            .map(|((node, generation), at)| (node, generation.0, at.segment, at.offset))
-            .collect();
-        if let Err(error) =
-            replace_file(file, &serde_json::to_vec(&saved).expect("plain data can be written"))
-        {
+    /// Saves the peers' positions periodically. Never returns.
+    pub(crate) async fn keep_saving(self: Arc<Self>, file: PathBuf) {
+        let started = Instant::now();
+        loop {
+            tokio::time::sleep(SAVE_EVERY).await;
+            let heard = self.heard();
+            if started.elapsed() > SAVED_KEPT_FOR {
+                self.saved.lock().retain(|directory, _| !heard.contains_key(directory));
+            }
+
+            let mut saved = self.saved.lock().clone();
+            saved.extend(heard);
+            let (this, file) = (Arc::clone(&self), file.clone());
+            let written =
+                tokio::task::spawn_blocking(move || this.write(&file, |next| next.saved = rows_of(saved)));
+            // The disk monitor reports a disk that fails.
+            let _ = written.await;
+        }
+    }
+
+    /// Stores the peers' positions at a clean stop.
+    pub(crate) fn remember(&self, file: &Path) {
+        if let Err(error) = self.write(file, |next| next.remembered = rows_of(self.heard())) {
             tracing::warn!(error = format!("{error:#}"), "cannot store the log positions of the other nodes");
         }
     }
 
-    /// Loads the positions that the last clean stop saved.
-    pub(crate) fn load(&self, file: &Path) {
-        let saved: Vec<SavedPosition> = std::fs::read(file)
-            .ok()
-            .and_then(|bytes| serde_json::from_slice(&bytes).ok())
-            .unwrap_or_default();
-        for (node, generation, segment, offset) in saved {
-            self.observe(&node, Generation(generation), DurablePosition { segment, offset });
+    /// The positions of peers that have passed their startup check.
+    fn heard(&self) -> Positions {
+        let mut heard = self.peers.lock().clone();
+        heard.retain(|_, position| *position != DurablePosition::default());
+        heard
+    }
+
+    fn write(&self, file: &Path, change: impl FnOnce(&mut PositionsFile)) -> anyhow::Result<()> {
+        let mut written = self.written.lock();
+        let mut next = written.clone();
+        change(&mut next);
+        if next != *written {
+            replace_file(file, &state_files::encode(&next))?;
+            *written = next;
         }
+        Ok(())
+    }
+
+    /// Loads the positions of earlier runs.
+    pub(crate) fn load(&self, file: &Path) {
+        let of_earlier_release = || {
+            state_files::load_optional(file).map(|remembered| PositionsFile { remembered, saved: Vec::new() })
+        };
+        let loaded = of_earlier_release().or_else(|| state_files::load_optional(file)).unwrap_or_default();
+
+        *self.peers.lock() = positions_of(&loaded.remembered);
+        *self.saved.lock() = positions_of(&loaded.saved);
+        *self.written.lock() = loaded;
     }
 
     /// The highest known position of a data directory.
@@ -139,6 +191,31 @@ impl DurablePositions {
     ) -> Option<peer::DurablePosition> {
         Some(message(generation, self.remembered(node, generation)?))
     }
+
+    /// The position of another node that an earlier run has saved.
+    pub(crate) fn saved_message(
+        &self,
+        node: &NodeId,
+        generation: Generation,
+    ) -> Option<peer::DurablePosition> {
+        Some(message(generation, *self.saved.lock().get(&(node.clone(), generation))?))
+    }
+}
+
+fn rows_of(positions: Positions) -> Vec<PositionRow> {
+    let row = |((node, generation), at): ((NodeId, Generation), DurablePosition)| {
+        (node, generation.0, at.segment, at.offset)
+    };
+    let mut rows: Vec<PositionRow> = positions.into_iter().map(row).collect();
+    rows.sort_unstable();
+    rows
+}
+
+fn positions_of(rows: &[PositionRow]) -> Positions {
+    let entry = |(node, generation, segment, offset): PositionRow| {
+        ((node, Generation(generation)), DurablePosition { segment, offset })
+    };
+    rows.iter().cloned().map(entry).collect()
 }
 
 fn position(LogPosition { log_file, offset }: LogPosition) -> DurablePosition {
@@ -157,92 +234,9 @@ pub(crate) fn position_from(message: &peer::DurablePosition) -> DurablePosition 
     DurablePosition { segment, offset }
 }
 
-/// The shards in which this node may lack acknowledged data. It serves no reads of them.
-#[derive(Debug, Default)]
-pub(crate) struct LostShards {
-    /// Number of shards in the cluster.
-    shard_count: AtomicU16,
-    shards: RwLock<BTreeSet<ShardId>>,
-    left: Gauge,
-    losses: Counter,
-    possible: Counter,
-}
-
-impl LostShards {
-    /// Creates the set for a node with these disk losses, in a cluster of `shards` shards.
-    pub(crate) fn new(losses: DiskLosses, shards: u16, registry: &mut Registry) -> Self {
-        let lost_shards = Self { shard_count: shards.into(), ..Self::default() };
-        lost_shards.losses.inc_by(u64::from(losses.noticed));
-        if losses.needs_repair {
-            lost_shards.add_all();
-        }
-        let registry = registry.sub_registry_with_prefix("saturn_node");
-        let help = "Startups at which this node detected that its disk had lost acknowledged data";
-        registry.register("disk_losses", help, lost_shards.losses.clone());
-        let help = "Shards that lost data on too many replicas to be repaired";
-        registry.register("possible_losses", help, lost_shards.possible.clone());
-        let help = "Shards that this node does not serve reads for until their lost data is repaired from \
-             the other replicas";
-        registry.register("lost_shards", help, lost_shards.left.clone());
-        registry.register(
-            "lacking_shards",
-            "Deprecated name of saturn_node_lost_shards",
-            lost_shards.left.clone(),
-        );
-        lost_shards
-    }
-
-    /// Marks all shards as lost, because this directory has replaced a lost one.
-    pub(crate) fn mark_replacement(&self) {
-        self.losses.inc();
-        self.add_all();
-    }
-
-    /// Counts a shard that lost data on more replicas than can be repaired.
-    pub(crate) fn count_possible_loss(&self) {
-        self.possible.inc();
-    }
-
-    fn add_all(&self) {
-        self.add((0..self.shard_count.load(Ordering::Acquire)).map(ShardId));
-    }
-
-    /// Takes note of added shards. During a repair they count as lost too, because the disk may have had them.
-    pub(crate) fn grow_to(&self, shards: u16) {
-        let mut lost_shards = self.shards.write();
-        let before = self.shard_count.fetch_max(shards, Ordering::AcqRel);
-        if !lost_shards.is_empty() {
-            lost_shards.extend((before..shards).map(ShardId));
-            self.left.set(i64::try_from(lost_shards.len()).unwrap_or(i64::MAX));
-        }
-    }
-
-    /// Stops reads of these shards from this node.
-    pub(crate) fn add(&self, shards: impl Iterator<Item = ShardId>) {
-        let mut lost_shards = self.shards.write();
-        lost_shards.extend(shards);
-        self.left.set(i64::try_from(lost_shards.len()).unwrap_or(i64::MAX));
-    }
-
-    /// Allows reads of a shard again once it is repaired.
-    pub(crate) fn remove(&self, shard: ShardId) {
-        let mut lost_shards = self.shards.write();
-        lost_shards.remove(&shard);
-        self.left.set(i64::try_from(lost_shards.len()).unwrap_or(i64::MAX));
-    }
-
-    pub(crate) fn contains(&self, shard: ShardId) -> bool {
-        self.shards.read().contains(&shard)
-    }
-
-    /// The shards, ascending.
-    pub(crate) fn shards(&self) -> Vec<ShardId> {
-        self.shards.read().iter().copied().collect()
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use prometheus_client::registry::Registry;
     use saturn_storage::EngineOptions;
 
     use super::*;

@@ -59,7 +59,7 @@ struct PeerState {
     frontend: Option<Instant>,
     /// When it last sent or answered a heartbeat.
     last_contact: Option<Instant>,
-    /// Its samples before this time are still to be restored from the archive.
+    /// Its samples before this time are still to be restored from the archive. Only releases up to 0.3.0 report it.
     restoring_before_ms: Option<i64>,
     /// The stalled voters of the Raft groups that it leads.
     stalled_voters: Vec<(ShardId, NodeId)>,
@@ -115,7 +115,6 @@ pub(crate) struct PeerHealth {
     packet_loss: PacketLoss,
     backpressure: Backpressure,
     metadata_version: MetadataVersion,
-    restoring_before_ms: RwLock<Option<i64>>,
     stalled_voters: RwLock<Vec<(ShardId, NodeId)>>,
     peers: RwLock<BTreeMap<NodeId, PeerState>>,
     unreachable: Gauge,
@@ -146,7 +145,6 @@ impl PeerHealth {
             packet_loss: PacketLoss::new(registry),
             backpressure: Backpressure::default(),
             metadata_version: MetadataVersion::default(),
-            restoring_before_ms: RwLock::default(),
             stalled_voters: RwLock::default(),
             peers: RwLock::default(),
             unreachable: Gauge::default(),
@@ -305,14 +303,13 @@ impl PeerHealth {
         members.iter().map(|member| &member.id).chain(frontends).all(|id| *id == self.me || speaks(id))
     }
 
-    pub(crate) fn set_restoring(&self, before_ms: Option<i64>) {
-        *self.restoring_before_ms.write() = before_ms;
-    }
-
-    /// The time before which this node or another one is still restoring samples.
-    pub(crate) fn restoring_before_ms(&self) -> Option<i64> {
-        let others = self.peers.read().values().filter_map(|other| other.restoring_before_ms).max();
-        others.max(*self.restoring_before_ms.read())
+    /// Whether a node of an earlier release has yet to restore samples from `start_ms` on.
+    pub(crate) fn is_restoring(&self, node: &NodeId, start_ms: i64) -> bool {
+        self.peers
+            .read()
+            .get(node)
+            .and_then(|other| other.restoring_before_ms)
+            .is_some_and(|before| start_ms < before)
     }
 
     pub(crate) fn set_stalled_voters(&self, voters: Vec<(ShardId, NodeId)>) {
@@ -421,7 +418,7 @@ impl PeerHealth {
             spoken: self.metadata_version.get(),
             stores_nothing: self.role == NodeRole::Frontend,
             version: env!("CARGO_PKG_VERSION").into(),
-            restoring_before_ms: *self.restoring_before_ms.read(),
+            restoring_before_ms: None,
             stalled_voters: self.stalled_voters.read().iter().map(stalled).collect(),
         }
     }

@@ -3,6 +3,8 @@
 //! Each line of the log is a [`PlacementUpdate`], so a change does not rewrite all tenants and keys. When the
 //! log has grown as large as `placement.json`, that file is replaced and the log is removed. Earlier releases do
 //! not read the log, so it is used from metadata version 10 on.
+//!
+//! The log ends at its first damaged line. The node gets the later changes again from its Raft groups and its peers.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -12,7 +14,8 @@ use anyhow::{Context as _, bail};
 use saturn_ring::{LARGE_CLUSTER_VERSION, Placement, PlacementUpdate};
 
 use crate::membership::metadata_version::MetadataVersion;
-use crate::runtime::files::replace_file;
+use crate::runtime::files::remove;
+use crate::runtime::state_files::{self, read_if_exists};
 
 pub(super) const BASE: &str = "placement.json";
 pub(super) const LOG: &str = "placement.log";
@@ -33,20 +36,6 @@ struct OpenLog {
     bytes_left: usize,
 }
 
-fn read_if_exists(file: &Path) -> anyhow::Result<Option<Vec<u8>>> {
-    match fs::read(file) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        read => read.map(Some).with_context(|| format!("cannot read {}", file.display())),
-    }
-}
-
-fn remove_if_exists(file: &Path) -> anyhow::Result<()> {
-    match fs::remove_file(file) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed.with_context(|| format!("cannot remove {}", file.display())),
-    }
-}
-
 impl PlacementFile {
     pub(super) fn new(dir: &Path) -> Self {
         Self { dir: dir.to_owned(), log: None }
@@ -55,28 +44,31 @@ impl PlacementFile {
     /// The placement that was stored last, if the node belongs to a cluster.
     pub(crate) fn load(&self) -> anyhow::Result<Option<Placement>> {
         let (base, log) = (self.dir.join(BASE), self.dir.join(LOG));
-        let Some(bytes) = read_if_exists(&base)? else { return Ok(None) };
-        let parse = || {
-            let placement: Placement = serde_json::from_slice(&bytes)?;
-            placement.validate()?;
-            anyhow::Ok(placement)
-        };
-        let placement = parse().with_context(|| format!("{} is damaged", base.display()))?;
+        let Some(mut placement) = state_files::load_either::<Placement>(&base)? else { return Ok(None) };
+        placement.validate().with_context(|| format!("{} is damaged", base.display()))?;
+
         let lines = read_if_exists(&log)?.unwrap_or_default();
-        replay(placement, &lines).map(Some).with_context(|| format!("{} is damaged", log.display()))
+        // A line without its end was interrupted by a crash, so the change never took effect.
+        for line in lines.split_inclusive(|byte| *byte == b'\n').filter_map(|line| line.strip_suffix(b"\n")) {
+            if let Err(error) = replay(&mut placement, line) {
+                tracing::warn!(file = %log.display(), %error, "ignoring the rest of a damaged file");
+                break;
+            }
+        }
+        Ok(Some(placement))
     }
 
     /// Removes the placement, so that the node belongs to no cluster.
     pub(super) fn remove(&self) -> anyhow::Result<()> {
-        [LOG, BASE].into_iter().try_for_each(|name| remove_if_exists(&self.dir.join(name)))
+        [LOG, BASE].into_iter().try_for_each(|name| remove(&self.dir.join(name)))
     }
 
     /// Writes the whole placement durably.
     pub(crate) fn replace(&mut self, placement: &Placement) -> anyhow::Result<()> {
         self.log = None;
-        let bytes = serde_json::to_vec(placement)?;
-        replace_file(&self.dir.join(BASE), &bytes)?;
-        remove_if_exists(&self.dir.join(LOG))?;
+        let bytes = state_files::encode(placement);
+        state_files::store_twice(&self.dir.join(BASE), &bytes)?;
+        remove(&self.dir.join(LOG))?;
         let bytes_left = bytes.len().max(LOG_BYTES_MIN);
         self.log = Some(OpenLog { file: None, version: placement.version, bytes_left });
         Ok(())
@@ -91,7 +83,7 @@ impl PlacementFile {
         if let Some(log) = self.log.take().filter(|_| metadata_version.get() >= LARGE_CLUSTER_VERSION) {
             let update = placement.update_since(log.version);
             if !update.is_complete() {
-                let line = [serde_json::to_vec(&update)?, vec![b'\n']].concat();
+                let line = [state_files::encode(&update), vec![b'\n']].concat();
                 if let Some(bytes_left) = log.bytes_left.checked_sub(line.len()) {
                     let failed = || format!("cannot write {}", self.dir.join(LOG).display());
                     let file = Some(self.append(log.file, &line).with_context(failed)?);
@@ -115,31 +107,24 @@ impl PlacementFile {
     }
 }
 
-/// Applies the lines of a log. After a crash during a replacement, they can be older than `placement`.
-fn replay(mut placement: Placement, log: &[u8]) -> anyhow::Result<Placement> {
-    let mut lines = log.split_inclusive(|byte| *byte == b'\n').peekable();
-    while let Some(line) = lines.next() {
-        let update: PlacementUpdate = match serde_json::from_slice(line) {
-            Ok(update) => update,
-            // A crash interrupted this write, so the change never took effect.
-            Err(_) if lines.peek().is_none() => break,
-            Err(error) => return Err(error.into()),
-        };
-        if update.cluster() != placement.cluster {
-            continue;
-        }
-        let Some(mut next) = update.apply_to(Some(&placement)) else {
-            bail!("the changes after version {} are missing", placement.version);
-        };
-        for (new, old) in next.shards.iter_mut().zip(placement.shards) {
-            if old.epoch > new.epoch {
-                *new = old;
-            }
-        }
-        next.validate()?;
-        placement = next;
+/// Applies a line of the log. After a crash during a replacement, it can be older than `placement`.
+fn replay(placement: &mut Placement, line: &[u8]) -> anyhow::Result<()> {
+    let update: PlacementUpdate = state_files::decode(line)?;
+    if update.cluster() != placement.cluster {
+        return Ok(());
     }
-    Ok(placement)
+
+    let Some(mut next) = update.apply_to(Some(placement)) else {
+        bail!("the changes after version {} are missing", placement.version);
+    };
+    for (new, old) in next.shards.iter_mut().zip(&placement.shards) {
+        if old.epoch > new.epoch {
+            new.clone_from(old);
+        }
+    }
+    next.validate()?;
+    *placement = next;
+    Ok(())
 }
 
 #[cfg(test)]
@@ -194,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn crashes_lose_only_the_interrupted_change_and_damage_is_reported() {
+    fn the_log_ends_at_an_interrupted_or_damaged_change() {
         let dir = tempfile::tempdir().unwrap();
         let (mut file, placements) = (PlacementFile::new(dir.path()), Vec::from_iter(placements().take(4)));
         placements[..3].iter().for_each(|placement| file.save(placement, &version(10)).unwrap());
@@ -204,9 +189,9 @@ mod tests {
             PlacementFile::new(dir.path()).load().map_err(|error| format!("{error:#}"))
         };
         assert_eq!(load_with(&log[..log.len() - 9]), Ok(Some(placements[1].clone())));
-        assert!(load_with(&log[1..]).unwrap_err().contains("placement.log is damaged"));
+        assert_eq!(load_with(&log[1..]), Ok(Some(placements[0].clone())));
         let second_line = log.splitn(2, |byte| *byte == b'\n').last().unwrap();
-        assert!(load_with(second_line).unwrap_err().contains("after version 1 are missing"));
+        assert_eq!(load_with(second_line), Ok(Some(placements[0].clone())));
         file.replace(&placements[3]).unwrap();
         assert_eq!(load_with(&log), Ok(Some(placements[3].clone())), "the log outlived its replacement");
     }

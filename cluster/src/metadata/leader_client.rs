@@ -10,8 +10,8 @@ use futures::{FutureExt as _, StreamExt as _};
 use saturn_model::{Selection, ShardId, TimestampMs};
 use saturn_replication::{Adoption, PlacementHandle};
 use saturn_ring::{
-    ClusterCommand, Epoch, Liveness, MemberChange, NodeId, Placement, RecordStep, ShardCommand, ShardRecord,
-    has_majority, is_needed_for_majority,
+    ClusterCommand, Epoch, Liveness, MemberChange, MissingChange, NodeId, Placement, RecordStep,
+    ShardCommand, ShardRecord, has_majority, is_needed_for_majority,
 };
 use uuid::Uuid;
 
@@ -29,6 +29,10 @@ const SEARCH_PAUSE_MAX: Duration = Duration::from_millis(250);
 const REDIRECTS_MAX: usize = 3;
 /// How often a call in progress is checked for a reason to try other nodes as well.
 const HEDGE_INTERVAL: Duration = Duration::from_millis(250);
+/// Interval between checks whether the state of a shard's Raft group has arrived.
+const GROUP_POLL_EVERY: Duration = Duration::from_millis(20);
+/// How long one attempt waits for that state.
+const GROUP_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// A call to a node that may be the leader.
 #[derive(Clone, PartialEq, Eq)]
@@ -169,17 +173,59 @@ impl LeaderClient {
         id: Uuid,
         selections: Vec<Selection>,
     ) -> Result<ShardRecord, ProposeError> {
+        self.change_record(shard, ShardCommand::Delete { id, selections }).await
+    }
+
+    /// Commits a change of a shard's missing ranges, and adopts the new record.
+    pub(crate) async fn change_missing(
+        &self,
+        shard: ShardId,
+        change: MissingChange,
+    ) -> anyhow::Result<ShardRecord> {
+        let record = self.change_record(shard, ShardCommand::Missing(change)).await?;
+
+        let (placement, adopted) = (Arc::clone(&self.placement), record.clone());
+        tokio::task::spawn_blocking(move || placement.adopt(shard, adopted)).await??;
+        Ok(record)
+    }
+
+    /// Commits a command that applies to any epoch. Returns the new record.
+    async fn change_record(
+        &self,
+        shard: ShardId,
+        command: ShardCommand,
+    ) -> Result<ShardRecord, ProposeError> {
         // A group that has had no command yet may not exist yet.
         let first =
             self.placement.load().record(shard).filter(|record| record.epoch == Epoch::FIRST).cloned();
         if let Some(record) = first {
             self.ensure_record(shard, record).await?;
         }
-        let command = ShardCommand::Delete { id, selections };
+
         let record = self.propose(shard.into(), MetaCommand::Shard(command)).await?;
         record.ok_or_else(|| {
             ProposeError::Unavailable("the leader's response has no new shard record".to_owned())
         })
+    }
+
+    /// Waits until this node has applied the shard's Raft log up to this record, and so has its shard store.
+    pub(crate) async fn wait_for_group_state(
+        &self,
+        shard: ShardId,
+        record: &ShardRecord,
+    ) -> anyhow::Result<()> {
+        let applied = || self.groups.shard_meta(shard).and_then(|meta| meta.record);
+        let began = Instant::now();
+        while applied().is_none_or(|applied| applied.epoch < record.epoch) {
+            if began.elapsed() > GROUP_WAIT_MAX {
+                // Groups have no heartbeats. A node that has the whole log, but has missed that it is
+                // committed, learns that only with the next entry.
+                self.ensure_record(shard, record.clone()).await?;
+                anyhow::bail!("this node has not received the state of the shard's Raft group yet");
+            }
+            tokio::time::sleep(GROUP_POLL_EVERY).await;
+        }
+        Ok(())
     }
 
     /// Has the group's leader propose the command. If the outcome is unknown, the command is proposed again,

@@ -386,6 +386,8 @@ pub(crate) async fn sync_placement(
                     Some((shard, leader_client.groups.shard_meta(shard)?.record?))
                 });
                 let records: Vec<(ShardId, ShardRecord)> = records.collect();
+                reconcile_new_voters(&leader_client, &records);
+
                 let meta = leader_client.groups.cluster_meta();
                 let members = meta.map(|meta| {
                     let ClusterMeta { replication_factor, version, members, tenants, keys, settings_log, .. } = meta;
@@ -426,6 +428,17 @@ pub(crate) async fn sync_placement(
             let announce = gossip::GossipRequest::SetPlacement(placement.cluster, placement.version);
             gossip.send(announce).await.context("the gossip task stopped unexpectedly")?;
         }
+    }
+}
+
+/// A move counts as finished with its record, so the group's voters must follow at once.
+fn reconcile_new_voters(leader_client: &LeaderClient, records: &[(ShardId, ShardRecord)]) {
+    let placement = leader_client.placement.load();
+    let has_moved = |(shard, record): &(ShardId, ShardRecord)| {
+        placement.record(*shard).is_some_and(|known| known.slots != record.slots)
+    };
+    if records.iter().any(has_moved) {
+        leader_client.groups.control().elections().urgent.notify_one();
     }
 }
 

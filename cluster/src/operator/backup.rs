@@ -1,9 +1,8 @@
-//! Cluster operations for backup and restore: exporting and importing settings, and announcing a restore in
-//! progress.
+//! Cluster operations for backup and restore: exporting and importing settings.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use saturn_model::{ShardId, TimestampMs};
+use saturn_model::ShardId;
 use saturn_ring::{
     ApiKeys, ClusterId, Deletion, KeyChange, MemberChange, SHARDS, TenantChanges, TenantConfigs,
     TenantControl, TenantRecord,
@@ -11,7 +10,6 @@ use saturn_ring::{
 use serde::{Deserialize, Serialize};
 
 use crate::handle::{Cluster, ClusterError};
-use crate::membership::peer_health::HEARTBEAT_EVERY;
 
 /// The cluster-wide tenant settings and API keys, as stored in a backup.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -24,6 +22,21 @@ pub struct ClusterSettings {
     pub tenants: TenantConfigs,
     /// API keys, without their secrets.
     pub keys: ApiKeys,
+}
+
+impl ClusterSettings {
+    /// Leaves out the tenants and keys that are the same in `earlier`.
+    #[must_use]
+    pub fn changed_since(mut self, earlier: &Self) -> Self {
+        let records = self.tenants.records.into_iter();
+        self.tenants.records =
+            records.filter(|(tenant, record)| earlier.tenants.records.get(tenant) != Some(record)).collect();
+        self.keys = self.keys.into_iter().filter(|(id, key)| earlier.keys.get(id) != Some(key)).collect();
+        if self.tenants.default == earlier.tenants.default {
+            self.tenants.default = TenantRecord::default();
+        }
+        self
+    }
 }
 
 impl Cluster {
@@ -41,6 +54,42 @@ impl Cluster {
             tenants: TenantConfigs { regions: BTreeMap::new(), ..(*placement.tenants).clone() },
             keys: (*placement.keys).clone(),
         })
+    }
+
+    /// Makes queries read all shards in which an archive may have samples of a tenant, and warn where its deletions were
+    /// widened. With `takes_history`, late samples go to the shards that have their series in the archive.
+    ///
+    /// # Errors
+    ///
+    /// If the cluster cannot commit the changes now. The call can be repeated.
+    pub async fn import_sample_layout(
+        &self,
+        archived: &TenantConfigs,
+        takes_history: bool,
+    ) -> Result<(), ClusterError> {
+        let leader_client = self.leader_client()?;
+        let own = leader_client.placement.load();
+        let control =
+            async |control| leader_client.change_members(MemberChange::ControlTenant(control)).await;
+
+        let records = own.tenants.records.iter().chain(&archived.records);
+        let sized: BTreeSet<_> =
+            records.filter(|(_, record)| record.shard_size.is_some()).map(|(tenant, _)| tenant).collect();
+        for tenant in [None].into_iter().chain(sized.into_iter().map(Some)) {
+            let TenantRecord { shard_size, earlier_shard_sizes, .. } =
+                archived.shard_size_record(tenant).clone();
+            let archived =
+                Box::new(TenantRecord { shard_size, earlier_shard_sizes, ..TenantRecord::default() });
+            control(TenantControl::AdoptShardSizes { tenant: tenant.cloned(), archived, takes_history })
+                .await?;
+        }
+
+        for (tenant, record) in &archived.records {
+            for deletion in &record.widened_deletions {
+                control(TenantControl::WidenDeletion(tenant.clone(), deletion.clone())).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Imports the settings of another cluster. Settings and keys that only this cluster has are kept.
@@ -94,25 +143,6 @@ impl Cluster {
         let held = (0..).map(ShardId).zip(&placement.shards);
         let held = held.filter(|(_, record)| record.slots.contains(&leader_client.me));
         Ok(held.map(|(shard, _)| shard).collect())
-    }
-
-    /// Announces to all nodes that this one is still restoring its samples before a timestamp.
-    pub fn announce_restoring(&self, before: TimestampMs) {
-        self.0.peer_health.set_restoring(Some(before.0));
-    }
-
-    /// Announces that this node has restored its samples, and waits one heartbeat interval so that all nodes
-    /// learn it.
-    pub async fn announce_restored(&self) {
-        self.0.peer_health.set_restoring(None);
-        if self.leader_client().is_ok_and(|leader_client| leader_client.placement.load().members.len() > 1) {
-            tokio::time::sleep(HEARTBEAT_EVERY + HEARTBEAT_EVERY / 4).await;
-        }
-    }
-
-    /// The time before which some node is still restoring samples from the archive.
-    pub fn restoring_before(&self) -> Option<TimestampMs> {
-        self.0.peer_health.restoring_before_ms().map(TimestampMs)
     }
 
     /// The number of a shard's last deletion, and the deletions that its record still lists.

@@ -2,12 +2,14 @@
 
 use futures::future::BoxFuture;
 use prost::Message as _;
-use saturn_model::{Selection, format_bytes};
+use saturn_model::{Selection, ShardId, format_bytes};
 use saturn_proto::convert;
+use tokio::time::Instant;
+use uuid::Uuid;
 
 use crate::handle::{Cluster, ClusterError};
 use crate::joining::stage::ServingState;
-use crate::shards::deletions::{commit, late_shards, selectors_bytes_max};
+use crate::shards::deletions::{COMMIT_TIMEOUT, commit, commit_in_shard, late_shards, selectors_bytes_max};
 
 impl Cluster {
     /// A number that grows whenever this node learns of a deletion in any shard.
@@ -37,6 +39,10 @@ impl Cluster {
                     format_bytes(length as u64),
                     format_bytes(length_max as u64)
                 )));
+            }
+
+            for selection in selections {
+                self.record_cut_periods(selection).await?;
             }
             let (records, undecided) = commit(leader_client, selections).await;
             let missing = handles.coordinator.push_records(&records).await;
@@ -74,5 +80,22 @@ impl Cluster {
             }
             Err(ClusterError::Unavailable(text))
         })
+    }
+
+    /// Commits a deletion in one shard that another writer of the archive has made, and applies it on this node.
+    ///
+    /// # Errors
+    /// If the shard's group has no quorum, or too many deletions are unfinished.
+    pub async fn repeat_deletion(
+        &self,
+        shard: ShardId,
+        id: Uuid,
+        selections: Vec<Selection>,
+    ) -> anyhow::Result<()> {
+        let leader_client = self.leader_client()?;
+        let record =
+            commit_in_shard(&leader_client, shard, id, &selections, Instant::now() + COMMIT_TIMEOUT).await?;
+        tokio::task::spawn_blocking(move || leader_client.placement.adopt(shard, record)).await??;
+        Ok(())
     }
 }

@@ -23,7 +23,7 @@ pub struct ClusterHealth {
     pub disk_problem: Option<String>,
     /// The time since which the node may lack writes that the others have, in RFC 3339.
     pub lagging_since: Option<String>,
-    /// Shards that are not read from this node until its disk is repaired from the others.
+    /// Shards in which this node has lost data that it has yet to repair.
     pub lost_shards: usize,
     /// Members that gossip reports alive but that do not respond to this node, with the start time and the
     /// reason.
@@ -51,7 +51,7 @@ impl Cluster {
             disk_problem: self.disk_problem(),
             storage_problem: peer_health.storage_problem(),
             lagging_since: peer_health.catch_up().since_ms().map(clock::rfc3339),
-            lost_shards: self.0.lost_shards.shards().len(),
+            lost_shards: self.0.healing.lost_shards(),
             unreachable: peer_health.unreachable(),
             resent_segments_ratio: peer_health.packet_loss().high_ratio(),
             certificate_expires: self.0.options.tls.as_ref().map(NodeTls::expires),

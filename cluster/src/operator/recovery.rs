@@ -87,7 +87,10 @@ impl Cluster {
         let survivors: Vec<Survivor> = states.iter().filter_map(|state| state.survivor.clone()).collect();
         let no_survivor =
             || ClusterError::Invalid("no running node has the data directory of a cluster member".into());
-        let recovery = RecoveryPlan::plan(ClusterId(Uuid::new_v4()), &survivors).ok_or_else(no_survivor)?;
+        let lost_until_ms =
+            leader_client.placement.load().tenants.sample_time_limit(self.0.node.clock.now_ms());
+        let recovery = RecoveryPlan::plan(ClusterId(Uuid::new_v4()), &survivors, lost_until_ms)
+            .ok_or_else(no_survivor)?;
         if !recovery.is_needed() {
             let text = "the cluster has a majority and needs no recovery: replace a lost node with \
                  `saturnctl ring replace`";

@@ -1,7 +1,5 @@
 //! Operator commands for shards: their owners, their digests, and manual repair.
 
-use std::sync::Arc;
-
 use saturn_model::{Fingerprint, Labels, ShardId, TenantId, TimestampMs};
 use saturn_proto::report::{
     HistoryEntry, MoveProgress, OwnerReport, OwnersReport, RepairReport, ShardReport, SlotMoveReport,
@@ -15,7 +13,6 @@ use crate::joining::stage::ServingState;
 use crate::metadata::leader_client::LeaderClient;
 use crate::operator::ring_status::liveness_text;
 use crate::runtime::clock;
-use crate::shards::repair::Repairer;
 use crate::shards::transfer::{DigestScope, RemoteDigests, WindowDigests};
 
 impl Cluster {
@@ -65,7 +62,7 @@ impl Cluster {
     pub async fn repair(&self, only: Option<u16>) -> Result<RepairReport, ClusterError> {
         let ServingState { leader_client, mover, .. } = &*self.serving()?;
         let (shard, clock) = (check_shard(only, &leader_client.placement.load())?, &self.0.node.clock);
-        let repairer = Repairer::new(leader_client.clone(), mover.transfers(), Arc::clone(clock));
+        let repairer = self.0.repairer(leader_client, mover.transfers());
         let repaired = repairer.compare_all(shard, TimestampMs(clock.now_ms())).await;
         Ok(RepairReport { shards: repaired.shards, failed: repaired.failed, taken: repaired.copied })
     }
@@ -130,7 +127,7 @@ impl Cluster {
 }
 
 /// Validates an optional shard number.
-fn check_shard(only: Option<u16>, placement: &Placement) -> Result<Option<ShardId>, ClusterError> {
+pub(super) fn check_shard(only: Option<u16>, placement: &Placement) -> Result<Option<ShardId>, ClusterError> {
     match only {
         Some(shard) if shard >= placement.shard_count() => {
             let count = placement.shard_count();

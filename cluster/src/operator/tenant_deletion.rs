@@ -17,7 +17,7 @@ impl Cluster {
     pub fn check_tenant_deletion(&self) -> Result<(), ClusterError> {
         self.require_tenant_isolation("tenants cannot be deleted")?;
         let obstacle = match self.report().shards_without_quorum {
-            0 if self.restoring_before().is_none() => return Ok(()),
+            0 if self.restoring_ranges() == 0 => return Ok(()),
             0 => "a restore from the archive is in progress".to_owned(),
             count => format!("{count} shards have no quorum"),
         };

@@ -3,7 +3,7 @@
 //! Local and remote requests take the same path, so that the same rule holds for both: a replica rejects a
 //! request whose epoch differs from its own.
 
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,11 +16,11 @@ use saturn_replication::{
     LabelsResponse, PeerError, PlacementHandle, RejectedNewSeries, ReplicaChanges, ReplicaPosition, Replies,
     ReplyBatcher, SelectRequest, SelectSink, ShardRejection, ShardReply,
 };
-use saturn_ring::{AccessKind, Epoch, FenceDecision, NodeId, SHARDS_MAX, TenantSetting};
+use saturn_ring::{ALL_TIME, AccessKind, Epoch, FenceDecision, NodeId, SHARDS_MAX, TenantSetting};
 use saturn_storage::{AppendOutcome, Engine, ReadLimits, SeriesLimit, SeriesStream, StorageError};
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockReadGuard, mpsc};
 
-use crate::membership::durability::LostShards;
+use crate::membership::losses::LocalLosses;
 use crate::runtime::shared_reads::{Threads, WorkQueue, read_shared};
 use crate::runtime::tasks;
 
@@ -58,8 +58,7 @@ pub struct Replica {
     pub(crate) id: NodeId,
     pub(crate) engine: Engine,
     pub(crate) placement: Arc<PlacementHandle>,
-    /// The shards whose lost data is not repaired yet.
-    pub(crate) lost_shards: Arc<LostShards>,
+    pub(crate) losses: Arc<LocalLosses>,
     /// Locked from an append's check of epochs until its samples are stored.
     append_locks: AppendLocks,
 }
@@ -98,9 +97,9 @@ impl Replica {
         engine: Engine,
         placement: Arc<PlacementHandle>,
         append_locks: AppendLocks,
-        lost_shards: Arc<LostShards>,
+        losses: Arc<LocalLosses>,
     ) -> Self {
-        Self { id, engine, placement, lost_shards, append_locks }
+        Self { id, engine, placement, losses, append_locks }
     }
 
     /// Waits for all appends to the shard that were admitted under an older record. Blocks.
@@ -125,16 +124,26 @@ impl Replica {
     }
 
     /// Checks whether a query may read a shard.
-    fn admit(&self, (shard, epoch): (ShardId, Epoch), members_version: u64) -> Result<(), ShardRejection> {
+    fn admit(
+        &self,
+        (shard, epoch): (ShardId, Epoch),
+        selection: &Selection,
+        members_version: u64,
+    ) -> Result<(), ShardRejection> {
         // In this order, the required version is at least that of the record with `epoch`.
-        self.check(shard, epoch, AccessKind::Read)?;
+        self.check_read(shard, epoch, &selection.times())?;
         self.check_members_version(shard, members_version)
+    }
+
+    fn check_read(&self, shard: ShardId, epoch: Epoch, times: &Range<i64>) -> Result<(), ShardRejection> {
+        // In this order, a loss that leaves the pending ones in between has changed the epoch.
+        let complete = self.check_complete(shard, times);
+        self.check(shard, epoch, AccessKind::Read).and(complete)
     }
 
     fn check(&self, shard: ShardId, epoch: Epoch, access: AccessKind) -> Result<(), ShardRejection> {
         let placement = self.placement.load();
         match saturn_ring::fence(placement.record(shard), &self.id, epoch, access) {
-            FenceDecision::Current if access == AccessKind::Read => self.check_complete(shard),
             FenceDecision::Current => Ok(()),
             FenceDecision::Stale(record) => Err(ShardRejection::Stale(record)),
             FenceDecision::Behind => Err(ShardRejection::Behind),
@@ -167,18 +176,14 @@ impl Replica {
         ReplicaChanges { now, from }
     }
 
-    /// Fails if this node may lack acknowledged data of the shard.
-    pub(crate) fn check_complete(&self, shard: ShardId) -> Result<(), ShardRejection> {
-        if self.lost_shards.contains(shard) {
-            let text = "its disk lost acknowledged data and is being repaired from the other replicas";
+    /// Fails if this node has lost samples of these times, and the shard's record does not say so yet.
+    pub(crate) fn check_complete(&self, shard: ShardId, times: &Range<i64>) -> Result<(), ShardRejection> {
+        if self.losses.lacks(shard, times) {
+            let text = "its disk lost acknowledged data and is being repaired from the other replicas \
+                 (err-saturn-samples-missing)";
             return Err(ShardRejection::Failed(text.into()));
         }
         Ok(())
-    }
-
-    /// Returns whether the disk has no lost data that is still to be copied back.
-    pub(crate) fn is_complete(&self) -> bool {
-        self.lost_shards.shards().is_empty()
     }
 
     /// As [`Replica::check`], but for copying the shard: only a node that fills a slot and has stored exactly
@@ -279,8 +284,8 @@ impl Replica {
     /// # Errors
     ///
     /// If the shard's record or the member list has changed, or the shard has lost data.
-    pub fn check_scan(&self, scan: &ShardScan<'_>) -> Result<(), ShardRejection> {
-        self.admit((scan.shard, scan.epoch), scan.members_version)
+    pub fn check_scan(&self, scan: &ShardScan<'_>, selection: &Selection) -> Result<(), ShardRejection> {
+        self.admit((scan.shard, scan.epoch), selection, scan.members_version)
     }
 
     /// Passes the selected series of a shard to `each`, until that breaks. Blocks.
@@ -294,7 +299,7 @@ impl Replica {
         selection: &Selection,
         each: SeriesVisitor<'_>,
     ) -> Result<(), ShardRejection> {
-        self.check_scan(scan)?;
+        self.check_scan(scan, selection)?;
         let stream =
             self.engine.select_with_labels(scan.shard, selection, scan.labels, scan_limits(scan.series_max));
         let visit = |fingerprint, series: &SeriesColumns| {
@@ -302,7 +307,7 @@ impl Replica {
             each(fingerprint, series)
         };
         stream.and_then(|stream| stream.for_each(visit)).map_err(rejection_of)?;
-        self.check(scan.shard, scan.epoch, AccessKind::Read)
+        self.check_read(scan.shard, scan.epoch, &selection.times())
     }
 
     /// Reads shards as long as the sink wants more. Blocking work: runs off the async threads.
@@ -346,7 +351,7 @@ impl Replica {
                 Err(error) => return Ok((held, Err(rejection_of(error)))),
             }
         }
-        Ok((held, self.check(shard.0, shard.1, AccessKind::Read).map(|()| found)))
+        Ok((held, self.check_read(shard.0, shard.1, &request.selection.times()).map(|()| found)))
     }
 
     /// Reads one shard and passes its series to `each`, until that breaks. Blocks. If this returns a
@@ -359,7 +364,7 @@ impl Replica {
         each: impl FnMut(Fingerprint, &SeriesColumns) -> ControlFlow<()>,
     ) -> Result<(), ShardRejection> {
         self.stream((shard, epoch), request)?.for_each(each).map_err(rejection_of)?;
-        self.check(shard, epoch, AccessKind::Read)
+        self.check_read(shard, epoch, &request.selection.times())
     }
 
     /// Opens the stream of a shard's series that the request selects.
@@ -368,7 +373,7 @@ impl Replica {
         shard: (ShardId, Epoch),
         request: &SelectRequest,
     ) -> Result<SeriesStream<'_>, ShardRejection> {
-        self.admit(shard, request.members_version)?;
+        self.admit(shard, &request.selection, request.members_version)?;
         let (selection, limits) = (&request.selection, limits(request.series_max));
         let stream = match &request.only {
             None => self.engine.select_stream(shard.0, selection, limits),
@@ -385,10 +390,11 @@ impl Replica {
             _ => return None,
         };
         let compare = |(shard, epoch): &(ShardId, Epoch)| {
-            let admitted = self.admit((*shard, *epoch), request.members_version);
+            let admitted = self.admit((*shard, *epoch), &request.selection, request.members_version);
             let from_ms = self.same_before(*shard, &request.selection, hashes.get(shard));
             let items = LabelItems::Digests { from_ms, series: Vec::new() };
-            let admitted = admitted.and_then(|()| self.check(*shard, *epoch, AccessKind::Read));
+            let admitted =
+                admitted.and_then(|()| self.check_read(*shard, *epoch, &request.selection.times()));
             let result = admitted.map(|()| LabelsResponse { items, truncated: false });
             (!needs_digests || from_ms > request.selection.end.0)
                 .then_some(ShardReply { shard: *shard, result })
@@ -437,11 +443,12 @@ impl Replica {
         while let Some(shards) = queue.take() {
             let mut strings = self.label_strings(&shards, request).map_err(rejection_of);
             for (shard, epoch) in shards {
-                let response = self.admit((shard, epoch), request.members_version).and_then(|()| {
-                    let strings = strings.as_mut().map_err(|rejection| rejection.clone())?;
-                    let response = self.labels_of_shard(shard, request, strings).map_err(rejection_of)?;
-                    self.check(shard, epoch, AccessKind::Read).map(|()| response)
-                });
+                let response =
+                    self.admit((shard, epoch), &request.selection, request.members_version).and_then(|()| {
+                        let strings = strings.as_mut().map_err(|rejection| rejection.clone())?;
+                        let response = self.labels_of_shard(shard, request, strings).map_err(rejection_of)?;
+                        self.check_read(shard, epoch, &request.selection.times()).map(|()| response)
+                    });
 
                 let bytes = response.as_ref().map_or(0, |response| response.footprint().bytes);
                 if let Some(full) = batch.add(ShardReply { shard, result: response }, bytes) {
@@ -509,7 +516,7 @@ impl Replica {
         let mut rejected = Vec::new();
         let mut shards = Vec::with_capacity(request.shards.len());
         for (shard, epoch) in &request.shards {
-            match self.check(*shard, *epoch, AccessKind::Read) {
+            match self.check_read(*shard, *epoch, &ALL_TIME) {
                 Ok(()) => shards.push(*shard),
                 Err(rejection) => rejected.push((*shard, rejection.to_string())),
             }

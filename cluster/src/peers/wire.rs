@@ -19,7 +19,9 @@ use saturn_replication::{
     LabelsRequest, LabelsResponse, PeerError, ReplicaPosition, Replies, SelectRequest, ShardRejection,
     ShardReply,
 };
-use saturn_ring::{Deletion, Epoch, MoveStep, NodeId, Placement, ShardRecord, SlotMove};
+use saturn_ring::{
+    Deletion, Epoch, LossCause, MissingRange, MoveStep, NodeId, Placement, ShardRecord, SlotMove,
+};
 use saturn_storage::EXPORT_BYTES_MAX;
 use tonic::{Code, Status};
 use uuid::Uuid;
@@ -155,7 +157,27 @@ pub(crate) fn record_message(record: &ShardRecord) -> peer::ShardRecord {
         deletions,
         settled: record.settled.0,
         members_version_min: record.members_version_min,
+        missing: record.missing.iter().map(missing_message).collect(),
     }
+}
+
+pub(crate) fn missing_message(missing: &MissingRange) -> peer::MissingRange {
+    peer::MissingRange {
+        node: missing.node.to_string(),
+        start_ms: missing.range.start,
+        end_ms: missing.range.end,
+        cause: missing.cause.name().to_owned(),
+        since: missing.since.0,
+    }
+}
+
+pub(crate) fn missing_from(message: &peer::MissingRange) -> Result<MissingRange, PeerError> {
+    Ok(MissingRange {
+        node: NodeId::new(&message.node).map_err(|e| mismatch(&e.to_string()))?,
+        range: message.start_ms..message.end_ms,
+        cause: LossCause::from_name(&message.cause).ok_or_else(|| mismatch("an unknown cause of a loss"))?,
+        since: Epoch(message.since),
+    })
 }
 
 pub(crate) fn record_from(message: peer::ShardRecord) -> Result<ShardRecord, PeerError> {
@@ -175,6 +197,7 @@ pub(crate) fn record_from(message: peer::ShardRecord) -> Result<ShardRecord, Pee
         deletions,
         settled,
         members_version_min: message.members_version_min,
+        missing: message.missing.iter().map(missing_from).collect::<Result<_, _>>()?,
     })
 }
 

@@ -26,6 +26,7 @@ use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
 use crate::runtime::files::replace_file;
+use crate::runtime::state_files;
 
 /// The maximum difference between two clocks that count as agreeing.
 pub const SKEW_MAX_MS: i64 = 60_000;
@@ -124,7 +125,7 @@ impl Clock {
     pub fn open(file: PathBuf, registry: &mut Registry) -> Self {
         let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
         let boot_id = boot_id.trim().to_owned();
-        let saved = std::fs::read(&file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let saved = state_files::load_optional(&file);
         let state = ClockState::start(ClockReading::now(), saved, &boot_id);
         let clock = Self {
             file,
@@ -221,7 +222,7 @@ impl Clock {
             state.saved_up_ms = now.up_ms;
             let saved = ClockFile { trusted: state.trusted, boot_id: self.boot_id.clone() };
             drop(state);
-            let bytes = serde_json::to_vec(&saved).expect("numbers and a string serialise");
+            let bytes = state_files::encode(&saved);
             let file = self.file.clone();
             // Heartbeats must not wait for a slow disk.
             tokio::task::spawn_blocking(move || {

@@ -1,4 +1,4 @@
-//! Atomic, durable replacement of small files in the data directory.
+//! Atomic, durable replacement and removal of small files in the data directory.
 
 use std::fs;
 use std::io::Write as _;
@@ -21,4 +21,15 @@ pub fn replace_file(file: &Path, bytes: &[u8]) -> anyhow::Result<()> {
         fs::File::open(dir)?.sync_all()
     };
     write().with_context(|| format!("cannot write {}", file.display()))
+}
+
+/// Removes a file or directory durably, if it exists.
+pub(crate) fn remove(path: &Path) -> anyhow::Result<()> {
+    if !path.exists() {
+        return Ok(());
+    }
+    let removed = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+    let synced =
+        removed.and_then(|()| path.parent().map_or(Ok(()), |parent| fs::File::open(parent)?.sync_all()));
+    synced.with_context(|| format!("cannot remove {}", path.display()))
 }

@@ -19,6 +19,8 @@ pub struct Intervals {
     pub maintenance: Duration,
     /// Between two rounds of uploads to the archive.
     pub archive: Duration,
+    /// Between two rounds that read back an object of each shard.
+    pub archive_scrub: Duration,
     /// Between two records of the tenants' usage.
     pub usage: Duration,
     /// A node that has not heard from a majority for this long rejects administration with API keys.
@@ -47,6 +49,7 @@ impl Intervals {
     const PRODUCTION: Self = Self {
         maintenance: Duration::from_secs(60),
         archive: Duration::from_secs(60),
+        archive_scrub: Duration::from_secs(86_400),
         usage: Duration::from_secs(60),
         key_cut_off: Duration::from_secs(60),
         rule_balancing: Duration::from_secs(30),
@@ -85,6 +88,7 @@ impl Intervals {
             let interval = match name {
                 "maintenance" => &mut intervals.maintenance,
                 "archive" => &mut intervals.archive,
+                "archive_scrub" => &mut intervals.archive_scrub,
                 "shards_backdating" => &mut intervals.shards_backdating,
                 "region_poll" => &mut intervals.region_poll,
                 "replication" => &mut intervals.replication,

@@ -56,7 +56,7 @@ pub(crate) async fn catch_up(
 pub(crate) struct ComparisonResult {
     /// Whether samples were copied from that node.
     pub(crate) differs: bool,
-    /// Whether that node may itself miss acknowledged data.
+    /// Whether that node has lost samples that the shard's record does not list.
     pub(crate) is_incomplete: bool,
 }
 

@@ -7,16 +7,17 @@ use anyhow::Context as _;
 use futures::StreamExt as _;
 use saturn_model::{Selection, ShardId, format_duration};
 use saturn_ring::{
-    ArchiveDeletion, ArchiveIndex, DELETIONS_MAX, Epoch, MoveError, NodeId, PendingDeletions, Placement,
-    ShardRecord,
+    ALL_TIME, ArchiveDeletion, ArchiveIndex, DELETIONS_MAX, Epoch, LossCause, MoveError, NodeId,
+    PendingDeletions, Placement, ShardRecord,
 };
 use saturn_storage::{AgreedDeletions, Engine, StorageError};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::membership::durability::LostShards;
+use crate::membership::losses::LocalLosses;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::{MetaCommand, ProposeError, StoreCommand, StoreEntry};
+use crate::runtime::clock;
 
 /// Most bytes that the selectors of one deletion may take.
 const SELECTORS_BYTES_MAX: usize = 4096;
@@ -26,7 +27,7 @@ const RECORDS_BYTES_MAX: usize = 32 << 20;
 /// Number of shards that commit a deletion concurrently.
 const COMMITS_AT_ONCE: usize = 64;
 /// Timeout for the commits of all shards.
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause before a deletion is proposed again to a shard whose list of deletions is full.
 const FULL_RETRY: Duration = Duration::from_millis(500);
 
@@ -60,7 +61,7 @@ pub(crate) async fn commit(
 
 /// Commits a deletion in one shard. The leader removes applied deletions from the record in the background, so
 /// deletions in quick succession can fill it. If all replicas are alive, this waits until there is room.
-async fn commit_in_shard(
+pub(crate) async fn commit_in_shard(
     leader_client: &LeaderClient,
     shard: ShardId,
     id: Uuid,
@@ -115,7 +116,8 @@ pub(crate) async fn record_for_archive(
         return Ok(());
     }
     let mut new = Vec::new();
-    for deletion in record.deletions.iter().map(ArchiveDeletion::from) {
+    for deletion in &record.deletions {
+        let deletion = ArchiveDeletion { at_ms: Some(clock::unix_ms()), ..deletion.into() };
         let key = format!("{}{}", ArchiveDeletion::KEY_PREFIX, deletion.key());
         if entries(&key)?.is_empty() {
             new.push(StoreEntry { key: key.into_bytes(), value: Some(serde_json::to_vec(&deletion)?) });
@@ -139,8 +141,7 @@ pub(crate) async fn record_for_archive(
 /// Blocks.
 ///
 /// If this copy missed deletions that are already removed from the record, it can never catch up on them. It
-/// is dropped if the shard is going to be fetched from the other nodes anyway: because it is moving here, or
-/// because it is in `lost_shards`.
+/// is dropped and fetched again, unless it is the only one.
 ///
 /// # Errors
 ///
@@ -148,7 +149,7 @@ pub(crate) async fn record_for_archive(
 pub(crate) fn apply(
     engine: &Engine,
     me: &NodeId,
-    lost_shards: &LostShards,
+    losses: &LocalLosses,
     placement: &Placement,
 ) -> Result<(), StorageError> {
     let mut agreed = Vec::new();
@@ -156,7 +157,7 @@ pub(crate) fn apply(
         let (done, settled) = (engine.deleted_through(shard), record.settled.0);
         // An empty copy, as on a new disk, has nothing to drop and nothing that could reappear.
         let has_missed = pending.missed && engine.holds_shard(shard);
-        if has_missed && record.slots.contains(me) && !lost_shards.contains(shard) {
+        if has_missed && record.holders().all(|node| node == me) {
             tracing::error!(
                 %shard, done, settled,
                 "this node's data directory is an older copy that missed deletions, and no other node has a \
@@ -167,6 +168,13 @@ pub(crate) fn apply(
                 %shard, done, settled,
                 "dropping an old copy of a shard that missed deletions; fetching the shard again"
             );
+            if !record.is_fetching(me) && !losses.affects_all_shards() {
+                let recorded = losses.add(shard, ALL_TIME, LossCause::OlderSnapshot);
+                recorded.map_err(|error| StorageError::Unavailable {
+                    action: "record a loss".into(),
+                    source: error.into(),
+                })?;
+            }
             engine.drop_shards(&[shard])?;
         }
         let PendingDeletions { through, selections, .. } = pending;
@@ -249,6 +257,10 @@ mod tests {
         engine
     }
 
+    fn losses(dir: &std::path::Path) -> LocalLosses {
+        LocalLosses::open(dir, &node("a")).expect("opens")
+    }
+
     fn sample_count(engine: &Engine) -> usize {
         let found = engine.select(SHARD, &until(i64::MAX), 10).expect("selected");
         found.iter().map(|series| series.timestamps.len()).sum()
@@ -276,17 +288,17 @@ mod tests {
         let dir = tempfile::tempdir().expect("temporary directory");
         let engine = engine(dir.path()).await;
         let first = deleted(&ShardRecord::stable(Epoch(4), vec![node("a")]), 1, 3);
-        apply(&engine, &node("b"), &LostShards::default(), &placement(&first)).expect("nothing to do");
+        apply(&engine, &node("b"), &losses(dir.path()), &placement(&first)).expect("nothing to do");
         assert_eq!((sample_count(&engine), engine.deleted_through(SHARD)), (10, 0));
         for _ in 0..2 {
-            apply(&engine, &node("a"), &LostShards::default(), &placement(&first)).expect("deletes");
+            apply(&engine, &node("a"), &losses(dir.path()), &placement(&first)).expect("deletes");
             assert_eq!((sample_count(&engine), engine.deleted_through(SHARD)), (6, 5));
         }
         let second = deleted(&first, 2, 5);
-        apply(&engine, &node("a"), &LostShards::default(), &placement(&second)).expect("deletes");
+        apply(&engine, &node("a"), &losses(dir.path()), &placement(&second)).expect("deletes");
         assert_eq!((sample_count(&engine), engine.deleted_through(SHARD)), (4, 6));
         let settled = second.settle(&[node("a")].into()).expect("settles");
-        apply(&engine, &node("a"), &LostShards::default(), &placement(&settled)).expect("nothing to do");
+        apply(&engine, &node("a"), &losses(dir.path()), &placement(&settled)).expect("nothing to do");
         assert_eq!((sample_count(&engine), engine.deleted_through(SHARD)), (4, 6));
     }
 
@@ -297,25 +309,25 @@ mod tests {
         let stable = ShardRecord::stable(Epoch(4), vec![node("a")]);
         let settled = deleted(&stable, 1, 3).settle(&[node("a")].into()).expect("settles");
         let begun = settled.begin(0, &node("b")).expect("begins");
-        apply(&engine, &node("b"), &LostShards::default(), &placement(&begun)).expect("drops");
+        apply(&engine, &node("b"), &losses(dir.path()), &placement(&begun)).expect("drops");
         assert_eq!((sample_count(&engine), engine.deleted_through(SHARD)), (0, 5));
     }
 
     #[tokio::test]
-    async fn a_slot_that_missed_deletions_keeps_its_samples_unless_they_are_fetched_anew() {
+    async fn a_replica_that_missed_deletions_is_dropped_unless_it_is_the_only_one() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let engine = engine(dir.path()).await;
         let stable = ShardRecord::stable(Epoch(4), vec![node("a")]);
         let settled = deleted(&stable, 1, 3).settle(&[node("a")].into()).expect("settles");
-        apply(&engine, &node("a"), &LostShards::default(), &placement(&deleted(&settled, 2, 5)))
+        apply(&engine, &node("a"), &losses(dir.path()), &placement(&deleted(&settled, 2, 5)))
             .expect("deletes what it can");
         assert_eq!((sample_count(&engine), engine.deleted_through(SHARD)), (4, 7));
 
         let again = deleted(&settled, 2, 5).settle(&[node("a")].into()).expect("settles");
         let again = deleted(&again, 3, 7).settle(&[node("a")].into()).expect("settles");
-        let lost_shards = LostShards::default();
-        lost_shards.add([SHARD].into_iter());
-        apply(&engine, &node("a"), &lost_shards, &placement(&again)).expect("drops");
+        let replicated = ShardRecord { slots: ["a", "b", "c"].map(node).to_vec(), ..again };
+        apply(&engine, &node("a"), &losses(dir.path()), &placement(&replicated)).expect("drops");
         assert_eq!((sample_count(&engine), engine.deleted_through(SHARD)), (0, 9));
+        assert!(losses(dir.path()).lacks(SHARD, &(0..1)));
     }
 }

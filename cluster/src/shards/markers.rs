@@ -13,6 +13,7 @@ use saturn_ring::NodeId;
 use serde::{Deserialize, Serialize};
 
 use crate::runtime::files::replace_file;
+use crate::runtime::state_files;
 
 /// The marker that stands for a node's current position, whatever that is.
 const NOW: u64 = u64::MAX;
@@ -39,7 +40,7 @@ impl RepairMarkers {
     pub(crate) fn open(path: PathBuf, was_member: bool) -> Self {
         let file = match std::fs::read(&path) {
             // Without markers everything is compared, so a damaged file only costs time.
-            Ok(bytes) => serde_json::from_slice(&bytes).unwrap_or_default(),
+            Ok(bytes) => state_files::decode(&bytes).unwrap_or_default(),
             Err(_) => MarkerFile { is_inherited: was_member, ..MarkerFile::default() },
         };
         let markers = Self { path: Some(path), file: Mutex::new(file) };
@@ -68,7 +69,7 @@ impl RepairMarkers {
 
     pub(crate) fn save(&self) {
         let Some(path) = &self.path else { return };
-        let bytes = serde_json::to_vec(&*self.file.lock()).expect("plain data can be written");
+        let bytes = state_files::encode(&*self.file.lock());
         if let Err(error) = replace_file(path, &bytes) {
             tracing::debug!(error = format!("{error:#}"), "cannot store the repair progress");
         }

@@ -28,10 +28,6 @@ use crate::shards::transfer::{
 
 /// Interval between checks of the placement.
 const POLL_EVERY: Duration = Duration::from_millis(250);
-/// Interval between checks whether the state of a shard's Raft group has arrived.
-const GROUP_POLL_EVERY: Duration = Duration::from_millis(20);
-/// How long one attempt waits for that state.
-const GROUP_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Time between two searches for shards that moved away.
 const CLEAN_EVERY: Duration = Duration::from_secs(15);
 /// Longest pause before the old copy of a shard is compared again: a comparison may read much of it, on several
@@ -200,12 +196,15 @@ impl Mover {
                     reach("fetch: fenced");
                 }
                 IncomingMoveStep::Fetch(source) => {
+                    // The first copy precedes most new series, and the second has those of the meantime.
+                    self.copy_admitted(shard, incoming_move.record(), &source).await;
                     self.fetch(shard, incoming_move.record(), &source, progress).await?;
+                    self.copy_admitted(shard, incoming_move.record(), &source).await;
                     incoming_move.record_fetched();
                 }
                 IncomingMoveStep::Propose(step) => {
                     if !is_fetching {
-                        self.wait_for_group_state(shard, incoming_move.record()).await?;
+                        self.leader_client.wait_for_group_state(shard, incoming_move.record()).await?;
                     }
                     reach("fetch: fetched");
                     if is_fetching {
@@ -225,23 +224,6 @@ impl Mover {
                 }
             }
         }
-    }
-
-    /// Waits until this node has applied the shard's Raft log up to this record, and so has its rules and
-    /// alerts.
-    async fn wait_for_group_state(&self, shard: ShardId, record: &ShardRecord) -> anyhow::Result<()> {
-        let applied = || self.leader_client.groups.shard_meta(shard).and_then(|meta| meta.record);
-        let began = Instant::now();
-        while applied().is_none_or(|applied| applied.epoch < record.epoch) {
-            if began.elapsed() > GROUP_WAIT_MAX {
-                // Groups have no heartbeats. A node that has the whole log, but has missed that it is
-                // committed, learns that only with the next entry.
-                self.leader_client.ensure_record(shard, record.clone()).await?;
-                bail!("this node has not received the state of the shard's Raft group yet");
-            }
-            tokio::time::sleep(GROUP_POLL_EVERY).await;
-        }
-        Ok(())
     }
 
     /// Copies all of the source's data for the shard.
@@ -265,6 +247,13 @@ impl Mover {
             }
         };
         pulled.map(drop).with_context(|| format!("cannot fetch the shard from {source}"))
+    }
+
+    /// The move does not depend on this.
+    async fn copy_admitted(&self, shard: ShardId, record: &ShardRecord, source: &NodeId) {
+        if let Err(error) = self.transfers.pull_admitted((shard, record.epoch), source).await {
+            tracing::debug!(%shard, %source, error = format!("{error:#}"), "cannot copy the active series of a shard");
+        }
     }
 
     /// The source may miss writes that a quorum acknowledged without it, so this also copies what the other nodes
@@ -406,6 +395,7 @@ impl Mover {
         record: &ShardRecord,
         mut leaving: ReplicaCleanup<WindowDigests>,
     ) -> anyhow::Result<()> {
+        ensure!(record.missing.is_empty(), "its replicas lack samples");
         let scope = self.unconfirmed(shard, record).await?;
         while let CleanupStep::Check(node) = leaving.next() {
             let digests = self.transfers.remote_digests((shard, record.epoch), &node, &scope).await;

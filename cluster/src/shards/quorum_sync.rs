@@ -1,9 +1,10 @@
 //! Checks that a quorum of a shard's replicas has the same samples, before downsampling or an upload.
 //!
 //! Every acknowledged sample is on a quorum. So a node that has all samples of some quorum has every acknowledged one, also while a minority
-//! of the replicas is down.
+//! of the replicas is down. A replica does not count within its missing ranges.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use futures::future::BoxFuture;
 use saturn_model::{ShardId, TimestampMs, WINDOW_MS};
-use saturn_ring::{NodeId, ShardRecord};
+use saturn_ring::{ALL_TIME, NodeId, ShardRecord, TimeRanges};
 use saturn_storage::ReplicaAgreement;
 use tokio::runtime::Handle;
 
@@ -23,6 +24,7 @@ use crate::shards::transfer::{DigestScope, windows_of_day};
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(600);
 /// Time between two checks whether the engine is being closed.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
+const SEE_MISSING: &str = "see `saturnctl shard missing`";
 
 /// Lets the storage engine compare a day with the other replicas. It holds a weak reference, because the
 /// cluster owns the engine.
@@ -60,45 +62,70 @@ impl ReplicaAgreement for QuorumChecker {
             }
         }
     }
+
+    fn awaits_samples(&self, shard: ShardId, range: Range<i64>) -> bool {
+        let Some(inner) = self.cluster.upgrade() else { return true };
+        let view = inner.view.borrow();
+        // A replica that stays down must not fill the disks of the others.
+        inner.healing.is_awaited(shard, &range, |node| view.is_alive(node))
+    }
 }
 
-/// Progress towards a quorum for a shard of which this node has a complete replica.
+/// Progress towards a quorum for some times of a shard of which this node has a replica.
 struct QuorumProgress {
     record: ShardRecord,
+    times: TimeRanges,
     others: Vec<NodeId>,
-    /// The slots that are still needed.
-    missing: usize,
+    counted: Vec<NodeId>,
 }
 
 impl QuorumProgress {
     fn count(&mut self, node: &NodeId) {
-        self.missing =
-            self.missing.saturating_sub(self.record.slots.iter().filter(|slot| *slot == node).count());
+        self.counted.push(node.clone());
+    }
+
+    fn is_reached(&self) -> bool {
+        let ShardRecord { slots, missing, .. } = &self.record;
+        let slots: Vec<&NodeId> = slots.iter().filter(|slot| self.counted.contains(slot)).collect();
+        let is_covered = |times| missing.uncovered(times, &slots, self.record.quorum()).is_empty();
+        slots.len() >= self.record.quorum() && self.times.iter().all(is_covered)
     }
 
     /// Returns the next node to call, unless the quorum is reached.
     fn next(&mut self) -> Option<NodeId> {
-        self.others.pop().filter(|_| self.missing > 0)
+        self.others.pop().filter(|_| !self.is_reached())
     }
 }
 
+fn times_of(windows: impl IntoIterator<Item = TimestampMs>) -> TimeRanges {
+    windows.into_iter().map(|start| start.0..start.0 + WINDOW_MS).collect()
+}
+
 impl Cluster {
-    fn quorum_progress(&self, shard: ShardId) -> anyhow::Result<QuorumProgress> {
+    /// Whether this node has lost samples of a shard within these times, and has not fetched them yet.
+    pub fn lacks_samples(&self, shard: ShardId, times: &Range<i64>) -> bool {
+        self.0.healing.is_awaited(shard, times, |_| false)
+    }
+
+    fn quorum_progress(&self, shard: ShardId, times: TimeRanges) -> anyhow::Result<QuorumProgress> {
         let placement = self.leader_client()?.placement.load();
         let record = placement.record(shard).context("the shard does not exist")?.clone();
         ensure!(record.slots.contains(self.id()), "this node has no complete replica of the shard");
-        ensure!(!self.0.lost_shards.contains(shard), "this node's disk lost data and is being repaired");
+        ensure!(
+            !times.iter().any(|times| self.lacks_samples(shard, times)),
+            "this node lacks samples: {SEE_MISSING}"
+        );
+
         let view = self.0.view.borrow();
         let others =
             record.holders().filter(|node| *node != self.id() && view.is_alive(node)).cloned().collect();
-        let mut quorum = QuorumProgress { missing: record.quorum(), record, others };
-        quorum.count(self.id());
-        Ok(quorum)
+        Ok(QuorumProgress { record, times, others, counted: vec![self.id().clone()] })
     }
 
     /// Succeeds if a quorum with this node has the same samples of a day. Otherwise it copies the missing samples for the next attempt.
     async fn check_day_on_quorum(&self, shard: ShardId, day: TimestampMs) -> anyhow::Result<()> {
-        let (transfers, mut quorum) = (self.serving()?.mover.transfers(), self.quorum_progress(shard)?);
+        let transfers = self.serving()?.mover.transfers();
+        let mut quorum = self.quorum_progress(shard, times_of(windows_of_day(day)))?;
         let wanted = DigestScope::only_days(vec![day]);
         let mut has_differed = false;
         while let Some(node) = quorum.next() {
@@ -113,7 +140,7 @@ impl Cluster {
                 None => {}
             }
         }
-        if quorum.missing == 0 {
+        if quorum.is_reached() {
             return Ok(());
         }
         ensure!(has_differed, "too few replicas responded");
@@ -143,13 +170,17 @@ impl Cluster {
     }
 
     /// Like [`Cluster::sync_from_quorum`], for the windows that end before `until` and have changed on other
-    /// replicas since their last repair.
+    /// replicas since their last repair. It leaves out this node's missing ranges.
     ///
     /// # Errors
     ///
     /// If too few replicas respond.
     pub async fn sync_missed_from_quorum(&self, shard: ShardId, until: TimestampMs) -> anyhow::Result<()> {
-        self.sync_changed(shard, |start, was_repaired| was_repaired && start.0 + WINDOW_MS <= until.0).await
+        let is_wanted = |start: TimestampMs, was_repaired| {
+            let window = start.0..start.0 + WINDOW_MS;
+            was_repaired && window.end <= until.0 && !self.lacks_samples(shard, &window)
+        };
+        self.sync_changed(shard, is_wanted).await
     }
 
     /// Makes sure that this node's replica of a shard has all writes that it is known to have missed. Unlike a
@@ -159,7 +190,7 @@ impl Cluster {
     ///
     /// If this node has no complete replica, or too few others respond.
     pub async fn catch_up_with_quorum(&self, shard: ShardId) -> anyhow::Result<()> {
-        self.quorum_progress(shard)?;
+        self.quorum_progress(shard, [ALL_TIME].into())?;
         if self.is_catching_up() { self.sync_changed(shard, |_, _| true).await } else { Ok(()) }
     }
 
@@ -170,7 +201,12 @@ impl Cluster {
         shard: ShardId,
         is_wanted: impl Fn(TimestampMs, bool) -> bool,
     ) -> anyhow::Result<()> {
-        let (transfers, mut quorum) = (self.serving()?.mover.transfers(), self.quorum_progress(shard)?);
+        let transfers = self.serving()?.mover.transfers();
+        let mut quorum = self.quorum_progress(shard, TimeRanges::new())?;
+        // A replica cannot list the windows that it lacks, so those without missing ranges are asked first.
+        let missing = &quorum.record.missing;
+        quorum.others.sort_by_key(|node| !missing.lacks(node, &ALL_TIME));
+
         let mut changed = BTreeSet::new();
         while let Some(node) = quorum.next() {
             let since = self.0.markers.get(shard, &node);
@@ -181,7 +217,7 @@ impl Cluster {
                 quorum.count(&node);
             }
         }
-        ensure!(quorum.missing == 0, "too few replicas responded");
+        ensure!(quorum.is_reached(), "too few replicas responded");
         if changed.is_empty() {
             Ok(())
         } else {
@@ -192,12 +228,11 @@ impl Cluster {
     #[inline(never)]
     fn sync_windows(&self, shard: ShardId, starts: Vec<TimestampMs>) -> BoxFuture<'_, anyhow::Result<()>> {
         Box::pin(async move {
-            let (transfers, mut quorum) = (self.serving()?.mover.transfers(), self.quorum_progress(shard)?);
-            if quorum.missing == 0 {
-                return Ok(());
-            }
+            let transfers = self.serving()?.mover.transfers();
+            let mut quorum = self.quorum_progress(shard, times_of(starts.iter().copied()))?;
             let scope = DigestScope { starts, ..DigestScope::all() };
-            let mut last_error = anyhow::anyhow!("the other replicas are down");
+            let mut last_error =
+                anyhow::anyhow!("the other replicas are down or lack samples: {SEE_MISSING}");
             while let Some(node) = quorum.next() {
                 match catch_up(&transfers, (shard, quorum.record.epoch), &node, &scope).await {
                     Ok(difference) if !difference.is_incomplete => quorum.count(&node),
@@ -207,7 +242,7 @@ impl Cluster {
                     Err(error) => last_error = error,
                 }
             }
-            if quorum.missing == 0 {
+            if quorum.is_reached() {
                 Ok(())
             } else {
                 Err(last_error.context("cannot compare with a quorum of the replicas"))

@@ -11,8 +11,7 @@
 //!
 //! Besides the latest windows, each comparison covers those that the other nodes have changed since the last one (`markers.rs`).
 //!
-//! A node whose disk lost acknowledged data (`durability.rs`) first copies everything that the others have, of
-//! all times.
+//! Samples that a node had and has lost are fetched by `healing.rs`. A round skips a shard while that is under way.
 //!
 //! If a window is over and the same on all nodes, the leader of the shard's group adds it to the manifest in the
 //! shard's metadata. Each round also compares a few windows from before [`WINDOWS`] in turn, so that all of them
@@ -24,19 +23,17 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use saturn_model::{ShardId, TimestampMs, WINDOW_MS};
-use saturn_ring::{ComparisonOutcome, Epoch, RepairRound, ShardMeta, ShardRecord};
+use saturn_ring::{ALL_TIME, ComparisonOutcome, Epoch, RepairRound, ShardMeta, ShardRecord};
 use tokio::time::Instant;
 
 use crate::membership::catch_up::{CatchUpState, WRITE_SETTLE_TIME};
-use crate::membership::data_dir::{DataDir, DiskLosses};
-use crate::membership::durability::LostShards;
 use crate::metadata::leader_client::LeaderClient;
 use crate::runtime::clock::Clock;
 use crate::shards::comparison::{self, ComparisonResult, ShardComparison};
+use crate::shards::healing::state::HealingState;
 use crate::shards::markers::RepairMarkers;
 use crate::shards::transfer::{DigestScope, Transfers};
 
@@ -48,10 +45,6 @@ const RETRY_PAUSE: Duration = Duration::from_secs(10);
 const COOLDOWN_FACTOR: u32 = 4;
 /// A comparison can be slow for a passing reason, so the node does not wait longer than this while it lacks writes.
 const COOLDOWN_MAX: Duration = Duration::from_secs(120);
-/// Initial pause before another attempt to copy back lost data. It doubles up to the maximum.
-const RECOVER_PAUSE_MIN: Duration = Duration::from_secs(1);
-/// Maximum pause before another attempt to copy back lost data.
-const RECOVER_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// How long after its end a window is added to the manifest: late samples should have arrived by then.
 const GRACE_MS: i64 = 3_600_000;
 /// How many windows are compared each time, the present one included.
@@ -133,37 +126,38 @@ pub(crate) struct Repairer {
     leader_client: LeaderClient,
     transfers: Arc<Transfers>,
     clock: Arc<Clock>,
+    catch_up: Arc<CatchUpState>,
+    healing: Arc<HealingState>,
     cursors: Arc<Mutex<HashMap<ShardId, ShardCursors>>>,
     markers: Arc<RepairMarkers>,
 }
 
 impl Repairer {
-    pub(crate) fn new(leader_client: LeaderClient, transfers: Arc<Transfers>, clock: Arc<Clock>) -> Self {
-        Self { leader_client, transfers, clock, cursors: Arc::default(), markers: Arc::default() }
+    pub(crate) fn new(
+        leader_client: LeaderClient,
+        transfers: Arc<Transfers>,
+        clock: Arc<Clock>,
+        catch_up: Arc<CatchUpState>,
+        healing: Arc<HealingState>,
+    ) -> Self {
+        Self {
+            leader_client,
+            transfers,
+            clock,
+            catch_up,
+            healing,
+            cursors: Arc::default(),
+            markers: Arc::default(),
+        }
     }
 
     pub(crate) fn with_markers(self, markers: Arc<RepairMarkers>) -> Self {
         Self { markers, ..self }
     }
 
-    /// First copies back any data that the disk has lost, and then repairs periodically forever.
-    pub(crate) async fn run(self, lost_shards: Arc<LostShards>, catch_up: Arc<CatchUpState>, data: DataDir) {
-        if !lost_shards.shards().is_empty() {
-            self.recover(&lost_shards).await;
-            let stats = data.load_losses().map(|losses| DiskLosses { needs_repair: false, ..losses });
-            match stats.and_then(|losses| data.save_losses(losses)) {
-                Ok(()) => {
-                    tracing::info!("repaired the disk: copied the lost data back from the other replicas")
-                }
-                Err(error) => {
-                    let error = format!("{error:#}");
-                    tracing::error!(
-                        error,
-                        "cannot record that the disk is repaired; the repair runs again at the next startup"
-                    );
-                }
-            }
-        }
+    /// Repairs periodically forever.
+    pub(crate) async fn run(self) {
+        let catch_up = &self.catch_up;
         let (mut pause, mut retry, mut cooldown) = (REPAIR_EVERY, RETRY_PAUSE, Duration::ZERO);
         loop {
             tokio::select! {
@@ -190,63 +184,6 @@ impl Repairer {
         }
     }
 
-    /// Copies all data of the damaged shards from their other nodes, however old. A shard can be read again as
-    /// soon as each of these nodes has sent what it has: every write that this node had acknowledged is on one of
-    /// them.
-    async fn recover(&self, lost_shards: &LostShards) {
-        let mut pause = RECOVER_PAUSE_MIN;
-        let mut lost = Vec::new();
-        loop {
-            for shard in lost_shards.shards() {
-                match self.recover_shard(shard).await {
-                    Ok(is_complete) => {
-                        lost_shards.remove(shard);
-                        if !is_complete {
-                            lost.push(shard.0);
-                            lost_shards.count_possible_loss();
-                        }
-                    }
-                    Err(error) => {
-                        tracing::info!(
-                            %shard, error = format!("{error:#}"),
-                            "cannot repair a shard yet; retrying"
-                        );
-                    }
-                }
-            }
-            if lost_shards.shards().is_empty() {
-                break;
-            }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(RECOVER_PAUSE_MAX);
-        }
-        if !lost.is_empty() {
-            tracing::error!(
-                shards = ?lost,
-                "data loss: too many replicas of these shards lost data; some acknowledged samples cannot \
-                 be recovered (err-saturn-data-loss)"
-            );
-        }
-    }
-
-    /// Returns whether everything could be repaired: the shard's other nodes may have lost data as well.
-    async fn recover_shard(&self, shard: ShardId) -> anyhow::Result<bool> {
-        let (placement, me) = (self.leader_client.placement.load(), &self.leader_client.me);
-        let record = placement.record(shard).context("the shard does not exist")?;
-        // A shard that is moving here is fetched as a whole anyway, and one that has moved away is no loss.
-        if !record.is_writer(me) || record.is_fetching(me) {
-            return Ok(true);
-        }
-        let mut comparison =
-            ShardComparison::new(&self.transfers, (shard, record.epoch), DigestScope::all()).await?;
-        // Without another replica, lost data stays lost.
-        let mut is_recoverable = record.writers().any(|node| node != me);
-        for node in record.holders().filter(|node| *node != me) {
-            is_recoverable &= !comparison.compare_with(node).await?.is_incomplete;
-        }
-        Ok(is_recoverable)
-    }
-
     /// Compares all of this node's shards, or one: all samples before `until`.
     #[inline(never)]
     pub(crate) fn compare_all(
@@ -266,6 +203,10 @@ impl Repairer {
             }
             let Some(round) = RepairRound::new(&self.leader_client.me, record) else { continue };
             stats.shards += 1;
+            if scope == RepairScope::Incremental && self.healing.is_fetching(shard) {
+                stats.failed += 1;
+                continue;
+            }
             let times = (until, scope);
             let began = Instant::now();
             if let Err(error) = self.repair(shard, record, round, times, &mut stats.copied).await {
@@ -323,6 +264,7 @@ impl Repairer {
             windows.starts = starts.into_iter().collect();
         }
         let mut outcome = Ok(());
+        let mut complete: Vec<_> = record.slots.iter().collect();
         while let Some(node) = round.next().cloned() {
             let mut compared = match &mut exact {
                 Some(exact) => exact.compare_with(&node).await,
@@ -334,6 +276,9 @@ impl Repairer {
                     compared = Err(anyhow::anyhow!("{node} did not list its windows"))
                 }
                 _ => {}
+            }
+            if compared.as_ref().is_ok_and(|compared| compared.is_incomplete) {
+                complete.retain(|slot| **slot != node);
             }
             round.record_outcome(match compared {
                 Ok(ComparisonResult { differs: false, .. }) => ComparisonOutcome::Same,
@@ -348,8 +293,11 @@ impl Repairer {
             });
         }
         outcome?;
+
+        let uncovered = record.missing.uncovered(&ALL_TIME, &complete, record.barrier());
+        self.catch_up.record_comparison(shard, uncovered.is_empty());
         let is_leader = self.leader_client.groups.status(shard.into()).is_some_and(|status| status.is_leader);
-        if round.is_same() && is_leader {
+        if round.is_same() && is_leader && record.missing.is_empty() {
             windows.starts.retain(|start| !meta.is_sealed(start.0) || changed.contains(start));
             self.seal((shard, record.epoch), &meta, windows, exact).await?;
         }

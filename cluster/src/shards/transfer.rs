@@ -10,6 +10,7 @@
 //! This module does not decide what is copied from where. It reports the rejections of the source's fence to
 //! its caller.
 
+mod admitted;
 mod checksums;
 mod days;
 mod digests;
@@ -22,7 +23,7 @@ use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
-use saturn_model::{ShardId, TimestampMs, format_duration};
+use saturn_model::{Fingerprint, ShardId, TimestampMs, format_duration};
 use saturn_proto::peer;
 use saturn_proto::peer::shard_frame::Part;
 use saturn_replication::{PeerError, ShardRejection};
@@ -39,7 +40,8 @@ use crate::peers::wire;
 use crate::runtime::failpoints;
 use rate_limit::{MovesRate, TransferLimiter};
 
-pub(crate) use checksums::{Checksums, unconfirmed_ranges, unconfirmed_windows};
+pub(crate) use checksums::{Checksums, RemoteChecksums, unconfirmed_ranges, unconfirmed_windows};
+pub(crate) use days::DayFilter;
 pub(crate) use digests::{
     DayDigests, DigestScope, RemoteDigests, WindowDigests, day_of, differing_windows, windows_of_day,
 };
@@ -216,8 +218,8 @@ impl Transfers {
         progress: &watch::Sender<PullProgress>,
         cancel: watch::Receiver<bool>,
     ) -> Result<PullResult, TransferError> {
-        let deleted_through = self.deleted_through((shard, epoch))?;
-        let of_days = self.pull_days(((shard, epoch), deleted_through), source, progress, &cancel).await?;
+        let of_days =
+            self.pull_days((shard, epoch), source, &DayFilter::all_missing(), progress, &cancel).await?;
         let missing = tokio::select! {
             missing = self.missing_windows((shard, epoch), source) => missing,
             () = cancelled(cancel.clone()) => return Err(TransferError::Cancelled),
@@ -230,7 +232,7 @@ impl Transfers {
             Ok(None) | Err(TransferError::Storage(_)) => (Vec::new(), None),
             Err(error) => return Err(error),
         };
-        let scope = PullScope { windows, times, require_complete: true };
+        let scope = PullScope { windows, times, series: Vec::new(), require_complete: true };
         let pulled = self.pull((shard, epoch), source, scope, progress, cancel).await?;
         Ok(PullResult { new_series: of_days + pulled.new_series, ..pulled })
     }
@@ -279,8 +281,23 @@ impl Transfers {
         progress: &watch::Sender<PullProgress>,
         cancel: watch::Receiver<bool>,
     ) -> Result<PullResult, TransferError> {
-        let scope = PullScope { windows, times: Some(times), require_complete: false };
+        let scope = PullScope { windows, times: Some(times), series: Vec::new(), require_complete: false };
         self.pull((shard, epoch), source, scope, progress, cancel).await
+    }
+
+    /// As [`Transfers::pull_windows`], but only for some series. Releases up to 0.3.0 send all.
+    ///
+    /// # Errors
+    /// Those of [`Transfers::pull_shard`].
+    pub(crate) async fn pull_series(
+        &self,
+        shard: (ShardId, Epoch),
+        source: &NodeId,
+        windows: Vec<TimestampMs>,
+        series: Vec<Fingerprint>,
+    ) -> Result<PullResult, TransferError> {
+        let scope = PullScope { windows, times: None, series, require_complete: false };
+        self.pull(shard, source, scope, &watch::Sender::default(), watch::Sender::default().subscribe()).await
     }
 
     async fn pull(
@@ -328,7 +345,9 @@ struct PullScope {
     windows: Vec<TimestampMs>,
     /// If set, only samples in this time range are requested.
     times: Option<Range<i64>>,
-    /// Whether the source must have everything that it ever acknowledged.
+    /// If not empty, only the samples of these series are requested.
+    series: Vec<Fingerprint>,
+    /// Whether the shard's record must list all that the source has lost.
     require_complete: bool,
 }
 
@@ -384,6 +403,8 @@ impl Pull<'_> {
             from_ms: self.scope.times.as_ref().map_or(0, |times| times.start),
             until_ms: self.scope.times.as_ref().map_or(0, |times| times.end),
             day_ms: Vec::new(),
+            series: self.scope.series.iter().map(|series| series.0.to_le_bytes().to_vec().into()).collect(),
+            admitted: false,
         };
         let timed_out = |_| StreamError::Retryable(format!("no data for {}", format_duration(FRAME_TIMEOUT)));
         let stream = tokio::time::timeout(FRAME_TIMEOUT, client.stream_shard(request)).await;
@@ -431,7 +452,9 @@ impl Pull<'_> {
                         "the source reports {sent:?} sent, but {received_totals:?} arrived"
                     )));
                 }
-                Part::Days(_) => return Err(retryable("a frame is of a kind that was not requested")),
+                Part::Days(_) | Part::Admitted(_) => {
+                    return Err(retryable("a frame is of a kind that was not requested"));
+                }
                 Part::Refusal(rejection) => {
                     return Err(StreamError::Fatal(wire::rejection_from(rejection)?.into()));
                 }

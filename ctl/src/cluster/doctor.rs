@@ -10,12 +10,13 @@ use std::time::{Duration, Instant};
 use saturn_model::format_duration;
 use saturn_proto::region_report::{LAG_SECONDS_MAX, RegionsReport};
 use saturn_proto::report::{
-    ArchiveNodeReport, ArchiveReport, BlockedReport, MemberReport, NodeReport, RingReport, ShardReport,
+    ArchiveNodeReport, ArchiveReport, BlockedReport, MemberReport, MissingRangeReport, MissingState,
+    NodeReport, RingReport, ShardReport,
 };
 use serde::Serialize;
 
 use crate::api::ApiClient;
-use crate::cluster::{archive, ring};
+use crate::cluster::{archive, missing, ring};
 use crate::region;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
@@ -86,13 +87,38 @@ pub(crate) async fn run(api: &ApiClient, output: Output) -> anyhow::Result<Exit>
     if let Ok(archive) = api.report::<ArchiveReport>(archive::STATUS).await {
         findings.extend(archive.nodes.iter().flat_map(archive_findings));
     }
-    // Older releases do not have this endpoint.
+    // Older releases do not have these endpoints.
+    findings.extend(missing_findings(&missing::fetch(api).await.unwrap_or_default()));
     if let Ok(regions) = api.report(region::STATUS).await {
         findings.extend(region_findings(&regions));
     }
     output.print(&findings, |findings| describe(findings))?;
     let is_broken = findings.iter().any(|finding| finding.verdict == Severity::Fail);
     Ok(if is_broken { Exit::Problem } else { Exit::Success })
+}
+
+/// One finding for each node and state of its missing ranges.
+fn missing_findings(ranges: &[MissingRangeReport]) -> Vec<Finding> {
+    let mut groups: BTreeMap<(&str, MissingState), Vec<&MissingRangeReport>> = BTreeMap::new();
+    ranges.iter().for_each(|range| groups.entry((&range.node, range.state)).or_default().push(range));
+
+    let describe = |((node, state), ranges): ((&str, MissingState), Vec<&MissingRangeReport>)| {
+        let shards: BTreeSet<u16> = ranges.iter().map(|range| range.shard).collect();
+        let windows_left = ranges.iter().filter_map(|range| range.windows_left).reduce(|all, one| all + one);
+        let detail = format!(
+            "lacks samples of {} ({}); {}. See `saturnctl shard missing`",
+            pluralize(shards.len(), "shard"),
+            ranges[0].cause.replace('_', " "),
+            missing::describe_state(&MissingRangeReport { windows_left, ..ranges[0].clone() })
+        );
+        finding(
+            if state == MissingState::NoSource { Severity::Fail } else { Severity::Warn },
+            node,
+            "missing",
+            detail,
+        )
+    };
+    groups.into_iter().map(describe).collect()
 }
 
 /// Findings about the other regions, and about the standbys of tenants.
@@ -141,7 +167,10 @@ fn archive_findings(node: &ArchiveNodeReport) -> Vec<Finding> {
             )
         }),
     });
-    upload.chain(restore).collect()
+    let cleanup = node.cleanup_error.iter().map(|error| {
+        finding(Severity::Warn, &node.node, "archive", format!("old objects are not removed: {error}"))
+    });
+    upload.chain(cleanup).chain(restore).collect()
 }
 
 /// Returns the findings about a member, and its report if it responded.
@@ -264,17 +293,23 @@ fn evaluate_report(
     findings
 }
 
+fn storage_problems(id: &str, report: &NodeReport) -> Vec<Finding> {
+    let failed = report.storage_problem.iter().map(|problem| {
+        format!("rejects writes: {problem}. The node recovers automatically once the disk works and has free space")
+    });
+    let damaged = report.storage_damage.iter().map(|damage| {
+        format!(
+            "the database is damaged: {damage}. Unless the node restarts by itself, stop it and run `saturn salvage` \
+             (err-saturn-data-damaged)"
+        )
+    });
+    failed.chain(damaged).map(|detail| finding(Severity::Fail, id, "storage", detail)).collect()
+}
+
 /// The problems that a member reports about itself.
 fn reported_problems(id: &str, report: &NodeReport) -> Vec<Finding> {
-    let mut findings = Vec::new();
+    let mut findings = storage_problems(id, report);
     let mut add = |verdict, check, detail: String| findings.push(finding(verdict, id, check, detail));
-    if let Some(problem) = &report.storage_problem {
-        let detail = format!(
-            "rejects writes: {problem}. The node recovers automatically once the disk works and has free \
-             space"
-        );
-        add(Severity::Fail, "storage", detail);
-    }
     if let Some(jump_ms) = report.clock_jump_ms {
         let hours = jump_ms as f64 / 3_600_000.0;
         let detail = format!(
@@ -317,8 +352,7 @@ fn reported_problems(id: &str, report: &NodeReport) -> Vec<Finding> {
     }
     if report.lost_shards > 0 {
         let detail = format!(
-            "the disk lost data: {} shards are not read from this node until they are repaired from the \
-             other replicas",
+            "the disk lost data: {} shards are being repaired from the other replicas",
             report.lost_shards
         );
         add(Severity::Warn, "replica", detail);
@@ -423,6 +457,7 @@ mod tests {
             clock_jump_ms: None,
             behind_since: None,
             lost_shards: 0,
+            storage_damage: None,
             unreachable: BTreeMap::new(),
             resent_segments_ratio: None,
             blocked: Vec::new(),

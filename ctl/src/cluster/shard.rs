@@ -5,6 +5,7 @@ use clap::{Args, Subcommand};
 use saturn_proto::report::{RepairReport, RingReport, ShardReport, SlotMoveReport};
 
 use crate::api::{ApiClient, NodeArg};
+use crate::cluster::missing::{self, AcceptLossArgs};
 use crate::cluster::ring::{self, describe_history};
 use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
@@ -26,6 +27,13 @@ pub(crate) enum ShardCommand {
         #[command(flatten)]
         digest: DigestArg,
     },
+    /// List the time ranges that replicas lack, and how far they have fetched them.
+    #[command(
+        after_help = "Exit codes: 0 all ranges can be filled, 3 some have no source, 1 the request failed."
+    )]
+    Missing,
+    /// Give up the missing ranges that have no source, so that queries of them stop warning.
+    AcceptLoss(AcceptLossArgs),
 }
 
 #[derive(Args)]
@@ -49,6 +57,8 @@ pub(crate) async fn run(api: &ApiClient, command: &ShardCommand, output: Output)
     let (mut parameters, digest, describe): (_, _, fn(&[ShardReport]) -> String) = match command {
         ShardCommand::Ls { digest } => (vec![], digest, table),
         ShardCommand::Show { shard, digest } => (vec![("shard", shard.to_string())], digest, describe_one),
+        ShardCommand::Missing => return missing::list(api, output).await,
+        ShardCommand::AcceptLoss(args) => return missing::accept_loss(api, args, output).await,
     };
     let path = "/api/v1/status/shards";
     let reports: Vec<ShardReport> = if digest.digest {

@@ -232,6 +232,9 @@ fn describe_report(report: &CheckReport) -> String {
     let verdict = if report.is_clean() { "no damage" } else { "DAMAGED" };
     let CheckReport { segments, samples, rows, bytes, .. } = report;
     let size = format_bytes(*bytes);
+    if !report.is_clean() {
+        text += "Replicas heal by themselves. For a node without other replicas, run `saturn salvage`.\n";
+    }
     text + &format!("{segments} segments, {samples} samples, {rows} rows, {size} read: {verdict}\n")
 }
 

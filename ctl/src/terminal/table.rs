@@ -7,6 +7,11 @@ use super::escape;
 /// Longer cells are cut. JSON output has the whole text.
 const CELL_CHARS_MAX: usize = 500;
 
+/// Whether a table shows only the beginning of this cell.
+pub(crate) fn is_cut(text: &str) -> bool {
+    text.chars().count() > CELL_CHARS_MAX
+}
+
 fn format_cell(text: &str) -> String {
     let cut = text.char_indices().nth(CELL_CHARS_MAX).map(|(end, _)| format!("{}...", &text[..end]));
     escape::line(cut.as_deref().unwrap_or(text))

@@ -411,6 +411,11 @@ impl Selection {
         }
     }
 
+    /// The selected sample times, with an exclusive end.
+    pub fn times(&self) -> std::ops::Range<i64> {
+        self.start.0..self.end.0.saturating_add(1)
+    }
+
     /// Whether this is [`Selection::whole_tenant`].
     pub fn is_whole_tenant(&self) -> bool {
         self.matchers.is_empty() && (self.start.0, self.end.0) == (i64::MIN, i64::MAX)

@@ -49,7 +49,8 @@ pub struct RenderedAnnotations {
 
 impl Annotations {
     /// Adds a warning. `text` excludes the `PromQL warning:` prefix.
-    pub(crate) fn warn(&mut self, span: Span, text: &str) {
+    /// Adds a warning about a part of the query.
+    pub fn warn(&mut self, span: Span, text: &str) {
         add(&mut self.warnings, Annotation { text: format!("PromQL warning: {text}"), span, repair: None });
     }
 

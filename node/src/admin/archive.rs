@@ -5,10 +5,11 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::response::Response;
 use saturn_api::{ApiError, Params, Warnings, success_of};
+use saturn_model::{Selection, TenantId};
 use saturn_proto::report::{ArchiveNodeReport, ArchiveReport};
 
 use super::AdminState;
-use crate::archiver::{ArchiveRequest, Archiver, RestoreOptions, SERVICE};
+use crate::archiver::{ArchiveRequest, Archiver, RestoreOptions, RestoreScope, SERVICE, SaveOptions};
 
 /// Default maximum age of the raw samples that are restored.
 const DEFAULT_RAW_AGE_MS: i64 = 30 * 86_400_000;
@@ -28,10 +29,15 @@ pub(crate) async fn status(State(admin): State<AdminState>) -> Result<Response, 
 }
 
 /// `POST /api/v1/admin/archive/save`: starts to bring the archive up to date, without waiting for the end.
-/// With `accept_loss`, objects that the store has lost are replaced with the nodes' samples.
+/// With `accept_loss`, objects that the store has lost are replaced with the nodes' samples. With `all`, windows that are
+/// not over are included. Each `damaged` names an object to replace.
 pub(crate) async fn save(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
-    let accepts_loss = params.get("accept_loss") == Some("true");
-    report(&admin, if accepts_loss { ArchiveRequest::AcceptLoss } else { ArchiveRequest::Report(true) }).await
+    let options = SaveOptions {
+        accepts_loss: params.get("accept_loss") == Some("true"),
+        includes_open_windows: params.get("all") == Some("true"),
+        damaged: params.all("damaged").map(str::to_owned).collect(),
+    };
+    report(&admin, options.into()).await
 }
 
 async fn report(admin: &AdminState, request: ArchiveRequest) -> Result<Response, ApiError> {
@@ -50,22 +56,63 @@ async fn report(admin: &AdminState, request: ArchiveRequest) -> Result<Response,
 
 /// `POST /api/v1/admin/archive/restore`: restores the latest state of the archive, or that of `time`. Of days
 /// older than `samples`, only downsampled data is restored; their raw samples are read from the archive.
+/// `tenant`, `match[]`, `start` and `end` limit it to some samples.
 pub(crate) async fn restore(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
     let (archiver, serving) = (archiver(&admin)?, admin.state.serving()?);
-    let at_ms = params.time("time")?.map(|time| time.0);
-    let samples = params.duration_ms("samples")?.unwrap_or(DEFAULT_RAW_AGE_MS);
-    let samples = Duration::from_millis(u64::try_from(samples).unwrap_or(0));
-    let [is_read_only, with_settings] =
-        ["read_only", "with_settings"].map(|name| params.get(name) == Some("true"));
-    let plan =
-        archiver.plan_restore(&serving, RestoreOptions { at_ms, samples, is_read_only, with_settings }).await;
-    let plan = plan.map_err(|error| ApiError::unavailable(format!("cannot restore: {error:#}")))?;
-    for (node, response) in
-        serving.cluster.call_members_json::<()>(SERVICE, &ArchiveRequest::Restore(plan)).await?
-    {
-        if let Err(error) = response {
-            return Err(ApiError::unavailable(format!("cannot start the restore on {node}: {error}")));
-        }
-    }
+    archiver.start_restore(&serving, restore_options(&params)?).await.map_err(cannot_restore)?;
     Ok(success_of(&(), &Warnings::default()))
+}
+
+/// `POST /api/v1/admin/archive/restore/plan`: what a restore with these parameters would do. Changes nothing.
+pub(crate) async fn plan_restore(
+    State(admin): State<AdminState>,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let (archiver, serving) = (archiver(&admin)?, admin.state.serving()?);
+    let plan =
+        archiver.describe_restore(&serving, &restore_options(&params)?).await.map_err(cannot_restore)?;
+    Ok(success_of(&plan, &Warnings::default()))
+}
+
+fn cannot_restore(error: anyhow::Error) -> ApiError {
+    ApiError::unavailable(format!("cannot restore: {error:#}"))
+}
+
+fn restore_options(params: &Params) -> Result<RestoreOptions, ApiError> {
+    let samples = params.duration_ms("samples")?.unwrap_or(DEFAULT_RAW_AGE_MS);
+    let options = RestoreOptions {
+        at_ms: params.time("time")?.map(|time| time.0),
+        samples: Duration::from_millis(u64::try_from(samples).unwrap_or(0)),
+        is_read_only: params.get("read_only") == Some("true"),
+        with_settings: params.get("with_settings") == Some("true"),
+        scope: restore_scope(params)?,
+    };
+    if options.with_settings && !options.scope.is_everything() {
+        return Err(ApiError::parameter(
+            "with_settings",
+            "settings cannot be restored together with only some samples",
+        ));
+    }
+    Ok(options)
+}
+
+fn restore_scope(params: &Params) -> Result<RestoreScope, ApiError> {
+    let start = params.time("start")?.map_or(i64::MIN, |start| start.0);
+    let end = params.time("end")?.map_or(i64::MAX, |end| end.0);
+    if end < start {
+        return Err(ApiError::parameter("end", "end timestamp must not be before start time"));
+    }
+
+    let tenant = params.get("tenant").map(TenantId::new).transpose();
+    let tenant = tenant.map_err(|error| ApiError::parameter("tenant", &error.to_string()))?;
+    let series = match (tenant.map(Selection::whole_tenant), params.selectors()?) {
+        (None, selectors) if !selectors.is_empty() => {
+            return Err(ApiError::parameter("match[]", "a selector needs a tenant"));
+        }
+        (Some(all), selectors) if !selectors.is_empty() => {
+            selectors.into_iter().map(|matchers| Selection { matchers, ..all.clone() }).collect()
+        }
+        (all, _) => Vec::from_iter(all),
+    };
+    Ok(RestoreScope { series, times: start..end.saturating_add(1) })
 }

@@ -128,7 +128,7 @@ pub(crate) async fn shards(
 }
 
 /// The parameter `shard`, if given.
-fn shard_in(params: &Params) -> Result<Option<u16>, ApiError> {
+pub(super) fn shard_in(params: &Params) -> Result<Option<u16>, ApiError> {
     let shard = params.get("shard").map(str::parse::<u16>).transpose();
     shard.map_err(|_| ApiError::parameter("shard", "expected a shard number"))
 }

@@ -6,7 +6,9 @@ use axum::routing::{get, post};
 use saturn_api::{AdminApi, ApiError, Permission, RouteGroup, form_routes};
 use saturn_ring::AccessScope;
 
-use super::{AdminState, archive, forwarding, inventories, keys, queries, ring, status, storage, tenants};
+use super::{
+    AdminState, archive, forwarding, inventories, keys, missing, queries, ring, status, storage, tenants,
+};
 
 /// All routes of the admin and status API.
 pub(crate) fn routes(admin: &AdminState) -> Vec<RouteGroup> {
@@ -76,6 +78,7 @@ fn status(admin: AdminState) -> Router {
         .route("/api/v1/status/ring/history", get(ring::history))
         .route("/api/v1/status/ring/owners", get(ring::owners))
         .route("/api/v1/status/shards", get(ring::shards))
+        .route("/api/v1/status/shards/missing", get(missing::list))
         .route("/api/v1/status/archive", get(archive::status));
     form_routes(routes).with_state(admin)
 }
@@ -109,7 +112,9 @@ fn changes(admin: AdminState) -> Router {
         .route("/api/v1/admin/keys/{id}/{action}", post(keys::change))
         .route("/api/v1/admin/recover", post(ring::recover))
         .route("/api/v1/admin/ring/{action}", post(ring::change))
+        .route("/api/v1/admin/shards/accept_loss", post(missing::accept_loss))
         .route("/api/v1/admin/archive/restore", post(archive::restore))
+        .route("/api/v1/admin/archive/restore/plan", post(archive::plan_restore))
         .route("/api/v1/admin/archive/save", post(archive::save));
     form_routes(routes).with_state(admin)
 }

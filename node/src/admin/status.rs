@@ -161,6 +161,7 @@ pub(crate) async fn ring(State(admin): State<AdminState>) -> Result<Response, Ap
 pub(crate) async fn node(State(admin): State<AdminState>) -> Result<Response, ApiError> {
     let (engine, cluster) = (admin.state.engine()?, admin.state.cluster()?);
     let health = cluster.health();
+    let storage_damage = engine.database_damage();
     let counting = tokio::task::spawn_blocking(move || engine.stats());
     let is_disk_hung = health.disk_problem.is_some();
     let stats = tokio::select! {
@@ -182,6 +183,7 @@ pub(crate) async fn node(State(admin): State<AdminState>) -> Result<Response, Ap
         web_certificate_expires: admin.authenticator.certificate_expires(),
         node_certificate_expires: health.certificate_expires,
         storage_problem: health.storage_problem,
+        storage_damage,
         clock_jump_ms: admin.clock.jump().map(|jump| jump.by_ms),
         behind_since: health.lagging_since,
         lost_shards: health.lost_shards,

@@ -30,25 +30,14 @@ pub(crate) async fn delete_series(
     let selection = |matchers| Selection { tenant: tenant.id.clone(), matchers, start, end, windows: None };
     let selections: Vec<Selection> = selectors.into_iter().map(selection).collect();
     admin.replicator.delete_series(&tenant.id, &selections).await?;
-    let warning = is_widened(&admin, start, end).then_some([(WARNING, WIDENED)]);
+
+    let is_widened = !admin.state.cluster()?.cut_periods(&selections[0]).is_empty();
+    let warning = is_widened.then_some([(WARNING, WIDENED)]);
     Ok((StatusCode::NO_CONTENT, warning, ()).into_response())
 }
 
 const WIDENED: &str = "299 saturn \"the range ends in a downsampled day; downsampled series lose whole \
      periods of their finest resolution\"";
-
-/// Whether an end of a deletion cuts a period of a day that this node has downsampled.
-fn is_widened(admin: &AdminState, start: TimestampMs, end: TimestampMs) -> bool {
-    const DAY_MS: i64 = 86_400_000;
-    let Ok(serving) = admin.state.serving() else { return false };
-    let cuts = [start.0.saturating_sub(1), end.0].into_iter().filter(|time| time % (DAY_MS / 4) != 0);
-    let days: Vec<i64> = cuts.map(|time| time.div_euclid(DAY_MS)).collect();
-    let shards = serving.cluster.held_shards().unwrap_or_default();
-    shards
-        .into_iter()
-        .flat_map(|shard| serving.engine.days(shard))
-        .any(|day| day.is_downsampled && days.contains(&day.start.0.div_euclid(DAY_MS)))
-}
 
 /// `POST /api/v1/admin/tsdb/clean_tombstones`: frees the space of deleted samples, for all tenants.
 pub(crate) async fn clean_tombstones(State(admin): State<AdminState>) -> Result<StatusCode, ApiError> {

@@ -4,15 +4,21 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use saturn_archive::{
-    ArchiveLeaderState, ArchiveRound, ArchiveSpan, PendingObject, ShardDeletions, ShardGroup, StoreWrite,
+    ArchiveLeaderState, ArchiveRound, ArchiveSpan, PREFIX, PendingObject, ShardDeletions, ShardGroup,
+    StoreWrite, read_index, with_deletions,
 };
 use saturn_cluster::families::Backup;
 use saturn_cluster::{Cluster, ClusterError, ClusterSettings, Leadership, Serving, StoreEntry};
 use saturn_model::{ShardId, TenantId, TimestampMs};
-use saturn_ring::{ArchivedObject, PARQUET_EXPORT, TenantSetting};
+use saturn_ring::{ArchiveIndex, ArchivedObject, LossCause, PARQUET_EXPORT, TenantSetting};
 use saturn_storage::KeyValue;
 
 use super::Archiver;
+use crate::archiver::restore::job::RestoreJob;
+use crate::archiver::schedule::RoundPlan;
+
+/// Maximum size of the entries that are written at once.
+const BATCH_BYTES: usize = 512 << 10;
 
 pub(super) struct LedShard<'a> {
     pub(super) archiver: &'a Archiver,
@@ -24,28 +30,57 @@ pub(super) fn deletions(cluster: &Cluster, shard: ShardId) -> Result<ShardDeleti
     cluster.deletions(shard).map(|(through, unsettled)| ShardDeletions { through, unsettled })
 }
 
-pub(super) fn store_entry(StoreWrite { key, value }: StoreWrite) -> StoreEntry {
+/// A shard's index with the deletions of its record, and the number of the last deletion.
+pub(super) fn read_shard_index(
+    cluster: &Cluster,
+    shard: ShardId,
+) -> Result<(ArchiveIndex, u64), ClusterError> {
+    // A deletion leaves the record only after it is in the shard store, so this order misses none.
+    let deletions = deletions(cluster, shard)?;
+    let index = read_index(&cluster.read_entries(shard, PREFIX)?);
+    Ok((with_deletions(index, &deletions), deletions.through))
+}
+
+fn store_entry(StoreWrite { key, value }: StoreWrite) -> StoreEntry {
     StoreEntry { key, value }
 }
 
+fn pending(key: &str, reason: String) -> PendingObject {
+    PendingObject { key: key.to_owned(), reason, is_loss: false }
+}
+
 impl LedShard<'_> {
-    /// Runs one round of archiving for the shard.
+    /// Copies the writes that this node has missed, because a round considers only the days on this node.
+    async fn gather(&self, state: &ArchiveLeaderState, plan: &RoundPlan) -> Option<PendingObject> {
+        let cluster = &self.serving.cluster;
+        if !plan.includes_open_windows && !state.is_listing_due() && !cluster.is_catching_up() {
+            return None;
+        }
+        let until = if plan.includes_open_windows { i64::MAX } else { self.archiver.clock.now_ms() };
+        let error = cluster.sync_missed_from_quorum(self.lead.shard, TimestampMs(until)).await.err()?;
+        Some(pending("missed writes", format!("{error:#}")))
+    }
+
+    /// Runs one round of archiving for the shard. `owner` is this cluster's number as the owner of the bucket.
     pub(super) async fn archive(
         &self,
         state: &mut ArchiveLeaderState,
-        accepts_loss: bool,
+        plan: &RoundPlan,
+        owner: u64,
     ) -> Result<Vec<PendingObject>> {
         let Self { archiver, serving, lead } = *self;
-        serving.cluster.confirm_leadership(lead).await?;
-        let settings = serving.cluster.settings()?;
-        // A round considers only the days on this node, so the node must first fetch any that it missed.
-        let mut gathered = Ok(());
-        if state.is_listing_due() || serving.cluster.is_catching_up() {
-            gathered = serving
-                .cluster
-                .sync_missed_from_quorum(lead.shard, TimestampMs(archiver.clock.now_ms()))
-                .await;
+        let cluster = &serving.cluster;
+        let _no_merge = archiver.index_locks.lock(lead.shard).await;
+        cluster.confirm_leadership(lead).await?;
+        if let Some(job) = RestoreJob::read(cluster, lead.shard)?.filter(|job| !job.is_merged) {
+            return Ok(vec![pending(
+                "catalogue",
+                job.error.unwrap_or_else(|| "a restore is merging it".to_owned()),
+            )]);
         }
+
+        let gathered = self.gather(state, plan).await;
+        let settings = cluster.settings()?;
         let round = ArchiveRound {
             view: &archiver.view,
             engine: &serving.engine,
@@ -55,18 +90,44 @@ impl LedShard<'_> {
             retention_ms: archiver.clock.retention_ms(),
             parquet_tenants: self.parquet_tenants(&settings),
             settings: (lead.shard == ShardId(0)).then(|| serde_json::to_vec(&settings)).transpose()?,
-            accepts_loss,
+            accepts_loss: plan.accepts_loss,
+            includes_open_windows: plan.includes_open_windows,
+            scrubs: plan.scrubs,
+            owner,
+            shard_count: cluster.supports_missing_ranges().then(|| cluster.shard_count()).transpose()?,
         };
-        let mut pending = round.run(self, state).await?;
-        if let Err(error) = gathered {
-            pending.push(PendingObject {
-                key: "missed writes".into(),
-                reason: format!("{error:#}"),
-                is_loss: false,
-            });
+        let mut undone = round.run(self, state).await?;
+
+        if gathered.is_some() {
             state.request_listing();
         }
-        Ok(pending)
+        undone.extend(gathered);
+        undone.extend(self.lost_samples());
+        Ok(undone)
+    }
+
+    /// A round does not notice a day that this node lacks altogether.
+    fn lost_samples(&self) -> Option<PendingObject> {
+        let mut ranges = self.serving.cluster.own_missing_ranges_of(self.lead.shard).into_iter();
+        let has_lost =
+            ranges.any(|range| !LossCause::from_name(&range.cause).is_some_and(LossCause::is_restore));
+        has_lost.then(|| {
+            pending("missing ranges", "this node lacks samples: see `saturnctl shard missing`".to_owned())
+        })
+    }
+
+    /// Writes entries of any total size, in order.
+    pub(super) async fn write_in_batches(&self, writes: Vec<StoreWrite>) -> Result<()> {
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        for write in writes {
+            bytes += write.key.len() + write.value.as_ref().map_or(0, Vec::len);
+            batch.push(write);
+            if bytes >= BATCH_BYTES {
+                self.write_entries(std::mem::take(&mut batch)).await?;
+                bytes = 0;
+            }
+        }
+        if batch.is_empty() { Ok(()) } else { self.write_entries(batch).await }
     }
 
     /// The tenants that have the Parquet export enabled.

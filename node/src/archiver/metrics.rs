@@ -24,6 +24,9 @@ pub(super) struct ArchiveMetrics {
     pub(super) restoring: Gauge,
     /// When the archive was last up to date.
     pub(super) done: Gauge<f64, AtomicU64>,
+    /// The time before which it has all samples of the shards that this node leads.
+    pub(super) covered: Gauge<f64, AtomicU64>,
+    pub(super) lag_max: Gauge<f64, AtomicU64>,
 }
 
 impl ArchiveMetrics {
@@ -70,6 +73,18 @@ impl ArchiveMetrics {
             "Unix time at which this node last had no pending uploads, or its start time",
             Unit::Seconds,
             metrics.done.clone(),
+        );
+        registry.register_with_unit(
+            "saturn_archive_covered_timestamp",
+            "Unix time before which the archive has all samples of the shards that this node leads, or its start time",
+            Unit::Seconds,
+            metrics.covered.clone(),
+        );
+        registry.register_with_unit(
+            "saturn_archive_lag_max",
+            "The value of --archive.lag-max",
+            Unit::Seconds,
+            metrics.lag_max.clone(),
         );
         metrics
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use saturn_api::PendingRestore;
-use saturn_archive::{OWNERS, PREFIX};
+use saturn_archive::{Owner, PREFIX};
 use saturn_cluster::Cluster;
 
 use super::{Archiver, STARTUP_POLL_INTERVAL};
@@ -38,7 +38,8 @@ impl Archiver {
             return Ok(false);
         }
 
-        let is_unused = self.view.bucket().list(OWNERS).await?.is_empty();
-        Ok(!is_unused && !self.was_owner(cluster.settings()?.cluster).await?)
+        let bucket = self.view.bucket();
+        Ok(Owner::read(bucket).await?.is_some()
+            && !Owner::has_been(bucket, cluster.settings()?.cluster).await?)
     }
 }

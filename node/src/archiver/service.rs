@@ -1,14 +1,17 @@
-//! Handles the archive requests that one node sends to all members.
+//! Handles the archive requests that one node sends to all members, or to the leader of a shard.
 
 use std::sync::Arc;
 
 use saturn_cluster::families::{Backup, KeyFamily, Quota, Standby, family};
-use saturn_cluster::{Json, Service, ServiceCall, ServiceError, ServiceResult, encode_json};
+use saturn_cluster::{Json, Rejection, Service, ServiceCall, ServiceError, ServiceResult, encode_json};
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use super::Archiver;
 use crate::archiver::eviction::Eviction;
-use crate::archiver::restore::RestorePlan;
+use crate::archiver::group::{LedShard, read_shard_index};
+use crate::archiver::restore::job::RestoreRequest;
+use crate::archiver::schedule::SaveOptions;
 
 pub(crate) const SERVICE: Service = Service::new("archiver");
 pub(crate) const INDEX: KeyFamily =
@@ -23,33 +26,77 @@ pub(crate) enum ArchiveRequest {
     /// Starts a round that replaces lost objects with the nodes' samples, and returns the node's status.
     #[serde(rename = "AcceptArchiveLoss")]
     AcceptLoss,
-    /// Starts to restore the node's shards.
-    Restore(RestorePlan),
+    /// Starts a round with options that release 0.3.0 does not have, and returns the node's status.
+    SaveArchive(SaveOptions),
+    /// Gives a shard the job of a restore.
+    BeginRestore(Box<RestoreRequest>),
+    /// Announces that all shards have the job with this id.
+    RestoreStarted(Uuid),
+    /// Returns the deletions in a shard's index.
+    ListDeletions,
+    /// Starts a restore in release 0.3.0.
+    Restore(serde_json::Value),
     /// Drops archived days before their retention ends.
     #[serde(rename = "Release")]
     Evict(Eviction),
 }
 
+impl From<SaveOptions> for ArchiveRequest {
+    fn from(options: SaveOptions) -> Self {
+        match options {
+            _ if options.includes_open_windows || !options.damaged.is_empty() => Self::SaveArchive(options),
+            _ if options.accepts_loss => Self::AcceptLoss,
+            _ => Self::Report(true),
+        }
+    }
+}
+
 pub(crate) async fn handle(
     archiver: Option<Arc<Archiver>>,
     Json(request): Json<ArchiveRequest>,
-    _: ServiceCall,
+    call: ServiceCall,
 ) -> ServiceResult {
     let missing = "no archive is configured on this node: set --archive.url on all nodes \
                    (err-saturn-archive-not-configured)";
     let archiver = archiver.ok_or_else(|| ServiceError::unavailable(missing))?;
-    let report = match request {
-        ArchiveRequest::Report(false) => archiver.node_report(),
-        ArchiveRequest::Report(true) => archiver.trigger(false),
-        ArchiveRequest::AcceptLoss => archiver.trigger(true),
+    Ok(match request {
+        ArchiveRequest::Report(false) => encode_json(&archiver.node_report()),
+        ArchiveRequest::Report(true) => encode_json(&archiver.trigger(SaveOptions::default())),
+        ArchiveRequest::AcceptLoss => {
+            encode_json(&archiver.trigger(SaveOptions { accepts_loss: true, ..SaveOptions::default() }))
+        }
+        ArchiveRequest::SaveArchive(options) => encode_json(&archiver.trigger(options)),
+        ArchiveRequest::BeginRestore(request) => {
+            let shard = LedShard {
+                archiver: &archiver,
+                serving: &*archiver.state.serving()?,
+                lead: call.leadership()?,
+            };
+            encode_json(&shard.begin_restore(*request).await.map_err(service_error)?)
+        }
+        ArchiveRequest::RestoreStarted(id) => {
+            archiver.restores.lock().begin(id);
+            archiver.restore_wake.notify_one();
+            encode_json(&())
+        }
+        ArchiveRequest::ListDeletions => {
+            let (index, _) = read_shard_index(&archiver.state.cluster()?, call.leadership()?.shard)?;
+            encode_json(&Vec::from_iter(index.deletions.into_values()))
+        }
         ArchiveRequest::Restore(plan) => {
-            archiver.begin_restore(archiver.state.serving()?, plan).map_err(ServiceError::unavailable)?;
-            return Ok(encode_json(&()));
+            archiver.store_earlier_restore(&plan).map_err(ServiceError::unavailable)?;
+            return Err(ServiceError::unavailable(
+                "it will restore its shards once all members run its version of saturn",
+            ));
         }
-        ArchiveRequest::Evict(eviction) => {
-            archiver.evict(&eviction);
-            return Ok(encode_json(&()));
-        }
-    };
-    Ok(encode_json(&report))
+        ArchiveRequest::Evict(eviction) => encode_json(&archiver.evict(&eviction)),
+    })
+}
+
+/// Only errors of the cluster are worth a retry.
+fn service_error(error: anyhow::Error) -> ServiceError {
+    match error.downcast::<saturn_cluster::ClusterError>() {
+        Ok(error) => error.into(),
+        Err(error) => Rejection { status: 409, message: format!("{error:#}") }.into(),
+    }
 }

@@ -6,8 +6,8 @@ use saturn_archive::{Bucket, Cipher};
 use saturn_cluster::{SecretFile, Secrets};
 
 use super::settings::{
-    ARCHIVE_ALLOW_UNENCRYPTED, ARCHIVE_CACHE, ARCHIVE_KEY_FILE, ARCHIVE_RELEASE_ABOVE, ARCHIVE_RETENTION,
-    ARCHIVE_URL,
+    ARCHIVE_ALLOW_UNENCRYPTED, ARCHIVE_CACHE, ARCHIVE_KEY_FILE, ARCHIVE_LAG_MAX, ARCHIVE_RELEASE_ABOVE,
+    ARCHIVE_RETENTION, ARCHIVE_URL,
 };
 use super::value::Value;
 use super::{ConfigError, RawSettings};
@@ -23,6 +23,8 @@ pub(crate) struct ArchiveConfig {
     allows_unencrypted: bool,
     /// Retention of the archive. `None` means forever.
     pub(crate) retention: Option<Duration>,
+    /// Maximum age of samples that are not archived.
+    pub(crate) lag_max: Duration,
     /// Size of the cache on disk.
     pub(crate) cache_bytes: u64,
     /// Disk usage above which archived days are evicted early.
@@ -48,6 +50,7 @@ impl ArchiveConfig {
             secrets: raw.explicit(ARCHIVE_KEY_FILE).map(read_secrets).transpose()?,
             allows_unencrypted: raw.value(ARCHIVE_ALLOW_UNENCRYPTED).switch()?,
             retention: raw.value(ARCHIVE_RETENTION).retention()?,
+            lag_max: raw.value(ARCHIVE_LAG_MAX).duration()?,
             cache_bytes: raw.value(ARCHIVE_CACHE).integer::<u64>()? * MIB,
             evict_above_percent: raw.value(ARCHIVE_RELEASE_ABOVE).integer()?,
         };

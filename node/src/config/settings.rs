@@ -678,6 +678,16 @@ pub(super) const SETTINGS: &[Setting] = &[
         help: "Retention of samples in the archive.",
     },
     Setting {
+        flag: ARCHIVE_LAG_MAX,
+        kind: Kind::Duration,
+        unit: "milliseconds",
+        min: 300_000,
+        max: 14_400_000,
+        default: "4h",
+        help: "Maximum age of samples that are not in the archive yet. Below 4h, the current 2h window is \
+               uploaded again and again.",
+    },
+    Setting {
         flag: ARCHIVE_CACHE,
         kind: Kind::Integer,
         unit: "MiB",

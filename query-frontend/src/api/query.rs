@@ -9,7 +9,7 @@ use axum::response::Response;
 use saturn_api::{
     ApiError, LabelFilters, ListFrame, Params, Tenants, Warnings, success_of, success_streamed,
 };
-use saturn_cluster::{Cluster, Serving};
+use saturn_cluster::Serving;
 use saturn_model::{Labels, LimitedList, Matcher, SampleBudget, Selection, TenantId, TimestampMs};
 use saturn_promql::{SampleStats, StagePlan, Value};
 use saturn_proto::region::list_request::Kind;
@@ -23,7 +23,7 @@ use super::results::{query_response, write_labels, write_string};
 use super::trace::Trace;
 use crate::admission::QueryContext;
 use crate::estimate::PlannedRead;
-use crate::fanout::{describe_missing, describe_restore, no_shard_responded};
+use crate::fanout::{describe_missing, no_shard_responded};
 use crate::frontend::{CacheMode, QueryRequest, QueryResponse, QueryTime, QueryTimings, ReadResolution};
 use crate::global::lists::{ListQuery, Lists};
 use crate::tenants::{self, OWN_TENANT_LABEL, TENANT_LABEL};
@@ -284,15 +284,6 @@ impl<'a, T: Ord + Send + 'static> Listing<'a, T> {
         ListBounds { limit: self.limit, budget: &self.budget }
     }
 
-    /// Adds a warning if the selections' samples are still being restored.
-    fn warn_of_restore(&mut self, cluster: &Cluster, selections: &[Selection]) -> Result<(), ApiError> {
-        let missing =
-            Vec::from_iter(selections.iter().find_map(|selection| describe_restore(cluster, selection)));
-        check_partial_response(self.params, &missing)?;
-        self.missing.extend(missing);
-        Ok(())
-    }
-
     /// Adds the items of one selection. `shards` is the number of shards that were asked.
     fn add(
         &mut self,
@@ -381,10 +372,9 @@ pub(crate) async fn series(
     }
     let (selections, context) =
         (selections(&tenants, &params, WithoutMatch::Reject)?, QueryContext::of_request(&tenants));
-    let Serving { cluster, coordinator, .. } = &*api.state.serving()?;
+    let Serving { coordinator, .. } = &*api.state.serving()?;
     let _permit = api.frontend.admit(&context).await?;
     let mut listing = Listing::new(&params, api.frontend.budget(&context.limits))?;
-    listing.warn_of_restore(cluster, &selections)?;
     for selection in &selections {
         let response = coordinator.series(selection, listing.bounds()).await;
         let marked = |labels: Labels| {
@@ -410,10 +400,9 @@ pub(crate) async fn labels(
     }
     let (selections, context) =
         (selections(&tenants, &params, WithoutMatch::MatchAll)?, QueryContext::of_request(&tenants));
-    let Serving { cluster, coordinator, .. } = &*api.state.serving()?;
+    let Serving { coordinator, .. } = &*api.state.serving()?;
     let _permit = api.frontend.admit(&context).await?;
     let mut listing = Listing::new(&params, api.frontend.budget(&context.limits))?;
-    listing.warn_of_restore(cluster, &selections)?;
     for selection in &selections {
         let response = coordinator.label_names(selection, listing.bounds()).await;
         let shown = |name: String| match name.as_str() {
@@ -445,10 +434,9 @@ pub(crate) async fn label_values(
     }
     let (selections, context) =
         (selections(&tenants, &params, WithoutMatch::MatchAll)?, QueryContext::of_request(&tenants));
-    let Serving { cluster, coordinator, .. } = &*api.state.serving()?;
+    let Serving { coordinator, .. } = &*api.state.serving()?;
     let _permit = api.frontend.admit(&context).await?;
     let mut listing = Listing::new(&params, api.frontend.budget(&context.limits))?;
-    listing.warn_of_restore(cluster, &selections)?;
     if tenants.is_federated() && name == TENANT_LABEL {
         listing.items.extend(selections.iter().map(|selection| selection.tenant.to_string()));
         return Ok(listing.finish(write_string));

@@ -24,7 +24,7 @@ use saturn_replication::{Freshness, ReadError};
 
 use super::{QueryApi, regions};
 use crate::admission::QueryContext;
-use crate::fanout::{describe_missing, describe_restore, describe_unread};
+use crate::fanout::{describe_missing, describe_unread};
 
 /// Maximum size of a request, compressed or not. It holds only matchers and times.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
@@ -92,7 +92,7 @@ pub(crate) async fn read(
 
 /// The series of one query, and a message if they are incomplete.
 async fn select(
-    Serving { cluster, coordinator, .. }: &Serving,
+    Serving { coordinator, .. }: &Serving,
     tenant: &saturn_replication::Tenant,
     query: &Query,
     matchers: Vec<Matcher>,
@@ -118,7 +118,6 @@ async fn select(
         .into_iter()
         .next()
         .or_else(|| describe_unread(&response.value));
-    let missing = missing.or_else(|| describe_restore(cluster, &selection));
     // Downsampled data is read in whole periods, so trim it to the range.
     let within = |series: SeriesColumns| {
         let is_whole = series.omitted.is_empty() && series.histograms.omitted.is_empty();

@@ -14,7 +14,7 @@ use super::parts::LocalRead;
 use super::sources::{Reader, Reply, Source};
 use crate::admission::QueryContext;
 use crate::error::QueryError;
-use crate::fanout::{QuorumSource, describe_missing, describe_restore, no_shard_responded};
+use crate::fanout::{QuorumSource, describe_missing, no_shard_responded};
 use crate::frontend::Frontend;
 
 /// The kind of list that a request asks for.
@@ -123,7 +123,6 @@ pub(crate) async fn list_locally(
     let mut listing = Listing { response: &mut response, shards: read.tenant.read_shards.len() };
     for matchers in filters.alternatives().iter().cloned() {
         let selection = Selection { tenant: read.tenant.id.clone(), matchers, start, end, windows: None };
-        listing.response.missing.extend(describe_restore(&serving.cluster, &selection));
         match request.kind() {
             Kind::Series => listing.add(coordinator.series(&selection, bounds()).await, |labels| {
                 labels.as_encoded().to_owned()

@@ -121,7 +121,7 @@ impl WindowCache {
         drop(read);
 
         match outcome {
-            Ok(()) => replica.check_scan(source),
+            Ok(()) => replica.check_scan(source, selection),
             Err(Bypass::Rejected(rejection)) => Err(rejection),
             Err(Bypass::Unsuitable) => replica.scan_shard(source, selection, each),
         }

@@ -301,13 +301,14 @@ fn first_replicas<P: Peers>(
     shards: impl IntoIterator<Item = ShardId>,
 ) -> BTreeMap<ShardId, Option<NodeId>> {
     let (placement, rotation) = (core.placement.load(), rotation_of(selection));
+    let times = selection.times();
     let first = |shard| {
         let record = placement.record(shard)?;
-        if record.readers().any(|node| *node == core.me) {
+        if record.is_intact_reader(&core.me, &times) {
             return Some(core.me.clone());
         }
 
-        let order = preference_order(record, (&core.me, rotation), |node| core.peers.is_alive(node));
+        let order = preference_order(record, (&core.me, rotation), &times, |node| core.peers.is_alive(node));
         order.into_iter().next().map(|(node, _)| node)
     };
     shards.into_iter().map(|shard| (shard, first(shard))).collect()
@@ -340,7 +341,7 @@ pub(crate) async fn peer_digests<P: Peers>(
 ) -> Result<Option<Vec<PeerDigests>>, ReadError> {
     let placement = core.placement.load();
     let is_own = |shard: &ShardId| {
-        placement.record(*shard).is_some_and(|record| record.readers().any(|node| *node == core.me))
+        placement.record(*shard).is_some_and(|record| record.is_intact_reader(&core.me, &selection.times()))
     };
     if !shards.iter().all(is_own) {
         return Ok(None);
@@ -390,6 +391,7 @@ fn build_read<'a, P: Peers>(
 ) -> QuorumRead<'a, ReplicaResponse> {
     let (rotation, positions) = (rotation_of(selection), recorder_of(position));
     let (_, members_version) = core.tenant(&selection.tenant);
+    let times = selection.times();
     // Take the hashes before the local read. Samples that arrive in between are no evidence that other
     // replicas match.
     let hashes = Arc::new(local_hashes(core, selection, &shards));
@@ -449,7 +451,16 @@ fn build_read<'a, P: Peers>(
             sent.and(compared)
         }) as BoxFuture<'static, Result<(), PeerError>>
     };
-    QuorumRead { call: Arc::new(call), charge: None, combine: None, shards, rotation, local: None, position }
+    QuorumRead {
+        call: Arc::new(call),
+        charge: None,
+        combine: None,
+        shards,
+        times,
+        rotation,
+        local: None,
+        position,
+    }
 }
 
 /// Converts replies and forwards them to another channel.

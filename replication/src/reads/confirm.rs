@@ -58,6 +58,7 @@ pub(crate) async fn confirm_shards<P: Peers>(
     let Some((selection, hashes)) = hashes else { return Ok(None) };
     let at = Instant::now();
     let (range, tenant) = ((selection.start, selection.end), selection.tenant.clone());
+    let times = selection.times();
     let shards = hashes.keys().copied().collect();
     let (_, members_version) = core.tenant(&tenant);
     let peers = Arc::clone(&core.peers);
@@ -94,6 +95,7 @@ pub(crate) async fn confirm_shards<P: Peers>(
         charge: None,
         combine: None,
         shards,
+        times,
         // This node has all these shards, so the rotation has no effect.
         rotation: 0,
         local: Some(|shard, epoch| ShardMatch { shard, epoch, is_same: true }),
@@ -115,7 +117,7 @@ pub(crate) async fn confirm_shards<P: Peers>(
 }
 
 /// Returns the local hashes of the selected time range, for those of `shards` for which this node serves
-/// reads and needs another replica.
+/// reads of all that time and needs another replica.
 pub(super) fn local_hashes<P: Peers>(
     core: &CoordinatorContext<P>,
     selection: &Selection,
@@ -123,9 +125,8 @@ pub(super) fn local_hashes<P: Peers>(
 ) -> BTreeMap<ShardId, ShardHashes> {
     let placement = core.placement.load();
     let is_own = |shard: &ShardId| {
-        placement
-            .record(*shard)
-            .is_some_and(|record| record.quorum() > 1 && record.readers().any(|node| *node == core.me))
+        let replicated = placement.record(*shard).filter(|record| record.quorum() > 1);
+        replicated.is_some_and(|record| record.is_intact_reader(&core.me, &selection.times()))
     };
     let own = shards.iter().copied().filter(is_own);
     own.map(|shard| (shard, core.peers.local_hashes(shard, selection)))

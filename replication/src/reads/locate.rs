@@ -74,6 +74,7 @@ pub(crate) async fn locate<P: Peers>(
         charge: Some(Box::new(charge)),
         combine: None,
         shards: shards.iter().copied().collect(),
+        times: selection.times(),
         rotation: rotation_of(selection),
         local: None,
         position,

@@ -9,11 +9,15 @@
 //! on. Otherwise all shards start at the same position in their sorted replicas, the read's *rotation*. A read
 //! therefore calls only one quorum in each cell, and different reads spread over all nodes. A node that fills
 //! several slots is called once, and its response counts for each of them.
+//!
+//! A response does not count within the missing ranges of its replica. So a read is complete if each part of its time
+//! range has a quorum, even if no replica has all of it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use saturn_model::{Fingerprint, Selection, ShardId};
-use saturn_ring::{Epoch, NodeId, Placement, ShardRecord};
+use saturn_ring::{Epoch, MissingRanges, NodeId, Placement, ShardRecord};
 
 use crate::MissingShard;
 
@@ -30,6 +34,8 @@ pub struct ReplicaCall {
 pub struct ReadProgress<T> {
     shards: BTreeMap<ShardId, ShardRead<T>>,
     rotation: usize,
+    /// The sample times that are read.
+    times: Range<i64>,
     /// The nodes that have responded for any shard.
     responders: BTreeSet<NodeId>,
 }
@@ -44,8 +50,12 @@ struct ShardRead<T> {
     /// Number of slots whose node was called and has not responded.
     waiting: usize,
     responses: Vec<T>,
-    /// Number of slots whose node has responded. Their responses may already be merged.
-    responded: usize,
+    /// The node of each slot that has responded. Their responses may already be merged.
+    responded: Vec<NodeId>,
+    /// The missing ranges that overlap the read.
+    missing: MissingRanges,
+    /// The fewest slots that have responded with intact data, for any part of the time range.
+    intact: usize,
     failures: Vec<String>,
     restarts: u8,
 }
@@ -61,10 +71,12 @@ pub(crate) fn rotation_of(selection: &Selection) -> usize {
     hashes.fold(0, u128::wrapping_add) as usize
 }
 
-/// Returns the nodes of a shard's record in call order, each with its number of slots.
+/// Returns the nodes of a shard's record in call order, each with its number of slots. Live nodes that lack a part of
+/// `times` follow the other live ones.
 pub(crate) fn preference_order(
     record: &ShardRecord,
     (me, rotation): (&NodeId, usize),
+    times: &Range<i64>,
     is_alive: impl Fn(&NodeId) -> bool,
 ) -> Vec<(NodeId, usize)> {
     let mut slots: Vec<(NodeId, usize)> = Vec::with_capacity(record.slots.len());
@@ -85,11 +97,15 @@ pub(crate) fn preference_order(
         let first = first % group.len().max(1);
         group.rotate_left(first);
     }
-    mine.into_iter().chain(alive).chain(dead).collect()
+
+    let mut order: Vec<_> = mine.into_iter().chain(alive).collect();
+    order.sort_by_key(|(node, _)| record.missing.lacks(node, times));
+    order.extend(dead);
+    order
 }
 
 impl<T> ShardRead<T> {
-    fn new(record: &ShardRecord, candidates: Vec<(NodeId, usize)>) -> Self {
+    fn new(record: &ShardRecord, candidates: Vec<(NodeId, usize)>, times: &Range<i64>) -> Self {
         Self {
             epoch: record.epoch,
             quorum: record.quorum(),
@@ -97,14 +113,40 @@ impl<T> ShardRead<T> {
             called: 0,
             waiting: 0,
             responses: Vec::new(),
-            responded: 0,
+            responded: Vec::new(),
+            missing: record.missing.within(times).cloned().collect(),
+            intact: 0,
             failures: Vec::new(),
             restarts: 0,
         }
     }
 
     fn is_complete(&self) -> bool {
-        self.responded >= self.quorum
+        self.intact >= self.quorum
+    }
+
+    fn count_response(&mut self, node: &NodeId, slots: usize, times: &Range<i64>) {
+        self.responded.extend(std::iter::repeat_n(node, slots).cloned());
+        if self.missing.is_empty() {
+            self.intact = self.responded.len();
+            return;
+        }
+
+        let responded: Vec<&NodeId> = self.responded.iter().collect();
+        while self.missing.uncovered(times, &responded, self.intact + 1).is_empty() && !self.is_complete() {
+            self.intact += 1;
+        }
+    }
+
+    /// Why the responses do not suffice, if replicas that lack samples are among them.
+    fn describe_missing_ranges(&self) -> Option<String> {
+        let of_responders = self.missing.iter().filter(|missing| self.responded.contains(&missing.node));
+        let cause = of_responders.map(|missing| missing.cause).max()?;
+        Some(format!(
+            "replicas lack samples of this time range that {}: see `saturnctl shard missing` \
+             (err-saturn-samples-missing)",
+            cause.describe()
+        ))
     }
 
     fn call_next(&mut self) -> Option<(NodeId, usize)> {
@@ -116,23 +158,25 @@ impl<T> ShardRead<T> {
 }
 
 impl<T> ReadProgress<T> {
-    /// Creates the state of a read of `shards` that has not called any replica yet.
+    /// Creates the state of a read of `shards` and `times` that has not called any replica yet.
     pub fn new(
         placement: &Placement,
         shards: impl IntoIterator<Item = ShardId>,
+        times: Range<i64>,
         (me, rotation): (&NodeId, usize),
         is_alive: impl Fn(&NodeId) -> bool,
     ) -> Self {
         let shards = shards.into_iter().filter_map(|shard| {
             let record = placement.record(shard)?;
-            Some((shard, ShardRead::new(record, preference_order(record, (me, rotation), &is_alive))))
+            let candidates = preference_order(record, (me, rotation), &times, &is_alive);
+            Some((shard, ShardRead::new(record, candidates, &times)))
         });
-        Self { shards: shards.collect(), rotation, responders: BTreeSet::new() }
+        Self { shards: shards.collect(), rotation, times, responders: BTreeSet::new() }
     }
 
     /// Returns the calls that are needed for every shard to reach its quorum.
     pub fn needed_calls(&mut self) -> Vec<ReplicaCall> {
-        self.next_calls(|read| read.quorum.saturating_sub(read.responded + read.waiting))
+        self.next_calls(|read| read.quorum.saturating_sub(read.intact + read.waiting))
     }
 
     /// Returns one more call for every incomplete shard that has replicas left.
@@ -156,9 +200,10 @@ impl<T> ReadProgress<T> {
 
     /// Records a replica's response for a shard.
     pub fn record_response(&mut self, shard: ShardId, epoch: Epoch, node: &NodeId, response: T) {
+        let times = self.times.clone();
         if let Some((read, slots)) = self.awaited(shard, epoch, node) {
             read.responses.push(response);
-            read.responded += slots;
+            read.count_response(node, slots, &times);
             if !self.responders.contains(node) {
                 self.responders.insert(node.clone());
             }
@@ -219,10 +264,8 @@ impl<T> ReadProgress<T> {
             return false;
         }
         let restarts = read.restarts + 1;
-        *read = ShardRead {
-            restarts,
-            ..ShardRead::new(record, preference_order(record, (me, self.rotation), is_alive))
-        };
+        let candidates = preference_order(record, (me, self.rotation), &self.times, is_alive);
+        *read = ShardRead { restarts, ..ShardRead::new(record, candidates, &self.times) };
         true
     }
 
@@ -241,7 +284,9 @@ impl<T> ReadProgress<T> {
                     read.failures.push(format!("{} of its replicas: {no_response}", read.waiting));
                 }
                 read.failures.sort();
-                let (reason, is_partly_read) = (read.failures.join("; "), read.responded > 0);
+                read.failures.extend(read.describe_missing_ranges());
+                let reason = read.failures.join("; ");
+                let is_partly_read = !read.responded.is_empty();
                 missing.push(MissingShard { shard, reason, is_partly_read });
             }
             responses.append(&mut read.responses);
@@ -252,7 +297,7 @@ impl<T> ReadProgress<T> {
 
 #[cfg(test)]
 mod tests {
-    use saturn_ring::{ClusterId, Generation, PlacementMember, Zone};
+    use saturn_ring::{ClusterId, Generation, LossCause, MissingRange, PlacementMember, Zone};
     use uuid::Uuid;
 
     use super::*;
@@ -270,7 +315,7 @@ mod tests {
     }
 
     fn begin<T>(placement: &Placement, me: &NodeId, is_alive: impl Fn(&NodeId) -> bool) -> ReadProgress<T> {
-        ReadProgress::new(placement, (0..placement.shard_count()).map(ShardId), (me, 0), is_alive)
+        ReadProgress::new(placement, (0..placement.shard_count()).map(ShardId), 0..100, (me, 0), is_alive)
     }
 
     fn shards_called(calls: &[ReplicaCall]) -> BTreeMap<&str, usize> {
@@ -301,7 +346,8 @@ mod tests {
         let mut calls_by_node: BTreeMap<NodeId, usize> = BTreeMap::new();
         for rotation in 0..3 {
             let (shards, me) = ((0..64).map(ShardId), node("frontend"));
-            let calls = ReadProgress::<u8>::new(&placement, shards, (&me, rotation), |_| true).needed_calls();
+            let calls =
+                ReadProgress::<u8>::new(&placement, shards, 0..100, (&me, rotation), |_| true).needed_calls();
             assert_eq!(calls.len(), 20);
             calls.into_iter().for_each(|call| *calls_by_node.entry(call.node).or_default() += 1);
         }
@@ -347,6 +393,39 @@ mod tests {
             read.finish("silent"),
             (vec!['a'], vec![MissingShard { shard, reason, is_partly_read: true }])
         );
+    }
+
+    /// Reads the times 0 to 100 on node a. Returns the nodes that were called, and whether the result is complete.
+    fn read_with_missing(ranges: &[(&str, Range<i64>)]) -> (String, bool) {
+        let mut placement = placement(&["a", "b", "c"], 1, 3);
+        let missing = |(name, range): &(&str, Range<i64>)| MissingRange {
+            node: node(name),
+            range: range.clone(),
+            cause: LossCause::DamagedSegment,
+            since: FIRST,
+        };
+        placement.shards[0].missing = ranges.iter().map(missing).collect();
+
+        let mut read = begin(&placement, &node("a"), |_| true);
+        let mut called = String::new();
+        loop {
+            let calls = read.needed_calls();
+            if read.is_done() {
+                return (called, read.finish("silent").1.is_empty());
+            }
+            for call in calls {
+                called += call.node.as_str();
+                read.record_response(ShardId(0), FIRST, &call.node, ());
+            }
+        }
+    }
+
+    #[test]
+    fn a_replica_counts_only_outside_its_missing_ranges() {
+        assert_eq!(read_with_missing(&[("a", 100..200)]), ("ab".into(), true));
+        assert_eq!(read_with_missing(&[("a", 99..200)]), ("bc".into(), true));
+        assert_eq!(read_with_missing(&[("a", 0..10), ("b", 10..20), ("c", 20..30)]), ("abc".into(), true));
+        assert_eq!(read_with_missing(&[("a", 0..11), ("b", 10..20)]), ("acb".into(), false));
     }
 
     #[test]

@@ -6,6 +6,7 @@
 //! or the caller is gone, the remaining requests are dropped.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
@@ -68,6 +69,8 @@ pub(super) struct QuorumRead<'a, T> {
     pub(super) combine: Option<Arc<CombineFn<T>>>,
     /// The shards to read.
     pub(super) shards: BTreeSet<ShardId>,
+    /// The sample times that are read.
+    pub(super) times: Range<i64>,
     /// Decides which replicas are called first (`progress.rs`).
     pub(super) rotation: usize,
     /// Produces the local response for a shard, if that needs no call.
@@ -100,6 +103,7 @@ pub(super) async fn select<P: Peers>(
 ) -> Result<(Vec<Vec<SeriesColumns>>, Vec<MissingShard>), ReadError> {
     let (_, members_version) = core.tenant(&selection.tenant);
     let (rotation, positions) = (rotation_of(selection), recorder_of(position));
+    let times = selection.times();
     let (peers, selection, tracker) =
         (Arc::clone(&core.peers), selection.clone(), Arc::clone(budget_tracker));
     let call = move |ReplicaCall { node, shards }, _, replies| {
@@ -123,7 +127,7 @@ pub(super) async fn select<P: Peers>(
     let (call, combine) = (Arc::new(call), Some(Arc::new(combine) as Arc<CombineFn<_>>));
     gather(
         core,
-        &QuorumRead { call, charge: None, combine, shards, rotation, local: None, position },
+        &QuorumRead { call, charge: None, combine, shards, times, rotation, local: None, position },
         started,
     )
     .await
@@ -180,6 +184,7 @@ async fn gather_labels<P: Peers, R: Send + 'static>(
 ) -> Result<ReadResult<R>, ReadError> {
     let (tenant, members_version) = core.tenant(&selection.tenant);
     let (shards, rotation) = (tenant.read_shards.ids().into_iter().collect(), rotation_of(selection));
+    let times = selection.times();
     let (peers, selection) = (Arc::clone(&core.peers), selection.clone());
     let call = move |ReplicaCall { node, shards }, _, replies: mpsc::Sender<_>| {
         let peers = Arc::clone(&peers);
@@ -199,6 +204,7 @@ async fn gather_labels<P: Peers, R: Send + 'static>(
         charge: Some(charge),
         combine: None,
         shards,
+        times,
         rotation,
         local: None,
         position: None,
@@ -254,7 +260,8 @@ pub(super) async fn gather<P: Peers, T: Send + 'static>(
     let deadline = started + settings.read_timeout;
     let placement = core.placement.load();
     let (shards, is_alive) = (query.shards.iter().copied(), |node: &NodeId| core.peers.is_alive(node));
-    let mut progress = ReadProgress::new(&placement, shards, (&core.me, query.rotation), is_alive);
+    let mut progress =
+        ReadProgress::new(&placement, shards, query.times.clone(), (&core.me, query.rotation), is_alive);
     let (events, mut event_receiver) = mpsc::channel(REPLIES_WAITING_MAX);
     let mut requests: JoinSet<()> = JoinSet::new();
     let send = |requests: &mut JoinSet<()>, replica_call: ReplicaCall, round| {

@@ -9,7 +9,8 @@ use saturn_model::ShardId;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    ClusterId, Generation, MemberStatus, NodeId, Placement, PlacementMember, REPLICATION_FACTORS, ShardRecord,
+    ClusterId, Generation, LossCause, MemberStatus, MissingChange, MissingRange, NodeId, Placement,
+    PlacementMember, REPLICATION_FACTORS, ShardRecord,
 };
 
 /// A member whose data directory still exists.
@@ -47,8 +48,9 @@ pub struct RecoveryPlan {
 }
 
 impl RecoveryPlan {
-    /// Plans the cluster `cluster`. Returns `None` if none of `survivors` is a member.
-    pub fn plan(cluster: ClusterId, survivors: &[Survivor]) -> Option<Self> {
+    /// Plans the cluster `cluster`. Returns `None` if none of `survivors` is a member. Shards without a surviving
+    /// replica lack their samples before `lost_until_ms`.
+    pub fn plan(cluster: ClusterId, survivors: &[Survivor], lost_until_ms: i64) -> Option<Self> {
         let latest = survivors.iter().max_by_key(|survivor| survivor.placement.version)?;
         let old = &latest.placement;
         let survivor = |id: &NodeId| survivors.iter().find(|survivor| survivor.id == *id);
@@ -99,7 +101,7 @@ impl RecoveryPlan {
                 (replicas, _) => (replicas | 1).max(usize::from(replication_factor)),
             };
             let slots = holders.iter().cycle().take(count).cloned().collect();
-            shards.push(ShardRecord { epoch: record.epoch.next(), slots, moving: None, ..record.clone() });
+            shards.push(recovered_record(record, slots, lost_until_ms));
         }
         let voters = Placement::metadata_voters(&old.members);
         Some(Self {
@@ -132,6 +134,22 @@ impl RecoveryPlan {
     }
 }
 
+/// The first record of a shard in the recovered cluster. Nodes that were no complete replica lack its samples.
+fn recovered_record(former: &ShardRecord, slots: Vec<NodeId>, lost_until_ms: i64) -> ShardRecord {
+    let epoch = former.epoch.next();
+    let incomplete = slots.iter().filter(|node| !former.is_writer(node) || former.is_fetching(node));
+    let lacks_all = |node: &NodeId| MissingRange {
+        node: node.clone(),
+        range: i64::MIN..lost_until_ms,
+        cause: LossCause::Recovery,
+        since: epoch,
+    };
+    let added = incomplete.map(lacks_all).collect();
+
+    let missing = former.missing.changed(&MissingChange::Add(added), epoch);
+    ShardRecord { epoch, slots, moving: None, missing, ..former.clone() }.without_ranges_of_others()
+}
+
 #[cfg(test)]
 mod tests {
     use uuid::Uuid;
@@ -146,7 +164,7 @@ mod tests {
 
     fn plan(survivors: &[Survivor]) -> RecoveryPlan {
         let recovery =
-            RecoveryPlan::plan(ClusterId(Uuid::from_u128(77)), survivors).expect("there are members");
+            RecoveryPlan::plan(ClusterId(Uuid::from_u128(77)), survivors, 99).expect("there are members");
         recovery.placement.validate().expect("valid");
         recovery.placement.plan().expect("there are enough nodes for the replication factor");
         recovery
@@ -183,6 +201,7 @@ mod tests {
                 [&ahead.id, &behind.id].into_iter().filter(|id| old.is_writer(id)).collect();
             assert!(kept.iter().all(|id| new.is_writer(id)), "shard {shard}");
             assert_eq!(recovery.lost_shards.contains(&shard), kept.is_empty(), "shard {shard}");
+            assert_eq!(new.missing.lacks(&new.slots[0], &(0..99)), kept.is_empty(), "shard {shard}");
             assert!(
                 kept.first().is_none_or(|id| recovery.first_voters[usize::from(shard.0)] == **id),
                 "shard {shard}"

@@ -11,6 +11,8 @@
 //! 4. Replaced objects are kept for some days. Objects that are not in the index are removed by a later
 //!    leader, because the leader that uploaded them can no longer add them.
 //! 5. Samples leave the archive only by a recorded [`ArchiveDeletion`], or by the archive's own retention.
+//! 6. Each owner of the archive has its own range of revisions, so a former one cannot write the latest catalogue. A new
+//!    owner first merges that catalogue into its index.
 //!
 //! No rule needs a clock, or an object store with consistent listings.
 
@@ -18,6 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use saturn_model::{Selection, ShardId};
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use crate::{ClusterId, Deletion};
 
@@ -56,7 +59,7 @@ impl ArchivedObject {
     }
 }
 
-/// A tombstone: a deletion that has not been applied to some objects yet.
+/// A tombstone. It is kept for a while after it has been applied to all objects.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ArchiveDeletion {
@@ -66,6 +69,12 @@ pub struct ArchiveDeletion {
     pub selections: Vec<Selection>,
     /// The revisions of the objects that may still have such samples. Until the leader has listed them, these are all earlier objects.
     pub objects: Option<BTreeSet<u64>>,
+    /// Identifies it in all shards and clusters. Releases up to 0.3.0 did not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<Uuid>,
+    /// When it was first stored (Unix milliseconds), shortly after it was made.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at_ms: Option<i64>,
 }
 
 impl ArchiveDeletion {
@@ -75,6 +84,11 @@ impl ArchiveDeletion {
     /// Its key in [`ArchiveIndex::deletions`].
     pub fn key(&self) -> String {
         format!("{:020}", self.number)
+    }
+
+    /// Whether it has been applied to all objects.
+    pub fn is_finished(&self) -> bool {
+        self.objects.as_ref().is_some_and(BTreeSet::is_empty)
     }
 
     /// Whether an object was written before it.
@@ -87,7 +101,13 @@ impl ArchiveDeletion {
 
 impl From<&Deletion> for ArchiveDeletion {
     fn from(deletion: &Deletion) -> Self {
-        Self { number: deletion.epoch.0, selections: deletion.selections.clone(), objects: None }
+        Self {
+            number: deletion.epoch.0,
+            selections: deletion.selections.clone(),
+            objects: None,
+            id: Some(deletion.id),
+            at_ms: None,
+        }
     }
 }
 
@@ -101,7 +121,7 @@ pub struct ArchiveIndex {
     pub replaced: BTreeMap<String, i64>,
     /// The latest revision that has a catalogue.
     pub listed: u64,
-    /// Deletions that have not been applied to some objects yet.
+    /// Deletions that have not been applied to some objects yet, and recent other ones.
     #[serde(default)]
     pub deletions: BTreeMap<String, ArchiveDeletion>,
     /// The revision of the latest change that added no object.
@@ -119,10 +139,26 @@ pub struct ArchiveCatalogue {
     pub at_ms: i64,
     /// The index at that time.
     pub index: ArchiveIndex,
+    /// The number of shards, all of which have catalogues. Not stated before metadata version 12.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shards: Option<u16>,
 }
 
 impl ArchiveCatalogue {
-    /// Returns the name prefix of a shard's catalogues. The last catalogue under it is the current one.
+    /// The size of an owner's range of revisions.
+    const OWNER_REVISIONS: u64 = 1_000_000_000;
+
+    /// The revision after which those of an owner begin. The first owner has the number 1.
+    pub fn revision_base(owner: u64) -> u64 {
+        owner.saturating_sub(1) * Self::OWNER_REVISIONS
+    }
+
+    /// The number of the owner whose range has this revision.
+    pub fn owner_of(revision: u64) -> u64 {
+        revision / Self::OWNER_REVISIONS + 1
+    }
+
+    /// Returns the name prefix of a shard's catalogues. The one with the highest revision is the current one.
     pub fn prefix(shard: ShardId) -> String {
         format!("shards/{:04}/catalogue", shard.0)
     }

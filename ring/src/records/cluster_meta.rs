@@ -8,6 +8,7 @@ use std::sync::Arc;
 use saturn_model::TenantId;
 use serde::{Deserialize, Serialize};
 
+use super::missing::HEALING_VERSION;
 use super::region_changes::RegionChange;
 use super::tenant_controls::TenantControl;
 use crate::ownership::cells;
@@ -333,7 +334,14 @@ impl ClusterMeta {
                 }
                 tenants.control(control, at_ms, version)
             }
-            MemberChange::ApplyShardSizes(widened) => tenants.apply_shard_sizes(widened, at_ms),
+            MemberChange::ApplyShardSizes(widened) => {
+                let before = tenants.clone();
+                let description = tenants.apply_shard_sizes(widened, at_ms);
+                if self.metadata_version >= HEALING_VERSION {
+                    tenants.record_shard_size_changes(&before, at_ms);
+                }
+                description
+            }
             MemberChange::StartShards { shards, from_ms } => tenants.generations.start(shards, from_ms),
             MemberChange::ChangeRegions(change) => tenants.change_regions(change),
             MemberChange::NarrowReads => tenants.narrow_reads(at_ms),

@@ -23,15 +23,19 @@
 //! known to have applied a deletion, the record drops it ([`ShardRecord::settle`]).
 //! `ring/tests/it/deletion_model.rs` explores all orders of one deletion with this code, also during a move.
 //!
+//! The record also lists the time ranges that replicas lack (`missing.rs`). The new owner of a slot inherits those of
+//! its sources.
+//!
 //! Pure: a transition is a function of the record and the evidence for it.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use saturn_model::Selection;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::{Epoch, NodeId, RecordStep};
+use crate::{Epoch, MissingChange, MissingRange, MissingRanges, NodeId, RecordStep};
 
 /// The replicas of one shard. The index of a node is its slot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +56,9 @@ pub struct ShardRecord {
     /// The oldest version of the member list with which a node may read the shard, since metadata version 10.
     #[serde(default, skip_serializing_if = "is_zero", with = "super::json_only")]
     pub members_version_min: u64,
+    /// The time ranges that replicas lack, since metadata version 12.
+    #[serde(default, skip_serializing_if = "MissingRanges::is_empty", with = "super::json_only")]
+    pub missing: MissingRanges,
 }
 
 fn is_zero(number: &u64) -> bool {
@@ -172,6 +179,7 @@ impl ShardRecord {
             deletions: Vec::new(),
             settled: Epoch::default(),
             members_version_min: 0,
+            missing: MissingRanges::default(),
         }
     }
 
@@ -245,6 +253,11 @@ impl ShardRecord {
         self.readers().any(|reader| reader == node)
     }
 
+    /// Whether `node` answers reads of the shard, and lacks nothing of `times`.
+    pub fn is_intact_reader(&self, node: &NodeId, times: &Range<i64>) -> bool {
+        self.is_reader(node) && !self.missing.lacks(node, times)
+    }
+
     /// Whether a slot of the shard is moving to `node`, which holds no other one and is still copying its data.
     pub fn is_fetching(&self, node: &NodeId) -> bool {
         let is_target = |moving: &SlotMove| moving.step == MoveStep::Begun && moving.to == *node;
@@ -296,8 +309,14 @@ impl ShardRecord {
         if !self.covered_by(moving.slot, sources) {
             return Err(MoveError::NotCovered);
         }
+
+        let epoch = self.epoch.next();
+        let inherited = self.missing.iter().filter(|missing| sources.contains(&missing.node));
+        let inherited = inherited.map(|missing| MissingRange { node: moving.to.clone(), ..missing.clone() });
+        let missing = self.missing.changed(&MissingChange::Add(inherited.collect()), epoch);
+
         let moving = Some(SlotMove { step: MoveStep::Activated, ..moving.clone() });
-        Ok(Self { epoch: self.epoch.next(), moving, ..self.clone() })
+        Ok(Self { epoch, moving, missing, ..self.clone() })
     }
 
     /// The last step: the new node becomes the slot's owner.
@@ -310,7 +329,7 @@ impl ShardRecord {
         self.check_fenced(fenced)?;
         let mut slots = self.slots.clone();
         slots[usize::from(moving.slot)] = moving.to.clone();
-        Ok(Self { epoch: self.epoch.next(), slots, moving: None, ..self.clone() })
+        Ok(Self { epoch: self.epoch.next(), slots, moving: None, ..self.clone() }.without_ranges_of_others())
     }
 
     /// Aborts the move, so that the slot stays with its old owner.
@@ -320,7 +339,7 @@ impl ShardRecord {
     /// If no move is in its first step. From the second step on, the new node may have served reads.
     pub fn abort(&self) -> Result<Self, MoveError> {
         self.moving_in(MoveStep::Begun)?;
-        Ok(Self { epoch: self.epoch.next(), moving: None, ..self.clone() })
+        Ok(Self { epoch: self.epoch.next(), moving: None, ..self.clone() }.without_ranges_of_others())
     }
 
     /// Changes the number of slots and keeps the nodes. The same sets of nodes form a quorum under the old
@@ -336,7 +355,8 @@ impl ShardRecord {
         if !has_same_quorums(&self.slots, slots) {
             return Err(MoveError::QuorumsDiffer);
         }
-        Ok(Self { epoch: self.epoch.next(), slots: slots.to_vec(), ..self.clone() })
+        Ok(Self { epoch: self.epoch.next(), slots: slots.to_vec(), ..self.clone() }
+            .without_ranges_of_others())
     }
 
     /// The slots for [`ShardRecord::resize`] to a replication factor; `None` if slots have to move first, or if there
@@ -362,6 +382,21 @@ impl ShardRecord {
             members_version_min: version.max(self.members_version_min),
             ..self.clone()
         }
+    }
+
+    /// Changes the missing ranges. The epoch stays if they do.
+    #[must_use]
+    pub fn change_missing(&self, change: &MissingChange) -> Self {
+        let epoch = self.epoch.next();
+        let missing = self.missing.changed(change, epoch);
+        let next = Self { epoch, missing, ..self.clone() }.without_ranges_of_others();
+        if next.missing == self.missing { self.clone() } else { next }
+    }
+
+    /// Removes the missing ranges of nodes that do not store the shard.
+    pub(crate) fn without_ranges_of_others(self) -> Self {
+        let missing = self.missing.iter().filter(|missing| self.is_writer(&missing.node)).cloned().collect();
+        Self { missing, ..self }
     }
 
     /// The epoch of the last deletion; 0 if there was none.
@@ -616,6 +651,28 @@ mod tests {
         assert_eq!(overdue(&two, "e", 0), None, "it stores nothing of the shard");
         let done = settled.finish(&set(&["a", "b"])).expect("finishes");
         assert_eq!((done.deleted_through(), names(done.slots.iter())), (Epoch(9), "abd".into()));
+    }
+
+    #[test]
+    fn a_move_carries_the_missing_ranges_of_its_sources() {
+        let lacking = |name, range| MissingRange {
+            node: node(name),
+            range,
+            cause: crate::LossCause::DamagedSegment,
+            since: Epoch(0),
+        };
+        let added = vec![lacking("a", 0..1), lacking("c", 5..9), lacking("x", 0..9)];
+        let begun = record(&["a", "b", "c"]).change_missing(&MissingChange::Add(added));
+        let begun = begun.begin(2, &node("d")).expect("begins");
+
+        let moved_from = |sources: &[&str]| {
+            let active = begun.activate(&set(&["a", "b"]), &set(sources)).expect("activates");
+            let done = active.finish(&set(&["a", "b"])).expect("finishes");
+            Vec::from_iter(done.missing.iter().map(|missing| format!("{} {:?}", missing.node, missing.range)))
+        };
+        assert_eq!(moved_from(&["c"]), ["a 0..1", "d 5..9"]);
+        assert_eq!(moved_from(&["a", "b"]), ["a 0..1", "d 0..1"]);
+        assert_eq!(begun.change_missing(&MissingChange::Clear(vec![lacking("b", 0..9)])), begun);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::records::record_step::RecordStep;
-use crate::{Epoch, MoveError, MoveStep, ShardRecord};
+use crate::{Epoch, MissingChange, MoveError, MoveStep, ShardRecord};
 
 /// Number of changes of a shard's record that are kept.
 const HISTORY_MAX: usize = 32;
@@ -78,6 +78,8 @@ pub enum ShardCommand {
         /// Digest of its samples.
         digest: [u8; 32],
     },
+    /// Changes the missing ranges, since metadata version 12.
+    Missing(MissingChange),
 }
 
 impl ShardMeta {
@@ -102,8 +104,7 @@ impl ShardMeta {
                 }
             }
             ShardCommand::Delete { id, selections } => {
-                let no_record = MoveError::WrongEpoch { expected: Epoch::FIRST, actual: Epoch(0) };
-                let next = self.record.as_ref().ok_or(no_record)?.delete(id, selections.clone())?;
+                let next = self.current_record()?.delete(id, selections.clone())?;
                 for (window_ms, sealed) in &mut self.sealed {
                     if selections.iter().any(|selection| overlaps_window(selection, *window_ms)) {
                         sealed.digest = None;
@@ -121,6 +122,9 @@ impl ShardMeta {
                 while self.sealed.len() > SEALED_MAX {
                     self.sealed.pop_first();
                 }
+            }
+            ShardCommand::Missing(change) => {
+                self.record = Some(self.current_record()?.change_missing(&change))
             }
         }
         Ok(())
@@ -140,6 +144,10 @@ impl ShardMeta {
     pub fn is_finishing(&self) -> bool {
         let moving = self.record.as_ref().and_then(|record| record.moving.as_ref());
         moving.is_some_and(|moving| moving.step == MoveStep::Activated)
+    }
+
+    fn current_record(&self) -> Result<&ShardRecord, MoveError> {
+        self.record.as_ref().ok_or(MoveError::WrongEpoch { expected: Epoch::FIRST, actual: Epoch(0) })
     }
 
     fn record_at(&self, epoch: Epoch) -> Result<&ShardRecord, MoveError> {

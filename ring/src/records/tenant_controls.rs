@@ -1,4 +1,4 @@
-//! Changes of a tenant's record other than its numeric settings: blocked queries, and deletion.
+//! Changes of a tenant's record other than its numeric settings: blocked queries, deletions, and restored shard sizes.
 //!
 //! A deletion has two steps. The first suspends the tenant and marks it, so that any node can continue the
 //! work after a failure. The second removes the mark when all data is gone.
@@ -9,12 +9,14 @@ use saturn_model::TenantId;
 use serde::{Deserialize, Serialize};
 
 use super::tenant_settings::{SHARDS, SUSPENDED};
-use super::tenants::{BlockedQuery, TenantConfigs, TenantRecord, describe_tenant};
+use super::tenants::{BlockedQuery, TenantConfigs, TenantRecord, WidenedDeletion, describe_tenant};
 
 /// Hidden entries among a tenant's settings: the mark of a deletion in progress, and the time of the last
 /// deletion in Unix milliseconds.
 const DELETING: &str = "deleting";
 const DELETED_AT: &str = "deleted_at";
+/// Maximum number of widened deletions of a tenant. Beyond it, the oldest ones are merged.
+const WIDENED_MAX: usize = 64;
 
 /// A change of a tenant's record, since metadata version 8.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +29,29 @@ pub enum TenantControl {
     BeginDeletion(TenantId),
     /// Records that the tenant's data is gone.
     FinishDeletion(TenantId),
+    /// Records that a deletion of series removes more than was asked, since metadata version 12.
+    WidenDeletion(TenantId, WidenedDeletion),
+    /// Makes queries read the shards that a tenant, or the default, has used in an archive. Since metadata version 12.
+    AdoptShardSizes {
+        /// The tenant.
+        tenant: Option<TenantId>,
+        /// Its record in the archive. Only the shard sizes count.
+        archived: Box<TenantRecord>,
+        /// Whether late samples also go where the archive's cluster would have written them.
+        takes_history: bool,
+    },
+}
+
+impl TenantRecord {
+    fn add_widened_deletion(&mut self, deletion: WidenedDeletion) {
+        let all = &mut self.widened_deletions;
+        all.push(deletion);
+        if all.len() > WIDENED_MAX {
+            let oldest = all.remove(0).times;
+            let times = oldest.start.min(all[0].times.start)..oldest.end.max(all[0].times.end);
+            all[0] = WidenedDeletion { times, metric: None };
+        }
+    }
 }
 
 impl TenantConfigs {
@@ -50,10 +75,12 @@ impl TenantConfigs {
     /// change, if there was one.
     pub(crate) fn control(&mut self, control: TenantControl, at_ms: i64, version: u64) -> Option<String> {
         let subject = match &control {
-            TenantControl::BlockQuery(tenant, _) | TenantControl::UnblockQuery(tenant, _) => tenant.clone(),
-            TenantControl::BeginDeletion(tenant) | TenantControl::FinishDeletion(tenant) => {
-                Some(tenant.clone())
-            }
+            TenantControl::BlockQuery(tenant, _)
+            | TenantControl::UnblockQuery(tenant, _)
+            | TenantControl::AdoptShardSizes { tenant, .. } => tenant.clone(),
+            TenantControl::BeginDeletion(tenant)
+            | TenantControl::FinishDeletion(tenant)
+            | TenantControl::WidenDeletion(tenant, _) => Some(tenant.clone()),
         };
         let description = match control {
             TenantControl::BlockQuery(tenant, rule) => {
@@ -74,7 +101,13 @@ impl TenantConfigs {
                 let record = self.record_mut(Some(&tenant));
                 let mut settings = BTreeMap::from([SUSPENDED, DELETING].map(|name| (name.to_owned(), 1)));
                 settings.extend(record.settings.remove_entry(DELETED_AT));
-                *record = TenantRecord { settings, shard_size: record.shard_size, ..TenantRecord::default() };
+                let earlier_shard_sizes = std::mem::take(&mut record.earlier_shard_sizes);
+                *record = TenantRecord {
+                    settings,
+                    shard_size: record.shard_size,
+                    earlier_shard_sizes,
+                    ..TenantRecord::default()
+                };
                 Some(format!("tenant {tenant} is being deleted"))
             }
             TenantControl::FinishDeletion(tenant) => {
@@ -83,6 +116,16 @@ impl TenantConfigs {
                     settings.insert(DELETED_AT.to_owned(), at_ms.cast_unsigned());
                     format!("tenant {tenant} was deleted")
                 })
+            }
+            TenantControl::WidenDeletion(tenant, deletion) => {
+                let record = self.record_mut(Some(&tenant));
+                (!record.widened_deletions.contains(&deletion)).then(|| {
+                    record.add_widened_deletion(deletion);
+                    format!("tenant {tenant}: a deletion removes whole downsampled periods")
+                })
+            }
+            TenantControl::AdoptShardSizes { tenant, archived, takes_history } => {
+                self.adopt_shard_sizes(tenant.as_ref(), &archived, takes_history, (at_ms, version))
             }
         };
         self.remove_if_empty(subject.as_ref());

@@ -7,9 +7,10 @@
 //! effect in two steps. First, queries read as many shards as the old and the new size require. Once enough
 //! nodes know that, so that no query can miss a shard, writes use the new size
 //! ([`TenantConfigs::apply_shard_sizes`]). Queries keep reading the larger number until the old samples have
-//! expired ([`TenantConfigs::narrow_reads`]).
+//! expired ([`TenantConfigs::narrow_reads`]). The new size applies by sample time (`shard_size_history.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use imbl::OrdMap;
 use saturn_model::{Limits, TenantId};
@@ -70,6 +71,30 @@ pub struct TenantRecord {
     /// The other tenants that this tenant's rules may query, since metadata version 11.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty", with = "super::json_only")]
     pub rule_sources: BTreeSet<TenantId>,
+    /// The sizes for older samples, oldest first, since metadata version 12.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", with = "super::json_only")]
+    pub earlier_shard_sizes: Vec<EarlierShardSize>,
+    /// Where deletions have removed more than was asked, since metadata version 12.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", with = "super::json_only")]
+    pub widened_deletions: Vec<WidenedDeletion>,
+}
+
+/// The number of shards to which samples before a time are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EarlierShardSize {
+    /// The first sample time of the next size.
+    pub until_ms: i64,
+    /// The number of shards. 0 means all.
+    pub written: u16,
+}
+
+/// Downsampled periods that a deletion has cut, and therefore removed as a whole.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WidenedDeletion {
+    /// The times of the periods.
+    pub times: Range<i64>,
+    /// The name of the affected series, if they have only one.
+    pub metric: Option<String>,
 }
 
 /// A rule that rejects queries.
@@ -131,6 +156,14 @@ impl TenantConfigs {
         let own = |name: &str| self.own_value(tenant, &format!("{name}{selector}"));
         let implied = |retention| if name == RETENTION_5M { 0 } else { retention };
         own(name).or_else(|| own(RETENTION).filter(|_| RETENTION_SETTINGS.contains(&name)).map(implied))
+    }
+
+    /// The time before which the samples of all tenants lie, as of `now_ms`.
+    pub fn sample_time_limit(&self, now_ms: i64) -> i64 {
+        let setting = TenantSetting::by_name("future_max").expect("it is in the table");
+        let tenants = self.records.keys().map(Some).chain([None]);
+        let future_max = tenants.map(|tenant| self.value(tenant, setting)).max().unwrap_or_default();
+        now_ms.saturating_add_unsigned(future_max).saturating_add(1)
     }
 
     /// Returns a tenant's retention of raw samples and of the 30-minute, 6-hour and 5-minute tiers, in
@@ -233,16 +266,16 @@ impl TenantConfigs {
         version: u64,
     ) -> Option<String> {
         let before = self.clone();
-        let default_size = self.default.shard_size.unwrap_or_default();
+        if changes.get(SHARDS).is_some_and(Option::is_some) {
+            self.detach_shard_size(tenant);
+        }
+
         let record = self.record_mut(tenant);
         for (name, value) in changes {
             match value {
                 _ if name == SHARDS => {
                     let desired = value.map(|value| u16::try_from(value).unwrap_or(u16::MAX));
-                    let follower = TenantShardSize { desired: None, ..default_size };
-                    if desired.is_some() || record.shard_size.is_some() {
-                        record.shard_size.get_or_insert(follower).desired = desired;
-                    }
+                    record.shard_size.iter_mut().for_each(|size| size.desired = desired);
                 }
                 Some(value) => _ = record.settings.insert(name.clone(), *value),
                 None => _ = record.settings.remove(name),
@@ -266,6 +299,17 @@ impl TenantConfigs {
         match tenant {
             Some(tenant) => self.records.entry(tenant.clone()).or_default(),
             None => &mut self.default,
+        }
+    }
+
+    /// Gives a tenant its own copy of the default size, unless it has a size.
+    pub(super) fn detach_shard_size(&mut self, tenant: Option<&TenantId>) {
+        let follower = TenantShardSize { desired: None, ..self.default.shard_size.unwrap_or_default() };
+        let earlier = self.default.earlier_shard_sizes.clone();
+        let record = self.record_mut(tenant);
+        if record.shard_size.is_none() {
+            record.shard_size = Some(follower);
+            record.earlier_shard_sizes = earlier;
         }
     }
 
@@ -373,6 +417,7 @@ impl TenantConfigs {
             if let Some(size) = record.and_then(|record| record.shard_size.as_mut()) {
                 size.current.read = size.current.written;
             }
+            self.record_mut(tenant.as_ref()).forget_unread_shard_sizes();
         }
         // A tenant whose size has converged to the default needs no override.
         let default = self.default.shard_size.unwrap_or_default().current;
@@ -380,8 +425,12 @@ impl TenantConfigs {
             size.desired.is_none() && size.current == default && default.read == default.written
         };
         for (tenant, record) in &self.records.clone() {
-            if record.shard_size.is_some_and(is_like_default) {
-                self.record_mut(Some(tenant)).shard_size = None;
+            if record.shard_size.is_some_and(is_like_default)
+                && record.earlier_shard_sizes == self.default.earlier_shard_sizes
+            {
+                let record = self.record_mut(Some(tenant));
+                record.shard_size = None;
+                record.earlier_shard_sizes.clear();
                 self.remove_if_empty(Some(tenant));
             }
         }
@@ -392,12 +441,20 @@ impl TenantConfigs {
     }
 }
 
+impl TenantRecord {
+    /// No sample may go to a shard that queries do not read.
+    fn forget_unread_shard_sizes(&mut self) {
+        let read = self.shard_size.unwrap_or_default().current.read;
+        self.earlier_shard_sizes.retain(|earlier| widest(earlier.written, read) == read);
+    }
+}
+
 pub(super) fn describe_tenant(tenant: Option<&TenantId>) -> String {
     tenant.map_or_else(|| "all tenants".to_owned(), |tenant| format!("tenant {tenant}"))
 }
 
 /// Returns the larger of two shard counts, where 0 means all shards.
-fn widest(a: u16, b: u16) -> u16 {
+pub(super) fn widest(a: u16, b: u16) -> u16 {
     if a == 0 || b == 0 { 0 } else { a.max(b) }
 }
 

@@ -174,6 +174,11 @@ impl Bucket {
         put.map(drop).map_err(|error| ArchiveError::from_store(name, "write", error))
     }
 
+    /// Replaces a small object that is damaged.
+    pub(crate) async fn overwrite(&self, name: &str, content: &[u8]) -> Result<(), ArchiveError> {
+        self.publish(name, self.cipher.pack((name, 0), content)?).await
+    }
+
     /// Reads a small object.
     ///
     /// # Errors
@@ -234,6 +239,14 @@ impl Bucket {
     pub(crate) async fn size(&self, name: &str) -> Result<u64, ArchiveError> {
         let found = self.store.head(&Path::from(name)).await;
         found.map(|found| found.size).map_err(|error| ArchiveError::from_store(name, "look up", error))
+    }
+
+    /// Whether an object exists.
+    pub(crate) async fn exists(&self, name: &str) -> Result<bool, ArchiveError> {
+        match self.size(name).await {
+            Err(ArchiveError::NotFound(_)) => Ok(false),
+            found => found.map(|_| true),
+        }
     }
 
     /// Lists all objects below a directory, sorted by name.

@@ -29,7 +29,15 @@ pub enum ArchiveError {
          was configured, set --archive.allow-unencrypted (err-saturn-archive-unencrypted)"
     )]
     Unencrypted(String),
-    /// The store did not respond or rejected the request. A retry may succeed.
+    /// The store works, but denies this request, for example for an object in an offline storage class.
+    #[error("the store refuses to {doing} in the archive")]
+    Refused {
+        /// The attempted operation.
+        doing: String,
+        /// The underlying error.
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
+    /// The store did not respond or failed. A retry may succeed.
     #[error("cannot {doing} in the archive")]
     Unavailable {
         /// The attempted operation.
@@ -49,9 +57,14 @@ impl ArchiveError {
         matches!(self, Self::NotFound(_) | Self::Corrupt { .. })
     }
 
-    /// Whether an error was caused by a missing or corrupt object.
+    /// Whether only this object is affected, and needs an operator.
+    pub(crate) fn is_unreadable(&self) -> bool {
+        self.is_loss() || matches!(self, Self::Refused { .. })
+    }
+
+    /// Whether an error was caused by a missing, corrupt or refused object.
     pub fn is_lost_object(error: &anyhow::Error) -> bool {
-        error.chain().any(|cause| cause.downcast_ref().is_some_and(Self::is_loss))
+        error.chain().any(|cause| cause.downcast_ref().is_some_and(Self::is_unreadable))
     }
 
     /// Whether an error comes from an unavailable store.
@@ -63,6 +76,9 @@ impl ArchiveError {
         match error {
             object_store::Error::NotFound { .. } => Self::NotFound(name.to_owned()),
             object_store::Error::AlreadyExists { .. } => Self::Exists(name.to_owned()),
+            error @ object_store::Error::PermissionDenied { .. } => {
+                Self::Refused { doing: format!("{doing} {name}"), source: error.into() }
+            }
             error => Self::Unavailable { doing: format!("{doing} {name}"), source: error.into() },
         }
     }

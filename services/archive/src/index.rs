@@ -3,7 +3,7 @@
 //! ```text
 //! archive/objects/KEY      an object, as JSON
 //! archive/replaced/NAME    when an object was replaced, in Unix milliseconds
-//! archive/deletions/KEY    a deletion that is not yet applied to some objects, as JSON
+//! archive/deletions/KEY    a recent deletion, or one that is not yet applied to some objects, as JSON
 //! archive/changed          the revision of the latest change that added no object
 //! archive/listed           the latest revision with a catalogue
 //! ```
@@ -19,13 +19,12 @@
 //! shards/0017/catalogue/000000042                       all objects of the shard, as of a revision
 //! ```
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use saturn_model::{Selection, ShardId, TimestampMs, WINDOW_MS};
-use saturn_ring::{ArchiveCatalogue, ArchiveDeletion, ArchiveIndex, ArchivedObject, ClusterId, Deletion};
+use saturn_ring::{ArchiveDeletion, ArchiveIndex, ArchivedObject, ClusterId, Deletion};
 use saturn_storage::KeyValue;
-
-use crate::bucket::ListedObject;
 
 /// A write to one entry of a shard store, the key-value state of the shard's Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,7 +48,7 @@ pub struct ShardDeletions {
 pub const PREFIX: &str = "archive/";
 const OBJECTS: &str = "archive/objects/";
 const REPLACED: &str = "archive/replaced/";
-const CHANGED: &str = "archive/changed";
+pub(crate) const CHANGED: &str = "archive/changed";
 pub(crate) const LISTED: &str = ArchiveIndex::LISTED_KEY;
 
 /// The length of a day in milliseconds.
@@ -59,7 +58,7 @@ pub(crate) const SHARD_STORE: &str = "rows";
 /// The index key of the object with the cluster's settings.
 pub(crate) const CLUSTER: &str = "cluster";
 /// The directory of the objects that name the cluster which owns the bucket.
-pub const OWNERS: &str = "owner";
+pub(crate) const OWNERS: &str = "owner";
 
 /// The time range of an archived object: a day or a 2 h window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -85,7 +84,8 @@ impl ArchiveSpan {
         self.end.0 - self.start.0 == DAY_MS
     }
 
-    pub(crate) fn range(self) -> Range<i64> {
+    /// The sample times.
+    pub fn range(self) -> Range<i64> {
         self.start.0..self.end.0
     }
 
@@ -136,7 +136,7 @@ pub fn read_index(entries: &[KeyValue]) -> ArchiveIndex {
 }
 
 /// Adds the deletions that are still in the shard's record.
-pub(crate) fn with_deletions(mut index: ArchiveIndex, deletions: &ShardDeletions) -> ArchiveIndex {
+pub fn with_deletions(mut index: ArchiveIndex, deletions: &ShardDeletions) -> ArchiveIndex {
     for deletion in deletions.unsettled.iter().map(ArchiveDeletion::from) {
         index.deletions.entry(deletion.key()).or_insert(deletion);
     }
@@ -157,7 +157,7 @@ pub(crate) fn objects_in(index: &ArchiveIndex, range: Range<i64>) -> Vec<(Archiv
 }
 
 /// All objects with samples.
-pub(crate) fn sample_objects(index: &ArchiveIndex) -> impl Iterator<Item = (ArchiveSpan, &ArchivedObject)> {
+pub fn sample_objects(index: &ArchiveIndex) -> impl Iterator<Item = (ArchiveSpan, &ArchivedObject)> {
     index.objects.iter().filter_map(|(key, object)| Some((ArchiveSpan::of_key(key)?, object)))
 }
 
@@ -185,6 +185,9 @@ pub(crate) fn pending_deletions(
 
 /// Returns a copy of the deletion with the list of objects that may still contain its samples.
 pub(crate) fn with_objects(index: &ArchiveIndex, deletion: &ArchiveDeletion) -> ArchiveDeletion {
+    if deletion.is_finished() {
+        return deletion.clone();
+    }
     let affected = sample_objects(index)
         .filter(|(span, object)| selections_for(deletion, *span, object).next().is_some());
     ArchiveDeletion {
@@ -220,14 +223,14 @@ pub(crate) fn replace(
         None => index.objects.remove(key),
     };
     if let Some(before) = before {
-        entries.push(write(format!("{REPLACED}{}", before.name), Some(now_ms.to_string().into_bytes())));
+        entries.push(replaced_write(&before.name, now_ms));
         index.replaced.insert(before.name, now_ms);
     }
     entries
 }
 
 /// The write that records which revision has a catalogue.
-pub(crate) fn listed_write(revision: u64) -> StoreWrite {
+pub fn listed_write(revision: u64) -> StoreWrite {
     StoreWrite { key: LISTED.into(), value: Some(revision.to_string().into_bytes()) }
 }
 
@@ -236,24 +239,41 @@ pub(crate) fn remove_replaced_write(name: &str) -> StoreWrite {
     StoreWrite { key: format!("{REPLACED}{name}").into_bytes(), value: None }
 }
 
-pub(crate) fn shard_directory(shard: ShardId) -> String {
+/// The write that makes the cleanup delete an object a week after `at_ms`.
+pub(crate) fn replaced_write(name: &str, at_ms: i64) -> StoreWrite {
+    StoreWrite { key: format!("{REPLACED}{name}").into_bytes(), value: Some(at_ms.to_string().into_bytes()) }
+}
+
+/// The writes that turn one index into another. Every prefix of them leaves the revisions of `old`.
+pub(crate) fn writes_between(old: &ArchiveIndex, new: &ArchiveIndex) -> Vec<StoreWrite> {
+    fn changed<'a, V: PartialEq>(
+        old: &'a BTreeMap<String, V>,
+        new: &'a BTreeMap<String, V>,
+    ) -> impl Iterator<Item = (&'a String, Option<&'a V>)> {
+        let removed = old.keys().filter(|key| !new.contains_key(*key)).map(|key| (key, None));
+        let added = new
+            .iter()
+            .filter(|(key, value)| old.get(*key) != Some(value))
+            .map(|(key, value)| (key, Some(value)));
+        added.chain(removed)
+    }
+
+    let mut writes = Vec::new();
+    writes
+        .extend(changed(&old.deletions, &new.deletions).map(|(key, deletion)| deletion_write(key, deletion)));
+    for (key, object) in changed(&old.objects, &new.objects) {
+        writes.extend(replace(&mut ArchiveIndex::default(), (key, object.cloned()), 0));
+    }
+    for (name, at_ms) in changed(&old.replaced, &new.replaced) {
+        writes.push(at_ms.map_or_else(|| remove_replaced_write(name), |at_ms| replaced_write(name, *at_ms)));
+    }
+    writes.extend([listed_write(new.listed), changed_write(new.changed)]);
+    writes
+}
+
+/// The directory of a shard's objects and catalogues.
+pub fn shard_directory(shard: ShardId) -> String {
     format!("shards/{:04}", shard.0)
-}
-
-/// The revision of a catalogue.
-pub(crate) fn revision_of(name: &str) -> Option<u64> {
-    name.rsplit_once('/')?.1.parse().ok()
-}
-
-pub(crate) fn catalogue(shard: ShardId, revision: u64) -> String {
-    format!("{}/{revision:09}", ArchiveCatalogue::prefix(shard))
-}
-
-/// The name of the shard's catalogue that was the latest at `at_ms`. `objects` must be sorted by name.
-pub(crate) fn catalogue_at(objects: &[ListedObject], shard: ShardId, at_ms: i64) -> Option<&str> {
-    let directory = ArchiveCatalogue::prefix(shard);
-    let found = objects.iter().rfind(|found| found.name.starts_with(&directory) && found.written_ms <= at_ms);
-    found.map(|found| found.name.as_str())
 }
 
 /// Generates a unique object name.
@@ -302,14 +322,14 @@ mod tests {
                 && name != new_name(ShardId(17), "day/2025-12-22", (own, 42))
         );
         assert_eq!([term_of(&name, own), term_of(&name, other)], [Some(42), Some(0)]);
-        assert_eq!(term_of(&catalogue(ShardId(17), 3), own), None);
+        assert_eq!(term_of("shards/0017/catalogue/000000003", own), None);
     }
 
     #[test]
     fn index_round_trips_through_store_entries() {
         let object =
             |revision| ArchivedObject { name: format!("o{revision}"), revision, ..Default::default() };
-        let (mut index, mut entries) = (ArchiveIndex::default(), std::collections::BTreeMap::new());
+        let (mut index, mut entries) = (ArchiveIndex::default(), BTreeMap::new());
         let mut write = |changed: Vec<StoreWrite>| {
             for StoreWrite { key, value } in changed {
                 match value {
@@ -328,15 +348,5 @@ mod tests {
         index.replaced.remove("o1");
         assert_eq!(write(vec![remove_replaced_write("o1")]), index);
         assert!(index.objects.is_empty() && index.replaced.contains_key("o2"));
-    }
-
-    #[test]
-    fn old_catalogue_applies_until_the_next_one() {
-        let shard = ShardId(1);
-        let objects =
-            [(catalogue(shard, 1), 10), (catalogue(shard, 2), 90), (shard_directory(shard) + "/rows.x", 20)];
-        let objects = objects.map(|(name, written_ms)| ListedObject { name, bytes: 0, written_ms });
-        let at = |at_ms| catalogue_at(&objects, shard, at_ms).and_then(revision_of);
-        assert_eq!([at(9), at(89), at(90)], [None, Some(1), Some(2)]);
     }
 }

@@ -15,18 +15,22 @@
 //!   `object_upload.rs` writes an object, `parquet_export.rs` writes the Parquet tables of a day, and
 //!   `cleanup.rs` removes expired and replaced objects.
 //! - [`ArchiveView`] (`view.rs`): the archive's index and objects, for a node's storage engine.
-//! - [`restore`]: restores a shard from the archive.
+//! - [`merge`] and [`restore`]: the steps of a restore. [`Catalogues`] (`catalogue.rs`) finds its starting point.
+//! - [`Owner`] (`ownership.rs`): the cluster that writes to the bucket.
 //! - `index.rs`: the archive's entries in the shard's Raft group, and the names of objects.
 //!   `ring/src/records/archive_index.rs` has their rules, and `storage/src/exchange/archived.rs` defines the
 //!   content of objects.
 
 mod bucket;
+mod catalogue;
 mod cipher;
 mod cleanup;
 mod error;
 mod index;
+pub mod merge;
 mod object;
 mod object_upload;
+mod ownership;
 mod parquet_export;
 mod parquet_writer;
 mod planning;
@@ -36,11 +40,17 @@ mod upload;
 mod view;
 
 pub use bucket::{Bucket, ListedObject, UploadParts};
+pub use catalogue::{Catalogue, Catalogues};
 pub use cipher::Cipher;
 pub use error::ArchiveError;
-pub use index::{ArchiveSpan, DAY_MS, OWNERS, PREFIX, ShardDeletions, StoreWrite, read_index};
+pub use index::{
+    ArchiveSpan, DAY_MS, PREFIX, ShardDeletions, StoreWrite, listed_write, read_index, sample_objects,
+    shard_directory, with_deletions,
+};
 pub use object::{ObjectDirectory, ObjectSummary, ObjectWriter, RowLocation};
+pub use ownership::{NotOwner, Owner};
 pub use parquet_writer::ParquetWriter;
+pub use planning::due_before;
 pub use reader::ObjectReader;
 pub use upload::{ArchiveLeaderState, ArchiveRound, PendingObject, ShardGroup};
 pub use view::ArchiveView;

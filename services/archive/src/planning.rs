@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
-use saturn_model::Selection;
+use saturn_model::{Selection, WINDOW_MS};
 use saturn_ring::{ArchiveIndex, ArchivedObject};
 use saturn_storage::{ArchiveBackend as _, ArchivedRow, has_selected_series};
 
@@ -16,6 +16,15 @@ use crate::view::of_kind;
 
 /// How long after its end a window or day is archived. Most late samples have arrived by then.
 const GRACE_MS: i64 = 3_600_000;
+/// Limits on the finished deletions that the index keeps, for a cluster that takes the archive back and for the plans of
+/// restores.
+const HISTORY_MS: i64 = 30 * DAY_MS;
+const HISTORY_MAX: usize = 100;
+
+/// The time before which a regular round at `now_ms` archives all samples.
+pub fn due_before(now_ms: i64) -> i64 {
+    (now_ms - GRACE_MS).div_euclid(WINDOW_MS) * WINDOW_MS
+}
 
 /// The state of this node's data in a span.
 #[derive(Clone, Copy, Debug, Default)]
@@ -55,7 +64,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
                 (_, None) => false,
                 (compared, Some(object)) => {
                     match self.contains_local_data(span, object, local, compared.is_none()).await {
-                        Err(error) if crate::ArchiveError::is_outage(&error) => return Err(error),
+                        Err(error) if self.is_store_down(&error).await => return Err(error),
                         // The upload will hit the same error and report it.
                         has_all => has_all.unwrap_or(false),
                     }
@@ -104,9 +113,11 @@ impl<G: ShardGroup> Archiver<'_, G> {
             }
             let windows =
                 day.raw_windows.into_iter().map(|(start, version)| (ArchiveSpan::window(start.0), version));
-            spans.extend(windows.filter(|(window, _)| is_over(window)).map(|(window, version)| {
-                (window, LocalSpan { version, has_raw: true, is_downsampled: false })
-            }));
+            spans.extend(
+                windows.filter(|(window, _)| self.round.includes_open_windows || is_over(window)).map(
+                    |(window, version)| (window, LocalSpan { version, has_raw: true, is_downsampled: false }),
+                ),
+            );
         }
         spans.retain(|span, _| self.retention_cutoff() < span.end.0);
         spans
@@ -135,15 +146,17 @@ impl<G: ShardGroup> Archiver<'_, G> {
                 return Ok(true);
             }
         }
-        let stored = self.round.view.load(&self.index, span, object).await?;
+        let stored = self.round.view.load(span, object, pending_deletions(&self.index, span, object)).await?;
         Ok(!tokio::task::spawn_blocking(move || engine.snapshot(shard).adds_to(times, &[stored])).await??)
     }
 
-    /// Records for each deletion which objects still contain its series, and removes the deletions that are
+    /// Records for each deletion which objects still contain its series, and removes old deletions that are
     /// applied everywhere.
     pub(crate) async fn narrow_deletions(&mut self) -> Result<()> {
+        let history_from_ms = self.history_from_ms();
         for (key, known) in self.index.deletions.clone() {
             let mut deletion = with_objects(&self.index, &known);
+            deletion.at_ms = known.at_ms.or(Some(self.round.now_ms));
             if known.objects.is_none() {
                 let mut affected = BTreeSet::new();
                 for (span, object) in sample_objects(&self.index).collect::<Vec<_>>() {
@@ -157,9 +170,8 @@ impl<G: ShardGroup> Archiver<'_, G> {
             // While the shard's record lists the deletion, it would be added again as a new one.
             let is_unsettled =
                 self.deletions.unsettled.iter().any(|unsettled| unsettled.epoch.0 == known.number);
-            let left = Some(deletion).filter(|left| {
-                is_unsettled || left.objects.as_ref().is_some_and(|objects| !objects.is_empty())
-            });
+            let is_history = deletion.id.is_some() && deletion.at_ms >= Some(history_from_ms);
+            let left = Some(deletion).filter(|left| is_unsettled || is_history || !left.is_finished());
             if left.as_ref() == Some(&known) || known.number > self.deletions.through {
                 continue;
             }
@@ -174,6 +186,15 @@ impl<G: ShardGroup> Archiver<'_, G> {
         Ok(())
     }
 
+    /// The time of the oldest finished deletion that is kept.
+    fn history_from_ms(&self) -> i64 {
+        let mut times: Vec<i64> =
+            self.index.deletions.values().filter_map(|deletion| deletion.at_ms).collect();
+        times.sort_unstable();
+        let by_count = times.len().checked_sub(HISTORY_MAX).map_or(i64::MIN, |oldest| times[oldest]);
+        by_count.max(self.round.retention_ms - HISTORY_MS)
+    }
+
     /// Whether an object may contain series that the selections match.
     async fn may_contain(&self, object: &ArchivedObject, selections: Vec<Selection>) -> Result<bool> {
         let rows = self.round.view.rows_of(object, |all| {
@@ -182,12 +203,12 @@ impl<G: ShardGroup> Archiver<'_, G> {
                 .filter(|_| object.downsampled_series != Some(0));
             downsampled.chain(of_kind(all, ArchivedRow::Names)).collect()
         });
-        match rows.await {
+        match rows.await.map_err(anyhow::Error::from) {
             Ok(rows) => Ok(tokio::task::spawn_blocking(move || has_selected_series(&rows, &selections))
                 .await?
                 .unwrap_or(true)),
-            Err(error) if error.is_loss() => Ok(true),
-            Err(error) => Err(error.into()),
+            Err(error) if self.is_store_down(&error).await => Err(error),
+            Err(_) => Ok(true),
         }
     }
 }

@@ -117,6 +117,15 @@ impl ObjectReader {
                 ObjectDirectory::summary(name, bytes, &self.bucket.ranges(name, &[end]).await?[0])?
             }
         };
+        self.fetch_directory(name, summary).await
+    }
+
+    /// Reads an object's directory from the store, even if it is in the cache.
+    pub(crate) async fn fetch_directory(
+        &self,
+        name: &str,
+        summary: ObjectSummary,
+    ) -> Result<Arc<ObjectDirectory>, ArchiveError> {
         let range = ObjectDirectory::byte_range(name, &summary)?;
         let block = self.bucket.ranges(name, std::slice::from_ref(&range)).await?;
         let directory =
@@ -164,9 +173,14 @@ impl ObjectReader {
         })
     }
 
-    async fn rows_of(&self, name: &str, rows: &[RowLocation]) -> Result<Vec<Vec<u8>>, ArchiveError> {
+    pub(crate) async fn cached_directory(&self, name: &str) -> Option<Arc<ObjectDirectory>> {
+        self.directories.get(name).await
+    }
+
+    /// Reads those of the rows that are in the cache.
+    pub(crate) async fn cached_rows(&self, name: &str, rows: &[RowLocation]) -> Vec<Option<Vec<u8>>> {
         let object: Arc<str> = name.into();
-        let mut found: Vec<Option<Vec<u8>>> = Vec::with_capacity(rows.len());
+        let mut found = Vec::with_capacity(rows.len());
         for row in rows {
             let cached = self.blocks.get(&(Arc::clone(&object), row.range.start)).await;
             let read = match cached {
@@ -178,6 +192,12 @@ impl ObjectReader {
                 read.and_then(|bytes| self.bucket.cipher().unpack((name, row.range.start), &bytes).ok());
             found.push(read);
         }
+        found
+    }
+
+    async fn rows_of(&self, name: &str, rows: &[RowLocation]) -> Result<Vec<Vec<u8>>, ArchiveError> {
+        let object: Arc<str> = name.into();
+        let mut found = self.cached_rows(name, rows).await;
         let missing: Vec<&RowLocation> =
             rows.iter().zip(&found).filter(|(_, found)| found.is_none()).map(|(row, _)| row).collect();
         if !missing.is_empty() {

@@ -1,221 +1,204 @@
-//! Restores a shard from the archive. Each step only adds missing data, so it can be repeated.
+//! Imports archived objects into a node's storage. Each import only adds samples, so it can be repeated.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
-use saturn_model::{ShardId, TimestampMs};
-use saturn_ring::{ArchiveCatalogue, ArchiveDeletion, ArchiveIndex, ArchivedObject};
-use saturn_storage::{ArchiveRows, ArchivedRow, Engine, ExportChunk, Importer, KeyValue, StorageError};
+use futures::{Stream, StreamExt as _};
+use saturn_model::{Selection, ShardId};
+use saturn_ring::{ArchiveIndex, ArchivedObject};
+use saturn_storage::{
+    ArchiveRows, ArchivedRow, Engine, ExportChunk, Importer, ObjectScope, StorageError, StoredObject,
+    has_selected_series,
+};
 
 use crate::error::ArchiveError;
-use crate::index::{
-    ArchiveSpan, CLUSTER, SHARD_STORE, StoreWrite, catalogue_at, changed_write, deletion_write, listed_write,
-    objects_in, pending_deletions, replace, revision_of, sample_objects, with_objects,
-};
+use crate::index::{ArchiveSpan, pending_deletions, sample_objects};
+use crate::object::RowLocation;
 use crate::view::{ArchiveView, of_kind, summary};
 
-/// A shard's catalogue.
-#[derive(Debug, Default)]
-pub struct Catalogue {
-    /// The objects and deletions that the catalogue lists.
-    pub index: ArchiveIndex,
-    /// The highest revision in the store, which may be later than this catalogue's.
-    highest: u64,
+/// Limits on the objects whose first rows are fetched ahead of their import.
+const AHEAD_MAX: u64 = 16;
+const AHEAD_BYTES_MAX: u64 = 64 << 20;
+
+/// An object to import.
+#[derive(Clone, Debug)]
+pub struct Import {
+    /// Its day or window.
+    pub span: ArchiveSpan,
+    /// Its entry in a catalogue.
+    pub object: ArchivedObject,
+    /// The samples that are left out.
+    pub deletions: Vec<Selection>,
+    /// If set, all other samples are left out.
+    pub only: Option<ObjectScope>,
+    /// Otherwise only its downsampled data is imported.
+    pub wants_raw: bool,
 }
 
-impl Catalogue {
-    /// Reads the catalogue that was the latest at `at_ms`, or the current one. It is empty if there was none.
-    ///
-    /// # Errors
-    /// If the store fails, or the catalogue is corrupt.
-    pub async fn read(view: &ArchiveView, shard: ShardId, at_ms: Option<i64>) -> Result<Self> {
-        let all = view.bucket().list(&ArchiveCatalogue::prefix(shard)).await?;
-        let highest = all.iter().filter_map(|found| revision_of(&found.name)).max().unwrap_or(0);
-        let Some(name) = catalogue_at(&all, shard, at_ms.unwrap_or(i64::MAX)) else {
-            return Ok(Self { highest, ..Self::default() });
+/// The storage of one shard into which objects are imported.
+#[derive(Clone, Debug)]
+pub struct ImportTarget {
+    /// The node's view of the archive.
+    pub view: Arc<ArchiveView>,
+    /// The node's storage engine.
+    pub engine: Engine,
+    /// The shard.
+    pub shard: ShardId,
+    /// The last deletion that the imports account for. They fail once the engine has applied a later one.
+    pub deleted_through: u64,
+}
+
+/// How an object is imported, with the rows that have been fetched for that.
+enum Prepared {
+    Nothing,
+    Downsampled(ArchiveRows),
+    /// The pages are streamed.
+    Raw {
+        names: ArchiveRows,
+        pages: Vec<RowLocation>,
+    },
+    /// It has samples to leave out or is incomplete, so it is imported as the next upload would write it.
+    Rewritten,
+}
+
+/// The imports of the objects of an index that overlap `range`. Days that end before `raw_from_ms` need only their
+/// downsampled data.
+pub fn imports(index: &ArchiveIndex, range: &Range<i64>, raw_from_ms: i64) -> Vec<Import> {
+    let overlapping =
+        sample_objects(index).filter(|(span, _)| span.start.0 < range.end && range.start < span.end.0);
+    let import = |(span, object): (ArchiveSpan, &ArchivedObject)| Import {
+        span,
+        object: object.clone(),
+        deletions: pending_deletions(index, span, object),
+        only: None,
+        wants_raw: !span.is_day() || raw_from_ms < span.end.0,
+    };
+    overlapping.map(import).collect()
+}
+
+impl ImportTarget {
+    /// Imports objects in order, as the stream is read. Yields the number of raw samples of each, which are verified
+    /// against the catalogue.
+    pub fn import_all(&self, imports: Vec<Import>) -> impl Stream<Item = (Import, Result<u64>)> + Send + '_ {
+        let largest = imports.iter().map(|import| import.object.bytes).max().unwrap_or(0);
+        let ahead = (AHEAD_BYTES_MAX / largest.max(1)).clamp(1, AHEAD_MAX) as usize;
+
+        let prepare = move |import: Import| async move {
+            let prepared = self.prepare(&import).await;
+            (import, prepared)
         };
-        let catalogue: ArchiveCatalogue = serde_json::from_slice(&view.bucket().read(name).await?)
-            .with_context(|| format!("{name} is not a Saturn archive catalogue"))?;
-        Ok(Self { index: catalogue.index, highest })
+        let finish = move |(import, prepared): (Import, Result<Prepared>)| async move {
+            let imported = async { self.import(&import, prepared?).await };
+            let imported = imported.await.with_context(|| format!("cannot restore {}", import.object.name));
+            (import, imported)
+        };
+        futures::stream::iter(imports).map(prepare).buffered(ahead).then(finish)
     }
 
-    /// The cluster's settings as JSON. Only the catalogues of shard 0 list them.
-    ///
-    /// # Errors
-    /// If the store fails.
-    pub async fn settings(&self, view: &ArchiveView) -> Result<Option<Vec<u8>>> {
-        let Some(object) = self.index.objects.get(CLUSTER) else { return Ok(None) };
-        Ok(Some(view.bucket().read(&object.name).await?))
-    }
+    async fn prepare(&self, import: &Import) -> Result<Prepared> {
+        let Import { span, object, deletions, only, wants_raw } = import;
+        let directory = self.view.reader().directory(&object.name, Some(summary(object))).await?;
+        let rows = async |kind| self.view.rows_of(object, |all| of_kind(all, kind)).await;
+        let has_only_raw = !span.is_day() || object.downsampled_series == Some(0);
+        // Version 0.2.0 wrote no downsampled data of a day that was not compacted.
+        let has_downsampled = !of_kind(&directory, ArchivedRow::Downsampled).is_empty();
 
-    /// The shard store entries with which a new cluster takes over the shard: rules, silences, dashboards,
-    /// and the index.
-    ///
-    /// # Errors
-    /// If the store fails, or the object with the entries is corrupt.
-    pub async fn store_writes(&self, view: &ArchiveView) -> Result<Vec<StoreWrite>> {
-        let mut rows = Vec::new();
-        if let Some(object) = self.index.objects.get(SHARD_STORE) {
-            let stored: Vec<KeyValue> = postcard::from_bytes(&view.bucket().read(&object.name).await?)?;
-            rows.extend(stored.into_iter().map(|(key, value)| StoreWrite { key, value: Some(value) }));
+        if let Some(only) = only.as_ref().filter(|only| has_only_raw && !only.series.is_empty())
+            && !has_selected_series(&rows(ArchivedRow::Names).await?, &only.series)?
+        {
+            return Ok(Prepared::Nothing);
         }
-        // The new cluster counts its deletions from the beginning.
-        for (at, deletion) in self.index.deletions.values().enumerate() {
-            let inherited = ArchiveDeletion { number: 0, ..with_objects(&self.index, deletion) };
-            rows.push(deletion_write(&format!("inherited-{at}"), Some(&inherited)));
-        }
-        let mut index = ArchiveIndex::default();
-        for (key, object) in &self.index.objects {
-            rows.extend(replace(
-                &mut index,
-                (key, Some(ArchivedObject { deleted_through: 0, ..object.clone() })),
-                0,
-            ));
-        }
-        rows.push(listed_write(self.highest));
-        rows.push(self.next_revision(0));
-        Ok(rows)
+        Ok(match wants_raw {
+            _ if only.is_some() || !deletions.is_empty() => Prepared::Rewritten,
+            true if has_only_raw => Prepared::Raw {
+                names: rows(ArchivedRow::Names).await?,
+                pages: of_kind(&directory, ArchivedRow::Page),
+            },
+            false if has_downsampled => Prepared::Downsampled(rows(ArchivedRow::Downsampled).await?),
+            true | false => Prepared::Rewritten,
+        })
     }
 
-    /// Whether the store has a later catalogue than the group's index `own`.
-    pub fn is_ahead_of(&self, own: &ArchiveIndex) -> bool {
-        self.highest > own.revision()
-    }
-
-    /// The writes that remove from an older index the objects that this catalogue no longer lists.
-    pub fn superseded(&self, older: &ArchiveIndex) -> Vec<StoreWrite> {
-        let gone = older.objects.keys().filter(|key| !self.index.objects.contains_key(*key));
-        gone.flat_map(|key| replace(&mut ArchiveIndex::default(), (key, None), 0)).collect()
-    }
-
-    /// The write that makes a group continue after its own revision and after all catalogues in the store.
-    pub fn next_revision(&self, own: u64) -> StoreWrite {
-        changed_write(self.highest.max(own) + 1)
-    }
-}
-
-/// The days and windows for which an index has objects.
-pub fn spans(index: &ArchiveIndex) -> Vec<ArchiveSpan> {
-    sample_objects(index).map(|(span, _)| span).collect()
-}
-
-/// Imports the objects that an index lists for a span, without the samples that were deleted since. For a day
-/// that ends before `raw_from`, only the downsampled data is imported. Returns the number of raw samples.
-///
-/// # Errors
-/// If an object cannot be read, or the engine fails. No data of a corrupt object is stored.
-pub async fn restore_samples(
-    view: &Arc<ArchiveView>,
-    engine: &Engine,
-    (shard, index): (ShardId, &ArchiveIndex),
-    span: ArchiveSpan,
-    raw_from: TimestampMs,
-) -> Result<u64> {
-    let mut samples = 0;
-    for (span, object) in objects_in(index, span.range()) {
-        let wants_raw = !span.is_day() || raw_from < span.end;
-        let restoring = async {
-            if pending_deletions(index, span, object).is_empty()
-                && is_complete(view, span, object, wants_raw).await?
-            {
-                import_unchanged(view, engine, (shard, span, wants_raw), object).await
-            } else {
-                import_rewritten(view, engine, (shard, span, wants_raw), (index, object)).await
+    async fn import(&self, import: &Import, prepared: Prepared) -> Result<u64> {
+        let (target, import) = (self.clone(), import.clone());
+        let importing = match prepared {
+            Prepared::Nothing => return Ok(0),
+            Prepared::Downsampled(rows) => tokio::task::spawn_blocking(move || {
+                Ok(import_downsampled(&mut target.importer()?, &rows).map(|()| 0)?)
+            }),
+            Prepared::Raw { names, pages } => {
+                tokio::task::spawn_blocking(move || target.import_raw(&import, names, &pages))
+            }
+            Prepared::Rewritten => {
+                let stored = self.view.load(import.span, &import.object, import.deletions.clone()).await?;
+                let stored = StoredObject { only: import.only.clone(), ..stored };
+                tokio::task::spawn_blocking(move || Ok(target.import_rewritten(&import, stored)?))
             }
         };
-        samples += restoring.await.with_context(|| format!("cannot restore {}", object.name))?;
+        importing.await?
     }
-    Ok(samples)
-}
 
-/// Whether the object's raw samples (if `wants_raw`) or its downsampled data represent all of its content.
-async fn is_complete(
-    view: &ArchiveView,
-    span: ArchiveSpan,
-    object: &ArchivedObject,
-    wants_raw: bool,
-) -> Result<bool> {
-    if wants_raw {
-        return Ok(!span.is_day() || object.downsampled_series == Some(0));
+    fn importer(&self) -> Result<Importer<'_>, StorageError> {
+        self.engine.importer(self.shard, self.deleted_through)
     }
-    // Version 0.2.0 wrote no downsampled data of a day that was not compacted.
-    let directory = view.reader().directory(&object.name, Some(summary(object))).await?;
-    Ok(!of_kind(&directory, ArchivedRow::Downsampled).is_empty())
+
+    /// Blocks.
+    fn import_raw(
+        &self,
+        Import { span, object, .. }: &Import,
+        names: ArchiveRows,
+        pages: &[RowLocation],
+    ) -> Result<u64> {
+        let names: Vec<_> = names.into_iter().map(|(_, row)| row).collect();
+        let mut failure = None;
+        let mut invalid =
+            |error: ArchiveError| StorageError::Invalid { reason: failure.insert(error).to_string() };
+        let pages = self.view.reader().blocking_rows(&object.name, pages, self.view.runtime());
+        let mut pages = pages.map(|page| page.map_err(&mut invalid));
+        let imported = self.importer()?.ingest_archived((span.start, span.end), &names, &mut pages);
+        drop(pages);
+
+        // The caller must know whether the store is unavailable or has lost the object.
+        if let Some(failure) = failure {
+            return Err(failure.into());
+        }
+        match imported?.samples {
+            samples if samples == object.samples => Ok(samples),
+            samples => {
+                let reason = format!("object has {samples} samples, expected {}", object.samples);
+                Err(ArchiveError::corrupt(&object.name, reason).into())
+            }
+        }
+    }
+
+    /// Blocks.
+    fn import_rewritten(&self, import: &Import, stored: StoredObject) -> Result<u64, StorageError> {
+        let (mut importer, mut rows) = (self.importer()?, ArchiveRows::new());
+        let times = (import.span.start, import.span.end);
+        let archived = self.engine.snapshot(self.shard).archive(times, &[stored], |key, row| {
+            rows.push((key.to_vec(), row.to_vec()));
+            Ok(())
+        })?;
+
+        if !import.wants_raw || archived.downsampled_series > 0 {
+            import_downsampled(&mut importer, &rows)?;
+        }
+        if !import.wants_raw {
+            return Ok(0);
+        }
+
+        let of_kind = |kind| {
+            rows.iter().filter(move |(key, _)| ArchivedRow::of(key) == Some(kind)).map(|(_, row)| row.clone())
+        };
+        let names: Vec<_> = of_kind(ArchivedRow::Names).collect();
+        importer.ingest_archived(times, &names, &mut of_kind(ArchivedRow::Page).map(Ok))?;
+        Ok(import.object.samples.saturating_sub(archived.deleted))
+    }
 }
 
 fn import_downsampled(importer: &mut Importer<'_>, rows: &ArchiveRows) -> Result<(), StorageError> {
     let downsampled = rows.iter().filter(|(key, _)| ArchivedRow::of(key) == Some(ArchivedRow::Downsampled));
     let chunks = downsampled.map(|(_, row)| ExportChunk::from_bytes(row)).collect::<Result<Vec<_>, _>>()?;
     importer.ingest(&chunks).map(drop)
-}
-
-/// Streams the pages of an object into the engine.
-async fn import_unchanged(
-    view: &Arc<ArchiveView>,
-    engine: &Engine,
-    (shard, span, wants_raw): (ShardId, ArchiveSpan, bool),
-    object: &ArchivedObject,
-) -> Result<u64> {
-    let rows = view
-        .rows_of(object, |all| {
-            of_kind(all, if wants_raw { ArchivedRow::Names } else { ArchivedRow::Downsampled })
-        })
-        .await?;
-    let directory = view.reader().directory(&object.name, Some(summary(object))).await?;
-    let (engine, view, name) = (engine.clone(), Arc::clone(view), object.name.clone());
-    let import = move || {
-        let mut importer = engine.importer(shard, engine.deleted_through(shard))?;
-        if !wants_raw {
-            return anyhow::Ok(import_downsampled(&mut importer, &rows).map(|()| 0)?);
-        }
-        let (names, pages) = (
-            rows.into_iter().map(|(_, row)| row).collect::<Vec<_>>(),
-            of_kind(&directory, ArchivedRow::Page),
-        );
-        let mut failure = None;
-        let mut invalid =
-            |error: ArchiveError| StorageError::Invalid { reason: failure.insert(error).to_string() };
-        let mut pages =
-            view.reader().blocking_rows(&name, &pages, view.runtime()).map(|page| page.map_err(&mut invalid));
-        let imported = importer.ingest_archived((span.start, span.end), &names, &mut pages);
-        drop(pages);
-        // The caller must know whether the store is unavailable or has lost the object.
-        failure.map_or_else(|| Ok(imported?.samples), |failure| Err(failure.into()))
-    };
-    tokio::task::spawn_blocking(import).await?
-}
-
-/// Imports an object that has deleted samples or is incomplete, in the form in which the next upload would rewrite it.
-async fn import_rewritten(
-    view: &ArchiveView,
-    engine: &Engine,
-    (shard, span, wants_raw): (ShardId, ArchiveSpan, bool),
-    (index, object): (&ArchiveIndex, &ArchivedObject),
-) -> Result<u64> {
-    let (stored, engine) = (view.load(index, span, object).await?, engine.clone());
-    let import = move || {
-        let (mut importer, mut rows) =
-            (engine.importer(shard, engine.deleted_through(shard))?, ArchiveRows::new());
-        let archived = engine.snapshot(shard).archive((span.start, span.end), &[stored], |key, row| {
-            rows.push((key.to_vec(), row.to_vec()));
-            Ok(())
-        })?;
-        if !wants_raw || archived.downsampled_series > 0 {
-            import_downsampled(&mut importer, &rows)?;
-        }
-        if !wants_raw {
-            return Ok(0);
-        }
-        let of_kind = |kind| {
-            rows.iter().filter(move |(key, _)| ArchivedRow::of(key) == Some(kind)).map(|(_, row)| row.clone())
-        };
-        let names: Vec<_> = of_kind(ArchivedRow::Names).collect();
-        let imported = importer.ingest_archived(
-            (span.start, span.end),
-            &names,
-            &mut of_kind(ArchivedRow::Page).map(Ok),
-        )?;
-        Ok::<_, StorageError>(imported.samples)
-    };
-    Ok(tokio::task::spawn_blocking(import).await??)
 }

@@ -10,17 +10,21 @@ use saturn_ring::{ArchiveCatalogue, ArchiveIndex, ArchivedObject, ClusterId};
 use saturn_storage::{Engine, KeyValue, StoredObject};
 use sha2::{Digest as _, Sha256};
 
+use crate::catalogue;
 use crate::error::ArchiveError;
 use crate::index::{
-    ArchiveSpan, CLUSTER, LISTED, PREFIX, SHARD_STORE, ShardDeletions, StoreWrite, catalogue, changed_write,
-    listed_write, new_name, objects_in, read_index, replace, with_deletions,
+    ArchiveSpan, CLUSTER, LISTED, PREFIX, SHARD_STORE, ShardDeletions, StoreWrite, changed_write,
+    listed_write, new_name, objects_in, pending_deletions, read_index, replace, with_deletions,
 };
 use crate::object_upload::{self, ObjectSpec, UploadOutcome};
+use crate::ownership::{self, NotOwner, Owner};
 use crate::parquet_export;
-use crate::view::ArchiveView;
+use crate::view::{ArchiveView, format_error};
 
 /// Time between two listings of a shard's objects.
 const LIST_EVERY: Duration = Duration::from_secs(3600);
+/// A round ends after this many consecutive objects for which the store has failed.
+const FAILURES_MAX: u32 = 3;
 
 /// A shard's Raft group and replicas, as its leader sees them within one term.
 pub trait ShardGroup: Sync {
@@ -66,6 +70,8 @@ pub struct ArchiveLeaderState {
     pub(crate) compared: HashMap<ArchiveSpan, (u64, u64)>,
     /// The same versions for spans that cannot be rewritten without losing samples, with the reason.
     rejected: HashMap<ArchiveSpan, ((u64, u64), String)>,
+    /// Why the last cleanup could not delete objects. That holds up nothing else.
+    pub cleanup_error: Option<String>,
 }
 
 impl ArchiveLeaderState {
@@ -112,6 +118,14 @@ pub struct ArchiveRound<'a> {
     pub settings: Option<Vec<u8>>,
     /// Whether lost objects are replaced with the samples that the nodes have, even if those are fewer.
     pub accepts_loss: bool,
+    /// Whether windows are archived before they are over.
+    pub includes_open_windows: bool,
+    /// Whether one object is read back and verified.
+    pub scrubs: bool,
+    /// The number of this cluster as an owner of the bucket.
+    pub owner: u64,
+    /// The number of shards, if all members support catalogues that state it.
+    pub shard_count: Option<u16>,
 }
 
 /// A round in progress.
@@ -121,6 +135,7 @@ pub(crate) struct Archiver<'a, G> {
     pub(crate) state: &'a mut ArchiveLeaderState,
     pub(crate) index: ArchiveIndex,
     pub(crate) deletions: ShardDeletions,
+    started: Instant,
 }
 
 impl<'a> ArchiveRound<'a> {
@@ -137,7 +152,7 @@ impl<'a> ArchiveRound<'a> {
         // A deletion leaves the record only after it is in the shard store, so this read order misses none.
         let (deletions, entries) = (group.deletions()?, group.entries(PREFIX)?);
         let index = with_deletions(read_index(&entries), &deletions);
-        let mut archiver = Archiver { round: self, group, state, index, deletions };
+        let mut archiver = Archiver { round: self, group, state, index, deletions, started: Instant::now() };
         if !entries.iter().any(|(key, _)| key == LISTED.as_bytes()) {
             // Only groups that have an archive copy deletions to the shard store.
             archiver.group.write_entries(vec![listed_write(0)]).await?;
@@ -150,34 +165,77 @@ impl<'a> ArchiveRound<'a> {
 impl<G: ShardGroup> Archiver<'_, G> {
     async fn run(&mut self) -> Result<Vec<PendingObject>> {
         let listing = self.check_store().await?;
+        self.begin_own_revisions().await?;
         self.archive_shard_store().await?;
         self.expire().await?;
         self.narrow_deletions().await?;
         self.write_catalogue().await?;
-        let (due, mut pending) = (self.due_spans().await?, Vec::new());
+        if self.round.scrubs {
+            self.scrub().await;
+        }
+
+        let pending = self.archive_due_spans().await?;
+        self.narrow_deletions().await?;
+        self.write_catalogue().await?;
+        if let Some(listing) = listing {
+            self.clean(&listing).await?;
+        }
+        Ok(pending)
+    }
+
+    /// Whether the index has no revision of this owner yet.
+    pub(crate) fn precedes_own_revisions(&self) -> bool {
+        self.round.shard_count.is_some()
+            && self.index.revision() <= ArchiveCatalogue::revision_base(self.round.owner)
+    }
+
+    /// Gives every shard a catalogue, which follows all that a former owner can write.
+    async fn begin_own_revisions(&mut self) -> Result<()> {
+        if !self.precedes_own_revisions() {
+            return Ok(());
+        }
+        let changed = ArchiveCatalogue::revision_base(self.round.owner) + 1;
+        self.write(vec![changed_write(changed)], ArchiveIndex { changed, ..self.index.clone() }).await
+    }
+
+    async fn archive_due_spans(&mut self) -> Result<Vec<PendingObject>> {
+        let due = self.due_spans().await?;
+        let (mut pending, mut failures) = (Vec::new(), 0);
         for (at, (span, version)) in due.iter().enumerate() {
             self.group.report_waiting(due.len() - at + pending.len());
             let (reason, is_loss) = match self.archive_samples(*span, *version).await {
                 Ok(None) => {
+                    failures = 0;
                     // Write the catalogue now, because a restore only finds catalogued objects.
                     self.write_catalogue().await?;
                     continue;
                 }
                 Ok(Some(loss)) => (loss, true),
-                Err(error) if ArchiveError::is_outage(&error) || error.is::<WriteFailed>() => {
-                    return Err(error);
+                Err(error) => {
+                    failures += u32::from(ArchiveError::is_outage(&error));
+                    if failures == FAILURES_MAX
+                        || error.is::<WriteFailed>()
+                        || self.is_store_down(&error).await
+                    {
+                        return Err(error);
+                    }
+                    (format!("{error:#}"), false)
                 }
-                Err(error) => (format!("{error:#}"), false),
             };
             pending.push(PendingObject { key: span.key(), reason, is_loss });
         }
         self.group.report_waiting(pending.len());
-        self.narrow_deletions().await?;
-        self.write_catalogue().await?;
-        if let Some(listing) = listing {
-            self.clean(listing).await?;
-        }
         Ok(pending)
+    }
+
+    /// Whether an error is due to an outage of the whole store, and not to one object.
+    pub(crate) async fn is_store_down(&self, error: &anyhow::Error) -> bool {
+        ArchiveError::is_outage(error) && !Owner::is_store_responding(self.round.view.bucket()).await
+    }
+
+    pub(crate) async fn check_still_owner(&self) -> Result<()> {
+        let has_successor = ownership::has_successor(self.round.view.bucket(), self.round.owner).await?;
+        if has_successor { Err(NotOwner.into()) } else { Ok(()) }
     }
 
     /// Archives the group's rules, alerts and dashboards, and the settings of the cluster.
@@ -251,16 +309,16 @@ impl<G: ShardGroup> Archiver<'_, G> {
         objects_in(&self.index, span.range()).iter().map(|(_, object)| object.revision).max().unwrap_or(0)
     }
 
-    /// Reads the objects of a time range. Also returns the sample count and error of each lost object.
+    /// Reads the objects of a time range. Also returns the sample count and error of each unreadable one.
     pub(crate) async fn load(
         &self,
         range: std::ops::Range<i64>,
-    ) -> Result<(Vec<StoredObject>, Vec<(u64, String)>)> {
+    ) -> Result<(Vec<StoredObject>, Vec<(u64, ArchiveError)>)> {
         let (mut objects, mut lost) = (Vec::new(), Vec::new());
         for (span, object) in objects_in(&self.index, range) {
-            match self.round.view.load(&self.index, span, object).await {
+            match self.round.view.load(span, object, pending_deletions(&self.index, span, object)).await {
                 Ok(stored) => objects.push(stored),
-                Err(error) if error.is_loss() => lost.push((object.samples, error.to_string())),
+                Err(error) if error.is_unreadable() => lost.push((object.samples, error)),
                 Err(error) => return Err(error.into()),
             }
         }
@@ -283,6 +341,11 @@ impl<G: ShardGroup> Archiver<'_, G> {
         let samples: u64 = existing.iter().map(|(_, object)| object.samples).sum();
         self.group.fetch_missing_samples(span).await?;
         let (replaced, lost) = self.load(span.range()).await?;
+        // A refused object still exists, and may have samples that no count reveals.
+        if let Some((_, refusal)) = lost.iter().find(|(_, error)| !error.is_loss() && !accepts_loss) {
+            return Ok(Some(format_error(refusal)));
+        }
+
         let accepted: u64 = lost.iter().filter(|_| accepts_loss).map(|(samples, _)| samples).sum();
         let (key, replaced) = (span.key(), Arc::new(replaced));
         let spec = ObjectSpec {
@@ -298,7 +361,9 @@ impl<G: ShardGroup> Archiver<'_, G> {
             UploadOutcome::Object(object) => Some(object),
             UploadOutcome::Empty => None,
             UploadOutcome::Shrunk(missing) => {
-                let cause = lost.first().map_or("the new object would be smaller", |(_, cause)| cause);
+                let cause = lost
+                    .first()
+                    .map_or("the new object would be smaller".to_owned(), |(_, cause)| cause.to_string());
                 let reason = format!("{cause}, and {missing} of its samples are no longer on the nodes");
                 self.state.rejected.insert(span, (versions, reason.clone()));
                 return Ok(Some(reason));
@@ -321,8 +386,9 @@ impl<G: ShardGroup> Archiver<'_, G> {
     }
 
     /// Writes the Parquet tables of a day. `archived` are the objects that the day's new object replaces.
-    async fn export_parquet(&self, day: ArchiveSpan, mut archived: Vec<StoredObject>) -> Result<()> {
-        let ArchiveRound { shard, view, ref parquet_tenants, .. } = self.round;
+    async fn export_parquet(&mut self, day: ArchiveSpan, mut archived: Vec<StoredObject>) -> Result<()> {
+        let ArchiveRound { shard, view, .. } = self.round;
+        let parquet_tenants = self.round.parquet_tenants.clone();
         // A deleted tenant has no settings any more.
         let deleting =
             archived.iter().flat_map(|object| &object.deletions).map(|deletion| deletion.tenant.clone());
@@ -338,16 +404,14 @@ impl<G: ShardGroup> Archiver<'_, G> {
                 parquet_export::tables(&engine, (shard, day), &archived, &tenants)
             });
             for (tenant, table) in tables.await.context("cannot build Parquet files for the archive")?? {
-                view.bucket().publish(&parquet_export::name(&tenant, shard, day), table).await?;
+                let name = parquet_export::name(&tenant, shard, day);
+                self.keep_table(&name).await?;
+                view.bucket().publish(&name, table).await?;
                 outdated.remove(&tenant);
             }
         }
-        if !outdated.is_empty() {
-            view.bucket()
-                .delete(outdated.iter().map(|tenant| parquet_export::name(tenant, shard, day)).collect())
-                .await?;
-        }
-        Ok(())
+        self.remove_tables(outdated.iter().map(|tenant| parquet_export::name(tenant, shard, day)).collect())
+            .await
     }
 
     /// Writes a catalogue, unless the latest revision already has one.
@@ -355,15 +419,13 @@ impl<G: ShardGroup> Archiver<'_, G> {
         if !self.index.is_unlisted() {
             return Ok(());
         }
-        let (revision, ArchiveRound { shard, now_ms: at_ms, writer: (cluster, _), .. }) =
-            (self.index.revision(), &self.round);
-        let listing = ArchiveCatalogue { cluster: *cluster, at_ms: *at_ms, index: self.index.clone() };
-        match self
-            .round
-            .view
-            .bucket()
-            .create(&catalogue(*shard, revision), &serde_json::to_vec(&listing)?)
-            .await
+        self.check_still_owner().await?;
+
+        let ArchiveRound { shard, view, now_ms, writer: (cluster, _), shard_count: shards, .. } = self.round;
+        let revision = self.index.revision();
+        let at_ms = now_ms.saturating_add(i64::try_from(self.started.elapsed().as_millis()).unwrap_or(0));
+        let listing = ArchiveCatalogue { cluster, at_ms, index: self.index.clone(), shards };
+        match view.bucket().create(&catalogue::name_of(shard, revision), &serde_json::to_vec(&listing)?).await
         {
             // An earlier leader wrote the catalogue but did not reach the next step.
             Ok(()) | Err(ArchiveError::Exists(_)) => {}

@@ -1,13 +1,13 @@
 //! A node's view of the archive, through which its storage engine reads samples that are no longer on its
 //! disk.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
-use saturn_model::{Selection, ShardId, TimestampMs, format_duration};
+use saturn_model::{Selection, ShardId, TimestampMs, format_duration, work};
 use saturn_ring::{ArchiveDeletion, ArchiveIndex, ArchivedObject};
 use saturn_storage::{
     ArchiveBackend, ArchiveRows, ArchivedDay, ArchivedRow, KeyValue, StoredObject, check_archived,
@@ -16,16 +16,22 @@ use tokio::runtime::Handle;
 
 use crate::error::ArchiveError;
 use crate::index::{
-    ArchiveSpan, LISTED, PREFIX, ShardDeletions, objects_in, pending_deletions, read_index, with_deletions,
+    ArchiveSpan, CHANGED, LISTED, PREFIX, ShardDeletions, objects_in, pending_deletions, read_index,
+    with_deletions,
 };
 use crate::object::{ObjectDirectory, ObjectSummary, RowLocation};
+use crate::ownership::Owner;
 use crate::reader::ObjectReader;
 
-/// How long a query waits for the archive.
-const READ_MAX: Duration = Duration::from_secs(10);
-/// How long the verification before retention waits for the archive.
-const COMPARE_MAX: Duration = Duration::from_secs(600);
-/// After the archive was unavailable, no requests are sent for this long.
+/// After this time, a read checks whether the store responds at all.
+const SLOW_AFTER: Duration = Duration::from_secs(8);
+/// Timeout of that check.
+const PROBE_MAX: Duration = Duration::from_secs(2);
+/// How long a read waits for a store that responds, unless its query ends first.
+const READ_MAX: Duration = Duration::from_secs(600);
+/// Interval between checks whether the query has ended.
+const CANCEL_POLL: Duration = Duration::from_millis(100);
+/// After the archive was unavailable, only cached rows are read for this long.
 const BACKOFF: Duration = Duration::from_secs(15);
 
 /// How long an early eviction stays in force. Old days that are imported later stay for their full retention.
@@ -97,7 +103,7 @@ impl ArchiveView {
         deletions: &ShardDeletions,
         rows: impl Fn(&str) -> Result<Vec<KeyValue>, E>,
     ) -> Result<bool, E> {
-        let watched = [rows(LISTED)?, rows(ArchiveDeletion::KEY_PREFIX)?].concat();
+        let watched = [rows(LISTED)?, rows(CHANGED)?, rows(ArchiveDeletion::KEY_PREFIX)?].concat();
         if self
             .shards
             .read()
@@ -131,15 +137,26 @@ impl ArchiveView {
         self.unreadable.lock().get(&object.name).cloned()
     }
 
-    /// Records which objects of an index are missing from a listing of the store.
-    pub(crate) fn record_listing(&self, index: &ArchiveIndex, present: &HashSet<&str>) {
+    /// Records that an object is missing or damaged, so that the next round tries to replace it.
+    pub fn suspect(&self, name: &str, reason: String) {
+        self.unreadable.lock().insert(name.to_owned(), reason);
+    }
+
+    /// Records which objects of an index are missing from a listing of the store, or have another size there.
+    pub(crate) fn record_listing(&self, index: &ArchiveIndex, sizes: &HashMap<&str, u64>) {
         let mut unreadable = self.unreadable.lock();
-        for ArchivedObject { name, .. } in index.objects.values() {
+        for (key, ArchivedObject { name, bytes, .. }) in &index.objects {
             let missing = ArchiveError::NotFound(name.clone()).to_string();
-            if !present.contains(name.as_str()) {
-                unreadable.insert(name.clone(), missing);
-            } else if unreadable.get(name) == Some(&missing) {
-                unreadable.remove(name);
+            match sizes.get(name.as_str()) {
+                None => _ = unreadable.insert(name.clone(), missing),
+                // Of the other objects, the index has the size before compression.
+                Some(size) if size != bytes && ArchiveSpan::of_key(key).is_some() => {
+                    let error =
+                        ArchiveError::corrupt(name, format!("object has {size} bytes, expected {bytes}"));
+                    unreadable.insert(name.clone(), error.to_string());
+                }
+                Some(_) if unreadable.get(name) == Some(&missing) => _ = unreadable.remove(name),
+                Some(_) => {}
             }
         }
     }
@@ -147,16 +164,15 @@ impl ArchiveView {
     /// Reads a whole object from the store, not from the cache, and compares its samples with their checksums.
     pub(crate) async fn load(
         &self,
-        index: &ArchiveIndex,
         span: ArchiveSpan,
         object: &ArchivedObject,
+        deletions: Vec<Selection>,
     ) -> Result<StoredObject, ArchiveError> {
         let loading = async {
-            let directory = self.reader.directory(&object.name, Some(summary(object))).await?;
+            let directory = self.reader.fetch_directory(&object.name, summary(object)).await?;
             let values = self.reader.fetch(&object.name, &directory.rows).await?;
             let rows: ArchiveRows = directory.rows.iter().map(|row| row.key.clone()).zip(values).collect();
-            let stored =
-                StoredObject { start: span.start, rows, deletions: pending_deletions(index, span, object) };
+            let stored = StoredObject { start: span.start, rows, deletions, only: None };
             let checking = tokio::task::spawn_blocking(move || (count(&stored), stored));
             let (counted, stored) =
                 checking.await.map_err(|error| ArchiveError::Invalid(error.to_string()))?;
@@ -197,29 +213,65 @@ impl ArchiveView {
         })
     }
 
-    /// Waits for a read from the archive, for threads that may block.
-    fn wait<T>(
-        &self,
-        limit: Duration,
-        reading: impl Future<Output = Result<T, ArchiveError>>,
-    ) -> Result<T, String> {
+    fn check_backoff(&self) -> Result<(), String> {
         if self.failed_at.lock().is_some_and(|failed| failed.elapsed() < BACKOFF) {
             return Err(format!(
                 "archive unavailable: a request failed within the last {}",
                 format_duration(BACKOFF)
             ));
         }
-        let read = self.runtime.block_on(async { tokio::time::timeout(limit, reading).await });
-        // One corrupt object does not mean that the others are unavailable.
-        let is_unavailable = matches!(read, Err(_) | Ok(Err(ArchiveError::Unavailable { .. })));
-        *self.failed_at.lock() = is_unavailable.then(Instant::now);
-        let read = match read {
-            Ok(read) => read.map_err(|error| format_error(&error)),
-            Err(_) => Err(format!("archive request timed out after {}", format_duration(limit))),
+        Ok(())
+    }
+
+    /// Waits for a read from the archive, for threads that may block. Only a failure of the whole store delays other
+    /// reads.
+    fn wait<T>(&self, reading: impl Future<Output = Result<T, ArchiveError>>) -> Result<T, String> {
+        self.check_backoff()?;
+        let is_down = async || {
+            let probe = tokio::time::timeout(PROBE_MAX, Owner::is_store_responding(self.bucket()));
+            let is_down = probe.await != Ok(true);
+            *self.failed_at.lock() = is_down.then(Instant::now);
+            is_down
         };
+        let giving_up = async {
+            let started = Instant::now();
+            let mut check_at = SLOW_AFTER;
+            while !work::is_cancelled() && started.elapsed() < READ_MAX {
+                tokio::time::sleep(CANCEL_POLL).await;
+                if started.elapsed() >= check_at {
+                    if is_down().await {
+                        break;
+                    }
+                    check_at += SLOW_AFTER;
+                }
+            }
+            format!("archive request timed out after {}s", started.elapsed().as_secs())
+        };
+
+        let read = self.runtime.block_on(async {
+            let read = tokio::select! {
+                read = reading => read,
+                reason = giving_up => return Err(reason),
+            };
+            if matches!(read, Err(ArchiveError::Unavailable { .. })) {
+                is_down().await;
+            }
+            read.map_err(|error| format_error(&error))
+        });
         read.inspect_err(|error| {
             tracing::warn!(error, "cannot read the archive; query results lack most archived samples")
         })
+    }
+
+    /// As [`ArchiveView::rows_of`], if all rows are in the cache.
+    async fn cached_rows_of(
+        &self,
+        object: &ArchivedObject,
+        choose: impl Fn(&ObjectDirectory) -> Vec<RowLocation>,
+    ) -> Option<ArchiveRows> {
+        let rows = choose(&*self.reader.cached_directory(&object.name).await?);
+        let values = self.reader.cached_rows(&object.name, &rows).await;
+        rows.into_iter().zip(values).map(|(row, value)| Some((row.key, value?))).collect()
     }
 
     /// Reads the rows of an object that `choose` selects, with their keys.
@@ -277,13 +329,10 @@ impl ArchiveBackend for ArchiveView {
 
     fn objects(&self, shard: ShardId, range: Range<i64>) -> Result<Vec<StoredObject>, String> {
         let index = self.index(shard);
-        let loading: Vec<_> =
-            listed_in(&index, range).map(|(span, object)| self.load(&index, span, object)).collect();
-        if loading.is_empty() {
-            Ok(Vec::new())
-        } else {
-            self.wait(COMPARE_MAX, futures::future::try_join_all(loading))
-        }
+        let loading: Vec<_> = listed_in(&index, range)
+            .map(|(span, object)| self.load(span, object, pending_deletions(&index, span, object)))
+            .collect();
+        if loading.is_empty() { Ok(Vec::new()) } else { self.wait(futures::future::try_join_all(loading)) }
     }
 
     fn deleted_through(&self, shard: ShardId) -> u64 {
@@ -310,15 +359,24 @@ impl ArchiveBackend for ArchiveView {
         let objects: Result<Vec<ArchivedObject>, String> =
             days.iter().map(|wanted| self.day_object(shard, wanted.day)).collect();
         let objects = objects?;
-        let read = objects.iter().zip(days).map(|(object, wanted)| {
-            self.rows_of(object, |directory| {
-                let mut rows: Vec<&RowLocation> = directory.rows.iter().collect();
-                rows.sort_by_key(|row| row.range.start);
-                let keys = rows.iter().map(|row| row.key.as_slice());
-                let selected = wanted.select(keys, object.has_shortened_keys());
-                selected.into_iter().map(|at| rows[at].clone()).collect()
-            })
-        });
-        self.wait(READ_MAX, futures::future::try_join_all(read))
+        let wanted = || objects.iter().zip(days);
+        if let Err(reason) = self.check_backoff() {
+            let cached =
+                wanted().map(|(object, day)| self.cached_rows_of(object, |all| pages_of(all, object, day)));
+            let cached = self.runtime.block_on(futures::future::join_all(cached));
+            return cached.into_iter().collect::<Option<_>>().ok_or(reason);
+        }
+
+        let read = wanted().map(|(object, day)| self.rows_of(object, |all| pages_of(all, object, day)));
+        self.wait(futures::future::try_join_all(read))
     }
+}
+
+/// The rows of an object that a query needs.
+fn pages_of(directory: &ObjectDirectory, object: &ArchivedObject, wanted: &ArchivedDay) -> Vec<RowLocation> {
+    let mut rows: Vec<&RowLocation> = directory.rows.iter().collect();
+    rows.sort_by_key(|row| row.range.start);
+    let keys = rows.iter().map(|row| row.key.as_slice());
+    let selected = wanted.select(keys, object.has_shortened_keys());
+    selected.into_iter().map(|at| rows[at].clone()).collect()
 }

@@ -2,8 +2,8 @@
 //!
 //! The scrub reads the files through its own read-only handle (`rocks/read_only.rs`), at the rate that the
 //! engine's options allow, while appends, queries, flushes and compactions continue. It runs the checks of
-//! `check.rs`, and then reads the WAL as a startup would. Corruption is reported and logged, and later
-//! compactions skip the corrupt segments. Reads of corrupt series fail; all other reads succeed.
+//! `check.rs`, and then reads the WAL as a startup would. Corruption is reported and logged, and
+//! waits for a salvage (`salvage.rs`). Until then, reads of corrupt series fail; all other reads succeed.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -18,8 +18,7 @@ use crate::engine::metrics::gauge;
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::rocks::Rocks;
-use crate::segments::keys::SegmentKey;
-use crate::segments::{compaction, live};
+use crate::segments::keys::{Segment, SegmentKey};
 use crate::wal::{self, AppendRecord, ReplaySink};
 
 /// Maximum number of passes over the data if their results differ.
@@ -98,24 +97,11 @@ pub(crate) fn scrub(store: &Store) -> Result<CheckReport, StorageError> {
     let metrics = &store.metrics;
     metrics.scrub_runs.inc();
     metrics.scrub_bytes.inc_by(report.bytes);
-    metrics.scrub_corruptions.set(gauge(report.corruptions.len() as u64 + report.unlisted_corruptions));
-    for damage in &report.corruptions {
-        let (Some(shard), Some(number), Some((first_ms, _))) =
-            (damage.shard, damage.segment, damage.range_ms)
-        else {
-            continue;
-        };
-        // Downsampled data can be rebuilt from the raw samples.
-        if !live::drop_corrupt_tier_segments(store, shard, number)? {
-            compaction::quarantine_around(store, shard, first_ms);
-        }
-    }
-    if report.corruptions.iter().any(|damage| damage.file.starts_with("wal/")) {
-        // The head holds everything that is in the WAL, so after a flush the WAL starts past the corruption.
-        store.flush_signal.request();
-    }
+    let found = report.corruptions.len() as u64 + report.unlisted_corruptions;
+    metrics.scrub_corruptions.set(gauge(found.max(store.unhealed_segments.load(Ordering::Relaxed))));
+    report.corruptions.iter().for_each(|damage| schedule_salvage(store, damage));
     for damage in report.corruptions.iter().take(LOGGED_MAX) {
-        tracing::error!(%damage, "stored data is damaged; repair it from another replica");
+        tracing::error!(%damage, "stored data is damaged (err-saturn-data-damaged)");
     }
     tracing::info!(
         segments = report.segments,
@@ -126,6 +112,29 @@ pub(crate) fn scrub(store: &Store) -> Result<CheckReport, StorageError> {
         "scrub completed"
     );
     Ok(report)
+}
+
+fn schedule_salvage(store: &Store, damage: &check::Corruption) {
+    if damage.file.starts_with("wal/") {
+        // The head holds everything that is in the WAL, so after a flush the WAL starts past the corruption.
+        store.flush_signal.request();
+        return;
+    }
+    let Some((shard, number)) =
+        damage.shard.and_then(|shard| store.existing_shard(shard)).zip(damage.segment)
+    else {
+        store.rocks.suspects.add_database(&damage.description);
+        return;
+    };
+
+    let (segments, _) = shard.segments_and_tombstones();
+    let tiers = shard.tier_segments();
+    let all = segments.iter().chain(tiers.iter().map(|tier| &tier.segment));
+    let overlaps =
+        |segment: &Segment| damage.range_ms.is_none_or(|(first, last)| segment.touches(first, last));
+    for segment in all.filter(|segment| segment.key.segment == number && overlaps(segment)) {
+        store.rocks.suspects.add_segment(segment.key);
+    }
 }
 
 /// Reads all data until a pass is clean or two consecutive passes agree. RocksDB replaces index files and its

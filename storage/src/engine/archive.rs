@@ -51,6 +51,11 @@ pub trait ReplicaAgreement: std::fmt::Debug + Send + Sync {
     /// Whether a quorum of the shard that includes this node has the same samples for a day. Blocks, but
     /// returns early once `is_stopping` is true.
     fn agree(&self, shard: ShardId, day: TimestampMs, is_stopping: &dyn Fn() -> bool) -> bool;
+
+    /// Whether a replica is still to fetch samples of a time range. Nothing of it expires meanwhile.
+    fn awaits_samples(&self, _shard: ShardId, _range: Range<i64>) -> bool {
+        false
+    }
 }
 
 /// An object of the archive with all of its rows.
@@ -62,6 +67,17 @@ pub struct StoredObject {
     pub rows: ArchiveRows,
     /// The deletions since the object was written.
     pub deletions: Vec<Selection>,
+    /// If set, all other samples are left out, as if they were deleted.
+    pub only: Option<ObjectScope>,
+}
+
+/// A part of the samples of an object.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ObjectScope {
+    /// The series that match any of these, regardless of their times. If empty, all series.
+    pub series: Vec<Selection>,
+    /// The sample times.
+    pub times: Range<i64>,
 }
 
 /// Rows of an archived object, as key-value pairs.

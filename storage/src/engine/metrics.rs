@@ -204,7 +204,11 @@ impl Metrics {
         );
         gauge("disk_bytes", "Bytes of samples and labels on disk, excluding the WAL", &self.disk_bytes);
         gauge("disk_samples", "Samples on disk, excluding the WAL", &self.disk_samples);
-        gauge("scrub_damage", "Corruptions found by the last scrub", &self.scrub_corruptions);
+        gauge(
+            "scrub_damage",
+            "Corruptions that the last scrub has found, or that are not healed yet",
+            &self.scrub_corruptions,
+        );
         let mut histogram = |name: &str, help: &str, histogram: &Histogram| {
             registry.register(format!("saturn_storage_{name}"), help, histogram.clone());
         };

@@ -124,6 +124,18 @@ impl EngineOptions {
             failpoints: FailpointHook::default(),
         }
     }
+
+    /// The options for a tool that does not know the node's settings, and must not compact or expire anything.
+    pub fn without_maintenance(dir: impl Into<PathBuf>) -> Self {
+        Self {
+            maintenance_interval: Duration::from_secs(365 * 86_400),
+            scrub_interval: None,
+            scrub_bytes_per_second: None,
+            exemplars_per_shard_max: usize::MAX,
+            metadata_per_shard_max: usize::MAX,
+            ..Self::new(dir)
+        }
+    }
 }
 
 /// Limits of one read.

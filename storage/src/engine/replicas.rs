@@ -166,7 +166,10 @@ impl Engine {
 
     /// The start times of the days that [`ShardSnapshot::export_days`] can export, ascending.
     pub fn exportable_days(&self, shard: ShardId) -> Vec<TimestampMs> {
-        let shard = self.inner.store.existing_shard(shard);
-        shard.map(|shard| compacted_days::exportable_days(&shard)).unwrap_or_default()
+        let store = &self.inner.store;
+        store
+            .existing_shard(shard)
+            .map(|shard| compacted_days::exportable_days(store, &shard))
+            .unwrap_or_default()
     }
 }

@@ -21,11 +21,14 @@ use crate::engine::options::EngineOptions;
 use crate::engine::parallel;
 use crate::engine::store::{Store, create_dir, temporary_dir};
 use crate::error::StorageError;
-use crate::rocks::{CacheHint, Meta, ResidentSeries, Rocks};
+use crate::rocks::{CacheHint, Meta, ResidentSeries, Rocks, rebuild, suspects};
+use crate::salvage::loss::Salvage;
+use crate::salvage::startup;
+use crate::segments::flush;
 use crate::segments::keys::{Segment, TierSegment, Tombstone, Window};
 use crate::wal::{self, FIRST_LOG_FILE, Wal, WalOptions};
 use progress::{OpenProgress, Phase};
-use replay::replay;
+use replay::{replay, replay_readable};
 
 /// Opens an engine, and exposes the progress while it does.
 #[derive(Debug)]
@@ -33,6 +36,14 @@ pub struct EngineOpener {
     options: EngineOptions,
     metrics: Arc<Metrics>,
     progress: OpenProgress,
+}
+
+/// Whether the WAL is known to be damaged.
+#[derive(Clone, Copy, PartialEq)]
+enum WalState {
+    Intact,
+    /// Its readable records are replayed and flushed.
+    Damaged,
 }
 
 impl Engine {
@@ -64,8 +75,47 @@ impl EngineOpener {
     /// `InUse` if another process has it open, `Corrupt` if stored data is corrupt, `Unavailable` on IO errors,
     /// `Closed` after [`OpenProgress::cancel`].
     pub fn open(self) -> Result<Engine, StorageError> {
+        self.attempt(WalState::Intact)
+    }
+
+    /// Like [`EngineOpener::open`], but salvages a damaged WAL or database. Blocks.
+    ///
+    /// # Errors
+    /// As [`EngineOpener::open`].
+    pub fn open_salvaging(self, salvage: &mut Salvage<'_>) -> Result<Engine, StorageError> {
+        let wal_dir = self.options.dir.join("wal");
+        let mut is_rebuilt = false;
+        let mut wal = WalState::Intact;
+        if suspects::earlier_damage(&self.options.dir).is_some() {
+            rebuild::resume(&self.options.dir)?;
+            startup::rebuild_database(&self.options, salvage)?;
+            is_rebuilt = true;
+        }
+
+        loop {
+            let error = match self.attempt(wal) {
+                Err(error) if error.is_damage() => error,
+                opened => return opened,
+            };
+            let is_in_wal =
+                matches!(&error, StorageError::Corrupt { path, .. } if path.starts_with(&wal_dir));
+            if is_in_wal && wal == WalState::Intact {
+                startup::keep_wal(&wal_dir, error.to_string(), salvage)?;
+                wal = WalState::Damaged;
+            } else if !is_in_wal && !is_rebuilt {
+                tracing::error!(%error, "rebuilding the damaged database (err-saturn-data-damaged)");
+                startup::rebuild_database(&self.options, salvage)?;
+                is_rebuilt = true;
+            } else {
+                return Err(error);
+            }
+        }
+    }
+
+    fn attempt(&self, wal_state: WalState) -> Result<Engine, StorageError> {
         let started = Instant::now();
-        let Self { options, metrics, progress } = self;
+        let (options, progress) = (self.options.clone(), &self.progress);
+        rebuild::resume(&options.dir)?;
         let (wal_dir, rocks_dir) = (options.dir.join("wal"), options.dir.join("rocks"));
         for dir in [&options.dir, &wal_dir, &rocks_dir] {
             create_dir(dir)?;
@@ -79,15 +129,20 @@ impl EngineOpener {
         if meta.is_outdated() {
             rocks.upgrade()?;
         }
-        let store = Store::new(options, rocks, metrics, &meta);
+        let store = Store::new(options, rocks, Arc::clone(&self.metrics), &meta);
         let orphans = restore(&store, &meta)?;
         store.failpoint("open: orphans removed")?;
 
         let mut initialised = meta.replay_from.is_some();
         let mut replay_from = meta.replay_from.unwrap_or(FIRST_LOG_FILE);
-        let replayed = replay(&store, &wal_dir, &mut initialised, &mut replay_from, &progress)?;
         let position = store.options.dir.join("position");
-        wal::check_position(&position, &wal_dir, replay_from, &replayed)?;
+        let replayed = if wal_state == WalState::Damaged {
+            replay_readable(&store, &wal_dir, &position, replay_from)?
+        } else {
+            let replayed = replay(&store, &wal_dir, &mut initialised, &mut replay_from, progress)?;
+            wal::check_position(&position, &wal_dir, replay_from, &replayed)?;
+            replayed
+        };
         let records = replayed.records;
         let Ok(_) = parallel::try_map(&store.all_shards(), store.options.threads, |shard| {
             store.change_head_bytes(shard.sum_replayed());
@@ -108,6 +163,9 @@ impl EngineOpener {
         store.failpoint("open: log started")?;
         if !initialised {
             store.rocks.initialise(FIRST_LOG_FILE)?;
+        }
+        if wal_state == WalState::Damaged {
+            flush::flush_locked(&store, &mut store.next_segment.lock())?;
         }
         let series: u64 = store.all_shards().iter().map(|shard| shard.index.read().len()).sum();
         store.metrics.series.set(gauge(series));
@@ -176,11 +234,28 @@ fn restore(store: &Store, meta: &Meta) -> Result<usize, StorageError> {
         store.shard(shard).restore_tier_segments(tier_data);
     }
     let with_file = meta.segments.iter().filter(|segment| !segment.is_downsampled);
-    let all = with_file.chain(meta.tier_data.iter().map(|tier_data| &*tier_data.segment));
+    let all: Vec<&Segment> =
+        with_file.chain(meta.tier_data.iter().map(|tier_data| &*tier_data.segment)).collect();
+    suspect_segments_without_files(store, &all)?;
     let live: BTreeSet<(Window, u64)> =
-        all.map(|segment| (segment.key.window, segment.key.segment)).collect();
+        all.iter().map(|segment| (segment.key.window, segment.key.segment)).collect();
     store.rocks.remove_orphaned_checksums(meta)?;
     store.rocks.remove_orphans(|window, number| live.contains(&(window, number)))
+}
+
+/// A rebuilt database lacks the table files that could not be opened.
+fn suspect_segments_without_files(store: &Store, segments: &[&Segment]) -> Result<(), StorageError> {
+    let mut files: HashMap<(Window, u64), Vec<_>> = HashMap::new();
+    for file in store.rocks.data_files()? {
+        files.entry(file.segment).or_default().push(file);
+    }
+
+    for key in segments.iter().filter(|segment| !segment.ordinals.is_empty()).map(|segment| segment.key) {
+        if !files.get(&(key.window, key.segment)).into_iter().flatten().any(|file| file.holds(key)) {
+            store.rocks.suspects.add_segment(key);
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

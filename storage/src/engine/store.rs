@@ -79,7 +79,9 @@ pub(crate) struct Store {
     pub(crate) dropped: Mutex<HashMap<CompactionScope, u64>>,
     /// Shards in which retention has nothing to do until they change or more samples expire.
     pub(crate) retention_checked: Mutex<HashMap<ShardId, RetentionCheckpoint>>,
-    /// Days to compact again, because only some of their series have expired.
+    /// The number of salvaged segments whose lost series have not been fetched again.
+    pub(crate) unhealed_segments: AtomicU64,
+    /// Days to compact again, because some of their series have expired or are damaged.
     pub(crate) needs_recompaction: Mutex<HashSet<(ShardId, CompactionScope)>>,
     /// The retention of all tenants.
     pub(crate) retention: RwLock<Arc<Retention>>,
@@ -145,6 +147,7 @@ impl Store {
             quarantine: Mutex::default(),
             dropped: Mutex::default(),
             retention_checked: Mutex::default(),
+            unhealed_segments: AtomicU64::new(0),
             needs_recompaction: Mutex::default(),
             scrubbing: Mutex::default(),
             head_samples: AtomicI64::new(0),

@@ -14,12 +14,13 @@ use std::sync::Arc;
 
 use saturn_model::{SeriesColumns, TimestampMs};
 
+use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::exchange::downsampled_days::{self, DownsampledDayReader};
 use crate::exchange::export_format::{EXPORT_CHUNK_BYTES_MAX, pack, unpack};
 use crate::exchange::snapshot::{ExportChunk, ExportCursor, ExportedSeries, ShardSnapshot};
 use crate::head::shard::Shard;
-use crate::segments::keys::{Segment, Span, TierSegment, Tombstone};
+use crate::segments::keys::{CompactionScope, Segment, Span, TierSegment, Tombstone};
 
 const FRAME_KIND: u8 = b'd';
 pub(super) const SERIES: u8 = b's';
@@ -39,9 +40,13 @@ fn is_exportable(segment: &Segment, tier_data: &[TierSegment], tombstones: &[Arc
 }
 
 /// See `Engine::exportable_days`.
-pub(crate) fn exportable_days(shard: &Shard) -> Vec<TimestampMs> {
+pub(crate) fn exportable_days(store: &Store, shard: &Shard) -> Vec<TimestampMs> {
     let ((segments, tombstones), tier_data) = (shard.segments_and_tombstones(), shard.tier_segments());
     let exportable = segments.iter().filter(|segment| is_exportable(segment, &tier_data, &tombstones));
+    // After a salvage, the damaged pages remain until the day is compacted again.
+    let to_recompact = store.needs_recompaction.lock();
+    let exportable = exportable
+        .filter(|segment| !to_recompact.contains(&(shard.id, CompactionScope::of(Span::Day, segment))));
     let mut days: Vec<_> = exportable.map(|segment| TimestampMs(segment.key.window.start())).collect();
     days.dedup();
     days

@@ -40,3 +40,18 @@ pub(crate) struct VerificationCache {
     /// The version of the segments on which the replicas agreed.
     pub(super) agreed: Mutex<HashMap<(ShardId, CompactionScope), u64>>,
 }
+
+impl DayDigestCache {
+    /// Drops the digests of a shard, whose data has changed under the same versions.
+    pub(crate) fn forget(&self, shard: ShardId) {
+        self.0.lock().retain(|(of, _), _| *of != shard);
+    }
+}
+
+impl VerificationCache {
+    /// See [`DayDigestCache::forget`].
+    pub(crate) fn forget(&self, shard: ShardId) {
+        self.archived.lock().retain(|(of, _), _| *of != shard);
+        self.agreed.lock().retain(|(of, _), _| *of != shard);
+    }
+}

@@ -53,14 +53,29 @@ impl Activity {
     /// so old samples that a client delivers late count as of that call.
     pub(crate) fn record(&mut self, series: impl Iterator<Item = (u32, i64)>, idle: IdleThreshold) {
         let now_ms = idle.now_ms;
-        let bucket_ms = (idle.after_ms() / BUCKETS_MIN).clamp(1, BUCKET_MS_MAX);
         let earliest = self.recorded_ms.map_or(now_ms, |recorded| recorded.min(now_ms));
         for (ordinal, latest_ms) in series {
-            let bucket = latest_ms.clamp(earliest, now_ms).div_euclid(bucket_ms);
-            self.buckets.entry((bucket + 1) * bucket_ms - 1).or_default().insert(ordinal);
+            self.insert(ordinal, latest_ms.clamp(earliest, now_ms), idle);
         }
         self.buckets.values_mut().for_each(|series| _ = series.optimize());
         self.recorded_ms = Some(now_ms);
+    }
+
+    /// Records that a series was active at a time.
+    pub(crate) fn insert(&mut self, ordinal: u32, at_ms: i64, idle: IdleThreshold) {
+        let bucket_ms = (idle.after_ms() / BUCKETS_MIN).clamp(1, BUCKET_MS_MAX);
+        let bucket = at_ms.div_euclid(bucket_ms);
+        self.buckets.entry((bucket + 1) * bucket_ms - 1).or_default().insert(ordinal);
+    }
+
+    /// Groups `series` by the end of their latest bucket. Those without one are left out.
+    pub(crate) fn group(&self, mut series: RoaringBitmap) -> Vec<(i64, RoaringBitmap)> {
+        let mut groups = Vec::new();
+        for (end_ms, active) in self.buckets.iter().rev() {
+            groups.push((*end_ms, &series & active));
+            series -= active;
+        }
+        groups
     }
 
     /// Removes the series that are not idle from `series`.

@@ -305,6 +305,11 @@ impl Shard {
         Ok(appended)
     }
 
+    /// Treats the ordinals that were assigned before a record as used, even if their records are lost.
+    pub(crate) fn skip_lost_series(&self, record: &AppendRecord) {
+        Self::skip_to(&mut self.head.lock(), record.first_new);
+    }
+
     fn replay_auxiliary(&self, record: &AppendRecord, limits: AuxiliaryLimits) {
         let Some(logged) = &record.auxiliary else { return };
         let mut auxiliary = self.auxiliary.lock();
@@ -401,6 +406,27 @@ impl Shard {
             index.add(tenant, ordinal, fingerprint, &labels);
         }
         (head.next_ordinal - before) as usize
+    }
+
+    /// The series in memory, grouped by the time of their latest sample.
+    pub(crate) fn series_by_activity(&self, now_ms: i64) -> Vec<(i64, RoaringBitmap)> {
+        let head = self.head.lock();
+        let all = self.index.read().ordinals().clone();
+        let unflushed: RoaringBitmap = all.iter().filter(|ordinal| head.has_samples(*ordinal)).collect();
+
+        let mut groups = head.activity.group(all - &unflushed);
+        groups.insert(0, (now_ms, unflushed));
+        groups
+    }
+
+    /// Keeps series in memory as if they had a sample at `at_ms`.
+    pub(crate) fn mark_active(&self, series: &[Fingerprint], at_ms: i64, idle: IdleThreshold) {
+        let mut head = self.head.lock();
+        for fingerprint in series {
+            if let Some(ordinal) = head.series_refs.get(fingerprint.0).map(|known| known.ordinal) {
+                head.activity.insert(ordinal, at_ms.clamp(0, idle.now_ms.max(0)), idle);
+            }
+        }
     }
 
     /// Evicts idle series and series without samples from memory, except those with unflushed samples. A

@@ -3,13 +3,16 @@
 //! It sees the database as of its opening, through its own small cache, so all data comes from the files. It
 //! takes no lock, so files may be removed while it reads them.
 
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
-use rocksdb::{Cache, DB};
+use rocksdb::{Cache, DB, DBRecoveryMode, Options};
+use saturn_model::ShardId;
 
 use super::{
-    DATA, FAMILIES, INDEX, Rocks, WriteCounter, data_options, database_options, families, read_error,
+    DATA, FAMILIES, INDEX, Rocks, Suspects, WriteCounter, data_options, database_options, families,
+    read_error,
 };
 use crate::error::StorageError;
 use crate::segments::keys::{SegmentKey, Window};
@@ -25,7 +28,15 @@ pub(crate) struct DataFile {
     pub(crate) name: String,
     /// Window and number of its segments.
     pub(crate) segment: (Window, u64),
+    shards: RangeInclusive<ShardId>,
     pub(crate) bytes: u64,
+}
+
+impl DataFile {
+    /// Whether the pages of a segment belong in this file.
+    pub(crate) fn holds(&self, key: SegmentKey) -> bool {
+        self.segment == (key.window, key.segment) && self.shards.contains(&key.shard)
+    }
 }
 
 /// Total size of the table files, by content.
@@ -39,10 +50,7 @@ pub(crate) struct TableBytes {
 impl Rocks {
     /// Opens the database in `path` for reading only. It must exist.
     pub(crate) fn open_read_only(path: &Path) -> Result<Self, StorageError> {
-        let cache = Cache::new_lru_cache(CACHE_BYTES);
-        let mut options = database_options(OPEN_FILES_MAX);
-        options.create_if_missing(false);
-        options.create_missing_column_families(false);
+        let options = database_options(OPEN_FILES_MAX);
         let existing = DB::list_cf(&options, path).map_err(|e| read_error(path, "open", e))?;
         if let Some(missing) = FAMILIES.iter().find(|family| !existing.iter().any(|name| name == *family)) {
             return Err(StorageError::Invalid {
@@ -53,11 +61,41 @@ impl Rocks {
                 ),
             });
         }
+        Self::open_with(options, path)
+    }
+
+    /// Opens a database whose files may be damaged, with the writes before the first damage in its log.
+    pub(super) fn open_damaged(path: &Path) -> Result<Self, StorageError> {
+        let mut options = database_options(OPEN_FILES_MAX);
+        options.set_paranoid_checks(false);
+        options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
+        options.set_track_and_verify_wals_in_manifest(false);
+        Self::open_with(options, path).map_err(|error| match error {
+            // For example, a manifest that has lost its end lacks column families.
+            StorageError::Unavailable { source, .. } if !source.to_string().starts_with("IO error") => {
+                StorageError::Corrupt { path: path.into(), offset: 0, reason: source.to_string() }
+            }
+            error => error,
+        })
+    }
+
+    fn open_with(mut options: Options, path: &Path) -> Result<Self, StorageError> {
+        options.create_if_missing(false);
+        options.create_missing_column_families(false);
+        let cache = Cache::new_lru_cache(CACHE_BYTES);
         let db = DB::open_cf_descriptors_read_only(&options, path, families(&cache), false)
             .map_err(|e| read_error(path, "open", e))?;
         let writes = WriteCounter::open_read_only(path);
         let (data_options, has_failed) = (data_options(&cache), AtomicBool::new(false));
-        Ok(Self { db, cache, writes, data_options, path: path.into(), has_failed })
+        Ok(Self {
+            db,
+            cache,
+            writes,
+            data_options,
+            path: path.into(),
+            has_failed,
+            suspects: Suspects::default(),
+        })
     }
 
     /// The table files with samples.
@@ -73,7 +111,9 @@ impl Rocks {
                 SegmentKey::from_data_key(&start).ok_or_else(|| self.corrupt_row(DATA, &start))?;
             let name = file.name.trim_start_matches('/').to_owned();
             let bytes = file.size as u64;
-            found.push(DataFile { name, segment: (first.window, first.segment), bytes });
+            let last = file.end_key.as_deref().and_then(SegmentKey::from_data_key);
+            let shards = first.shard..=last.map_or(ShardId(u16::MAX), |(last, _, _)| last.shard);
+            found.push(DataFile { name, segment: (first.window, first.segment), shards, bytes });
         }
         Ok(found)
     }

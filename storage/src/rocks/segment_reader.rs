@@ -7,7 +7,7 @@ use std::sync::Arc;
 use rocksdb::DBRawIterator;
 use saturn_model::{GapAggregate, Histogram, SeriesColumns};
 
-use super::{DATA, Rocks, hex, read_options};
+use super::{DATA, Rocks, hex, is_damage, read_options};
 use crate::codec::{self, DownsampledPart};
 use crate::conflicts::Conflicts;
 use crate::engine::archive::ArchiveRows as ArchivedRows;
@@ -140,13 +140,13 @@ impl Rocks {
         segment: &Segment,
         mut each: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut rows = self.segment_reader(segment, CacheHint::ReadOnce).rows;
-        rows.seek(&segment.key.data_prefix());
-        while let Some(page) = rows.value() {
+        let mut reader = self.segment_reader(segment, CacheHint::ReadOnce);
+        reader.rows.seek(&segment.key.data_prefix());
+        while let Some(page) = reader.rows.value() {
             each(page)?;
-            rows.next();
+            reader.rows.next();
         }
-        Ok(rows.status().map_err(|e| self.error("read", e))?)
+        Ok(reader.check_status()?)
     }
 
     /// A reader of some archived pages of a segment (`exchange/archived.rs`). The pages must be ascending.
@@ -362,7 +362,16 @@ impl SegmentReader<'_> {
             if let Some(found) = self.find_in_page(series) {
                 return Ok(found);
             }
-            if !matches!(self.position, CursorPosition::Chunk(_)) || !self.step()? {
+            if !matches!(self.position, CursorPosition::Chunk(_)) {
+                break;
+            }
+            // The next page may be damaged, and hold only other series.
+            self.rows.next();
+            if self.rows.status().is_err() {
+                self.position = CursorPosition::BeforeFirst;
+                break;
+            }
+            if !self.load()? {
                 break;
             }
         }
@@ -403,8 +412,7 @@ impl SegmentReader<'_> {
     fn load(&mut self) -> Result<bool, StorageError> {
         let Some(bytes) = self.rows.value() else {
             self.position = CursorPosition::End;
-            let read = self.rows.status();
-            return read.map(|()| false).map_err(|e| self.corrupt(&e.into_string()));
+            return self.check_status().map(|()| false);
         };
         self.bytes_read += bytes.len() as u64;
         if self.page.parse_directory(bytes).is_none() {
@@ -415,7 +423,17 @@ impl SegmentReader<'_> {
         Ok(true)
     }
 
+    fn check_status(&self) -> Result<(), StorageError> {
+        match self.rows.status() {
+            Err(error) if is_damage(&error) => Err(self.corrupt(&error.into_string())),
+            status => status.map_err(|error| self.rocks.error("read", error)),
+        }
+    }
+
     fn corrupt(&self, what: &str) -> StorageError {
+        if matches!(self.rows, PageSource::Table(_)) {
+            self.rocks.suspects.add_segment(self.segment);
+        }
         let SegmentKey { window, segment, shard } = self.segment;
         let page = self.rows.key().map(hex).unwrap_or_default();
         self.rocks.inconsistent(format!(

@@ -29,7 +29,7 @@ const BYTES: usize = 20;
 
 /// The counter of one database's synced writes.
 #[derive(Debug)]
-pub(super) struct WriteCounter {
+pub(crate) struct WriteCounter {
     /// The number in the file when the database was opened; 0 if there was none.
     saved: u64,
     state: Mutex<State>,
@@ -66,8 +66,12 @@ fn counter_path(database: &Path) -> PathBuf {
 impl WriteCounter {
     /// Opens the counter of the database in `path`. Its file is next to the database's directory.
     pub(super) fn open(path: &Path) -> Result<Self, StorageError> {
-        let mut writes = Self::open_read_only(path);
-        let path = counter_path(path);
+        Self::open_file(counter_path(path))
+    }
+
+    /// Opens the counter in the file `path`.
+    pub(crate) fn open_file(path: PathBuf) -> Result<Self, StorageError> {
+        let mut writes = Self::read(path.clone());
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(&path);
         writes.state.get_mut().file = Some(file.map_err(|e| StorageError::io("open", &path, e))?);
         Ok(writes)
@@ -75,14 +79,17 @@ impl WriteCounter {
 
     /// Like [`WriteCounter::open`], for a database that is never written.
     pub(super) fn open_read_only(path: &Path) -> Self {
-        let path = counter_path(path);
+        Self::read(counter_path(path))
+    }
+
+    fn read(path: PathBuf) -> Self {
         let saved = fs::read(&path).ok().and_then(|bytes| decode(&bytes)).unwrap_or(0);
         Self { saved, state: Mutex::new(State { last: 0, file: None, path }) }
     }
 
     /// Compares the saved number with the database's own, and continues from there. The error describes the
     /// difference.
-    pub(super) fn check(&self, last: u64) -> Result<(), String> {
+    pub(crate) fn check(&self, last: u64) -> Result<(), String> {
         if last < self.saved {
             return Err(format!(
                 "the database ends at write {last}, but {} writes were synced: the end of its log or \
@@ -105,6 +112,11 @@ impl WriteCounter {
         state.last = number;
         state.warn_on_error(|file| file.write_all_at(&encode(number), 0));
         Ok(())
+    }
+
+    /// Saves the number of a synced write, for a database that numbers its writes itself.
+    pub(crate) fn save(&self, number: u64) {
+        self.state.lock().warn_on_error(|file| file.write_all_at(&encode(number), 0));
     }
 
     /// Syncs the file.

@@ -23,7 +23,7 @@
 //! flushes add segments, which the compaction ignores; deletions hide samples, including those of the new
 //! segment, because their numbers are higher; and retention may drop the input segments, which aborts the
 //! compaction. Only one compaction runs at a time. If a shard's data in a scope is corrupt, or too dense for
-//! a larger span, it is left unchanged until the next startup.
+//! a larger span, it is left unchanged until the next salvage or startup.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::{Range, RangeInclusive};
@@ -45,7 +45,7 @@ use crate::segments::days;
 use crate::segments::disk_index;
 use crate::segments::downsampling::{DownsampledSamples, Tier};
 use crate::segments::keys::{
-    CompactionScope, Segment, SegmentKey, SeriesKey, Span, TierSegment, Tombstone, WINDOW_MS, Window,
+    CompactionScope, Segment, SegmentKey, SeriesKey, Span, TierSegment, Tombstone, WINDOW_MS,
 };
 use crate::segments::late_samples::LateSampleMerger;
 use crate::segments::live::{
@@ -213,9 +213,34 @@ pub(crate) fn compact_due(store: &Store, now_ms: i64) -> Result<CompactionOutcom
 
 fn compact_next(store: &Store, trigger: CompactionTrigger) -> Result<CompactionOutcome, StorageError> {
     let _only_one = store.compacting.lock();
-    let Some(job) = begin(store, trigger)? else {
-        return Ok(CompactionOutcome::Idle);
+    match begin(store, |next_segment| choose(store, trigger, next_segment))? {
+        Some(job) => run(store, job),
+        None => Ok(CompactionOutcome::Idle),
+    }
+}
+
+/// Compacts one scope of one shard now. Returns `Idle` if it is quarantined.
+pub(crate) fn compact_scope(
+    store: &Store,
+    shard: ShardId,
+    scope: CompactionScope,
+) -> Result<CompactionOutcome, StorageError> {
+    let _only_one = store.compacting.lock();
+    let only_input = |_| {
+        let shard =
+            store.existing_shard(shard).filter(|_| !store.quarantine.lock().contains(&(shard, scope)))?;
+        let (all, tombstones) = shard.segments_and_tombstones();
+        let raw = all.iter().filter(|segment| !segment.is_downsampled && scope.contains(segment));
+        let downsampled = downsampled_in(&all, scope);
+        Some((scope, vec![ShardInput { shard, segments: raw.cloned().collect(), tombstones, downsampled }]))
     };
+    match begin(store, only_input)? {
+        Some(job) => run(store, job),
+        None => Ok(CompactionOutcome::Idle),
+    }
+}
+
+fn run(store: &Store, job: CompactionJob) -> Result<CompactionOutcome, StorageError> {
     let started = Instant::now();
     match compact(store, &job) {
         Ok(()) => {
@@ -231,7 +256,7 @@ fn compact_next(store: &Store, trigger: CompactionTrigger) -> Result<CompactionO
                 error = &error as &dyn std::error::Error,
                 shard = shard.0,
                 start_ms = job.scope.window.start(),
-                "cannot compact damaged data; leaving it unchanged, repair it from another replica"
+                "cannot compact damaged data; leaving it unchanged until it is salvaged"
             );
             store.metrics.corrupt_reads.inc();
             store.quarantine.lock().insert((shard, job.scope));
@@ -254,16 +279,6 @@ fn compact_next(store: &Store, trigger: CompactionTrigger) -> Result<CompactionO
     Ok(CompactionOutcome::Done)
 }
 
-/// Excludes the shard's window, half day and day around `time_ms` from compaction until the next startup.
-pub(crate) fn quarantine_around(store: &Store, shard: ShardId, time_ms: i64) {
-    let Some(window) = Window::of(time_ms) else {
-        return;
-    };
-    let scopes = [Span::Window, Span::HalfDay, Span::Day]
-        .map(|span| (shard, CompactionScope { span, window: span.first_window(window) }));
-    store.quarantine.lock().extend(scopes);
-}
-
 /// Records the segments of a dropped shard. Tables are rewritten once they hold many such samples.
 pub(crate) fn record_dropped(store: &Store, dropped_segments: &[Arc<Segment>]) {
     let mut dropped = store.dropped.lock();
@@ -272,11 +287,14 @@ pub(crate) fn record_dropped(store: &Store, dropped_segments: &[Arc<Segment>]) {
     }
 }
 
-/// Chooses a compaction and permanently reserves its numbers.
-fn begin(store: &Store, trigger: CompactionTrigger) -> Result<Option<CompactionJob>, StorageError> {
+/// Has `choose` pick a compaction, given the next segment number, and permanently reserves its numbers.
+fn begin(
+    store: &Store,
+    choose: impl FnOnce(u64) -> Option<(CompactionScope, Vec<ShardInput>)>,
+) -> Result<Option<CompactionJob>, StorageError> {
     let mut next_segment = store.next_segment.lock();
     store.wal().check()?;
-    let Some((scope, inputs)) = choose(store, trigger, *next_segment) else {
+    let Some((scope, inputs)) = choose(*next_segment) else {
         return Ok(None);
     };
     let retention = store.retention();

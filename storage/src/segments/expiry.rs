@@ -13,6 +13,7 @@
 //! - A day is downsampled only once a quorum of its replicas agrees on it. If there is an archive, raw
 //!   samples are dropped only after they were read back from it (`exchange/verification.rs`). If disks fill
 //!   up, archived days can be evicted early.
+//! - Nothing expires in a time range that a replica is still to fetch.
 //! - A day that cannot be compacted, because it is corrupt or too dense, keeps its raw samples until all of
 //!   its tiers have expired.
 //!
@@ -174,18 +175,12 @@ fn series_that_leave_early(change: &SegmentChange) -> u64 {
         .sum()
 }
 
-/// Plans the removals in one shard. Also returns how many expired segments must still wait for a compaction
-/// or verification.
-fn drop_of_shard(
-    store: &Store,
-    retention: &Retention,
-    shard: &Arc<Shard>,
-    (now_ms, pending): (i64, &mut PendingChecks),
-) -> Result<(Option<SegmentChange>, i64), StorageError> {
-    let (segments, _) = shard.segments_and_tombstones();
-    let retained = shard.tier_segments();
-    // Find the data that would have expired under the shortest retention policy.
-    let all_cutoffs = all_cutoffs(store, shard, retention, now_ms);
+/// The times of the data that would have expired under the shortest retention policy.
+fn expiring_times(
+    segments: &[Arc<Segment>],
+    retained: &[TierSegment],
+    all_cutoffs: &[Cutoffs],
+) -> Option<(i64, i64)> {
     let may_expire = |segment: &Segment, cutoff: &dyn Fn(&Cutoffs) -> i64| {
         all_cutoffs.iter().any(|cutoffs| segment.end() <= cutoff(cutoffs))
     };
@@ -202,7 +197,21 @@ fn drop_of_shard(
         let (first, last) = times.unwrap_or((i64::MAX, i64::MIN));
         times = Some((first.min(segment.key.window.start()), last.max(segment.end())));
     }
-    let Some(times) = times else { return Ok((None, 0)) };
+    times
+}
+
+/// Plans the removals in one shard. Also returns how many expired segments must still wait for a compaction
+/// or verification.
+fn drop_of_shard(
+    store: &Store,
+    retention: &Retention,
+    shard: &Arc<Shard>,
+    (now_ms, pending): (i64, &mut PendingChecks),
+) -> Result<(Option<SegmentChange>, i64), StorageError> {
+    let (segments, _) = shard.segments_and_tombstones();
+    let retained = shard.tier_segments();
+    let all_cutoffs = all_cutoffs(store, shard, retention, now_ms);
+    let Some(times) = expiring_times(&segments, &retained, &all_cutoffs) else { return Ok((None, 0)) };
     let classes = RetentionClasses::of(store, shard, retention, times)?;
     let longest = retention.longest_span();
     let cutoffs_of = |policy: &RetentionPolicy| match longest {
@@ -217,8 +226,15 @@ fn drop_of_shard(
             let cutoffs: Vec<Cutoffs> = classes.policies(&segment.ordinals).iter().map(cutoffs_of).collect();
             let expired = cutoffs.iter().filter(|cutoffs| segment.end() <= cutoffs.samples).count();
             let is_all_expired = cutoffs.iter().all(|cutoffs| segment.end() <= cutoffs.everything);
-            if segment.is_downsampled || expired == 0 && !is_all_expired {
-                removed.extend(is_all_expired.then_some(segment.key));
+            if !is_all_expired && (segment.is_downsampled || expired == 0) {
+                continue;
+            }
+            if store.replicas.get().is_some_and(|replicas| replicas.awaits_samples(shard.id, scope.range())) {
+                waiting.push(segment.key.window.start());
+                continue;
+            }
+            if segment.is_downsampled {
+                removed.push(segment.key);
                 continue;
             }
             let is_archived = || verification::is_archived(store, shard.id, scope, &segments);

@@ -11,8 +11,7 @@ use crate::exchange::verification;
 use crate::head::shard::Shard;
 use crate::rocks::IndexWrite;
 use crate::segments::disk_index;
-use crate::segments::keys::{CompactionScope, Segment, SegmentKey, Span, TierSegment, Tombstone, Window};
-use saturn_model::ShardId;
+use crate::segments::keys::{Segment, SegmentKey, TierSegment, Tombstone, Window};
 
 /// A change to one shard's live segments.
 #[derive(Debug)]
@@ -99,39 +98,6 @@ pub(crate) fn apply(store: &Store, changes: Vec<SegmentChange>) {
         store.disk_segments.fetch_sub(gone.len() as u64, Ordering::Relaxed);
         obsolete.extend(gone.into_iter().chain(retained));
     }
-}
-
-/// Drops the corrupt tier segments with this number, if they can be rebuilt from raw samples. Returns whether
-/// there were any.
-pub(crate) fn drop_corrupt_tier_segments(
-    store: &Store,
-    shard: ShardId,
-    number: u64,
-) -> Result<bool, StorageError> {
-    let _no_commit = store.next_segment.lock();
-    let Some(shard) = store.existing_shard(shard) else { return Ok(false) };
-    let (segments, _) = shard.segments_and_tombstones();
-    // A tier segment must stay if it is the only data left of a day.
-    let is_needed =
-        |retained: &TierSegment| segments.iter().any(|day| day.is_downsampled && retained.covers(day));
-    let corrupt = shard
-        .tier_segments()
-        .iter()
-        .filter(|retained| retained.segment.key.segment == number && !is_needed(retained))
-        .cloned()
-        .collect::<Vec<_>>();
-    if corrupt.is_empty() {
-        return Ok(false);
-    }
-    for retained in &corrupt {
-        let scope = CompactionScope::of(Span::Days32, &retained.segment);
-        store.quarantine.lock().remove(&(shard.id, scope));
-    }
-    let change =
-        prepare_change(store, shard, Replacement { tiers_removed: corrupt, ..Replacement::default() });
-    commit(store, std::slice::from_ref(&change))?;
-    apply(store, vec![change]);
-    Ok(true)
 }
 
 /// Removes the table files that have neither a live segment nor a reader.

@@ -130,7 +130,6 @@ pub(crate) fn compact_next_span(
         let writers = tables.iter_mut().zip(numbers.clone()).map(writer).collect();
         match compact_shard(store, &job, input, writers) {
             Err(error @ StorageError::Corrupt { .. }) => {
-                // The next scrub triggers a rebuild of the data that can be rebuilt (`live.rs`).
                 tracing::error!(
                     error = &error as &dyn std::error::Error,
                     shard = input.shard.id.0,

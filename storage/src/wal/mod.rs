@@ -44,6 +44,7 @@
 mod position;
 mod record;
 mod replay;
+mod salvage;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -55,8 +56,10 @@ use std::path::{Path, PathBuf};
 pub(crate) use position::check_position;
 pub(crate) use record::{AppendPlan, AppendRecord};
 pub(crate) use replay::{ReplayResult, ReplaySink, bytes_from, inspect, replay};
+pub(crate) use salvage::replay_readable;
 pub(crate) use writer::{AckLevel, Wal, WalOptions};
 
+use crate::error::StorageError;
 use crate::wire::Reader;
 
 const MAGIC: &[u8; 8] = b"SATRNWAL";
@@ -81,6 +84,17 @@ pub(crate) fn list_log_files(dir: &Path) -> io::Result<Vec<u64>> {
     }
     numbers.sort_unstable();
     Ok(numbers)
+}
+
+/// The paths of the WAL files in `dir`.
+pub(crate) fn log_files(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    Ok(list_log_files(dir)?.into_iter().map(|number| log_file_path(dir, number)).collect())
+}
+
+/// The number of the oldest WAL file in `dir`, or of the first one that would be created.
+pub(crate) fn first_log_file(dir: &Path) -> Result<u64, StorageError> {
+    let numbers = list_log_files(dir).map_err(|error| StorageError::io("list", dir, error))?;
+    Ok(numbers.first().copied().unwrap_or(FIRST_LOG_FILE))
 }
 
 /// Makes the names in a directory durable.

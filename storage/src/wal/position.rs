@@ -54,7 +54,7 @@ fn encode(log_file: u64, offset: u64) -> Vec<u8> {
     bytes
 }
 
-fn decode(bytes: &[u8]) -> Option<(u64, u64)> {
+pub(super) fn decode(bytes: &[u8]) -> Option<(u64, u64)> {
     let checked = bytes.get(..BYTES - 4)?;
     let mut reader = Reader::new(bytes);
     let (magic, log_file, offset) = (reader.array()?, reader.u64()?, reader.u64()?);

@@ -283,7 +283,7 @@ fn check_torn_tail(
 }
 
 /// The offset of the first valid mark after `at`.
-fn find_mark(bytes: &[u8], at: usize, salt: u64) -> Option<usize> {
+pub(super) fn find_mark(bytes: &[u8], at: usize, salt: u64) -> Option<usize> {
     let salted = salt.to_le_bytes();
     (at + 1..(bytes.len() + 1).saturating_sub(MARK_BYTES)).find(|p| {
         let candidate = &bytes[*p..*p + MARK_BYTES];

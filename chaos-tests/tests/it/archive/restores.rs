@@ -71,7 +71,7 @@ async fn a_drill_changes_nothing_in_the_archive_and_names_damaged_objects() -> R
         .err()
         .context("the damage went unnoticed")?;
     let failed = format!("{failed:#}");
-    ensure!(failed.contains("lost or damaged objects") && failed.contains(&day), "{failed}");
+    ensure!(failed.contains("err-saturn-archive-object-lost") && failed.contains(&day), "{failed}");
     let result = drill
         .endpoint(0, "old")
         .query("sum(count_over_time(load[2d]))", first_day() + DAYS * DAY - 1)

@@ -28,6 +28,7 @@ impl RaftGroups {
             request.generation[..] == self.me.0.as_bytes()[..],
             "the message is for another data directory of this node"
         );
+        self.control.check_enabled().map_err(anyhow::Error::msg)?;
         if request.kind() == peer::RaftKind::Chunk {
             return self.reassembly.add(request).map(|()| Vec::new());
         }

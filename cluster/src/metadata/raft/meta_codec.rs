@@ -11,10 +11,10 @@ use saturn_proto::meta::{
     cluster_command, shard_command, shard_state,
 };
 use saturn_ring::{
-    BlockedQuery, ClusterChange, ClusterCommand, ClusterMeta, Epoch, Generation, MemberChange, MemberStatus,
-    NodeId, PlacementMember, RecordChange, RecordStep, SealedWindow, SettingsLog, ShardCommand,
-    ShardGenerations, ShardMeta, ShardRecord, ShuffleShardSize, TenantConfigs, TenantControl, TenantRecord,
-    TenantShardSize, Zone,
+    BlockedQuery, ClusterChange, ClusterCommand, ClusterMeta, EarlierShardSize, Epoch, Generation,
+    MemberChange, MemberStatus, MissingChange, NodeId, PlacementMember, RecordChange, RecordStep,
+    SealedWindow, SettingsLog, ShardCommand, ShardGenerations, ShardMeta, ShardRecord, ShuffleShardSize,
+    TenantConfigs, TenantControl, TenantRecord, TenantShardSize, WidenedDeletion, Zone,
 };
 use uuid::Uuid;
 
@@ -192,7 +192,43 @@ fn control_message(control: &TenantControl) -> cluster_command::Change {
         )),
         TenantControl::BeginDeletion(tenant) => Change::BeginDeletion(tenant.to_string()),
         TenantControl::FinishDeletion(tenant) => Change::FinishDeletion(tenant.to_string()),
+        TenantControl::WidenDeletion(tenant, deletion) => {
+            Change::WidenDeletion(cluster_command::WidenDeletion {
+                tenant: tenant.to_string(),
+                deletion: Some(widened_deletion_message(deletion)),
+            })
+        }
+        TenantControl::AdoptShardSizes { tenant, archived, takes_history } => {
+            Change::AdoptSpreads(cluster_command::AdoptSpreads {
+                tenant: tenant.as_ref().map(ToString::to_string).unwrap_or_default(),
+                archived: Some(tenant_record_message(archived)),
+                takes_history: *takes_history,
+            })
+        }
     }
+}
+
+fn widened_deletion_message(
+    WidenedDeletion { times, metric }: &WidenedDeletion,
+) -> meta::tenant_record::WidenedDeletion {
+    meta::tenant_record::WidenedDeletion { start_ms: times.start, end_ms: times.end, metric: metric.clone() }
+}
+
+fn widened_deletion(message: meta::tenant_record::WidenedDeletion) -> WidenedDeletion {
+    WidenedDeletion { times: message.start_ms..message.end_ms, metric: message.metric }
+}
+
+fn widen_deletion(message: cluster_command::WidenDeletion) -> Result<TenantControl> {
+    let tenant = TenantId::new(&message.tenant).map_err(invalid)?;
+    Ok(TenantControl::WidenDeletion(tenant, widened_deletion(message.deletion.unwrap_or_default())))
+}
+
+fn adopt_shard_sizes(message: cluster_command::AdoptSpreads) -> Result<TenantControl> {
+    Ok(TenantControl::AdoptShardSizes {
+        tenant: optional_tenant(&message.tenant)?,
+        archived: Box::new(tenant_record(message.archived.unwrap_or_default())?),
+        takes_history: message.takes_history,
+    })
 }
 
 fn blocked_query_message(rule: &BlockedQuery) -> meta::BlockedQuery {
@@ -247,6 +283,8 @@ fn cluster_command(message: ClusterMessage) -> Result<ClusterCommand> {
         Some(Change::FinishDeletion(name)) => {
             MemberChange::ControlTenant(TenantControl::FinishDeletion(TenantId::new(&name).map_err(invalid)?))
         }
+        Some(Change::WidenDeletion(message)) => MemberChange::ControlTenant(widen_deletion(message)?),
+        Some(Change::AdoptSpreads(message)) => MemberChange::ControlTenant(adopt_shard_sizes(message)?),
         Some(Change::NarrowReads(_)) => MemberChange::NarrowReads,
         Some(Change::ChangeKey(message)) => {
             let (id, change) = keys::change(message)?;
@@ -292,8 +330,23 @@ fn shard_message(command: &ShardCommand) -> ShardMessage {
         ShardCommand::Seal { epoch, window_ms, digest } => {
             Kind::Seal(Seal { epoch: epoch.0, window_ms: *window_ms, digest: Bytes::copy_from_slice(digest) })
         }
+        ShardCommand::Missing(change) => Kind::Missing(missing_message(change)),
     };
     ShardMessage { kind: Some(kind) }
+}
+
+fn missing_message(change: &MissingChange) -> shard_command::Missing {
+    let (MissingChange::Add(ranges) | MissingChange::Clear(ranges)) = change;
+    shard_command::Missing {
+        is_cleared: matches!(change, MissingChange::Clear(_)),
+        ranges: ranges.iter().map(wire::missing_message).collect(),
+    }
+}
+
+fn missing_change(message: &shard_command::Missing) -> Result<MissingChange> {
+    let ranges = message.ranges.iter().map(|range| wire::missing_from(range).map_err(invalid));
+    let ranges = ranges.collect::<Result<_>>()?;
+    Ok(if message.is_cleared { MissingChange::Clear(ranges) } else { MissingChange::Add(ranges) })
 }
 
 fn shard_command(message: ShardMessage) -> Result<ShardCommand> {
@@ -318,6 +371,7 @@ fn shard_command(message: ShardMessage) -> Result<ShardCommand> {
             window_ms: message.window_ms,
             digest: digest(&message.digest)?,
         },
+        Some(Kind::Missing(message)) => ShardCommand::Missing(missing_change(&message)?),
         None => {
             return Err(invalid("unknown shard command; a newer version of saturn may have written it"));
         }
@@ -377,6 +431,10 @@ pub(super) fn tenant_record_message(record: &TenantRecord) -> meta::TenantRecord
         read: u32::from(spread.current.read),
         narrowed_ms: spread.narrowed_ms,
     };
+    let earlier = |size: &EarlierShardSize| meta::tenant_record::EarlierSpread {
+        until_ms: size.until_ms,
+        written: size.written.into(),
+    };
     meta::TenantRecord {
         settings: record.settings.clone().into_iter().collect(),
         spread: record.shard_size.as_ref().map(spread),
@@ -384,6 +442,8 @@ pub(super) fn tenant_record_message(record: &TenantRecord) -> meta::TenantRecord
         blocked_queries: record.blocked_queries.iter().map(blocked_query_message).collect(),
         replication: record.replication.as_deref().map(regions::replication_message),
         rule_sources: record.rule_sources.iter().map(ToString::to_string).collect(),
+        earlier_spreads: record.earlier_shard_sizes.iter().map(earlier).collect(),
+        widened_deletions: record.widened_deletions.iter().map(widened_deletion_message).collect(),
     }
 }
 
@@ -396,6 +456,9 @@ pub(super) fn tenant_record(record: meta::TenantRecord) -> Result<TenantRecord> 
         let wanted = spread.wanted.map(|wanted| narrow_number(wanted, "shards")).transpose()?;
         Ok(TenantShardSize { desired: wanted, current: now, narrowed_ms: spread.narrowed_ms })
     };
+    let earlier = |spread: meta::tenant_record::EarlierSpread| {
+        Ok(EarlierShardSize { until_ms: spread.until_ms, written: narrow_number(spread.written, "shards")? })
+    };
     Ok(TenantRecord {
         settings: record.settings.into_iter().collect(),
         shard_size: record.spread.map(spread).transpose()?,
@@ -403,6 +466,8 @@ pub(super) fn tenant_record(record: meta::TenantRecord) -> Result<TenantRecord> 
         blocked_queries: record.blocked_queries.into_iter().map(blocked_query).collect(),
         replication: record.replication.map(regions::replication_from_message).transpose()?.map(Box::new),
         rule_sources: regions::tenant_names(&record.rule_sources)?,
+        earlier_shard_sizes: record.earlier_spreads.into_iter().map(earlier).collect::<Result<_>>()?,
+        widened_deletions: record.widened_deletions.into_iter().map(widened_deletion).collect(),
     })
 }
 

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use openraft::error::{
@@ -53,6 +54,8 @@ pub(crate) struct ControlClient {
     metadata_version: MetadataVersion,
     impairments: watch::Receiver<Impairments>,
     elections: Arc<ElectionEvents>,
+    /// Raft messages are exchanged only while this is set.
+    is_enabled: Arc<AtomicBool>,
 }
 
 /// The last event of each group's election that the reconciler has not seen yet.
@@ -84,7 +87,26 @@ impl ControlClient {
         metadata_version: MetadataVersion,
         impairments: watch::Receiver<Impairments>,
     ) -> Self {
-        Self { cluster, view, connections, metadata_version, impairments, elections: Arc::default() }
+        let is_enabled = Arc::new(AtomicBool::new(true));
+        Self {
+            cluster,
+            view,
+            connections,
+            metadata_version,
+            impairments,
+            elections: Arc::default(),
+            is_enabled,
+        }
+    }
+
+    /// Holds back all Raft messages, in both directions, until `is_enabled` is set.
+    pub(crate) fn enabled_by(self, is_enabled: Arc<AtomicBool>) -> Self {
+        Self { is_enabled, ..self }
+    }
+
+    pub(super) fn check_enabled(&self) -> Result<(), String> {
+        let is_enabled = self.is_enabled.load(Ordering::Acquire);
+        if is_enabled { Ok(()) } else { Err("the node has not verified its data directory yet".to_owned()) }
     }
 
     pub(crate) fn elections(&self) -> &ElectionEvents {
@@ -159,6 +181,7 @@ impl ControlClient {
         request: &Q,
         timeout: Duration,
     ) -> Result<A, CallError> {
+        self.check_enabled().map_err(CallError::Absent)?;
         let state = self
             .find(voter)
             .ok_or_else(|| CallError::Absent("gossip has not reported the voter yet".into()))?;

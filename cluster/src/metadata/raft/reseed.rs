@@ -1,4 +1,4 @@
-//! Restarts Raft groups with one voter, for a recovery. The node must not be running any group.
+//! Restarts Raft groups with one voter, for a recovery or a salvage. The node must not be running any group.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -8,8 +8,8 @@ use anyhow::Context as _;
 use openraft::storage::{RaftLogStorage as _, RaftStateMachine as _};
 use openraft::{CommittedLeaderId, LogId, Membership, RaftLogReader as _, StoredMembership, Vote};
 use saturn_model::ShardId;
-use saturn_ring::{ClusterChange, ClusterMeta, NodeId, RecoveryPlan, ShardMeta};
-use saturn_storage::{GroupLog, GroupLogChange, SyncMode};
+use saturn_ring::{ArchiveDeletion, ClusterChange, ClusterMeta, NodeId, Placement, RecoveryPlan, ShardMeta};
+use saturn_storage::{GroupLog, GroupLogChange, KeyValue, SyncMode};
 
 use super::format::encode;
 use super::log::{PURGED, VOTE};
@@ -40,20 +40,12 @@ pub(crate) async fn reseed(
         let (stored, term) = replay(&old, (group, voter), &metadata_version)
             .await
             .with_context(|| format!("cannot read the Raft state of {group}"))?;
+        let lost: Vec<&str> = recovery.lost_nodes.iter().map(NodeId::as_str).collect();
+        let description = format!("recovered without {}", lost.join(", "));
+        let state = recovered(stored.state, group, &recovery.placement, description);
         let at =
             LogId::new(CommittedLeaderId::new(term + 1, voter), stored.applied.map_or(0, |id| id.index) + 1);
-        let membership = StoredMembership::new(Some(at), Membership::new(vec![BTreeSet::from([voter])], ()));
-        let stored = StoredState {
-            applied: Some(at),
-            membership,
-            state: recovered(stored.state, group, recovery),
-            entries: Vec::new(),
-        };
-        let mut changes = vec![
-            GroupLogChange::Value(VOTE, encode(&Vote::new(term + 1, voter), &metadata_version)),
-            GroupLogChange::Value(PURGED, encode(&at, &metadata_version)),
-            GroupLogChange::Value(STATE, encode(&stored, &metadata_version)),
-        ];
+        let mut changes = first_changes(state, at, &metadata_version);
         if group.shard().is_some() {
             changes.extend(
                 old.store_entries(group.0, &[])?
@@ -68,6 +60,61 @@ pub(crate) async fn reseed(
         new.write(group.0, changes, SyncMode::Now).await?;
     }
     Ok(())
+}
+
+/// Writes a new log at `new` with the groups of which this node is the only voter. `entries` are those of their shard
+/// stores. Returns how many were written.
+pub(crate) async fn reseed_alone(
+    new: &Path,
+    (me, voter): (&NodeId, Voter),
+    placement: &Placement,
+    mut entries: Vec<(u32, KeyValue)>,
+) -> anyhow::Result<usize> {
+    let (new, metadata_version) = (GroupLog::open(new)?, MetadataVersion::default());
+    metadata_version.raise(SUPPORTED_VERSION);
+    // An incomplete archive index would drop objects. A restore brings it back.
+    entries.retain(|(_, (key, _))| {
+        !key.starts_with(b"archive/") || key.starts_with(ArchiveDeletion::KEY_PREFIX.as_bytes())
+    });
+
+    let shards =
+        (0..).map(ShardId).zip(&placement.shards).map(|(shard, record)| (shard.into(), record.voters()));
+    let groups = shards.chain([(GroupId::CLUSTER, Placement::metadata_voters(&placement.members))]);
+    // Services use the terms to order leaders, so the new ones must be later.
+    let at = LogId::new(CommittedLeaderId::new(clock::unix_ms().unsigned_abs() / 1000, voter), 1);
+
+    let mut count = 0;
+    for (group, _) in groups.filter(|(_, voters)| voters == std::slice::from_ref(me)) {
+        let empty = match group.shard() {
+            Some(_) => GroupState::Shard(ShardMeta::default()),
+            None => GroupState::Cluster(ClusterMeta::default()),
+        };
+        let mut changes =
+            first_changes(recovered(empty, group, placement, "salvaged".to_owned()), at, &metadata_version);
+
+        for (_, (key, value)) in entries.extract_if(.., |(of, _)| *of == group.0 && group.shard().is_some()) {
+            changes.push(GroupLogChange::StoreEntry(key, Some(value)));
+            count += 1;
+        }
+        new.write(group.0, changes, SyncMode::Now).await?;
+    }
+    Ok(count)
+}
+
+/// The contents of a group whose only voter has applied `at`.
+fn first_changes(
+    state: GroupState,
+    at: LogId<Voter>,
+    metadata_version: &MetadataVersion,
+) -> Vec<GroupLogChange> {
+    let voter = at.leader_id.node_id;
+    let membership = StoredMembership::new(Some(at), Membership::new(vec![BTreeSet::from([voter])], ()));
+    let stored = StoredState { applied: Some(at), membership, state, entries: Vec::new() };
+    vec![
+        GroupLogChange::Value(VOTE, encode(&Vote::new(at.leader_id.term, voter), metadata_version)),
+        GroupLogChange::Value(PURGED, encode(&at, metadata_version)),
+        GroupLogChange::Value(STATE, encode(&stored, metadata_version)),
+    ]
 }
 
 /// Returns the state after all entries of a group's log, and the last term. A follower cannot know which of its last entries were committed,
@@ -88,19 +135,13 @@ async fn replay(
     Ok((stored, term))
 }
 
-fn recovered(
-    state: GroupState,
-    group: GroupId,
-    RecoveryPlan { placement, lost_nodes, .. }: &RecoveryPlan,
-) -> GroupState {
+fn recovered(state: GroupState, group: GroupId, placement: &Placement, description: String) -> GroupState {
     match state {
         GroupState::Shard(ShardMeta { history, .. }) => {
             let record = group.shard().and_then(|shard| placement.record(shard)).cloned();
             GroupState::Shard(ShardMeta { record, history, ..ShardMeta::default() })
         }
         GroupState::Cluster(ClusterMeta { mut history, .. }) => {
-            let lost: Vec<&str> = lost_nodes.iter().map(NodeId::as_str).collect();
-            let description = format!("recovered without {}", lost.join(", "));
             history.push_back(ClusterChange {
                 at_ms: clock::unix_ms(),
                 version: placement.version,

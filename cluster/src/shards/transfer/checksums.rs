@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use saturn_model::{ShardId, TimestampMs, WINDOW_MS};
 use saturn_proto::peer;
+use saturn_proto::peer::shard_checksums_reply::Progress;
 use saturn_ring::{Epoch, NodeId};
 use saturn_storage::WindowChecksums;
 use tonic::Code;
@@ -24,8 +25,9 @@ pub(crate) struct RemoteChecksums {
     pub(crate) windows: Checksums,
     /// The compacted days that the node can send as they are, if all windows were requested.
     pub(crate) exportable_days: Vec<TimestampMs>,
-    /// Whether the node may lack data that it had acknowledged.
+    /// Whether the node has lost samples that the shard's record does not list.
     pub(crate) is_incomplete: bool,
+    pub(crate) progress: Progress,
 }
 
 impl Transfers {
@@ -59,6 +61,7 @@ impl Transfers {
             (TimestampMs(start_ms), WindowChecksums { total, minutes })
         };
         Ok(Some(RemoteChecksums {
+            progress: reply.progress(),
             windows: reply.windows.into_iter().map(window).collect(),
             exportable_days: reply.day_ms.into_iter().map(TimestampMs).collect(),
             is_incomplete: reply.lacking,

@@ -3,10 +3,12 @@
 //! This only saves work: whatever does not arrive here is found by the comparison that follows, and is copied
 //! sample by sample.
 
+use std::ops::Range;
+
 use saturn_model::{ShardId, TimestampMs, format_duration};
 use saturn_proto::peer;
 use saturn_proto::peer::shard_frame::Part;
-use saturn_ring::{Epoch, NodeId};
+use saturn_ring::{ALL_TIME, Epoch, NodeId};
 use saturn_storage::ImportStats;
 use tokio::sync::{mpsc, watch};
 
@@ -17,22 +19,39 @@ use super::{
 use crate::peers::wire;
 use crate::runtime::failpoints;
 
+/// Selects the compacted days that are copied.
+#[derive(Clone, Debug)]
+pub(crate) struct DayFilter {
+    /// The days must begin in this range.
+    pub(crate) starts: Range<i64>,
+    /// Whether days that are compacted here are copied too, because they lack series.
+    pub(crate) includes_compacted: bool,
+}
+
+impl DayFilter {
+    pub(super) fn all_missing() -> Self {
+        Self { starts: ALL_TIME, includes_compacted: false }
+    }
+}
+
 impl Transfers {
-    /// Copies the compacted days of `source` that are not compacted here. Returns the number of new series.
+    /// Copies compacted days of `source`. Returns the number of new series.
     ///
     /// # Errors
     /// As [`Transfers::pull_shard`].
-    pub(super) async fn pull_days(
+    pub(crate) async fn pull_days(
         &self,
-        (shard, deleted_through): ((ShardId, Epoch), u64),
+        shard: (ShardId, Epoch),
         source: &NodeId,
+        filter: &DayFilter,
         progress: &watch::Sender<PullProgress>,
         cancel: &watch::Receiver<bool>,
     ) -> Result<u64, TransferError> {
+        let deleted_through = self.deleted_through(shard)?;
         let (mut attempts, mut new_series) = (0, 0);
         while attempts < ATTEMPTS_MAX {
             let days = tokio::select! {
-                days = self.missing_days(shard, source) => days,
+                days = self.wanted_days(shard, source, filter) => days,
                 () = cancelled(cancel.clone()) => return Err(TransferError::Cancelled),
             };
             if days.is_empty() {
@@ -82,13 +101,19 @@ impl Transfers {
     }
 
     /// The days to request. If the source does not respond, the stream of samples will report the reason.
-    async fn missing_days(&self, shard: (ShardId, Epoch), source: &NodeId) -> Vec<TimestampMs> {
+    async fn wanted_days(
+        &self,
+        shard: (ShardId, Epoch),
+        source: &NodeId,
+        filter: &DayFilter,
+    ) -> Vec<TimestampMs> {
         let theirs = self.remote_checksums(shard, source, &DigestScope::all()).await.ok().flatten();
         let mut days = theirs.map(|theirs| theirs.exportable_days).unwrap_or_default();
-        let own = self.peers.replica.engine.days(shard.0);
-        days.retain(|day| {
-            !own.iter().any(|own| own.start == *day && (own.is_compacted || own.is_downsampled))
-        });
+        days.retain(|day| filter.starts.contains(&day.0));
+
+        let mut present = self.peers.replica.engine.days(shard.0);
+        present.retain(|own| own.is_downsampled || own.is_compacted && !filter.includes_compacted);
+        days.retain(|day| present.iter().all(|own| own.start != *day));
         days
     }
 

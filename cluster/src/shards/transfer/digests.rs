@@ -23,7 +23,7 @@ pub(crate) type WindowDigests = BTreeMap<TimestampMs, [u8; 32]>;
 pub(crate) struct RemoteDigests {
     pub(crate) windows: WindowDigests,
     pub(crate) days: DayDigests,
-    /// Whether the node may lack data that it had acknowledged.
+    /// Whether the node has lost samples that the shard's record does not list.
     pub(crate) is_incomplete: bool,
 }
 

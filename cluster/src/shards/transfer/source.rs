@@ -4,16 +4,18 @@
 //! stored record has exactly the requested epoch and names this node in a slot. That is checked before the
 //! snapshot, which then waits for the appends in progress, and again before each frame.
 
+use std::collections::HashSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use saturn_model::{MemoryPool, MemoryReservation, ShardId, TimestampMs, WINDOW_MS, WireError};
+use saturn_model::{Fingerprint, MemoryPool, MemoryReservation, ShardId, TimestampMs, WINDOW_MS, WireError};
+use saturn_proto::peer::shard_frame::Part;
 use saturn_proto::{convert, peer};
 use saturn_replication::ShardRejection;
-use saturn_ring::Epoch;
+use saturn_ring::{ALL_TIME, Epoch};
 use saturn_storage::{
-    DayDigest, EXPORT_BYTES_MAX, EXPORT_CHUNK_BYTES_MAX, ExportCursor, ExportScope, StorageError,
-    WindowChecksums,
+    AdmittedSeries, DayDigest, EXPORT_BYTES_MAX, EXPORT_CHUNK_BYTES_MAX, ExportCursor, ExportScope,
+    ExportedSeries, ShardSnapshot, StorageError, WindowChecksums,
 };
 use sha2::{Digest as _, Sha256};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -21,6 +23,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::{Checksums, DayDigests, DigestScope, WindowDigests};
+use crate::membership::catch_up::CatchUpState;
 use crate::peers::replica::Replica;
 use crate::peers::wire;
 use crate::runtime::failpoints;
@@ -52,7 +55,7 @@ pub(crate) struct StreamRequest {
     epoch: Epoch,
     cursor: Option<ExportCursor>,
     chunk_bytes: usize,
-    /// Whether this node must have everything that it ever acknowledged.
+    /// Whether the shard's record must list all that this node has lost.
     require_complete: bool,
     /// Start timestamps of the requested windows. An empty list means all.
     starts: Vec<TimestampMs>,
@@ -60,6 +63,10 @@ pub(crate) struct StreamRequest {
     times: RangeInclusive<i64>,
     /// If not empty, only the compacted segments of these days are sent.
     days: Vec<TimestampMs>,
+    /// If not empty, only the samples of these series are sent.
+    series: HashSet<Fingerprint>,
+    /// Whether only the labels of the series in memory are sent.
+    wants_admitted: bool,
 }
 
 /// Checks a received request for a shard.
@@ -83,6 +90,11 @@ pub(crate) fn stream_request_from(message: &peer::StreamShardRequest) -> Result<
         0 => i64::MIN..=i64::MAX,
         until => message.from_ms..=until.saturating_sub(1),
     };
+    let fingerprint = |bytes: &bytes::Bytes| {
+        let bytes =
+            bytes[..].try_into().map_err(|_| WireError::Invalid("a fingerprint is not 16 bytes".into()))?;
+        Ok(Fingerprint(u128::from_le_bytes(bytes)))
+    };
     Ok(StreamRequest {
         shard,
         epoch,
@@ -92,6 +104,8 @@ pub(crate) fn stream_request_from(message: &peer::StreamShardRequest) -> Result<
         starts,
         times,
         days,
+        series: message.series.iter().map(fingerprint).collect::<Result<_, WireError>>()?,
+        wants_admitted: message.admitted,
     })
 }
 
@@ -152,26 +166,35 @@ pub(super) fn checksums(
 /// Answers another node's request for checksums. Blocks.
 pub(crate) fn checksums_reply(
     replica: &Replica,
+    catch_up: &CatchUpState,
     message: &peer::ShardChecksumsRequest,
 ) -> Result<peer::ShardChecksumsReply, WireError> {
     let (shard, epoch) = shard_from(message.shard.as_ref())?;
     let starts = message.start_ms.iter().copied().map(TimestampMs).collect();
     let scope = DigestScope { starts, drain_appends: message.settled, ..DigestScope::all() };
     let reply = replica.check_source(shard, epoch).and_then(|()| {
-        let lacking = replica.check_complete(shard).is_err();
+        let progress = catch_up.progress(shard).into();
         let windows = checksums(replica, shard, &scope).map_err(|e| ShardRejection::Failed(e.to_string()))?;
+        let lacking = is_lacking(replica, shard, epoch)?;
+
         let window = |(start, WindowChecksums { total, minutes }): (TimestampMs, WindowChecksums)| {
             peer::WindowChecksums { start_ms: start.0, total, minutes }
         };
         let days = if scope.starts.is_empty() { replica.engine.exportable_days(shard) } else { Vec::new() };
         let (windows, day_ms) =
             (windows.into_iter().map(window).collect(), days.iter().map(|day| day.0).collect());
-        Ok(peer::ShardChecksumsReply { refusal: None, lacking, windows, day_ms })
+        Ok(peer::ShardChecksumsReply { refusal: None, lacking, windows, day_ms, progress })
     });
     Ok(reply.unwrap_or_else(|rejection| peer::ShardChecksumsReply {
         refusal: Some(wire::rejection_message(rejection)),
         ..Default::default()
     }))
+}
+
+/// Whether this node has lost samples that the record of `epoch` does not list. Call it after reading them.
+fn is_lacking(replica: &Replica, shard: ShardId, epoch: Epoch) -> Result<bool, ShardRejection> {
+    let is_lacking = replica.losses.lacks(shard, &ALL_TIME);
+    replica.check_source(shard, epoch).map(|()| is_lacking)
 }
 
 fn shard_from(message: Option<&peer::ShardEpoch>) -> Result<(ShardId, Epoch), WireError> {
@@ -251,42 +274,80 @@ fn run(
         shard = request.shard.0, epoch = request.epoch.0, refusal = %rejection,
         "cannot send a shard to another node"
     );
-    let rejection = peer::shard_frame::Part::Refusal(wire::rejection_message(rejection));
+    let rejection = Part::Refusal(wire::rejection_message(rejection));
     let _ = send(rejection);
 }
 
 fn send_shard(
     replica: &Replica,
     request: &StreamRequest,
-    send: impl Fn(peer::shard_frame::Part) -> Result<(), SendError>,
+    send: impl Fn(Part) -> Result<(), SendError>,
 ) -> Result<(), SendError> {
-    use peer::shard_frame::Part;
-    let StreamRequest { shard, epoch, cursor, chunk_bytes, ref times, .. } = *request;
-    replica.check_source(shard, epoch)?;
-    if request.require_complete {
-        replica.check_complete(shard)?;
+    let StreamRequest { shard, epoch, .. } = *request;
+    let check = || {
+        let complete =
+            if request.require_complete { replica.check_complete(shard, &ALL_TIME) } else { Ok(()) };
+        replica.check_source(shard, epoch).and(complete)
+    };
+    let send_checked = |part| check().map_err(SendError::from).and_then(|()| send(part));
+    check()?;
+
+    let mut sent = peer::ShardEnd::default();
+    if request.wants_admitted {
+        for series in replica.engine.admitted_series(shard) {
+            send_checked(Part::Admitted(admitted_message(series)))?;
+        }
+        return send_checked(Part::End(sent));
     }
+
     // Otherwise a write that was admitted under an older record could be acknowledged, but missing from the
     // snapshot.
     replica.drain_appends(shard);
     let snapshot = replica.engine.snapshot(shard);
-    let mut sent = peer::ShardEnd::default();
     if !request.days.is_empty() {
         snapshot.export_days(&request.days, |bytes| {
-            replica.check_source(shard, epoch)?;
             sent.bytes += bytes.len() as u64;
-            send(Part::Days(bytes.into())).inspect(|()| failpoints::hit("source: frame sent"))
+            send_checked(Part::Days(bytes.into())).inspect(|()| failpoints::hit("source: frame sent"))
         })?;
-        return send(Part::End(sent));
+        return send_checked(Part::End(sent));
     }
+
+    sent = send_samples(snapshot, request, send_checked)?;
+    if request.series.is_empty() {
+        for auxiliary in replica.engine.export_auxiliary(shard, request.chunk_bytes) {
+            let bytes = check_frame_size(auxiliary.to_bytes())?;
+            sent.bytes += bytes.len() as u64;
+            send_checked(Part::Notes(bytes.into()))?;
+        }
+    }
+    // The sent frames count only if the record has not changed in the meantime.
+    send_checked(Part::End(sent))
+}
+
+fn send_samples(
+    snapshot: ShardSnapshot<'_>,
+    request: &StreamRequest,
+    send: impl Fn(Part) -> Result<(), SendError>,
+) -> Result<peer::ShardEnd, SendError> {
     let mut windows = snapshot.windows();
     windows.retain(|window| request.starts.is_empty() || request.starts.binary_search(window).is_ok());
     send(Part::Windows(peer::ShardWindows { start_ms: windows.iter().map(|window| window.0).collect() }))?;
-    let export = |window: TimestampMs| snapshot.export(ExportScope::Window(window), cursor, chunk_bytes);
+
+    let is_wanted = |series: &ExportedSeries| {
+        request.series.contains(&Fingerprint::of(&series.tenant, series.columns.labels.as_encoded()))
+    };
+    let export = |window: TimestampMs| {
+        snapshot.export(ExportScope::Window(window), request.cursor, request.chunk_bytes)
+    };
     let exports = windows.into_iter().map(export).collect::<Result<Vec<_>, _>>()?;
-    for chunk in exports.into_iter().flat_map(|export| export.within(times.clone())) {
-        replica.check_source(shard, epoch)?;
-        let chunk = chunk?;
+
+    let mut sent = peer::ShardEnd::default();
+    for chunk in exports.into_iter().flat_map(|export| export.within(request.times.clone())) {
+        let mut chunk = chunk?;
+        if !request.series.is_empty() {
+            // An empty frame still shows the receiver that the stream is alive.
+            chunk.series.retain(is_wanted);
+        }
         let bytes = check_frame_size(chunk.to_bytes())?;
         sent.series += chunk.series.len() as u64;
         sent.samples += super::samples_of(&chunk);
@@ -294,16 +355,12 @@ fn send_shard(
         send(Part::Samples(bytes.into()))?;
         failpoints::hit("source: frame sent");
     }
-    drop(snapshot);
-    for auxiliary in replica.engine.export_auxiliary(shard, chunk_bytes) {
-        replica.check_source(shard, epoch)?;
-        let bytes = check_frame_size(auxiliary.to_bytes())?;
-        sent.bytes += bytes.len() as u64;
-        send(Part::Notes(bytes.into()))?;
-    }
-    // The sent frames count only if the record has not changed in the meantime.
-    replica.check_source(shard, epoch)?;
-    send(Part::End(sent))
+    Ok(sent)
+}
+
+fn admitted_message(AdmittedSeries { tenant, active_ms, series }: AdmittedSeries) -> peer::AdmittedSeries {
+    let labels = series.iter().map(|labels| labels.as_encoded().to_owned()).collect();
+    peer::AdmittedSeries { tenant: tenant.to_string(), active_ms, labels }
 }
 
 fn check_frame_size(bytes: Vec<u8>) -> Result<Vec<u8>, SendError> {
@@ -369,12 +426,11 @@ async fn digest_reply(
     let compute = move || {
         let _permit = permit;
         replica.check_source(shard, epoch)?;
-        let lacking = replica.check_complete(shard).is_err();
         let failed = |error: StorageError| ShardRejection::Failed(error.to_string());
         Ok((
             digests(&replica, shard, &windows).map_err(failed)?,
             day_digests(&replica, shard, &windows).map_err(failed)?,
-            lacking,
+            is_lacking(&replica, shard, epoch)?,
         ))
     };
     let computed = tokio::task::spawn_blocking(compute).await;

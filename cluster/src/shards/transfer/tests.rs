@@ -27,6 +27,7 @@ use crate::joining::stage::{JoinStage, ServingState};
 use crate::membership::data_dir::{DataDir, NodeRole};
 use crate::membership::durability::DurablePositions;
 use crate::membership::gossip::GossipView;
+use crate::membership::losses::LocalLosses;
 use crate::membership::metadata_version::MetadataVersion;
 use crate::membership::peer_health::PeerHealth;
 use crate::metadata::leader_client::LeaderClient;
@@ -36,6 +37,7 @@ use crate::peers::clients::Connections;
 use crate::peers::replica::{AppendLocks, Replica};
 use crate::peers::rpc_auth::ClusterToken;
 use crate::runtime::clock::Clock;
+use crate::shards::healing::state::HealingState;
 use crate::shards::moves::Mover;
 use crate::{Coordinator, ServingHandles};
 
@@ -57,7 +59,8 @@ fn placement() -> Placement {
 fn replica(name: &str, dir: &Path) -> Replica {
     let engine = Engine::open(EngineOptions::new(dir.join(name)), &mut Registry::default()).expect("opened");
     let placement = Arc::new(PlacementHandle::new(placement(), |_| Ok(None)));
-    Replica::new(node_id(name), engine, placement, AppendLocks::new(), Arc::default())
+    let losses = LocalLosses::open(&dir.join(name), &node_id(name)).expect("opened");
+    Replica::new(node_id(name), engine, placement, AppendLocks::new(), Arc::new(losses))
 }
 
 fn positions(replica: &Replica) -> Arc<DurablePositions> {
@@ -74,13 +77,14 @@ fn peer_health(name: &str, engine: Engine) -> Arc<PeerHealth> {
 async fn serve(replica: Replica) -> SocketAddr {
     let (positions, neighbours) = (positions(&replica), peer_health("a", replica.engine.clone()));
     let dir = tempfile::tempdir().expect("temporary directory");
+    let healing = Arc::new(HealingState::new(replica.id.clone(), Arc::clone(&replica.losses)));
     let stage = watch::channel(serving(replica, dir.path()).await).1;
     let me = member(([127, 0, 0, 1], 1).into());
     let recovery = RecoveryParticipant {
         me: me.clone(),
         data: DataDir::open(&dir.path().join("node"), &me.id).expect("opened"),
         peer_health: Arc::clone(&neighbours),
-        lost_shards: Arc::default(),
+        healing,
         restart: Arc::default(),
     };
     let service = PeerService {
@@ -444,7 +448,7 @@ async fn incomplete_replica_is_no_move_source_and_repairs_from_others() {
         only: None,
     };
     let read_a = || a.read_shard((SHARD, Epoch::FIRST), &request, |_, _| ControlFlow::Continue(()));
-    a.lost_shards.add([SHARD].into_iter());
+    a.losses.add(SHARD, 0..1, saturn_ring::LossCause::DamagedStorage).expect("stored");
     let refused = read_a().expect_err("it may miss data");
     assert!(matches!(&refused, ShardRejection::Failed(text) if text.contains("being repaired")), "{refused}");
     let refused = pull(&transfers).await.expect_err("it may miss data");
@@ -457,7 +461,7 @@ async fn incomplete_replica_is_no_move_source_and_repairs_from_others() {
     let compared = comparison.compare_with(&node_id("a")).await.expect("taken");
     assert_eq!(compared, ComparisonResult { differs: true, is_incomplete: true });
     assert_eq!(read(&b.engine), read(&a.engine));
-    a.lost_shards.remove(SHARD);
+    a.losses.remove(vec![(SHARD, a.losses.pending(SHARD).iter().cloned().collect())]).expect("stored");
     let compared = comparison.compare_with(&node_id("a")).await.expect("the same now");
     assert_eq!(compared, ComparisonResult { differs: false, is_incomplete: false });
     read_a().expect("it has all again");
@@ -557,7 +561,7 @@ async fn damaged_oversized_or_missing_frames_are_rejected() {
             progress: &progress,
             work,
             cursor: None,
-            scope: PullScope { windows: Vec::new(), times: None, require_complete: true },
+            scope: PullScope { windows: Vec::new(), times: None, series: Vec::new(), require_complete: true },
         };
         let frames = parts.into_iter().map(|part| Ok(peer::ShardFrame { part: Some(part) }));
         let ended = pull.receive_frames(tokio_stream::iter(frames)).await;

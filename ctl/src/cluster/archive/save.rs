@@ -6,9 +6,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use anyhow::ensure;
+use clap::Args;
 use saturn_proto::report::{ArchiveNodeReport, ArchiveReport, RingReport};
 
-use super::{POLL_INTERVAL, STATUS, describe};
+use super::{POLL_INTERVAL, STATUS, covered_ms, describe};
 use crate::api::ApiClient;
 use crate::cluster::ring;
 use crate::terminal::exit::Exit;
@@ -20,25 +22,43 @@ use crate::terminal::table::pluralize;
 const ROUNDS_MAX: usize = 20;
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
 
-pub(super) async fn run(api: &ApiClient, accept_loss: bool, output: Output) -> anyhow::Result<Exit> {
+#[derive(Args)]
+pub(crate) struct SaveArgs {
+    /// Also upload the last hours, so that the archive has every sample that is acknowledged so far.
+    #[arg(long)]
+    all: bool,
+    /// Replace lost or damaged objects with the data that the nodes still have, even if it is incomplete.
+    #[arg(long)]
+    accept_loss: bool,
+}
+
+/// Requests rounds with these parameters. Returns the last status, and the shards that were not archived.
+pub(super) async fn save(
+    api: &ApiClient,
+    form: &[(&str, String)],
+) -> anyhow::Result<(ArchiveReport, BTreeSet<u16>)> {
     let ring: RingReport = api.report(ring::STATUS).await?;
     let mut unsaved: BTreeSet<u16> = (0..ring.shards).collect();
 
     let mut rounds = 0;
-    let report = loop {
-        let form = [("accept_loss", accept_loss.to_string())];
-        let round = Round { before: api.admin_post("/api/v1/admin/archive/save", &form).await? };
+    loop {
+        let round = Round { before: api.admin_post("/api/v1/admin/archive/save", form).await? };
         let report = round.wait(api).await?;
         round.remove_saved(&report, &mut unsaved);
         rounds += 1;
-        if has_failed(&report) || unsaved.is_empty() || rounds == ROUNDS_MAX {
-            break report;
+        if round.has_failed(&report) || unsaved.is_empty() || rounds == ROUNDS_MAX {
+            return Ok((report, unsaved));
         }
         tokio::time::sleep(ROUND_PAUSE).await;
-    };
+    }
+}
+
+pub(super) async fn run(api: &ApiClient, args: &SaveArgs, output: Output) -> anyhow::Result<Exit> {
+    let form = [("accept_loss", args.accept_loss.to_string()), ("all", args.all.to_string())];
+    let (report, unsaved) = save(api, &form).await?;
 
     output.print(&report, describe)?;
-    if has_failed(&report) {
+    if report.nodes.iter().any(|node| node.error.is_some()) {
         return Ok(Exit::Failure);
     }
     if let Some(first) = unsaved.first() {
@@ -48,11 +68,11 @@ pub(super) async fn run(api: &ApiClient, accept_loss: bool, output: Output) -> a
         ));
         return Ok(Exit::Failure);
     }
+    ensure!(
+        !args.all || covered_ms(&report).is_some(),
+        "the last hours are not saved: --all needs a newer version of saturn"
+    );
     Ok(Exit::Success)
-}
-
-fn has_failed(report: &ArchiveReport) -> bool {
-    report.nodes.iter().any(|node| node.error.is_some())
 }
 
 /// A requested round on all nodes.
@@ -81,6 +101,16 @@ impl Round {
         }
     }
 
+    /// Whether a node reports an error that is not left over from before the request.
+    fn has_failed(&self, report: &ArchiveReport) -> bool {
+        report.nodes.iter().filter(|node| node.error.is_some()).any(|node| {
+            let before = self.before.nodes.iter().find(|before| before.node == node.node);
+            let is_left_over =
+                node.error_round.zip(before).is_some_and(|(failed, before)| failed <= before.round);
+            !is_left_over || self.state_of(node) == NodeState::Absent
+        })
+    }
+
     /// Returns the status once no node works on the round, or one has failed.
     async fn wait(&self, api: &ApiClient) -> anyhow::Result<ArchiveReport> {
         let mut progress = Progress::start();
@@ -88,7 +118,7 @@ impl Round {
             tokio::time::sleep(POLL_INTERVAL).await;
             let report: ArchiveReport = api.report(STATUS).await?;
             let done = report.nodes.iter().filter(|node| self.state_of(node) != NodeState::Working).count();
-            if done == report.nodes.len() || has_failed(&report) {
+            if done == report.nodes.len() || self.has_failed(&report) {
                 progress.clear();
                 return Ok(report);
             }

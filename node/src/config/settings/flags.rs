@@ -63,6 +63,7 @@ pub(crate) const ARCHIVE_URL: &str = "archive.url";
 pub(crate) const ARCHIVE_KEY_FILE: &str = "archive.key-file";
 pub(crate) const ARCHIVE_ALLOW_UNENCRYPTED: &str = "archive.allow-unencrypted";
 pub(crate) const ARCHIVE_RETENTION: &str = "archive.retention";
+pub(crate) const ARCHIVE_LAG_MAX: &str = "archive.lag-max";
 pub(crate) const ARCHIVE_CACHE: &str = "archive.cache";
 pub(crate) const ARCHIVE_RELEASE_ABOVE: &str = "archive.release-above";
 pub(crate) const SOURCES_FILE: &str = "sources.file";

@@ -205,7 +205,9 @@ impl World {
         let me = self.id(node);
         let shards = (0..placement.shard_count()).map(ShardId);
         let progress =
-            ReadProgress::new(&placement, shards, (&me, read as usize), |other| self.sees_alive(node, other));
+            ReadProgress::new(&placement, shards, saturn_ring::ALL_TIME, (&me, read as usize), |other| {
+                self.sees_alive(node, other)
+            });
         let before = self.clients.acked.clone();
         let gone = self.clients.deletions.gone.clone();
         self.trace_action(node, "reads", read, 0);

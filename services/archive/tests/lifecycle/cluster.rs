@@ -8,15 +8,17 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use futures::StreamExt as _;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
-use saturn_archive::restore::{self, Catalogue};
+use saturn_archive::merge::Merge;
+use saturn_archive::restore::{self, ImportTarget};
 use saturn_archive::{
-    ArchiveLeaderState, ArchiveRound, ArchiveSpan, ArchiveView, Bucket, Cipher, ObjectReader, PendingObject,
-    ShardDeletions, ShardGroup, StoreWrite,
+    ArchiveLeaderState, ArchiveRound, ArchiveSpan, ArchiveView, Bucket, Catalogues, Cipher, ObjectReader,
+    PendingObject, ShardDeletions, ShardGroup, StoreWrite,
 };
 use saturn_model::{Selection, ShardId, TimestampMs, WINDOW_MS};
-use saturn_ring::{ArchiveDeletion, ArchivedObject, ClusterId};
+use saturn_ring::{ALL_TIME, ArchiveDeletion, ArchiveIndex, ArchivedObject, ClusterId};
 use saturn_storage::{
     AgreedDeletions, Engine, EngineOptions, ExportChunk, ExportScope, KeyValue, PerTenant, ReplicaAgreement,
     Retention, StorageClock,
@@ -279,8 +281,12 @@ impl Cluster {
     fn delete_in(&self, shard: ShardId, selection: &Selection) -> Result<()> {
         let (mut state, selections) = (self.state(shard).lock(), vec![selection.clone()]);
         state.deleted_through += 1;
-        let deletion =
-            ArchiveDeletion { number: state.deleted_through, selections: selections.clone(), objects: None };
+        let deletion = ArchiveDeletion {
+            number: state.deleted_through,
+            selections: selections.clone(),
+            id: Some(uuid::Uuid::new_v4()),
+            ..Default::default()
+        };
         if !state.entries.is_empty() {
             state.entries.insert(
                 format!("{}{}", ArchiveDeletion::KEY_PREFIX, deletion.key()).into_bytes(),
@@ -330,6 +336,10 @@ impl Cluster {
             parquet_tenants: [].into(),
             settings: None,
             accepts_loss,
+            includes_open_windows: false,
+            scrubs: false,
+            owner: 1,
+            shard_count: None,
         };
         let pending = self.runtime.block_on(round.run(&self.group(leader, shard), &mut state));
         self.leader.2[usize::from(shard.0)] = state;
@@ -341,10 +351,14 @@ impl Cluster {
     pub(crate) fn objects(&self) -> Result<Vec<(String, ArchivedObject)>> {
         let mut objects = Vec::new();
         for shard in &self.shards {
-            objects
-                .extend(self.runtime.block_on(Catalogue::read(&self.views[0], *shard, None))?.index.objects);
+            objects.extend(self.runtime.block_on(self.latest_index(*shard))?.objects);
         }
         Ok(objects)
+    }
+
+    async fn latest_index(&self, shard: ShardId) -> Result<ArchiveIndex> {
+        let latest = Catalogues::list(self.views[0].bucket(), shard).await?.latest().await?;
+        Ok(latest.map(|latest| latest.content.index).unwrap_or_default())
     }
 
     /// Imports the archive on every replica that is up.
@@ -352,11 +366,12 @@ impl Cluster {
         self.refresh()?;
         for (replica, engine) in self.up() {
             for shard in self.shards_despite(Bug::RestoreMissesAddedShard) {
-                let (view, index) = (&self.views[replica], self.views[replica].index(shard));
-                for span in restore::spans(&index) {
-                    let restoring =
-                        restore::restore_samples(view, &engine, (shard, &index), span, TimestampMs(raw_from));
-                    self.runtime.block_on(restoring)?;
+                let view = Arc::clone(&self.views[replica]);
+                let imports = restore::imports(&view.index(shard), &ALL_TIME, raw_from);
+                let deleted_through = engine.deleted_through(shard);
+                let target = ImportTarget { view, engine: engine.clone(), shard, deleted_through };
+                for (_, imported) in self.runtime.block_on(target.import_all(imports).collect::<Vec<_>>()) {
+                    imported?;
                 }
             }
         }
@@ -370,8 +385,17 @@ impl Cluster {
         (0..REPLICAS).try_for_each(|replica| self.wipe(replica))?;
         self.runtime.block_on(async {
             for shard in self.shards_despite(Bug::RestoreMissesAddedShard) {
-                let catalogue = Catalogue::read(&self.views[0], shard, None).await?;
-                self.group(0, shard).write_entries(catalogue.store_writes(&self.views[0]).await?).await?;
+                let theirs = &self.latest_index(shard).await?;
+                let merge = Merge {
+                    own: &ArchiveIndex::default(),
+                    theirs,
+                    present: &[].into(),
+                    deleted_through: 0,
+                    highest: theirs.revision(),
+                    revision_base: 0,
+                    now_ms: self.now_ms.load(Ordering::Relaxed),
+                };
+                self.group(0, shard).write_entries(merge.run().writes).await?;
             }
             Ok(())
         })

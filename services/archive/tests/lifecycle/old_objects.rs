@@ -1,10 +1,13 @@
 //! Tests with objects that version 0.2.0 wrote, and with objects that lack some of a node's series.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use saturn_archive::{ArchiveSpan, Cipher, ObjectWriter, ShardDeletions, restore};
+use futures::StreamExt as _;
+use saturn_archive::restore::{self, ImportTarget};
+use saturn_archive::{ArchiveSpan, Cipher, ObjectWriter, ShardDeletions};
 use saturn_model::{GapAggregate, QueryWindows, Selection, TimestampMs, WINDOW_MS};
 use saturn_ring::{ArchiveIndex, ArchivedObject};
 use saturn_storage::{ArchivedRow, Retention, RetentionPolicy};
@@ -45,13 +48,10 @@ fn a_day_without_downsampled_data_can_be_attached() -> Result<()> {
     let day = ArchiveSpan::day(0);
     let objects = [(day.key(), write_object(&cluster, DAY)?)].into();
     let index = ArchiveIndex { objects, ..ArchiveIndex::default() };
-    cluster.runtime.block_on(restore::restore_samples(
-        &cluster.views[1],
-        &new,
-        (SHARD, &index),
-        day,
-        TimestampMs(DAY),
-    ))?;
+    let view = Arc::clone(&cluster.views[1]);
+    let target = ImportTarget { view, engine: new.clone(), shard: SHARD, deleted_through: 0 };
+    let mut imported = pin!(target.import_all(restore::imports(&index, &day.range(), DAY)));
+    cluster.runtime.block_on(imported.next()).context("no object")?.1?;
 
     let samples = || times.iter().map(|time| (0, *time)).collect();
     let windows = QueryWindows {

@@ -39,12 +39,44 @@ pub(super) fn replay(
     progress.enter(Phase::Wal, total);
     let known_flush = initialised.then_some(*replay_from);
     std::thread::scope(|scope| {
-        let workers = Workers::start(scope, store)
+        let workers = Workers::start(scope, store, Records::Complete)
             .map_err(|e| StorageError::io("start WAL replay threads for", dir, e))?;
         let mut replay =
             Replay { store, dir: dir.into(), workers, progress, initialised, replay_from, done: 0 };
         wal::replay(dir, known_flush, &mut replay)
     })
+}
+
+/// Replays the readable records of a damaged WAL, from file `first` on.
+pub(super) fn replay_readable(
+    store: &Store,
+    dir: &Path,
+    position_file: &Path,
+    first: u64,
+) -> Result<wal::ReplayResult, StorageError> {
+    std::thread::scope(|scope| {
+        let mut workers = Workers::start(scope, store, Records::WithGaps)
+            .map_err(|e| StorageError::io("start WAL replay threads for", dir, e))?;
+        wal::replay_readable(dir, first, position_file, &mut workers)
+    })
+}
+
+/// Whether earlier records may be lost.
+#[derive(Clone, Copy, PartialEq)]
+enum Records {
+    Complete,
+    /// Samples of the series that lost records defined are skipped.
+    WithGaps,
+}
+
+impl ReplaySink for Workers {
+    fn record(&mut self, record: AppendRecord, bytes: usize) -> Result<(), String> {
+        self.apply(record, bytes)
+    }
+
+    fn end_file(&mut self) -> Result<(), String> {
+        self.wait_until_applied()
+    }
 }
 
 /// Replay sink that dispatches WAL records to the workers.
@@ -134,7 +166,11 @@ struct WorkersState {
 }
 
 impl Workers {
-    fn start<'scope>(scope: &'scope Scope<'scope, '_>, store: &'scope Store) -> std::io::Result<Self> {
+    fn start<'scope>(
+        scope: &'scope Scope<'scope, '_>,
+        store: &'scope Store,
+        records: Records,
+    ) -> std::io::Result<Self> {
         let count = store.options.threads;
         let state = Arc::new(WorkersState::default());
         let mut queues = Vec::with_capacity(count);
@@ -146,7 +182,7 @@ impl Workers {
                 for message in receiver {
                     match message {
                         WorkerMessage::Apply(batch) => {
-                            batch.into_iter().for_each(|record| state.apply(store, record));
+                            batch.into_iter().for_each(|record| state.apply(store, record, records));
                         }
                         WorkerMessage::Barrier(done) => {
                             let _ = done.send(());
@@ -184,12 +220,18 @@ impl Workers {
 }
 
 impl WorkersState {
-    fn apply(&self, store: &Store, record: AppendRecord) {
+    fn apply(&self, store: &Store, record: AppendRecord, records: Records) {
         if self.failed.load(Ordering::Relaxed) {
             return;
         }
-        match store.shard(record.shard).replay(record, store.auxiliary_limits()) {
+
+        let shard = store.shard(record.shard);
+        if records == Records::WithGaps {
+            shard.skip_lost_series(&record);
+        }
+        match shard.replay(record, store.auxiliary_limits()) {
             Ok(appended) => store.count_replay(&appended),
+            Err(_) if records == Records::WithGaps => {}
             Err(error) => {
                 self.first_error.lock().get_or_insert(error);
                 self.failed.store(true, Ordering::Relaxed);

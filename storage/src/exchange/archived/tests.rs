@@ -16,6 +16,7 @@ use saturn_model::{
 
 use super::*;
 use crate::StoredObject;
+use crate::segments::keys::{CompactionScope, Span, Window};
 use crate::{
     AgreedDeletions, ArchiveBackend, ArchiveRows, ArchivedDay, Engine, EngineOptions, Retention,
     RetentionPolicy,
@@ -316,7 +317,10 @@ impl MemoryArchive {
         rows.sort();
         days.insert(
             TimestampMs(day),
-            (revision.unwrap_or(0) + 1, StoredObject { start: times.0, rows, deletions: Vec::new() }),
+            (
+                revision.unwrap_or(0) + 1,
+                StoredObject { start: times.0, rows, deletions: Vec::new(), only: None },
+            ),
         );
     }
 
@@ -487,7 +491,7 @@ fn raw_samples_are_kept_until_queries_can_read_them_from_the_archive() {
     let all = read_all(&engine);
     let window = |start: i64| {
         let (rows, _) = archive(&engine, (start, start + 2 * HOUR));
-        StoredObject { start: TimestampMs(start), rows, deletions: Vec::new() }
+        StoredObject { start: TimestampMs(start), rows, deletions: Vec::new(), only: None }
     };
     *backend.windows.lock() = (0..12).map(|number| window(number * 2 * HOUR)).collect();
     engine.maintain(TimestampMs(40 * DAY)).expect("maintained");
@@ -537,8 +541,10 @@ fn days_are_evicted_early_only_if_no_sample_is_lost() {
     };
     assert_eq!(evicted(None, &|_| ()), [true, false], "the archive lacks the second day");
     assert_eq!(evicted(WEEK, &|_| ()), [false, false], "the tenant wants its samples for a month");
-    let leave_alone =
-        |engine: &Engine| crate::segments::compaction::quarantine_around(engine.store(), SHARD, DAY);
+    let leave_alone = |engine: &Engine| {
+        let window = Window::of(DAY).expect("a valid time");
+        engine.store().quarantine.lock().insert((SHARD, CompactionScope { span: Span::Day, window }));
+    };
     assert_eq!(evicted(None, &leave_alone), [true, false], "no archive will take the second day");
 }
 

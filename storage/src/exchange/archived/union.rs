@@ -37,7 +37,7 @@ pub(super) struct UnionSeries {
 struct Source<'o> {
     raw: ArchivedSeries<'o>,
     downsampled: BTreeMap<SeriesKey, ExportedSeries>,
-    deletions: &'o [Selection],
+    object: &'o StoredObject,
     next_raw: Option<SeriesKey>,
 }
 
@@ -54,7 +54,7 @@ impl<'o> Source<'o> {
             downsampled.extend(series.map(|series| (key_of(&series.tenant, &series.columns.labels), series)));
         }
         let next_raw = raw.names().first().map(ArchivedName::key);
-        Ok(Self { raw, downsampled, deletions: &object.deletions, next_raw })
+        Ok(Self { raw, downsampled, object, next_raw })
     }
 
     fn next_key(&self) -> Option<SeriesKey> {
@@ -120,11 +120,9 @@ impl<'s, 'a, 'o> Union<'s, 'a, 'o> {
             let mut tier_data = decode(&series)?;
             series.columns.retain(|time| self.range.contains(&time));
             let before = series.columns.len();
-            for deletion in source.deletions {
-                if is_selected(deletion, &series.tenant, &series.columns.labels) {
-                    series.columns.retain(|time| !(deletion.start.0..=deletion.end.0).contains(&time));
-                    tier_data.delete(deletion.start.0, deletion.end.0);
-                }
+            for removed in removed_times(source.object, &series) {
+                series.columns.retain(|time| !removed.contains(&time));
+                tier_data.delete(*removed.start(), *removed.end());
             }
             deleted += (before - series.columns.len()) as u64;
             downsampled.add(tier_data);
@@ -158,6 +156,23 @@ impl<'s, 'a, 'o> Union<'s, 'a, 'o> {
             deleted,
         }))
     }
+}
+
+/// The times of a series that do not count in an object.
+fn removed_times(object: &StoredObject, series: &ExportedSeries) -> Vec<RangeInclusive<i64>> {
+    let selects = |selection: &&Selection| is_selected(selection, &series.tenant, &series.columns.labels);
+    let deleted = object.deletions.iter().filter(selects);
+    let mut removed: Vec<_> = deleted.map(|deletion| deletion.start.0..=deletion.end.0).collect();
+
+    match &object.only {
+        Some(only) if only.series.is_empty() || only.series.iter().any(|selection| selects(&selection)) => {
+            removed.extend(only.times.start.checked_sub(1).map(|last| i64::MIN..=last));
+            removed.push(only.times.end..=i64::MAX);
+        }
+        Some(_) => removed.push(i64::MIN..=i64::MAX),
+        None => {}
+    }
+    removed
 }
 
 fn add_raw(raw: &mut SeriesColumns, other: SeriesColumns) {

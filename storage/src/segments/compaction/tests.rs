@@ -20,6 +20,7 @@ use saturn_model::{
 use super::*;
 use crate::copy::copy_dir;
 use crate::segments::keys::WINDOW_MS;
+use crate::segments::keys::Window;
 use crate::{Engine, EngineOptions, PerTenant, Retention, RetentionPolicy};
 
 const HOUR: i64 = 3_600_000;

@@ -6,10 +6,11 @@ use std::sync::Arc;
 
 use saturn_model::{MatchOp, Matcher, Selection, TenantId, TimestampMs};
 use saturn_ring::{
-    AccessScope, ApiKey, ApiKeys, BlockedQuery, ClusterChange, ClusterCommand, ClusterMeta, Epoch,
-    Generation, Grant, KeyChange, MemberChange, MemberStatus, NodeId, PlacementMember, RecordChange,
-    RecordStep, Region, RegionChange, Replication, SealedWindow, ShardCommand, ShardMeta, ShardRecord,
-    ShuffleShardSize, TenantChanges, TenantConfigs, TenantControl, TenantRecord, TenantShardSize, Zone,
+    AccessScope, ApiKey, ApiKeys, BlockedQuery, ClusterChange, ClusterCommand, ClusterMeta, EarlierShardSize,
+    Epoch, Generation, Grant, KeyChange, LossCause, MemberChange, MemberStatus, MissingChange, MissingRange,
+    NodeId, PlacementMember, RecordChange, RecordStep, Region, RegionChange, Replication, SealedWindow,
+    ShardCommand, ShardMeta, ShardRecord, ShuffleShardSize, TenantChanges, TenantConfigs, TenantControl,
+    TenantRecord, TenantShardSize, WidenedDeletion, Zone,
 };
 use uuid::Uuid;
 
@@ -20,7 +21,7 @@ use crate::membership::metadata_version::MetadataVersion;
 
 /// The golden file of each metadata version, which every later release must read. Each line has a name and
 /// the encoded bytes.
-const GOLDEN: [&str; 12] = [
+const GOLDEN: [&str; 13] = [
     "testdata/metadata/level-0.txt",
     "testdata/metadata/level-1.txt",
     "testdata/metadata/level-2.txt",
@@ -33,6 +34,7 @@ const GOLDEN: [&str; 12] = [
     "testdata/metadata/level-9.txt",
     "testdata/metadata/level-10.txt",
     "testdata/metadata/level-11.txt",
+    "testdata/metadata/level-12.txt",
 ];
 
 fn node(name: &str) -> NodeId {
@@ -224,6 +226,32 @@ fn later_commands(version: u32) -> Vec<MetaCommand> {
         .collect()
 }
 
+/// The commands that version 12 added.
+fn commands_about_healing() -> Vec<MetaCommand> {
+    let missing = |cause| MissingRange { node: node("a"), range: i64::MIN..7, cause, since: Epoch(2) };
+    let ranges = Vec::from(LossCause::ALL.map(missing));
+    let about_shards = [
+        ShardCommand::Bootstrap(ShardRecord { missing: ranges.iter().cloned().collect(), ..record() }),
+        ShardCommand::Missing(MissingChange::Add(ranges.clone())),
+        ShardCommand::Missing(MissingChange::Clear(ranges)),
+    ];
+
+    let tenant = TenantId::new("demo").expect("valid");
+    let widened = WidenedDeletion { times: -5..5, metric: Some("up".into()) };
+    let archived = Box::new(TenantRecord {
+        earlier_shard_sizes: vec![EarlierShardSize { until_ms: 8, written: 2 }],
+        widened_deletions: vec![widened.clone(), WidenedDeletion { times: 0..1, metric: None }],
+        ..tenants().default
+    });
+    let controls = [
+        TenantControl::WidenDeletion(tenant.clone(), widened),
+        TenantControl::AdoptShardSizes { tenant: Some(tenant), archived, takes_history: true },
+    ];
+    let about_tenants =
+        controls.map(|control| ClusterCommand { at_ms: 9, change: MemberChange::ControlTenant(control) });
+    about_shards.map(MetaCommand::Shard).into_iter().chain(about_tenants.map(MetaCommand::Cluster)).collect()
+}
+
 fn store_entries() -> Vec<StoreEntry> {
     vec![
         StoreEntry { key: b"a".into(), value: Some(b"b".into()) },
@@ -359,7 +387,8 @@ fn golden_output(version: u32) -> String {
     let set_key = MetaCommand::Cluster(ClusterCommand { at_ms: 9, change: set_key });
     let set_key = (version >= 6).then_some(set_key);
     let later = about_tenants.into_iter().chain(about_keys).chain(about_replication).chain(about_rows);
-    let later = later.chain(set_key).chain(later_commands(version));
+    let about_healing = if version < 12 { Vec::new() } else { commands_about_healing() };
+    let later = later.chain(set_key).chain(later_commands(version)).chain(about_healing);
     for command in commands().into_iter().chain(later) {
         written.add("command", &command);
         written.add("entry", &Entry::<Types> { log_id: at(1, 2), payload: EntryPayload::Normal(command) });
@@ -429,7 +458,10 @@ fn newer_formats_are_reported_and_corruption_does_not_panic() {
 #[test]
 fn node_that_does_not_know_the_version_yet_loses_no_fields() {
     let unknown = MetadataVersion::default();
-    for command in [commands_about_tenants(), commands_about_keys(), later_commands(10)].concat() {
+    for command in
+        [commands_about_tenants(), commands_about_keys(), later_commands(10), commands_about_healing()]
+            .concat()
+    {
         let decoded: MetaCommand = decode(&encode(&command, &unknown)).unwrap();
         assert_eq!(format!("{decoded:?}"), format!("{command:?}"));
     }

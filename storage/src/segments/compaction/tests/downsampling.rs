@@ -126,8 +126,11 @@ fn corrupt_downsampled_data_is_rebuilt() {
     let read = || engine.select(ShardId(1), &selection, 10).expect("selected")[0].timestamps.len();
     assert_eq!(read(), 24 * 60, "all samples are read instead");
     assert_eq!(engine.scrub().expect("scrubbed").corruptions.len(), 1);
-    assert_eq!(tier_numbers(&engine).len(), 1);
-    engine.maintain(TimestampMs(FAR)).expect("merged");
+    let record = &mut |loss| panic!("{loss:?}");
+    engine
+        .salvage_segments(&mut crate::Salvage { keep_in: dir.path().join("kept"), record })
+        .expect("salvaged");
+    assert!(!tier_numbers(&engine).contains(&number));
     assert!(engine.scrub().expect("scrubbed").is_clean());
     assert!(read() < 250);
 }

@@ -1,0 +1,236 @@
+//! `saturnctl archive verify`: reads the objects of the latest catalogues, and has damaged ones uploaded again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::{Context as _, bail};
+use clap::Args;
+use saturn_archive::{
+    ArchiveError, ArchiveSpan, Bucket, Catalogues, Cipher, ObjectReader, ObjectSummary, Owner,
+};
+use saturn_model::{ShardId, TimestampMs, format_bytes};
+use saturn_proto::report::ArchiveReport;
+use saturn_ring::ArchivedObject;
+use saturn_storage::{ArchivedRow, StorageError, check_archived};
+use serde::Serialize;
+use tokio::runtime::Handle;
+
+use super::{STATUS, save};
+use crate::api::ApiClient;
+use crate::read_secrets;
+use crate::terminal::exit::Exit;
+use crate::terminal::output::{Output, print_stderr};
+use crate::terminal::progress::Progress;
+use crate::terminal::table::pluralize;
+
+#[derive(Args)]
+pub(crate) struct VerifyArgs {
+    /// Archive URL, as in --archive.url. Defaults to the cluster's archive.
+    #[arg(value_name = "URL")]
+    url: Option<String>,
+    /// File with the archive's encryption secret, as in --archive.key-file.
+    #[arg(long, value_name = "FILE")]
+    archive_key_file: Option<PathBuf>,
+    /// Also read objects that were written before encryption was enabled.
+    #[arg(long = "archive.allow-unencrypted")]
+    allows_unencrypted: bool,
+    /// Have the cluster upload damaged objects again, if its nodes still have their samples.
+    #[arg(long)]
+    repair: bool,
+}
+
+/// The result of verifying an archive.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[serde(rename = "Verified")]
+struct VerifyReport {
+    shards: u64,
+    objects: u64,
+    series: u64,
+    samples: u64,
+    bytes: u64,
+    damage: Vec<String>,
+}
+
+/// The result for one shard.
+#[derive(Default)]
+struct ShardCheck {
+    report: VerifyReport,
+    /// The names of the damaged objects.
+    damaged: Vec<String>,
+    /// The number of shards that its catalogue states.
+    stated_shards: Option<u16>,
+    has_catalogue: bool,
+}
+
+pub(super) async fn run(api: &ApiClient, args: &VerifyArgs, output: Output) -> anyhow::Result<Exit> {
+    let url = match &args.url {
+        Some(url) => url.clone(),
+        None => {
+            let report = api.report::<ArchiveReport>(STATUS).await;
+            report.context("cannot get the archive URL from the cluster: pass it as an argument")?.url
+        }
+    };
+    let secrets = args.archive_key_file.as_deref().map(read_secrets).transpose()?.unwrap_or_default();
+    let secrets: Vec<&[u8]> = secrets.iter().map(Vec::as_slice).collect();
+    let bucket = Bucket::open(&url, Cipher::new(&secrets).allowing_unencrypted(args.allows_unencrypted))?;
+    let reader = Arc::new(ObjectReader::without_cache(bucket)?);
+
+    let mut checks = BTreeMap::new();
+    check_shards(&reader, &url, &mut checks).await?;
+    let mut report = summarize(reader.bucket(), &checks).await?;
+    if args.repair && !report.damage.is_empty() {
+        report.damage.iter().for_each(|damage| print_stderr(&format!("repairing: {damage}\n")));
+        let damaged = checks.values().flat_map(|check| &check.damaged);
+        save::save(api, &Vec::from_iter(damaged.map(|name| ("damaged", name.clone())))).await?;
+
+        checks.retain(|_, check| check.has_catalogue && check.report.damage.is_empty());
+        check_shards(&reader, &url, &mut checks).await?;
+        report = summarize(reader.bucket(), &checks).await?;
+    }
+
+    output.print(&report, describe)?;
+    Ok(if report.damage.is_empty() { Exit::Success } else { Exit::Problem })
+}
+
+/// Checks the shards of the bucket that are not in `checks` yet.
+async fn check_shards(
+    reader: &Arc<ObjectReader>,
+    url: &str,
+    checks: &mut BTreeMap<ShardId, ShardCheck>,
+) -> anyhow::Result<()> {
+    let listing = reader.bucket().list("shards").await?;
+    let shard_of = |name: &str| name.split('/').nth(1)?.parse().ok().map(ShardId);
+    let shards: BTreeSet<ShardId> = listing.iter().filter_map(|found| shard_of(&found.name)).collect();
+    if shards.is_empty() {
+        bail!("no archive found at {url}");
+    }
+
+    let mut progress = Progress::start();
+    for shard in &shards {
+        if !checks.contains_key(shard) {
+            let show =
+                |key: &str| progress.show(checks.len(), shards.len(), &format!("shard {shard}, {key}"));
+            let check = check_shard(reader, *shard, show).await?;
+            checks.insert(*shard, check);
+        }
+    }
+    progress.clear();
+    Ok(())
+}
+
+async fn check_shard(
+    reader: &Arc<ObjectReader>,
+    shard: ShardId,
+    mut show: impl FnMut(&str),
+) -> anyhow::Result<ShardCheck> {
+    let mut outcome = ShardCheck { has_catalogue: true, ..ShardCheck::default() };
+    let catalogue = match Catalogues::list(reader.bucket(), shard).await?.latest().await {
+        Ok(Some(catalogue)) => catalogue.content,
+        Ok(None) => return Ok(ShardCheck::default()),
+        Err(error @ ArchiveError::Corrupt { .. }) => {
+            outcome.report.damage.push(error.to_string());
+            return Ok(outcome);
+        }
+        Err(error) => return Err(error.into()),
+    };
+
+    outcome.stated_shards = catalogue.shards;
+    outcome.report.shards = 1;
+    for (key, object) in catalogue.index.objects {
+        show(&key);
+        outcome.report.objects += 1;
+        outcome.report.bytes += object.bytes;
+        let name = object.name.clone();
+        let counted = match ArchiveSpan::of_key(&key) {
+            Some(span) => check(reader, span.start, object).await,
+            None => reader.bucket().read(&name).await.map(|_| (0, 0)).map_err(Into::into),
+        };
+        match counted {
+            Ok((series, samples)) => {
+                outcome.report.series += series;
+                outcome.report.samples += samples;
+            }
+            Err(error) => {
+                outcome.report.damage.push(format!("{error:#}"));
+                outcome.damaged.push(name);
+            }
+        }
+    }
+    Ok(outcome)
+}
+
+async fn summarize(bucket: &Bucket, checks: &BTreeMap<ShardId, ShardCheck>) -> anyhow::Result<VerifyReport> {
+    // This fails if neither the owner nor a catalogue is readable, as with a wrong key.
+    let owner = Owner::read(bucket).await?;
+
+    let mut all = VerifyReport::default();
+    for VerifyReport { shards, objects, series, samples, bytes, damage } in
+        checks.values().map(|check| &check.report)
+    {
+        all.shards += shards;
+        all.objects += objects;
+        all.series += series;
+        all.samples += samples;
+        all.bytes += bytes;
+        all.damage.extend_from_slice(damage);
+    }
+
+    let Some(stated) = checks.values().filter_map(|check| check.stated_shards).max() else { return Ok(all) };
+    let absent =
+        (0..stated).map(ShardId).filter(|shard| checks.get(shard).is_none_or(|check| !check.has_catalogue));
+    all.damage.extend(
+        absent.map(|shard| {
+            format!("shard {shard} of {stated} has no catalogue (err-saturn-archive-incomplete)")
+        }),
+    );
+    if owner.is_none_or(|owner| owner.is_inferred) {
+        all.damage.push("the object that names the archive's owner is missing or damaged".to_owned());
+    }
+    Ok(all)
+}
+
+async fn check(
+    reader: &Arc<ObjectReader>,
+    start: TimestampMs,
+    object: ArchivedObject,
+) -> anyhow::Result<(u64, u64)> {
+    let summary = ObjectSummary { bytes: object.bytes, directory_bytes: object.directory_bytes };
+    let directory = reader.directory(&object.name, Some(summary)).await?;
+    let (reader, runtime, name) = (Arc::clone(reader), Handle::current(), object.name.clone());
+    let check = move || -> anyhow::Result<(u64, u64)> {
+        let of_kind = |kind| {
+            let rows = directory.rows.iter().filter(|row| ArchivedRow::of(&row.key) == Some(kind));
+            rows.cloned().collect::<Vec<_>>()
+        };
+        let (names, pages, downsampled) =
+            (of_kind(ArchivedRow::Names), of_kind(ArchivedRow::Page), of_kind(ArchivedRow::Downsampled));
+        let names: Result<Vec<_>, _> = reader.blocking_rows(&name, &names, &runtime).collect();
+        reader.blocking_rows(&name, &downsampled, &runtime).try_for_each(|row| row.map(drop))?;
+        let invalid =
+            |error: saturn_archive::ArchiveError| StorageError::Invalid { reason: error.to_string() };
+        let mut pages = reader.blocking_rows(&name, &pages, &runtime).map(|page| page.map_err(invalid));
+        Ok(check_archived(start, &names?, &mut pages)?)
+    };
+    let found = tokio::task::spawn_blocking(check).await?.with_context(|| object.name.clone())?;
+    if found != (object.series, object.samples) {
+        bail!("{} has {} samples, expected {}", object.name, found.1, object.samples);
+    }
+    Ok(found)
+}
+
+fn describe(report: &VerifyReport) -> String {
+    let mut text = format!(
+        "read {} of {}: {}, {}\n",
+        pluralize(report.objects, "object"),
+        pluralize(report.shards, "shard"),
+        pluralize(report.samples, "sample"),
+        format_bytes(report.bytes)
+    );
+    match &report.damage[..] {
+        [] => text += "the archive is intact\n",
+        damage => damage.iter().for_each(|what| text += &format!("DAMAGED: {what}\n")),
+    }
+    text
+}

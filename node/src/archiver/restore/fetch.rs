@@ -1,0 +1,213 @@
+//! The part of a replica in a restore, and the archive as a source for other missing ranges.
+
+use std::cmp::Reverse;
+use std::ops::Range;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail};
+use futures::StreamExt as _;
+use futures::future::BoxFuture;
+use saturn_archive::merge::knows;
+use saturn_archive::restore::{Import, ImportTarget, imports};
+use saturn_archive::{ArchiveError, Catalogue};
+use saturn_cluster::{ArchiveSource, RestoreStep, Serving};
+use saturn_model::{ShardId, TimestampMs};
+use saturn_ring::{ArchiveDeletion, ArchiveIndex, TimeRanges};
+use saturn_storage::ObjectScope;
+
+use super::job::RestoreJob;
+use crate::archiver::Archiver;
+use crate::archiver::group::read_shard_index;
+
+/// Interval between checks whether the leader has merged the catalogue.
+const POLL_EVERY: Duration = Duration::from_millis(100);
+/// A step ends after this many consecutive objects for which the store has failed.
+const FAILURES_MAX: u32 = 3;
+
+impl ArchiveSource for Archiver {
+    fn restore(&self, shard: ShardId, range: Range<i64>, deadline: Instant) -> BoxFuture<'_, RestoreStep> {
+        Box::pin(async move {
+            let step = self.restore_step(shard, range, deadline).await;
+            step.unwrap_or_else(|error| RestoreStep {
+                obstacle: Some(format!("{error:#}")),
+                ..RestoreStep::default()
+            })
+        })
+    }
+
+    fn import(
+        &self,
+        shard: ShardId,
+        range: Range<i64>,
+        raw_from: TimestampMs,
+    ) -> BoxFuture<'_, Result<TimeRanges>> {
+        Box::pin(async move {
+            let serving = self.state.until_serving().await;
+            let (index, deleted_through) = read_shard_index(&serving.cluster, shard)?;
+            let target = self.target(&serving, shard, deleted_through);
+
+            let (mut days, mut failure) = (TimeRanges::new(), None);
+            let mut results = pin!(target.import_all(imports(&index, &range, raw_from.0)));
+            while let Some((Import { span, .. }, result)) = results.next().await {
+                match result {
+                    Ok(_) => days.extend(span.is_day().then(|| span.range())),
+                    Err(error) if ArchiveError::is_lost_object(&error) => {
+                        tracing::warn!(%shard, error = format!("{error:#}"), "cannot fill a missing range from the archive");
+                    }
+                    Err(error) => {
+                        failure = Some(error);
+                        break;
+                    }
+                }
+            }
+            failure.map_or(Ok(days), Err)
+        })
+    }
+}
+
+impl Archiver {
+    fn target(&self, serving: &Serving, shard: ShardId, deleted_through: u64) -> ImportTarget {
+        // Queries must find the raw samples of old days as soon as they find their series.
+        self.refresh_shard(serving, shard);
+        ImportTarget { view: Arc::clone(&self.view), engine: serving.engine.clone(), shard, deleted_through }
+    }
+
+    /// Returns the shard's job once it is merged, or `None` at the deadline.
+    async fn merged_job(
+        &self,
+        serving: &Serving,
+        shard: ShardId,
+        deadline: Instant,
+    ) -> Result<Option<RestoreJob>> {
+        loop {
+            let job =
+                RestoreJob::read(&serving.cluster, shard)?.context("run `saturnctl archive restore`")?;
+            match &job.error {
+                Some(error) => bail!("{error}"),
+                None if job.is_merged => return Ok(Some(job)),
+                None if Instant::now() >= deadline => return Ok(None),
+                None => tokio::time::sleep(POLL_EVERY).await,
+            }
+        }
+    }
+
+    async fn restore_step(
+        &self,
+        shard: ShardId,
+        range: Range<i64>,
+        deadline: Instant,
+    ) -> Result<RestoreStep> {
+        let serving = self.state.until_serving().await;
+        let Some(job) = self.merged_job(&serving, shard, deadline).await? else {
+            return Ok(RestoreStep::default());
+        };
+        let (index, deleted_through) = read_shard_index(&serving.cluster, shard)?;
+        let mut wanted = self.imports_of(shard, &job, &index, &range).await?;
+        wanted.sort_by_key(|import| Reverse(import.span));
+        self.restores.lock().expect_objects(job.request.id, &wanted);
+
+        let mut step = RestoreStep { done: [range].into(), ..RestoreStep::default() };
+        let mut left: Vec<Range<i64>> = wanted.iter().rev().map(|import| import.span.range()).collect();
+        let (mut failures, mut has_progress) = (0, false);
+        let target = self.target(&serving, shard, deleted_through);
+        let mut results = pin!(target.import_all(wanted));
+        while let Some((import, result)) = results.next().await {
+            left.pop();
+            match result {
+                Ok(samples) => {
+                    self.restores.lock().count_object(&import, samples);
+                    failures = 0;
+                    has_progress = true;
+                }
+                Err(error) => {
+                    failures += u32::from(!ArchiveError::is_lost_object(&error));
+                    record_failure(&mut step, &import, &error);
+                }
+            }
+            if failures == FAILURES_MAX || has_progress && Instant::now() >= deadline {
+                break;
+            }
+        }
+
+        // A restore that is still making progress has not failed.
+        if failures < FAILURES_MAX && !left.is_empty() {
+            step.obstacle = None;
+        }
+        left.into_iter().for_each(|times| step.done.remove(times));
+        Ok(step)
+    }
+
+    /// The objects of a job that overlap `range`.
+    async fn imports_of(
+        &self,
+        shard: ShardId,
+        job: &RestoreJob,
+        index: &ArchiveIndex,
+        range: &Range<i64>,
+    ) -> Result<Vec<Import>> {
+        let options = &job.request.options;
+        let is_later = |deletion: &&ArchiveDeletion| {
+            deletion.number > job.deleted_through && deletion.id.is_none_or(|id| !job.repeated.contains(&id))
+        };
+
+        let mut wanted = imports(index, range, job.request.raw_from_ms());
+        if let Some(at_ms) = options.at_ms {
+            let earlier = match job.earlier {
+                Some(revision) => Catalogue::read(self.view.bucket(), shard, revision).await?.content.index,
+                None => ArchiveIndex::default(),
+            };
+            let current = std::mem::replace(&mut wanted, imports(&earlier, range, job.request.raw_from_ms()));
+            // Queries read raw samples only from the current objects.
+            let is_current = |import: &Import| {
+                current.iter().any(|now| now.object.name == import.object.name && now.deletions.is_empty())
+            };
+            wanted.iter_mut().for_each(|import| import.wants_raw |= !is_current(import));
+
+            let was_made = |deletion: &&ArchiveDeletion| {
+                deletion.at_ms.is_some_and(|made_ms| made_ms <= at_ms) && !knows(&earlier, deletion)
+            };
+            apply_deletions(
+                &mut wanted,
+                index.deletions.values().filter(|deletion| is_later(deletion) || was_made(deletion)),
+            );
+        }
+
+        let scope = ObjectScope { series: options.scope.series.clone(), times: options.scope.times.clone() };
+        wanted
+            .retain(|import| import.span.start.0 < scope.times.end && scope.times.start < import.span.end.0);
+        for import in &mut wanted {
+            let is_whole = scope.series.is_empty()
+                && scope.times.start <= import.span.start.0
+                && import.span.end.0 <= scope.times.end;
+            import.only = (!is_whole).then(|| scope.clone());
+        }
+
+        let mut displaced = imports(&job.displaced, range, i64::MIN);
+        apply_deletions(&mut displaced, index.deletions.values().filter(is_later));
+        wanted.extend(displaced);
+        Ok(wanted)
+    }
+}
+
+fn apply_deletions<'a>(imports: &mut [Import], deletions: impl Iterator<Item = &'a ArchiveDeletion>) {
+    for selection in deletions.flat_map(|deletion| &deletion.selections) {
+        let affected = imports
+            .iter_mut()
+            .filter(|import| selection.start < import.span.end && import.span.start <= selection.end);
+        affected.for_each(|import| import.deletions.push(selection.clone()));
+    }
+}
+
+fn record_failure(step: &mut RestoreStep, import: &Import, error: &anyhow::Error) {
+    let span = import.span.range();
+    if ArchiveError::is_lost_object(error) {
+        let lost =
+            step.done.overlapping(&span).map(|done| done.start.max(span.start)..done.end.min(span.end));
+        step.lost.extend(lost.map(|times| (times, format!("{error:#} (err-saturn-archive-object-lost)"))));
+    } else {
+        step.obstacle = Some(format!("{error:#}"));
+    }
+    step.done.remove(span);
+}

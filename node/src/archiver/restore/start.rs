@@ -1,0 +1,207 @@
+//! Plans and starts a restore, on the node that gets the request.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, Result, bail, ensure};
+use futures::{StreamExt as _, TryStreamExt as _};
+use saturn_archive::merge::knows;
+use saturn_archive::{ArchiveError, Catalogue, Catalogues, Owner};
+use saturn_cluster::{ClusterSettings, Serving, encode_json};
+use saturn_model::{Selection, ShardId};
+use saturn_proto::report::{RestorePlanReport, UndoneDeletionReport};
+use saturn_ring::ArchiveDeletion;
+use uuid::Uuid;
+
+use super::job::{RestoreOptions, RestoreRequest, RestoreScope};
+use crate::archiver::Archiver;
+use crate::archiver::service::{ArchiveRequest, SERVICE};
+
+/// Number of shards that get their job concurrently.
+const SHARDS_AT_ONCE: usize = 32;
+
+/// A catalogue of shard 0, and the settings that it lists.
+#[derive(Clone)]
+struct ArchivedState {
+    catalogue: Catalogue,
+    settings: ClusterSettings,
+}
+
+/// What a restore starts from.
+struct Plan {
+    latest: ArchivedState,
+    /// The state to restore.
+    chosen: ArchivedState,
+    /// The owner after the restore, if it changes.
+    claim: Option<Owner>,
+    owner: u64,
+    /// Whether this cluster has never written the archive, and does not continue one that has.
+    is_foreign: bool,
+}
+
+impl Archiver {
+    async fn read_state(&self, catalogue: Option<Catalogue>) -> Result<Option<ArchivedState>> {
+        let Some(catalogue) = catalogue else { return Ok(None) };
+        let Some(stored) = catalogue.settings(self.view.bucket()).await? else { return Ok(None) };
+        Ok(Some(ArchivedState { catalogue, settings: serde_json::from_slice(&stored)? }))
+    }
+
+    /// Returns the latest state and the one to restore.
+    async fn read_states(&self, at_ms: Option<i64>) -> Result<(ArchivedState, ArchivedState)> {
+        let catalogues = Catalogues::list(self.view.bucket(), ShardId(0)).await?;
+        let latest = async { self.read_state(catalogues.latest().await?).await }.await;
+        let Some(at_ms) = at_ms else {
+            let latest = latest.map_err(|error| match ArchiveError::is_lost_object(&error) {
+                true => error.context("the latest state is unreadable: restore an earlier one with --at"),
+                false => error,
+            })?;
+            let latest = latest.context("the archive is empty, or lacks shard 0: check --archive.url")?;
+            return Ok((latest.clone(), latest));
+        };
+
+        let chosen = self.read_state(catalogues.at(at_ms).await?).await?;
+        let chosen = chosen.context("the archive has no state for that time: pass a later time with --at")?;
+        match latest {
+            Err(error) if !ArchiveError::is_lost_object(&error) => Err(error),
+            latest => Ok((latest.ok().flatten().unwrap_or_else(|| chosen.clone()), chosen)),
+        }
+    }
+
+    async fn plan(&self, serving: &Serving, options: &RestoreOptions) -> Result<Plan> {
+        let cluster = &serving.cluster;
+        ensure!(
+            cluster.supports_missing_ranges(),
+            "all members must run this version of saturn first (err-saturn-upgrade-incomplete)"
+        );
+        let own = cluster.settings()?;
+        let (latest, chosen) = self.read_states(options.at_ms).await?;
+        if chosen.settings.shards != own.shards {
+            bail!(
+                "the archive's cluster was formed with {archived} shards, but this one with {}: form a new cluster with \
+                 --cluster.shards {archived} (err-saturn-archive-shard-count)",
+                own.shards,
+                archived = chosen.settings.shards,
+            );
+        }
+
+        let bucket = self.view.bucket();
+        let is_recovered = cluster.former_cluster() == Some(chosen.settings.cluster);
+        let is_foreign = !is_recovered && !Owner::has_been(bucket, own.cluster).await?;
+        ensure!(
+            is_foreign || !options.is_read_only,
+            "--read-only cannot be used on the cluster that wrote the archive"
+        );
+
+        let current = Owner::read(bucket).await?.context("the archive has no owner")?;
+        let next = Owner { number: current.number + 1, cluster: own.cluster, is_inferred: false };
+        let claim = Some(next).filter(|_| current.cluster != own.cluster && !options.is_read_only);
+        Ok(Plan { latest, chosen, claim, owner: claim.unwrap_or(current).number, is_foreign })
+    }
+
+    /// Says what a restore would do.
+    pub(crate) async fn describe_restore(
+        &self,
+        serving: &Serving,
+        options: &RestoreOptions,
+    ) -> Result<RestorePlanReport> {
+        let Plan { latest, chosen, claim, is_foreign, .. } = self.plan(serving, options).await?;
+        let mut undone = BTreeSet::new();
+        if let Some(at_ms) = options.at_ms {
+            // Every shard has every deletion.
+            let own: Vec<ArchiveDeletion> =
+                serving.cluster.call_leader_json(SERVICE, ShardId(0), &ArchiveRequest::ListDeletions).await?;
+            let mut seen = BTreeSet::new();
+            let all = own.iter().chain(latest.catalogue.content.index.deletions.values());
+            let later = all.filter(|deletion| {
+                let is_later = deletion.at_ms.is_none_or(|made_ms| made_ms > at_ms);
+                is_later
+                    && !knows(&chosen.catalogue.content.index, deletion)
+                    && deletion.id.is_none_or(|id| seen.insert(id))
+            });
+            undone.extend(later.flat_map(|deletion| undone_parts(deletion, &options.scope)));
+        }
+
+        Ok(RestorePlanReport {
+            state_ms: chosen.catalogue.content.at_ms,
+            takes_over: claim.is_some(),
+            restores_settings: is_foreign || options.with_settings,
+            undone_deletions: undone.into_iter().collect(),
+        })
+    }
+
+    /// Returns once every shard has its job. The leaders and replicas do the rest.
+    pub(crate) async fn start_restore(&self, serving: &Serving, options: RestoreOptions) -> Result<()> {
+        let cluster = &serving.cluster;
+        let Plan { latest, chosen, claim, owner, is_foreign } = self.plan(serving, &options).await?;
+        ensure!(
+            options.scope.is_everything() || cluster.restoring_ranges() == 0,
+            "another restore is not finished: see `saturnctl shard missing`"
+        );
+
+        cluster.import_generations(&latest.settings.tenants.generations).await?;
+        if latest.settings.cluster != cluster.settings()?.cluster
+            || latest.settings.tenants != cluster.settings()?.tenants
+        {
+            cluster.import_sample_layout(&latest.settings.tenants, is_foreign).await?;
+        }
+        if is_foreign || options.with_settings {
+            cluster.import_settings(&chosen.settings).await?;
+        }
+
+        let request = RestoreRequest {
+            id: Uuid::new_v4(),
+            options,
+            started_ms: self.clock.now_ms(),
+            owner,
+            archived_shards: latest.catalogue.content.shards.unwrap_or(0),
+            is_foreign,
+        };
+        let id = request.id;
+        let begin = &ArchiveRequest::BeginRestore(Box::new(request));
+        let jobs = futures::stream::iter(0..cluster.shard_count()?)
+            .map(|shard| cluster.call_leader_json::<()>(SERVICE, ShardId(shard), begin));
+        jobs.buffer_unordered(SHARDS_AT_ONCE)
+            .try_collect::<()>()
+            .await
+            .context("not all shards have begun; repeat the command")?;
+
+        // This comes last, because an owner would give a shard without a job an empty catalogue.
+        if let Some(claim) = claim {
+            claim.store(self.view.bucket(), self.clock.now_ms()).await?;
+        }
+        cluster.call_members(SERVICE, encode_json(&ArchiveRequest::RestoreStarted(id))).await?;
+        Ok(())
+    }
+}
+
+/// The selections of a deletion that may have samples in the scope.
+fn undone_parts(deletion: &ArchiveDeletion, scope: &RestoreScope) -> Vec<UndoneDeletionReport> {
+    let is_in_scope = |selection: &&Selection| {
+        let overlaps = selection.start.0 < scope.times.end && scope.times.start <= selection.end.0;
+        overlaps
+            && (scope.series.is_empty()
+                || scope.series.iter().any(|wanted| may_share_series(wanted, selection)))
+    };
+    let report = |selection: &Selection| UndoneDeletionReport {
+        deleted_ms: deletion.at_ms,
+        tenant: selection.tenant.to_string(),
+        selector: format!(
+            "{{{}}}",
+            Vec::from_iter(selection.matchers.iter().map(|matcher| format!("{matcher:?}"))).join(", ")
+        ),
+        start_ms: Some(selection.start.0).filter(|start| *start > i64::MIN),
+        end_ms: Some(selection.end.0).filter(|end| *end < i64::MAX),
+    };
+    deletion.selections.iter().filter(is_in_scope).map(report).collect()
+}
+
+fn may_share_series(one: &Selection, other: &Selection) -> bool {
+    let excludes = |listing: &Selection, testing: &Selection| {
+        listing.matchers.iter().any(|listed| {
+            let mut tests = testing.matchers.iter().filter(|test| test.name() == listed.name());
+            listed
+                .literal_values()
+                .is_some_and(|values| tests.any(|test| !values.iter().any(|value| test.matches(value))))
+        })
+    };
+    one.tenant == other.tenant && !excludes(one, other) && !excludes(other, one)
+}

@@ -1,0 +1,125 @@
+//! Reports of the archive and of restores.
+
+use serde::{Deserialize, Serialize};
+
+/// The status of the archive, with each node's part.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ArchiveReport {
+    /// The archive's URL.
+    pub url: String,
+    /// Whether the archive is encrypted.
+    pub is_encrypted: bool,
+    /// One report per node.
+    pub nodes: Vec<ArchiveNodeReport>,
+}
+
+/// One node's archiving status, for the shards whose Raft groups it leads.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ArchiveNodeReport {
+    /// The node id.
+    pub node: String,
+    /// Why the last round failed, or why the node does not respond.
+    pub error: Option<String>,
+    /// The number of the round that failed. `None` from older releases.
+    #[serde(default)]
+    pub error_round: Option<u64>,
+    /// When the node last had nothing left to archive (Unix milliseconds).
+    pub done_ms: Option<i64>,
+    /// Number of the latest round of archiving.
+    pub round: u64,
+    /// Number of the latest round that archived everything.
+    pub round_done: u64,
+    /// The shards that this node led in that round. `None` before it, and from older releases.
+    #[serde(default)]
+    pub shards_done: Option<Vec<u16>>,
+    /// Days and windows that are to be archived.
+    pub waiting: u64,
+    /// Why some of them could not be archived in the last round.
+    #[serde(default)]
+    pub pending: Vec<PendingObjectReport>,
+    /// Shards with samples in the archive.
+    pub shards: u64,
+    /// Objects with samples.
+    pub objects: u64,
+    /// Total size of those objects.
+    pub bytes: u64,
+    /// Number of samples in them.
+    pub samples: u64,
+    /// The start of the first object (Unix milliseconds).
+    pub first_ms: Option<i64>,
+    /// The end of the last object (Unix milliseconds).
+    pub last_ms: Option<i64>,
+    /// The last restore, if there was one since the node started.
+    pub restore: Option<RestoreReport>,
+    /// The time ranges that any replica has yet to restore, as far as this node knows.
+    #[serde(default)]
+    pub restoring_ranges: u64,
+    /// The time before which the archive has the samples of this node's shards (Unix milliseconds).
+    #[serde(default)]
+    pub covered_ms: Option<i64>,
+    /// Why replaced or expired objects cannot be deleted. Uploads continue.
+    #[serde(default)]
+    pub cleanup_error: Option<String>,
+}
+
+/// A day or window of a shard that the archive lacks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PendingObjectReport {
+    /// The shard.
+    pub shard: u16,
+    /// The key of the object, such as `day/2026-01-31`.
+    pub key: String,
+    /// Why it is not archived.
+    pub reason: String,
+    /// Whether the store has lost samples that the nodes no longer have.
+    pub is_loss: bool,
+}
+
+/// The progress of a restore on one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RestoreReport {
+    /// Whether the restore is still running.
+    pub is_running: bool,
+    /// Objects to restore.
+    pub objects: u64,
+    /// Objects restored so far.
+    pub done: u64,
+    /// Samples restored so far.
+    pub samples: u64,
+    /// The error, if the restore failed.
+    pub error: Option<String>,
+}
+
+/// What a restore would do.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct RestorePlanReport {
+    /// When the restored state was archived (Unix milliseconds).
+    pub state_ms: i64,
+    /// Whether this cluster becomes the owner of the archive, so that another one stops uploading.
+    pub takes_over: bool,
+    /// Whether tenant settings, keys, rules and dashboards are restored too.
+    pub restores_settings: bool,
+    /// The deletions whose samples come back.
+    pub undone_deletions: Vec<UndoneDeletionReport>,
+}
+
+/// A deletion that a restore would undo.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct UndoneDeletionReport {
+    /// About when it was made (Unix milliseconds), if that is known.
+    pub deleted_ms: Option<i64>,
+    /// The tenant.
+    pub tenant: String,
+    /// The series selector. It is `{}` for a whole tenant.
+    pub selector: String,
+    /// The first deleted time (Unix milliseconds), if there is a limit.
+    pub start_ms: Option<i64>,
+    /// The last deleted time, if there is a limit.
+    pub end_ms: Option<i64>,
+}

@@ -1,0 +1,281 @@
+//! Builds a new database from the readable parts of a damaged one.
+//!
+//! Table files with samples are linked, and the other rows are copied. What damage costs depends on its place:
+//!
+//! | damaged | lost |
+//! |---|---|
+//! | a table file with samples | nothing here; the engine then finds its segments unreadable |
+//! | rows of days, or checksums | nothing |
+//! | rows of series | these series |
+//! | the end of the log or manifest | the latest changes |
+//! | rows of `meta` | everything, because a lost tombstone would bring deleted samples back |
+//!
+//! The new database is built in `rebuilt.tmp/`. Renaming that to `rebuilt/` commits it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::Path;
+
+use roaring::RoaringBitmap;
+use rocksdb::{IteratorMode, WriteBatch};
+use saturn_model::ShardId;
+
+use super::suspects::DAMAGED_FILE;
+use super::{AUXILIARY, CacheHint, INDEX, IndexWrite, META, Meta, ResidentSeries, Rocks, read_options};
+use crate::engine::options::EngineOptions;
+use crate::error::StorageError;
+use crate::salvage::loss::{Loss, link_or_copy};
+use crate::segments::day_rows::{self, Day, DayRows};
+use crate::segments::keys::{META_WRITES, Segment, SeriesRow, TierSegment};
+use crate::wal;
+
+const BUILDING: &str = "rebuilt.tmp";
+const BUILT: &str = "rebuilt";
+/// Size at which a batch of copied rows is written.
+const BATCH_BYTES: usize = 4 << 20;
+
+/// Builds the new database, and returns what it lacks. The storage stays unchanged.
+pub(crate) fn build(options: &EngineOptions) -> Result<Vec<Loss>, StorageError> {
+    let building = options.dir.join(BUILDING);
+    remove_all(&building)?;
+    fs::create_dir_all(building.join("rocks"))
+        .map_err(|error| StorageError::io("create", &building, error))?;
+    let new = Rocks::open(&building.join("rocks"), options)?;
+
+    let opened = Rocks::open_damaged(&options.dir.join("rocks"));
+    let loaded = opened.and_then(|old| Ok((old.load_meta_rows()?, old)));
+    let losses = match loaded {
+        Ok((meta, old)) => Rebuild { old, new: &new, losses: Vec::new() }.run(meta, &building)?,
+        Err(error) if error.is_damage() => {
+            new.initialise(wal::first_log_file(&options.dir.join("wal"))?)?;
+            vec![Loss::of_any_time(None, format!("the list of segments is unreadable: {error}"))]
+        }
+        Err(error) => return Err(error),
+    };
+    new.compact_rows()?;
+    Ok(losses)
+}
+
+/// Puts the new database in place, and moves the old one to `keep_in`.
+pub(crate) fn commit(dir: &Path, keep_in: &Path) -> Result<(), StorageError> {
+    let kept = (0..).map(|number| keep_in.join(format!("rocks.{number}"))).find(|path| !path.exists());
+    let kept = kept.expect("a directory has a finite number of entries");
+
+    // The old database is first moved below the new one, so that an interrupted commit can be finished.
+    rename(&dir.join(BUILDING), &dir.join(BUILT))?;
+    swap(dir)?;
+    rename(&dir.join(BUILT).join("old"), &kept)?;
+    remove_all(&dir.join(BUILT))
+}
+
+/// Finishes a commit that a crash has interrupted.
+pub(crate) fn resume(dir: &Path) -> Result<(), StorageError> {
+    if dir.join(BUILT).exists() {
+        swap(dir)?;
+        remove_all(&dir.join(BUILT))?;
+    }
+    Ok(())
+}
+
+fn swap(dir: &Path) -> Result<(), StorageError> {
+    let built = dir.join(BUILT);
+    if !built.join("rocks").exists() {
+        return Ok(());
+    }
+    for outdated in ["durable", DAMAGED_FILE].map(|name| dir.join(name)).iter().filter(|file| file.exists()) {
+        fs::remove_file(outdated).map_err(|error| StorageError::io("remove", outdated, error))?;
+    }
+    if dir.join("rocks").exists() {
+        rename(&dir.join("rocks"), &built.join("old"))?;
+    }
+    rename(&built.join("rocks"), &dir.join("rocks"))
+}
+
+fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {
+    let renamed = fs::rename(from, to).and_then(|()| to.parent().map_or(Ok(()), wal::sync_dir));
+    renamed.map_err(|error| StorageError::io("rename", from, error))
+}
+
+fn remove_all(dir: &Path) -> Result<(), StorageError> {
+    if !dir.exists() {
+        return Ok(());
+    }
+    fs::remove_dir_all(dir).map_err(|error| StorageError::io("remove", dir, error))
+}
+
+struct Rebuild<'a> {
+    old: Rocks,
+    new: &'a Rocks,
+    losses: Vec<Loss>,
+}
+
+impl Rebuild<'_> {
+    fn run(mut self, mut meta: Meta, building: &Path) -> Result<Vec<Loss>, StorageError> {
+        if let Err(reason) = self.old.writes.check(meta.writes) {
+            self.losses.push(Loss::of_any_time(None, reason));
+        }
+        // A segment without checksums only costs time in comparisons.
+        let _ = self.old.load_checksums(&mut meta);
+
+        self.link_tables(building)?;
+        if !self.copy(META, &[], None)? {
+            return Err(self.old.inconsistent("the list of segments changed while it was read".into()));
+        }
+        if !self.copy(AUXILIARY, &[], None)? {
+            tracing::warn!("some exemplars and metric metadata are unreadable");
+        }
+
+        let with_series = meta.resident.iter().map(|resident| resident.shard);
+        let shards: BTreeSet<ShardId> =
+            meta.segments.iter().map(|segment| segment.key.shard).chain(with_series).collect();
+        for shard in shards {
+            self.copy_shard(shard, &meta)?;
+        }
+        Ok(self.losses)
+    }
+
+    fn link_tables(&self, building: &Path) -> Result<(), StorageError> {
+        for file in self.old.data_files()? {
+            let (path, link) = (self.old.path.join(&file.name), building.join(&file.name));
+            if !path.exists() {
+                continue;
+            }
+            link_or_copy(&path, &link)?;
+            match self.new.ingest(vec![link]) {
+                Err(error) if error.is_damage() => {
+                    tracing::warn!(%error, file = file.name, "skipping a damaged table file")
+                }
+                ingested => ingested?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies the rows of a family from `from` to before `end`, up to the first damage. Returns whether there was none.
+    fn copy(&self, family: &str, from: &[u8], end: Option<&[u8]>) -> Result<bool, StorageError> {
+        let mut options = read_options();
+        options.set_iterate_lower_bound(from);
+        if let Some(end) = end {
+            options.set_iterate_upper_bound(end);
+        }
+
+        let mut batch = WriteBatch::default();
+        let mut is_intact = true;
+        for row in self.old.db.iterator_cf_opt(self.old.family(family), options, IteratorMode::Start) {
+            match row.map_err(|error| self.old.error("read", error)) {
+                Ok((key, _)) if family == META && *key == *META_WRITES => {}
+                Ok((key, value)) => batch.put_cf(self.new.family(family), key, value),
+                Err(error) if error.is_damage() => {
+                    is_intact = false;
+                    break;
+                }
+                Err(error) => return Err(error),
+            }
+            if batch.size_in_bytes() >= BATCH_BYTES {
+                self.write(std::mem::take(&mut batch))?;
+            }
+        }
+        self.write(batch).map(|()| is_intact)
+    }
+
+    /// Writes rows. They are durable after the next synced write.
+    fn write(&self, batch: WriteBatch) -> Result<(), StorageError> {
+        self.new.db.write(batch).map_err(|error| self.new.write_error("write rows to", error))
+    }
+
+    /// Copies the index rows of a shard, and removes the series without a row from its segments.
+    fn copy_shard(&mut self, shard: ShardId, meta: &Meta) -> Result<(), StorageError> {
+        let segments: Vec<&Segment> =
+            meta.segments.iter().filter(|segment| segment.key.shard == shard).collect();
+        let tiers: Vec<&TierSegment> =
+            meta.tier_data.iter().filter(|tier| tier.segment.key.shard == shard).collect();
+        let resident = meta.resident.iter().find(|resident| resident.shard == shard);
+        let mut needed = resident.map(|resident| resident.series.clone()).unwrap_or_default();
+        segments.iter().for_each(|segment| needed |= &segment.ordinals);
+
+        let lost = self.copy_series(shard, &needed)?;
+        if !lost.is_empty() {
+            let description = format!("the labels of {} series are unreadable", lost.len());
+            self.losses.push(Loss::of_any_time(Some(shard), description));
+        }
+
+        let mut batch = WriteBatch::default();
+        let mut days: BTreeMap<Day, RoaringBitmap> = BTreeMap::new();
+        for segment in segments {
+            let left = without(segment, &lost);
+            if left.ordinals.is_empty() {
+                self.new.delete_segment(&mut batch, &left.key.to_row_key());
+                continue;
+            }
+            self.new.put_segment(&mut batch, &left);
+            *days.entry(Day::of(left.key.window)).or_default() |= left.ordinals;
+        }
+        for tier in tiers {
+            let (key, value) =
+                TierSegment { tier: tier.tier, segment: without(&tier.segment, &lost).into() }.to_row();
+            batch.put_cf(self.new.family(META), key, value);
+        }
+        if let Some(resident) = resident {
+            let (key, value) =
+                ResidentSeries { series: &resident.series - &lost, ..resident.clone() }.to_row();
+            batch.put_cf(self.new.family(META), key, value);
+        }
+
+        for (day, ordinals) in days {
+            let (from, end) = day.range(shard);
+            if !self.copy(INDEX, &from, Some(&end))? {
+                self.index_day(shard, day, &ordinals)?;
+            }
+        }
+        self.new.write_durably(batch)
+    }
+
+    /// Copies the rows of a shard's series. Returns those of `needed` that have no readable row.
+    fn copy_series(&self, shard: ShardId, needed: &RoaringBitmap) -> Result<RoaringBitmap, StorageError> {
+        let end = day_rows::prefix_end(&SeriesRow::key(shard, u32::MAX));
+        self.copy(INDEX, &SeriesRow::key(shard, 0), Some(&end))?;
+        let mut lost = needed.clone();
+        self.new.series_rows(shard, needed, CacheHint::ReadOnce, |row| _ = lost.remove(row.ordinal))?;
+
+        // An iterator cannot pass a damaged block, but a lookup needs only its own.
+        let mut batch = WriteBatch::default();
+        for ordinal in lost.clone() {
+            let key = SeriesRow::key(shard, ordinal);
+            match self
+                .old
+                .db
+                .get_cf(self.old.family(INDEX), &key)
+                .map_err(|error| self.old.error("read", error))
+            {
+                Ok(Some(value)) => {
+                    batch.put_cf(self.new.family(INDEX), key, value);
+                    lost.remove(ordinal);
+                }
+                Err(error) if !error.is_damage() => return Err(error),
+                Ok(None) | Err(_) => {}
+            }
+        }
+        self.write(batch).map(|()| lost)
+    }
+
+    /// Writes the rows of a day from the labels of its series.
+    fn index_day(&self, shard: ShardId, day: Day, ordinals: &RoaringBitmap) -> Result<(), StorageError> {
+        let mut rows: BTreeMap<Vec<u8>, RoaringBitmap> = BTreeMap::new();
+        self.new.series_rows(shard, ordinals, CacheHint::ReadOnce, |series| {
+            let keys = DayRows::new(day, shard, &series.tenant);
+            let pairs = series.labels.iter().map(|(name, value)| keys.pair(name, value));
+            for key in pairs.chain([keys.all()]) {
+                rows.entry(key).or_default().insert(series.ordinal);
+            }
+        })?;
+        self.new.write_index(rows.into_iter().map(|(key, ordinals)| IndexWrite::Add(key, ordinals)))
+    }
+}
+
+/// A segment without some series. The next scrub corrects its number of samples.
+fn without(segment: &Segment, lost: &RoaringBitmap) -> Segment {
+    if segment.ordinals.is_disjoint(lost) {
+        return segment.clone();
+    }
+    Segment { ordinals: &segment.ordinals - lost, checksums: None, ..segment.clone() }
+}
