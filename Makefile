@@ -205,6 +205,11 @@ random-queries: build test-deps test-binaries ### compare 50,000 random queries 
 differential: build-server peers test-binaries ### compare 50,000 generated queries with Prometheus 3, half on one node and half on six (QUERIES=n, SATURN_SEED=n)
 	SATURN_BIN_DIR=$(CURDIR)/bin SATURN_TEST_QUERIES=$$(($(QUERIES) / 2)) $(LONG_TEST) -E 'test(generated_queries_agree)'
 
+SEQUENCES ?= 200
+.PHONY: healing
+healing: test-binaries ### run 200 sequences of damaged files, snapshots, moves and restores (SEQUENCES=n, SATURN_SEED=n)
+	SATURN_SEEDS=$(SEQUENCES) $(LONG_TEST) -E 'test(healing::sequences::)'
+
 SEEDS ?= 10000
 .PHONY: simulate
 simulate: rocksdb ### simulate 10,000 clusters with faults and shard moves (SEEDS=n; SATURN_SEED=n SATURN_TRACE=1 repeats one)

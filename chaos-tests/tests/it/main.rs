@@ -12,6 +12,7 @@ mod archive;
 mod compatibility;
 mod deploy;
 mod faults;
+mod healing;
 mod markdown;
 mod members;
 mod protocols;
