@@ -8,6 +8,7 @@
   import { formatDuration, localTime, poll } from '../time.svelte';
   import ArchiveNotices from './ArchiveNotices.svelte';
   import MemberTable from './MemberTable.svelte';
+  import MissingRanges from './MissingRanges.svelte';
   import Regions from './Regions.svelte';
   import Ring from './Ring.svelte';
   import type { RingChange, RingStatus, Shard } from './status';
@@ -78,6 +79,7 @@
       </Notice>
     {/each}
     <ArchiveNotices />
+    <MissingRanges />
     <div class="top">
       <section class="card" aria-label="Ring"><Ring {ring} /></section>
       <section class="card facts" aria-label="Summary">

@@ -42,6 +42,18 @@ export interface Shard {
   } | null;
 }
 
+/** A time range in which one replica of a shard may lack samples. */
+export interface MissingRange {
+  shard: number;
+  node: string;
+  startMs: number | null;
+  endMs: number | null;
+  cause: string;
+  state: 'fetching' | 'waiting' | 'no_source';
+  reason: string | null;
+  windowsLeft: number | null;
+}
+
 export interface MovePlan {
   moves: { shard: number; slot: number; from: string; to: string }[];
   bytes: number;
