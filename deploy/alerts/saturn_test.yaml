@@ -92,15 +92,16 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnTenantLimited", alertstate="firing", severity="ticket", job="s", tenant="web", limit="series_max"}', value: 1}
 
-  - name: SaturnDataLost fires after permanent data loss
+  - name: SaturnDataLost fires while a missing range has no source
     interval: 1m
     input_series:
-      - {series: 'saturn_node_possible_losses_total{job="s", instance="a"}', values: '0x5 2x10'}
-      - {series: 'saturn_node_possible_losses_total{job="s", instance="b"}', values: '0x15'}
+      - {series: 'saturn_node_unrecoverable_ranges{job="s", instance="a"}', values: '0x5 2x10 0x5'}
+      - {series: 'saturn_node_unrecoverable_ranges{job="s", instance="b"}', values: '0x7 1 0x15'}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 5m, exp_samples: []}
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 18m, exp_samples: []}
       - expr: ALERTS{alertstate="firing"}
-        eval_time: 7m
+        eval_time: 8m
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnDataLost", alertstate="firing", severity="page", job="s", instance="a"}', value: 1}
 
@@ -323,7 +324,6 @@ tests:
     input_series:
       - {series: 'saturn_node_disk_losses_total{job="s", instance="a"}', values: '0x5 1x10'}
       - {series: 'saturn_node_disk_losses_total{job="s", instance="b"}', values: '1x15'}
-      - {series: 'saturn_node_lost_shards{job="s", instance="b"}', values: '0x15'}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 5m, exp_samples: []}
       - expr: ALERTS{alertstate="firing"}
@@ -344,6 +344,35 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnDataDamaged", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
           - {labels: 'ALERTS{alertname="SaturnDataDamaged", alertstate="firing", severity="ticket", job="s", instance="b"}', value: 1}
+
+  - name: SaturnSamplesMissing ignores restores and ranges that are filled in time
+    interval: 5m
+    input_series:
+      - {series: 'saturn_node_missing_ranges{job="s", instance="a", cause="new_disk"}', values: '9x20'}
+      - {series: 'saturn_node_missing_ranges{job="s", instance="b", cause="new_disk"}', values: '9x5 0x15'}
+      - {series: 'saturn_node_missing_ranges{job="s", instance="b", cause="restore"}', values: '9x20'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 55m, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 65m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnSamplesMissing", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
+
+  - name: SaturnArchiveLagging fires only beyond a configured maximum lag
+    interval: 1m
+    input_series:
+      - {series: 'saturn_archive_covered_timestamp_seconds{job="s", instance="a"}', values: '60x300'}
+      - {series: 'saturn_archive_lag_max_seconds{job="s", instance="a"}', values: '300x300'}
+      - {series: 'saturn_archive_covered_timestamp_seconds{job="s", instance="b"}', values: '0+60x300'}
+      - {series: 'saturn_archive_lag_max_seconds{job="s", instance="b"}', values: '300x300'}
+      - {series: 'saturn_archive_covered_timestamp_seconds{job="s", instance="c"}', values: '60x300'}
+      - {series: 'saturn_archive_lag_max_seconds{job="s", instance="c"}', values: '14400x300'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 10m, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 280m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnArchiveLagging", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
   - name: SaturnNodeBehind ignores a node that catches up within minutes
     interval: 1m

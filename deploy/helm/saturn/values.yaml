@@ -89,6 +89,8 @@ archive:
   # -- Secret with environment variables for object storage, such as AWS_ACCESS_KEY_ID. If empty, the service
   # account's role is used.
   credentialsSecret: ""
+  # -- Maximum age of samples that are not in the archive yet, from 5m to 4h. If empty, 4h.
+  lagMax: ""
 
 resources:
   requests:

@@ -67,11 +67,12 @@ groups:
           runbook_url: docs/alerts.md#saturnseriesrefused
 
       - alert: SaturnDataLost
-        expr: saturn_node_possible_losses_total > 0
+        expr: saturn_node_unrecoverable_ranges > 0
+        for: 2m
         labels: {severity: page}
         annotations:
-          summary: Acknowledged samples were lost in {{ $value }} shards
-          description: Several replicas of {{ $value }} shards lost data at the same time, and node {{ $labels.instance }} could not recover all of it. Its log lists the shards.
+          summary: Acknowledged samples may be lost in {{ $value }} time ranges
+          description: Node {{ $labels.instance }} lacks samples of which neither another replica nor the archive has an intact copy. Queries of these times warn.
           runbook_url: docs/alerts.md#saturndatalost
 
       # No impact yet.
@@ -225,7 +226,7 @@ groups:
           runbook_url: docs/alerts.md#saturndiskslow
 
       - alert: SaturnDiskLostData
-        expr: increase(saturn_node_disk_losses_total[1d]) > 0 or saturn_node_lost_shards > 0
+        expr: increase(saturn_node_disk_losses_total[1d]) > 0
         labels: {severity: ticket}
         annotations:
           summary: Disk of {{ $labels.instance }} lost acknowledged data
@@ -237,8 +238,17 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.instance }} has corrupt data files"
-          description: Node {{ $labels.instance }} found checksum errors on its disk. The other replicas serve the affected data.
+          description: Node {{ $labels.instance }} found checksum errors on its disk. It fetches the affected data again.
           runbook_url: docs/alerts.md#saturndatadamaged
+
+      - alert: SaturnSamplesMissing
+        expr: sum without (cause) (saturn_node_missing_ranges{cause!~"restore|reimport"}) > 0
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} lacks samples"
+          description: Node {{ $labels.instance }} has lacked samples for an hour, now in {{ $value }} time ranges. These have fewer copies than they should.
+          runbook_url: docs/alerts.md#saturnsamplesmissing
 
       - alert: SaturnNodeBehind
         expr: saturn_node_behind == 1
@@ -404,6 +414,15 @@ groups:
           summary: "{{ $labels.instance }} cannot archive samples"
           description: Node {{ $labels.instance }} has not been able to update the archive for {{ $value | humanizeDuration }}. Old samples stay on the nodes until they are archived.
           runbook_url: docs/alerts.md#saturnarchivebehind
+
+      - alert: SaturnArchiveLagging
+        expr: time() - saturn_archive_covered_timestamp_seconds > (saturn_archive_lag_max_seconds < 4 * 3600)
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} exceeds the archive's maximum lag"
+          description: The archive lacks the last {{ $value | humanizeDuration }} of the shards that node {{ $labels.instance }} leads.
+          runbook_url: docs/alerts.md#saturnarchivelagging
 
       - alert: SaturnArchiveLostObjects
         expr: saturn_archive_lost_objects > 0

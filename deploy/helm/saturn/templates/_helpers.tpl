@@ -162,6 +162,7 @@ subjects:
 {{- with .Values.archive.url -}}
 {{- $archive := dict "url" . -}}
 {{- if $.Values.archive.keySecret }}{{ $_ := set $archive "key_file" "/etc/saturn/archive/archive.key" }}{{ end -}}
+{{- with $.Values.archive.lagMax }}{{ $_ := set $archive "lag_max" . }}{{ end -}}
 {{- $_ := set $config "archive" $archive -}}
 {{- end -}}
 {{- if .Values.sources }}{{ $_ := set $config "sources" (dict "file" "/etc/saturn/config/sources.yml") }}{{ end -}}
