@@ -20,6 +20,8 @@ pub(crate) const WRITE_SETTLE_TIME: Duration = Duration::from_secs(12);
 pub(crate) struct CatchUpState {
     /// The time since which the node may lack writes, and when it last learned of missed ones.
     missed: Mutex<Option<(i64, Instant)>>,
+    /// When a repair was last requested without evidence of missed writes.
+    requested: Mutex<Option<Instant>>,
     /// The shards in which the missed writes may have been on replicas that lost them.
     unconfirmed: Mutex<BTreeSet<ShardId>>,
     pub(crate) wake: Notify,
@@ -40,6 +42,12 @@ impl CatchUpState {
         let since_ms = missed.map_or(now_ms, |(since_ms, _)| since_ms);
         *missed = Some((since_ms, Instant::now()));
         self.gauge.set(1);
+        self.wake.notify_one();
+    }
+
+    /// Requests a repair, because this node may have missed writes that no coordinator will report.
+    pub(crate) fn request_repair(&self) {
+        *self.requested.lock() = Some(Instant::now());
         self.wake.notify_one();
     }
 
@@ -69,7 +77,7 @@ impl CatchUpState {
     /// Waits until the missed writes have settled. If this node misses writes all the time, they never do; so the
     /// wait is limited to twice that time.
     pub(crate) async fn wait_until_settled(&self) {
-        let last = || self.missed.lock().map(|(_, last)| last);
+        let last = || self.missed.lock().map(|(_, last)| last).max(*self.requested.lock());
         let settled = async {
             while let Some(last) = last().filter(|last| last.elapsed() < WRITE_SETTLE_TIME) {
                 tokio::time::sleep_until(last + WRITE_SETTLE_TIME).await;

@@ -452,6 +452,10 @@ impl PeerHealth {
         let mut peers = self.peers.write();
         let peer_state = peers.entry(node.clone()).or_default();
         if peer_state.started != started {
+            // Its counts of missed writes have ended with its process.
+            if peer_state.last_contact.is_some() && !peer_state.is_down {
+                self.catch_up.request_repair();
+            }
             *peer_state =
                 PeerState { started, unreachable: peer_state.unreachable.take(), ..PeerState::default() };
         }
@@ -484,6 +488,9 @@ impl PeerHealth {
     /// Records that gossip reports a node down. Such a node does not count as unreachable.
     pub(crate) fn record_down(&self, node: &NodeId) {
         if let Some(peer_state) = self.peers.write().get_mut(node) {
+            if !peer_state.is_down {
+                self.catch_up.request_repair();
+            }
             (peer_state.unreachable, peer_state.clock) = (None, None);
             peer_state.stalled_voters.clear();
             peer_state.health = None;
@@ -572,5 +579,21 @@ mod tests {
         };
         assert_eq!([greet(1, 0), greet(1, 3), greet(1, 3), greet(1, 4)], [false, true, false, true]);
         assert_eq!([greet(2, 0), greet(2, 1)], [false, true], "it has started again");
+    }
+
+    #[test]
+    fn a_repair_follows_the_end_of_a_peer() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let node = peer_health(dir.path());
+        let other = NodeId::new("other").expect("valid");
+        let is_woken = || futures::FutureExt::now_or_never(node.catch_up.wake.notified()).is_some();
+        let greet = |started| {
+            node.observe(&other, peer::Greeting { started, ..peer::Greeting::default() }, None);
+            is_woken()
+        };
+        assert_eq!([greet(1), greet(1), greet(2)], [false, false, true]);
+
+        node.record_down(&other);
+        assert!(is_woken() && node.catch_up.since_ms().is_none());
     }
 }

@@ -164,6 +164,8 @@ impl Mover {
                     pause = PAUSE_MIN;
                     if next.moving.is_none() {
                         tracing::info!(%shard, %from, "shard moved to this node");
+                        // The old owner may not have caught up.
+                        self.transfers.request_repair();
                     }
                 }
                 Err(error) => {

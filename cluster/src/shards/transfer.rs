@@ -285,6 +285,11 @@ impl Transfers {
         self.pull((shard, epoch), source, scope, progress, cancel).await
     }
 
+    /// Has this node compare its shards with their other replicas soon.
+    pub(crate) fn request_repair(&self) {
+        self.peers.peer_health.catch_up().request_repair();
+    }
+
     /// As [`Transfers::pull_windows`], but only for some series. Releases up to 0.3.0 send all.
     ///
     /// # Errors

@@ -34,7 +34,7 @@ const BUILT: &str = "rebuilt";
 /// Size at which a batch of copied rows is written.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// Builds the new database, and returns what it lacks. The storage stays unchanged.
+/// Builds the new database, and returns what it lacks. The old one keeps all its data.
 pub(crate) fn build(options: &EngineOptions) -> Result<Vec<Loss>, StorageError> {
     let building = options.dir.join(BUILDING);
     remove_all(&building)?;
@@ -42,6 +42,7 @@ pub(crate) fn build(options: &EngineOptions) -> Result<Vec<Loss>, StorageError> 
         .map_err(|error| StorageError::io("create", &building, error))?;
     let new = Rocks::open(&building.join("rocks"), options)?;
 
+    name_manifest(&options.dir.join("rocks"))?;
     let opened = Rocks::open_damaged(&options.dir.join("rocks"));
     let loaded = opened.and_then(|old| Ok((old.load_meta_rows()?, old)));
     let losses = match loaded {
@@ -54,6 +55,17 @@ pub(crate) fn build(options: &EngineOptions) -> Result<Vec<Loss>, StorageError> 
     };
     new.compact_rows()?;
     Ok(losses)
+}
+
+/// Rewrites the file that names the manifest, if there is only one that it can name.
+fn name_manifest(dir: &Path) -> Result<(), StorageError> {
+    let entries = fs::read_dir(dir).map_err(|error| StorageError::io("list", dir, error))?;
+    let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+    let manifests: Vec<String> = names.filter(|name| name.starts_with("MANIFEST-")).collect();
+    let [manifest] = &manifests[..] else { return Ok(()) };
+
+    let current = dir.join("CURRENT");
+    fs::write(&current, format!("{manifest}\n")).map_err(|error| StorageError::io("write", &current, error))
 }
 
 /// Puts the new database in place, and moves the old one to `keep_in`.
