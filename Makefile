@@ -156,10 +156,9 @@ archive-faults: build ### test an archive outage and a restore; needs `weed` in 
 archive-s3: system-deps test-binaries ### run the archive tests against SeaweedFS; needs `weed` in the PATH
 	SATURN_TEST_SEAWEEDFS=1 cargo nextest run --locked --workspace -E 'binary_id(saturn-chaos-tests::it) and test(/^archive::/)'
 
-SEQUENCES ?= 2000
 .PHONY: lifecycle
 lifecycle: test-binaries ### check random sequences of writes, deletions, downsampling and restores against a model (SEQUENCES=n, SATURN_SEED=n)
-	SATURN_SEQUENCES=$(SEQUENCES) cargo nextest run --locked --workspace --profile long -E 'binary(lifecycle)'
+	SATURN_SEQUENCES=$(or $(SEQUENCES),2000) cargo nextest run --locked --workspace --profile long -E 'binary(lifecycle)'
 
 .PHONY: churn
 churn: build ### check that memory stays flat under 90 minutes of series churn
@@ -205,10 +204,9 @@ random-queries: build test-deps test-binaries ### compare 50,000 random queries 
 differential: build-server peers test-binaries ### compare 50,000 generated queries with Prometheus 3, half on one node and half on six (QUERIES=n, SATURN_SEED=n)
 	SATURN_BIN_DIR=$(CURDIR)/bin SATURN_TEST_QUERIES=$$(($(QUERIES) / 2)) $(LONG_TEST) -E 'test(generated_queries_agree)'
 
-SEQUENCES ?= 200
 .PHONY: healing
 healing: test-binaries ### run 200 sequences of damaged files, snapshots, moves and restores (SEQUENCES=n, SATURN_SEED=n)
-	SATURN_SEEDS=$(SEQUENCES) $(LONG_TEST) -E 'test(healing::sequences::)'
+	SATURN_SEEDS=$(or $(SEQUENCES),200) $(LONG_TEST) -E 'test(healing::sequences::)'
 
 SEEDS ?= 10000
 .PHONY: simulate

@@ -2,13 +2,24 @@ import { expect, test } from 'vitest';
 import { describeState, worstFirst } from './missing';
 import type { MissingRange } from './status';
 
+const range: MissingRange = {
+  shard: 0,
+  node: 'a',
+  startMs: null,
+  endMs: null,
+  cause: 'corruption',
+  state: 'fetching',
+  reason: null,
+  windowsLeft: null,
+};
+
 test('ranges that need an operator come first, with their reason', () => {
-  const ranges = [
-    { state: 'fetching', windowsLeft: 12 },
-    { state: 'waiting', reason: 'cannot copy from b' },
-    { state: 'fetching', windowsLeft: null },
-    { state: 'no_source', reason: 'no replica is intact' },
-  ] as MissingRange[];
+  const ranges: MissingRange[] = [
+    { ...range, windowsLeft: 12 },
+    { ...range, state: 'waiting', reason: 'cannot copy from b' },
+    range,
+    { ...range, state: 'no_source', reason: 'no replica is intact' },
+  ];
   expect(worstFirst(ranges).map(describeState)).toEqual([
     'no source: no replica is intact',
     'waiting: cannot copy from b',
