@@ -27,13 +27,16 @@ pub(crate) fn run(matches: &ArgMatches) -> anyhow::Result<()> {
     Ok(std::io::stdout().write_all(describe(&report).as_bytes())?)
 }
 
-fn describe(SalvageReport { losses, metadata, kept_in }: &SalvageReport) -> String {
+fn describe(SalvageReport { losses, metadata, has_lost_deletions, kept_in }: &SalvageReport) -> String {
     let mut text: String = losses.iter().map(describe_loss).collect();
     if let Some((damage, entries)) = metadata {
         text += &format!(
             "LOST: possibly rules, silences and dashboards; {entries} entries were readable: {damage}\n\
              If there is an archive, run `saturnctl archive restore` to get them back and to resume uploads.\n"
         );
+    }
+    if *has_lost_deletions {
+        text += "LOST: recent deletions. Their samples may be visible again: repeat them.\n";
     }
 
     match kept_in {

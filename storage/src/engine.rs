@@ -367,7 +367,8 @@ impl Engine {
     }
 
     /// Applies deletions that the replicas of shards have agreed on, as [`Engine::delete_series`] does, all
-    /// at once. Durably stores the number of each shard's last deletion: [`Engine::deleted_through`]. Blocks.
+    /// at once. Durably stores the number of each shard's last deletion: [`Engine::deleted_through`]. A lower one
+    /// applies from the next start. Blocks.
     ///
     /// # Errors
     /// As [`Engine::delete_series`].

@@ -64,6 +64,8 @@ pub enum GroupLogChange {
     StoreEntry(Vec<u8>, Option<Vec<u8>>),
     /// Removes all entries of the group's key-value store.
     ClearStore,
+    /// Removes all values, log entries and store entries of the group.
+    ClearGroup,
 }
 
 struct Write {
@@ -330,6 +332,9 @@ fn put(batch: &mut WriteBatch, group: u32, change: &GroupLogChange) {
         GroupLogChange::RemoveEntries(..) => {}
         GroupLogChange::StoreEntry(row, Some(bytes)) => batch.put(key(group, STORE_ENTRY, row), bytes),
         GroupLogChange::StoreEntry(row, None) => batch.delete(key(group, STORE_ENTRY, row)),
+        GroupLogChange::ClearGroup => {
+            batch.delete_range(key(group, VALUE, &[]), key(group, STORE_ENTRY + 1, &[]))
+        }
         GroupLogChange::ClearStore => {
             batch.delete_range(key(group, STORE_ENTRY, &[]), key(group, STORE_ENTRY + 1, &[]))
         }

@@ -33,6 +33,7 @@ mod index_rows;
 pub(crate) mod info_log;
 mod read_only;
 pub(crate) mod rebuild;
+mod repair;
 mod segment_reader;
 pub(crate) mod suspects;
 mod write_counter;
@@ -469,6 +470,14 @@ impl Rocks {
             batch.put_cf(self.family(META), META_WRITES, number.to_le_bytes());
             self.db.write_opt(batch, &options).map_err(|e| self.write_error("write rows to", e))
         })
+    }
+
+    /// Starts to move all rows from RocksDB's log into table files. Damage to the log then cannot undo their writes.
+    pub(crate) fn start_flushing_rows(&self) -> Result<(), StorageError> {
+        let mut options = FlushOptions::default();
+        options.set_wait(false);
+        let families = [INDEX, META, AUXILIARY, CHECKSUMS].map(|name| self.family(name));
+        self.db.flush_cfs_opt(&families, &options).map_err(|e| self.write_error("flush", e))
     }
 
     /// Moves all rows from RocksDB's uncompressed log into table files, and frees the space of removed checksums.

@@ -17,6 +17,7 @@ use crate::membership::data_dir::DataDir;
 use crate::metadata::raft::reseed;
 use crate::runtime::clock;
 use crate::runtime::files::remove;
+use crate::shards::deletions;
 
 /// What `saturn salvage` has done.
 #[derive(Debug)]
@@ -25,6 +26,8 @@ pub struct SalvageReport {
     pub losses: Vec<Loss>,
     /// If the Raft log was damaged: why, and the number of rules, dashboards and other entries that were readable.
     pub metadata: Option<(String, usize)>,
+    /// Whether the storage has lost deletions, so that deleted samples may be visible again.
+    pub has_lost_deletions: bool,
     /// The directory with the damaged files, if there were any.
     pub kept_in: Option<PathBuf>,
 }
@@ -96,8 +99,16 @@ pub fn salvage(path: &Path) -> anyhow::Result<SalvageReport> {
         }
         opened => opened.map(|_| None)?,
     };
+    let placement = data.placement_file().load()?;
+    let has_lost_deletions = placement
+        .is_some_and(|placement| !losses.is_empty() && deletions::has_missed(&engine, &me, &placement));
     engine.close()?;
-    Ok(SalvageReport { losses, metadata, kept_in: Some(keep_in).filter(|path| path.exists()) })
+    Ok(SalvageReport {
+        losses,
+        metadata,
+        has_lost_deletions,
+        kept_in: Some(keep_in).filter(|path| path.exists()),
+    })
 }
 
 fn salvage_storage(dir: &Path, salvage: &mut Salvage<'_>) -> anyhow::Result<Engine> {

@@ -189,6 +189,12 @@ pub(crate) fn apply(
     Ok(())
 }
 
+/// Whether the storage has samples of a shard that lack deletions which no record lists any more.
+pub(crate) fn has_missed(engine: &Engine, me: &NodeId, placement: &Placement) -> bool {
+    pending_deletions(engine, me, placement)
+        .any(|(shard, _, pending)| pending.missed && engine.holds_shard(shard))
+}
+
 /// Returns whether there are deletions to apply. If so, this flushes the head first: appends are blocked
 /// during [`apply`], which then has little left to flush. Blocks.
 ///

@@ -7,21 +7,24 @@
 //! | a table file with samples | nothing here; the engine then finds its segments unreadable |
 //! | rows of days, or checksums | nothing |
 //! | rows of series | these series |
-//! | the end of the log or manifest | the latest changes |
+//! | the log | the later changes |
+//! | the manifest | usually nothing (`repair.rs`) |
 //! | rows of `meta` | everything, because a lost tombstone would bring deleted samples back |
 //!
 //! The new database is built in `rebuilt.tmp/`. Renaming that to `rebuilt/` commits it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use roaring::RoaringBitmap;
 use rocksdb::{IteratorMode, WriteBatch};
 use saturn_model::ShardId;
 
 use super::suspects::DAMAGED_FILE;
-use super::{AUXILIARY, CacheHint, INDEX, IndexWrite, META, Meta, ResidentSeries, Rocks, read_options};
+use super::{
+    AUXILIARY, CacheHint, INDEX, IndexWrite, META, Meta, ResidentSeries, Rocks, read_options, repair,
+};
 use crate::engine::options::EngineOptions;
 use crate::error::StorageError;
 use crate::salvage::loss::{Loss, link_or_copy};
@@ -42,19 +45,65 @@ pub(crate) fn build(options: &EngineOptions) -> Result<Vec<Loss>, StorageError> 
         .map_err(|error| StorageError::io("create", &building, error))?;
     let new = Rocks::open(&building.join("rocks"), options)?;
 
-    name_manifest(&options.dir.join("rocks"))?;
-    let opened = Rocks::open_damaged(&options.dir.join("rocks"));
-    let loaded = opened.and_then(|old| Ok((old.load_meta_rows()?, old)));
-    let losses = match loaded {
-        Ok((meta, old)) => Rebuild { old, new: &new, losses: Vec::new() }.run(meta, &building)?,
+    let losses = match read_damaged(options, &building) {
+        Ok(DamagedDatabase { rows, meta, tables, losses }) => {
+            Rebuild { old: rows, new: &new, losses }.run(meta, &tables, &building)?
+        }
         Err(error) if error.is_damage() => {
             new.initialise(wal::first_log_file(&options.dir.join("wal"))?)?;
-            vec![Loss::of_any_time(None, format!("the list of segments is unreadable: {error}"))]
+            let description = format!(
+                "all samples except those in the WAL, because the list of segments is unreadable: {error}"
+            );
+            vec![Loss::of_any_time(None, description)]
         }
         Err(error) => return Err(error),
     };
     new.compact_rows()?;
     Ok(losses)
+}
+
+/// What is readable of a database.
+struct DamagedDatabase {
+    rows: Rocks,
+    meta: Meta,
+    /// The table files with samples.
+    tables: Vec<PathBuf>,
+    losses: Vec<Loss>,
+}
+
+fn read_damaged(options: &EngineOptions, building: &Path) -> Result<DamagedDatabase, StorageError> {
+    let dir = options.dir.join("rocks");
+    name_manifest(&dir)?;
+    let reason = match Rocks::open_damaged(&dir) {
+        Ok(rows) => match read_with_manifest(rows, &dir)? {
+            Some(damaged) => return Ok(damaged),
+            None => "the manifest has lost its end".to_owned(),
+        },
+        Err(error) if error.is_damage() => error.to_string(),
+        Err(error) => return Err(error),
+    };
+
+    let (rows, tables) = repair::open_without_manifest(&dir, &building.join("repaired"), options)?;
+    let meta = rows.load_meta_rows()?;
+    if meta.replay_from.is_none() {
+        return Err(rows.inconsistent(reason));
+    }
+    let losses = vec![Loss::of_any_time(None, format!("possibly the latest flushes: {reason}"))];
+    Ok(DamagedDatabase { rows, meta, tables, losses })
+}
+
+/// Returns `None` if changes are missing that may be in table files which the manifest does not list.
+fn read_with_manifest(rows: Rocks, dir: &Path) -> Result<Option<DamagedDatabase>, StorageError> {
+    let meta = rows.load_meta_rows()?;
+    let lost_changes = rows.writes.check(meta.writes).err();
+    let listed = rows.db.live_files().map_or(0, |listed| listed.len());
+    if lost_changes.is_some() && listed < repair::files_with(dir, "sst")?.len() {
+        return Ok(None);
+    }
+
+    let tables = rows.data_files()?.iter().map(|file| dir.join(&file.name)).collect();
+    let losses = Vec::from_iter(lost_changes.map(|reason| Loss::of_any_time(None, reason)));
+    Ok(Some(DamagedDatabase { rows, meta, tables, losses }))
 }
 
 /// Rewrites the file that names the manifest, if there is only one that it can name.
@@ -122,14 +171,11 @@ struct Rebuild<'a> {
 }
 
 impl Rebuild<'_> {
-    fn run(mut self, mut meta: Meta, building: &Path) -> Result<Vec<Loss>, StorageError> {
-        if let Err(reason) = self.old.writes.check(meta.writes) {
-            self.losses.push(Loss::of_any_time(None, reason));
-        }
+    fn run(mut self, mut meta: Meta, tables: &[PathBuf], building: &Path) -> Result<Vec<Loss>, StorageError> {
         // A segment without checksums only costs time in comparisons.
         let _ = self.old.load_checksums(&mut meta);
 
-        self.link_tables(building)?;
+        self.link_tables(tables, building)?;
         if !self.copy(META, &[], None)? {
             return Err(self.old.inconsistent("the list of segments changed while it was read".into()));
         }
@@ -146,16 +192,13 @@ impl Rebuild<'_> {
         Ok(self.losses)
     }
 
-    fn link_tables(&self, building: &Path) -> Result<(), StorageError> {
-        for file in self.old.data_files()? {
-            let (path, link) = (self.old.path.join(&file.name), building.join(&file.name));
-            if !path.exists() {
-                continue;
-            }
-            link_or_copy(&path, &link)?;
+    fn link_tables(&self, tables: &[PathBuf], building: &Path) -> Result<(), StorageError> {
+        for path in tables.iter().filter(|path| path.exists()) {
+            let link = building.join(path.file_name().unwrap_or_default());
+            link_or_copy(path, &link)?;
             match self.new.ingest(vec![link]) {
                 Err(error) if error.is_damage() => {
-                    tracing::warn!(%error, file = file.name, "skipping a damaged table file")
+                    tracing::warn!(%error, file = %path.display(), "skipping a damaged table file")
                 }
                 ingested => ingested?,
             }

@@ -198,6 +198,8 @@ fn every_lost_sample_is_reported_and_can_be_written_again() {
                 "{case}: no file is kept"
             );
 
+            assert!(lost.is_empty() || !case.contains("CURRENT") && !case.contains("MANIFEST"), "{case}");
+
             append(&engine, &lost);
             engine.flush().unwrap();
             engine.maintain(TimestampMs(100 * HOUR)).unwrap();

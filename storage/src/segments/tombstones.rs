@@ -121,6 +121,9 @@ fn apply_deletions(
     if matches_any {
         evict_deleted(store, &deletions, &mut next_segment)?;
     }
+    if !deleted.is_empty() && store.check_disk().is_ok() {
+        store.rocks.start_flushing_rows()?;
+    }
     Ok(series)
 }
 

@@ -133,6 +133,38 @@ async fn a_loss_without_a_source_is_reported_until_it_is_accepted() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_database_log_undoes_no_deletion() -> Result<()> {
+    let mut deployment = Deployment::start(1, None, &[ONE_SHARD]).await?;
+    let mut model = write_days(&deployment, &[5, 5]).await?;
+    let data_dir = deployment.data_dir(0);
+    let logs = || {
+        FileKind::Database
+            .files(&data_dir)
+            .into_iter()
+            .filter(|file| file.extension().is_some_and(|kind| kind == "log"))
+    };
+    let before = logs().next();
+    let deleted = model.live().remove(0);
+    deployment.delete(&mut model, &deleted).await?;
+    eventually("the log is flushed", LIMIT, async || Ok(logs().all(|log| Some(log) != before).then_some(())))
+        .await?;
+    deployment.cluster.terminate(0).await?;
+
+    logs().try_for_each(|log| flip_bit(&log, 20, 0))?;
+    salvage(&deployment)?;
+    deployment.cluster.restart(0).await?;
+    deployment.check(&model).await?;
+    deployment.cluster.finish().await
+}
+
+fn salvage(deployment: &Deployment) -> Result<String> {
+    let mut command = Command::new(&deployment.cluster.binaries().saturn);
+    let output = command.arg("salvage").arg("--data-dir").arg(deployment.data_dir(0)).output()?;
+    ensure!(output.status.success(), "{output:?}");
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_standalone_node_is_salvaged_by_its_operator() -> Result<()> {
     let mut deployment = Deployment::start(1, None, &[]).await?;
     let mut model = write_days(&deployment, &[5]).await?;
@@ -148,11 +180,9 @@ async fn a_standalone_node_is_salvaged_by_its_operator() -> Result<()> {
     let log = deployment.cluster.expect_start_failure(0).await?;
     ensure!(log.contains("saturn salvage --data-dir"), "{log}");
 
-    let mut salvage = Command::new(&deployment.cluster.binaries().saturn);
-    salvage.arg("salvage").arg("--data-dir").arg(&data_dir);
-    let report = String::from_utf8(salvage.output()?.stdout)?;
+    let report = salvage(&deployment)?;
     ensure!(report.contains("LOST: samples") && report.contains("The damaged files are kept in"), "{report}");
-    ensure!(String::from_utf8(salvage.output()?.stdout)?.contains("is intact"));
+    ensure!(salvage(&deployment)?.contains("is intact"));
 
     deployment.cluster.restart(0).await?;
     ensure!(deployment.check(&model).await?.is_some(), "the loss causes no warning");
