@@ -24,7 +24,7 @@ use tokio::task::JoinHandle;
 use crate::membership::data_dir::NodeRemoved;
 use crate::membership::gossip;
 use crate::metadata::leader_client::{LeaderClient, VoterHealth};
-use crate::metadata::raft::{BootstrapPhase, GroupId, GroupStatus, MetaCommand, Voter};
+use crate::metadata::raft::{BootstrapPhase, GroupId, GroupStatus, MetaCommand, RaftGroups, Voter};
 use crate::runtime::{clock, tasks};
 use crate::shards::deletions;
 
@@ -254,6 +254,7 @@ impl Reconciler {
 
     /// The leader's work: initializes the group's state, and keeps the voters in line with the record.
     fn run_leader_work(&self, id: GroupId, status: &GroupStatus) {
+        let epoch = record_epoch(&self.leader_client.groups, id);
         let Some(work) = self.next_leader_work(id, status) else { return };
         if !self.busy.lock().insert(id) {
             return;
@@ -264,13 +265,18 @@ impl Reconciler {
                 LeaderWork::Bootstrap(command) => groups.propose(id, *command).await.map(drop),
                 LeaderWork::SetVoters(voters, learners) => groups.set_voters(id, voters, learners).await,
             };
-            if let Err(error) = done {
-                tracing::info!(
+            busy.lock().remove(&id);
+            match done {
+                // Passes have skipped the group meanwhile.
+                Ok(()) if record_epoch(&groups, id) != epoch => {
+                    groups.control().elections().urgent.notify_one()
+                }
+                Ok(()) => {}
+                Err(error) => tracing::info!(
                     group = %id, %error,
                     "cannot update a Raft group that this node leads; retrying"
-                );
+                ),
             }
-            busy.lock().remove(&id);
         });
     }
 
@@ -313,6 +319,10 @@ impl Reconciler {
         let is_current = status.voters == voters && status.learners == learners && !status.is_joint;
         (!is_current).then_some(LeaderWork::SetVoters(voters, learners))
     }
+}
+
+fn record_epoch(groups: &RaftGroups, id: GroupId) -> Option<Epoch> {
+    Some(groups.shard_meta(id.shard()?)?.record?.epoch)
 }
 
 /// A random number. If the system has no randomness, it is always the same, which only makes elections slow.
@@ -434,10 +444,11 @@ pub(crate) async fn sync_placement(
 /// A move counts as finished with its record, so the group's voters must follow at once.
 fn reconcile_new_voters(leader_client: &LeaderClient, records: &[(ShardId, ShardRecord)]) {
     let placement = leader_client.placement.load();
-    let has_moved = |(shard, record): &(ShardId, ShardRecord)| {
-        placement.record(*shard).is_some_and(|known| known.slots != record.slots)
+    let needs_other_voters = |(shard, record): &(ShardId, ShardRecord)| {
+        let led = leader_client.groups.status((*shard).into()).filter(|status| status.is_leader);
+        led.is_some_and(|status| voters_of(&record.voters(), &placement.members) != Some(status.voters))
     };
-    if records.iter().any(has_moved) {
+    if records.iter().any(needs_other_voters) {
         leader_client.groups.control().elections().urgent.notify_one();
     }
 }
