@@ -1,8 +1,8 @@
 //! The [`Cluster`] handle, its shared state and its error type. Startup is in `lifecycle.rs`, and operator
 //! commands are in `operator/`.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 
 use saturn_ring::NodeId;
 use tokio::sync::{Notify, mpsc, watch};
@@ -13,6 +13,7 @@ use crate::membership::durability::DurablePositions;
 use crate::membership::gossip::{GossipRequest, GossipView};
 use crate::membership::peer_health::PeerHealth;
 use crate::metadata::leader_client::LeaderClient;
+use crate::metadata::raft::starting_log::StartingLog;
 use crate::metadata::raft::{ProposeError, Rejection};
 use crate::operator::blocked::BlockedLog;
 use crate::operator::ring_status::RingStatus;
@@ -41,6 +42,8 @@ pub(crate) struct ClusterInner {
     /// Why the node does not serve yet.
     pub(crate) waiting_for: watch::Sender<String>,
     pub(crate) positions: Arc<DurablePositions>,
+    /// Set before the node has a placement to answer with.
+    pub(crate) starting_log: Arc<OnceLock<StartingLog>>,
     pub(crate) connections: Arc<Connections>,
     pub(crate) view: watch::Receiver<GossipView>,
     pub(crate) gossip: mpsc::Sender<GossipRequest>,

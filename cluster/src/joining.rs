@@ -1,9 +1,10 @@
 //! Joining a cluster: `seeds.rs` resolves the join list, `formation.rs` obtains a placement, `disk_check.rs`
-//! detects lost data, and `registration.rs` waits until the cluster accepts the node.
+//! and `divergence.rs` detect rolled-back disks, and `registration.rs` waits until the cluster accepts the node.
 //!
 //! If the data directory does not fit the cluster, the node stops with an error that says why.
 
 pub(crate) mod disk_check;
+mod divergence;
 pub(crate) mod formation;
 pub(crate) mod recovery;
 pub(crate) mod registration;
@@ -11,8 +12,8 @@ pub(crate) mod salvage;
 pub(crate) mod seeds;
 pub(crate) mod stage;
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use saturn_ring::Member;
@@ -23,6 +24,7 @@ use crate::membership::data_dir::{DataDir, NodeRole};
 use crate::membership::durability::DurablePositions;
 use crate::membership::gossip::{GossipRequest, GossipView};
 use crate::membership::metadata_version::MetadataVersion;
+use crate::metadata::raft::starting_log::StartingLog;
 use crate::peers::clients::Connections;
 
 /// The settings and handles that the steps of joining share.
@@ -47,6 +49,8 @@ pub(crate) struct JoinContext {
     /// Publishes the reason why the node is not ready yet.
     pub(crate) waiting_for: watch::Sender<String>,
     pub(crate) positions: Arc<DurablePositions>,
+    /// Set before the node has a placement to answer with.
+    pub(crate) starting_log: Arc<OnceLock<StartingLog>>,
     pub(crate) metadata_version: MetadataVersion,
 }
 

@@ -8,6 +8,7 @@ use saturn_model::ShardId;
 use saturn_proto::operator;
 use saturn_replication::{CoordinatorSettings as ReplicationSettings, PlacementHandle};
 use saturn_ring::{KeyRing, Membership, MembershipConfig, Placement};
+use saturn_storage::GroupLog;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::runtime::Handle;
 use tokio::signal::unix::Signal;
@@ -27,6 +28,7 @@ use crate::membership::gossip::{self, GossipRequest, GossipView};
 use crate::membership::metadata_version::SUPPORTED_VERSION;
 use crate::membership::peer_health::PeerHealth;
 use crate::metadata::leader_client::LeaderClient;
+use crate::metadata::raft::starting_log::StartingLog;
 use crate::metadata::raft::{BootstrapPhase, ControlClient, RaftGroups, Voter};
 use crate::metadata::reconciler::{self, Reconciler};
 use crate::metadata::stalled_voters;
@@ -183,6 +185,7 @@ impl ClusterInner {
             ring,
             stage,
             waiting_for: watch::Sender::new("starting".to_owned()),
+            starting_log: Arc::default(),
             positions: Arc::new(DurablePositions::new(node.engine.clone(), node.me.generation)),
             connections: Arc::new(Connections::new(
                 token.clone(),
@@ -293,6 +296,7 @@ impl ClusterInner {
             streams: TransferSource::new(&self.node.memory),
             memory: self.node.memory.clone(),
             positions: Arc::clone(&self.positions),
+            starting_log: Arc::clone(&self.starting_log),
             peer_health: Arc::clone(&self.peer_health),
             services: self.node.services.clone(),
             recovery: self.participant(),
@@ -346,10 +350,11 @@ impl ClusterInner {
         let mut disk_check = DiskCheck::new(context);
         let (placement, append_locks) = formation::establish(context, &self.node.engine).await?;
         self.healing.placement.get_or_init(|| Arc::clone(&placement));
+        let log = tokio::task::block_in_place(|| self.open_raft_log(&placement.load()))?;
         self.stage.send_replace(JoinStage::Placed(Arc::clone(&placement)));
 
-        disk_check.begin(&placement.load()).await?;
-        let leader_client = self.open_raft_groups(&placement).await?;
+        disk_check.begin(&placement.load(), &self.node.engine, &log).await?;
+        let leader_client = self.open_raft_groups(&placement, log).await?;
         self.stage.send_replace(JoinStage::Registering(leader_client.clone()));
 
         let following = reconciler::sync_placement(leader_client.clone(), self.gossip.clone());
@@ -473,6 +478,7 @@ impl ClusterInner {
             connections: Arc::clone(&self.connections),
             waiting_for: self.waiting_for.clone(),
             positions: Arc::clone(&self.positions),
+            starting_log: Arc::clone(&self.starting_log),
             metadata_version: self.peer_health.metadata_version().clone(),
         }
     }
@@ -488,10 +494,20 @@ impl ClusterInner {
         }
     }
 
+    /// Blocks.
+    fn open_raft_log(&self, placement: &Placement) -> anyhow::Result<Arc<GroupLog>> {
+        let log = Arc::new(salvage::open_raft_log(&self.node.data, placement)?);
+        let starting = StartingLog::read(&log).context("cannot read the Raft log")?;
+        self.starting_log.get_or_init(|| starting);
+        Ok(log)
+    }
+
     /// Opens the Raft groups that this node is in.
-    async fn open_raft_groups(&self, placement: &Arc<PlacementHandle>) -> anyhow::Result<LeaderClient> {
-        let (data, current) = (self.node.data.clone(), placement.load());
-        let log = tokio::task::spawn_blocking(move || salvage::open_raft_log(&data, &current)).await??;
+    async fn open_raft_groups(
+        &self,
+        placement: &Arc<PlacementHandle>,
+        log: Arc<GroupLog>,
+    ) -> anyhow::Result<LeaderClient> {
         let (id, voter) = (self.node.me.id.clone(), Voter::from(self.node.me.generation));
         let (cluster, view) = (placement.load().cluster, self.view.clone());
         let metadata_version = self.peer_health.metadata_version().clone();

@@ -1,8 +1,8 @@
 //! The gRPC service for calls from other nodes.
 
 use std::ops::ControlFlow;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -29,6 +29,7 @@ use crate::membership::durability::DurablePositions;
 use crate::membership::gossip::GossipView;
 use crate::membership::metadata_version::SUPPORTED_VERSION;
 use crate::membership::peer_health::PeerHealth;
+use crate::metadata::raft::starting_log::StartingLog;
 use crate::metadata::raft::{BootstrapPhase, GroupId, ProposeError, RaftGroups, Voter};
 use crate::operator::canary;
 use crate::peers::relay::Route;
@@ -60,6 +61,8 @@ pub(crate) struct PeerService {
     /// The memory budget of all requests.
     pub(crate) memory: MemoryPool,
     pub(crate) positions: Arc<DurablePositions>,
+    /// Set before the node has a placement to answer with.
+    pub(crate) starting_log: Arc<OnceLock<StartingLog>>,
     pub(crate) peer_health: Arc<PeerHealth>,
     /// The services that handle requests and queries from other nodes.
     pub(crate) services: Services,
@@ -128,6 +131,10 @@ impl PeerService {
         let Some(handle) = self.placement() else { return Ok(None) };
         if !caller.cluster.is_empty() {
             check_cluster(&caller.cluster, &handle)?;
+            // It may have changes that a majority has lost, and that this node is about to give up.
+            if !self.positions.is_verified().load(Ordering::Acquire) {
+                return Ok(None);
+            }
         }
         Ok(Some(handle.load()).filter(|placement| placement.fingerprint() != caller.fingerprint))
     }
@@ -491,6 +498,12 @@ impl Peer for PeerService {
         };
         reply.remembered = self.positions.remembered_message(&id, Generation(generation));
         reply.saved = self.positions.saved_message(&id, Generation(generation));
+        if let Some(log) = self.starting_log.get() {
+            reply.may_drop_log = log.is_kept.get().is_none();
+            let has_served = self.peer_health.has_served(&id);
+            let lacking = message.committed.iter().filter(|entry| log.lacks(entry, has_served));
+            reply.lacking_groups = lacking.map(|entry| entry.group).collect();
+        }
         reply.vouches = self.vouches_for(&id, Generation(generation));
         Ok(Response::new(reply))
     }

@@ -6,3 +6,4 @@ mod model;
 mod restores;
 mod segments;
 mod sequences;
+mod snapshots;

@@ -11,10 +11,12 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use saturn_proto::peer::ConfirmRequest;
+use saturn_proto::peer::{ConfirmReply, ConfirmRequest};
 use saturn_ring::{DurablePosition, Liveness, LossCause, Member, NodeId, Placement, has_majority};
+use saturn_storage::{Engine, GroupLog};
 use serde::{Deserialize, Serialize};
 
+use crate::joining::divergence::{LackingVoters, LocalState};
 use crate::joining::{JoinContext, RestartRequired, registration};
 use crate::membership::durability::position_from;
 use crate::metadata::leader_client::LeaderClient;
@@ -30,6 +32,8 @@ const LATE_POLL_EVERY: Duration = Duration::from_millis(500);
 const POSITION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long it waits if gossip has not reported any member yet.
 const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long it waits for the disk checks of members that lack its Raft entries.
+const OTHER_CHECKS_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a node waits before it changes its generation after a loss. If its data directory is a copy and the
 /// original still runs, gossip reports that within this time, and this node ends.
 const RENEWAL_DELAY: Duration = Duration::from_secs(10);
@@ -50,6 +54,7 @@ pub(crate) struct DiskCheck<'a> {
     /// The highest positions that members have reported.
     remembered: DurablePosition,
     saved: DurablePosition,
+    lacking: LackingVoters,
     is_verified: bool,
 }
 
@@ -73,25 +78,47 @@ impl<'a> DiskCheck<'a> {
         }
 
         let none = DurablePosition::default();
-        Self { context, found, answered: BTreeSet::new(), remembered: none, saved: none, is_verified: false }
+        Self {
+            context,
+            found,
+            answered: BTreeSet::new(),
+            remembered: none,
+            saved: none,
+            lacking: LackingVoters::default(),
+            is_verified: false,
+        }
     }
 
     /// Asks the members for a few seconds at most, and concludes if enough have answered.
     ///
     /// # Errors
-    /// [`RestartRequired`] if the node needs a new generation.
-    pub(crate) async fn begin(&mut self, placement: &Placement) -> anyhow::Result<()> {
+    /// [`RestartRequired`] if the node needs a new generation, or has adopted the metadata of the others.
+    pub(crate) async fn begin(
+        &mut self,
+        placement: &Placement,
+        engine: &Engine,
+        log: &GroupLog,
+    ) -> anyhow::Result<()> {
         if !self.context.data.was_member() {
             self.answered.extend(placement.members.iter().map(|member| member.id.clone()));
             return self.conclude().await;
         }
 
         self.ask_for_a_while(placement).await;
-        let voters = Placement::metadata_voters(&placement.members);
-        if self.has_loss() || has_majority(&voters.iter().collect(), |voter| self.has_answered(voter)) {
-            self.conclude().await?;
+        if self.has_loss() {
+            return self.conclude().await;
         }
-        Ok(())
+
+        let voters = Placement::metadata_voters(&placement.members);
+        let is_decided = has_majority(&voters.iter().collect(), |voter| self.has_answered(voter));
+        if is_decided {
+            self.await_other_checks(placement).await;
+        }
+        if let Some(starting) = self.context.starting_log.get() {
+            let state = LocalState { context: self.context, engine, placement, log };
+            state.follow_majority(&self.lacking, starting).await?;
+        }
+        if is_decided { self.conclude().await } else { Ok(()) }
     }
 
     /// Waits until the voters of the member list can elect a leader, and concludes.
@@ -109,7 +136,12 @@ impl<'a> DiskCheck<'a> {
                 || self.is_majority(leader_client)
                 || registration::has_leader(leader_client).await
             {
-                self.ask_for_a_while(&leader_client.placement.load()).await;
+                let placement = leader_client.placement.load();
+                self.ask_for_a_while(&placement).await;
+                if !self.has_loss() {
+                    self.await_other_checks(&placement).await;
+                    anyhow::ensure!(!self.is_ahead_of_others(), RestartRequired);
+                }
                 return self.conclude().await;
             }
             tokio::time::sleep(POLL_EVERY).await;
@@ -125,6 +157,27 @@ impl<'a> DiskCheck<'a> {
             self.check_saved()?;
         }
         std::future::pending().await
+    }
+
+    /// Announces that this node keeps its Raft log, and waits until the members that lack its entries know the same.
+    async fn await_other_checks(&mut self, placement: &Placement) {
+        let Some(log) = self.context.starting_log.get() else { return };
+        log.is_kept.get_or_init(|| true);
+
+        let started = Instant::now();
+        while !self.lacking.undecided(log).is_empty() && started.elapsed() < OTHER_CHECKS_TIMEOUT {
+            tokio::time::sleep(POLL_EVERY).await;
+            let undecided = self.lacking.undecided(log);
+            for (member, reply) in self.call(&undecided, placement).await {
+                self.lacking.update(member, &reply);
+            }
+        }
+    }
+
+    /// Whether the next start has to change Raft groups, which are running by now.
+    fn is_ahead_of_others(&self) -> bool {
+        let Some(log) = self.context.starting_log.get() else { return false };
+        !self.lacking.rolled_back(log).is_empty() || !self.lacking.with_outdated_leader(log).is_empty()
     }
 
     fn has_loss(&self) -> bool {
@@ -177,26 +230,45 @@ impl<'a> DiskCheck<'a> {
 
     /// Asks each member once that has not answered yet and is not down.
     async fn ask(&mut self, placement: &Placement) {
-        let context = self.context;
-        let view = context.view.borrow().clone();
+        let view = self.context.view.borrow().clone();
         let known = self.silent(placement).filter_map(|id| view.member(id));
-        let members: Vec<&Member> =
-            known.filter(|state| state.liveness != Liveness::Down).map(|state| &state.member).collect();
+        let members: Vec<Member> = known
+            .filter(|state| state.liveness != Liveness::Down)
+            .map(|state| state.member.clone())
+            .collect();
 
-        let request =
-            ConfirmRequest { position_only: true, ..registration::confirm_request(placement, &context.me) };
-        let calls = members.iter().map(|member| registration::call_confirm(member, request.clone(), context));
-        for (member, reply) in members.iter().zip(futures::future::join_all(calls).await) {
-            let Ok(reply) = reply else { continue };
+        for (member, reply) in self.call(&members, placement).await {
             self.remembered =
                 self.remembered.max(reply.remembered.as_ref().map(position_from).unwrap_or_default());
             self.saved = self.saved.max(reply.saved.as_ref().map(position_from).unwrap_or_default());
+            self.lacking.update(member, &reply);
             self.answered.insert(member.id.clone());
         }
     }
 
+    /// Returns the members that reply.
+    async fn call<'m>(
+        &self,
+        members: &'m [Member],
+        placement: &Placement,
+    ) -> Vec<(&'m Member, ConfirmReply)> {
+        let context = self.context;
+        let request = |member: &Member| {
+            let committed = context.starting_log.get().map(|log| log.entries_for(member.generation.into()));
+            let request = registration::confirm_request(placement, &context.me);
+            ConfirmRequest { position_only: true, committed: committed.unwrap_or_default(), ..request }
+        };
+
+        let calls = members.iter().map(|member| registration::call_confirm(member, request(member), context));
+        let replies = members.iter().zip(futures::future::join_all(calls).await);
+        replies.filter_map(|(member, reply)| Some((member, reply.ok()?))).collect()
+    }
+
     async fn conclude(&mut self) -> anyhow::Result<()> {
         let context = self.context;
+        if let Some(log) = context.starting_log.get() {
+            log.is_kept.get_or_init(|| !self.has_loss());
+        }
         if self.has_loss() {
             tracing::error!(
                 remembered = %self.remembered, found = %self.found,

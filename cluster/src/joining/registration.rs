@@ -35,7 +35,7 @@ pub(super) fn confirm_request(placement: &Placement, me: &Member) -> ConfirmRequ
         node: me.id.to_string(),
         generation: bytes::Bytes::copy_from_slice(me.generation.0.as_bytes()),
         speaks: SUPPORTED_VERSION,
-        position_only: false,
+        ..ConfirmRequest::default()
     }
 }
 
@@ -255,7 +255,7 @@ async fn request_verdict(leader_client: &LeaderClient) -> Result<(NodeId, Confir
                 node: leader_client.me.to_string(),
                 generation: bytes::Bytes::copy_from_slice(leader_client.voter.0.as_bytes()),
                 speaks: SUPPORTED_VERSION,
-                position_only: false,
+                ..ConfirmRequest::default()
             };
             match tokio::time::timeout(VERDICT_TIMEOUT, client.confirm(message)).await {
                 Ok(Ok(reply)) => reply.into_inner(),

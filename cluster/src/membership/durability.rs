@@ -114,6 +114,11 @@ impl DurablePositions {
         let started = Instant::now();
         loop {
             tokio::time::sleep(SAVE_EVERY).await;
+            // If the node restarts before it is verified, its peers must not take these for positions of earlier runs.
+            if !self.is_verified.load(Ordering::Acquire) {
+                continue;
+            }
+
             let heard = self.heard();
             if started.elapsed() > SAVED_KEPT_FOR {
                 self.saved.lock().retain(|directory, _| !heard.contains_key(directory));

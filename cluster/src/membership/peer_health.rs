@@ -64,6 +64,8 @@ struct PeerState {
     /// The stalled voters of the Raft groups that it leads.
     stalled_voters: Vec<(ShardId, NodeId)>,
     health: Option<peer::ServiceHealth>,
+    /// Whether it has sent a heartbeat since this node started. Nodes do that once they serve.
+    has_served: bool,
     /// Whether gossip reports it down.
     is_down: bool,
 }
@@ -427,8 +429,14 @@ impl PeerHealth {
     pub(crate) fn handle_heartbeat(&self, heartbeat: peer::Greeting, cluster: ClusterId) -> peer::Greeting {
         if let Ok(node) = NodeId::new(&heartbeat.node) {
             self.observe(&node, heartbeat, None);
+            self.peers.write().entry(node).or_default().has_served = true;
         }
         self.heartbeat(cluster, 0)
+    }
+
+    /// Whether another node has served at any time since this one started.
+    pub(crate) fn has_served(&self, node: &NodeId) -> bool {
+        self.peers.read().get(node).is_some_and(|other| other.has_served)
     }
 
     pub(crate) fn observe(&self, node: &NodeId, heartbeat: peer::Greeting, clock: Option<PeerClock>) {
@@ -456,8 +464,8 @@ impl PeerHealth {
             if peer_state.last_contact.is_some() && !peer_state.is_down {
                 self.catch_up.request_repair();
             }
-            *peer_state =
-                PeerState { started, unreachable: peer_state.unreachable.take(), ..PeerState::default() };
+            let PeerState { unreachable, has_served, .. } = std::mem::take(peer_state);
+            *peer_state = PeerState { started, unreachable, has_served, ..PeerState::default() };
         }
         peer_state.last_contact = Some(Instant::now());
         peer_state.supported_version = speaks;

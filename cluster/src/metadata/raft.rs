@@ -25,6 +25,7 @@ mod pre_vote;
 pub(crate) mod region_codec;
 pub(crate) mod reseed;
 mod settings_rows;
+pub(crate) mod starting_log;
 mod state_machine;
 mod types;
 
@@ -109,7 +110,11 @@ pub(crate) struct RaftGroups {
 
 impl RaftGroups {
     /// Opens all groups that the log contains.
-    pub(crate) async fn open(me: Voter, log: GroupLog, control: ControlClient) -> anyhow::Result<Arc<Self>> {
+    pub(crate) async fn open(
+        me: Voter,
+        log: impl Into<Arc<GroupLog>>,
+        control: ControlClient,
+    ) -> anyhow::Result<Arc<Self>> {
         let config = openraft::Config {
             cluster_name: "saturn".into(),
             // With ticks off, these values only set the timeouts of calls, and the lease that `handlers.rs` ends.
@@ -126,10 +131,11 @@ impl RaftGroups {
             enable_elect: false,
             ..openraft::Config::default()
         };
+        let log = log.into();
         let known = log.groups().context("cannot read the Raft log")?;
         let groups = Arc::new(Self {
             me,
-            log: Arc::new(log),
+            log,
             config: Arc::new(config.validate()?),
             control,
             groups: RwLock::default(),
@@ -339,6 +345,11 @@ impl RaftGroups {
     }
 
     async fn bootstrap_group(&self, id: GroupId, voters: BTreeSet<Voter>) -> anyhow::Result<()> {
+        // It may exist already, with other first voters.
+        if starting_log::was_abandoned(&self.log, id)? {
+            return Ok(());
+        }
+
         self.join(id).await?;
         let Some(group) = self.group(id) else { return Ok(()) };
         let nodes: BTreeMap<Voter, EmptyNode> =

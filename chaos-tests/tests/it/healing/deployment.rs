@@ -4,9 +4,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, LogTolerance, eventually, placement};
+use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, LogTolerance, Signal, eventually, placement};
 use serde_json::Value;
 
+use super::damage::copy_dir;
 use super::model::{Batch, Model};
 
 pub(super) const TENANT: &str = "healing";
@@ -79,6 +80,24 @@ impl Deployment {
         Ok(())
     }
 
+    fn snapshot_dir(&self, node: usize) -> PathBuf {
+        self.cluster.dir().join(format!("snapshot-{node}"))
+    }
+
+    /// Copies a node's data directory as of one moment.
+    pub(super) fn take_snapshot(&mut self, node: usize) -> Result<()> {
+        let signal = |cluster: &mut Cluster, signal| {
+            cluster.process(node).map_or(Ok(()), |process| process.signal(signal))
+        };
+        signal(&mut self.cluster, Signal::Stop)?;
+        copy_dir(&self.data_dir(node), &self.snapshot_dir(node))?;
+        signal(&mut self.cluster, Signal::Continue)
+    }
+
+    pub(super) fn restore_snapshot(&self, node: usize) -> Result<()> {
+        copy_dir(&self.snapshot_dir(node), &self.data_dir(node))
+    }
+
     pub(super) async fn missing_ranges(&self) -> Result<Vec<Value>> {
         let response = self.endpoint(self.running()[0]).get("/api/v1/status/shards/missing", &[]).await?;
         // Release 0.3.0 has none.
@@ -139,7 +158,8 @@ impl Deployment {
             }
             tokio::time::sleep(CHECK_EVERY).await;
         }
-        placement::equal_replicas(&self.cluster, &self.members).await
+        placement::equal_replicas(&self.cluster, &self.members).await?;
+        self.cluster.check_logs()
     }
 
     /// The number of scrubs of each node. Fails if one has a problem.

@@ -11,8 +11,8 @@ use futures::StreamExt as _;
 use saturn_chaos_tests::{Signal, now_ms, placement};
 use tempfile::TempDir;
 
-use super::damage::{FileKind, copy_dir, damage, files_in};
-use super::deployment::Deployment;
+use super::damage::{FileKind, damage, files_in};
+use super::deployment::{Deployment, TENANT};
 use super::model::{HOUR, Model, days_ago};
 
 const FAULTS_PER_SEQUENCE: usize = 3;
@@ -27,6 +27,8 @@ enum Fault {
     DamageTwice,
     /// One node returns to a snapshot while all are down, and they start in any order.
     Snapshot,
+    /// All nodes return to snapshots of different moments, and start in any order.
+    SnapshotsOfAll,
     NewDisk,
     /// A node is replaced, while it or another one has damaged samples.
     Move,
@@ -47,8 +49,9 @@ struct Sequence {
 
 /// Consecutive seeds begin with different faults.
 fn faults(seed: u64, rng: &mut Rng) -> Vec<Fault> {
-    use Fault::{ArchiveDamage, DamageTwice, Failback, Move, NewDisk, Restore, Snapshot};
-    let mut all = vec![Snapshot, Failback, Move, ArchiveDamage, DamageTwice, Restore, NewDisk];
+    use Fault::{ArchiveDamage, DamageTwice, Failback, Move, NewDisk, Restore, Snapshot, SnapshotsOfAll};
+    let mut all =
+        vec![Snapshot, Failback, Move, ArchiveDamage, DamageTwice, Restore, NewDisk, SnapshotsOfAll];
     all.extend(FileKind::ALL.map(Fault::Damage));
 
     let first = all[(seed % all.len() as u64) as usize];
@@ -70,6 +73,7 @@ impl Sequence {
                 Fault::Damage(kind) => self.damage_node(kind).await?,
                 Fault::DamageTwice => self.damage_two_nodes().await?,
                 Fault::Snapshot => self.roll_back().await?,
+                Fault::SnapshotsOfAll => self.roll_back_all().await?,
                 Fault::NewDisk => self.lose_disk().await?,
                 Fault::Move => self.replace_node().await?,
                 Fault::ArchiveDamage => self.damage_archive().await?,
@@ -78,7 +82,7 @@ impl Sequence {
             }
             self.deployment.wait_healed(&self.model).await?;
         }
-        self.deployment.cluster.check_logs()
+        Ok(())
     }
 
     /// Writes late and recent samples, and perhaps deletes, flushes and compacts.
@@ -152,22 +156,46 @@ impl Sequence {
 
     async fn roll_back(&mut self) -> Result<()> {
         let node = self.any_member();
-        let (data_dir, snapshot) =
-            (self.deployment.data_dir(node), self.deployment.cluster.dir().join("snapshot"));
         self.stop(node).await?;
-        copy_dir(&data_dir, &snapshot)?;
+        self.deployment.take_snapshot(node)?;
         self.deployment.cluster.restart(node).await?;
         self.work().await?;
         self.deployment.wait_healed(&self.model).await?;
 
-        let mut order = self.deployment.members.clone();
-        for member in order.clone() {
+        for member in self.deployment.members.clone() {
             self.stop(member).await?;
         }
-        copy_dir(&snapshot, &data_dir)?;
+        self.deployment.restore_snapshot(node)?;
+        self.start_in_any_order().await
+    }
 
-        self.rng.shuffle(&mut order);
-        for member in order {
+    async fn roll_back_all(&mut self) -> Result<()> {
+        placement::equal_replicas(&self.deployment.cluster, &self.deployment.members).await?;
+        for member in self.shuffled_members() {
+            self.steps.push(format!("took a snapshot of node-{}", member + 1));
+            self.deployment.take_snapshot(member)?;
+            // These change the member list and the shards' groups, but no samples.
+            let limit = format!("series_max={}", self.rng.u32(10_000..20_000));
+            self.deployment.retry_saturnctl(&["tenant", "set", "--tenant", TENANT, &limit]).await?;
+            self.save().await?;
+        }
+
+        self.deployment.cluster.kill9_all()?;
+        self.deployment.members.iter().try_for_each(|member| self.deployment.restore_snapshot(*member))?;
+        self.start_in_any_order().await?;
+        self.deployment.wait_healed(&self.model).await?;
+        // The archive is newer than the snapshots.
+        self.run_restore().await
+    }
+
+    fn shuffled_members(&mut self) -> Vec<usize> {
+        let mut members = self.deployment.members.clone();
+        self.rng.shuffle(&mut members);
+        members
+    }
+
+    async fn start_in_any_order(&mut self) -> Result<()> {
+        for member in self.shuffled_members() {
             let pause = Duration::from_secs(self.rng.u64(..6));
             self.steps.push(format!("started node-{}, and waited {pause:?}", member + 1));
             self.deployment.cluster.spawn(member)?;

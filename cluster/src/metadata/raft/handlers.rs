@@ -10,6 +10,7 @@ use super::RaftGroups;
 use super::codec::SnapshotMessage;
 use super::format::{decode, encode};
 use super::network::BootstrapPhase;
+use super::starting_log::was_abandoned;
 use super::types::{GroupId, ProposeError, Types, Voter};
 use crate::peers::wire;
 
@@ -53,6 +54,9 @@ impl RaftGroups {
             }
             peer::RaftKind::Vote => {
                 check_disk()?;
+                let is_empty = group.raft.metrics().borrow().last_log_index.unwrap_or(0) == 0;
+                let has_forgotten = is_empty && was_abandoned(&self.log, id)?;
+                anyhow::ensure!(!has_forgotten, "this node has given up its log of {id}");
                 encode(&self.vote(id, &group.raft, decode(payload)?).await?, metadata_version)
             }
             peer::RaftKind::Snapshot => {

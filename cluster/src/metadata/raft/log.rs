@@ -22,6 +22,8 @@ use crate::membership::metadata_version::MetadataVersion;
 pub(super) const VOTE: u8 = 0;
 /// Key of the id of the last purged entry.
 pub(super) const PURGED: u8 = 1;
+/// Key of the mark that this node has once given up its copy of the group (`starting_log.rs`).
+pub(super) const ABANDONED: u8 = 3;
 
 /// The Raft log of one group. Clones share the database.
 #[derive(Clone)]

@@ -88,6 +88,7 @@ async fn serve(replica: Replica) -> SocketAddr {
         restart: Arc::default(),
     };
     let service = PeerService {
+        starting_log: Arc::default(),
         me,
         recovery,
         view: watch::channel(GossipView::default()).1,
