@@ -130,8 +130,8 @@ fn write_shards(configs: &TenantConfigs, id: &TenantId, initial: u16) -> WriteSh
 #[cfg(test)]
 mod tests {
     use saturn_ring::{
-        ClusterCommand, ClusterId, ClusterMeta, Generation, MemberChange, NodeId, PlacementMember, SHARDS,
-        Zone,
+        ClusterCommand, ClusterId, ClusterMeta, EarlierShardSize, Generation, MemberChange, NodeId,
+        PlacementMember, SHARDS, TenantShardSize, Zone,
     };
     use uuid::Uuid;
 
@@ -158,5 +158,15 @@ mod tests {
         placement.tenants = meta.tenants;
         let second = handles.get(&placement, &tenant);
         assert_eq!((second.write_shards.at(0).len(), second.read_shards.len()), (4, 16));
+    }
+
+    #[test]
+    fn a_late_sample_goes_to_the_shards_of_its_time() {
+        let mut configs = TenantConfigs::default();
+        configs.default.shard_size = Some(TenantShardSize::new(4, 16));
+        configs.default.earlier_shard_sizes = vec![EarlierShardSize { until_ms: 100, written: 8 }];
+
+        let shards = write_shards(&configs, &TenantId::new("demo").expect("valid"), 16);
+        assert_eq!([i64::MIN, 99, 100].map(|time_ms| shards.at(time_ms).len()), [8, 8, 4]);
     }
 }

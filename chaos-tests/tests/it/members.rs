@@ -1,5 +1,6 @@
 //! Tests cluster membership: joins, departures, shard moves, recovery and conflicting settings.
 
+mod admitted_series;
 pub(crate) mod cells;
 pub(crate) mod cluster_secret;
 pub(crate) mod formats;

@@ -78,6 +78,14 @@ async fn a_downsampled_day_survives_an_outage_and_new_disks() -> Result<()> {
     for node in &nodes {
         ensure!(count(node, day).await? == "721", "{}", node.url());
     }
+
+    // A deletion of one minute takes its whole interval.
+    let [start, end] = [0, MINUTE].map(|offset| ((day + 7 * HOUR + 5 * MINUTE + offset) / 1000).to_string());
+    let form = [("match[]", "queue_length".to_owned()), ("start", start), ("end", end)];
+    nodes[0].post_form("/api/v1/admin/tsdb/delete_series", &form).await?.check(204, "")?;
+    let result = nodes[0].query("count_over_time(queue_length[1d])", day + DAY).await?;
+    ensure!(result.warnings.concat().contains("may have removed more samples"), "{result:?}");
+    nodes[0].query("count_over_time(queue_length[6h])", day + DAY).await?.complete()?;
     cluster.finish().await
 }
 
