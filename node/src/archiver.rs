@@ -32,6 +32,7 @@ use tokio::sync::{Notify, OwnedMutexGuard};
 
 use crate::config::ArchiveConfig;
 use metrics::ArchiveMetrics;
+use restore::job::RestoreJob;
 use restore::progress::RestoreProgress;
 use schedule::{RoundPlan, Schedule};
 
@@ -248,6 +249,13 @@ impl Archiver {
         self.metrics.done.set(now_ms as f64 / 1000.0);
     }
 
+    /// A restore outdates the results of earlier rounds.
+    fn reset_progress(&self) {
+        let mut progress = self.progress.lock();
+        progress.error = None;
+        progress.covered_ms = None;
+    }
+
     /// Records what a round has left undone. Returns whether another one should follow soon.
     fn record_problems(&self, archived: anyhow::Result<Vec<PendingObjectReport>>, plan: RoundPlan) -> bool {
         let mut progress = self.progress.lock();
@@ -401,6 +409,9 @@ impl Archiver {
         report.restore = self.restore_report();
         report.restoring_ranges = cluster.restoring_ranges() as u64;
         for lead in cluster.leaderships() {
+            let job = RestoreJob::read(&cluster, lead.shard).ok().flatten();
+            report.partly_restored_shards += u64::from(job.is_some_and(|job| job.is_partial));
+
             let entries = cluster.read_entries(lead.shard, PREFIX).unwrap_or_default();
             let objects: BTreeMap<_, _> = read_index(&entries).objects;
             let spans = objects.iter().filter_map(|(key, object)| Some((ArchiveSpan::of_key(key)?, object)));

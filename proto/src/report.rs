@@ -9,8 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use archive::{
-    ArchiveNodeReport, ArchiveReport, PendingObjectReport, RestorePlanReport, RestoreReport,
-    UndoneDeletionReport,
+    ArchiveNodeReport, ArchiveReport, DeletionReport, PendingObjectReport, RestorePlanReport, RestoreReport,
 };
 pub use missing::{MissingRangeReport, MissingState};
 

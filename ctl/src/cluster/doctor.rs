@@ -170,7 +170,11 @@ fn archive_findings(node: &ArchiveNodeReport) -> Vec<Finding> {
     let cleanup = node.cleanup_error.iter().map(|error| {
         finding(Severity::Warn, &node.node, "archive", format!("old objects are not removed: {error}"))
     });
-    upload.chain(cleanup).chain(restore).collect()
+    let partial = (node.partly_restored_shards > 0).then(|| {
+        let detail = "only some archived samples are restored, and queries omit the others: run `saturnctl archive restore`";
+        finding(Severity::Warn, &node.node, "restore", detail.to_owned())
+    });
+    upload.chain(cleanup).chain(restore).chain(partial).collect()
 }
 
 /// Returns the findings about a member, and its report if it responded.

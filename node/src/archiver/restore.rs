@@ -8,6 +8,7 @@
 //!
 //! All progress is in the shard's Raft group, so it survives restarts and moves.
 
+mod description;
 mod earlier_release;
 mod entries;
 mod fetch;

@@ -32,8 +32,8 @@ pub(crate) enum ArchiveRequest {
     BeginRestore(Box<RestoreRequest>),
     /// Announces that all shards have the job with this id.
     RestoreStarted(Uuid),
-    /// Returns the deletions in a shard's index.
-    ListDeletions,
+    /// Returns a shard's index.
+    ReadIndex,
     /// Starts a restore in release 0.3.0.
     Restore(serde_json::Value),
     /// Drops archived days before their retention ends.
@@ -76,12 +76,13 @@ pub(crate) async fn handle(
         }
         ArchiveRequest::RestoreStarted(id) => {
             archiver.restores.lock().begin(id);
+            archiver.reset_progress();
             archiver.restore_wake.notify_one();
             encode_json(&())
         }
-        ArchiveRequest::ListDeletions => {
+        ArchiveRequest::ReadIndex => {
             let (index, _) = read_shard_index(&archiver.state.cluster()?, call.leadership()?.shard)?;
-            encode_json(&Vec::from_iter(index.deletions.into_values()))
+            encode_json(&index)
         }
         ArchiveRequest::Restore(plan) => {
             archiver.store_earlier_restore(&plan).map_err(ServiceError::unavailable)?;

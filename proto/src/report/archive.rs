@@ -56,6 +56,9 @@ pub struct ArchiveNodeReport {
     /// The time ranges that any replica has yet to restore, as far as this node knows.
     #[serde(default)]
     pub restoring_ranges: u64,
+    /// The number of this node's shards that have only been restored with a tenant, selector or time range.
+    #[serde(default)]
+    pub partly_restored_shards: u64,
     /// The time before which the archive has the samples of this node's shards (Unix milliseconds).
     #[serde(default)]
     pub covered_ms: Option<i64>,
@@ -104,14 +107,22 @@ pub struct RestorePlanReport {
     pub takes_over: bool,
     /// Whether tenant settings, keys, rules and dashboards are restored too.
     pub restores_settings: bool,
+    /// Whether the nodes will still lack archived samples, because the restore is limited.
+    pub leaves_samples: bool,
     /// The deletions whose samples come back.
-    pub undone_deletions: Vec<UndoneDeletionReport>,
+    pub undone_deletions: Vec<DeletionReport>,
+    /// The deletions of this cluster or of the archive's owner that the restore applies to the samples of the other.
+    pub repeated_deletions: Vec<DeletionReport>,
+    /// Whether the archive has forgotten deletions, which the restore may undo too.
+    pub has_unlisted_deletions: bool,
+    /// The objects that are not restored, because no catalogue lists them.
+    pub unlisted_objects: Vec<String>,
 }
 
-/// A deletion that a restore would undo.
+/// A deletion that a restore would undo or repeat.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct UndoneDeletionReport {
+pub struct DeletionReport {
     /// About when it was made (Unix milliseconds), if that is known.
     pub deleted_ms: Option<i64>,
     /// The tenant.

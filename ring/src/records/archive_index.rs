@@ -75,6 +75,9 @@ pub struct ArchiveDeletion {
     /// When it was first stored (Unix milliseconds), shortly after it was made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at_ms: Option<i64>,
+    /// The first revision whose catalogue lists it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u64>,
 }
 
 impl ArchiveDeletion {
@@ -107,6 +110,7 @@ impl From<&Deletion> for ArchiveDeletion {
             objects: None,
             id: Some(deletion.id),
             at_ms: None,
+            revision: None,
         }
     }
 }

@@ -8,7 +8,7 @@ use saturn_storage::KeyValue;
 
 use crate::bucket::{Bucket, ListedObject};
 use crate::error::ArchiveError;
-use crate::index::{CLUSTER, SHARD_STORE};
+use crate::index::{ArchiveSpan, CLUSTER, SHARD_STORE, objects_in, shard_directory, term_of};
 
 /// A catalogue that was read from the bucket.
 #[derive(Clone, Debug)]
@@ -53,6 +53,20 @@ impl Catalogue {
             revision,
             content: content.map_err(|_| ArchiveError::corrupt(&name, "it is no catalogue"))?,
         })
+    }
+
+    /// The objects in a shard's listing that this catalogue's cluster wrote, for times of which it lists nothing. A later
+    /// catalogue is then missing, or still to be written.
+    pub fn unlisted_objects(&self, shard: ShardId, listing: &[ListedObject]) -> Vec<String> {
+        let ArchiveCatalogue { cluster, index, .. } = &self.content;
+        let directory = shard_directory(shard) + "/";
+        let span_of = |name: &str| ArchiveSpan::of_key(name.strip_prefix(&directory)?.rsplit_once('.')?.0);
+        let is_unlisted = |name: &&String| {
+            term_of(name, *cluster).is_some_and(|term| term > 0)
+                && !index.replaced.contains_key(*name)
+                && span_of(name).is_some_and(|span| objects_in(index, span.range()).is_empty())
+        };
+        listing.iter().map(|found| &found.name).filter(is_unlisted).cloned().collect()
     }
 
     /// The cluster's settings as JSON. Only the catalogues of shard 0 list them.

@@ -83,3 +83,18 @@ impl ArchiveError {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_concerns_one_object_and_is_no_outage() {
+        let denied = object_store::Error::PermissionDenied { path: "day".into(), source: "offline".into() };
+        let refused = ArchiveError::from_store("day", "read", denied);
+        assert!(!refused.is_loss(), "the object still exists");
+
+        let refused = anyhow::Error::from(refused);
+        assert!(ArchiveError::is_lost_object(&refused) && !ArchiveError::is_outage(&refused));
+    }
+}

@@ -50,7 +50,7 @@ pub use index::{
 pub use object::{ObjectDirectory, ObjectSummary, ObjectWriter, RowLocation};
 pub use ownership::{NotOwner, Owner};
 pub use parquet_writer::ParquetWriter;
-pub use planning::due_before;
+pub use planning::{due_before, lists_deletions_since};
 pub use reader::ObjectReader;
 pub use upload::{ArchiveLeaderState, ArchiveRound, PendingObject, ShardGroup};
 pub use view::ArchiveView;

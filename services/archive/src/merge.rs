@@ -4,7 +4,7 @@
 //! The result has every object of the catalogue that the index has not replaced itself. The deletions of each side
 //! apply to the samples of the other.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashSet};
 
 use saturn_model::{Selection, TimestampMs};
 use saturn_ring::{ArchiveDeletion, ArchiveIndex, ArchivedObject, TimeRanges};
@@ -45,14 +45,15 @@ pub struct Merged {
     pub displaced: ArchiveIndex,
 }
 
-/// The selections of a deletion, without the times after it. Those samples were written later.
-fn until_it_was_made(deletion: &ArchiveDeletion) -> Vec<Selection> {
+/// A deletion without the times after it, if any are left. Those samples were written later.
+fn until_it_was_made(deletion: &ArchiveDeletion) -> Option<ArchiveDeletion> {
     let made = TimestampMs(deletion.at_ms.unwrap_or(i64::MAX));
     let limited = deletion
         .selections
         .iter()
         .map(|selection| Selection { end: selection.end.min(made), ..selection.clone() });
-    limited.filter(|selection| selection.start <= selection.end).collect()
+    let selections: Vec<Selection> = limited.filter(|selection| selection.start <= selection.end).collect();
+    (!selections.is_empty()).then(|| ArchiveDeletion { selections, ..deletion.clone() })
 }
 
 /// Whether an index has a deletion. One without an id is recognized only within a cluster.
@@ -63,11 +64,35 @@ pub fn knows(index: &ArchiveIndex, deletion: &ArchiveDeletion) -> bool {
     })
 }
 
-/// The deletions of a catalogue that a shard has not made. It must make them before the merge.
-pub fn unknown_deletions(own: &ArchiveIndex, theirs: &ArchiveIndex) -> BTreeMap<Uuid, Vec<Selection>> {
-    let unknown = theirs.deletions.values().filter(|deletion| !knows(own, deletion));
-    let selections = unknown.filter_map(|deletion| Some((deletion.id?, until_it_was_made(deletion))));
-    selections.filter(|(_, selections)| !selections.is_empty()).collect()
+/// The deletions of a catalogue that a shard has not made, up to their time. It must make them before the merge.
+pub fn unknown_deletions(own: &ArchiveIndex, theirs: &ArchiveIndex) -> Vec<ArchiveDeletion> {
+    let unknown = theirs.deletions.values().filter(|deletion| deletion.id.is_some() && !knows(own, deletion));
+    unknown.filter_map(until_it_was_made).collect()
+}
+
+/// The deletions of a shard that the writer of a catalogue cannot have made, up to their time.
+///
+/// It has made those that had reached the bucket, even if it has forgotten them, and those that its operator has
+/// repeated. Applying them again would remove the samples that it has received since.
+pub fn unseen_deletions(own: &ArchiveIndex, theirs: &ArchiveIndex) -> Vec<ArchiveDeletion> {
+    let was_listed =
+        |deletion: &ArchiveDeletion| deletion.revision.is_some_and(|revision| revision <= own.listed);
+    let unlisted =
+        own.deletions.values().filter(|deletion| !was_listed(deletion) && !knows(theirs, deletion));
+
+    let without_repeated = |mut deletion: ArchiveDeletion| {
+        let later = theirs.deletions.values().filter(|later| later.at_ms > deletion.at_ms);
+        let repeated: Vec<&Selection> = later.flat_map(|later| &later.selections).collect();
+        deletion.selections.retain(|selection| !repeated.iter().any(|repeated| covers(repeated, selection)));
+        (!deletion.selections.is_empty()).then_some(deletion)
+    };
+    unlisted.filter_map(until_it_was_made).filter_map(without_repeated).collect()
+}
+
+fn covers(outer: &Selection, inner: &Selection) -> bool {
+    let has_series =
+        outer.tenant == inner.tenant && outer.matchers.iter().all(|matcher| inner.matchers.contains(matcher));
+    has_series && outer.start <= inner.start && inner.end <= outer.end
 }
 
 fn day_of(span: ArchiveSpan) -> i64 {
@@ -157,14 +182,9 @@ impl Merge<'_> {
             of_catalogue.filter(|deletion| !deletion.is_finished() || !knows(self.own, deletion));
 
         let all = BTreeSet::from_iter(adopted.objects.values().map(|object| object.revision));
-        let unseen =
-            self.own.deletions.values().filter(|deletion| !knows(self.theirs, deletion)).map(|deletion| {
-                let selections = until_it_was_made(deletion);
-                with_objects(
-                    adopted,
-                    &ArchiveDeletion { selections, objects: Some(all.clone()), ..deletion.clone() },
-                )
-            });
+        let unseen = unseen_deletions(self.own, self.theirs).into_iter().map(|deletion| {
+            with_objects(adopted, &ArchiveDeletion { objects: Some(all.clone()), revision: None, ..deletion })
+        });
 
         for deletion in of_catalogue.chain(unseen.filter(|deletion| !deletion.is_finished())) {
             let key = format!("inherited-{}", Uuid::new_v4().simple());
@@ -206,13 +226,14 @@ mod tests {
     }
 
     fn deletion(id: u128, number: u64, at_ms: i64) -> ArchiveDeletion {
-        let selections = vec![Selection::whole_tenant(TenantId::new("t").unwrap())];
+        let selections = vec![Selection::whole_tenant(TenantId::new(&format!("t{id}")).unwrap())];
         ArchiveDeletion {
             number,
             selections,
             objects: Some([].into()),
             id: Some(Uuid::from_u128(id)),
             at_ms: Some(at_ms),
+            revision: None,
         }
     }
 
@@ -254,13 +275,34 @@ mod tests {
 
         let unknown = unknown_deletions(&own, &theirs);
         assert_eq!(
-            Vec::from_iter(unknown.iter().map(|(id, selections)| (id.as_u128(), selections[0].end.0))),
-            [(3, 77)]
+            Vec::from_iter(unknown.iter().map(|deletion| (deletion.number, deletion.selections[0].end.0))),
+            [(4, 77)]
         );
 
         let merged = merge(&own, &theirs).index;
         let pending =
             sample_objects(&merged).map(|(span, object)| pending_deletions(&merged, span, object).len());
         assert_eq!(Vec::from_iter(pending), [1, 0]);
+    }
+
+    #[test]
+    fn a_deletion_that_the_other_side_has_forgotten_or_repeated_does_not_apply_again() {
+        let made = ArchiveDeletion { revision: Some(7), ..deletion(1, 3, DAY_MS) };
+        let own = |listed| ArchiveIndex {
+            listed,
+            deletions: [("a".to_owned(), made.clone())].into(),
+            ..index(&[], &[])
+        };
+        let mut theirs = index(&[("day/1970-01-01", "t11")], &[]);
+        assert_eq!([6, 7].map(|listed| unseen_deletions(&own(listed), &theirs).len()), [1, 0]);
+
+        // The shard has made the deletions of the catalogue before the merge.
+        for (at_ms, unseen) in [(DAY_MS - 1, 1), (DAY_MS + 1, 0)] {
+            let other = ArchiveDeletion { id: Some(Uuid::max()), at_ms: Some(at_ms), ..made.clone() };
+            let mut own = own(6);
+            own.deletions.insert("b".to_owned(), other.clone());
+            theirs.deletions.insert("b".to_owned(), other);
+            assert_eq!(unseen_deletions(&own, &theirs).len(), unseen);
+        }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use saturn_model::{Selection, WINDOW_MS};
-use saturn_ring::{ArchiveIndex, ArchivedObject};
+use saturn_ring::{ArchiveCatalogue, ArchiveIndex, ArchivedObject};
 use saturn_storage::{ArchiveBackend as _, ArchivedRow, has_selected_series};
 
 use crate::index::{
@@ -20,6 +20,13 @@ const GRACE_MS: i64 = 3_600_000;
 /// restores.
 const HISTORY_MS: i64 = 30 * DAY_MS;
 const HISTORY_MAX: usize = 100;
+
+/// Whether a catalogue lists all deletions that were made since a time.
+pub fn lists_deletions_since(catalogue: &ArchiveCatalogue, since_ms: i64) -> bool {
+    let times = catalogue.index.deletions.values().filter_map(|deletion| deletion.at_ms);
+    let is_full = times.filter(|made_ms| *made_ms > since_ms).count() >= HISTORY_MAX;
+    catalogue.shards.is_some() && !is_full && since_ms >= catalogue.at_ms - HISTORY_MS
+}
 
 /// The time before which a regular round at `now_ms` archives all samples.
 pub fn due_before(now_ms: i64) -> i64 {
@@ -157,6 +164,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
         for (key, known) in self.index.deletions.clone() {
             let mut deletion = with_objects(&self.index, &known);
             deletion.at_ms = known.at_ms.or(Some(self.round.now_ms));
+            deletion.revision = known.revision.or(Some(self.index.revision() + 1));
             if known.objects.is_none() {
                 let mut affected = BTreeSet::new();
                 for (span, object) in sample_objects(&self.index).collect::<Vec<_>>() {

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use saturn_chaos_tests::now_ms;
+use saturn_chaos_tests::{eventually, now_ms};
+use serde_json::Value;
 
-use super::damage::copy_dir;
-use super::deployment::{Deployment, TENANT};
+use super::damage::{copy_dir, files_in};
+use super::deployment::{Deployment, LIMIT, TENANT};
 use super::model::{HOUR, Model, days_ago};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -69,5 +70,84 @@ async fn a_restore_from_half_an_archive_fails_and_resumes() -> Result<()> {
     copy_dir(&archive.path().join("shards/0001"), &archive.path().join("rest"))?;
     std::fs::rename(archive.path().join("rest"), copy.path().join("shards/0001"))?;
     restored.wait_healed(&model).await?;
+    restored.cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_maximum_lag_uploads_open_windows_without_a_command() -> Result<()> {
+    let archive = tempfile::tempdir()?;
+    let mut original = Deployment::start(1, Some(archive.path()), &["--archive.lag-max=5m"]).await?;
+    let mut model = Model::new(1);
+    original.write(&model.add(5, now_ms() / 1000 * 1000 - HOUR, 1)).await?;
+
+    // A new leader does not wait for the lag to grow.
+    let written = now_ms();
+    original.cluster.terminate(0).await?;
+    original.cluster.restart(0).await?;
+    eventually("the archive covers the write", LIMIT, async || {
+        let status: Value =
+            serde_json::from_str(&original.saturnctl(&["archive", "status", "-o", "json"]).await?)?;
+        Ok(status["nodes"][0]["coveredMs"].as_i64().filter(|covered_ms| *covered_ms >= written))
+    })
+    .await?;
+    original.cluster.finish().await?;
+
+    let mut restored = Deployment::start(1, Some(archive.path()), &[]).await?;
+    restored.saturnctl(&["archive", "restore", "--yes"]).await?;
+    ensure!(restored.check(&model).await?.is_none());
+    restored.cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_promoted_rehearsal_repeats_the_later_deletions() -> Result<()> {
+    let archive = tempfile::tempdir()?;
+    let production = Deployment::start(1, Some(archive.path()), &[]).await?;
+    let mut model = Model::new(10);
+    let [kept, deleted] = [(); 2].map(|()| model.add(10, days_ago(3), 24));
+    production.write(&kept).await?;
+    production.write(&deleted).await?;
+    production.retry_saturnctl(&["archive", "save", "--all"]).await?;
+
+    let mut rehearsal = Deployment::start(1, Some(archive.path()), &[]).await?;
+    rehearsal.saturnctl(&["archive", "restore", "--yes", "--read-only"]).await?;
+    production.delete(&mut model, &deleted).await?;
+    production.retry_saturnctl(&["archive", "save", "--all"]).await?;
+    production.cluster.finish().await?;
+
+    let plan = rehearsal.saturnctl(&["archive", "restore", "--dry-run"]).await?;
+    ensure!(plan.contains("It repeats these deletions") && plan.contains(r#"batch="1""#), "{plan}");
+    rehearsal.saturnctl(&["archive", "restore", "--yes"]).await?;
+    ensure!(rehearsal.check(&model).await?.is_none());
+    rehearsal.cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn omissions_of_a_limited_restore_and_of_a_lost_catalogue_are_reported() -> Result<()> {
+    let archive = tempfile::tempdir()?;
+    let flags = ["--cluster.shards=1"];
+    let original = Deployment::start(1, Some(archive.path()), &flags).await?;
+    let mut model = Model::new(10);
+    original.write(&model.add(10, days_ago(4), 24)).await?;
+    original.cluster.flush_and_compact().await?;
+    original.retry_saturnctl(&["archive", "save"]).await?;
+    let catalogues = archive.path().join("shards/0000/catalogue");
+    let earlier = files_in(&catalogues);
+    original.write(&Model::new(10).add(10, days_ago(3), 1)).await?;
+    original.retry_saturnctl(&["archive", "save"]).await?;
+    original.cluster.finish().await?;
+
+    files_in(&catalogues).iter().filter(|file| !earlier.contains(file)).try_for_each(std::fs::remove_file)?;
+    let mut restored = Deployment::start(1, Some(archive.path()), &flags).await?;
+    let error = restored.saturnctl(&["archive", "verify"]).await.err().context("it is intact")?;
+    ensure!(format!("{error:#}").contains("no catalogue lists"), "{error:#}");
+    let plan = restored.saturnctl(&["archive", "restore", "--dry-run", "--tenant", "other"]).await?;
+    ensure!(plan.contains("which no catalogue lists") && plan.contains("Queries omit"), "{plan}");
+
+    restored.saturnctl(&["archive", "restore", "--yes", "--tenant", "other"]).await?;
+    ensure!(restored.cluster.doctor(0)?.contains("only some archived samples are restored"));
+    // The nodes have never had the other samples, so a restore that cannot fetch them makes queries warn.
+    files_in(&archive.path().join("shards/0000/day")).iter().try_for_each(std::fs::remove_file)?;
+    ensure!(restored.saturnctl(&["archive", "restore", "--yes"]).await.is_err());
+    ensure!(restored.check(&model).await?.is_some());
     restored.cluster.finish().await
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use clap::Args;
-use saturn_proto::report::{ArchiveReport, RestorePlanReport, RestoreReport, UndoneDeletionReport};
+use saturn_proto::report::{ArchiveReport, DeletionReport, RestorePlanReport, RestoreReport};
 
 use super::{POLL_INTERVAL, STATUS, describe};
 use crate::api::{ApiClient, ApiError};
@@ -113,18 +113,38 @@ fn describe_plan(plan: &RestorePlanReport) -> String {
     if plan.takes_over {
         text += "This cluster takes over the archive, and its former owner stops uploading.\n";
     }
-    if plan.undone_deletions.is_empty() {
-        return text + "It undoes no deletion.\n";
+    if plan.leaves_samples {
+        text += "Queries omit the other archived samples until you run a restore without these limits.\n";
+    }
+    for name in &plan.unlisted_objects {
+        text +=
+            &format!("It omits {name}, which no catalogue lists: the bucket may be an incomplete copy.\n");
+    }
+
+    text += &describe_deletions(
+        "It repeats these deletions on the samples of the other cluster",
+        &plan.repeated_deletions,
+    );
+    text += &describe_deletions("It undoes these deletions", &plan.undone_deletions);
+    if plan.has_unlisted_deletions {
+        text += "It may undo deletions that the archive no longer lists. Repeat them afterwards.\n";
+    } else if plan.undone_deletions.is_empty() {
+        text += "It undoes no deletion.\n";
+    }
+    text
+}
+
+fn describe_deletions(title: &str, deletions: &[DeletionReport]) -> String {
+    if deletions.is_empty() {
+        return String::new();
     }
 
     let time = |time_ms: Option<i64>| time_ms.map_or("-".to_owned(), rfc3339);
-    let row = |deletion: &UndoneDeletionReport| {
-        let UndoneDeletionReport { deleted_ms, tenant, selector, start_ms, end_ms } = deletion;
+    let row = |DeletionReport { deleted_ms, tenant, selector, start_ms, end_ms }: &DeletionReport| {
         vec![time(*deleted_ms), tenant.clone(), selector.clone(), time(*start_ms), time(*end_ms)]
     };
-    let rows: Vec<Vec<String>> = plan.undone_deletions.iter().map(row).collect();
-    text + "It undoes these deletions:\n\n"
-        + &format_table(&["DELETED", "TENANT", "SERIES", "FROM", "TO"], &rows)
+    let rows: Vec<Vec<String>> = deletions.iter().map(row).collect();
+    format!("{title}:\n\n{}\n", format_table(&["DELETED", "TENANT", "SERIES", "FROM", "TO"], &rows))
 }
 
 pub(super) async fn run(

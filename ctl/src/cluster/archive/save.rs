@@ -61,6 +61,10 @@ pub(super) async fn run(api: &ApiClient, args: &SaveArgs, output: Output) -> any
     if report.nodes.iter().any(|node| node.error.is_some()) {
         return Ok(Exit::Failure);
     }
+    ensure!(
+        !args.all || covered_ms(&report).is_some(),
+        "the last hours are not saved: --all needs a newer version of saturn"
+    );
     if let Some(first) = unsaved.first() {
         let count = pluralize(unsaved.len(), "shard");
         print_error(&format!(
@@ -68,10 +72,6 @@ pub(super) async fn run(api: &ApiClient, args: &SaveArgs, output: Output) -> any
         ));
         return Ok(Exit::Failure);
     }
-    ensure!(
-        !args.all || covered_ms(&report).is_some(),
-        "the last hours are not saved: --all needs a newer version of saturn"
-    );
     Ok(Exit::Success)
 }
 

@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
 use saturn_archive::{
-    ArchiveError, ArchiveSpan, Bucket, Catalogues, Cipher, ObjectReader, ObjectSummary, Owner,
+    ArchiveError, ArchiveSpan, Bucket, Catalogue, Catalogues, Cipher, ObjectReader, ObjectSummary, Owner,
+    shard_directory,
 };
 use saturn_model::{ShardId, TimestampMs, format_bytes};
 use saturn_proto::report::ArchiveReport;
@@ -23,6 +25,9 @@ use crate::terminal::exit::Exit;
 use crate::terminal::output::{Output, print_stderr};
 use crate::terminal::progress::Progress;
 use crate::terminal::table::pluralize;
+
+/// How long a running cluster may take to list an object that it has uploaded.
+const CATALOGUE_WAIT: Duration = Duration::from_secs(10);
 
 #[derive(Args)]
 pub(crate) struct VerifyArgs {
@@ -127,7 +132,7 @@ async fn check_shard(
 ) -> anyhow::Result<ShardCheck> {
     let mut outcome = ShardCheck { has_catalogue: true, ..ShardCheck::default() };
     let catalogue = match Catalogues::list(reader.bucket(), shard).await?.latest().await {
-        Ok(Some(catalogue)) => catalogue.content,
+        Ok(Some(catalogue)) => catalogue,
         Ok(None) => return Ok(ShardCheck::default()),
         Err(error @ ArchiveError::Corrupt { .. }) => {
             outcome.report.damage.push(error.to_string());
@@ -136,9 +141,10 @@ async fn check_shard(
         Err(error) => return Err(error.into()),
     };
 
-    outcome.stated_shards = catalogue.shards;
+    outcome.report.damage = unlisted_objects(reader.bucket(), shard, &catalogue).await?;
+    outcome.stated_shards = catalogue.content.shards;
     outcome.report.shards = 1;
-    for (key, object) in catalogue.index.objects {
+    for (key, object) in catalogue.content.index.objects {
         show(&key);
         outcome.report.objects += 1;
         outcome.report.bytes += object.bytes;
@@ -159,6 +165,26 @@ async fn check_shard(
         }
     }
     Ok(outcome)
+}
+
+/// Describes the objects whose catalogue is missing.
+async fn unlisted_objects(
+    bucket: &Bucket,
+    shard: ShardId,
+    catalogue: &Catalogue,
+) -> anyhow::Result<Vec<String>> {
+    let listing = bucket.list(&shard_directory(shard)).await?;
+    if catalogue.unlisted_objects(shard, &listing).is_empty() {
+        return Ok(Vec::new());
+    }
+
+    tokio::time::sleep(CATALOGUE_WAIT).await;
+    let latest = Catalogues::list(bucket, shard).await?.latest().await?;
+    let unlisted = latest.as_ref().unwrap_or(catalogue).unlisted_objects(shard, &listing);
+    Ok(unlisted
+        .iter()
+        .map(|name| format!("no catalogue lists {name} (err-saturn-archive-incomplete)"))
+        .collect())
 }
 
 async fn summarize(bucket: &Bucket, checks: &BTreeMap<ShardId, ShardCheck>) -> anyhow::Result<VerifyReport> {

@@ -74,6 +74,8 @@ pub(in crate::archiver) struct RestoreJob {
     pub(super) request: RestoreRequest,
     /// Whether the shard had no archive index. Then it lacks all samples, rules and dashboards.
     pub(super) is_first: bool,
+    /// Whether the index has objects that the nodes have never had, because all restores since were limited.
+    pub(in crate::archiver) is_partial: bool,
     /// The shard's last deletion before the restore. Later ones stay in effect.
     pub(super) deleted_through: u64,
     /// The deletions of the catalogue that the merge has repeated. They are not later ones.

@@ -53,7 +53,7 @@ impl Archiver {
 }
 
 /// The highest revision that an index has completely.
-fn complete_revision(index: &ArchiveIndex) -> u64 {
+pub(super) fn complete_revision(index: &ArchiveIndex) -> u64 {
     index.listed.max(index.changed)
 }
 
@@ -70,6 +70,7 @@ impl LedShard<'_> {
 
         let former = RestoreJob::read(cluster, shard)?;
         let is_fetching = cluster.missing_ranges(shard).iter().any(|missing| missing.cause.is_restore());
+        let is_partial = former.as_ref().is_some_and(|former| former.is_partial);
         let unfinished = former.filter(|former| is_fetching || !former.is_merged);
         let is_other_scope =
             unfinished.as_ref().is_some_and(|former| former.request.options.scope != request.options.scope);
@@ -84,6 +85,7 @@ impl LedShard<'_> {
         let job = RestoreJob {
             request,
             is_first: complete_revision(&index) == 0 || ends_drill || was_first,
+            is_partial,
             deleted_through,
             repeated: [].into(),
             earlier: None,
@@ -171,6 +173,8 @@ impl LedShard<'_> {
             None => None,
         };
 
+        let is_limited = !job.request.options.scope.is_everything();
+        job.is_partial |= is_limited && !merged.adopted.is_empty();
         job.earlier = earlier.as_ref().map(|earlier| earlier.revision);
         job.displaced.objects.extend(merged.displaced.objects);
         job.displaced.deletions.extend(merged.displaced.deletions);
@@ -179,7 +183,7 @@ impl LedShard<'_> {
         let mut new = merged.adopted;
         new.extend(times_of(&job.displaced));
         let mut known = times_of(earlier.as_ref().map_or(&merged.index, |earlier| &earlier.content.index));
-        if job.is_first {
+        if job.is_first || job.is_partial {
             new.extend(std::mem::take(&mut known));
         }
         new.iter().for_each(|times| known.remove(times.clone()));
@@ -193,8 +197,9 @@ impl LedShard<'_> {
         )
         .await?;
         self.write_in_batches(merged.writes).await?;
-        if job.request.options.scope.is_everything() {
+        if !is_limited {
             cluster.clear_recovery_ranges(shard).await?;
+            job.is_partial = false;
         }
         Ok(())
     }
@@ -219,7 +224,8 @@ impl LedShard<'_> {
         match catalogues.latest().await.map_err(anyhow::Error::from) {
             Ok(None) if job.is_first && is_awaited && shard.0 < *archived_shards => {
                 bail!(
-                    "the archive has no catalogue of this shard: complete the copy of the bucket (err-saturn-archive-incomplete)"
+                    "the archive has no catalogue of this shard: complete the copy of the bucket \
+                     (err-saturn-archive-incomplete)"
                 )
             }
             Err(error)
@@ -235,11 +241,12 @@ impl LedShard<'_> {
     async fn merge_index(&self, job: &mut RestoreJob, latest: &Catalogue, highest: u64) -> Result<Merged> {
         let (cluster, shard) = (&self.serving.cluster, self.lead.shard);
         let theirs = &latest.content.index;
-        if !job.is_first {
-            for (id, selections) in unknown_deletions(&read_shard_index(cluster, shard)?.0, theirs) {
-                job.repeated.insert(id);
-                cluster.repeat_deletion(shard, id, selections).await?;
-            }
+        // A shard without an index has none of the samples that these deletions have removed.
+        let (own, _) = read_shard_index(cluster, shard)?;
+        for deletion in unknown_deletions(&own, theirs).into_iter().filter(|_| complete_revision(&own) > 0) {
+            let id = deletion.id.unwrap_or_default();
+            job.repeated.insert(id);
+            cluster.repeat_deletion(shard, id, deletion.selections).await?;
         }
 
         let (own, deleted_through) = read_shard_index(cluster, shard)?;

@@ -1,18 +1,13 @@
 //! Plans and starts a restore, on the node that gets the request.
 
-use std::collections::BTreeSet;
-
 use anyhow::{Context as _, Result, bail, ensure};
 use futures::{StreamExt as _, TryStreamExt as _};
-use saturn_archive::merge::knows;
 use saturn_archive::{ArchiveError, Catalogue, Catalogues, Owner};
 use saturn_cluster::{ClusterSettings, Serving, encode_json};
-use saturn_model::{Selection, ShardId};
-use saturn_proto::report::{RestorePlanReport, UndoneDeletionReport};
-use saturn_ring::ArchiveDeletion;
+use saturn_model::ShardId;
 use uuid::Uuid;
 
-use super::job::{RestoreOptions, RestoreRequest, RestoreScope};
+use super::job::{RestoreOptions, RestoreRequest};
 use crate::archiver::Archiver;
 use crate::archiver::service::{ArchiveRequest, SERVICE};
 
@@ -21,21 +16,21 @@ const SHARDS_AT_ONCE: usize = 32;
 
 /// A catalogue of shard 0, and the settings that it lists.
 #[derive(Clone)]
-struct ArchivedState {
-    catalogue: Catalogue,
+pub(super) struct ArchivedState {
+    pub(super) catalogue: Catalogue,
     settings: ClusterSettings,
 }
 
 /// What a restore starts from.
-struct Plan {
-    latest: ArchivedState,
+pub(super) struct Plan {
+    pub(super) latest: ArchivedState,
     /// The state to restore.
-    chosen: ArchivedState,
+    pub(super) chosen: ArchivedState,
     /// The owner after the restore, if it changes.
-    claim: Option<Owner>,
+    pub(super) claim: Option<Owner>,
     owner: u64,
     /// Whether this cluster has never written the archive, and does not continue one that has.
-    is_foreign: bool,
+    pub(super) is_foreign: bool,
 }
 
 impl Archiver {
@@ -66,7 +61,7 @@ impl Archiver {
         }
     }
 
-    async fn plan(&self, serving: &Serving, options: &RestoreOptions) -> Result<Plan> {
+    pub(super) async fn plan(&self, serving: &Serving, options: &RestoreOptions) -> Result<Plan> {
         let cluster = &serving.cluster;
         ensure!(
             cluster.supports_missing_ranges(),
@@ -95,37 +90,6 @@ impl Archiver {
         let next = Owner { number: current.number + 1, cluster: own.cluster, is_inferred: false };
         let claim = Some(next).filter(|_| current.cluster != own.cluster && !options.is_read_only);
         Ok(Plan { latest, chosen, claim, owner: claim.unwrap_or(current).number, is_foreign })
-    }
-
-    /// Says what a restore would do.
-    pub(crate) async fn describe_restore(
-        &self,
-        serving: &Serving,
-        options: &RestoreOptions,
-    ) -> Result<RestorePlanReport> {
-        let Plan { latest, chosen, claim, is_foreign, .. } = self.plan(serving, options).await?;
-        let mut undone = BTreeSet::new();
-        if let Some(at_ms) = options.at_ms {
-            // Every shard has every deletion.
-            let own: Vec<ArchiveDeletion> =
-                serving.cluster.call_leader_json(SERVICE, ShardId(0), &ArchiveRequest::ListDeletions).await?;
-            let mut seen = BTreeSet::new();
-            let all = own.iter().chain(latest.catalogue.content.index.deletions.values());
-            let later = all.filter(|deletion| {
-                let is_later = deletion.at_ms.is_none_or(|made_ms| made_ms > at_ms);
-                is_later
-                    && !knows(&chosen.catalogue.content.index, deletion)
-                    && deletion.id.is_none_or(|id| seen.insert(id))
-            });
-            undone.extend(later.flat_map(|deletion| undone_parts(deletion, &options.scope)));
-        }
-
-        Ok(RestorePlanReport {
-            state_ms: chosen.catalogue.content.at_ms,
-            takes_over: claim.is_some(),
-            restores_settings: is_foreign || options.with_settings,
-            undone_deletions: undone.into_iter().collect(),
-        })
     }
 
     /// Returns once every shard has its job. The leaders and replicas do the rest.
@@ -171,37 +135,4 @@ impl Archiver {
         cluster.call_members(SERVICE, encode_json(&ArchiveRequest::RestoreStarted(id))).await?;
         Ok(())
     }
-}
-
-/// The selections of a deletion that may have samples in the scope.
-fn undone_parts(deletion: &ArchiveDeletion, scope: &RestoreScope) -> Vec<UndoneDeletionReport> {
-    let is_in_scope = |selection: &&Selection| {
-        let overlaps = selection.start.0 < scope.times.end && scope.times.start <= selection.end.0;
-        overlaps
-            && (scope.series.is_empty()
-                || scope.series.iter().any(|wanted| may_share_series(wanted, selection)))
-    };
-    let report = |selection: &Selection| UndoneDeletionReport {
-        deleted_ms: deletion.at_ms,
-        tenant: selection.tenant.to_string(),
-        selector: format!(
-            "{{{}}}",
-            Vec::from_iter(selection.matchers.iter().map(|matcher| format!("{matcher:?}"))).join(", ")
-        ),
-        start_ms: Some(selection.start.0).filter(|start| *start > i64::MIN),
-        end_ms: Some(selection.end.0).filter(|end| *end < i64::MAX),
-    };
-    deletion.selections.iter().filter(is_in_scope).map(report).collect()
-}
-
-fn may_share_series(one: &Selection, other: &Selection) -> bool {
-    let excludes = |listing: &Selection, testing: &Selection| {
-        listing.matchers.iter().any(|listed| {
-            let mut tests = testing.matchers.iter().filter(|test| test.name() == listed.name());
-            listed
-                .literal_values()
-                .is_some_and(|values| tests.any(|test| !values.iter().any(|value| test.matches(value))))
-        })
-    };
-    one.tenant == other.tenant && !excludes(one, other) && !excludes(other, one)
 }
