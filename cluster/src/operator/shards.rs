@@ -76,12 +76,8 @@ impl Cluster {
         let ServingState { leader_client, handles, .. } = &*self.serving()?;
         let placement = leader_client.placement.load();
         let fingerprint = Fingerprint::of(tenant, labels.as_encoded());
-        let shard = handles
-            .coordinator
-            .tenant(tenant)
-            .write_shards
-            .at(self.0.node.clock.now_ms())
-            .shard_of(fingerprint);
+        let time_ms = self.when_shard_size_applies(&placement, tenant);
+        let shard = handles.coordinator.tenant(tenant).write_shards.at(time_ms).shard_of(fingerprint);
         let record = placement.record(shard).expect("a series goes to a shard of the placement");
         let view = leader_client.groups.control().view();
         let view = view.borrow();
@@ -104,6 +100,12 @@ impl Cluster {
         })
     }
 
+    /// Now, or a few seconds ahead after a change of the tenant's shard size, so that reports show it at once.
+    fn when_shard_size_applies(&self, placement: &Placement, tenant: &TenantId) -> i64 {
+        let earlier = &placement.tenants.shard_size_record(Some(tenant)).earlier_shard_sizes;
+        earlier.iter().map(|size| size.until_ms).fold(self.0.node.clock.now_ms(), i64::max)
+    }
+
     /// The shards that a tenant's series are written to, and those that queries read.
     ///
     /// # Errors
@@ -112,10 +114,11 @@ impl Cluster {
         let ServingState { leader_client, handles, .. } = &*self.serving()?;
         let handle = handles.coordinator.tenant(tenant);
         let placement = leader_client.placement.load();
+        let time_ms = self.when_shard_size_applies(&placement, tenant);
         let shard = |shard| {
             let record = placement.record(shard)?;
             let nodes = record.slots.iter().map(ToString::to_string).collect();
-            let written = handle.write_shards.at(self.0.node.clock.now_ms()).contains(shard);
+            let written = handle.write_shards.at(time_ms).contains(shard);
             Some(TenantShard { shard: shard.0, written, epoch: record.epoch.0, nodes })
         };
         Ok(TenantShardsReport {

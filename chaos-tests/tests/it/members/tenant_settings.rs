@@ -31,7 +31,8 @@ impl Load {
     fn new(cluster: &Cluster) -> Arc<Self> {
         Arc::new(Self {
             endpoints: (0..cluster.size()).map(|index| cluster.endpoint(index, TENANT)).collect(),
-            first_ms: now_ms() - 3_000_000,
+            // A change of the shards does not apply to earlier samples.
+            first_ms: now_ms() + 120_000,
             acked: AtomicU32::new(0),
             queries: AtomicU32::new(0),
             is_over: AtomicBool::new(false),
@@ -53,7 +54,7 @@ impl Load {
     async fn write(self: Arc<Self>) -> Result<()> {
         while !self.is_over.load(Ordering::Relaxed) {
             let round = self.acked.load(Ordering::Acquire);
-            let time = self.first_ms + i64::from(round) * 100;
+            let time = self.first_ms + i64::from(round);
             let series = |i: u32| Series::new(&[("__name__", "m"), ("i", &i.to_string())], &[(time, 1.0)]);
             let node = &self.endpoints[round as usize % self.endpoints.len()];
             let response = node.write(&(0..SERIES).map(series).collect::<Vec<_>>()).await?;
@@ -70,7 +71,7 @@ impl Load {
             let acked = self.acked.load(Ordering::Acquire);
             if acked > 0 {
                 let whole = format!("count(count_over_time(m[1h]) >= {acked})");
-                let result = self.endpoints[node].query(&whole, now_ms()).await?.complete()?;
+                let result = self.endpoints[node].query(&whole, self.first_ms + 240_000).await?.complete()?;
                 ensure!(result.single()? == SERIES.to_string(), "node {node}, {acked} samples: {result:?}");
                 self.queries.fetch_add(1, Ordering::Relaxed);
             }
