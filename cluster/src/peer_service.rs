@@ -498,11 +498,12 @@ impl Peer for PeerService {
         };
         reply.remembered = self.positions.remembered_message(&id, Generation(generation));
         reply.saved = self.positions.saved_message(&id, Generation(generation));
-        if let Some(log) = self.starting_log.get() {
+        if let Some(log) = self.starting_log.get().filter(|_| !message.committed.is_empty()) {
             reply.may_drop_log = log.is_kept.get().is_none();
             let has_served = self.peer_health.has_served(&id);
-            let lacking = message.committed.iter().filter(|entry| log.lacks(entry, has_served));
-            reply.lacking_groups = lacking.map(|entry| entry.group).collect();
+            let compare = || log.lacking_groups(Voter(generation), &message.committed, has_served);
+            reply.lacking_groups = tokio::task::block_in_place(compare)
+                .map_err(|error| Status::unavailable(format!("cannot read the Raft log: {error:#}")))?;
         }
         reply.vouches = self.vouches_for(&id, Generation(generation));
         Ok(Response::new(reply))

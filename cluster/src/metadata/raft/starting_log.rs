@@ -2,25 +2,31 @@
 //!
 //! A committed entry is on a majority of the voters. If a majority lacks it, they have returned from older snapshots, and
 //! may commit other entries in its place. Raft cannot reconcile that, so the node with the entry gives up its copy of the
-//! group (`joining/divergence.rs`).
+//! group (`joining/divergence.rs`). That must never happen without cause: a leader stops if a follower loses entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};
 
-use openraft::{Entry, LogId, Vote};
+use openraft::{Entry, EntryPayload, LogId, Vote};
+use parking_lot::Mutex;
 use saturn_proto::peer;
+use saturn_ring::{MissingChange, ShardCommand};
 use saturn_storage::{GroupLog, GroupLogChange, SyncMode};
 
 use super::format::{decode, encode};
 use super::log::{ABANDONED, PURGED, VOTE};
 use super::state_machine::{STATE, StoredState};
-use super::types::{GroupId, Types, Voter};
+use super::types::{GroupId, MetaCommand, Types, Voter};
 use crate::membership::metadata_version::MetadataVersion;
+
+/// The number of entries that a checksum covers. A leader that was rolled back uses the ids of lost entries again.
+const CHECKED_ENTRIES: u64 = 8;
 
 /// The last entry of a group that this node has applied.
 #[derive(Clone, Debug)]
 pub(crate) struct CommittedEntry {
     id: LogId<Voter>,
+    checksum: Option<u32>,
     pub(crate) voters: BTreeSet<Voter>,
 }
 
@@ -33,69 +39,136 @@ impl CommittedEntry {
 
 pub(crate) struct StartingLog {
     log: Weak<GroupLog>,
-    /// The last entry of each group.
-    ends: BTreeMap<GroupId, LogId<Voter>>,
-    /// The groups that this node had given up, and of which it had no entries again.
-    abandoned: BTreeSet<GroupId>,
+    /// The index of the last entry of each group.
+    ends: BTreeMap<GroupId, u64>,
     pub(crate) committed: BTreeMap<GroupId, CommittedEntry>,
     /// Whether the node goes on voting with this log. The disk check decides that.
     pub(crate) is_kept: OnceLock<bool>,
-}
-
-fn id_of(entry: &[u8]) -> anyhow::Result<LogId<Voter>> {
-    Ok(decode::<Entry<Types>>(entry)?.log_id)
+    /// The voters that have started since, and of whose entries this node lacked none.
+    agreeing: Mutex<BTreeSet<Voter>>,
 }
 
 impl StartingLog {
     /// No group may be running yet. Blocks.
     pub(crate) fn read(log: &Arc<GroupLog>) -> anyhow::Result<Self> {
-        let (mut ends, mut abandoned, mut committed) = (BTreeMap::new(), BTreeSet::new(), BTreeMap::new());
-        for group in log.groups()? {
-            let purged: Option<LogId<Voter>> =
-                log.value(group, PURGED)?.map(|bytes| decode(&bytes)).transpose()?;
-            let last = log.last_entry(group)?.map(|(_, entry)| id_of(&entry)).transpose()?;
-            if let Some(end) = last.or(purged) {
-                ends.insert(GroupId(group), end);
-            } else if was_abandoned(log, GroupId(group))? {
-                abandoned.insert(GroupId(group));
-            }
+        let (mut ends, mut committed) = (BTreeMap::new(), BTreeMap::new());
+        for group in log.groups()?.into_iter().map(GroupId) {
+            ends.extend(last_id(log, group)?.map(|end| (group, end.index)));
 
-            let Some(stored) = log.value(group, STATE)? else { continue };
-            let StoredState { applied, membership, .. } = decode(&stored)?;
-            let voters = membership.voter_ids().collect();
-            committed.extend(applied.map(|id| (GroupId(group), CommittedEntry { id, voters })));
+            let Some(stored) = log.value(group.0, STATE)? else { continue };
+            let StoredState { applied: Some(id), membership, .. } = decode(&stored)? else { continue };
+            let checksum = checksum_through(log, group, id.index)?;
+            committed
+                .insert(group, CommittedEntry { id, checksum, voters: membership.voter_ids().collect() });
         }
-        Ok(Self { log: Arc::downgrade(log), ends, abandoned, committed, is_kept: OnceLock::new() })
+        let log = Arc::downgrade(log);
+        Ok(Self { log, ends, committed, is_kept: OnceLock::new(), agreeing: Mutex::default() })
     }
 
     /// The committed entries of the groups in which another node votes.
     pub(crate) fn entries_for(&self, voter: Voter) -> Vec<peer::CommittedEntry> {
         let shared = self.committed.iter().filter(|(_, entry)| entry.voters.contains(&voter));
-        let message = |(group, CommittedEntry { id, .. }): (&GroupId, &CommittedEntry)| {
-            peer::CommittedEntry { group: group.0, term: id.leader_id.term, index: id.index }
+        let message = |(group, CommittedEntry { id, checksum, .. }): (&GroupId, &CommittedEntry)| {
+            peer::CommittedEntry {
+                group: group.0,
+                term: id.leader_id.term,
+                index: id.index,
+                checksum: *checksum,
+            }
         };
         shared.map(message).collect()
     }
 
-    /// Whether this node lacks an entry that another one has applied. Unless that one `has_served` since this node
-    /// started, the entry is from before.
-    pub(crate) fn lacks(&self, entry: &peer::CommittedEntry, has_served: bool) -> bool {
-        // Such a node elects nobody, so it is no part of a majority that could replace the entry.
-        let group = GroupId(entry.group);
-        if self.is_kept.get() == Some(&false) || self.abandoned.contains(&group) {
-            return false;
-        }
+    /// The groups in which this node lacks the entry that a starting `voter` has applied. `has_served` says whether that
+    /// one has served since this node started. Blocks.
+    pub(crate) fn lacking_groups(
+        &self,
+        voter: Voter,
+        entries: &[peer::CommittedEntry],
+        has_served: bool,
+    ) -> anyhow::Result<Vec<u32>> {
+        let Some(log) = self.log.upgrade().filter(|_| self.is_kept.get() != Some(&false)) else {
+            return Ok(Vec::new());
+        };
+        let is_from_earlier_run = !has_served && !self.agreeing.lock().contains(&voter);
 
-        let is_after = |end: &LogId<Voter>| entry.index > end.index || entry.term > end.leader_id.term;
-        if !has_served && self.ends.get(&group).is_none_or(is_after) {
-            return true;
+        let mut groups = Vec::new();
+        for entry in entries {
+            // A purged entry cannot be compared, but it may be known that the voter's one is older.
+            let was_lacking = self.ends.get(&GroupId(entry.group)).is_some_and(|end| *end < entry.index);
+            if lacks(&log, entry)?.unwrap_or(was_lacking && is_from_earlier_run) {
+                groups.push(entry.group);
+            }
         }
+        if groups.is_empty() {
+            self.agreeing.lock().insert(voter);
+        }
+        Ok(groups)
+    }
+}
 
-        let stored = self
-            .log
-            .upgrade()
-            .and_then(|log| log.entries(entry.group, entry.index, entry.index.saturating_add(1)).ok());
-        stored.iter().flatten().any(|(_, own)| id_of(own).is_ok_and(|own| own.leader_id.term != entry.term))
+/// Returns `None` if the entry at that index is purged.
+fn lacks(log: &GroupLog, entry: &peer::CommittedEntry) -> anyhow::Result<Option<bool>> {
+    let group = GroupId(entry.group);
+    let Some(last) = last_id(log, group)? else {
+        // A node that has given up its log elects nobody, so it is no part of a majority that could replace the entry.
+        return Ok(Some(!was_abandoned(log, group)?));
+    };
+    if entry.index > last.index || entry.term > last.leader_id.term {
+        return Ok(Some(true));
+    }
+
+    let Some((_, own)) = log.entries(group.0, entry.index, entry.index.saturating_add(1))?.pop() else {
+        return Ok(None);
+    };
+    let checksums = entry.checksum.zip(checksum_through(log, group, entry.index)?);
+    let differs = checksums.is_some_and(|(theirs, own)| theirs != own);
+    Ok(Some(differs || decode::<Entry<Types>>(&own)?.log_id.leader_id.term != entry.term))
+}
+
+fn last_id(log: &GroupLog, group: GroupId) -> anyhow::Result<Option<LogId<Voter>>> {
+    let last = log.last_entry(group.0)?.map(|(_, entry)| decode::<Entry<Types>>(&entry)).transpose()?;
+    let purged: Option<LogId<Voter>> = log.value(group.0, PURGED)?.map(|bytes| decode(&bytes)).transpose()?;
+    Ok(last.map(|entry| entry.log_id).max(purged))
+}
+
+/// The checksum of the entries up to `index`, unless some of them are purged.
+fn checksum_through(log: &GroupLog, group: GroupId, index: u64) -> anyhow::Result<Option<u32>> {
+    let end = index.saturating_add(1);
+    let first = end.saturating_sub(CHECKED_ENTRIES);
+    let entries = log.entries(group.0, first, end)?;
+    if entries.len() as u64 != end - first {
+        return Ok(None);
+    }
+
+    let mut checksum = 0;
+    for (_, entry) in entries {
+        visit_identity(&decode(&entry)?, |bytes| checksum = crc32c::crc32c_append(checksum, bytes));
+    }
+    Ok(Some(checksum))
+}
+
+/// Visits the parts that tell entries apart, and that every release stores alike. The encodings of an entry may differ.
+fn visit_identity(entry: &Entry<Types>, mut visit: impl FnMut(&[u8])) {
+    visit(entry.log_id.leader_id.node_id.0.as_bytes());
+    let EntryPayload::Normal(command) = &entry.payload else { return };
+    match command {
+        MetaCommand::Cluster(command) => visit(&command.at_ms.to_le_bytes()),
+        MetaCommand::Shard(ShardCommand::Step { at_ms, .. }) => visit(&at_ms.to_le_bytes()),
+        MetaCommand::Shard(ShardCommand::Delete { id, .. }) => visit(id.as_bytes()),
+        MetaCommand::Shard(ShardCommand::Seal { digest, .. }) => visit(digest),
+        MetaCommand::Shard(ShardCommand::Missing(
+            MissingChange::Add(ranges) | MissingChange::Clear(ranges),
+        )) => {
+            ranges.iter().for_each(|missing| visit(&missing.range.end.to_le_bytes()));
+        }
+        MetaCommand::Shard(ShardCommand::Bootstrap(_)) => {}
+        MetaCommand::Store(command) => {
+            for entry in &command.entries {
+                visit(&entry.key);
+                visit(entry.value.as_deref().unwrap_or_default());
+            }
+        }
     }
 }
 
@@ -130,4 +203,59 @@ pub(crate) async fn depose_leader(
 ) -> anyhow::Result<()> {
     let vote = Vote::new(read_vote(log, group)?.leader_id.term + 1, Voter::default());
     Ok(log.write(group.0, vec![GroupLogChange::Value(VOTE, encode(&vote, version))], SyncMode::Now).await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::CommittedLeaderId;
+    use uuid::Uuid;
+
+    use super::*;
+
+    const GROUP: GroupId = GroupId(1);
+    const OTHER: Voter = Voter(Uuid::max());
+
+    /// Appends a deletion with each id, all in the first term.
+    async fn append(log: &GroupLog, ids: &[u128]) {
+        let first = last_id(log, GROUP).expect("readable").map_or(0, |last| last.index + 1);
+        let change = |(index, id): (u64, &u128)| {
+            let command = ShardCommand::Delete { id: Uuid::from_u128(*id), selections: Vec::new() };
+            let entry = Entry::<Types> {
+                log_id: LogId::new(CommittedLeaderId::new(1, OTHER), index),
+                payload: EntryPayload::Normal(MetaCommand::Shard(command)),
+            };
+            GroupLogChange::Entry(index, encode(&entry, &MetadataVersion::default()))
+        };
+        log.write(GROUP.0, (first..).zip(ids).map(change).collect(), SyncMode::Now).await.expect("written");
+    }
+
+    async fn log_with(ids: &[u128]) -> (Arc<GroupLog>, tempfile::TempDir) {
+        let dir = tempfile::tempdir().expect("a folder");
+        let log = GroupLog::open(dir.path()).expect("opens");
+        append(&log, ids).await;
+        (Arc::new(log), dir)
+    }
+
+    #[tokio::test]
+    async fn an_entry_is_lacking_unless_the_log_has_the_same_history() {
+        let (theirs, _dir) = log_with(&[1, 2, 3]).await;
+        let checksum = checksum_through(&theirs, GROUP, 2).expect("readable");
+        let entries = [peer::CommittedEntry { group: GROUP.0, term: 1, index: 2, checksum }];
+
+        for (at_start, since, is_lacking) in [
+            (&[1, 2, 3][..], &[][..], false),
+            // The other node has crashed soon after its start.
+            (&[1], &[2, 3, 4], false),
+            (&[], &[], true),
+            (&[1], &[2], true),
+            (&[1], &[7, 3], true),
+        ] {
+            let (log, _dir) = log_with(at_start).await;
+            let starting = StartingLog::read(&log).expect("readable");
+            append(&log, since).await;
+
+            let groups = starting.lacking_groups(OTHER, &entries, false).expect("readable");
+            assert_eq!(!groups.is_empty(), is_lacking, "{at_start:?}, then {since:?}");
+        }
+    }
 }
