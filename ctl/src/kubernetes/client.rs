@@ -78,6 +78,13 @@ impl KubernetesClient {
         Ok(self.send(path, request.body(object.to_string()), StatusCode::CONFLICT).await?.is_some())
     }
 
+    /// Applies a JSON merge patch to an object, if it exists.
+    pub(super) async fn patch(&self, path: &str, patch: &Value) -> anyhow::Result<()> {
+        let request = self.http.patch(format!("{}{path}", self.server));
+        let request = request.header(CONTENT_TYPE, "application/merge-patch+json").body(patch.to_string());
+        self.send(path, request, StatusCode::NOT_FOUND).await.map(drop)
+    }
+
     /// Returns `None` if the response has the status `expected`.
     async fn send(
         &self,

@@ -37,18 +37,28 @@ pub(super) async fn run(api: anyhow::Result<ApiClient>, release: &Release) -> an
         let path = format!("/api/v1/namespaces/{}/secrets", release.namespace);
         if kubernetes.create(&path, &generate(release, name, secret)?).await? {
             print_stderr(&format!("created the Secret {name}\n"));
+        } else {
+            let patch = json!({"metadata": {"annotations": keep_annotations()}});
+            kubernetes.patch(&format!("{path}/{name}"), &patch).await?;
         }
     }
     Ok(())
+}
+
+/// The Secrets have the labels of the release, but are not among its manifests. Argo CD would delete them.
+fn keep_annotations() -> Value {
+    json!({
+        "argocd.argoproj.io/sync-options": "Prune=false,Delete=false",
+        "argocd.argoproj.io/compare-options": "IgnoreExtraneous",
+    })
 }
 
 fn generate(release: &Release, name: &str, secret: &GeneratedSecret) -> anyhow::Result<Value> {
     let value = if secret.is_api_key { key::generate()?.1 } else { key::random_hex::<32>()? };
     let entries: serde_json::Map<_, _> =
         secret.entries.iter().map(|entry| (entry.clone(), json!(value))).collect();
-    Ok(
-        json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name, "labels": release.labels}, "stringData": entries}),
-    )
+    let metadata = json!({"name": name, "labels": release.labels, "annotations": keep_annotations()});
+    Ok(json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": entries}))
 }
 
 /// Kubernetes would reject these changes, after Helm has changed other objects.

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::{Agent, external_binary};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// Kubernetes versions to test, each with a contemporary `helm`.
 const VERSIONS: [&str; 2] = ["1.32", "1.35"];
@@ -134,6 +134,40 @@ fn renders_are_identical_even_without_the_defaults_of_new_values() -> Result<()>
     ensure!(render("1.35", &[values])? == render("1.35", &[&unset[..], &[values]].concat())?);
     let everything = format!("--values={}", chart_dir().join("ci/everything-values.yaml").display());
     ensure!(render("1.35", &[&everything])? == render("1.35", &[&everything])?);
+    Ok(())
+}
+
+/// Flux appends the digest of a chart from a registry to its version.
+#[test]
+fn build_metadata_in_the_version_changes_no_manifest() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let destination = format!("--destination={}", folder.path().display());
+    let mut rendered = Vec::new();
+    for version in ["1.0.0", "1.0.0+9f86d081884c"] {
+        let (is_packaged, text) = helm("1.35", &["package", "--version", version, &destination])?;
+        ensure!(is_packaged, "{text}");
+
+        let package = folder.path().join(format!("saturn-{version}.tgz"));
+        let mut template = Command::new(tool("1.35", "helm")?);
+        let output = template.arg("template").arg(package).arg("--set=monitoring.enabled=true").output()?;
+        rendered.push(String::from_utf8(output.stdout)?);
+    }
+    ensure!(rendered[0].contains("helm.sh/chart: saturn-1.0.0\n") && rendered[0] == rendered[1]);
+    Ok(())
+}
+
+#[test]
+fn the_hook_may_change_only_the_secrets_that_it_generates() -> Result<()> {
+    let patchable = |values: &str| -> Result<Vec<Value>> {
+        let objects = objects(&render("1.35", &["--show-only=templates/prepare.yaml", "--set", values])?)?;
+        let rules = objects.iter().filter_map(|object| object["rules"].as_array()).flatten();
+        Ok(rules
+            .filter(|rule| rule["verbs"][0] == "patch")
+            .map(|rule| rule["resourceNames"].clone())
+            .collect())
+    };
+    ensure!(patchable("keys.a.scopes={read}")? == [json!(["my-saturn-cluster", "my-saturn-key-a"])]);
+    ensure!(patchable("secret.existing=own")?.is_empty());
     Ok(())
 }
 

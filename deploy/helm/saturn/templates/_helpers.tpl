@@ -21,7 +21,8 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{ include "saturn.selector" . }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
+{{- /* Flux appends +DIGEST to the version. A label cannot hold that, and a new digest must not restart pods. */}}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name (splitList "+" .Chart.Version | first) | trunc 63 | trimAll "-._" }}
 {{- with .Values.commonLabels }}
 {{ toYaml . }}
 {{- end }}

@@ -25,6 +25,9 @@ metadata:
   annotations: {{- toYaml $hook | nindent 4 }}
 rules:
   - {apiGroups: [""], resources: [secrets], verbs: [create]}
+  {{- with (get (include "saturn.releaseFiles" . | fromJson) "release.yml" | fromYaml).secrets }}
+  - {apiGroups: [""], resources: [secrets], resourceNames: {{ keys . | sortAlpha | toJson }}, verbs: [patch]}
+  {{- end }}
   - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ include "saturn.fullname" . }}], verbs: [get]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
