@@ -1,7 +1,8 @@
 //! Finds the failure domain of a pod: the zone of its Kubernetes node, or else that node.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::Args;
@@ -29,18 +30,52 @@ pub(crate) struct ZoneArgs {
     /// Count only the zones of nodes that match this label selector.
     #[arg(long, value_name = "SELECTOR", default_value = "")]
     selector: String,
+    /// File on the pod's volume that remembers its zone. A pod that has had a zone never uses its host instead.
+    #[arg(long, value_name = "FILE")]
+    state_file: Option<PathBuf>,
 }
 
 /// Fails if the API does not respond. A guess could put two replicas into one zone, and would move shards.
 pub(super) async fn run(args: &ZoneArgs) -> anyhow::Result<()> {
     let nodes =
         if args.min_zones == 0 { Vec::new() } else { KubernetesClient::new()?.nodes(&args.selector).await? };
-    let (zone, reason) = match zone_of(&args.node, &nodes, args.min_zones) {
-        Some(zone) => (zone.to_owned(), "zone"),
-        None => (as_zone(&args.node), "host"),
+    let zone = match &args.state_file {
+        Some(state_file) => lasting_zone(&args.node, &nodes, args.min_zones, state_file)?,
+        None => zone_of(&args.node, &nodes, args.min_zones).map(str::to_owned),
     };
-    print_stderr(&format!("the failure domain is the {reason} {zone}\n"));
-    std::fs::write(&args.file, zone).with_context(|| format!("cannot write {}", args.file.display()))
+
+    let kind = if zone.is_some() { "zone" } else { "host" };
+    let domain = zone.unwrap_or_else(|| as_zone(&args.node));
+    print_stderr(&format!("the failure domain is the {kind} {domain}\n"));
+    std::fs::write(&args.file, domain).with_context(|| format!("cannot write {}", args.file.display()))
+}
+
+/// Cloud controllers delete the nodes of a zone during its outage, so the number of zones matters only at first.
+fn lasting_zone(
+    name: &str,
+    nodes: &[Value],
+    min_zones: usize,
+    state_file: &Path,
+) -> anyhow::Result<Option<String>> {
+    let stored = match std::fs::read_to_string(state_file) {
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        read => Some(read.with_context(|| format!("cannot read {}", state_file.display()))?),
+    };
+    let stored = stored.filter(|zone| !zone.is_empty());
+
+    let zone = match &stored {
+        _ if min_zones == 0 => None,
+        Some(stored) => zone_of(name, nodes, 1).or(Some(stored)),
+        None => zone_of(name, nodes, min_zones),
+    };
+
+    // A node must start on a full volume too.
+    if zone != stored.as_deref()
+        && let Err(error) = std::fs::write(state_file, zone.unwrap_or_default())
+    {
+        print_stderr(&format!("warning: cannot write {}: {error}\n", state_file.display()));
+    }
+    Ok(zone.map(str::to_owned))
 }
 
 /// With too few zones, several replicas would be in one zone, where nothing keeps them on different hosts.
@@ -76,6 +111,22 @@ mod tests {
             [zone_of("a", &nodes, 3), zone_of("plain", &nodes, 1), zone_of("gone", &nodes, 1)],
             [None; 3]
         );
+    }
+
+    #[test]
+    fn a_pod_keeps_its_zone_until_zones_are_turned_off() {
+        let volume = tempfile::tempdir().expect("a folder");
+        let nodes = ["a", "b", "c"].map(|zone| json!({"name": zone, "labels": {ZONE_LABEL: zone}}));
+        let start = |name, zones: usize, min_zones| {
+            lasting_zone(name, &nodes[..zones], min_zones, &volume.path().join("zone")).expect("readable")
+        };
+
+        assert_eq!(start("a", 2, 3), None);
+        assert_eq!(start("a", 3, 3).as_deref(), Some("a"));
+        assert_eq!(start("a", 2, 3).as_deref(), Some("a"));
+        assert_eq!(start("b", 2, 3).as_deref(), Some("b"));
+        assert_eq!(start("unlabelled", 2, 3).as_deref(), Some("b"));
+        assert_eq!([start("b", 3, 0), start("b", 2, 3)], [None, None]);
     }
 
     #[test]

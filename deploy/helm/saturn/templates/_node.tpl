@@ -68,11 +68,13 @@ spec:
       args:
         - --min-zones={{ if eq $zone "host" }}0{{ else if .Values.zones }}1{{ else }}{{ max 3 .Values.replicationFactor }}{{ end }}
         - --selector={{ join "," $selector }}
+        - --state-file=/data/kubernetes-zone
       env:
         - name: NODE_NAME
           valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
       resources: {{- toYaml $resources | nindent 8 }}
       volumeMounts:
+        - {name: data, mountPath: /data}
         - {name: zone, mountPath: /etc/saturn/zone}
         {{- if eq $zone "api" }}
         - {name: kubernetes-api, mountPath: /var/run/secrets/kubernetes.io/serviceaccount}
