@@ -41,6 +41,24 @@ pub(super) async fn sync(
     Ok(())
 }
 
+/// The Prometheus Operator treats empty durations as unset, and charts render them for unset values.
+fn groups_of(object: &Value) -> Value {
+    let remove_empty = |settings: &mut Value, keys: [&str; 2]| {
+        if let Some(settings) = settings.as_object_mut() {
+            settings.retain(|key, value| value != "" || !keys.contains(&key.as_str()));
+        }
+    };
+
+    let mut groups = object["spec"]["groups"].clone();
+    for group in groups.as_array_mut().into_iter().flatten() {
+        remove_empty(group, ["interval", "query_offset"]);
+        for rule in group.get_mut("rules").and_then(Value::as_array_mut).into_iter().flatten() {
+            remove_empty(rule, ["for", "keep_firing_for"]);
+        }
+    }
+    groups
+}
+
 /// Returns the groups of the valid objects, and the groups and errors of the others.
 fn read(settings: &RuleSync, objects: &[Value]) -> (Declared, Vec<Object>, Vec<String>) {
     let (mut all, mut invalid, mut errors) = (Declared::default(), Vec::new(), Vec::new());
@@ -51,7 +69,7 @@ fn read(settings: &RuleSync, objects: &[Value]) -> (Declared, Vec<Object>, Vec<S
             settings.namespace_tenants.get(namespace).unwrap_or(&settings.tenant),
             format!("{namespace}/{name}"),
         );
-        let bytes = json!({"namespace": name, "groups": object["spec"]["groups"]}).to_string().into();
+        let bytes = json!({"namespace": name, "groups": groups_of(object)}).to_string().into();
         let file = InputFile { path: format!("PrometheusRule {name}").into(), below: None, bytes };
         let input = Input { files: vec![file], ..Input::default() };
         let added = Declared::read(&input).and_then(|mut declared| {
@@ -73,6 +91,17 @@ fn read(settings: &RuleSync, objects: &[Value]) -> (Declared, Vec<Object>, Vec<S
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn empty_durations_are_unset() {
+        let rule = json!({"alert": "A", "expr": "up", "for": "", "keep_firing_for": ""});
+        let groups = json!([{"name": "g", "interval": "", "query_offset": "", "rules": [rule]}]);
+        let object = json!({"metadata": {"namespace": "shop", "name": "r"}, "spec": {"groups": groups}});
+        let settings = RuleSync { selector: String::new(), tenant: "a".into(), namespace_tenants: [].into() };
+
+        let (declared, _, errors) = read(&settings, &[object]);
+        assert_eq!((declared.objects().count(), errors), (1, Vec::new()));
+    }
 
     #[test]
     fn an_invalid_object_is_named_and_the_others_are_kept() {

@@ -111,10 +111,18 @@ impl MonitorJob {
         mut job: Map<String, Value>,
     ) -> anyhow::Result<Self> {
         for (keys, from) in [(&ENDPOINT_KEYS[..], endpoint), (&SPEC_KEYS[..], &object["spec"])] {
-            job.extend(keys.iter().filter_map(|key| Some((snake_case(key), from.get(key)?.clone()))));
+            let set = keys.iter().filter_map(|key| Some((snake_case(key), from.get(key)?.clone())));
+            job.extend(set.filter(|(_, value)| value != ""));
         }
-        let mut relabeling = target_labels(kind, object, endpoint);
+
+        let mut relabeling =
+            vec![json!({"source_labels": ["job"], "target_label": "__tmp_prometheus_job_name"})];
+        if let Some((label, pattern)) = wanted_port(kind, endpoint).filter(|(_, port)| is_pattern(port)) {
+            relabeling.push(json!({"action": "keep", "source_labels": [label], "regex": pattern}));
+        }
+        relabeling.extend(target_labels(kind, object, endpoint));
         relabeling.extend(items(&endpoint["relabelings"]).map(relabel_rule));
+
         let more = [
             ("job_name", json!(name)),
             ("scrape_interval", json!(text(&endpoint["interval"]))),
@@ -174,6 +182,17 @@ fn requirements(kind: MonitorKind, object: &Value, endpoint: &Value) -> anyhow::
             }
         }
     }
+    if let Some((label, port)) = wanted_port(kind, endpoint).filter(|(_, port)| !is_pattern(port)) {
+        require(label, vec![port], false);
+    }
+    if endpoint["filterRunning"] != false {
+        require(format!("{META}pod_phase"), vec!["Failed".into(), "Succeeded".into()], true);
+    }
+    Ok(all)
+}
+
+/// The meta label by which an endpoint selects a port, and a regular expression for its value.
+fn wanted_port(kind: MonitorKind, endpoint: &Value) -> Option<(String, String)> {
     let named =
         if kind == MonitorKind::Service { "endpointslice_port_name" } else { "pod_container_port_name" };
     let target_port = if endpoint["targetPort"].is_number() {
@@ -182,15 +201,11 @@ fn requirements(kind: MonitorKind, object: &Value, endpoint: &Value) -> anyhow::
         "pod_container_port_name"
     };
     let ports = [("port", named), ("portNumber", "pod_container_port_number"), ("targetPort", target_port)];
-    if let Some((port, label)) =
-        ports.into_iter().find_map(|(key, label)| Some((text(&endpoint[key])?, label)))
-    {
-        require(format!("{META}{label}"), vec![port], false);
-    }
-    if endpoint["filterRunning"] != false {
-        require(format!("{META}pod_phase"), vec!["Failed".into(), "Succeeded".into()], true);
-    }
-    Ok(all)
+    ports.into_iter().find_map(|(key, label)| Some((format!("{META}{label}"), text(&endpoint[key])?)))
+}
+
+fn is_pattern(port: &str) -> bool {
+    !port.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
 }
 
 /// The relabeling that comes before that of the endpoint.
@@ -208,6 +223,9 @@ fn target_labels(kind: MonitorKind, object: &Value, endpoint: &Value) -> Vec<Val
             "{META}endpointslice_(?:endpoint_(?:conditions_)?)?(port_name|port_protocol|address_target_kind|address_target_name|node_name|hostname|ready)"
         );
         rules.push(json!({"action": "labelmap", "regex": renamed, "replacement": meta("endpoint_$1")}));
+        // An Endpoints object has the labels of its Service.
+        let of_service = meta("service_(label(?:present)?_.+)");
+        rules.push(json!({"action": "labelmap", "regex": of_service, "replacement": meta("endpoints_$1")}));
         rules.extend([&meta("endpoints_name"), "service", "job"].map(|to| copy(meta("service_name"), to)));
         let owner = [meta("endpoint_address_target_kind"), meta("endpoint_address_target_name")];
         rules.push(json!({"source_labels": owner, "regex": "Node;(.+)", "target_label": "node"}));
@@ -225,12 +243,15 @@ fn target_labels(kind: MonitorKind, object: &Value, endpoint: &Value) -> Vec<Val
     rules
 }
 
-/// The Operator spells keys in camel case, and accepts actions in any case.
+/// The Operator spells keys in camel case, accepts actions in any case, and takes most empty strings as unset.
 fn relabel_rule(rule: &Value) -> Value {
-    let entries = rule.as_object().into_iter().flatten().map(|(key, value)| match (&key[..], value) {
-        ("action", Value::String(action)) => (key.clone(), json!(action.to_lowercase())),
-        _ => (snake_case(key), value.clone()),
-    });
+    let is_set =
+        |(key, value): &(&String, &Value)| *value != "" || ["replacement", "separator"].contains(&&key[..]);
+    let entries =
+        rule.as_object().into_iter().flatten().filter(is_set).map(|(key, value)| match (&key[..], value) {
+            ("action", Value::String(action)) => (key.clone(), json!(action.to_lowercase())),
+            _ => (snake_case(key), value.clone()),
+        });
     Value::Object(entries.collect())
 }
 
@@ -293,6 +314,32 @@ mod tests {
                 target.into_iter().filter(|(name, _)| *name != other.0).chain([other]).collect();
             assert_eq!(scraped(MonitorKind::Service, &spec, &target), None, "{other:?}");
         }
+    }
+
+    #[test]
+    fn ports_are_patterns_and_empty_strings_are_unset() {
+        let copy = |from: &str, to: &str| json!({"sourceLabels": [from], "targetLabel": to, "regex": ""});
+        let relabelings = json!([
+            copy("__meta_kubernetes_endpoints_label_app", "app"),
+            copy("__tmp_prometheus_job_name", "monitor"),
+            {"targetLabel": "namespace", "replacement": ""},
+        ]);
+        let spec =
+            json!({"endpoints": [{"port": "web|http", "scrapeTimeout": "", "relabelings": relabelings}]});
+        let with_port = |port| {
+            let target = [
+                ("namespace", "shop"),
+                ("service_name", "s"),
+                ("service_label_app", "till"),
+                ("endpointslice_port_name", port),
+            ];
+            scraped(MonitorKind::Service, &spec, &target)
+        };
+
+        let expected = "http://10.0.0.1/metrics app=till endpoint=web|http instance=10.0.0.1:80 job=s \
+                        monitor=serviceMonitor/shop/m/0 service=s";
+        assert_eq!(with_port("http").as_deref(), Some(expected));
+        assert_eq!(with_port("https"), None);
     }
 
     #[test]
