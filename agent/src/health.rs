@@ -1,7 +1,7 @@
 //! Tracks the agent's current problems and internal metrics. A problem is logged when it starts and when it
 //! ends, not at every collection.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Display;
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -17,6 +17,8 @@ pub(crate) struct Health {
     targets: Mutex<HashMap<u64, (Option<usize>, bool)>>,
     /// The internal metrics, by name without the `saturn_agent_` prefix.
     metrics: Mutex<BTreeMap<&'static str, f64>>,
+    /// The service discoveries that have not succeeded yet.
+    undiscovered: Mutex<BTreeSet<String>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -30,6 +32,10 @@ impl Health {
 
     pub(crate) fn metrics(&self) -> MutexGuard<'_, BTreeMap<&'static str, f64>> {
         lock(&self.metrics)
+    }
+
+    pub(crate) fn undiscovered(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        lock(&self.undiscovered)
     }
 
     /// Records an error as a problem of `subject`, or clears the problem on success. Returns the success

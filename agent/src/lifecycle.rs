@@ -29,7 +29,7 @@ use crate::output::Output;
 use crate::server::{self, Request, response};
 use crate::sources::host::HostCollector;
 use crate::sources::host::files::Roots;
-use crate::sources::scrape::group::MEMBER_PATH;
+use crate::sources::scrape::group::{MEMBER_PATH, describe_member};
 use crate::sources::{push, scrape, scripts};
 use crate::{fleet, status};
 
@@ -186,11 +186,7 @@ fn handle_request(request: &Request, output: &Output, latest: &[Collection]) -> 
         ("/" | "/status", _) => {
             response(StatusCode::OK, "text/plain; charset=utf-8", status::status_text(output))
         }
-        (MEMBER_PATH, Some(group)) => response(
-            StatusCode::OK,
-            "application/json",
-            serde_json::json!([group.name, settings.instance]).to_string(),
-        ),
+        (MEMBER_PATH, Some(group)) => describe_member(&group.name, output),
         _ => response(StatusCode::NOT_FOUND, "text/plain", "not found: use /metrics or /status\n"),
     }
 }

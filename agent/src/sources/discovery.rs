@@ -133,6 +133,7 @@ impl<'a> Sink<'a> {
         health: &'a Health,
     ) -> Self {
         progress.pending.borrow_mut().insert(subject.clone());
+        health.undiscovered().insert(subject.clone());
         Self { consumer, progress, health, subject }
     }
 
@@ -149,6 +150,7 @@ impl<'a> Sink<'a> {
 
     fn report(&self, outcome: anyhow::Result<()>) {
         if self.health.record(&self.subject, outcome).is_some() {
+            self.health.undiscovered().remove(&self.subject);
             self.health.set("sd_last_success_timestamp_seconds", (clock::now_ms() / 1000) as f64);
         }
         self.progress.pending.borrow_mut().remove(&self.subject);

@@ -10,14 +10,28 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use http::StatusCode;
 
 use crate::client::{self, HttpClient};
 use crate::clock::hash;
 use crate::config::agent::GroupConfig as Settings;
+use crate::health::Health;
 use crate::output::Output;
+use crate::server;
 
 /// The path at which an agent serves its group name and its own name.
 pub(crate) const MEMBER_PATH: &str = "/-/member";
+
+/// The response header with the number of the agent's service discoveries that have not succeeded yet.
+const UNDISCOVERED: &str = "saturn-undiscovered";
+
+/// The response at [`MEMBER_PATH`].
+pub(crate) fn describe_member(group: &str, output: &Output) -> server::Response {
+    let body = serde_json::json!([group, output.config.agent.instance]).to_string();
+    let mut response = server::response(StatusCode::OK, "application/json", body);
+    response.headers_mut().insert(UNDISCOVERED, output.health.undiscovered().len().into());
+    response
+}
 
 pub(super) struct AgentGroup {
     own_name: String,
@@ -43,10 +57,28 @@ impl AgentGroup {
         })
     }
 
-    async fn probe(&self, client: &HttpClient, group: &str, peer: SocketAddr) -> anyhow::Result<()> {
+    async fn probe(
+        &self,
+        client: &HttpClient,
+        group: &str,
+        peer: SocketAddr,
+        health: &Health,
+    ) -> anyhow::Result<()> {
         let request = client.get(&format!("http://{peer}{MEMBER_PATH}").try_into()?).await?;
-        let (peer_group, name): (String, String) = client::json(client::send(request).await?).await?;
-        self.last_seen.borrow_mut().extend((peer_group == group).then(|| (name, Instant::now())));
+        let response = client::send(request).await?;
+        let undiscovered =
+            response.headers().get(UNDISCOVERED).and_then(|count| count.to_str().ok()?.parse().ok());
+        let (peer_group, name): (String, String) = client::json(response).await?;
+        if peer_group != group {
+            return Ok(());
+        }
+
+        // A peer that knows fewer targets would not scrape its share of them.
+        if undiscovered.is_some_and(|count: usize| count > health.undiscovered().len()) {
+            self.last_seen.borrow_mut().remove(&name);
+        } else {
+            self.last_seen.borrow_mut().insert(name, Instant::now());
+        }
         Ok(())
     }
 
@@ -61,7 +93,7 @@ impl AgentGroup {
                     addresses
                         .into_iter()
                         .flatten()
-                        .map(|address| self.probe(&client, &settings.name, address)),
+                        .map(|address| self.probe(&client, &settings.name, address, &output.health)),
                 )
                 .await
             });

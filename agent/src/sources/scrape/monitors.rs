@@ -117,6 +117,7 @@ pub(super) async fn run(config: &Config, health: &Health, updates: &Sender<JobUp
     let services = informer(&of_services, &service_jobs, &progress, health);
     let pods = informer(&of_pods, &pod_jobs, &progress, health);
 
+    health.undiscovered().insert("agent.monitors".to_owned());
     let refreshing = async {
         let mut refresh = interval(REFRESH_INTERVAL);
         refresh.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -124,6 +125,7 @@ pub(super) async fn run(config: &Config, health: &Health, updates: &Sender<JobUp
             refresh.tick().await;
             let listed = list(settings, &of_pods).await;
             let Some(listed) = health.record("agent.monitors", listed) else { continue };
+            health.undiscovered().remove("agent.monitors");
 
             // Nothing is awaited in between, so a changed job is never published without its targets.
             let started = jobs.borrow_mut().update(listed, config, health);

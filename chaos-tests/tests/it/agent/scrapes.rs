@@ -267,6 +267,40 @@ async fn a_group_shares_its_targets_and_takes_over_within_two_intervals() -> Res
     Ok(())
 }
 
+#[tokio::test]
+async fn an_agent_joins_its_group_once_it_has_discovered_its_targets() -> Result<()> {
+    let (receiver, address) = (Receiver::start().await?, target().await?);
+    let groups: Value = (0..12)
+        .map(|number| json!({"targets": [address], "labels": {"instance": number.to_string()}}))
+        .collect();
+    let list = async move || ([("content-type", "application/json")], groups.to_string());
+    let discovery = serve(Router::new().route("/working", get(list))).await?;
+
+    let peers = [(); 2].map(|()| free_address());
+    let config = |number: usize, path: &str| {
+        let source = json!({"url": format!("http://{discovery}/{path}")});
+        let mut config =
+            receiver.config(json!([{"job_name": "j", "scrape_interval": "1s", "http_sd_configs": [source]}]));
+        config["agent"]["instance"] = json!(format!("a{number}"));
+        config["agent"]["listen"] = json!(peers[number]);
+        config["agent"]["group"] = json!({"name": "g", "peers": peers});
+        config
+    };
+    let mut blind = Agent::start(config(0, "failing"))?;
+    status_has(&blind, "404").await?;
+    let agent = Agent::start(config(1, "working"))?;
+    status_has(&agent, "targets: 12 ").await?;
+
+    blind.configure(config(0, "working"))?;
+    blind.process()?.signal(Signal::Hangup)?;
+    until("the targets are shared", async || {
+        let status = agent.output(&["status"]).await?;
+        ensure!(!status.contains("targets: 12 "), "{status}");
+        Ok(())
+    })
+    .await
+}
+
 mod system {
     use super::*;
 
