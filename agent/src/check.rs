@@ -38,14 +38,15 @@ fn can_listen(config: &Config) -> anyhow::Result<()> {
         .is_err_and(|error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused));
     // The sockets stay open, so that two settings with the same port conflict.
     let mut sockets = Vec::<OwnedFd>::new();
-    let (listen, gateway) = (settings.listen, settings.gateway.as_ref().map(|gateway| gateway.listen));
+    let listen = settings.listen.map(|listen| listen.0);
+    let gateway = settings.gateway.as_ref().map(|gateway| gateway.listen.0);
     let is_shared = listen.zip(gateway).is_some_and(|(one, other)| {
         one.port() == other.port()
             && (one.ip() == other.ip() || one.ip().is_unspecified() || other.ip().is_unspecified())
     });
     for (key, address, is_udp) in [
         ("agent.listen", listen, false),
-        ("agent.statsd.listen", statsd.and_then(|statsd| statsd.listen), true),
+        ("agent.statsd.listen", statsd.and_then(|statsd| Some(statsd.listen?.0)), true),
         ("agent.gateway.listen", gateway, false),
     ] {
         let Some(address) = address else { continue };

@@ -136,7 +136,7 @@ async fn start(config: Config, roots: &Roots) -> anyhow::Result<Rc<Output>> {
     let (output, latest) = (Output::start(Arc::new(config))?, Rc::<RefCell<Vec<Collection>>>::default());
     if let Some(address) = output.config.agent.listen {
         let (output, latest) = (Rc::clone(&output), Rc::clone(&latest));
-        server::start(address, "agent.listen", async move |request| {
+        server::start(address.0, "agent.listen", async move |request| {
             handle_request(&request, &output, &latest.borrow())
         })
         .await?;

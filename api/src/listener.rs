@@ -212,7 +212,7 @@ async fn serve_connection(
     let _ = stream.set_nodelay(true);
     let write_timeout = u32::try_from(RESPONSE_WRITE_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
     let _ = rustix::net::sockopt::set_tcp_user_timeout(&stream, write_timeout);
-    let Ok(address) = stream.peer_addr().map(|address| address.ip()) else { return };
+    let Ok(address) = stream.peer_addr().map(|address| address.ip().to_canonical()) else { return };
 
     let stopped = async {
         let _ = accepting.changed().await;

@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use saturn_api::{Charge, HttpListener, Requester, Resource};
 use saturn_cluster::tasks::{self, until_true};
 use saturn_formats::decoders::Points;
+use saturn_formats::listen::{ListenAddress, with_host};
 use saturn_model::{MemoryPool, TenantId};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -63,13 +64,13 @@ impl Sources {
             warned: Mutex::default(),
         };
         let mut running = Vec::new();
-        for address in &config.otlp {
+        for ListenAddress(address) in &config.otlp {
             let listener = TcpListener::bind(address).await.with_context(|| in_use(address))?;
             let serving = http.clone().serve(listener, otlp.clone(), until_true(stop.clone()));
             running.push(tasks::spawn("OTLP listener", async { _ = serving.await }));
         }
         for config in &config.listeners {
-            let lines = sockets::open(&config.address, &ingest.metrics)
+            let lines = sockets::open(&with_host(&config.address), &ingest.metrics)
                 .await
                 .with_context(|| in_use(&config.address))?;
             let _work = ingest.workers.enter();

@@ -2,9 +2,9 @@
 //! `docs/agent/configuration.md` documents them.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use saturn_formats::listen::ListenAddress;
 use serde::Deserialize;
 
 use super::http::HttpConfig;
@@ -39,7 +39,7 @@ pub(crate) struct Settings {
     pub(crate) aggregate: Vec<Aggregation>,
     pub(crate) series_limit: Option<usize>,
     pub(crate) spool: SpoolConfig,
-    pub(crate) listen: Option<SocketAddr>,
+    pub(crate) listen: Option<ListenAddress>,
     pub(crate) group: Option<GroupConfig>,
     pub(crate) statsd: Option<StatsdConfig>,
     #[serde(alias = "otlp")]
@@ -280,7 +280,7 @@ pub(crate) struct GroupConfig {
 #[serde(deny_unknown_fields)]
 #[serde(rename = "Statsd")]
 pub(crate) struct StatsdConfig {
-    pub(crate) listen: Option<SocketAddr>,
+    pub(crate) listen: Option<ListenAddress>,
     pub(crate) socket: Option<PathBuf>,
 }
 
@@ -288,7 +288,7 @@ pub(crate) struct StatsdConfig {
 #[serde(deny_unknown_fields)]
 #[serde(rename = "Gateway")]
 pub(crate) struct GatewayConfig {
-    pub(crate) listen: SocketAddr,
+    pub(crate) listen: ListenAddress,
     pub(crate) bearer_token_file: Option<PathBuf>,
 }
 

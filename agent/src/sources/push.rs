@@ -39,7 +39,7 @@ pub(crate) async fn start(output: &Rc<Output>) -> anyhow::Result<()> {
     let (lines, totals) =
         (Statsd::new(StatsdDialect::Statsd, STATSD_BYTES_MAX).into(), Totals::open(output).into());
     let source = Rc::new(PushSource { output: Rc::clone(output), statsd: lines, totals });
-    if let Some(address) = statsd.and_then(|statsd| statsd.listen) {
+    if let Some(address) = statsd.and_then(|statsd| Some(statsd.listen?.0)) {
         let socket = UdpSocket::bind(address)
             .await
             .with_context(|| format!("cannot listen on {address} (agent.statsd.listen)"))?;
@@ -153,7 +153,7 @@ impl PushSource {
             self.flush();
             self.output.submit(self.totals.borrow_mut().collection(time_ms, &self.output));
             if let Some(packets) =
-                config.agent.statsd.as_ref().and_then(|statsd| dropped_packets(statsd.listen?))
+                config.agent.statsd.as_ref().and_then(|statsd| dropped_packets(statsd.listen?.0))
             {
                 health.set("statsd_dropped_total", packets);
             }

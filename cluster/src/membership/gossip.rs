@@ -95,7 +95,9 @@ pub(crate) async fn run(
         let wait = membership.next_tick().saturating_sub(started.elapsed()).max(Duration::from_millis(1));
         tokio::select! {
             received = socket.recv_from(&mut buffer) => match received {
-                Ok((len, from)) => {
+                Ok((len, mut from)) => {
+                    // A socket for both IP families reports IPv4 senders as IPv6 addresses.
+                    from.set_ip(from.ip().to_canonical());
                     membership.handle_packet(started.elapsed(), from, &buffer[..len], &mut actions);
                 }
                 // Linux reports the ICMP error of an earlier packet here. The peer is down, but the socket is

@@ -39,7 +39,7 @@ config: {}
 webConfig: {}
 # -- Existing Secret whose key `web.yml` replaces `webConfig`. With TLS, it must include `tls_server_config`.
 webConfigSecret: ""
-# -- Ingestion listeners and Kafka topics (see docs/ingest/other-protocols.md): {otlp: ["0.0.0.0:4317"]}. The
+# -- Ingestion listeners and Kafka topics (see docs/ingest/other-protocols.md): {otlp: [":4317"]}. The
 # Service exposes their ports. The ports of `listeners` are unauthenticated.
 sources: {}
 
@@ -185,6 +185,8 @@ monitoring:
 service:
   type: ClusterIP
   port: 9090
+  # -- PreferDualStack or RequireDualStack gives the Service an address of each IP family.
+  ipFamilyPolicy: ""
   annotations: {}
 
 ingress:

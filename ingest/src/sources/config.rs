@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use saturn_formats::decoders::duration;
+use saturn_formats::listen::{ListenAddress, with_host};
 use saturn_model::TenantId;
 use serde::Deserialize;
 
@@ -13,7 +14,7 @@ use serde::Deserialize;
 #[serde(default, deny_unknown_fields)]
 pub struct SourcesConfig {
     /// Additional addresses that serve only OTLP, over gRPC and HTTP.
-    pub(crate) otlp: Vec<SocketAddr>,
+    pub(crate) otlp: Vec<ListenAddress>,
     pub(crate) listeners: Vec<ListenerConfig>,
     pub(crate) kafka: Vec<TopicConfig>,
 }
@@ -22,7 +23,7 @@ pub struct SourcesConfig {
 #[serde(deny_unknown_fields)]
 pub(crate) struct ListenerConfig {
     pub(crate) protocol: LineProtocol,
-    /// `HOST:PORT` for TCP and UDP, or the path of a Unix socket for datagrams.
+    /// `HOST:PORT` or `:PORT` for TCP and UDP, or the path of a Unix socket for datagrams.
     pub(crate) address: String,
     pub(crate) tenant: TenantId,
     /// Time between two samples of a StatsD series.
@@ -106,7 +107,8 @@ fn seconds<const N: u64>() -> Duration {
 impl SourcesConfig {
     /// The addresses on which the sources listen for TCP connections.
     pub fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
-        let listeners = self.listeners.iter().filter_map(|listener| listener.address.to_socket_addrs().ok());
-        self.otlp.iter().copied().chain(listeners.flatten())
+        let listeners =
+            self.listeners.iter().filter_map(|listener| with_host(&listener.address).to_socket_addrs().ok());
+        self.otlp.iter().map(|address| address.0).chain(listeners.flatten())
     }
 }

@@ -4,6 +4,7 @@
 //! - [`decoders`]: OTLP, InfluxDB, StatsD and all other ingestion protocols.
 //! - [`collection`]: the compact format that agents spool and send. [`fleet`]: their heartbeats.
 //! - [`deltas`]: the detection of repeated deltas.
+//! - [`listen`]: the addresses on which the server and the agent accept them.
 //! - [`snappy`]: block decompression that checks the claimed size before it allocates.
 //! - [`text_file`]: files that users write, in UTF-8 or UTF-16.
 //! - [`yaml`], [`json`]: configuration files, with errors that give the line and the key.
@@ -14,6 +15,7 @@ mod expected;
 mod fields;
 pub mod fleet;
 pub mod json;
+pub mod listen;
 pub mod prometheus;
 pub mod snappy;
 pub mod text_file;

@@ -114,16 +114,21 @@ impl Value {
         TenantId::new(&self.text).map_err(|_| self.invalid(self.setting.expected()))
     }
 
-    /// An address to listen on. `:9090` and `0.0.0.0:9090` stand for all addresses of this host.
+    /// An address to listen on. `:9090` stands for all addresses of this host.
     pub(super) fn listen_address(&self) -> Result<SocketAddr, ConfigError> {
-        let text =
-            if self.text.starts_with(':') { format!("0.0.0.0{}", self.text) } else { self.text.clone() };
-        if !is_host_and_port(&text) {
-            return Err(self.invalid(self.setting.expected()));
-        }
+        let text = self.host_and_port()?;
         let (host, port) = text.rsplit_once(':').expect("it has a port");
         let host = host.trim_matches(['[', ']']);
         Ok(SocketAddr::new(self.resolved(host)?, port.parse().expect("it is a number")))
+    }
+
+    fn host_and_port(&self) -> Result<String, ConfigError> {
+        let text = saturn_formats::listen::with_host(&self.text);
+        if is_host_and_port(&text) {
+            Ok(text.into_owned())
+        } else {
+            Err(self.invalid(self.setting.expected()))
+        }
     }
 
     /// The address of a host. An IPv4 address is preferred, because not every host has both kinds.
@@ -303,12 +308,13 @@ mod tests {
             ("127.0.0.1:9090", "127.0.0.1:9090"),
             ("[::1]:9090", "[::1]:9090"),
             ("[::]:9090", "[::]:9090"),
-            (":9090", "0.0.0.0:9090"),
+            ("0.0.0.0:9090", "0.0.0.0:9090"),
             ("localhost:9090", "127.0.0.1:9090"),
         ] {
             assert_eq!(listen(text).expect(text).to_string(), expected);
         }
-        for wrong in ["127.0.0.1:0", "9090", "127.0.0.1", "::1:9090", "a b:1", ""] {
+        assert!(listen(":9090").is_ok_and(|address| address.ip().is_unspecified()));
+        for wrong in [":0", "127.0.0.1:0", "9090", "127.0.0.1", "::1:9090", "a b:1", ""] {
             assert!(listen(wrong).expect_err(wrong).to_string().contains("HOST:PORT"), "{wrong}");
         }
         let unknown = listen("nowhere.invalid:9090").expect_err("no such name").to_string();

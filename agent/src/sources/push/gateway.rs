@@ -103,7 +103,7 @@ pub(super) async fn start(source: &Rc<PushSource>, settings: &Settings) -> anyho
         };
         gateway.handle(request).await.unwrap_or_else(to_response)
     };
-    server::start(settings.listen, "agent.gateway.listen", reply).await
+    server::start(settings.listen.0, "agent.gateway.listen", reply).await
 }
 
 async fn read(mut body: hyper::body::Incoming, memory: &MemoryReservation) -> Result<Bytes, Rejection> {

@@ -175,6 +175,7 @@ fn the_hook_may_change_only_the_secrets_that_it_generates() -> Result<()> {
 fn presets_and_the_global_registry_apply_unless_overridden() -> Result<()> {
     for (values, expected) in [
         ("preset=large", "storage: 3Ti"),
+        ("service.ipFamilyPolicy=PreferDualStack", "ipFamilyPolicy: PreferDualStack"),
         ("preset=large,storage.size=1Ti", "storage: 1Ti"),
         ("preset=large,storage.size=1Ti", "memory: 8Gi"),
         (

@@ -1,13 +1,16 @@
 //! Tests nodes that listen on all interfaces, and the graceful shutdown that first directs clients elsewhere.
 
+use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use saturn_chaos_tests::{
-    Cluster, ClusterOptions, Endpoint, LogTolerance, Process, SaturnBinaries, Signal, eventually, free_ports,
+    Agent, Cluster, ClusterOptions, Endpoint, LogTolerance, Process, SaturnBinaries, Signal, eventually,
+    free_ports,
 };
+use serde_json::json;
 
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -37,6 +40,45 @@ async fn nodes_that_listen_on_all_interfaces_find_each_other_by_name() -> Result
     let line = |id: &str| ring.lines().find(|line| line.starts_with(id)).context(ring.clone());
     ensure!(line("node-1")?.contains("127.0.0.1:") && line("node-3")?.contains("127.0.0.7:"), "{ring}");
     cluster.finish().await
+}
+
+#[tokio::test]
+async fn a_port_without_a_host_serves_both_ip_families() -> Result<()> {
+    if std::net::TcpListener::bind("[::1]:0").is_err() {
+        eprintln!("SKIPPED: this host has no IPv6");
+        return Ok(());
+    }
+    let dir = tempfile::tempdir()?;
+    let [http, otlp, statsd, status, gateway, only_ipv4] = free_ports(6)[..] else { bail!("too few ports") };
+
+    let sources = dir.path().join("sources.yml");
+    let listener = json!({"protocol": "statsd", "address": format!(":{statsd}"), "tenant": "t"});
+    let addresses = [format!(":{otlp}"), format!("0.0.0.0:{only_ipv4}")];
+    std::fs::write(&sources, json!({"otlp": addresses, "listeners": [listener]}).to_string())?;
+    let mut command = Command::new(&SaturnBinaries::locate().saturn);
+    command.arg("--data-dir").arg(dir.path().join("data")).arg("--sources.file").arg(&sources);
+    command.arg(format!("--http.listen=:{http}"));
+    for (flag, port) in ["grpc", "gossip"].into_iter().zip(free_ports(2)) {
+        command.arg(format!("--{flag}.listen=127.0.0.1:{port}"));
+    }
+    let _node = Process::spawn("saturn", &mut command, &dir.path().join("log"))?;
+    let _agent = Agent::start(json!({"agent": {
+        "endpoints": ["http://127.0.0.1:1"],
+        "listen": format!(":{status}"),
+        "gateway": {"listen": format!(":{gateway}")},
+    }}))?;
+
+    for port in [http, otlp, statsd, status, gateway] {
+        for host in ["127.0.0.1", "::1"] {
+            let connect = async || Ok(Some(TcpStream::connect((host, port))?));
+            eventually(&format!("{host} accepts connections on port {port}"), LIMIT, connect).await?;
+        }
+    }
+    ensure!(
+        TcpStream::connect(("127.0.0.1", only_ipv4)).is_ok()
+            && TcpStream::connect(("::1", only_ipv4)).is_err()
+    );
+    Ok(())
 }
 
 /// Receives the node's next notification to its service manager.

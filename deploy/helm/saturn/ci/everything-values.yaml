@@ -6,8 +6,8 @@ webConfig:
   roles: [{role: admin, all_tenants: true, groups: [sre]}]
   sign_in: {issuer: "https://login.example.com", client_id: saturn, url: "https://saturn.example.com"}
 sources:
-  otlp: ["0.0.0.0:4317"]
-  listeners: [{protocol: statsd, address: "0.0.0.0:8125", tenant: shop}]
+  otlp: [":4317"]
+  listeners: [{protocol: statsd, address: ":8125", tenant: shop}]
 secret: {existing: my-secret}
 tls: {secret: saturn-tls}
 storage: {size: 1Ti, class: fast, whenDeleted: Delete}

@@ -13,6 +13,9 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.service.type }}
+  {{- with .Values.service.ipFamilyPolicy }}
+  ipFamilyPolicy: {{ . }}
+  {{- end }}
   selector:
     {{- include "saturn.selector" . | nindent 4 }}
     app.kubernetes.io/component: {{ include "saturn.clientComponent" . }}

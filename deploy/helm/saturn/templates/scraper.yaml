@@ -7,7 +7,7 @@
 {{- $ofHosts := include "saturn.agentConfig" . | fromYaml }}
 {{- $agent := pick $ofHosts.agent "endpoints" "tenant" "protocol" "labels" "bearer_token_file" "tls_config" "proxy_url" }}
 {{- $group := dict "name" $name "peers" (list (printf "%s.%s.svc:9092" $name .Release.Namespace)) }}
-{{- $agent = merge $agent (dict "instance" "${POD_NAME}" "host" (dict "profile" "off") "containers" "off" "pods" "off" "listen" "0.0.0.0:9092" "group" $group) }}
+{{- $agent = merge $agent (dict "instance" "${POD_NAME}" "host" (dict "profile" "off") "containers" "off" "pods" "off" "listen" ":9092" "group" $group) }}
 {{- $read := list "list" "watch" }}
 {{- $rules := list (dict "apiGroups" (list "") "resources" (list "nodes" "pods" "services") "verbs" $read) (dict "apiGroups" (list "discovery.k8s.io") "resources" (list "endpointslices") "verbs" $read) (dict "nonResourceURLs" (list "/metrics") "verbs" (list "get")) }}
 {{- with $monitoring.monitors }}
