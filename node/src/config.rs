@@ -6,6 +6,7 @@
 
 mod alerting;
 mod archive;
+pub(crate) mod check;
 mod effective;
 mod memory;
 mod prometheus_flags;
@@ -211,19 +212,6 @@ pub(crate) fn command() -> Command {
         .version(env!("CARGO_PKG_VERSION"))
         .about("A distributed, Prometheus-compatible metrics database")
         .args(args)
-}
-
-/// The subcommand that calls [`check`].
-pub(crate) fn check_command() -> Command {
-    Command::new("check").about(
-        "Check the keys and values of the settings, and exit. The files and hosts that they name are not checked",
-    )
-}
-
-/// Checks each setting on its own. Unlike [`Config::from_matches`], this works on any machine.
-pub(crate) fn check(matches: &ArgMatches, env: &dyn Fn(&str) -> Option<String>) -> Result<(), ConfigError> {
-    let raw = RawSettings::collect(matches, env)?;
-    SETTINGS.iter().filter_map(|setting| raw.explicit(setting.flag)).try_for_each(Value::check)
 }
 
 impl Config {

@@ -43,7 +43,7 @@ const WORKER_NICENESS: i32 = 5;
 
 fn main() -> ExitCode {
     let command =
-        config::command().subcommands([demo::command(), config::check_command(), salvage::command()]);
+        config::command().subcommands([demo::command(), config::check::command(), salvage::command()]);
     let matches =
         config::matches(if ui::is_embedded() { command } else { command.version(VERSION_WITHOUT_UI) });
     process::memory::tune_allocator();
@@ -56,7 +56,7 @@ fn main() -> ExitCode {
     }
     let env = |name: &str| std::env::var(name).ok();
     if matches.subcommand_name() == Some("check") {
-        return config::check(&matches, &env).map_or_else(report_invalid, |()| ExitCode::SUCCESS);
+        return config::check::run(&matches, &env).map_or_else(report_invalid, |()| ExitCode::SUCCESS);
     }
     let read = move || Config::from_matches(&matches, &env);
     let config = match read() {

@@ -49,6 +49,19 @@ struct Settings {
     sign_in: Option<SignInSettings>,
 }
 
+impl Settings {
+    fn read(path: &Path) -> Result<Self, ConfigFileError> {
+        let text = text_file::read(path).map_err(|error| ConfigFileError::new(path, error))?;
+        saturn_formats::yaml::from_str(&text).map_err(|error| ConfigFileError::new(path, error))
+    }
+
+    /// The files with the keys of token issuers, and with the client secret.
+    fn key_files(&self) -> impl Iterator<Item = &PathBuf> {
+        let keys = self.token_issuers.iter().filter_map(|issuer| issuer.keys_file.as_ref());
+        keys.chain(self.sign_in.iter().filter_map(|sign_in| sign_in.client_secret_file.as_ref()))
+    }
+}
+
 #[derive(Debug, Deserialize, PartialEq)]
 #[serde(default, deny_unknown_fields)]
 struct HttpSettings {
@@ -136,6 +149,16 @@ impl WebConfig {
     pub fn read(path: PathBuf) -> Result<Self, ConfigFileError> {
         let web = Files::read(&path)?.load(&path)?;
         Ok(Self { path: Some(path), active: Arc::new(RwLock::new(Arc::new(web))) })
+    }
+
+    /// Checks the file as far as that is possible without the certificates and keys that it names.
+    pub fn check(path: &Path) -> Result<(), ConfigFileError> {
+        let settings = Settings::read(path)?;
+        if settings.key_files().next().is_some() {
+            let users = Users::new(&settings.basic_auth_users);
+            return users.map(drop).map_err(|error| ConfigFileError::new(path, error));
+        }
+        Files { settings, ..Files::default() }.load(path).map(drop)
     }
 
     /// The configuration that is in effect.
@@ -240,20 +263,16 @@ struct Files {
 
 impl Files {
     fn read(path: &Path) -> Result<Self, ConfigFileError> {
-        let text = text_file::read(path).map_err(|error| ConfigFileError::new(path, error))?;
-        let settings: Settings =
-            saturn_formats::yaml::from_str(&text).map_err(|error| ConfigFileError::new(path, error))?;
+        let settings = Settings::read(path)?;
         let directory = path.parent().unwrap_or(Path::new("."));
         let certificates =
             settings.tls_server_config.as_ref().map(|tls| tls.read(path, directory)).transpose()?;
-        let keys = settings.token_issuers.iter().filter_map(|issuer| issuer.keys_file.as_ref());
-        let secret = settings.sign_in.iter().filter_map(|sign_in| sign_in.client_secret_file.as_ref());
         let read = |file: &PathBuf| {
             let path = directory.join(file);
             let content = text_file::read(&path).map_err(|error| ConfigFileError::new(&path, error))?;
             Ok((file.clone(), content.into_bytes()))
         };
-        let named = keys.chain(secret).map(read).collect::<Result<_, _>>()?;
+        let named = settings.key_files().map(read).collect::<Result<_, _>>()?;
         Ok(Self { settings, certificates, named })
     }
 

@@ -76,12 +76,10 @@ impl Value {
             Kind::Pairs => self.pairs().map(drop),
             Kind::Urls => self.urls().map(drop),
             Kind::Networks => self.networks().map(drop),
-            Kind::Address
-            | Kind::Host
-            | Kind::ShuffleShardSize
-            | Kind::Sites
-            | Kind::Regex
-            | Kind::Bucket => Ok(()),
+            Kind::Address => self.host_and_port().map(drop),
+            Kind::Bucket => saturn_archive::Bucket::check_url(&self.text)
+                .map_err(|error| ConfigError::Conflict(format!("--{}: {error}", self.setting.flag))),
+            Kind::Host | Kind::ShuffleShardSize | Kind::Sites | Kind::Regex => Ok(()),
         }
     }
 

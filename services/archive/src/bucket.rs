@@ -31,6 +31,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// continue with.
 const RETRIES: usize = 3;
 const RETRY_MAX: Duration = Duration::from_secs(30);
+const EXPECTED_URL: &str = "expected s3://, gs://, az:// or a directory path";
 
 /// Maximum number of concurrent object reads, across all queries.
 const READS_MAX: usize = 512;
@@ -70,6 +71,10 @@ fn timeouts(prefix: &str) -> impl Iterator<Item = (ClientConfigKey, String)> {
         .map(|(key, limit)| (key, format!("{}s", limit.as_secs())))
 }
 
+fn invalid_url(url: &str, reason: impl std::fmt::Display) -> ArchiveError {
+    ArchiveError::Invalid(format!("invalid archive URL {url:?}: {reason}"))
+}
+
 impl Bucket {
     /// Creates a client without sending any request. `url` is `s3://BUCKET/PREFIX`, `gs://`, `az://`, or the
     /// path of a directory. Credentials and endpoints come from the environment variables that the clients of
@@ -79,8 +84,7 @@ impl Bucket {
     /// `Invalid` if the URL is invalid, or if the directory cannot be created.
     pub fn open(url: &str, cipher: Cipher) -> Result<Self, ArchiveError> {
         let reads = Arc::new(Semaphore::new(READS_MAX));
-        let invalid =
-            |reason: String| ArchiveError::Invalid(format!("invalid archive URL {url:?}: {reason}"));
+        let invalid = |reason: String| invalid_url(url, reason);
         let directory = |path: &std::path::Path| -> Result<Arc<dyn ObjectStore>, ArchiveError> {
             std::fs::create_dir_all(path)
                 .map_err(|error| invalid(format!("cannot create the directory: {error}")))?;
@@ -121,10 +125,26 @@ impl Bucket {
                 });
                 builder.build().map(|store| Arc::new(store) as _)
             }
-            _ => return Err(invalid("expected s3://, gs://, az:// or a directory path".into())),
+            _ => return Err(invalid_url(url, EXPECTED_URL)),
         };
         let store = PrefixStore::new(store.map_err(|error| invalid(error.to_string()))?, prefix);
         Ok(Self { store: Arc::new(store), cipher, reads })
+    }
+
+    /// Checks the form of a URL, without credentials or a directory.
+    ///
+    /// # Errors
+    /// If [`Bucket::open`] would reject it on any machine.
+    pub fn check_url(url: &str) -> Result<(), ArchiveError> {
+        use ObjectStoreScheme::{AmazonS3, GoogleCloudStorage, Local, MicrosoftAzure};
+        if url.starts_with('/') {
+            return Ok(());
+        }
+        let parsed = Url::parse(url).map_err(|error| invalid_url(url, error))?;
+        match ObjectStoreScheme::parse(&parsed) {
+            Ok((Local | AmazonS3 | GoogleCloudStorage | MicrosoftAzure, _)) => Ok(()),
+            _ => Err(invalid_url(url, EXPECTED_URL)),
+        }
     }
 
     /// The cipher that encrypts objects.

@@ -1,11 +1,14 @@
 //! Tests the Helm chart with two versions of the real `helm`: the manifests are valid and secure, and invalid
 //! values are rejected.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
-use saturn_chaos_tests::{Agent, external_binary};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use saturn_chaos_tests::{Agent, SaturnBinaries, external_binary, free_ports};
 use serde_json::{Value, json};
 
 /// Kubernetes versions to test, each with a contemporary `helm`.
@@ -168,6 +171,58 @@ fn the_hook_may_change_only_the_secrets_that_it_generates() -> Result<()> {
     };
     ensure!(patchable("keys.a.scopes={read}")? == [json!(["my-saturn-cluster", "my-saturn-key-a"])]);
     ensure!(patchable("secret.existing=own")?.is_empty());
+    Ok(())
+}
+
+/// Runs the commands with which the hook validates a release. Returns the values that they reject.
+fn values_rejected_by_hook(values: &str) -> Result<Vec<String>> {
+    let objects = objects(&render("1.35", &["--show-only=templates/prepare.yaml", "--set", values])?)?;
+    let of_kind = |kind: &str| objects.iter().find(|object| object["kind"] == kind).context("no such object");
+    let items = &of_kind("Job")?["spec"]["template"]["spec"]["volumes"][1]["projected"]["sources"][0]["secret"]
+        ["items"];
+
+    let folder = tempfile::tempdir()?;
+    for item in items.as_array().context("no files")? {
+        let (key, path) = item["key"].as_str().zip(item["path"].as_str()).context("no file")?;
+        if !path.contains('/') {
+            let encoded = of_kind("Secret")?["data"][key].as_str().context("no content")?;
+            std::fs::write(folder.path().join(path), BASE64.decode(encoded)?)?;
+        }
+    }
+
+    let release: Value =
+        serde_saphyr::from_str(&std::fs::read_to_string(folder.path().join("release.yml"))?)?;
+    let checks: BTreeMap<String, Vec<String>> = serde_json::from_value(release["checks"].clone())?;
+    let mut rejected = Vec::new();
+    for (value, words) in checks {
+        let program = SaturnBinaries::locate().saturn.with_file_name(words[0].trim_start_matches("/bin/"));
+        let mut command = Command::new(program);
+        command.args(words[1..].iter().map(|word| word.replace("/etc/saturn/release/", "")));
+        command.current_dir(&folder).env("NODE_NAME", "host").env("POD_NAME", "pod");
+        if !command.output()?.status.success() {
+            rejected.push(value);
+        }
+    }
+    Ok(rejected)
+}
+
+#[test]
+fn the_hook_rejects_mistakes_in_every_rendered_file() -> Result<()> {
+    // The scrapers' port would conflict with other tests.
+    let scrapers = format!("monitoring.enabled=true,monitoring.config.agent.listen=:{}", free_ports(1)[0]);
+    let valid = format!("tls.secret=tls,sources.otlp={{:4317}},archive.url=s3://a/b,{scrapers}");
+    ensure!(values_rejected_by_hook(&valid)?.is_empty());
+
+    for (mistake, value) in [
+        ("webConfig.basic_auth_user.a=b", "webConfig"),
+        ("webConfig.basic_auth_users.a=plain", "webConfig"),
+        ("sources.otlp={localhost}", "sources"),
+        ("archive.url=s4://a/b", "config"),
+        ("config.http.listen=9090", "config"),
+        (&format!("{scrapers},monitoring.config.agent.series_limt=1"), "monitoring.config"),
+    ] {
+        ensure!(values_rejected_by_hook(mistake)? == [value], "{mistake}");
+    }
     Ok(())
 }
 

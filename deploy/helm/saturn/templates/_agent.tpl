@@ -45,3 +45,28 @@ tls_config: {ca_file: /etc/saturn-agent/secret/ca.crt}
       - secret: {name: {{ . }}, items: [{key: ca.crt, path: secret/ca.crt}]}
       {{- end }}
 {{- end -}}
+
+{{/* The configuration of the scrapers. */}}
+{{- define "saturn.scraperConfig" -}}
+{{- $name := printf "%s-scraper" (include "saturn.fullname" .) }}
+{{- $monitoring := .Values.monitoring }}
+{{- /* The scrapers connect as the agents on the hosts do, and add the same labels. */}}
+{{- $ofHosts := include "saturn.agentConfig" . | fromYaml }}
+{{- $agent := pick $ofHosts.agent "endpoints" "tenant" "protocol" "labels" "bearer_token_file" "tls_config" "proxy_url" }}
+{{- $group := dict "name" $name "peers" (list (printf "%s.%s.svc:9092" $name .Release.Namespace)) }}
+{{- $agent = merge $agent (dict "instance" "${POD_NAME}" "host" (dict "profile" "off") "containers" "off" "pods" "off" "listen" ":9092" "group" $group) }}
+{{- with $monitoring.monitors }}
+{{- if .enabled }}
+{{- $_ := set $agent "monitors" (dict "selector" .selector "read_secrets" .readSecrets "read_files" .readFiles) }}
+{{- end }}
+{{- end }}
+{{- $defaults := .Files.Get "files/scraping.yaml" | fromYaml }}
+{{- $jobs := list }}
+{{- range $key, $job := pick $defaults "apiServer" "kubeStateMetrics" }}
+{{- if get $monitoring $key }}{{ $jobs = append $jobs $job }}{{ end }}
+{{- end }}
+{{- $global := dict "scrape_interval" $monitoring.interval "external_labels" (dig "global" "external_labels" dict $ofHosts) }}
+{{- $settings := mergeOverwrite (dict "agent" $agent "global" $global) $defaults.scraper (deepCopy $monitoring.config) }}
+{{- $_ := set $settings "scrape_configs" (concat $jobs ($settings.scrape_configs | default list) | default list) }}
+{{- toYaml $settings -}}
+{{- end -}}

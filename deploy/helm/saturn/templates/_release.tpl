@@ -3,6 +3,18 @@
 {{- $name := include "saturn.fullname" . -}}
 {{- $files := dict "saturn.yml" (include "saturn.config" .) -}}
 {{- $checks := dict "config" (list "/bin/saturn" "--config.file=/etc/saturn/release/saturn.yml" "check") -}}
+{{- if not .Values.webConfigSecret -}}
+{{- $_ := set $files "web.yml" (include "saturn.webConfig" .) -}}
+{{- $_ := set $checks "webConfig" (list "/bin/saturn" "--web.config.file=/etc/saturn/release/web.yml" "check" "--files") -}}
+{{- end -}}
+{{- with .Values.sources -}}
+{{- $_ := set $files "sources.yml" (toYaml .) -}}
+{{- $_ := set $checks "sources" (list "/bin/saturn" "--sources.file=/etc/saturn/release/sources.yml" "check" "--files") -}}
+{{- end -}}
+{{- if .Values.monitoring.enabled -}}
+{{- $_ := set $files "scraper.yml" (include "saturn.scraperConfig" .) -}}
+{{- $_ := set $checks "monitoring.config" (list "/bin/saturn-agent" "--config.file=/etc/saturn/release/scraper.yml" "check") -}}
+{{- end -}}
 {{- $secrets := dict -}}
 {{- if not .Values.secret.existing }}{{ $_ := set $secrets (include "saturn.secretName" .) (dict "entries" (list "cluster-secret") "isApiKey" false) }}{{ end -}}
 {{- $keys := dict -}}

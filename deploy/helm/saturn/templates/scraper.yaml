@@ -3,29 +3,15 @@
 {{- $name := printf "%s-scraper" (include "saturn.fullname" .) }}
 {{- $labels := dict "app.kubernetes.io/name" (printf "%s-scraper" (include "saturn.name" .)) "app.kubernetes.io/instance" .Release.Name }}
 {{- $monitoring := .Values.monitoring }}
-{{- /* The scrapers connect as the agents on the hosts do, and add the same labels. */}}
-{{- $ofHosts := include "saturn.agentConfig" . | fromYaml }}
-{{- $agent := pick $ofHosts.agent "endpoints" "tenant" "protocol" "labels" "bearer_token_file" "tls_config" "proxy_url" }}
-{{- $group := dict "name" $name "peers" (list (printf "%s.%s.svc:9092" $name .Release.Namespace)) }}
-{{- $agent = merge $agent (dict "instance" "${POD_NAME}" "host" (dict "profile" "off") "containers" "off" "pods" "off" "listen" ":9092" "group" $group) }}
 {{- $read := list "list" "watch" }}
 {{- $rules := list (dict "apiGroups" (list "") "resources" (list "nodes" "pods" "services") "verbs" $read) (dict "apiGroups" (list "discovery.k8s.io") "resources" (list "endpointslices") "verbs" $read) (dict "nonResourceURLs" (list "/metrics") "verbs" (list "get")) }}
 {{- with $monitoring.monitors }}
 {{- if .enabled }}
-{{- $_ := set $agent "monitors" (dict "selector" .selector "read_secrets" .readSecrets "read_files" .readFiles) }}
 {{- $rules = append $rules (dict "apiGroups" (list "monitoring.coreos.com") "resources" (list "servicemonitors" "podmonitors") "verbs" (list "list")) }}
 {{- if .readSecrets }}{{ $rules = append $rules (dict "apiGroups" (list "") "resources" (list "secrets" "configmaps") "verbs" (list "get")) }}{{ end }}
 {{- end }}
 {{- end }}
-{{- $defaults := .Files.Get "files/scraping.yaml" | fromYaml }}
-{{- $jobs := list }}
-{{- range $key, $job := pick $defaults "apiServer" "kubeStateMetrics" }}
-{{- if get $monitoring $key }}{{ $jobs = append $jobs $job }}{{ end }}
-{{- end }}
-{{- $global := dict "scrape_interval" $monitoring.interval "external_labels" (dig "global" "external_labels" dict $ofHosts) }}
-{{- $settings := mergeOverwrite (dict "agent" $agent "global" $global) $defaults.scraper (deepCopy $monitoring.config) }}
-{{- $_ := set $settings "scrape_configs" (concat $jobs ($settings.scrape_configs | default list) | default list) }}
-{{- $config := toYaml $settings }}
+{{- $config := include "saturn.scraperConfig" . }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
