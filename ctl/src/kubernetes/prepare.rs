@@ -20,10 +20,11 @@ use crate::terminal::output::print_stderr;
 pub(super) async fn run(api: anyhow::Result<ApiClient>, release: &Release) -> anyhow::Result<()> {
     for (value, command) in &release.checks {
         let (program, arguments) = command.split_first().context("a check has no command")?;
-        let status = Command::new(program)
-            .args(arguments)
-            .status()
-            .with_context(|| format!("cannot run {program}"))?;
+        let mut check = Command::new(program);
+        for name in release.hidden_variables.get(value).into_iter().flatten() {
+            check.env_remove(name);
+        }
+        let status = check.args(arguments).status().with_context(|| format!("cannot run {program}"))?;
         ensure!(status.success(), "the value {value} is invalid");
     }
     Declared::read(&documents::read_input(std::slice::from_ref(&release.declarations))?)?;

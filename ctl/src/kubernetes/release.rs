@@ -20,6 +20,9 @@ pub(super) struct Release {
     pub(super) storage_class: String,
     /// The commands that validate the configuration files of the release, by the values that they come from.
     pub(super) checks: BTreeMap<String, Vec<String>>,
+    /// The environment variables of the hook that a check must not see, by its value.
+    #[serde(default)]
+    pub(super) hidden_variables: BTreeMap<String, Vec<String>>,
     /// The folder for `saturnctl apply`.
     pub(super) declarations: PathBuf,
     /// Whether objects that are no longer declared are deleted.

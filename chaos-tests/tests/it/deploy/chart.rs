@@ -199,6 +199,9 @@ fn values_rejected_by_hook(values: &str) -> Result<Vec<String>> {
         let mut command = Command::new(program);
         command.args(words[1..].iter().map(|word| word.replace("/etc/saturn/release/", "")));
         command.current_dir(&folder).env("NODE_NAME", "host").env("POD_NAME", "pod");
+        for name in release["hiddenVariables"][&value].as_array().into_iter().flatten() {
+            command.env_remove(name.as_str().context("no name")?);
+        }
         if !command.output()?.status.success() {
             rejected.push(value);
         }

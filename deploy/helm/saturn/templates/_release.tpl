@@ -26,6 +26,8 @@
 {{- $release := dict "namespace" .Release.Namespace "name" $name "replicas" (int .Values.replicas) "shards" (int .Values.shards) "drained" .Values.drained
       "storageSize" .Values.storage.size "storageClass" (.Values.storage.class | default "") "declarations" "/etc/saturn/release/values" "prune" .Values.controller.prune
       "checks" $checks "secrets" $secrets "labels" (merge (include "saturn.selector" . | fromYaml) .Values.commonLabels) -}}
+{{- /* This variable confines an agent's service discovery to its host. */ -}}
+{{- $_ := set $release "hiddenVariables" (dict "monitoring.config" (list "NODE_NAME")) -}}
 {{- if .Values.agent.enabled -}}
 {{- $_ := set $release "agentTenant" $agentTenant -}}
 {{- $_ := set $files "agent.yml" (include "saturn.agentConfig" .) -}}
