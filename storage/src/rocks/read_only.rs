@@ -69,7 +69,7 @@ impl Rocks {
         let mut options = database_options(OPEN_FILES_MAX);
         options.set_paranoid_checks(false);
         options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
-        options.set_track_and_verify_wals_in_manifest(false);
+        // Logs stay tracked: RocksDB crashes if that is turned off for a read-only handle.
         Self::open_with(options, path).map_err(|error| match error {
             // For example, a manifest that has lost its end lacks column families.
             StorageError::Unavailable { source, .. } if !source.to_string().starts_with("IO error") => {
@@ -138,5 +138,29 @@ impl Rocks {
         each: impl FnMut(&[u8], &[u8]) -> Option<()>,
     ) -> Result<(), StorageError> {
         self.for_each_row(INDEX, each)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::options::EngineOptions;
+    use crate::rocks::{AUXILIARY, META};
+
+    #[test]
+    fn a_database_with_a_closed_log_opens_for_a_rebuild() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("rocks");
+        let rocks = Rocks::open(&path, &EngineOptions::new(dir.path())).unwrap();
+        for family in [AUXILIARY, META] {
+            rocks.db.put_cf(rocks.family(family), "key", "value").unwrap();
+        }
+        // The other family still needs the log that this closes.
+        rocks.db.flush_cf(rocks.family(META)).unwrap();
+        rocks.db.flush_wal(true).unwrap();
+        drop(rocks);
+
+        let rocks = Rocks::open_damaged(&path).unwrap();
+        assert!(rocks.db.get_cf(rocks.family(AUXILIARY), "key").unwrap().is_some());
     }
 }
