@@ -5,9 +5,12 @@ use saturn_ring::{ArchiveCatalogue, ClusterId};
 use serde::{Deserialize, Serialize};
 
 use crate::bucket::Bucket;
-use crate::catalogue::Catalogues;
+use crate::catalogue::{Catalogue, Catalogues};
 use crate::error::ArchiveError;
 use crate::index::OWNERS;
+
+/// With a wrong key, no catalogue of any shard is readable.
+const SHARDS_SEARCHED: u16 = 4;
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -42,6 +45,24 @@ async fn read(bucket: &Bucket, number: u64) -> Result<ClusterId, ArchiveError> {
     owner.map(|owner| owner.cluster).map_err(|error| ArchiveError::corrupt(&name, error.to_string()))
 }
 
+/// Any intact catalogue by the owner that has written the latest one of shard 0.
+async fn catalogue_of_last_writer(bucket: &Bucket) -> Result<Option<Catalogue>, ArchiveError> {
+    let first = Catalogues::list(bucket, ShardId(0)).await?;
+    let damage = match first.latest().await {
+        Err(error) if error.is_loss() => error,
+        latest => return latest,
+    };
+
+    let writer = ArchiveCatalogue::owner_of(first.highest());
+    for shard in (0..SHARDS_SEARCHED).map(ShardId) {
+        let intact = Catalogues::list(bucket, shard).await?.at(i64::MAX).await?;
+        if intact.as_ref().is_some_and(|found| ArchiveCatalogue::owner_of(found.revision) >= writer) {
+            return Ok(intact);
+        }
+    }
+    Err(damage)
+}
+
 impl Owner {
     /// Reads the owner. Returns `None` if the bucket is unused.
     ///
@@ -58,7 +79,7 @@ impl Owner {
             }
         }
 
-        let Some(latest) = Catalogues::list(bucket, ShardId(0)).await?.latest().await? else {
+        let Some(latest) = catalogue_of_last_writer(bucket).await? else {
             return damage.map_or(Ok(None), Err);
         };
         let number = ArchiveCatalogue::owner_of(latest.revision).max(last.unwrap_or(0));
@@ -113,3 +134,37 @@ pub(crate) async fn has_successor(bucket: &Bucket, number: u64) -> Result<bool, 
      `saturnctl archive restore` (err-saturn-archive-in-use)"
 )]
 pub struct NotOwner;
+
+#[cfg(test)]
+mod tests {
+    use saturn_ring::ArchiveIndex;
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::Cipher;
+
+    #[tokio::test]
+    async fn the_owner_is_inferred_from_any_intact_catalogue_of_its_own() {
+        let dir = tempfile::tempdir().unwrap();
+        let bucket = Bucket::open(dir.path().to_str().unwrap(), Cipher::new(&[])).unwrap();
+        let name = |shard, owner| {
+            crate::catalogue::name_of(ShardId(shard), ArchiveCatalogue::revision_base(owner) + 1)
+        };
+        let write = async |shard, owner: u64| {
+            let cluster = ClusterId(Uuid::from_u128(owner.into()));
+            let content =
+                ArchiveCatalogue { cluster, at_ms: 0, index: ArchiveIndex::default(), shards: None };
+            bucket.create(&name(shard, owner), &serde_json::to_vec(&content).unwrap()).await.unwrap();
+        };
+
+        write(0, 1).await;
+        for damaged in [name_of(2), name(0, 2)] {
+            bucket.publish(&damaged, b"damaged".to_vec()).await.unwrap();
+        }
+        assert!(Owner::read(&bucket).await.is_err(), "the former owner must not take over again");
+
+        write(1, 2).await;
+        let expected = Owner { number: 2, cluster: ClusterId(Uuid::from_u128(2)), is_inferred: true };
+        assert_eq!(Owner::read(&bucket).await.unwrap(), Some(expected));
+    }
+}
