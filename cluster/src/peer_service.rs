@@ -501,8 +501,13 @@ impl Peer for PeerService {
         if let Some(log) = self.starting_log.get().filter(|_| !message.committed.is_empty()) {
             reply.may_drop_log = log.is_kept.get().is_none();
             let has_served = self.peer_health.has_served(&id);
-            let compare = || log.lacking_groups(Voter(generation), &message.committed, has_served);
-            reply.lacking_groups = tokio::task::block_in_place(compare)
+            let compare = || {
+                reply.lacking_groups =
+                    log.lacking_groups(Voter(generation), &message.committed, has_served)?;
+                reply.longer_groups = log.longer_groups(Voter(generation), &message.committed)?;
+                anyhow::Ok(())
+            };
+            tokio::task::block_in_place(compare)
                 .map_err(|error| Status::unavailable(format!("cannot read the Raft log: {error:#}")))?;
         }
         reply.vouches = self.vouches_for(&id, Generation(generation));

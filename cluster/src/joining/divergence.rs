@@ -25,6 +25,8 @@ pub(super) struct LackingVoters(BTreeMap<NodeId, LackingVoter>);
 struct LackingVoter {
     member: Member,
     groups: BTreeSet<GroupId>,
+    /// The groups in which it has entries that this node has written as their leader, and has lost.
+    longer_groups: BTreeSet<GroupId>,
     /// If it does, this node's log is needed more than ever.
     may_drop_log: bool,
 }
@@ -32,7 +34,9 @@ struct LackingVoter {
 impl LackingVoters {
     pub(super) fn update(&mut self, member: &Member, reply: &ConfirmReply) {
         let groups = reply.lacking_groups.iter().copied().map(GroupId).collect();
-        let voter = LackingVoter { member: member.clone(), groups, may_drop_log: reply.may_drop_log };
+        let longer_groups = reply.longer_groups.iter().copied().map(GroupId).collect();
+        let voter =
+            LackingVoter { member: member.clone(), groups, longer_groups, may_drop_log: reply.may_drop_log };
         self.0.insert(member.id.clone(), voter);
     }
 
@@ -67,7 +71,7 @@ impl LackingVoters {
         undecided.map(|voter| voter.member.clone()).collect()
     }
 
-    /// The groups whose leader has lost an entry of its own.
+    /// The groups whose leader, which may be this node, has lost an entry of its own.
     pub(super) fn with_outdated_leader(&self, log: &StartingLog) -> BTreeSet<GroupId> {
         let mut groups = BTreeSet::new();
         for voter in self.0.values() {
@@ -75,6 +79,7 @@ impl LackingVoters {
                 log.committed.get(group).is_some_and(|entry| entry.leader() == voter.member.generation.into())
             };
             groups.extend(voter.groups.iter().filter(has_led));
+            groups.extend(&voter.longer_groups);
         }
         groups
     }

@@ -16,6 +16,7 @@ use super::deployment::{Deployment, TENANT};
 use super::model::{HOUR, Model, days_ago};
 
 const FAULTS_PER_SEQUENCE: usize = 3;
+const SEQUENCE_LIMIT: Duration = Duration::from_secs(600);
 /// Number of sequences that run concurrently. They mostly wait.
 const AT_ONCE: usize = 4;
 
@@ -296,7 +297,8 @@ async fn run_seed(seed: u64) -> Result<()> {
     let deployment = Deployment::start(3, Some(archive.path()), &[]).await?;
     let mut sequence = Sequence { rng, model: Model::new(5), deployment, archive, steps: Vec::new() };
 
-    if let Err(error) = sequence.run(&faults).await {
+    let outcome = tokio::time::timeout(SEQUENCE_LIMIT, sequence.run(&faults)).await;
+    if let Err(error) = outcome.context("a step hangs").flatten() {
         let (steps, logs) = (sequence.steps.join("\n  "), sequence.deployment.cluster.dir().display());
         return Err(error.context(format!(
             "archive in {}, logs in {logs}, after:\n  {steps}\n",

@@ -74,6 +74,7 @@ impl StartingLog {
                 term: id.leader_id.term,
                 index: id.index,
                 checksum: *checksum,
+                last_index: self.ends.get(group).copied().unwrap_or(id.index),
             }
         };
         shared.map(message).collect()
@@ -102,6 +103,25 @@ impl StartingLog {
         }
         if groups.is_empty() {
             self.agreeing.lock().insert(voter);
+        }
+        Ok(groups)
+    }
+
+    /// The groups whose last entry a starting `voter` has written as their leader, and has lost. If it went on leading,
+    /// this node would take its next entries for those that it has. Blocks.
+    pub(crate) fn longer_groups(
+        &self,
+        voter: Voter,
+        entries: &[peer::CommittedEntry],
+    ) -> anyhow::Result<Vec<u32>> {
+        let Some(log) = self.log.upgrade() else { return Ok(Vec::new()) };
+
+        let mut groups = Vec::new();
+        for entry in entries {
+            let last = last_id(&log, GroupId(entry.group))?;
+            if last.is_some_and(|last| last.leader_id.node_id == voter && last.index > entry.last_index) {
+                groups.push(entry.group);
+            }
         }
         Ok(groups)
     }
@@ -237,10 +257,24 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_leader_learns_that_it_has_lost_entries() {
+        let (log, _dir) = log_with(&[1, 2, 3]).await;
+        let starting = StartingLog::read(&log).expect("readable");
+
+        for (voter, last_index, has_lost) in
+            [(OTHER, 1, true), (OTHER, 2, false), (Voter::default(), 1, false)]
+        {
+            let entry = peer::CommittedEntry { group: GROUP.0, last_index, ..Default::default() };
+            let groups = starting.longer_groups(voter, &[entry]).expect("readable");
+            assert_eq!(!groups.is_empty(), has_lost, "{voter:?} at {last_index}");
+        }
+    }
+
+    #[tokio::test]
     async fn an_entry_is_lacking_unless_the_log_has_the_same_history() {
         let (theirs, _dir) = log_with(&[1, 2, 3]).await;
         let checksum = checksum_through(&theirs, GROUP, 2).expect("readable");
-        let entries = [peer::CommittedEntry { group: GROUP.0, term: 1, index: 2, checksum }];
+        let entries = [peer::CommittedEntry { group: GROUP.0, term: 1, index: 2, checksum, last_index: 2 }];
 
         for (at_start, since, is_lacking) in [
             (&[1, 2, 3][..], &[][..], false),
