@@ -222,7 +222,7 @@ impl Config {
         env: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Self, ConfigError> {
         let raw = RawSettings::collect(matches, env)?;
-        let address = |flag| raw.value(flag).listen_address();
+        let address = |flag| raw.listen_address(flag);
         let join = raw.explicit(settings::CLUSTER_JOIN).map_or(Ok(Vec::new()), Value::address_list)?;
         let log_format = match raw.value(settings::LOG_FORMAT).choice()? {
             "json" => LogFormat::Json,
@@ -487,6 +487,10 @@ struct RawSettings {
 }
 
 impl RawSettings {
+    fn listen_address(&self, flag: &str) -> Result<SocketAddr, ConfigError> {
+        self.value(flag).listen_address(self.value(settings::LISTEN_IPV6).switch()?)
+    }
+
     fn collect(matches: &ArgMatches, env: &dyn Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
         let mut set = HashMap::new();
         for setting in SETTINGS {

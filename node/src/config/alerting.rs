@@ -32,7 +32,7 @@ pub(super) fn read(
     listeners: Vec<SocketAddr>,
     scheme: &str,
 ) -> Result<AlertingConfig, ConfigError> {
-    let listen = raw.value(HTTP_LISTEN).listen_address()?;
+    let listen = raw.listen_address(HTTP_LISTEN)?;
     let text = raw.explicit(ALERTING_CONFIG_FILE).map_or(Ok(BUILT_IN.to_owned()), read_alertmanager)?;
     let urls = |flag| raw.explicit(flag).map(Value::urls).transpose();
     let networks = match raw.explicit(ALERTING_PRIVATE_NETWORKS) {

@@ -172,6 +172,15 @@ pub(super) const SETTINGS: &[Setting] = &[
         help: "Listen address (UDP) for membership gossip.",
     },
     Setting {
+        flag: LISTEN_IPV6,
+        kind: Kind::Switch,
+        unit: "",
+        min: 0,
+        max: 0,
+        default: "false",
+        help: "Serve IPv6 as well as IPv4 on listen addresses without a host, such as :9090.",
+    },
+    Setting {
         flag: CLUSTER_JOIN,
         kind: Kind::AddressList,
         unit: "entries",

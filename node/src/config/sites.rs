@@ -15,7 +15,7 @@ pub(super) fn read(raw: &RawSettings) -> Result<SitePolicy, ConfigError> {
         hosts.extend(url.host_str().map(str::to_owned));
         origins.push(url.origin().ascii_serialization());
     }
-    let is_loopback = raw.value(HTTP_LISTEN).listen_address()?.ip().is_loopback();
+    let is_loopback = raw.listen_address(HTTP_LISTEN)?.ip().is_loopback();
     Ok(SitePolicy { hosts: is_loopback.then_some(hosts), origins })
 }
 

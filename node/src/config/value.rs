@@ -76,7 +76,7 @@ impl Value {
             Kind::Pairs => self.pairs().map(drop),
             Kind::Urls => self.urls().map(drop),
             Kind::Networks => self.networks().map(drop),
-            Kind::Address => self.host_and_port().map(drop),
+            Kind::Address => self.host_and_port(false).map(drop),
             Kind::Bucket => saturn_archive::Bucket::check_url(&self.text)
                 .map_err(|error| ConfigError::Conflict(format!("--{}: {error}", self.setting.flag))),
             Kind::Host | Kind::ShuffleShardSize | Kind::Sites | Kind::Regex => Ok(()),
@@ -112,21 +112,21 @@ impl Value {
         TenantId::new(&self.text).map_err(|_| self.invalid(self.setting.expected()))
     }
 
-    /// An address to listen on. `:9090` stands for all addresses of this host.
-    pub(super) fn listen_address(&self) -> Result<SocketAddr, ConfigError> {
-        let text = self.host_and_port()?;
+    /// An address to listen on. `:9090` stands for all IPv4 addresses of this host, and with `has_ipv6` for all.
+    pub(super) fn listen_address(&self, has_ipv6: bool) -> Result<SocketAddr, ConfigError> {
+        let text = self.host_and_port(has_ipv6)?;
         let (host, port) = text.rsplit_once(':').expect("it has a port");
         let host = host.trim_matches(['[', ']']);
         Ok(SocketAddr::new(self.resolved(host)?, port.parse().expect("it is a number")))
     }
 
-    fn host_and_port(&self) -> Result<String, ConfigError> {
-        let text = saturn_formats::listen::with_host(&self.text);
-        if is_host_and_port(&text) {
-            Ok(text.into_owned())
+    fn host_and_port(&self, has_ipv6: bool) -> Result<String, ConfigError> {
+        let text = if self.text.starts_with(':') && !has_ipv6 {
+            format!("0.0.0.0{}", self.text)
         } else {
-            Err(self.invalid(self.setting.expected()))
-        }
+            saturn_formats::listen::with_host(&self.text).into_owned()
+        };
+        if is_host_and_port(&text) { Ok(text) } else { Err(self.invalid(self.setting.expected())) }
     }
 
     /// The address of a host. An IPv4 address is preferred, because not every host has both kinds.
@@ -301,17 +301,16 @@ mod tests {
 
     #[test]
     fn a_node_listens_on_an_address_a_name_or_everywhere() {
-        let listen = |text: &str| value(settings::HTTP_LISTEN, text).listen_address();
+        let listen = |text: &str| value(settings::HTTP_LISTEN, text).listen_address(false);
         for (text, expected) in [
             ("127.0.0.1:9090", "127.0.0.1:9090"),
             ("[::1]:9090", "[::1]:9090"),
             ("[::]:9090", "[::]:9090"),
-            ("0.0.0.0:9090", "0.0.0.0:9090"),
+            (":9090", "0.0.0.0:9090"),
             ("localhost:9090", "127.0.0.1:9090"),
         ] {
             assert_eq!(listen(text).expect(text).to_string(), expected);
         }
-        assert!(listen(":9090").is_ok_and(|address| address.ip().is_unspecified()));
         for wrong in [":0", "127.0.0.1:0", "9090", "127.0.0.1", "::1:9090", "a b:1", ""] {
             assert!(listen(wrong).expect_err(wrong).to_string().contains("HOST:PORT"), "{wrong}");
         }

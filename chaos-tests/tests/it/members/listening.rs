@@ -57,7 +57,7 @@ async fn a_port_without_a_host_serves_both_ip_families() -> Result<()> {
     std::fs::write(&sources, json!({"otlp": addresses, "listeners": [listener]}).to_string())?;
     let mut command = Command::new(&SaturnBinaries::locate().saturn);
     command.arg("--data-dir").arg(dir.path().join("data")).arg("--sources.file").arg(&sources);
-    command.arg(format!("--http.listen=:{http}"));
+    command.arg(format!("--http.listen=:{http}")).arg("--listen.ipv6");
     for (flag, port) in ["grpc", "gossip"].into_iter().zip(free_ports(2)) {
         command.arg(format!("--{flag}.listen=127.0.0.1:{port}"));
     }

@@ -105,6 +105,7 @@ spec:
         {{- end }}
         - name: SATURN_CLUSTER_ADVERTISE
           valueFrom: {fieldRef: {fieldPath: status.podIP}}
+        - {name: SATURN_LISTEN_IPV6, value: "true"}
         # saturnctl in this container uses these as well.
         - name: SATURN_CLUSTER_SECRET_FILE
           value: /etc/saturn/secret/cluster-secret

@@ -13,6 +13,7 @@ pub(crate) const ALLOWED_HOSTS: &str = "http.allowed-hosts";
 pub(crate) const ALLOWED_ORIGINS: &str = "http.allowed-origins";
 pub(crate) const GRPC_LISTEN: &str = "grpc.listen";
 pub(crate) const GOSSIP_LISTEN: &str = "gossip.listen";
+pub(crate) const LISTEN_IPV6: &str = "listen.ipv6";
 pub(crate) const CLUSTER_JOIN: &str = "cluster.join";
 pub(crate) const CLUSTER_ADVERTISE: &str = "cluster.advertise";
 pub(crate) const CLUSTER_EXPECT: &str = "cluster.expect";
