@@ -497,7 +497,8 @@ impl ClusterInner {
     /// Blocks.
     fn open_raft_log(&self, placement: &Placement) -> anyhow::Result<Arc<GroupLog>> {
         let log = Arc::new(salvage::open_raft_log(&self.node.data, placement)?);
-        let starting = StartingLog::read(&log).context("cannot read the Raft log")?;
+        let starting =
+            StartingLog::read(&log, self.node.me.generation.into()).context("cannot read the Raft log")?;
         self.starting_log.get_or_init(|| starting);
         Ok(log)
     }
@@ -518,7 +519,8 @@ impl ClusterInner {
             metadata_version,
             self.peer_health.impairments(),
         );
-        let groups = RaftGroups::open(voter, log, control.enabled_by(self.positions.is_verified())).await?;
+        let control = control.enabled_by(self.positions.is_verified());
+        let groups = RaftGroups::open(voter, log, Arc::clone(&self.starting_log), control).await?;
         Ok(LeaderClient { me: id, voter, groups, placement: Arc::clone(placement) })
     }
 

@@ -133,7 +133,7 @@ impl PeerService {
             check_cluster(&caller.cluster, &handle)?;
             // It may have changes that a majority has lost, and that this node is about to give up.
             if !self.positions.is_verified().load(Ordering::Acquire) {
-                return Ok(None);
+                return Err(Status::unavailable("this node is still checking its disk"));
             }
         }
         Ok(Some(handle.load()).filter(|placement| placement.fingerprint() != caller.fingerprint))
@@ -498,16 +498,13 @@ impl Peer for PeerService {
         };
         reply.remembered = self.positions.remembered_message(&id, Generation(generation));
         reply.saved = self.positions.saved_message(&id, Generation(generation));
-        if let Some(log) = self.starting_log.get().filter(|_| !message.committed.is_empty()) {
+        if let Some(log) = self.starting_log.get().filter(|_| message.position_only) {
+            log.add_new_terms(&message.new_terms);
+            reply.new_terms = log.new_terms();
             reply.may_drop_log = log.is_kept.get().is_none();
             let has_served = self.peer_health.has_served(&id);
-            let compare = || {
-                reply.lacking_groups =
-                    log.lacking_groups(Voter(generation), &message.committed, has_served)?;
-                reply.longer_groups = log.longer_groups(Voter(generation), &message.committed)?;
-                anyhow::Ok(())
-            };
-            tokio::task::block_in_place(compare)
+            let compare = || log.lacking_groups(Voter(generation), &message.committed, has_served);
+            reply.lacking_groups = tokio::task::block_in_place(compare)
                 .map_err(|error| Status::unavailable(format!("cannot read the Raft log: {error:#}")))?;
         }
         reply.vouches = self.vouches_for(&id, Generation(generation));

@@ -656,7 +656,7 @@ pub struct ReadReport {
 pub struct StageReport {
     /// The expression that runs on the nodes that store the series.
     pub on_storage: String,
-    /// What those nodes return, such as `partial aggregates`.
+    /// The kind of result that those nodes return, such as `partial aggregates`.
     pub returns: String,
     /// The expression that the query frontend applies to these results as they arrive, if there is one.
     pub joined: Option<String>,

@@ -20,6 +20,7 @@ use crate::joining::divergence::{LackingVoters, LocalState};
 use crate::joining::{JoinContext, RestartRequired, registration};
 use crate::membership::durability::position_from;
 use crate::metadata::leader_client::LeaderClient;
+use crate::metadata::raft::starting_log::StartingLog;
 use crate::metadata::raft::{GroupId, Voter};
 use crate::runtime::files::{remove, replace_file};
 use crate::runtime::state_files;
@@ -34,6 +35,8 @@ const POSITION_TIMEOUT: Duration = Duration::from_secs(2);
 const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long it waits for the disk checks of members that lack its Raft entries.
 const OTHER_CHECKS_TIMEOUT: Duration = Duration::from_secs(15);
+/// How long a node that serves may try to replicate the entries that a majority lacks.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a node waits before it changes its generation after a loss. If its data directory is a copy and the
 /// original still runs, gossip reports that within this time, and this node ends.
 const RENEWAL_DELAY: Duration = Duration::from_secs(10);
@@ -149,12 +152,26 @@ impl<'a> DiskCheck<'a> {
         Ok(())
     }
 
-    /// Asks the remaining members as they return. Never returns unless it fails.
+    /// Asks the remaining members as they return, and those that lack entries until a majority has them. Never returns
+    /// unless it fails.
+    ///
+    /// # Errors
+    /// [`RestartRequired`] if a majority goes on without the entries.
     pub(crate) async fn ask_latecomers(mut self, leader_client: &LeaderClient) -> anyhow::Result<()> {
-        while self.saved <= self.found && self.silent(&leader_client.placement.load()).next().is_some() {
+        let mut last_agreement = Instant::now();
+        while self.silent(&leader_client.placement.load()).next().is_some() || !self.unconfirmed().is_empty()
+        {
             tokio::time::sleep(LATE_POLL_EVERY).await;
+            let was_older = self.saved > self.found;
             self.ask(&leader_client.placement.load()).await;
-            self.check_saved()?;
+            if !was_older {
+                self.check_saved()?;
+            }
+
+            if !self.is_ahead_of_others() {
+                last_agreement = Instant::now();
+            }
+            anyhow::ensure!(last_agreement.elapsed() < CATCH_UP_TIMEOUT, RestartRequired);
         }
         std::future::pending().await
     }
@@ -176,8 +193,11 @@ impl<'a> DiskCheck<'a> {
 
     /// Whether the next start has to change Raft groups, which are running by now.
     fn is_ahead_of_others(&self) -> bool {
-        let Some(log) = self.context.starting_log.get() else { return false };
-        !self.lacking.rolled_back(log).is_empty() || !self.lacking.with_outdated_leader(log).is_empty()
+        self.context.starting_log.get().is_some_and(|log| !self.lacking.rolled_back(log).is_empty())
+    }
+
+    fn unconfirmed(&self) -> Vec<Member> {
+        self.context.starting_log.get().map(|log| self.lacking.unconfirmed(log)).unwrap_or_default()
     }
 
     fn has_loss(&self) -> bool {
@@ -228,21 +248,28 @@ impl<'a> DiskCheck<'a> {
         }
     }
 
-    /// Asks each member once that has not answered yet and is not down.
+    /// Asks each member once that is not down, and has not answered yet or lacks unconfirmed entries.
     async fn ask(&mut self, placement: &Placement) {
         let view = self.context.view.borrow().clone();
-        let known = self.silent(placement).filter_map(|id| view.member(id));
+        let unconfirmed = self.unconfirmed();
+        let ids = self.silent(placement).chain(unconfirmed.iter().map(|member| &member.id));
+        let known = ids.filter_map(|id| view.member(id));
         let members: Vec<Member> = known
             .filter(|state| state.liveness != Liveness::Down)
             .map(|state| state.member.clone())
             .collect();
 
         for (member, reply) in self.call(&members, placement).await {
-            self.remembered =
-                self.remembered.max(reply.remembered.as_ref().map(position_from).unwrap_or_default());
-            self.saved = self.saved.max(reply.saved.as_ref().map(position_from).unwrap_or_default());
             self.lacking.update(member, &reply);
-            self.answered.insert(member.id.clone());
+            if let Some(log) = self.context.starting_log.get() {
+                log.add_new_terms(&reply.new_terms);
+            }
+            // Only the first reply is about earlier runs of this node.
+            if self.answered.insert(member.id.clone()) {
+                let position = |message: Option<_>| message.map(position_from).unwrap_or_default();
+                self.remembered = self.remembered.max(position(reply.remembered.as_ref()));
+                self.saved = self.saved.max(position(reply.saved.as_ref()));
+            }
         }
     }
 
@@ -253,10 +280,12 @@ impl<'a> DiskCheck<'a> {
         placement: &Placement,
     ) -> Vec<(&'m Member, ConfirmReply)> {
         let context = self.context;
-        let request = |member: &Member| {
-            let committed = context.starting_log.get().map(|log| log.entries_for(member.generation.into()));
-            let request = registration::confirm_request(placement, &context.me);
-            ConfirmRequest { position_only: true, committed: committed.unwrap_or_default(), ..request }
+        let log = context.starting_log.get();
+        let request = |member: &Member| ConfirmRequest {
+            position_only: true,
+            committed: log.map(|log| log.entries_for(member.generation.into())).unwrap_or_default(),
+            new_terms: log.map(StartingLog::new_terms).unwrap_or_default(),
+            ..registration::confirm_request(placement, &context.me)
         };
 
         let calls = members.iter().map(|member| registration::call_confirm(member, request(member), context));

@@ -14,7 +14,7 @@ use saturn_storage::{AgreedDeletions, Engine, GroupLog};
 
 use crate::joining::{JoinContext, RestartRequired};
 use crate::metadata::raft::GroupId;
-use crate::metadata::raft::starting_log::{StartingLog, abandon_group, depose_leader};
+use crate::metadata::raft::starting_log::{StartingLog, abandon_group};
 use crate::peers::placements;
 
 /// The groups in which each member lacks this node's last committed entry.
@@ -25,8 +25,6 @@ pub(super) struct LackingVoters(BTreeMap<NodeId, LackingVoter>);
 struct LackingVoter {
     member: Member,
     groups: BTreeSet<GroupId>,
-    /// The groups in which it has entries that this node has written as their leader, and has lost.
-    longer_groups: BTreeSet<GroupId>,
     /// If it does, this node's log is needed more than ever.
     may_drop_log: bool,
 }
@@ -34,9 +32,7 @@ struct LackingVoter {
 impl LackingVoters {
     pub(super) fn update(&mut self, member: &Member, reply: &ConfirmReply) {
         let groups = reply.lacking_groups.iter().copied().map(GroupId).collect();
-        let longer_groups = reply.longer_groups.iter().copied().map(GroupId).collect();
-        let voter =
-            LackingVoter { member: member.clone(), groups, longer_groups, may_drop_log: reply.may_drop_log };
+        let voter = LackingVoter { member: member.clone(), groups, may_drop_log: reply.may_drop_log };
         self.0.insert(member.id.clone(), voter);
     }
 
@@ -71,17 +67,17 @@ impl LackingVoters {
         undecided.map(|voter| voter.member.clone()).collect()
     }
 
-    /// The groups whose leader, which may be this node, has lost an entry of its own.
-    pub(super) fn with_outdated_leader(&self, log: &StartingLog) -> BTreeSet<GroupId> {
-        let mut groups = BTreeSet::new();
-        for voter in self.0.values() {
-            let has_led = |group: &&GroupId| {
-                log.committed.get(group).is_some_and(|entry| entry.leader() == voter.member.generation.into())
-            };
-            groups.extend(voter.groups.iter().filter(has_led));
-            groups.extend(&voter.longer_groups);
-        }
-        groups
+    /// The members that lack an entry which is not known to be on a majority.
+    pub(super) fn unconfirmed(&self, log: &StartingLog) -> Vec<Member> {
+        let is_unconfirmed = |group: &GroupId| {
+            let Some(entry) = log.committed.get(group) else { return false };
+            let voters =
+                self.0.values().filter(|voter| entry.voters.contains(&voter.member.generation.into()));
+            let other_copies = voters.filter(|voter| !voter.groups.contains(group)).count();
+            2 * (1 + other_copies) <= entry.voters.len()
+        };
+        let lacking = self.0.values().filter(|voter| voter.groups.iter().any(is_unconfirmed));
+        lacking.map(|voter| voter.member.clone()).collect()
     }
 }
 
@@ -101,12 +97,8 @@ impl LocalState<'_> {
         lacking: &LackingVoters,
         starting: &StartingLog,
     ) -> anyhow::Result<()> {
-        let version = &self.context.metadata_version;
         let rolled_back = lacking.rolled_back(starting);
         if rolled_back.is_empty() {
-            for group in lacking.with_outdated_leader(starting) {
-                depose_leader(self.log, group, version).await?;
-            }
             return Ok(());
         }
 
@@ -122,7 +114,7 @@ impl LocalState<'_> {
             self.context.data.placement_file().replace(&placement)
         })?;
         for group in rolled_back.into_keys() {
-            abandon_group(self.log, group, version).await?;
+            abandon_group(self.log, group, &self.context.metadata_version).await?;
         }
         Err(RestartRequired.into())
     }

@@ -19,7 +19,7 @@ use crate::runtime::clock;
 use crate::runtime::files::remove;
 use crate::shards::deletions;
 
-/// What `saturn salvage` has done.
+/// The result of `saturn salvage`.
 #[derive(Debug)]
 pub struct SalvageReport {
     /// The samples that could not be read.

@@ -58,7 +58,7 @@ pub(crate) struct DurablePositions {
     peers: Mutex<Positions>,
     /// The saved positions of earlier runs.
     saved: Mutex<Positions>,
-    /// What the file holds. Locked while it is written.
+    /// The contents of the file. Locked while it is written.
     written: Mutex<PositionsFile>,
 }
 

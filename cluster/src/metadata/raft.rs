@@ -31,7 +31,7 @@ mod types;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -43,6 +43,7 @@ use parking_lot::RwLock;
 use saturn_model::{ShardId, format_duration};
 use saturn_ring::{ClusterCommand, ClusterMeta, MemberChange, NodeId, ShardMeta, ShardRecord};
 use saturn_storage::{GroupLog, KeyValue, StorageError};
+use starting_log::StartingLog;
 use state_machine::{StateMachine, StoredState};
 use types::{ChangedGroups, Types};
 
@@ -98,6 +99,7 @@ pub(crate) struct GroupStatus {
 pub(crate) struct RaftGroups {
     me: Voter,
     log: Arc<GroupLog>,
+    starting_log: Arc<OnceLock<StartingLog>>,
     config: Arc<openraft::Config>,
     control: ControlClient,
     groups: RwLock<BTreeMap<GroupId, Group>>,
@@ -113,6 +115,7 @@ impl RaftGroups {
     pub(crate) async fn open(
         me: Voter,
         log: impl Into<Arc<GroupLog>>,
+        starting_log: Arc<OnceLock<StartingLog>>,
         control: ControlClient,
     ) -> anyhow::Result<Arc<Self>> {
         let config = openraft::Config {
@@ -131,11 +134,16 @@ impl RaftGroups {
             enable_elect: false,
             ..openraft::Config::default()
         };
+        if let Some(starting) = starting_log.get() {
+            starting.resign(control.metadata_version()).await.context("cannot write the Raft log")?;
+        }
+
         let log = log.into();
         let known = log.groups().context("cannot read the Raft log")?;
         let groups = Arc::new(Self {
             me,
             log,
+            starting_log,
             config: Arc::new(config.validate()?),
             control,
             groups: RwLock::default(),
@@ -239,10 +247,12 @@ impl RaftGroups {
         let voters: BTreeSet<Voter> = membership.voter_ids().collect();
         let was_leader = metrics.state == ServerState::Leader;
         let is_deposed = was_leader && self.tracker.is_superseded(id, metrics.current_term);
+        let has_resigned = !was_leader
+            && self.starting_log.get().is_some_and(|starting| starting.is_over(id, metrics.current_term));
         Some(GroupStatus {
             has_failed: metrics.running_state.is_err(),
             is_initialized: metrics.last_log_index.is_some(),
-            leader: metrics.current_leader.filter(|_| !is_deposed),
+            leader: metrics.current_leader.filter(|_| !is_deposed && !has_resigned),
             is_leader: was_leader && !is_deposed,
             learners: membership.learner_ids().filter(|id| !voters.contains(id)).collect(),
             voters,
@@ -550,7 +560,9 @@ mod tests {
             MetadataVersion::default(),
             watch::Sender::default().subscribe(),
         );
-        RaftGroups::open(me, GroupLog::open(dir).expect("opens"), control).await.expect("opens")
+        RaftGroups::open(me, GroupLog::open(dir).expect("opens"), Arc::default(), control)
+            .await
+            .expect("opens")
     }
 
     fn vote_request(me: Voter, candidate: Voter, term: u64) -> peer::RaftRequest {

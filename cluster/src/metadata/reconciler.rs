@@ -191,6 +191,10 @@ impl Reconciler {
             }
             return;
         }
+        if !status.is_leader && self.leader_client.groups.lacks_committed_entry(id) {
+            return;
+        }
+
         let observation = GroupObservation {
             group: id.0,
             voters: &status.voters,

@@ -21,7 +21,7 @@ pub(crate) struct SaveOptions {
     pub(crate) damaged: Vec<String>,
 }
 
-/// What one round does.
+/// The work of one round.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RoundPlan {
     /// Whether an operator has requested it. Then it flushes the head, and lists the store.

@@ -97,7 +97,7 @@ pub struct RestoreReport {
     pub error: Option<String>,
 }
 
-/// What a restore would do.
+/// The plan of a restore.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RestorePlanReport {

@@ -62,7 +62,7 @@ pub(crate) fn build(options: &EngineOptions) -> Result<Vec<Loss>, StorageError> 
     Ok(losses)
 }
 
-/// What is readable of a database.
+/// The readable parts of a database.
 struct DamagedDatabase {
     rows: Rocks,
     meta: Meta,

@@ -15,13 +15,13 @@ pub struct Loss {
     pub shard: Option<ShardId>,
     /// The sample times.
     pub range: Range<i64>,
-    /// What was damaged.
+    /// Names the damaged file or part.
     pub description: String,
     /// Set if only some series of one segment are lost.
     pub segment: Option<SegmentLoss>,
 }
 
-/// What is known about the lost part of a segment.
+/// The lost part of a segment, as far as it is known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SegmentLoss {
     /// The lost series.

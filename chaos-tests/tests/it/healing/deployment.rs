@@ -71,7 +71,8 @@ impl Deployment {
     }
 
     pub(super) async fn delete(&self, model: &mut Model, batch: &Batch) -> Result<()> {
-        let (endpoint, form) = (self.endpoint(self.running()[0]), [("match[]", batch.selector())]);
+        let endpoint = self.endpoint(self.running()[0]);
+        let form = [("match[]", batch.selector())];
         eventually("a deletion succeeds", LIMIT, async || {
             endpoint.post_form("/api/v1/admin/tsdb/delete_series", &form).await?.check(204, "").map(Some)
         })

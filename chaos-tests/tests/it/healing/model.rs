@@ -44,7 +44,8 @@ impl Batch {
     pub(super) async fn write(&self, endpoint: &Endpoint) -> Result<()> {
         let series = |series: usize| {
             let samples: Vec<_> = self.times.iter().map(|time| (*time, self.value(series, *time))).collect();
-            let (batch, series) = (self.number.to_string(), series.to_string());
+            let batch = self.number.to_string();
+            let series = series.to_string();
             Series::new(&[("__name__", "sample"), ("batch", &batch), ("series", &series)], &samples)
         };
         let all: Vec<Series> = (0..self.series).map(series).collect();
@@ -107,7 +108,8 @@ impl Model {
             return Ok(Some(warning.clone()));
         }
         for batch in self.live() {
-            let (count, expected) = (found[batch.number].len(), batch.series * batch.times.len());
+            let count = found[batch.number].len();
+            let expected = batch.series * batch.times.len();
             if count != expected {
                 bail!(
                     "{} returns {count} of {expected} samples of {} without a warning",

@@ -72,7 +72,8 @@ async fn three_replicas_with_different_damaged_days_heal() -> Result<()> {
 async fn healing_transfers_at_most_twice_the_segment() -> Result<()> {
     let mut deployment = Deployment::start(3, None, &[ONE_SHARD]).await?;
     // The model is too slow for that many samples, so they belong to another tenant. Healed replicas are equal.
-    let (mut model, bulk) = (Model::new(1), deployment.cluster.endpoint(0, "bulk"));
+    let mut model = Model::new(1);
+    let bulk = deployment.cluster.endpoint(0, "bulk");
     for (days, series) in [(3, 400), (4, 200)] {
         Model::new(1).add(series, days_ago(days), 24).write(&bulk).await?;
     }

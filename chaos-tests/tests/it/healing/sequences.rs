@@ -299,7 +299,8 @@ async fn run_seed(seed: u64) -> Result<()> {
 
     let outcome = tokio::time::timeout(SEQUENCE_LIMIT, sequence.run(&faults)).await;
     if let Err(error) = outcome.context("a step hangs").flatten() {
-        let (steps, logs) = (sequence.steps.join("\n  "), sequence.deployment.cluster.dir().display());
+        let steps = sequence.steps.join("\n  ");
+        let logs = sequence.deployment.cluster.dir().display();
         return Err(error.context(format!(
             "archive in {}, logs in {logs}, after:\n  {steps}\n",
             sequence.archive.keep().display()

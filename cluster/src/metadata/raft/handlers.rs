@@ -50,6 +50,12 @@ impl RaftGroups {
                 let request: AppendEntriesRequest<Types> = decode(payload)?;
                 self.tracker.record_other_leader(id, request.vote.leader_id.term);
                 check_disk()?;
+                let applied = group.stored.read().applied;
+                let is_current = request.vote >= group.raft.metrics().borrow().vote;
+                anyhow::ensure!(
+                    !(is_current && applied.is_some_and(|applied| contradicts(&request, applied))),
+                    "the leader lacks entries of {id} that this node has committed"
+                );
                 encode(&group.raft.append_entries(request).await?, metadata_version)
             }
             peer::RaftKind::Vote => {
@@ -57,7 +63,9 @@ impl RaftGroups {
                 let is_empty = group.raft.metrics().borrow().last_log_index.unwrap_or(0) == 0;
                 let has_forgotten = is_empty && was_abandoned(&self.log, id)?;
                 anyhow::ensure!(!has_forgotten, "this node has given up its log of {id}");
-                encode(&self.vote(id, &group.raft, decode(payload)?).await?, metadata_version)
+                let request: VoteRequest<Voter> = decode(payload)?;
+                self.check_candidate(id, &request)?;
+                encode(&self.vote(id, &group.raft, request).await?, metadata_version)
             }
             peer::RaftKind::Snapshot => {
                 check_disk()?;
@@ -69,6 +77,16 @@ impl RaftGroups {
                 anyhow::bail!("unknown kind of Raft message; a newer version of saturn may have sent it")
             }
         })
+    }
+
+    fn check_candidate(&self, id: GroupId, request: &VoteRequest<Voter>) -> anyhow::Result<()> {
+        let is_pre_vote = request.vote.leader_id.term == 0;
+        let Some(starting) = self.starting_log.get().filter(|_| !is_pre_vote) else { return Ok(()) };
+        anyhow::ensure!(
+            !starting.is_too_short(id, || request.last_log_id),
+            "the candidate lacks entries of {id} that another node has committed"
+        );
+        Ok(())
     }
 
     /// Handles a vote request without openraft's leader lease, which denies all votes for two seconds after each
@@ -125,6 +143,12 @@ impl RaftGroups {
     }
 }
 
+/// Whether the sender has another entry in the place of one up to `applied`. openraft would take it for the same one.
+fn contradicts(request: &AppendEntriesRequest<Types>, applied: LogId<Voter>) -> bool {
+    let mut ids = request.prev_log_id.iter().chain(request.entries.iter().map(|entry| &entry.log_id));
+    ids.any(|id| (id.index == applied.index && *id != applied) || (id.index < applied.index && *id > applied))
+}
+
 /// Makes this node enter a later term without voting in it, as any message of that term does in Raft.
 ///
 /// openraft has no call for this, but adopts the vote of an append before it checks the log. This vote names no node, so
@@ -138,4 +162,33 @@ async fn enter_term(raft: &Raft<Types>, term: u64) -> anyhow::Result<()> {
     };
     raft.append_entries(request).await?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::{CommittedLeaderId, Entry, EntryPayload};
+
+    use super::*;
+
+    #[test]
+    fn only_another_entry_in_the_place_of_a_committed_one_is_a_contradiction() {
+        let id = |(term, index)| LogId::new(CommittedLeaderId::new(term, Voter::default()), index);
+        let entry = |position| Entry { log_id: id(position), payload: EntryPayload::Blank };
+
+        for (previous, entries, expected) in [
+            ((1, 3), vec![(2, 4), (2, 5), (3, 6)], false),
+            ((3, 9), vec![], false),
+            ((1, 3), vec![(3, 4)], true),
+            ((1, 4), vec![(1, 5)], true),
+            ((3, 5), vec![], true),
+        ] {
+            let request = AppendEntriesRequest {
+                vote: Vote::default(),
+                prev_log_id: Some(id(previous)),
+                entries: entries.iter().copied().map(entry).collect(),
+                leader_commit: None,
+            };
+            assert_eq!(contradicts(&request, id((2, 5))), expected, "{previous:?}, {entries:?}");
+        }
+    }
 }

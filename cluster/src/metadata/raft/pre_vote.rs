@@ -9,6 +9,7 @@ use openraft::raft::{VoteRequest, VoteResponse};
 use saturn_proto::peer::RaftKind;
 
 use super::RaftGroups;
+use super::starting_log::last_id;
 use super::types::{GroupId, Voter};
 
 impl RaftGroups {
@@ -30,6 +31,12 @@ impl RaftGroups {
         }
 
         self.elect(id).await;
+    }
+
+    /// Whether this node is known to lack a committed entry, and so must not campaign.
+    pub(crate) fn lacks_committed_entry(&self, id: GroupId) -> bool {
+        let last = || last_id(&self.log, id).ok().flatten();
+        self.starting_log.get().is_some_and(|starting| starting.is_too_short(id, last))
     }
 
     /// Returns the vote of the first voter that responds. A request for term 0 changes nothing, in any release.

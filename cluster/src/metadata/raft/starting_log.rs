@@ -2,10 +2,12 @@
 //!
 //! A committed entry is on a majority of the voters. If a majority lacks it, they have returned from older snapshots, and
 //! may commit other entries in its place. Raft cannot reconcile that, so the node with the entry gives up its copy of the
-//! group (`joining/divergence.rs`). That must never happen without cause: a leader stops if a follower loses entries.
+//! group (`joining/divergence.rs`). Voters that merely have not returned yet might lack it too, so those that are known
+//! to lack it elect no leader without it while that node keeps asking.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::{Duration, Instant};
 
 use openraft::{Entry, EntryPayload, LogId, Vote};
 use parking_lot::Mutex;
@@ -21,6 +23,8 @@ use crate::membership::metadata_version::MetadataVersion;
 
 /// The number of entries that a checksum covers. A leader that was rolled back uses the ids of lost entries again.
 const CHECKED_ENTRIES: u64 = 8;
+/// How long a voter insists on an entry after another node has last named it.
+const REQUIRED_FOR: Duration = Duration::from_secs(5);
 
 /// The last entry of a group that this node has applied.
 #[derive(Clone, Debug)]
@@ -30,11 +34,11 @@ pub(crate) struct CommittedEntry {
     pub(crate) voters: BTreeSet<Voter>,
 }
 
-impl CommittedEntry {
-    /// The leader that wrote it.
-    pub(crate) fn leader(&self) -> Voter {
-        self.id.leader_id.node_id
-    }
+/// The entries that another node has committed, and that this one lacks.
+struct RequiredEntries {
+    /// The term and the index of each.
+    ids: BTreeMap<GroupId, (u64, u64)>,
+    named_at: Instant,
 }
 
 pub(crate) struct StartingLog {
@@ -42,27 +46,68 @@ pub(crate) struct StartingLog {
     /// The index of the last entry of each group.
     ends: BTreeMap<GroupId, u64>,
     pub(crate) committed: BTreeMap<GroupId, CommittedEntry>,
+    /// The terms in which this node starts without a leader or a vote.
+    own_terms: BTreeMap<GroupId, u64>,
+    /// The highest such terms of the other nodes.
+    other_terms: Mutex<BTreeMap<GroupId, u64>>,
     /// Whether the node goes on voting with this log. The disk check decides that.
     pub(crate) is_kept: OnceLock<bool>,
     /// The voters that have started since, and of whose entries this node lacked none.
     agreeing: Mutex<BTreeSet<Voter>>,
+    required: Mutex<BTreeMap<Voter, RequiredEntries>>,
 }
 
 impl StartingLog {
     /// No group may be running yet. Blocks.
-    pub(crate) fn read(log: &Arc<GroupLog>) -> anyhow::Result<Self> {
-        let (mut ends, mut committed) = (BTreeMap::new(), BTreeMap::new());
+    pub(crate) fn read(log: &Arc<GroupLog>, me: Voter) -> anyhow::Result<Self> {
+        let mut ends = BTreeMap::new();
+        let mut committed = BTreeMap::new();
+        let mut own_terms = BTreeMap::new();
         for group in log.groups()?.into_iter().map(GroupId) {
             ends.extend(last_id(log, group)?.map(|end| (group, end.index)));
+            let vote = read_vote(log, group)?;
+            if vote.leader_id.node_id == Voter::default() {
+                own_terms.insert(group, vote.leader_id.term);
+            }
 
             let Some(stored) = log.value(group.0, STATE)? else { continue };
             let StoredState { applied: Some(id), membership, .. } = decode(&stored)? else { continue };
             let checksum = checksum_through(log, group, id.index)?;
-            committed
-                .insert(group, CommittedEntry { id, checksum, voters: membership.voter_ids().collect() });
+            let voters: BTreeSet<Voter> = membership.voter_ids().collect();
+            if vote.committed && vote.leader_id.node_id == me && voters.len() > 1 {
+                own_terms.insert(group, vote.leader_id.term + 1);
+            }
+            committed.insert(group, CommittedEntry { id, checksum, voters });
         }
-        let log = Arc::downgrade(log);
-        Ok(Self { log, ends, committed, is_kept: OnceLock::new(), agreeing: Mutex::default() })
+
+        Ok(Self {
+            log: Arc::downgrade(log),
+            ends,
+            committed,
+            own_terms,
+            other_terms: Mutex::default(),
+            is_kept: OnceLock::new(),
+            agreeing: Mutex::default(),
+            required: Mutex::default(),
+        })
+    }
+
+    /// Tells the other nodes that the leaders of earlier terms are gone, which may be unable to campaign again.
+    pub(crate) fn new_terms(&self) -> Vec<peer::GroupTerm> {
+        self.own_terms.iter().map(|(group, term)| peer::GroupTerm { group: group.0, term: *term }).collect()
+    }
+
+    pub(crate) fn add_new_terms(&self, terms: &[peer::GroupTerm]) {
+        let mut known = self.other_terms.lock();
+        for new in terms {
+            let term = known.entry(GroupId(new.group)).or_default();
+            *term = new.term.max(*term);
+        }
+    }
+
+    /// Whether another node has started in a later term.
+    pub(super) fn is_over(&self, group: GroupId, term: u64) -> bool {
+        self.other_terms.lock().get(&group).is_some_and(|new| *new > term)
     }
 
     /// The committed entries of the groups in which another node votes.
@@ -74,7 +119,6 @@ impl StartingLog {
                 term: id.leader_id.term,
                 index: id.index,
                 checksum: *checksum,
-                last_index: self.ends.get(group).copied().unwrap_or(id.index),
             }
         };
         shared.map(message).collect()
@@ -93,37 +137,47 @@ impl StartingLog {
         };
         let is_from_earlier_run = !has_served && !self.agreeing.lock().contains(&voter);
 
-        let mut groups = Vec::new();
+        let mut ids = BTreeMap::new();
         for entry in entries {
             // A purged entry cannot be compared, but it may be known that the voter's one is older.
             let was_lacking = self.ends.get(&GroupId(entry.group)).is_some_and(|end| *end < entry.index);
             if lacks(&log, entry)?.unwrap_or(was_lacking && is_from_earlier_run) {
-                groups.push(entry.group);
+                ids.insert(GroupId(entry.group), (entry.term, entry.index));
             }
         }
-        if groups.is_empty() {
+        if ids.is_empty() && !entries.is_empty() {
             self.agreeing.lock().insert(voter);
         }
+
+        let groups = ids.keys().map(|group| group.0).collect();
+        self.required.lock().insert(voter, RequiredEntries { ids, named_at: Instant::now() });
         Ok(groups)
     }
 
-    /// The groups whose last entry a starting `voter` has written as their leader, and has lost. If it went on leading,
-    /// this node would take its next entries for those that it has. Blocks.
-    pub(crate) fn longer_groups(
-        &self,
-        voter: Voter,
-        entries: &[peer::CommittedEntry],
-    ) -> anyhow::Result<Vec<u32>> {
-        let Some(log) = self.log.upgrade() else { return Ok(Vec::new()) };
+    /// Whether a log lacks an entry that another node has just named as committed. `last` returns its last entry.
+    pub(super) fn is_too_short(&self, group: GroupId, last: impl FnOnce() -> Option<LogId<Voter>>) -> bool {
+        let newest = {
+            let required = self.required.lock();
+            let recent = required.values().filter(|entries| entries.named_at.elapsed() < REQUIRED_FOR);
+            recent.filter_map(|entries| entries.ids.get(&group)).max().copied()
+        };
+        newest.is_some() && last().map(|id| (id.leader_id.term, id.index)) < newest
+    }
 
-        let mut groups = Vec::new();
-        for entry in entries {
-            let last = last_id(&log, GroupId(entry.group))?;
-            if last.is_some_and(|last| last.leader_id.node_id == voter && last.index > entry.last_index) {
-                groups.push(entry.group);
+    /// Ends the terms in which this node has led other voters. If it has lost entries and went on leading, it would use
+    /// their ids again, and its followers would not notice. No group may be running yet.
+    pub(crate) async fn resign(&self, version: &MetadataVersion) -> anyhow::Result<()> {
+        let Some(log) = self.log.upgrade() else { return Ok(()) };
+
+        let mut writes = Vec::new();
+        for (group, term) in &self.own_terms {
+            let vote = read_vote(&log, *group)?;
+            if vote.leader_id.term < *term {
+                writes.push(log.write(group.0, vec![enter_next_term(&vote, version)], SyncMode::Now));
             }
         }
-        Ok(groups)
+        futures::future::try_join_all(writes).await?;
+        Ok(())
     }
 }
 
@@ -146,7 +200,7 @@ fn lacks(log: &GroupLog, entry: &peer::CommittedEntry) -> anyhow::Result<Option<
     Ok(Some(differs || decode::<Entry<Types>>(&own)?.log_id.leader_id.term != entry.term))
 }
 
-fn last_id(log: &GroupLog, group: GroupId) -> anyhow::Result<Option<LogId<Voter>>> {
+pub(super) fn last_id(log: &GroupLog, group: GroupId) -> anyhow::Result<Option<LogId<Voter>>> {
     let last = log.last_entry(group.0)?.map(|(_, entry)| decode::<Entry<Types>>(&entry)).transpose()?;
     let purged: Option<LogId<Voter>> = log.value(group.0, PURGED)?.map(|bytes| decode(&bytes)).transpose()?;
     Ok(last.map(|entry| entry.log_id).max(purged))
@@ -200,29 +254,24 @@ fn read_vote(log: &GroupLog, group: GroupId) -> anyhow::Result<Vote<Voter>> {
     Ok(log.value(group.0, VOTE)?.map(|bytes| decode(&bytes)).transpose()?.unwrap_or_default())
 }
 
+/// Votes for no node, so any leader of the next term is accepted.
+fn enter_next_term(vote: &Vote<Voter>, version: &MetadataVersion) -> GroupLogChange {
+    GroupLogChange::Value(VOTE, encode(&Vote::new(vote.leader_id.term + 1, Voter::default()), version))
+}
+
 /// Removes the log and the state of a group that is not running. The node votes in it again once it has entries.
 pub(crate) async fn abandon_group(
     log: &GroupLog,
     group: GroupId,
     version: &MetadataVersion,
 ) -> anyhow::Result<()> {
-    let vote = Vote { committed: false, ..read_vote(log, group)? };
     let changes = vec![
         GroupLogChange::ClearGroup,
-        GroupLogChange::Value(VOTE, encode(&vote, version)),
+        // A leader stops if a follower loses entries that it has acknowledged in the same term.
+        enter_next_term(&read_vote(log, group)?, version),
         GroupLogChange::Value(ABANDONED, Vec::new()),
     ];
     Ok(log.write(group.0, changes, SyncMode::Now).await?)
-}
-
-/// Enters the next term of a group that is not running, so that its leader cannot continue without an election.
-pub(crate) async fn depose_leader(
-    log: &GroupLog,
-    group: GroupId,
-    version: &MetadataVersion,
-) -> anyhow::Result<()> {
-    let vote = Vote::new(read_vote(log, group)?.leader_id.term + 1, Voter::default());
-    Ok(log.write(group.0, vec![GroupLogChange::Value(VOTE, encode(&vote, version))], SyncMode::Now).await?)
 }
 
 #[cfg(test)]
@@ -257,24 +306,30 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_leader_learns_that_it_has_lost_entries() {
-        let (log, _dir) = log_with(&[1, 2, 3]).await;
-        let starting = StartingLog::read(&log).expect("readable");
+    async fn a_leader_needs_an_entry_that_another_node_has_named() {
+        let (log, _dir) = log_with(&[1]).await;
+        let starting = StartingLog::read(&log, Voter::default()).expect("readable");
+        let last = |term, index| Some(LogId::new(CommittedLeaderId::new(term, OTHER), index));
+        assert!(!starting.is_too_short(GROUP, || last(1, 0)));
 
-        for (voter, last_index, has_lost) in
-            [(OTHER, 1, true), (OTHER, 2, false), (Voter::default(), 1, false)]
-        {
-            let entry = peer::CommittedEntry { group: GROUP.0, last_index, ..Default::default() };
-            let groups = starting.longer_groups(voter, &[entry]).expect("readable");
-            assert_eq!(!groups.is_empty(), has_lost, "{voter:?} at {last_index}");
-        }
+        let entry = peer::CommittedEntry { group: GROUP.0, term: 1, index: 2, checksum: None };
+        starting.lacking_groups(OTHER, &[entry], false).expect("readable");
+
+        let too_short =
+            [None, last(1, 1), last(1, 2), last(2, 1)].map(|last| starting.is_too_short(GROUP, || last));
+        assert_eq!(too_short, [true, true, false, false]);
+        assert!(!starting.is_too_short(GroupId(2), || None));
+
+        // The other node has given up the group.
+        starting.lacking_groups(OTHER, &[], false).expect("readable");
+        assert!(!starting.is_too_short(GROUP, || None));
     }
 
     #[tokio::test]
     async fn an_entry_is_lacking_unless_the_log_has_the_same_history() {
         let (theirs, _dir) = log_with(&[1, 2, 3]).await;
         let checksum = checksum_through(&theirs, GROUP, 2).expect("readable");
-        let entries = [peer::CommittedEntry { group: GROUP.0, term: 1, index: 2, checksum, last_index: 2 }];
+        let entries = [peer::CommittedEntry { group: GROUP.0, term: 1, index: 2, checksum }];
 
         for (at_start, since, is_lacking) in [
             (&[1, 2, 3][..], &[][..], false),
@@ -285,7 +340,7 @@ mod tests {
             (&[1], &[7, 3], true),
         ] {
             let (log, _dir) = log_with(at_start).await;
-            let starting = StartingLog::read(&log).expect("readable");
+            let starting = StartingLog::read(&log, Voter::default()).expect("readable");
             append(&log, since).await;
 
             let groups = starting.lacking_groups(OTHER, &entries, false).expect("readable");

@@ -23,7 +23,7 @@ const AGE_STEPS: u32 = 12;
 /// If it is not known what a replica had, it gets the raw samples of this many days from the archive.
 const RAW_DAYS: i64 = 30;
 
-/// What earlier attempts have done for the same losses.
+/// The progress of earlier attempts at the same losses.
 #[derive(Debug, Default)]
 pub(super) struct Fetched {
     /// The ranges of damaged segments that were copied from an intact replica.

@@ -13,7 +13,7 @@ use crate::membership::losses::DamagedSegment;
 use crate::shards::comparison::catch_up;
 use crate::shards::transfer::{DayFilter, DigestScope, RemoteChecksums, Transfers, day_of, windows_of_day};
 
-/// What another replica has of a shard.
+/// Another replica's copy of a shard.
 #[derive(Clone, Debug)]
 pub(super) struct Source {
     pub(super) node: NodeId,

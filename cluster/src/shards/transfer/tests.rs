@@ -124,7 +124,7 @@ async fn serving(replica: Replica, dir: &Path) -> JoinStage {
         peers.peer_health.impairments(),
     );
     let log = GroupLog::open(dir).expect("opened");
-    let groups = RaftGroups::open(Voter::default(), log, control).await.expect("opened");
+    let groups = RaftGroups::open(Voter::default(), log, Arc::default(), control).await.expect("opened");
     let leader_client = LeaderClient { me: me.clone(), voter: Voter::default(), groups, placement };
     let (settings, registry) = (saturn_replication::CoordinatorSettings::default(), &mut Registry::default());
     let transfers = Arc::new(Transfers::new(Arc::clone(&peers), MovesRate::default(), registry));

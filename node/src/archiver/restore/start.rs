@@ -21,7 +21,7 @@ pub(super) struct ArchivedState {
     settings: ClusterSettings,
 }
 
-/// What a restore starts from.
+/// The starting point of a restore.
 pub(super) struct Plan {
     pub(super) latest: ArchivedState,
     /// The state to restore.
