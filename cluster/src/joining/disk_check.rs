@@ -156,7 +156,7 @@ impl<'a> DiskCheck<'a> {
     /// unless it fails.
     ///
     /// # Errors
-    /// [`RestartRequired`] if a majority goes on without the entries.
+    /// [`RestartRequired`] if a majority goes on without the entries, or the node needs a new generation after all.
     pub(crate) async fn ask_latecomers(mut self, leader_client: &LeaderClient) -> anyhow::Result<()> {
         let mut last_agreement = Instant::now();
         while self.silent(&leader_client.placement.load()).next().is_some() || !self.unconfirmed().is_empty()
@@ -164,6 +164,11 @@ impl<'a> DiskCheck<'a> {
             tokio::time::sleep(LATE_POLL_EVERY).await;
             let was_older = self.saved > self.found;
             self.ask(&leader_client.placement.load()).await;
+            // A lower position may be one of this run. A higher one would be taken for a loss at every start.
+            if self.remembered > self.context.positions.own() {
+                self.report_loss();
+                return self.renew();
+            }
             if !was_older {
                 self.check_saved()?;
             }
@@ -299,19 +304,12 @@ impl<'a> DiskCheck<'a> {
             log.is_kept.get_or_init(|| !self.has_loss());
         }
         if self.has_loss() {
-            tracing::error!(
-                remembered = %self.remembered, found = %self.found,
-                "the disk lost acknowledged data: the write-ahead log ends before the position that other members \
-                 recorded. Either the disk does not honor fsync, or the data directory was replaced with an older \
-                 copy. This node restarts and copies the missing data from the other replicas before it serves \
-                 reads (err-saturn-disk-lost-data)"
-            );
+            self.report_loss();
             context
                 .waiting_for
                 .send_replace("the disk lost acknowledged data; restarting to repair it".to_owned());
             tokio::time::sleep(RENEWAL_DELAY).await;
-            context.data.losses.request_renewal(context.me.generation, Some(LossCause::RolledBack))?;
-            return Err(RestartRequired.into());
+            return self.renew();
         }
 
         self.check_saved()?;
@@ -319,6 +317,21 @@ impl<'a> DiskCheck<'a> {
         context.positions.mark_verified();
         self.is_verified = true;
         Ok(())
+    }
+
+    fn report_loss(&self) {
+        tracing::error!(
+            remembered = %self.remembered, found = %self.found,
+            "the disk lost acknowledged data: the write-ahead log ends before the position that other members \
+             recorded. Either the disk does not honor fsync, or the data directory was replaced with an older \
+             copy. This node restarts and copies the missing data from the other replicas before it serves \
+             reads (err-saturn-disk-lost-data)"
+        );
+    }
+
+    fn renew(&self) -> anyhow::Result<()> {
+        self.context.data.losses.request_renewal(self.context.me.generation, Some(LossCause::RolledBack))?;
+        Err(RestartRequired.into())
     }
 
     fn check_saved(&self) -> anyhow::Result<()> {

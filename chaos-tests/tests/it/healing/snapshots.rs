@@ -48,3 +48,40 @@ async fn the_newest_snapshot_follows_the_majority_and_contributes_its_samples() 
     .await?;
     deployment.cluster.finish().await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_loss_that_only_a_late_node_remembers_is_handled_once() -> Result<()> {
+    let mut deployment = Deployment::start(3, None, &[]).await?;
+    let mut model = Model::new(10);
+    deployment.take_snapshot(0)?;
+    // Each flush begins a new file of the write-ahead log.
+    for days in [3, 4, 5, 6] {
+        deployment.write(&model.add(10, days_ago(days), 4)).await?;
+        deployment.cluster.flush_and_compact().await?;
+    }
+    placement::equal_replicas(&deployment.cluster, &deployment.members).await?;
+    // Nodes save the positions of the others every two seconds.
+    tokio::time::sleep(Duration::from_secs(5)).await;
+
+    // Only a clean stop keeps the exact positions.
+    deployment.cluster.kill9(0)?;
+    deployment.cluster.kill9(1)?;
+    deployment.cluster.stop(2).await?;
+    deployment.restore_snapshot(0)?;
+    deployment.cluster.spawn(0)?;
+    deployment.cluster.restart(1).await?;
+    deployment.write(&model.add(10, days_ago(2), 4)).await?;
+    let generation = async |deployment: &Deployment| {
+        let ring = deployment.endpoint(1).data("/api/v1/status/ring", &[]).await?;
+        anyhow::Ok(ring["members"][0]["generation"].clone())
+    };
+    let before = generation(&deployment).await?;
+
+    deployment.cluster.restart(2).await?;
+    eventually("the node has a new generation", LIMIT, async || {
+        Ok((generation(&deployment).await? != before).then_some(()))
+    })
+    .await?;
+    deployment.wait_healed(&model).await?;
+    deployment.cluster.finish().await
+}
