@@ -3,11 +3,13 @@
 //! `zone` runs before each node starts, `prepare` before each install, upgrade and rollback, and `controller` all
 //! the time. The last two read the file `release.yml` that the chart renders.
 
+mod claims;
 mod client;
 mod controller;
 mod prepare;
 mod release;
 mod scaling;
+mod workload;
 mod zone;
 
 use std::path::PathBuf;
@@ -28,7 +30,7 @@ pub(crate) enum KubernetesCommand {
         #[arg(value_name = "FILE")]
         release: PathBuf,
     },
-    /// Apply the declarations of a release, sync PrometheusRule objects, and clean up after removed nodes.
+    /// Restart and remove the pods of a release, expand their volumes, and apply declarations and rules.
     Controller {
         /// The release file of the chart.
         #[arg(value_name = "FILE")]

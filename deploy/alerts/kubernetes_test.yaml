@@ -136,6 +136,18 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnControllerFailing", alertstate="firing", severity="ticket", namespace="n", task="rules"}', value: 1}
 
+  - name: SaturnRolloutStuck
+    interval: 1m
+    input_series:
+      - {series: 'saturn_controller_outdated_pods{namespace="stuck"}', values: '4x70'}
+      - {series: 'saturn_controller_outdated_pods{namespace="slow"}', values: '90-1x70'}
+      - {series: 'saturn_controller_outdated_pods{namespace="done"}', values: '0x70'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 1h
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnRolloutStuck", alertstate="firing", severity="ticket", namespace="stuck"}', value: 1}
+
   - name: KubernetesMonitorInvalid
     interval: 1m
     input_series:

@@ -1,6 +1,7 @@
 //! `saturnctl ring`: shows and changes the members of the cluster and the shards that they hold.
 
 mod changes;
+pub(crate) mod quorum;
 mod recover;
 mod status;
 mod waiting;
@@ -33,6 +34,12 @@ pub(crate) enum RingCommand {
         series: String,
         #[command(flatten)]
         tenant: TenantArg,
+    },
+    /// Check that every shard keeps its quorum if these nodes stop together. Exits with 3 if not.
+    CanStop {
+        /// IDs of the nodes.
+        #[arg(required = true)]
+        nodes: Vec<String>,
     },
     /// Show the pending shard moves, or the moves that a change would cause. Changes nothing.
     Plan {
@@ -211,6 +218,7 @@ pub(crate) async fn run(api: &ApiClient, command: RingCommand, output: Output) -
         RingCommand::Status { watch: false } => return status::show(api, output).await,
         RingCommand::Status { watch: true } => return status::watch(api, output).await,
         RingCommand::Owners { series, tenant } => return owners(api, series, &tenant, output).await,
+        RingCommand::CanStop { nodes } => return quorum::check(api, &nodes, output).await,
         RingCommand::Recover { dry_run, yes } => return recover::run(api, dry_run, yes, output).await,
         RingCommand::History => return history(api, output).await,
         RingCommand::Plan { change } => {

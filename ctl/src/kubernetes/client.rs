@@ -10,6 +10,8 @@ use saturn_tls::{ClientOptions, Trust};
 use serde_json::Value;
 
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+/// The name under which Kubernetes records the fields that this program changes.
+pub(super) const FIELD_MANAGER: &str = "saturnctl";
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Asks for a list with only the metadata of its objects.
 const METADATA_LIST: &str =
@@ -80,9 +82,15 @@ impl KubernetesClient {
 
     /// Applies a JSON merge patch to an object, if it exists.
     pub(super) async fn patch(&self, path: &str, patch: &Value) -> anyhow::Result<()> {
-        let request = self.http.patch(format!("{}{path}", self.server));
+        let request = self.http.patch(format!("{}{path}", self.server)).query(&[("fieldManager", FIELD_MANAGER)]);
         let request = request.header(CONTENT_TYPE, "application/merge-patch+json").body(patch.to_string());
         self.send(path, request, StatusCode::NOT_FOUND).await.map(drop)
+    }
+
+    /// Deletes an object with these `DeleteOptions`, if it exists.
+    pub(super) async fn delete(&self, path: &str, options: &Value) -> anyhow::Result<()> {
+        let request = self.http.delete(format!("{}{path}", self.server)).header(CONTENT_TYPE, "application/json");
+        self.send(path, request.body(options.to_string()), StatusCode::NOT_FOUND).await.map(drop)
     }
 
     /// Returns `None` if the response has the status `expected`.

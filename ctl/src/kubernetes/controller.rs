@@ -1,8 +1,12 @@
 //! The controller of a release. It repeats each of its tasks until the pod is stopped, and is ready once the
-//! declarations are applied.
+//! declarations are applied and all pods are up to date.
 
+mod restart_plan;
+mod restarts;
 mod rule_sync;
+mod scale_down;
 mod status;
+mod volumes;
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -14,7 +18,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::client::KubernetesClient;
 use super::release::Release;
-use super::scaling;
+use super::scaling::Progress;
 use crate::api::ApiClient;
 use crate::apply::declared::Declared;
 use crate::apply::inventory::Inventory;
@@ -22,11 +26,10 @@ use crate::apply::plan::{Plan, PlanOptions};
 use crate::apply::pruning::Prune;
 use crate::terminal::output::print_stderr;
 use crate::{agents, documents};
-use status::Status;
+use restarts::Restarts;
+use status::{APPLY, Status};
 
-/// The task that readiness depends on.
-const APPLY: &str = "apply";
-/// The pause of the tasks that do not use the Kubernetes API, and of those that list its objects.
+/// The pause of the tasks that an upgrade waits for, and of the others.
 const SHORT_PAUSE: Duration = Duration::from_secs(3);
 const LONG_PAUSE: Duration = Duration::from_secs(15);
 
@@ -39,8 +42,21 @@ pub(super) async fn run(
     let (mut applied, mut synced) = (None, None);
     let applying =
         status.repeat(APPLY, SHORT_PAUSE, async || apply_declarations(connect, release, &mut applied).await);
-    let forgetting = status
-        .repeat("scaling", LONG_PAUSE / 3, async || scaling::forget_removed(&connect()?, release).await);
+    let restarting = async {
+        let Some(settings) = &release.restarts else { return };
+        let mut restarts = Restarts::new(release, settings, &status);
+        status.repeat("restarts", SHORT_PAUSE, async || restarts.reconcile(connect()).await).await;
+    };
+    let scaling = async {
+        let mut progress = Progress::default();
+        let scale = async || scale_down::reconcile(&connect()?, release, &mut progress).await;
+        status.repeat("scaling", LONG_PAUSE / 3, scale).await;
+    };
+    let expanding = async {
+        if release.manages_pods {
+            status.repeat("volumes", LONG_PAUSE, async || volumes::expand(release).await).await;
+        }
+    };
     let syncing = async {
         let Some(settings) = &release.rule_sync else { return };
         let name = release.inventory("rules");
@@ -53,9 +69,10 @@ pub(super) async fn run(
             .repeat("hosts", LONG_PAUSE, async || retire_removed_hosts(&connect()?, release, tenant).await)
             .await;
     };
+
     tokio::select! {
-        _ = async { tokio::join!(applying, forgetting, syncing, retiring) } => Ok(()),
-        error = status.serve(APPLY) => Err(error),
+        _ = async { tokio::join!(restarting, applying, scaling, expanding, syncing, retiring) } => Ok(()),
+        error = status.serve() => Err(error),
         _ = stop.recv() => Ok(()),
     }
 }

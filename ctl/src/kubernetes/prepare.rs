@@ -6,9 +6,11 @@ use anyhow::{Context as _, bail, ensure};
 use saturn_proto::report::RingReport;
 use serde_json::{Value, json};
 
+use super::claims::{Claim, bytes};
 use super::client::KubernetesClient;
 use super::release::{GeneratedSecret, Release};
-use super::scaling;
+use super::scaling::{self, DRAINING_ANNOTATION, Progress};
+use super::workload::{Workload, text};
 use crate::access::key;
 use crate::api::ApiClient;
 use crate::apply::declared::Declared;
@@ -28,14 +30,28 @@ pub(super) async fn run(api: anyhow::Result<ApiClient>, release: &Release) -> an
         ensure!(status.success(), "the value {value} is invalid");
     }
     Declared::read(&documents::read_input(std::slice::from_ref(&release.declarations))?)?;
+
     let kubernetes = KubernetesClient::new()?;
-    let path = format!("/apis/apps/v1/namespaces/{}/statefulsets/{}", release.namespace, release.name);
-    if let Some(running) = kubernetes.get(&path).await? {
-        check_storage(release, &running["spec"]["volumeClaimTemplates"][0]["spec"])?;
-        prepare_cluster(api, release, &running["spec"]).await?;
+    let workload = Workload::read(&kubernetes, release).await?;
+    let mut is_resized = false;
+    if let Some(set) = &workload.stateful_set {
+        is_resized = check_storage(&kubernetes, release, &set["spec"]["volumeClaimTemplates"][0]["spec"]).await?;
+        take_over_drains(&kubernetes, release, set).await?;
     }
+    if workload.stateful_set.is_some() || !workload.pods.is_empty() {
+        prepare_cluster(api, release, &workload).await?;
+    }
+
+    create_secrets(&kubernetes, release).await?;
+    if is_resized {
+        delete_stateful_set(&kubernetes, release).await?;
+    }
+    Ok(())
+}
+
+async fn create_secrets(kubernetes: &KubernetesClient, release: &Release) -> anyhow::Result<()> {
     for (name, secret) in &release.secrets {
-        let path = format!("/api/v1/namespaces/{}/secrets", release.namespace);
+        let path = release.path("secrets");
         if kubernetes.create(&path, &generate(release, name, secret)?).await? {
             print_stderr(&format!("created the Secret {name}\n"));
         } else {
@@ -62,44 +78,67 @@ fn generate(release: &Release, name: &str, secret: &GeneratedSecret) -> anyhow::
     Ok(json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": entries}))
 }
 
-/// Kubernetes would reject these changes, after Helm has changed other objects.
-fn check_storage(release: &Release, claim: &Value) -> anyhow::Result<()> {
-    let size = claim["resources"]["requests"]["storage"].as_str().unwrap_or_default();
-    let class = claim["storageClassName"].as_str().unwrap_or_default();
+/// Returns whether the size changes. Kubernetes would reject a change of the template for claims, after Helm has changed
+/// other objects.
+async fn check_storage(kubernetes: &KubernetesClient, release: &Release, template: &Value) -> anyhow::Result<bool> {
+    let size = text(&template["resources"]["requests"]["storage"]);
+    let class = text(&template["storageClassName"]);
     let is_resized =
-        bytes(size).zip(bytes(&release.storage_size)).is_some_and(|(old, new)| (old - new).abs() >= 1.0);
-    for (key, old, is_changed) in
-        [("size", size, is_resized), ("class", class, class != release.storage_class)]
-    {
-        ensure!(
-            !is_changed,
-            "storage.{key} cannot change from {old:?} while the StatefulSet exists. Change the claims if needed, run \
-             `kubectl delete statefulset {} --cascade=orphan`, which keeps the pods running, and upgrade again",
-            release.name
-        );
+        bytes(&size).zip(bytes(&release.storage_size)).is_some_and(|(old, new)| (old - new).abs() >= 1.0);
+    let by_hand = format!(
+        "run `kubectl delete statefulset {} --cascade=orphan`, which keeps the pods running, and upgrade again",
+        release.name
+    );
+
+    ensure!(
+        class == release.storage_class,
+        "storage.class cannot change from {class:?} while the StatefulSet exists. To use it for new volumes, {by_hand}"
+    );
+    if !is_resized {
+        return Ok(false);
     }
-    Ok(())
+
+    ensure!(
+        release.manages_pods,
+        "storage.size cannot change from {size:?} without the controller. Change the claims, {by_hand}"
+    );
+    for claim in Claim::list(kubernetes, release).await?.iter().filter(|claim| claim.is_too_small(release)) {
+        claim.expand(kubernetes, release, "?dryRun=All").await.with_context(|| {
+            format!("storage.size: {} cannot be expanded. To use the size only for new volumes, {by_hand}", claim.name)
+        })?;
+    }
+    Ok(true)
 }
 
-/// Parses a quantity such as `50Gi`. The API server may spell it differently from the values.
-fn bytes(quantity: &str) -> Option<f64> {
-    let (number, unit) = quantity.split_at(quantity.find(char::is_alphabetic).unwrap_or(quantity.len()));
-    let (prefix, base) = unit.strip_suffix('i').map_or((unit, 1000.0_f64), |prefix| (prefix, 1024.0));
-    let exponent =
-        ["", "K", "M", "G", "T", "P"].iter().position(|known| known.eq_ignore_ascii_case(prefix))?;
-    Some(number.parse::<f64>().ok()? * base.powi(exponent as i32))
+/// Stops the controller from draining nodes for an earlier release.
+async fn take_over_drains(kubernetes: &KubernetesClient, release: &Release, set: &Value) -> anyhow::Result<()> {
+    if set["metadata"]["annotations"][DRAINING_ANNOTATION].is_null() {
+        return Ok(());
+    }
+    let patch = json!({"metadata": {"annotations": {DRAINING_ANNOTATION: null}}});
+    kubernetes.patch(&release.stateful_set_path(), &patch).await
+}
+
+/// Lets Helm create the StatefulSet again. The pods and their claims stay, and the new one adopts them.
+async fn delete_stateful_set(kubernetes: &KubernetesClient, release: &Release) -> anyhow::Result<()> {
+    let path = release.stateful_set_path();
+    kubernetes.delete(&path, &json!({"propagationPolicy": "Orphan"})).await?;
+
+    let mut progress = Progress::default();
+    while kubernetes.get(&path).await?.is_some() {
+        progress.wait("the StatefulSet is being replaced for the new storage.size".to_owned()).await;
+    }
+    Ok(())
 }
 
 async fn prepare_cluster(
     api: anyhow::Result<ApiClient>,
     release: &Release,
-    running: &Value,
+    workload: &Workload,
 ) -> anyhow::Result<()> {
-    let replicas = running["replicas"].as_u64().unwrap_or_default() as usize;
-    // This upgrade may be the one that enables or disables TLS.
-    let scheme = &running["template"]["spec"]["containers"][0]["readinessProbe"]["httpGet"]["scheme"];
+    let replicas = workload.replicas(release);
     let connect = async {
-        let api = api?.with_scheme(if scheme == "HTTPS" { "https" } else { "http" });
+        let api = workload.client(&api?);
         anyhow::Ok((api.report::<RingReport>(ring::STATUS).await?, api))
     };
     let (ring, api) = match connect.await {
@@ -121,20 +160,11 @@ async fn prepare_cluster(
         release.shards,
         ring.initial_shards()
     );
-    scaling::wait_for_recovery(&api, &ring).await;
+
+    if release.restarts.is_none() {
+        scaling::wait_for_recovery(&api, &ring).await;
+    }
     scaling::drain_surplus(&api, release, &ring)
         .await
         .with_context(|| format!("cannot scale to {} replicas", release.replicas))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn quantities_are_compared_by_value() {
-        assert_eq!(["1Ti", "1024Gi"].map(bytes), [Some(2.0_f64.powi(40)); 2]);
-        assert_eq!(["1.5G", "1500M", "1500000000"].map(bytes), [Some(1.5e9); 3]);
-        assert_eq!(bytes("1e9"), None);
-    }
 }

@@ -34,6 +34,20 @@ pub(super) struct Release {
     /// The tenant of the agents on the Kubernetes nodes, if there are any.
     pub(super) agent_tenant: Option<String>,
     pub(super) rule_sync: Option<RuleSync>,
+    /// Whether the controller runs, and may change the StatefulSet, its pods and their claims.
+    #[serde(default)]
+    pub(super) manages_pods: bool,
+    /// `None` if Kubernetes or the operator restarts the pods.
+    pub(super) restarts: Option<RestartSettings>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(super) struct RestartSettings {
+    /// Identifies the pod template of this revision of the release.
+    pub(super) template_checksum: String,
+    /// `None` stands for a whole zone.
+    pub(super) pods_per_step: Option<usize>,
 }
 
 /// A Secret whose entries all have the same random value.
@@ -62,6 +76,15 @@ impl Release {
     /// The number of the pod that runs a member.
     pub(super) fn ordinal(&self, member: &str) -> Option<usize> {
         member.strip_prefix(&self.name)?.strip_prefix('-')?.parse().ok()
+    }
+
+    /// The API path of a core resource in the release's namespace.
+    pub(super) fn path(&self, resource: &str) -> String {
+        format!("/api/v1/namespaces/{}/{resource}", self.namespace)
+    }
+
+    pub(super) fn stateful_set_path(&self) -> String {
+        format!("/apis/apps/v1/namespaces/{}/statefulsets/{}", self.namespace, self.name)
     }
 
     /// The name of the inventory in which this release records something.

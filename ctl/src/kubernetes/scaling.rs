@@ -1,6 +1,6 @@
 //! Keeps the members of the cluster in step with the pods of the StatefulSet.
 //!
-//! The hook drains the nodes before their pods are removed, and the controller forgets them afterwards. A pod that
+//! Nodes are drained before their pods are removed, and forgotten afterwards. A pod that
 //! comes back before that is undrained, and one that comes back later joins as a new node.
 
 use std::time::Duration;
@@ -15,15 +15,17 @@ use crate::terminal::output::print_stderr;
 use crate::terminal::table::pluralize;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// The inventory of the nodes that the hook has drained. Those that an operator drains stay drained.
+/// The inventory of the nodes that a release has drained. Those that an operator drains stay drained.
 const DRAINED: &str = "drained";
+/// Marks a StatefulSet in which the controller runs more pods than this number until they are drained.
+pub(super) const DRAINING_ANNOTATION: &str = "saturn/draining-to";
 
-fn is_surplus(release: &Release, member: &MemberReport) -> bool {
+pub(super) fn is_surplus(release: &Release, member: &MemberReport) -> bool {
     let is_member = ["active", "draining"].contains(&&member.standing[..]);
     is_member && release.ordinal(&member.id).is_some_and(|ordinal| ordinal >= release.replicas)
 }
 
-fn shards_of(member: &MemberReport) -> usize {
+pub(super) fn shards_of(member: &MemberReport) -> usize {
     member.shards_owned.max(member.shards_leaving) + member.shards_coming
 }
 
@@ -34,7 +36,7 @@ async fn change(api: &ApiClient, action: &str, member: &MemberReport) -> anyhow:
     Ok(())
 }
 
-/// Waits while a node copies back lost data. The StatefulSet would not wait for a pod with a lower number. A
+/// Waits while a node copies back lost data. A rolling update by Kubernetes would not wait for a pod with a lower number. A
 /// recovery that lacks a node cannot finish, so then this does not wait.
 pub(super) async fn wait_for_recovery(api: &ApiClient, ring: &RingReport) {
     let report = async |api: &ApiClient| api.report::<NodeReport>("/api/v1/status/node").await;
@@ -54,43 +56,15 @@ pub(super) async fn drain_surplus(
     release: &Release,
     ring: &RingReport,
 ) -> anyhow::Result<()> {
-    let name = release.inventory(DRAINED);
-    let inventory = Inventory(api, &name);
-    let (surplus, kept): (Vec<_>, Vec<_>) =
-        ring.members.iter().partition(|member| is_surplus(release, member));
-    // A cluster that runs an older version has no inventories.
-    let drained = inventory.entries().await;
-    for member in kept.iter().filter(|member| drained.iter().any(|drained| drained.contains(&member.id))) {
-        if member.standing == "draining" {
-            change(api, "undrain", member).await?;
-        }
-        inventory.remove([member.id.clone()]).await?;
-    }
-    if surplus.is_empty() {
+    undrain_kept(api, release, ring).await?;
+    if !ring.members.iter().any(|member| is_surplus(release, member)) {
         return Ok(());
     }
-    let factor = ring.replication_factor;
-    anyhow::ensure!(
-        release.replicas >= factor.into(),
-        "the cluster's replication factor is {factor}: lower it first with `saturnctl ring replication`"
-    );
-    for member in surplus.iter().filter(|member| member.standing == "active") {
-        if drained.is_ok() {
-            inventory.add([member.id.clone()]).await?;
-        }
-        change(api, "drain", member).await?;
-    }
-    // The first node is always a metadata voter, and only voters know who the others are.
-    let first = kept.iter().find(|member| release.ordinal(&member.id) == Some(0));
-    let status = async |api: &ApiClient| api.report::<RingReport>(ring::STATUS).await;
+    start_drains(api, release, ring).await?;
+
     let mut progress = Progress::default();
     loop {
-        let of_first = async { api.on_member(first?, &status).await.ok() };
-        let report = match of_first.await {
-            Some(report) => Ok(report),
-            None => status(api).await,
-        };
-        match report.map(|report| obstacle(release, &report)) {
+        match obstacle(api, release, ring).await {
             Ok(None) => return Ok(()),
             Ok(Some(reason)) => progress.wait(reason).await,
             Err(error) => progress.wait(format!("{error:#}")).await,
@@ -98,8 +72,55 @@ pub(super) async fn drain_surplus(
     }
 }
 
-/// Why the surplus pods cannot be stopped yet.
-fn obstacle(release: &Release, ring: &RingReport) -> Option<String> {
+/// Undrains the members that an earlier release was about to remove.
+async fn undrain_kept(api: &ApiClient, release: &Release, ring: &RingReport) -> anyhow::Result<()> {
+    let name = release.inventory(DRAINED);
+    let inventory = Inventory(api, &name);
+    // A cluster that runs an older version has no inventories.
+    let drained = inventory.entries().await.unwrap_or_default();
+
+    for member in ring.members.iter().filter(|member| !is_surplus(release, member) && drained.contains(&member.id)) {
+        if member.standing == "draining" {
+            change(api, "undrain", member).await?;
+        }
+        inventory.remove([member.id.clone()]).await?;
+    }
+    Ok(())
+}
+
+pub(super) async fn start_drains(api: &ApiClient, release: &Release, ring: &RingReport) -> anyhow::Result<()> {
+    let factor = ring.replication_factor;
+    anyhow::ensure!(
+        release.replicas >= factor.into(),
+        "the cluster's replication factor is {factor}: lower it first with `saturnctl ring replication`"
+    );
+
+    let name = release.inventory(DRAINED);
+    let inventory = Inventory(api, &name);
+    for member in ring.members.iter().filter(|member| is_surplus(release, member) && member.standing == "active") {
+        if inventory.entries().await.is_ok() {
+            inventory.add([member.id.clone()]).await?;
+        }
+        change(api, "drain", member).await?;
+    }
+    Ok(())
+}
+
+/// Why the surplus pods cannot be stopped yet. `known` is any earlier report.
+pub(super) async fn obstacle(api: &ApiClient, release: &Release, known: &RingReport) -> anyhow::Result<Option<String>> {
+    // The first node is always a metadata voter, and only voters know who the others are.
+    let first = known.members.iter().find(|member| release.ordinal(&member.id) == Some(0));
+    let status = async |api: &ApiClient| api.report::<RingReport>(ring::STATUS).await;
+    let of_first = async { api.on_member(first?, &status).await.ok() };
+
+    let ring = match of_first.await {
+        Some(ring) => ring,
+        None => status(api).await?,
+    };
+    Ok(obstacle_in(release, &ring))
+}
+
+fn obstacle_in(release: &Release, ring: &RingReport) -> Option<String> {
     let mut surplus = ring.members.iter().filter(|member| is_surplus(release, member));
     let shards: usize = surplus.clone().map(shards_of).sum();
     if shards > 0 {
@@ -115,8 +136,7 @@ fn obstacle(release: &Release, ring: &RingReport) -> Option<String> {
 }
 
 /// Removes the drained members whose pods are gone.
-pub(super) async fn forget_removed(api: &ApiClient, release: &Release) -> anyhow::Result<()> {
-    let ring: RingReport = api.report(ring::STATUS).await?;
+pub(super) async fn forget_removed(api: &ApiClient, release: &Release, ring: &RingReport) -> anyhow::Result<()> {
     for member in ring.members.iter().filter(|member| is_surplus(release, member)) {
         if member.standing == "draining" && shards_of(member) == 0 && member.state != "alive" {
             change(api, "forget", member).await?;
@@ -128,14 +148,18 @@ pub(super) async fn forget_removed(api: &ApiClient, release: &Release) -> anyhow
 
 /// Prints the reason for waiting whenever it changes.
 #[derive(Default)]
-struct Progress(String);
+pub(super) struct Progress(String);
 
 impl Progress {
-    async fn wait(&mut self, reason: String) {
+    pub(super) fn report(&mut self, reason: String) {
         if self.0 != reason {
             print_stderr(&format!("waiting: {reason}\n"));
             self.0 = reason;
         }
+    }
+
+    pub(super) async fn wait(&mut self, reason: String) {
+        self.report(reason);
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -53,8 +53,12 @@ tenants: {}
 keys: {}
 
 controller:
-  # -- Runs the pod that applies the replication factor, tenants and keys, and forgets removed nodes.
+  # -- Runs the pod that restarts and removes nodes, expands their volumes, and applies tenants and keys.
   enabled: true
+  # -- Lets the controller restart the pods, unless `updateStrategy` is changed. If false, Kubernetes does.
+  restartPods: true
+  # -- Maximum number of pods that restart together. 0 stands for a whole zone.
+  podsPerStep: 0
   # -- Deletes the settings, keys, rules and dashboards that are removed from the values.
   prune: true
   resources: {requests: {cpu: 10m, memory: 32Mi}, limits: {memory: 512Mi}}
@@ -72,7 +76,7 @@ tls:
   optional: false
 
 storage:
-  # -- Volume size per node.
+  # -- Volume size per node. If you raise it, the controller expands the volumes. They never shrink.
   size: 50Gi
   # -- Storage class. If empty, the default storage class is used.
   class: ""
@@ -288,7 +292,7 @@ topologySpreadConstraints: []
 podSecurityContext: {runAsNonRoot: true, runAsUser: 65532, runAsGroup: 65532, fsGroup: 65532, fsGroupChangePolicy: OnRootMismatch, seccompProfile: {type: RuntimeDefault}}
 # -- Security context of all containers.
 securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
-# -- Update strategy of the StatefulSet.
+# -- Update strategy of the StatefulSet. With any other value, the controller restarts no pods.
 updateStrategy: {type: RollingUpdate}
 podDisruptionBudget:
   enabled: true

@@ -19,7 +19,7 @@ use prost::Message as _;
 use serde_json::{Value, json};
 
 /// Supported resources: group and version, name in paths, kind, and whether the resource is namespaced.
-const RESOURCES: [(&str, &str, &str, bool); 17] = [
+const RESOURCES: [(&str, &str, &str, bool); 19] = [
     ("v1", "configmaps", "ConfigMap", true),
     ("v1", "namespaces", "Namespace", false),
     ("v1", "pods", "Pod", true),
@@ -37,6 +37,8 @@ const RESOURCES: [(&str, &str, &str, bool); 17] = [
     ("policy/v1", "poddisruptionbudgets", "PodDisruptionBudget", true),
     ("rbac.authorization.k8s.io/v1", "clusterroles", "ClusterRole", false),
     ("rbac.authorization.k8s.io/v1", "clusterrolebindings", "ClusterRoleBinding", false),
+    ("rbac.authorization.k8s.io/v1", "rolebindings", "RoleBinding", true),
+    ("rbac.authorization.k8s.io/v1", "roles", "Role", true),
 ];
 
 /// Objects by resource, namespace and name.

@@ -13,9 +13,23 @@ use crate::terminal::output::print_stderr;
 const PORT: u16 = 9091;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The last outcome of each task that has run.
+/// The task that must have succeeded for the controller to be ready.
+pub(super) const APPLY: &str = "apply";
+
 #[derive(Default)]
-pub(super) struct Status(RefCell<BTreeMap<&'static str, Result<(), String>>>);
+pub(super) struct Status {
+    /// The last outcome of each task that has run.
+    outcomes: RefCell<BTreeMap<&'static str, Result<(), String>>>,
+    pub(super) rollout: RefCell<Rollout>,
+}
+
+#[derive(Default)]
+pub(super) struct Rollout {
+    /// Whether pods may still need a restart, or have not become available after one.
+    pub(super) is_pending: bool,
+    pub(super) outdated_pods: usize,
+    pub(super) blocked_pods: usize,
+}
 
 impl Status {
     /// Runs a task forever, and logs its errors when they change.
@@ -27,15 +41,15 @@ impl Status {
     ) {
         loop {
             let outcome = run().await.map_err(|error| format!("{error:#}"));
-            if self.0.borrow_mut().insert(task, outcome.clone()).as_ref() != Some(&outcome) {
+            if self.outcomes.borrow_mut().insert(task, outcome.clone()).as_ref() != Some(&outcome) {
                 print_stderr(&format!("{task}: {}\n", outcome.err().as_deref().unwrap_or("up to date")));
             }
             tokio::time::sleep(pause).await;
         }
     }
 
-    /// Serves `/metrics`, and on all other paths whether `task` has succeeded. Returns only an error.
-    pub(super) async fn serve(&self, task: &str) -> anyhow::Error {
+    /// Serves `/metrics`, and on all other paths whether the release is complete. Returns only an error.
+    pub(super) async fn serve(&self) -> anyhow::Error {
         // The first address is that of both families, where the pod has IPv6.
         let addresses = [std::net::Ipv6Addr::UNSPECIFIED.into(), std::net::Ipv4Addr::UNSPECIFIED.into()];
         let addresses = addresses.map(|address| std::net::SocketAddr::new(address, PORT));
@@ -46,21 +60,24 @@ impl Status {
         loop {
             match listener.accept().await {
                 Ok((stream, _)) => {
-                    _ = tokio::time::timeout(REQUEST_TIMEOUT, self.respond(stream, task)).await
+                    _ = tokio::time::timeout(REQUEST_TIMEOUT, self.respond(stream)).await
                 }
                 Err(_) => tokio::time::sleep(REQUEST_TIMEOUT).await,
             }
         }
     }
 
-    async fn respond(&self, mut stream: TcpStream, task: &str) -> std::io::Result<()> {
+    async fn respond(&self, mut stream: TcpStream) -> std::io::Result<()> {
         let mut request = Vec::with_capacity(8 << 10);
         while !request.ends_with(b"\r\n\r\n")
             && request.len() < request.capacity()
             && stream.read_buf(&mut request).await? > 0
         {}
-        let (status, body) = match self.0.borrow().get(task) {
+        let (status, body) = match self.outcomes.borrow().get(APPLY) {
             _ if request.starts_with(b"GET /metrics") => ("200 OK", self.metrics()),
+            _ if self.rollout.borrow().is_pending => {
+                ("503 Service Unavailable", "The pods are not up to date: see the log.\n".to_owned())
+            }
             Some(Ok(())) => ("200 OK", "The declarations are applied.\n".to_owned()),
             _ => ("503 Service Unavailable", "The declarations are not applied: see the log.\n".to_owned()),
         };
@@ -74,11 +91,23 @@ impl Status {
     }
 
     fn metrics(&self) -> String {
-        let name = "saturn_controller_task_failing";
-        let head = format!("# HELP {name} 1 if the last run of the task failed.\n# TYPE {name} gauge\n");
-        let line = |(task, outcome): (&&str, &Result<(), String>)| {
-            format!("{name}{{task=\"{task}\"}} {}\n", u8::from(outcome.is_err()))
-        };
-        head + &self.0.borrow().iter().map(line).collect::<String>()
+        let mut text = gauge_header("task_failing", "1 if the last run of the task failed.");
+        for (task, outcome) in self.outcomes.borrow().iter() {
+            text += &format!("saturn_controller_task_failing{{task=\"{task}\"}} {}\n", u8::from(outcome.is_err()));
+        }
+
+        let rollout = self.rollout.borrow();
+        for (name, help, value) in [
+            ("outdated_pods", "Pods that wait for a restart.", rollout.outdated_pods),
+            ("blocked_pods", "Pods that must not be evicted at the moment.", rollout.blocked_pods),
+        ] {
+            text += &gauge_header(name, help);
+            text += &format!("saturn_controller_{name} {value}\n");
+        }
+        text
     }
+}
+
+fn gauge_header(name: &str, help: &str) -> String {
+    format!("# HELP saturn_controller_{name} {help}\n# TYPE saturn_controller_{name} gauge\n")
 }

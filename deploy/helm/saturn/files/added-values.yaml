@@ -10,6 +10,8 @@ tenants: {}
 keys: {}
 controller:
   enabled: true
+  restartPods: true
+  podsPerStep: 0
   prune: true
   resources:
     requests: {cpu: 10m, memory: 32Mi}

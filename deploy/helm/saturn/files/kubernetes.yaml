@@ -113,6 +113,28 @@ groups:
           description: The controller in namespace {{ $labels.namespace }} has been failing at the task {{ $labels.task }} for 15 minutes.
           runbook_url: docs/alerts.md#saturncontrollerfailing
 
+      - alert: SaturnRolloutStuck
+        expr: |
+          max by (cluster, namespace) (saturn_controller_outdated_pods) > 0
+          and max by (cluster, namespace) (saturn_controller_outdated_pods) == max by (cluster, namespace) (saturn_controller_outdated_pods offset 15m)
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: The restart of Saturn's pods does not progress
+          description: "{{ $value }} pods in namespace {{ $labels.namespace }} have been waiting for their restart for 30 minutes."
+          runbook_url: docs/alerts.md#saturnrolloutstuck
+
+      - alert: SaturnRolloutStuck
+        expr: |
+          max by (cluster, namespace) (saturn_controller_outdated_pods) > 0
+          and max by (cluster, namespace) (saturn_controller_outdated_pods) == max by (cluster, namespace) (saturn_controller_outdated_pods offset 15m)
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: The restart of Saturn's pods does not progress
+          description: "{{ $value }} pods in namespace {{ $labels.namespace }} have been waiting for their restart for 30 minutes."
+          runbook_url: docs/alerts.md#saturnrolloutstuck
+
       - alert: KubernetesMonitorInvalid
         expr: max by (cluster) (saturn_agent_monitors_invalid) > 0
         for: 15m

@@ -5,6 +5,14 @@
 {{- else }}{{ .Values.topology }}{{ end -}}
 {{- end -}}
 
+{{/* Identifies the pod template of the nodes if the controller restarts them, and is empty otherwise. */}}
+{{- define "saturn.controlledTemplate" -}}
+{{- $strategy := .Values.updateStrategy -}}
+{{- if and .Values.controller.enabled .Values.controller.restartPods (ne ($strategy.type | default "") "OnDelete") (not $strategy.rollingUpdate) -}}
+{{- include "saturn.pod" (list . "node" .Values.resources) | sha256sum -}}
+{{- end -}}
+{{- end -}}
+
 {{/* The pod of a node. Arguments: the root context, the component, its resources. */}}
 {{- define "saturn.pod" -}}
 {{- $root := index . 0 -}}{{- $component := index . 1 -}}{{- $resources := index . 2 -}}

@@ -26,6 +26,10 @@
 {{- $release := dict "namespace" .Release.Namespace "name" $name "replicas" (int .Values.replicas) "shards" (int .Values.shards) "drained" .Values.drained
       "storageSize" .Values.storage.size "storageClass" (.Values.storage.class | default "") "declarations" "/etc/saturn/release/values" "prune" .Values.controller.prune
       "checks" $checks "secrets" $secrets "labels" (merge (include "saturn.selector" . | fromYaml) .Values.commonLabels) -}}
+{{- $_ := set $release "managesPods" .Values.controller.enabled -}}
+{{- with include "saturn.controlledTemplate" . -}}
+{{- $_ := set $release "restarts" (dict "templateChecksum" . "podsPerStep" (int $.Values.controller.podsPerStep | default nil)) -}}
+{{- end -}}
 {{- /* This variable confines an agent's service discovery to its host. */ -}}
 {{- $_ := set $release "hiddenVariables" (dict "monitoring.config" (list "NODE_NAME")) -}}
 {{- if .Values.agent.enabled -}}

@@ -21,6 +21,25 @@ kind: ServiceAccount
 metadata:
   name: {{ $name }}
   labels: {{- include "saturn.labels" . | nindent 4 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ $name }}
+  labels: {{- include "saturn.labels" . | nindent 4 }}
+rules:
+  - {apiGroups: [apps], resources: [statefulsets, statefulsets/status], resourceNames: [{{ include "saturn.fullname" . }}], verbs: [get, patch]}
+  - {apiGroups: [""], resources: [pods], verbs: [list, patch, delete]}
+  - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list, patch]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ $name }}
+  labels: {{- include "saturn.labels" . | nindent 4 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
+subjects:
+  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
 {{- with $rules }}
 ---
 {{ include "saturn.clusterRole" (list $ $name .) }}
@@ -33,7 +52,7 @@ metadata:
   labels: {{- include "saturn.labels" . | nindent 4 }}
 spec:
   replicas: 1
-  # Two controllers could apply different values.
+  # Two controllers could apply different values, or restart two zones.
   strategy: {type: Recreate}
   # It is ready only once the nodes are, and rolling those can take long.
   progressDeadlineSeconds: 86400
@@ -47,7 +66,6 @@ spec:
         prometheus.io/scrape: "true"
     spec:
       serviceAccountName: {{ $name }}
-      automountServiceAccountToken: {{ not (empty $rules) }}
       {{- include "saturn.podSpec" . | nindent 6 }}
       {{- include "saturn.placement" . | nindent 6 }}
       containers:

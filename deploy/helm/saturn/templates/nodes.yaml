@@ -1,6 +1,7 @@
 {{- include "saturn.complete" . }}
 {{- if .Values.server.enabled }}
 {{- $name := include "saturn.fullname" . }}
+{{- $checksum := include "saturn.controlledTemplate" . }}
 {{- if lt (int .Values.replicas) (int .Values.replicationFactor) }}
 {{- fail (printf "replicas is %d, but replicationFactor is %d: replicas must be at least replicationFactor" (int .Values.replicas) (int .Values.replicationFactor)) }}
 {{- end }}
@@ -10,11 +11,20 @@ metadata:
   name: {{ $name }}
   labels:
     {{- include "saturn.labels" . | nindent 4 }}
+  {{- with $checksum }}
+  annotations:
+    checksum/template: {{ . }}
+  {{- end }}
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-nodes
   podManagementPolicy: Parallel
+  {{- if $checksum }}
+  # Kubernetes restarts no pod below the partition: the controller does. OnDelete would break `kubectl rollout status`.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 100000}}
+  {{- else }}
   updateStrategy: {{ toJson .Values.updateStrategy }}
+  {{- end }}
   # A node reports ready before it has caught up with the latest writes.
   minReadySeconds: 10
   persistentVolumeClaimRetentionPolicy:
@@ -49,5 +59,23 @@ spec:
     matchLabels:
       {{- include "saturn.selector" . | nindent 6 }}
       app.kubernetes.io/component: node
+{{- if $checksum }}
+    matchExpressions: [{key: saturn/disruption, operator: DoesNotExist}]
+---
+# The controller moves pods into this budget while a shard cannot do without them.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ $name }}-quorum
+  labels:
+    {{- include "saturn.labels" . | nindent 4 }}
+spec:
+  maxUnavailable: 0
+  selector:
+    matchLabels:
+      {{- include "saturn.selector" . | nindent 6 }}
+      app.kubernetes.io/component: node
+      saturn/disruption: blocked
+{{- end }}
 {{- end }}
 {{- end }}

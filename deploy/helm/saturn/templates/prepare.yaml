@@ -28,7 +28,9 @@ rules:
   {{- with (get (include "saturn.releaseFiles" . | fromJson) "release.yml" | fromYaml).secrets }}
   - {apiGroups: [""], resources: [secrets], resourceNames: {{ keys . | sortAlpha | toJson }}, verbs: [patch]}
   {{- end }}
-  - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ include "saturn.fullname" . }}], verbs: [get]}
+  - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ include "saturn.fullname" . }}], verbs: [get, patch, delete]}
+  - {apiGroups: [""], resources: [pods], verbs: [list]}
+  - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list, patch]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
