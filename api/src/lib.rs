@@ -37,7 +37,7 @@ pub use auth::freshness::PendingRestore;
 pub use auth::origin::SitePolicy;
 pub use auth::permission::Permission;
 pub use auth::signed_token::{sign_token, verify_token};
-pub use auth::tenant::{Tenant, Tenants};
+pub use auth::tenant::{Tenant, Tenants, select_tenants, suspension_message};
 pub use auth::web_config::WebConfig;
 pub use body::{BodyError, read_body};
 pub use config_error::ConfigFileError;

@@ -67,11 +67,17 @@ impl Charge {
     /// The charge for a request of a caller: the tenant, and the API key if it has its own limit.
     pub fn new(tenant: &Tenant, caller: &Caller, resource: Resource) -> Self {
         let mut charge = Self::of_tenant(tenant, resource);
-        charge.subjects.extend(caller.key().and_then(|(id, settings)| {
+        charge.subjects.extend(Self::of_key(tenant, caller, resource).subjects);
+        charge
+    }
+
+    /// The charge for the API key alone. Its rejections are counted for `tenant`.
+    pub fn of_key(tenant: &Tenant, caller: &Caller, resource: Resource) -> Self {
+        let subject = caller.key().and_then(|(id, settings)| {
             let limit_rate = Rate::of_key(settings, resource)?;
             Some((Subject::Key(id.to_owned()), limit_rate))
-        }));
-        charge
+        });
+        Self { tenant: tenant.id.clone(), resource, subjects: Vec::from_iter(subject) }
     }
 }
 

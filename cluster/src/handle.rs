@@ -21,6 +21,7 @@ use crate::peers::clients::Connections;
 use crate::peers::rpc_auth::ClusterToken;
 use crate::services::quota::StoreUsage;
 use crate::services::requests::ServiceError;
+use crate::services::tenant_cache::TenantCache;
 use crate::shards::healing::state::HealingState;
 use crate::shards::markers::RepairMarkers;
 use crate::shards::repair::Repairer;
@@ -54,6 +55,7 @@ pub(crate) struct ClusterInner {
     pub(crate) markers: Arc<RepairMarkers>,
     pub(crate) blocked: BlockedLog,
     pub(crate) store_usage: StoreUsage,
+    pub(crate) tenant_cache: TenantCache,
 }
 
 impl ClusterInner {

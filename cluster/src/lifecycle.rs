@@ -47,6 +47,7 @@ use crate::runtime::clock;
 use crate::runtime::intervals::Intervals;
 use crate::runtime::tasks::{TaskGuard, until_ended, until_true};
 use crate::services::quota::StoreUsage;
+use crate::services::tenant_cache::TenantCache;
 use crate::shards::growth;
 use crate::shards::healing::filler::Filler;
 use crate::shards::healing::metrics::HealingMetrics;
@@ -180,6 +181,7 @@ impl ClusterInner {
         Self {
             blocked,
             store_usage: StoreUsage::default(),
+            tenant_cache: TenantCache::default(),
             peer_health,
             healing,
             ring,

@@ -7,6 +7,7 @@
 //!   entries and versioned documents in these.
 //! - [`families`]: the declarations of all stored entries. `quota.rs` and `standby.rs` act on them.
 //! - `queries.rs` and `query_forwarding.rs`: queries that one node runs for another.
+//! - [`tenant_directory`]: the list of all tenants. `tenant_cache.rs` has a node's copy.
 
 pub(crate) mod calls;
 pub mod documents;
@@ -21,3 +22,5 @@ pub(crate) mod registry;
 pub(crate) mod requests;
 mod standby;
 pub mod store;
+pub(crate) mod tenant_cache;
+pub mod tenant_directory;

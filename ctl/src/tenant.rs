@@ -119,7 +119,7 @@ Example:
         /// Name of the tenant that owns the rules.
         #[arg(value_name = "TENANT")]
         name: String,
-        /// Allow its rules to query this tenant. Repeatable.
+        /// Allow its rules to query this tenant, or all that match a pattern such as '~team-*'. Repeatable.
         #[arg(long, value_name = "NAME")]
         add: Vec<String>,
         /// Withdraw that permission. Repeatable.

@@ -1,7 +1,8 @@
 //! The write path: from a request in any protocol to the quorum of each shard.
 //!
 //! 1. `protocols/` has a handler for each protocol. `sources/` reads sockets and Kafka instead.
-//! 2. `push.rs` applies the rate limits and admission control, and reads the body.
+//! 2. `push.rs` applies the rate limits and admission control, and reads the body. `tenant_label.rs` splits a
+//!    request among tenants.
 //! 3. `zero_copy.rs` decodes remote write. All other formats become points, which `pipeline.rs` passes through
 //!    relabeling and the conversion of deltas (`deltas.rs`).
 //! 4. `batch_builder.rs` validates the series and splits them by shard. `ha_tracker.rs` removes the duplicates of
@@ -34,6 +35,7 @@ mod settings;
 mod sources;
 mod state;
 mod stored_samples;
+mod tenant_label;
 mod unrecognized;
 mod writer;
 mod zero_copy;

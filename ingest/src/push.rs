@@ -16,7 +16,7 @@ use bytes::Bytes;
 use saturn_api::{BodyError, Caller, Charge, Permit, Requester, Resource, Tenant, read_body};
 use saturn_formats::collection::decode_compact;
 use saturn_formats::decoders::isolation::ExtraLabels;
-use saturn_formats::decoders::{ContentEncoding, IngestFormat};
+use saturn_formats::decoders::{ContentEncoding, IngestFormat, Points};
 use saturn_formats::fleet::QUEUE_HEADER;
 use saturn_model::MemoryReservation;
 use tokio::sync::oneshot;
@@ -29,6 +29,7 @@ use super::zero_copy::{self, RemoteWriteVersion};
 use crate::error::IngestError;
 use crate::leader_state::total::DeltaSource;
 use crate::state::Ingest;
+use crate::tenant_label::TenantRouter;
 use crate::unrecognized::warning_header;
 use crate::{pipeline, pushgateway};
 
@@ -109,10 +110,8 @@ impl PushRequest {
             ))
         };
         let encoding = ContentEncoding::from_name(&encoding).ok_or_else(unknown)?;
-        let (writer, mut charge) =
-            (TenantWriter::new(&ingest, &tenant.id)?, Charge::new(&tenant, &caller, Resource::Samples));
-        ingest.limits.add_agent(&mut charge, &tenant, &parts);
-        writer.admit(&charge)?;
+        let writer = TenantWriter::new(&ingest, &tenant.id)?;
+        let charge = admit(&writer, &parts, &caller)?;
         let requester = Requester {
             tenant: tenant.id.clone(),
             is_critical: caller.is_critical(),
@@ -137,12 +136,14 @@ impl PushRequest {
             };
             // Let started writes continue first: their clients are waiting for the log.
             tokio::task::yield_now().await;
-            let written = with_permit(
-                permit,
-                decode_and_write(&writer, (format, &parts.method), &extra, message, memory),
-            )
-            .await?;
-            writer.charge(&charge, &written);
+            let router = TenantRouter::new(&writer, &parts, &caller);
+            let write =
+                Write { writer: &writer, router: router.as_ref(), method: &parts.method, extra: &extra };
+            let written = with_permit(permit, write.decode_and_write(format, message, memory)).await?;
+            match router {
+                Some(_) => writer.ingest.limits.charge_rate(&charge, written.samples),
+                None => writer.charge(&charge, &written),
+            }
             writer.ingest.metrics.unrecognized.record(&tenant.id, parts.uri.path(), &written.notes.warnings);
             Ok(written)
         };
@@ -152,6 +153,21 @@ impl PushRequest {
             .await
             .map_err(|error| IngestError::unavailable(format!("cannot store the request: {error}")))?
     }
+}
+
+/// Checks the limits that can reject the whole request. With a tenant label, those of the tenants apply later.
+fn admit(writer: &TenantWriter, request: &Parts, caller: &Caller) -> Result<Charge, IngestError> {
+    let limits = &writer.ingest.limits;
+    if caller.grant_with_tenant_label().is_some() {
+        let charge = Charge::of_key(&writer.tenant, caller, Resource::Samples);
+        limits.admit(&charge).map_err(|error| writer.over_limit(&error))?;
+        return Ok(charge);
+    }
+
+    let mut charge = Charge::new(&writer.tenant, caller, Resource::Samples);
+    limits.add_agent(&mut charge, &writer.tenant, request);
+    writer.admit(&charge)?;
+    Ok(charge)
 }
 
 /// Holds the admission permit until the work first waits.
@@ -165,51 +181,77 @@ pub(crate) async fn with_permit<T>(permit: Permit, work: impl Future<Output = T>
     }
 }
 
-async fn decode_and_write(
-    writer: &TenantWriter,
-    (format, method): (IngestFormat, &Method),
-    extra: &ExtraLabels,
-    Payload { body, encoding }: Payload,
-    memory: MemoryReservation,
-) -> Result<WriteSummary, IngestError> {
-    let bytes_max = writer.tenant.limits.write_decoded_bytes_max;
-    let request = encoding.decompress(&body, bytes_max, &memory)?;
-    drop(body);
-    // The batches take about half the size of the request.
-    memory.grow(request.len() / 2).map_err(IngestError::unavailable)?;
-    if let Some(version) =
-        RemoteWriteVersion::of(&format, &writer.settings, &request).filter(|_| extra.is_empty())
-    {
-        format.check_message_type(&request)?;
-        return zero_copy::write(writer, version, request, memory).await;
-    }
-    let mut points = writer.buffer(bytes_max);
-    if format == IngestFormat::Compact {
-        let missing = decode_compact(
-            &request,
-            &TenantDictionaries(&writer.ingest.dictionaries, &writer.tenant.id),
-            &mut points,
-        )?;
-        if !missing.is_empty() {
-            let ids: String = missing.iter().take(1000).map(|id| format!("\n{id:032x}")).collect();
-            let error = IngestError::new(
-                StatusCode::CONFLICT,
-                format!("unknown dictionaries; resend the rows with these dictionaries:{ids}"),
-            );
-            return Err(IngestError { outcome: WriteOutcome::UnknownDictionary, ..error });
-        }
-    } else if method != Method::DELETE {
-        format.decode(&request, &mut points)?;
-    }
-    drop(request);
-    points.set_labels(extra)?;
+/// The destination of a request's samples.
+struct Write<'a> {
+    writer: &'a TenantWriter,
+    router: Option<&'a TenantRouter<'a>>,
+    method: &'a Method,
+    extra: &'a ExtraLabels,
+}
 
-    let notes = std::mem::take(&mut points.notes);
-    let written = match format {
-        IngestFormat::Push(_, group) => pushgateway::write(writer, method, (group, extra), points).await?,
-        _ => pipeline::write(writer, &Arc::new(points), DeltaSource::Client).await?,
-    };
-    Ok(WriteSummary { notes, ..written })
+impl Write<'_> {
+    async fn decode_and_write(
+        &self,
+        format: IngestFormat,
+        Payload { body, encoding }: Payload,
+        memory: MemoryReservation,
+    ) -> Result<WriteSummary, IngestError> {
+        let Self { writer, router, method, extra } = *self;
+        let request = encoding.decompress(&body, writer.tenant.limits.write_decoded_bytes_max, &memory)?;
+        drop(body);
+        // The batches take about half the size of the request.
+        memory.grow(request.len() / 2).map_err(IngestError::unavailable)?;
+
+        if let Some(router) = router {
+            if format == IngestFormat::RemoteWrite && extra.is_empty() {
+                format.check_message_type(&request)?;
+                return router.write_request(request, memory).await;
+            }
+        } else if let Some(version) =
+            RemoteWriteVersion::of(&format, &writer.settings, &request).filter(|_| extra.is_empty())
+        {
+            format.check_message_type(&request)?;
+            return zero_copy::write(writer, version, request, memory).await;
+        }
+
+        let mut points = self.decode(&format, &request)?;
+        drop(request);
+        let notes = std::mem::take(&mut points.notes);
+        let written = match (format, router) {
+            (IngestFormat::Push(..), Some(_)) => {
+                let text = "a pushed group belongs to one tenant: use a key without a tenant label";
+                return Err(IngestError::invalid(format!("{text} (err-saturn-tenant-label)")));
+            }
+            (IngestFormat::Push(_, group), None) => {
+                pushgateway::write(writer, method, (group, extra), points).await?
+            }
+            (_, Some(router)) => router.write_points(&points).await?,
+            (_, None) => pipeline::write(writer, &Arc::new(points), DeltaSource::Client).await?,
+        };
+        Ok(WriteSummary { notes, ..written })
+    }
+
+    fn decode(&self, format: &IngestFormat, request: &[u8]) -> Result<Points, IngestError> {
+        let writer = self.writer;
+        let mut points = writer.buffer(writer.tenant.limits.write_decoded_bytes_max);
+        if *format == IngestFormat::Compact {
+            let dictionaries = TenantDictionaries(&writer.ingest.dictionaries, &writer.tenant.id);
+            let missing = decode_compact(request, &dictionaries, &mut points)?;
+            if !missing.is_empty() {
+                let ids: String = missing.iter().take(1000).map(|id| format!("\n{id:032x}")).collect();
+                let error = IngestError::new(
+                    StatusCode::CONFLICT,
+                    format!("unknown dictionaries; resend the rows with these dictionaries:{ids}"),
+                );
+                return Err(IngestError { outcome: WriteOutcome::UnknownDictionary, ..error });
+            }
+        } else if self.method != Method::DELETE {
+            format.decode(request, &mut points)?;
+        }
+
+        points.set_labels(self.extra)?;
+        Ok(points)
+    }
 }
 
 /// A body over the size limit is a permanent error. The client should retry after all other errors.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use saturn_api::{ApiError, Charge, Resource};
+use saturn_api::{ApiError, Charge, LimitExceeded, Resource};
 use saturn_cluster::Serving;
 use saturn_formats::decoders::{DecodeError, IngestSettings, Point, PointValue, Points, Temporality};
 use saturn_formats::prometheus::remote_write::SeriesContents;
@@ -52,22 +52,28 @@ impl TenantWriter {
             return Err(IngestError::unavailable(error));
         }
         let limits = &self.ingest.limits;
-        limits.admit(charge).and_then(|()| limits.check_stored(&self.tenant)).map_err(|error| {
-            let (status, text) = if self.tenant.delays_writes {
-                (StatusCode::SERVICE_UNAVAILABLE, error.to_string())
-            } else {
-                (
-                    StatusCode::TOO_MANY_REQUESTS,
-                    format!("{error}. Prometheus drops these samples unless retry_on_http_429 is enabled"),
-                )
-            };
-            IngestError {
-                status,
-                message: text,
-                wait_seconds: Some(error.wait_seconds),
-                outcome: WriteOutcome::OverLimit,
-            }
-        })
+        limits
+            .admit(charge)
+            .and_then(|()| limits.check_stored(&self.tenant))
+            .map_err(|error| self.over_limit(&error))
+    }
+
+    /// The error for a request that a limit has rejected.
+    pub(crate) fn over_limit(&self, error: &LimitExceeded) -> IngestError {
+        let (status, message) = if self.tenant.delays_writes {
+            (StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+        } else {
+            (
+                StatusCode::TOO_MANY_REQUESTS,
+                format!("{error}. Prometheus drops these samples unless retry_on_http_429 is enabled"),
+            )
+        };
+        IngestError {
+            status,
+            message,
+            wait_seconds: Some(error.wait_seconds),
+            outcome: WriteOutcome::OverLimit,
+        }
     }
 
     /// Charges a stored request to the rate limits. Failed requests are free, because the client must repeat

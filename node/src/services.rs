@@ -7,7 +7,7 @@ use prometheus_client::registry::Registry;
 use saturn_alerting::{Alerting, DataPaths};
 use saturn_api::{AuditLog, Authenticator, Limiter, Pipeline, RateLimitService, Regions, WorkPool};
 use saturn_cluster::tasks::TaskGuard;
-use saturn_cluster::{NodeContext, documents};
+use saturn_cluster::{NodeContext, documents, tenant_directory};
 use saturn_ingest::{Ingest, IngestConfig};
 use saturn_query_frontend::{FrontendConfig, QueryApi};
 use saturn_regions::Replicator;
@@ -150,12 +150,18 @@ impl NodeServices {
         self.alerting.register(services);
         self.ingest.register(services);
         self.admin.replicator.register();
-        services.declare(&[documents::VERSIONS, inventories::ENTRIES, archiver::INDEX]);
+        services.declare(&[
+            documents::VERSIONS,
+            inventories::ENTRIES,
+            archiver::INDEX,
+            tenant_directory::ENTRIES,
+        ]);
 
         let forwarded = admin::routes::forwarded(&self.admin, self.pipeline.admin_api);
         services.register(forwarding::SERVICE, &forwarded, forwarding::handle);
         services.register(inventories::SERVICE, state, inventories::handle);
         services.register(missing::SERVICE, state, missing::handle);
+        services.register(tenant_directory::SERVICE, state, tenant_directory::handle);
         services.register(tenant_deletion::SERVICE, state, tenant_deletion::handle);
         services.register(archiver::SERVICE, &self.archiver, archiver::handle);
         services.register_query_handler(Arc::new(self.queries.clone()));
@@ -169,6 +175,7 @@ impl NodeServices {
             TaskGuard::spawn("leader state", self.context.clone().evict_leader_state()),
             TaskGuard::spawn("rate limits", Arc::clone(&self.rate_limits).run()),
             TaskGuard::spawn("tenant deletion", tenant_deletion::run(self.context.state.clone())),
+            TaskGuard::spawn("tenant directory", tenant_directory::run(self.context.state.clone())),
             TaskGuard::spawn("fleet", Arc::clone(&self.fleet).run()),
             TaskGuard::spawn("region checks", Arc::clone(&self.queries.global_view().regions).run()),
             TaskGuard::spawn("regions", Arc::clone(&self.admin.replicator).run()),

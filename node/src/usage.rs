@@ -179,6 +179,7 @@ impl UsageRecorder {
         let context = QueryContext {
             tenants: vec![usage_tenant()],
             limits: Limits::default(),
+            is_pattern: false,
             is_critical: false,
             caller: "usage".into(),
             counts_as_usage: true,

@@ -291,6 +291,12 @@ pub struct KeyReport {
     /// Its series selectors. If there are any, reads see only series that match one of them.
     #[serde(default)]
     pub selectors: Vec<String>,
+    /// The label that chooses the tenant of each series that it writes.
+    #[serde(default)]
+    pub tenant_label: Option<String>,
+    /// The text before that label's value in the name of the tenant.
+    #[serde(default)]
+    pub tenant_prefix: Option<String>,
 }
 
 /// A key with its secret, which is shown only once.

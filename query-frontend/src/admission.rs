@@ -19,6 +19,8 @@ const MEMORY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub struct QueryContext {
     /// The tenants whose data is queried. Never empty.
     pub tenants: Vec<TenantId>,
+    /// Whether a pattern has selected them.
+    pub is_pattern: bool,
     /// The limits that apply to these tenants.
     pub limits: Limits,
     /// Whether the request goes ahead of other queued requests.
@@ -37,6 +39,7 @@ impl QueryContext {
         let limits = tenants.iter().map(|tenant| tenant.limits.clone());
         Self {
             tenants: tenants.iter().map(|tenant| tenant.id.clone()).collect(),
+            is_pattern: tenants.is_pattern(),
             limits: limits.reduce(|all, limits| all.strictest(&limits)).unwrap_or_default(),
             is_critical: tenants.is_critical(),
             caller: tenants.caller().to_owned(),
@@ -45,11 +48,23 @@ impl QueryContext {
         }
     }
 
+    /// Whether series get the label that names their tenant.
+    pub(crate) fn is_federated(&self) -> bool {
+        self.tenants.len() > 1 || self.is_pattern
+    }
+
+    /// Fails if a pattern has selected the tenants: other regions may have further ones.
+    pub(crate) fn check_for_regions(&self) -> Result<(), QueryError> {
+        let reason = "a tenant pattern cannot be combined with other regions: name the tenants".to_owned();
+        if self.is_pattern { Err(QueryError::Invalid { parameter: "region", reason }) } else { Ok(()) }
+    }
+
     /// The context of an anonymous request for one tenant.
     pub fn of_tenant(tenant: &saturn_replication::Tenant) -> Self {
         let (tenants, limits) = (vec![tenant.id.clone()], tenant.limits.clone());
         Self {
             tenants,
+            is_pattern: false,
             limits,
             is_critical: false,
             caller: String::new(),
@@ -137,6 +152,7 @@ mod tests {
         QueryContext {
             tenants,
             limits: Limits::default(),
+            is_pattern: false,
             is_critical: false,
             caller: String::new(),
             counts_as_usage: true,

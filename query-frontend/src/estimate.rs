@@ -170,6 +170,7 @@ mod tests {
             blocked_queries: Vec::new(),
             tenants: vec![TenantId::new("a").expect("valid")],
             limits: Limits::default(),
+            is_pattern: false,
             is_critical: false,
             caller: String::new(),
             counts_as_usage: true,

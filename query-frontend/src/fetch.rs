@@ -26,7 +26,8 @@ pub(crate) fn selections(query: &QueryRequest, selector: &SelectorRequest) -> Ve
     let SelectorRequest { matchers, start, end, hints } = selector;
     let mut selections = Vec::new();
     for matchers in query.filters.apply(matchers) {
-        let (tenants, matchers) = tenants::select_tenants(&query.context.tenants, &matchers);
+        let (tenants, matchers) =
+            tenants::select_tenants(&query.context.tenants, query.context.is_federated(), &matchers);
         selections.extend(tenants.into_iter().map(|tenant: &TenantId| Selection {
             tenant: tenant.clone(),
             matchers: matchers.clone(),
@@ -175,7 +176,7 @@ fn job_of(
         query: text.as_str().into(),
         selection: selection.clone(),
         excluded: overlapping.map(|other| other.matchers.clone()).collect(),
-        names_tenant: context.tenants.len() > 1,
+        names_tenant: context.is_federated(),
         series_max: context.limits.query_series_max,
         bytes_max: context.limits.query_memory_max,
         age_max: *age_max,

@@ -257,6 +257,7 @@ fn cache_key(request: &QueryRequest, expr: &Expr, params: &EvalParams) -> Option
     } = request;
     (params.step_ms > 0 && is_range_independent(expr)).then(|| CacheKey {
         tenants: context.tenants.clone(),
+        is_federated: context.is_federated(),
         text: text.clone(),
         filters: filters.clone(),
         reads_raw_samples: *resolution == ReadResolution::Raw,
@@ -561,6 +562,7 @@ mod tests {
                 blocked_queries: Vec::new(),
                 tenants,
                 limits: Limits::default(),
+                is_pattern: false,
                 is_critical: false,
                 caller: String::new(),
                 counts_as_usage: true,

@@ -100,6 +100,7 @@ impl GlobalView {
         timeout: Duration,
     ) -> Result<QueryResponse, QueryError> {
         let (began, params, expr) = (Instant::now(), params(request)?, parse(request)?);
+        request.context.check_for_regions()?;
         blocked::check(&request.context, &request.text, &expr)?;
         let labels = &[REGION_LABEL, TENANT_LABEL][..request.context.tenants.len().min(2)];
         let invalid = |reason: String| QueryError::Invalid { parameter: "query", reason };

@@ -44,6 +44,7 @@ impl Drop for InFlightGuard {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct CacheKey {
     pub(crate) tenants: Vec<TenantId>,
+    pub(crate) is_federated: bool,
     pub(crate) text: String,
     pub(crate) filters: LabelFilters,
     /// Whether downsampled data is bypassed.

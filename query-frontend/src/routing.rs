@@ -51,6 +51,10 @@ async fn forward(api: &QueryApi, tenants: &Tenants, params: &Params) -> Option<R
     if params.is_restricted() || params.pairs().any(|(name, _)| is_filter(name)) {
         return None;
     }
+    // The other node would not label the series of a single tenant.
+    if tenants.is_pattern() && tenants.iter().count() == 1 {
+        return None;
+    }
     let serving = api.state.serving().ok()?;
     let first = tenants.iter().next()?;
     let target = serving.coordinator.route_query(&first.id, params.get("query")?)?;

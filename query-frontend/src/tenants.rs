@@ -8,13 +8,14 @@ pub(crate) use saturn_api::TENANT_LABEL;
 /// The name of [`TENANT_LABEL`] in results if a tenant's own series already have it.
 pub(crate) const OWN_TENANT_LABEL: &str = "original___tenant_id__";
 
-/// Returns the tenants that the matchers on [`TENANT_LABEL`] select, and the remaining matchers. With a
-/// single tenant, the label has no special meaning.
+/// Returns the tenants that the matchers on [`TENANT_LABEL`] select, and the remaining matchers. Unless
+/// the request is federated, the label has no special meaning.
 pub(crate) fn select_tenants<'a>(
     tenants: &'a [TenantId],
+    is_federated: bool,
     matchers: &[Matcher],
 ) -> (Vec<&'a TenantId>, Vec<Matcher>) {
-    if tenants.len() == 1 {
+    if !is_federated {
         return (tenants.iter().collect(), matchers.to_vec());
     }
     let (about_tenants, others): (Vec<&Matcher>, Vec<&Matcher>) =
@@ -49,11 +50,11 @@ mod tests {
         let up = matcher("__name__", MatchOp::Equal, "up");
         let not_a = matcher(TENANT_LABEL, MatchOp::NotEqual, "a");
         let both = [up.clone(), not_a];
-        assert_eq!(select_tenants(&tenants, &both), (vec![&tenants[1]], vec![up.clone()]));
-        assert_eq!(select_tenants(&tenants[..1], &both), (vec![&tenants[0]], both.to_vec()));
+        assert_eq!(select_tenants(&tenants, true, &both), (vec![&tenants[1]], vec![up.clone()]));
+        assert_eq!(select_tenants(&tenants[..1], false, &both), (vec![&tenants[0]], both.to_vec()));
         let own = matcher(OWN_TENANT_LABEL, MatchOp::Equal, "x");
         let asked = matcher(TENANT_LABEL, MatchOp::Equal, "x");
-        assert_eq!(select_tenants(&tenants, &[own]).1, [asked]);
+        assert_eq!(select_tenants(&tenants, true, &[own]).1, [asked]);
     }
 
     #[test]

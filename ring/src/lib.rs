@@ -52,7 +52,9 @@ pub use ownership::update::PlacementUpdate;
 pub use reconciler::{
     ElectionEvent, GroupObservation, RaftReconciler, ReconcileAction, should_bootstrap_group,
 };
-pub use records::api_keys::{AccessScope, ApiKey, ApiKeys, Grant, KeyChange, KeyError, SecretDigest};
+pub use records::api_keys::{
+    AccessScope, ApiKey, ApiKeys, Grant, KeyChange, KeyError, SecretDigest, TenantLabel,
+};
 pub use records::archive_index::{ArchiveCatalogue, ArchiveDeletion, ArchiveIndex, ArchivedObject};
 pub use records::cluster_meta::{
     ClusterChange, ClusterCommand, ClusterMeta, LARGE_CLUSTER_VERSION, MemberChange, MemberError,
@@ -76,8 +78,8 @@ pub use records::shard_meta::{RecordChange, SealedWindow, ShardCommand, ShardMet
 pub use records::tenant_controls::TenantControl;
 pub use records::tenant_settings::{
     CRITICAL, DELAY_WRITES, DURABILITY, FOREVER, KEY_SETTINGS, PARQUET_EXPORT, RETENTION, RETENTION_6H,
-    RETENTION_30M, SHARDS, SUSPENDED, SettingUnit, TENANT_SETTING_ALIASES, TENANT_SETTINGS, TenantSetting,
-    UNLIMITED, split_selector,
+    RETENTION_30M, SHARDS, SUSPENDED, SettingUnit, TENANT_SETTING_ALIASES, TENANT_SETTINGS, TENANTS_MAX,
+    TenantSetting, UNLIMITED, split_selector,
 };
 pub use records::tenants::{
     BlockedQuery, EarlierShardSize, TenantChanges, TenantConfigs, TenantRecord, TenantShardSize,

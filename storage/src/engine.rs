@@ -22,7 +22,7 @@ pub(crate) mod signals;
 pub(crate) mod start;
 pub(crate) mod store;
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
@@ -315,6 +315,23 @@ impl Engine {
         let Some(shard) = self.inner.store.existing_shard(shard) else { return Vec::new() };
         let index = shard.index.read();
         index.tenants().map(|tenant| (tenant.tenant.clone(), tenant.all().len())).collect()
+    }
+
+    /// The tenants that have series in memory.
+    pub fn tenants_in_memory(&self) -> BTreeSet<TenantId> {
+        let mut tenants = BTreeSet::new();
+        for shard in self.inner.store.all_shards() {
+            tenants.extend(shard.index.read().tenants().map(|tenant| tenant.tenant.clone()));
+        }
+        tenants
+    }
+
+    /// The tenants that have flushed samples. It may include some whose samples were deleted. Blocks.
+    ///
+    /// # Errors
+    /// If the index cannot be read.
+    pub fn tenants_on_disk(&self) -> Result<BTreeSet<TenantId>, StorageError> {
+        crate::segments::disk_index::tenants::all(&self.inner.store)
     }
 
     /// The number of distinct hosts among the tenant's in-memory series (`SeriesLimits::hosts`).

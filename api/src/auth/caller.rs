@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use saturn_model::TenantId;
-use saturn_ring::{AccessScope, ApiKey, CRITICAL, Grant};
+use saturn_model::{TenantId, TenantSelector};
+use saturn_ring::{AccessScope, ApiKey, CRITICAL, Grant, TENANTS_MAX, TenantLabel};
 
 use crate::auth::permission::Permission;
 use crate::error::ApiError;
+
+const DEFAULT_TENANTS_MAX: usize = 1000;
 
 /// The identity and grants of the client that sent a request.
 #[derive(Clone, Debug)]
@@ -78,6 +80,17 @@ impl Caller {
         self.key().is_some_and(|(_, settings)| settings.get(CRITICAL).is_some_and(|value| *value != 0))
     }
 
+    /// The grant of the caller's API key, if it has a tenant label.
+    pub fn grant_with_tenant_label(&self) -> Option<(&Grant, &TenantLabel)> {
+        self.grants.iter().find_map(|grant| Some((grant, grant.tenant_label.as_deref()?)))
+    }
+
+    /// The number of tenants at which the caller's tenant label creates no more.
+    pub fn tenants_max(&self) -> usize {
+        let own = self.key().and_then(|(_, settings)| usize::try_from(*settings.get(TENANTS_MAX)?).ok());
+        own.unwrap_or(DEFAULT_TENANTS_MAX)
+    }
+
     /// Whether any of the caller's grants is restricted to some series.
     pub(crate) fn has_selectors(&self) -> bool {
         self.grants.iter().any(|grant| !grant.selectors.is_empty())
@@ -110,6 +123,14 @@ impl Caller {
             });
         }
         Some(all)
+    }
+
+    /// Whether the caller may read all series of all tenants that a selector can select.
+    pub fn reads_all_selected(&self, selector: &TenantSelector) -> bool {
+        match selector.name() {
+            Some(tenant) => self.reads_all_of(tenant),
+            None => self.grant_for(AccessScope::Read, true).is_some_and(|grant| grant.covers_all()),
+        }
     }
 
     /// Whether the caller may read all series of a tenant.

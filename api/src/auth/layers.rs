@@ -8,7 +8,7 @@ use axum::http::header::WWW_AUTHENTICATE;
 use axum::http::request::Parts;
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use saturn_model::shorten_message;
+use saturn_model::{TenantSelector, shorten_message};
 use saturn_proto::audit::AuditEntry;
 use saturn_ring::{AccessScope, Grant};
 
@@ -72,16 +72,20 @@ pub(crate) async fn resolve_tenants(
     }
     let names = names.inspect_err(|error| authenticator.record_denial(&caller, &parts, error))?;
 
-    // Operators can still work with suspended tenants.
-    let is_operator =
-        caller.authentication == Authentication::Secret || permission.scope() == Some(AccessScope::Admin);
-    let mut tenants = tenant::resolve(&names, &authenticator.state, is_operator);
+    if permission != Permission::Tenant(AccessScope::Read) && names.iter().any(TenantSelector::is_pattern) {
+        return Err(tenant::only_one_tenant());
+    }
+
+    // Operators can still work with suspended tenants, and a tenant label may choose others.
+    let may_be_suspended = caller.authentication == Authentication::Secret
+        || permission.scope() == Some(AccessScope::Admin)
+        || (permission.is_write() && grant.tenant_label.is_some());
+    let mut tenants = tenant::resolve(&names, &grant, &authenticator.state, may_be_suspended).await;
     if permission.is_write() && tenants.get().is_err_and(|error| !error.is_unavailable()) {
         // The tenant may have been resumed.
         authenticator.freshness.refresh().await.inspect_err(count)?;
-        tenants = tenant::resolve(&names, &authenticator.state, is_operator);
+        tenants = tenant::resolve(&names, &grant, &authenticator.state, may_be_suspended).await;
     }
-
     parts.extensions.insert(tenants);
     parts.extensions.insert(caller);
     Ok(next.run(Request::from_parts(parts, body)).await)

@@ -159,6 +159,7 @@ impl Roles {
                 scopes: one.role.scopes(),
                 tenants: (!one.all_tenants).then_some(tenants),
                 selectors: one.selectors.clone(),
+                tenant_label: None,
             };
             for member in one.members(issuers) {
                 roles.grants.entry(member).or_default().push(grant.clone());

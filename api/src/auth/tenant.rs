@@ -3,7 +3,8 @@
 //! The tenant can be in the headers `X-Scope-OrgID` and `THANOS-TENANT`, in the user name of basic authentication, and in the path
 //! (`/t/<tenant>/`, or VictoriaMetrics's `/insert/<account>/` and `/select/<account>/`); if there are several, they must agree.
 //! The caller's credential must cover it. Without any, it is the
-//! only tenant of the credential, or the cluster's default tenant. Queries can name several tenants: `a|b`.
+//! only tenant of the credential, or the cluster's default tenant. Queries can name several tenants, `a|b`, and
+//! patterns, which select those that the credential covers: `~team-*`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use axum::http::HeaderMap;
 use axum::http::request::Parts;
 use saturn_cluster::NodeState;
 use saturn_formats::decoders::isolation::TENANT_HEADERS;
-use saturn_model::TenantId;
+use saturn_model::{TenantId, TenantSelector};
 use saturn_ring::Grant;
 
 use super::caller::Caller;
@@ -32,6 +33,7 @@ pub struct Tenant(pub Arc<saturn_replication::Tenant>);
 /// The distinct tenants of a query. There is at least one.
 pub struct Tenants {
     all: Vec<Arc<saturn_replication::Tenant>>,
+    is_pattern: bool,
     is_critical: bool,
     caller: String,
 }
@@ -43,7 +45,18 @@ impl Tenants {
         caller_name: String,
         is_critical: bool,
     ) -> Self {
-        Self { all, is_critical, caller: caller_name }
+        Self { all, is_pattern: false, is_critical, caller: caller_name }
+    }
+
+    /// Sets whether a pattern has selected the tenants.
+    #[must_use]
+    pub fn with_pattern(self, is_pattern: bool) -> Self {
+        Self { is_pattern, ..self }
+    }
+
+    /// Whether a pattern has selected the tenants.
+    pub fn is_pattern(&self) -> bool {
+        self.is_pattern
     }
 
     /// Iterates over the tenants.
@@ -61,9 +74,9 @@ impl Tenants {
         self.is_critical
     }
 
-    /// Whether the request names several tenants.
+    /// Whether the request may have several tenants.
     pub fn is_federated(&self) -> bool {
-        self.all.len() > 1
+        self.all.len() > 1 || self.is_pattern
     }
 
     /// The tenant with `id`, which must be one of these tenants.
@@ -74,15 +87,18 @@ impl Tenants {
 
 /// The result of tenant resolution, stored in the request's extensions.
 #[derive(Clone)]
-pub(crate) struct ResolvedTenants(Result<Vec<Arc<saturn_replication::Tenant>>, ApiError>);
+pub(crate) struct ResolvedTenants {
+    all: Result<Vec<Arc<saturn_replication::Tenant>>, ApiError>,
+    is_pattern: bool,
+}
 
 impl ResolvedTenants {
     pub(crate) fn get(&self) -> Result<&[Arc<saturn_replication::Tenant>], ApiError> {
-        self.0.as_deref().map_err(Clone::clone)
+        self.all.as_deref().map_err(Clone::clone)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<saturn_replication::Tenant>> {
-        self.0.iter().flatten()
+        self.all.iter().flatten()
     }
 
     pub(crate) fn names(&self) -> String {
@@ -94,11 +110,12 @@ impl<S: Sync> FromRequestParts<S> for Tenants {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
-        let ResolvedTenants(tenants) = parts.extensions.get().expect("all routes are behind a guard");
+        let ResolvedTenants { all, is_pattern } =
+            parts.extensions.get().expect("all routes are behind a guard");
         let caller: Option<&Caller> = parts.extensions.get();
         let is_critical = caller.is_some_and(Caller::is_critical);
         let caller_name = caller.map(|caller| caller.name.clone()).unwrap_or_default();
-        Ok(Self { all: tenants.clone()?, is_critical, caller: caller_name })
+        Ok(Self { all: all.clone()?, is_pattern: *is_pattern, is_critical, caller: caller_name })
     }
 }
 
@@ -106,21 +123,22 @@ impl<S: Sync> FromRequestParts<S> for Tenant {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
-        let Tenants { all, .. } = Tenants::from_request_parts(parts, state).await?;
-        match <[_; 1]>::try_from(all) {
-            Ok([tenant]) => Ok(Self(tenant)),
-            Err(_) => Err(ApiError::bad_data("this endpoint accepts only one tenant")),
-        }
+        let mut tenants = Tenants::from_request_parts(parts, state).await?;
+        if tenants.is_federated() { Err(only_one_tenant()) } else { Ok(Self(tenants.all.remove(0))) }
     }
 }
 
-/// Returns the tenant names of a request, after checking that the grant covers them. An empty set means the
+pub(crate) fn only_one_tenant() -> ApiError {
+    ApiError::bad_data("this endpoint accepts only one tenant")
+}
+
+/// Returns the tenant names and patterns of a request, after checking that the grant covers the names. An empty set means the
 /// default tenant.
 pub(crate) async fn requested_names(
     parts: &mut Parts,
     grant: &Grant,
     from_user: Option<String>,
-) -> Result<BTreeSet<TenantId>, ApiError> {
+) -> Result<BTreeSet<TenantSelector>, ApiError> {
     let path = RawPathParams::from_request_parts(parts, &()).await.ok();
     let in_path = |wanted| path.as_ref()?.iter().find(|(name, _)| *name == wanted).map(|(_, value)| value);
     let of_account = in_path("account").map(account_tenant).transpose()?;
@@ -144,15 +162,14 @@ pub(crate) async fn requested_names(
                 "credentials are valid for several tenants: select one with the X-Scope-OrgID header \
                  (err-saturn-tenant-required)",
             )),
-            only => Ok(only.clone().unwrap_or_default()),
+            only => Ok(only.iter().flatten().cloned().map(TenantSelector::Name).collect()),
         };
     };
-    let names: Result<BTreeSet<TenantId>, _> = text.split(SEPARATOR).map(TenantId::new).collect();
+    let names: Result<BTreeSet<_>, _> = text.split(SEPARATOR).map(TenantSelector::new).collect();
     let names = names.map_err(|error| ApiError::bad_data(error.to_string()))?;
-    if names.len() > TENANTS_MAX {
-        return Err(ApiError::bad_data(format!("request exceeds the limit of {TENANTS_MAX} tenants")));
-    }
-    match names.iter().find(|name| !grant.covers(name)) {
+    check_count(names.len())?;
+    let forbidden = names.iter().filter_map(TenantSelector::name).find(|name| !grant.covers(name));
+    match forbidden.cloned() {
         None => Ok(names),
         Some(other) if names.len() > 1 => Err(ApiError::bad_data(format!(
             "credentials are not valid for tenant {other} (err-saturn-tenant-forbidden)"
@@ -161,6 +178,37 @@ pub(crate) async fn requested_names(
             "credentials are not valid for tenant {other} (err-saturn-tenant-forbidden)"
         ))),
     }
+}
+
+fn check_count(tenants: usize) -> Result<(), ApiError> {
+    if tenants > TENANTS_MAX {
+        return Err(ApiError::bad_data(format!("request exceeds the limit of {TENANTS_MAX} tenants")));
+    }
+    Ok(())
+}
+
+/// The tenants that the selectors name, and those of `permitted` that their patterns match. `None` permits all.
+///
+/// # Errors
+///
+/// If there are none or too many, or if they cannot be listed.
+pub async fn select_tenants(
+    state: &NodeState,
+    selectors: &BTreeSet<TenantSelector>,
+    permitted: Option<&BTreeSet<TenantId>>,
+) -> Result<BTreeSet<TenantId>, ApiError> {
+    let Some(pattern) = selectors.iter().find(|selector| selector.is_pattern()) else {
+        return Ok(selectors.iter().filter_map(TenantSelector::name).cloned().collect());
+    };
+
+    let selected = state.cluster()?.select_tenants(selectors, permitted).await?;
+    if selected.is_empty() {
+        return Err(ApiError::bad_data(format!(
+            "no permitted tenant matches {pattern}: `*` stands for any text"
+        )));
+    }
+    check_count(selected.len())?;
+    Ok(selected)
 }
 
 /// The name of a VictoriaMetrics tenant `ACCOUNT[:PROJECT]`. The project defaults to 0, and a tenant name
@@ -178,28 +226,36 @@ fn account_tenant(text: &str) -> Result<String, ApiError> {
     }
 }
 
-/// Looks up the current settings of the tenants, and rejects suspended ones.
-pub(crate) fn resolve(names: &BTreeSet<TenantId>, state: &NodeState, is_operator: bool) -> ResolvedTenants {
-    let find = || {
+/// Looks up the current settings of the tenants, and rejects suspended ones unless `may_be_suspended`.
+pub(crate) async fn resolve(
+    selectors: &BTreeSet<TenantSelector>,
+    grant: &Grant,
+    state: &NodeState,
+    may_be_suspended: bool,
+) -> ResolvedTenants {
+    let find = async {
+        let names = select_tenants(state, selectors, grant.tenants.as_ref()).await?;
         let coordinator = &state.serving()?.coordinator;
-        if names.is_empty() {
+        let mut tenants: Vec<_> = names.iter().map(|name| coordinator.tenant(name)).collect();
+        if tenants.is_empty() {
             let default = coordinator.tenants().default_tenant.clone();
             let default = default.expect("the flags of a node name one, and so does the cluster");
-            return Ok(vec![coordinator.tenant(&default)]);
+            tenants.push(coordinator.tenant(&default));
         }
-        Ok(names.iter().map(|name| coordinator.tenant(name)).collect())
-    };
-    let is_rejected = |tenant: &Arc<saturn_replication::Tenant>| tenant.is_suspended && !is_operator;
-    ResolvedTenants(find().and_then(
-        |tenants: Vec<_>| match tenants.iter().find(|tenant| is_rejected(tenant)) {
+
+        match tenants.iter().find(|tenant| tenant.is_suspended && !may_be_suspended) {
             None => Ok(tenants),
-            Some(tenant) => Err(ApiError::forbidden(format!(
-                "tenant {id} is suspended: resume it with `saturnctl tenant resume {id}` \
-                 (err-saturn-tenant-suspended)",
-                id = tenant.id
-            ))),
-        },
-    ))
+            Some(tenant) => Err(ApiError::forbidden(suspension_message(&tenant.id))),
+        }
+    };
+    ResolvedTenants { all: find.await, is_pattern: selectors.iter().any(TenantSelector::is_pattern) }
+}
+
+/// The error for the requests of a suspended tenant.
+pub fn suspension_message(id: &TenantId) -> String {
+    format!(
+        "tenant {id} is suspended: resume it with `saturnctl tenant resume {id}` (err-saturn-tenant-suspended)"
+    )
 }
 
 /// Returns the tenant name if all sources that give one agree. A proxy that checks one of the sources can
@@ -230,7 +286,6 @@ fn from_header(headers: &HeaderMap, name: &str) -> Result<Option<String>, ApiErr
 mod tests {
     use axum::extract::Request;
     use axum::http::StatusCode;
-    use saturn_ring::AccessScope;
 
     use super::*;
 
@@ -259,12 +314,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_header_can_only_narrow_what_the_credential_allows() {
-        let names = |names: &[&str]| -> BTreeSet<TenantId> {
-            names.iter().map(|name| TenantId::new(name).expect("valid")).collect()
+        let names = |names: &[&str]| -> BTreeSet<TenantSelector> {
+            names.iter().map(|name| TenantSelector::new(name).expect("valid")).collect()
         };
         let ask = async |granted: Option<&[&str]>, header: Option<&str>| {
-            let grant =
-                Grant { scopes: AccessScope::ALL.into(), tenants: granted.map(names), selectors: Vec::new() };
+            let tenants =
+                granted.map(|all| all.iter().map(|name| TenantId::new(name).expect("valid")).collect());
+            let grant = Grant { tenants, ..Grant::everything() };
             let mut request = Request::new(());
             if let Some(header) = header {
                 request.headers_mut().insert("x-scope-orgid", header.parse().expect("text"));

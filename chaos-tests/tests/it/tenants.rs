@@ -4,6 +4,7 @@ pub(crate) mod cardinality;
 pub(crate) mod controls;
 pub(crate) mod deletion;
 pub(crate) mod hostile_input;
+mod labels_and_patterns;
 pub(crate) mod lifecycle;
 pub(crate) mod limits;
 pub(crate) mod rates;

@@ -157,6 +157,9 @@ impl Cluster {
         if !grant.selectors.is_empty() {
             self.require_tenant_isolation("API keys cannot have selectors")?;
         }
+        if grant.tenant_label.is_some() {
+            self.require_tenant_directory("API keys cannot have a tenant label")?;
+        }
         grant.tenants.iter().flatten().try_for_each(|tenant| self.ensure_not_deleting(Some(tenant)))
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use saturn_model::TenantId;
+use saturn_model::{TenantId, TenantSelector};
 use saturn_ring::{
     ClusterId, MemberChange, REGIONS_VERSION, Region, RegionChange, Replication, TenantConfigs,
 };
@@ -46,8 +46,11 @@ impl Cluster {
     pub async fn set_rule_sources(
         &self,
         tenant: &TenantId,
-        sources: BTreeSet<TenantId>,
+        sources: BTreeSet<TenantSelector>,
     ) -> Result<(), ClusterError> {
+        if sources.iter().any(TenantSelector::is_pattern) {
+            self.require_tenant_directory("tenant patterns are not available")?;
+        }
         self.ensure_not_deleting(Some(tenant))?;
         let change = RegionChange::SetRuleSources(tenant.clone(), sources.clone());
         self.change_regions(change, |tenants| tenants.rule_sources(tenant).eq(&sources)).await

@@ -143,7 +143,12 @@ impl Cluster {
 
     /// Fails with `what` unless all members support metadata version 8.
     pub(super) fn require_tenant_isolation(&self, what: &str) -> Result<(), ClusterError> {
-        if self.0.peer_health.metadata_version().get() >= TENANT_ISOLATION_VERSION {
+        self.require_version(TENANT_ISOLATION_VERSION, what)
+    }
+
+    /// Fails with `what` unless all members support this metadata version.
+    pub(crate) fn require_version(&self, version: u32, what: &str) -> Result<(), ClusterError> {
+        if self.0.peer_health.metadata_version().get() >= version {
             return Ok(());
         }
         Err(ClusterError::Unavailable(format!(

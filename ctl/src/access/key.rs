@@ -19,7 +19,8 @@ pub(crate) enum KeyCommand {
 Examples:
   saturnctl key create 'Payments Prometheus' --scope write --tenant payments
   saturnctl key create Grafana --scope read --all-tenants --expires 365d
-  saturnctl key create Checkout --scope read --tenant shop --selector '{team=\"checkout\"}'")]
+  saturnctl key create Checkout --scope read --tenant shop --selector '{team=\"checkout\"}'
+  saturnctl key create Collector --scope write --tenant kubernetes --tenant-label namespace --tenant-prefix ns-")]
     Create {
         /// Descriptive name of the key.
         #[arg(value_name = "NAME")]
@@ -40,6 +41,12 @@ Examples:
         /// must match one.
         #[arg(long, value_name = "SELECTOR")]
         selector: Vec<String>,
+        /// Write each series to the tenant that this label names. Series without it go to the request's tenant.
+        #[arg(long, value_name = "NAME")]
+        tenant_label: Option<String>,
+        /// Put this text before the label's value. The label may then choose any tenant that begins with it.
+        #[arg(long, value_name = "TEXT", requires = "tenant_label")]
+        tenant_prefix: Option<String>,
     },
     /// Print a random API key for a key file of `saturnctl apply`. Needs no server.
     #[command(after_help = "\
@@ -66,6 +73,7 @@ Settings:
   write_rate_max   ingestion rate limit, in samples per second
   write_burst_max  ingestion burst size, in samples
   query_rate_max   query rate limit, in queries per second
+  tenants_max      number of tenants at which the key's tenant label creates no more
 
 Example:
   saturnctl key set 3f2a9c41 write_rate_max=50000")]
@@ -98,16 +106,31 @@ pub(crate) const KEYS: &str = "/api/v1/admin/keys";
 
 pub(crate) async fn run(api: &ApiClient, command: &KeyCommand, output: Output) -> anyhow::Result<Exit> {
     match command {
-        KeyCommand::Create { name, scope, tenant, all_tenants, expires, selector } => {
+        KeyCommand::Create {
+            name,
+            scope,
+            tenant,
+            all_tenants,
+            expires,
+            selector,
+            tenant_label,
+            tenant_prefix,
+        } => {
             let mut form = vec![("name", name.clone())];
             form.extend(scope.iter().map(|scope| ("scope", scope.clone())));
             form.extend(tenant.iter().map(|tenant| ("tenant", tenant.clone())));
             form.extend(all_tenants.then(|| ("all_tenants", "true".to_owned())));
             form.extend(selector.iter().map(|selector| ("selector", selector.clone())));
             form.extend(expires.iter().map(|expires| ("expires", expires.clone())));
+            form.extend(tenant_label.iter().map(|label| ("tenant_label", label.clone())));
+            form.extend(tenant_prefix.iter().map(|prefix| ("tenant_prefix", prefix.clone())));
+
             let new: NewKeyReport = api.admin_post(KEYS, &form).await?;
             if !selector.is_empty() {
-                ensure_restricted(api, &new.id).await?;
+                ensure_supported(api, &new.id, "--selector", |key| !key.selectors.is_empty()).await?;
+            }
+            if tenant_label.is_some() {
+                ensure_supported(api, &new.id, "--tenant-label", |key| key.tenant_label.is_some()).await?;
             }
             show_new(&new, output)
         }
@@ -154,14 +177,17 @@ pub(crate) fn generate() -> anyhow::Result<(String, String)> {
     Ok((id, key))
 }
 
-/// Revokes a new key that lacks its selectors. Version 0.2.0 ignores them, so the key could read all series.
-async fn ensure_restricted(api: &ApiClient, id: &str) -> anyhow::Result<()> {
+/// Revokes a new key to which `flag` was not applied. Earlier releases ignore the parameters that they do not know.
+async fn ensure_supported(
+    api: &ApiClient,
+    id: &str,
+    flag: &str,
+    is_applied: impl Fn(&KeyReport) -> bool,
+) -> anyhow::Result<()> {
     let keys: Vec<KeyReport> = api.admin_report(KEYS, &[]).await?;
-    if keys.iter().any(|key| key.id == id && key.selectors.is_empty()) {
+    if keys.iter().any(|key| key.id == id && !is_applied(key)) {
         let _: RevokedKeyReport = api.admin_post(&format!("{KEYS}/{id}/revoke"), &[]).await?;
-        anyhow::bail!(
-            "no key was created: this node does not support --selector, so upgrade the cluster first"
-        );
+        anyhow::bail!("no key was created: this node does not support {flag}, so upgrade the cluster first");
     }
     Ok(())
 }
@@ -230,6 +256,13 @@ fn describe(keys: &[KeyReport]) -> String {
             .iter()
             .map(|(name, value)| format!("{name}={value}"))
             .chain(key.selectors.iter().map(|selector| format!("selector={selector}")))
+            .chain(key.tenant_label.iter().map(|label| format!("tenant_label={label}")))
+            .chain(
+                key.tenant_prefix
+                    .iter()
+                    .filter(|prefix| !prefix.is_empty())
+                    .map(|prefix| format!("tenant_prefix={prefix}")),
+            )
             .collect();
         let scopes = key.scopes.join(" ");
         vec![key.id.clone(), key.name.clone(), scopes, tenants, expires, used, settings.join(" ")]

@@ -7,7 +7,7 @@ use anyhow::{Context as _, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use saturn_formats::decoders::IngestSettings;
 use saturn_model::TenantId;
-use saturn_ring::{AccessScope, SettingUnit, TenantSetting};
+use saturn_ring::{AccessScope, SettingUnit, TenantLabel, TenantSetting};
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 
@@ -43,6 +43,9 @@ pub(super) struct KeySettings {
     all_tenants: bool,
     #[serde(default)]
     selectors: Vec<String>,
+    tenant_label: Option<String>,
+    #[serde(default)]
+    tenant_prefix: String,
     /// Whether the key is skipped if its file does not exist.
     #[serde(default)]
     optional: bool,
@@ -103,6 +106,13 @@ impl KeySettings {
             saturn_promql::parse_selector(selector)
                 .with_context(|| format!("invalid selector {selector}"))?;
         }
+        if self.tenant_label.is_some() || !self.tenant_prefix.is_empty() {
+            let label = TenantLabel {
+                name: self.tenant_label.clone().unwrap_or_default(),
+                prefix: self.tenant_prefix.clone(),
+            };
+            label.check(&self.scopes.iter().copied().collect()).map_err(anyhow::Error::msg)?;
+        }
         Ok(())
     }
 
@@ -130,6 +140,9 @@ impl KeySettings {
         form.extend(self.tenants.iter().map(|tenant| ("tenant", tenant.clone())));
         form.extend(self.all_tenants.then(|| ("all_tenants", "true".to_owned())));
         form.extend(self.selectors.iter().map(|selector| ("selector", selector.clone())));
+        if let Some(label) = &self.tenant_label {
+            form.extend([("tenant_label", label.clone()), ("tenant_prefix", self.tenant_prefix.clone())]);
+        }
         Ok(Some((id.to_owned(), form)))
     }
 }

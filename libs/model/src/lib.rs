@@ -34,6 +34,7 @@ mod metadata;
 mod sample;
 mod series;
 mod tenant;
+mod tenant_selector;
 pub mod text;
 mod units;
 pub mod varint;
@@ -71,5 +72,6 @@ pub use series::{
     union_pieces,
 };
 pub use tenant::{InvalidTenant, TenantId};
+pub use tenant_selector::TenantSelector;
 pub use units::{format_bytes, format_duration, shorten_message};
 pub use wire_error::WireError;

@@ -11,7 +11,7 @@ use saturn_api::{ApiError, Params, Warnings, check_selectors, success_of};
 use saturn_cluster::{Cluster, IssuedKey, clock};
 use saturn_model::TenantId;
 use saturn_proto::report::{KeyReport, NewKeyReport, RevokedKeyReport};
-use saturn_ring::{AccessScope, ApiKey, Grant, TenantSetting};
+use saturn_ring::{AccessScope, ApiKey, Grant, TenantLabel, TenantSetting};
 
 use super::{AdminState, tenants};
 
@@ -30,6 +30,8 @@ pub(crate) async fn list(State(admin): State<AdminState>) -> Result<Response, Ap
         tenants: key.grant.tenants.as_ref().map(|all| all.iter().map(ToString::to_string).collect()),
         created: clock::rfc3339(key.created_ms),
         selectors: key.grant.selectors.clone(),
+        tenant_label: key.grant.tenant_label.as_ref().map(|label| label.name.clone()),
+        tenant_prefix: key.grant.tenant_label.as_ref().map(|label| label.prefix.clone()),
         expires: key.expires_ms.map(clock::rfc3339),
         last_used: used.get(id).copied().map(clock::rfc3339),
         settings: key
@@ -43,7 +45,7 @@ pub(crate) async fn list(State(admin): State<AdminState>) -> Result<Response, Ap
 
 /// `POST /api/v1/admin/keys`: creates a key called `name` with each `scope`, for each `tenant` or for
 /// `all_tenants=true`. It expires after `expires`, if given, and reads only series that match a `selector`,
-/// if there are any.
+/// if there are any. `tenant_label` and `tenant_prefix` choose the tenant of each series that it writes.
 pub(crate) async fn create(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
     let (name, grant) = name_and_grant(&params)?;
     let lifetime = duration_parameter(&params, "expires")?;
@@ -58,7 +60,9 @@ fn name_and_grant(params: &Params) -> Result<(String, Grant), ApiError> {
         return Err(ApiError::parameter("name", &text));
     }
     let selectors = params.all("selector").map(str::to_owned).collect();
-    let grant = Grant { scopes: scopes(params)?, tenants: tenants(params)?, selectors };
+    let scopes = scopes(params)?;
+    let tenant_label = tenant_label(params, &scopes)?.map(Box::new);
+    let grant = Grant { scopes, tenants: tenants(params)?, selectors, tenant_label };
     check_selectors(&grant.selectors).map_err(|reason| ApiError::parameter("selector", &reason))?;
     // Rules can read all series, and writes are not restricted.
     if !grant.selectors.is_empty() && grant.scopes != [AccessScope::Read].into() {
@@ -109,7 +113,11 @@ pub(crate) async fn change(
         }
         "put" => {
             let is_changed = put(&cluster, &id, &params).await?;
-            Ok(success_of(&serde_json::json!({"isChanged": is_changed}), &Warnings::default()))
+            let has_label = params.get("tenant_label").is_some();
+            Ok(success_of(
+                &serde_json::json!({"isChanged": is_changed, "hasTenantLabel": has_label}),
+                &Warnings::default(),
+            ))
         }
         other => {
             Err(ApiError::not_found(format!("unknown action {other:?}: expected rotate, revoke, set or put")))
@@ -149,6 +157,20 @@ fn tenants(params: &Params) -> Result<Option<BTreeSet<TenantId>>, ApiError> {
         (None | Some("false"), false) => Ok(Some(tenants)),
         _ => Err(ApiError::bad_data("missing, expected tenant=NAME or all_tenants=true")),
     }
+}
+
+fn tenant_label(params: &Params, scopes: &BTreeSet<AccessScope>) -> Result<Option<TenantLabel>, ApiError> {
+    let [name, prefix] = ["tenant_label", "tenant_prefix"].map(|name| params.get(name));
+    if name.is_none() && prefix.is_none() {
+        return Ok(None);
+    }
+
+    let label = TenantLabel {
+        name: name.unwrap_or_default().to_owned(),
+        prefix: prefix.unwrap_or_default().to_owned(),
+    };
+    label.check(scopes).map_err(ApiError::bad_data)?;
+    Ok(Some(label))
 }
 
 fn duration_parameter(params: &Params, name: &'static str) -> Result<Option<Duration>, ApiError> {

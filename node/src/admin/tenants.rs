@@ -12,7 +12,7 @@ use saturn_api::{ApiError, Params, Warnings, success_of};
 use saturn_cluster::Serving;
 use saturn_formats::yaml;
 use saturn_ingest::parse_settings;
-use saturn_model::TenantId;
+use saturn_model::{TenantId, TenantSelector};
 use saturn_query_frontend::blocked_query;
 use saturn_ring::{SettingUnit, TenantChanges, TenantSetting};
 
@@ -142,13 +142,13 @@ pub(crate) async fn change_rule_sources(
     let named = |name| {
         params
             .all(name)
-            .map(TenantId::new)
+            .map(TenantSelector::new)
             .collect::<Result<BTreeSet<_>, _>>()
             .map_err(|error| ApiError::parameter(name, &error.to_string()))
     };
     let (mut sources, removed) = (named("add")?, named("remove")?);
     sources.extend(serving.coordinator.tenants().rule_sources(&tenant).cloned());
-    sources.retain(|source| *source != tenant && !removed.contains(source));
+    sources.retain(|source| source.name() != Some(&tenant) && !removed.contains(source));
     if sources.len() > RULE_SOURCES_MAX {
         return Err(ApiError::bad_data(format!(
             "the rules of a tenant can query at most {RULE_SOURCES_MAX} other tenants"

@@ -249,7 +249,7 @@ pub(crate) fn select_in_tenants(
     let ids: Vec<TenantId> = tenants.iter().map(|tenant| tenant.id.clone()).collect();
     let mut selections = Vec::new();
     for selector in selectors {
-        let (chosen, matchers) = tenants::select_tenants(&ids, selector);
+        let (chosen, matchers) = tenants::select_tenants(&ids, tenants.is_federated(), selector);
         // The first read of a selector has been charged already.
         LabelFilters::default().charge_reads(&matchers, chosen.len().saturating_sub(1))?;
         let selection = |tenant: &TenantId| {

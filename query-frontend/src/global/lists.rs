@@ -51,6 +51,7 @@ pub(crate) async fn list_regions(
     (context, homes): (&QueryContext, &BTreeSet<String>),
     query: ListQuery,
 ) -> Result<Lists, QueryError> {
+    context.check_for_regions()?;
     let (serving, _, regions) = local;
     let (mut lists, mut calls) = (Lists::default(), Vec::new());
     for source in Source::all(regions, &context.tenants, homes) {

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::OrdMap;
-use saturn_model::TenantId;
+use saturn_model::{InvalidTenant, TenantId};
 use serde::{Deserialize, Serialize};
 
 use super::tenant_settings::TenantSetting;
@@ -16,6 +16,9 @@ use crate::records::tenants::TenantChanges;
 pub(crate) const KEYS_MAX: usize = 250_000;
 /// The maximum before metadata version 10, in which each change sends all keys.
 pub(crate) const FORMER_KEYS_MAX: usize = 10_000;
+
+/// Maximum length of the name of a tenant label.
+const LABEL_BYTES_MAX: usize = 255;
 
 /// SHA-256 of a secret.
 pub type SecretDigest = [u8; 32];
@@ -65,12 +68,57 @@ pub struct Grant {
     /// them.
     #[serde(default, skip_serializing_if = "Vec::is_empty", with = "super::json_only")]
     pub selectors: Vec<String>,
+    /// The label that chooses the tenant of each written series, since metadata version 12.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "super::json_only")]
+    pub tenant_label: Option<Box<TenantLabel>>,
+}
+
+/// Maps the values of a label to tenants.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TenantLabel {
+    /// The name of the label.
+    pub name: String,
+    /// The text before the value in the tenant's name. Unless it is empty, it grants writes to all such tenants.
+    pub prefix: String,
+}
+
+impl TenantLabel {
+    /// Checks the mapping of a key with these scopes.
+    ///
+    /// # Errors
+    ///
+    /// With the reason why it is invalid.
+    pub fn check(&self, scopes: &BTreeSet<AccessScope>) -> Result<(), String> {
+        if !scopes.contains(&AccessScope::Write) {
+            return Err("a key with a tenant label needs the scope write".to_owned());
+        }
+        if self.name.is_empty()
+            || self.name.len() > LABEL_BYTES_MAX
+            || self.name.chars().any(char::is_control)
+        {
+            return Err(format!(
+                "invalid tenant label: expected a label name of 1 to {LABEL_BYTES_MAX} bytes"
+            ));
+        }
+        self.tenant_of("a").map(drop).map_err(|_| {
+            format!("invalid tenant prefix {:?}: expected the beginning of a tenant name", self.prefix)
+        })
+    }
+
+    /// The tenant of the series whose label has this value.
+    ///
+    /// # Errors
+    ///
+    /// If that is not a valid name.
+    pub fn tenant_of(&self, value: &str) -> Result<TenantId, InvalidTenant> {
+        TenantId::new(&format!("{}{value}", self.prefix))
+    }
 }
 
 impl Grant {
     /// Returns a grant of all scopes for all tenants.
     pub fn everything() -> Self {
-        Self { scopes: AccessScope::ALL.into(), tenants: None, selectors: Vec::new() }
+        Self { scopes: AccessScope::ALL.into(), tenants: None, selectors: Vec::new(), tenant_label: None }
     }
 
     /// Whether it covers a tenant.
@@ -218,7 +266,8 @@ mod tests {
 
     fn key() -> ApiKey {
         let tenants = Some(BTreeSet::from([TenantId::new("a").expect("valid")]));
-        let grant = Grant { scopes: [AccessScope::Read].into(), tenants, selectors: Vec::new() };
+        let grant =
+            Grant { scopes: [AccessScope::Read].into(), tenants, selectors: Vec::new(), tenant_label: None };
         ApiKey {
             name: "k".into(),
             grant,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use saturn_model::TenantId;
+use saturn_model::{TenantId, TenantSelector};
 use serde::{Deserialize, Serialize};
 
 use super::regions::{Region, Replication, ReplicationRole};
@@ -16,7 +16,7 @@ pub enum RegionChange {
     /// Replaces the state of a tenant's replication. Changes nothing unless the current state has this revision.
     SetReplication(TenantId, Option<u64>, Option<Box<Replication>>),
     /// Sets the other tenants that a tenant's rules may query.
-    SetRuleSources(TenantId, BTreeSet<TenantId>),
+    SetRuleSources(TenantId, BTreeSet<TenantSelector>),
 }
 
 impl TenantConfigs {
@@ -31,7 +31,7 @@ impl TenantConfigs {
     }
 
     /// The other tenants that a tenant's rules may query.
-    pub fn rule_sources(&self, tenant: &TenantId) -> impl Iterator<Item = &TenantId> {
+    pub fn rule_sources(&self, tenant: &TenantId) -> impl Iterator<Item = &TenantSelector> {
         self.records.get(tenant).into_iter().flat_map(|record| &record.rule_sources)
     }
 
@@ -65,6 +65,7 @@ impl TenantConfigs {
 
     /// Withdraws the permission of all rules to query a tenant.
     pub(super) fn remove_rule_source(&mut self, source: &TenantId) {
+        let source = &TenantSelector::Name(source.clone());
         let readers = self.records.iter().filter(|(_, record)| record.rule_sources.contains(source));
         for reader in readers.map(|(reader, _)| reader.clone()).collect::<Vec<_>>() {
             self.record_mut(Some(&reader)).rule_sources.remove(source);

@@ -406,7 +406,16 @@ pub const KEY_SETTINGS: &[TenantSetting] = &[
     WRITE_RATE,
     WRITE_BURST,
     QUERY_RATE,
+    TenantSetting {
+        name: TENANTS_MAX,
+        unit: SettingUnit::Count,
+        min: 0,
+        max: 100_000,
+        help: "The key's tenant label creates no tenant while this many have its prefix. The default is 1000.",
+    },
 ];
+/// Name of the API key setting that limits the tenants which its tenant label creates.
+pub const TENANTS_MAX: &str = "tenants_max";
 /// Name of the API key setting that gives the key's requests priority.
 pub const CRITICAL: &str = "critical";
 

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use imbl::OrdMap;
-use saturn_model::{Limits, TenantId};
+use saturn_model::{Limits, TenantId, TenantSelector};
 use serde::{Deserialize, Serialize};
 
 use super::regions::{Region, Replication};
@@ -68,9 +68,9 @@ pub struct TenantRecord {
     /// The replication to or from another region, since metadata version 11.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "super::json_only")]
     pub replication: Option<Box<Replication>>,
-    /// The other tenants that this tenant's rules may query, since metadata version 11.
+    /// The other tenants that this tenant's rules may query, since metadata version 11. Patterns need version 12.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty", with = "super::json_only")]
-    pub rule_sources: BTreeSet<TenantId>,
+    pub rule_sources: BTreeSet<TenantSelector>,
     /// The sizes for older samples, oldest first, since metadata version 12.
     #[serde(default, skip_serializing_if = "Vec::is_empty", with = "super::json_only")]
     pub earlier_shard_sizes: Vec<EarlierShardSize>,

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use saturn_api::{Caller, LabelFilters, Tenants, WorkPool};
+use saturn_api::{Caller, LabelFilters, Tenants, WorkPool, select_tenants};
 use saturn_cluster::{NodeState, Serving};
-use saturn_model::{TenantId, TimestampMs};
+use saturn_model::{TenantId, TenantSelector, TimestampMs};
 use saturn_query_frontend::{
     CacheMode, GlobalView, QueryContext, QueryError, QueryRequest, QueryResponse, QueryTime, ReadResolution,
 };
@@ -66,22 +66,27 @@ impl Querier {
         serving: &Serving,
         tenant: &TenantId,
         group: &RuleGroup,
-    ) -> Result<(BTreeSet<TenantId>, BTreeSet<String>), String> {
+    ) -> Result<(BTreeSet<TenantSelector>, BTreeSet<String>), String> {
         let tenants: Result<BTreeSet<_>, _> =
-            group.source_tenants.iter().map(|name| TenantId::new(name)).collect();
+            group.source_tenants.iter().map(|text| TenantSelector::new(text)).collect();
         let mut tenants = tenants.map_err(|error| format!("source_tenants: {error}"))?;
         let configs = serving.coordinator.tenants();
-        let is_allowed = |source: &TenantId| {
-            source == tenant || configs.rule_sources(tenant).any(|allowed| allowed == source)
+        let is_allowed = |source: &TenantSelector| {
+            source.name() == Some(tenant)
+                || configs.rule_sources(tenant).any(|allowed| allowed.covers(source))
         };
         if let Some(source) = tenants.iter().find(|source| !is_allowed(source)) {
+            let quoted = if source.is_pattern() { format!("'{source}'") } else { source.to_string() };
             return Err(format!(
                 "source_tenants: the rules of tenant {tenant} may not query tenant {source}: an operator can allow \
-                 that with `saturnctl tenant rule-sources {tenant} --add {source}` (err-saturn-rule-source-forbidden)"
+                 that with `saturnctl tenant rule-sources {tenant} --add {quoted}` (err-saturn-rule-source-forbidden)"
             ));
         }
         if tenants.is_empty() {
-            tenants.insert(tenant.clone());
+            tenants.insert(TenantSelector::Name(tenant.clone()));
+        }
+        if !group.source_regions.is_empty() && tenants.iter().any(TenantSelector::is_pattern) {
+            return Err("source_tenants: a pattern cannot be combined with source_regions".to_owned());
         }
         let regions = self.view.regions.select(group.source_regions.iter().map(String::as_str));
         Ok((tenants, regions.map_err(|reason| format!("source_regions: {reason}"))?))
@@ -93,11 +98,19 @@ impl Querier {
             Err(error) => return RuleQueryResult::Incomplete(error.to_string()),
         };
         let (sources, regions) = match query.sources.filter(|group| group.has_sources()) {
-            None => ([tenant.clone()].into(), BTreeSet::new()),
+            None => ([TenantSelector::Name(tenant.clone())].into(), BTreeSet::new()),
             Some(group) => match self.sources(&serving, tenant, group) {
                 Ok(sources) => sources,
                 Err(reason) => return RuleQueryResult::Failed(reason),
             },
+        };
+        let is_pattern = sources.iter().any(TenantSelector::is_pattern);
+        let sources = match select_tenants(&self.state, &sources, None).await {
+            Ok(sources) => sources,
+            Err(error) if error.is_unavailable() => return RuleQueryResult::Incomplete(error.into_plain().1),
+            Err(error) => {
+                return RuleQueryResult::Failed(format!("source_tenants: {}", error.into_plain().1));
+            }
         };
         let sources: Vec<_> = sources.iter().map(|source| serving.coordinator.tenant(source)).collect();
         let tenant = serving.coordinator.tenant(tenant);
@@ -114,7 +127,9 @@ impl Querier {
         let is_critical = !query.is_background && query.caller.is_none_or(Caller::is_critical);
         let caller = query.caller.map_or("rules", |caller| &caller.name).to_owned();
         let request = QueryRequest {
-            context: QueryContext::of_request(&Tenants::forwarded(sources, caller, is_critical)),
+            context: QueryContext::of_request(
+                &Tenants::forwarded(sources, caller, is_critical).with_pattern(is_pattern),
+            ),
             text: query.text.to_owned(),
             time: query.time,
             timeout: None,

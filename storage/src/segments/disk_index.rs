@@ -9,6 +9,7 @@
 pub(crate) mod cache;
 pub(crate) mod matches;
 pub(crate) mod postings;
+pub(crate) mod tenants;
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};

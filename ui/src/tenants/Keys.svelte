@@ -15,6 +15,8 @@
     scopes: string[];
     tenants: string[] | null;
     selectors: string[];
+    tenantLabel?: string | null;
+    tenantPrefix?: string | null;
     expires: string | null;
     lastUsed: string | null;
   }
@@ -34,6 +36,9 @@
   let tenant = $state(currentTenant());
   let expires = $state('365d');
   let selector = $state('');
+  let tenantLabel = $state('');
+  let tenantPrefix = $state('');
+  const hasTenantLabel = $derived(scopes.includes('write') && tenantLabel.trim() !== '');
   const isReadOnly = $derived(scopes.length === 1 && scopes[0] === 'read');
 
   async function refresh(): Promise<void> {
@@ -55,6 +60,8 @@
         all_tenants: tenant ? undefined : 'true',
         expires: expires || undefined,
         selector: (isReadOnly && selector.trim()) || undefined,
+        tenant_label: hasTenantLabel ? tenantLabel.trim() : undefined,
+        tenant_prefix: hasTenantLabel ? tenantPrefix.trim() : undefined,
       };
       createdKey = (await post<{ key: string }>('api/v1/admin/keys', parameters)).data.key;
       errorMessage = '';
@@ -100,6 +107,9 @@
             <td>
               {key.tenants?.join(', ') ?? 'all'}
               {#each key.selectors as text, index (index)}<div class="quiet mono">{text}</div>{/each}
+              {#if key.tenantLabel}
+                <div class="quiet mono">{key.tenantPrefix}&lt;{key.tenantLabel}&gt;</div>
+              {/if}
             </td>
             <td>{key.expires?.slice(0, 10) ?? 'never'}</td>
             <td>{key.lastUsed ? `${ago(key.lastUsed)} ago` : 'never'}</td>
@@ -133,6 +143,17 @@
             </label>{/each}
         </fieldset>
         <label class="field">Tenant (empty: all) <input bind:value={tenant} /></label>
+        {#if scopes.includes('write')}
+          <label class="field">
+            Label that chooses where each series goes (empty: none)
+            <input bind:value={tenantLabel} placeholder="namespace" />
+          </label>
+        {/if}
+        {#if hasTenantLabel}
+          <label class="field">
+            Prefix before its value <input bind:value={tenantPrefix} placeholder="ns-" />
+          </label>
+        {/if}
         {#if isReadOnly}
           <label class="field">
             Series selector (empty: all series) <input

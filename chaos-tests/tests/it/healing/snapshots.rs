@@ -66,7 +66,7 @@ async fn a_loss_that_only_a_late_node_remembers_is_handled_once() -> Result<()> 
     // Only a clean stop keeps the exact positions.
     deployment.cluster.kill9(0)?;
     deployment.cluster.kill9(1)?;
-    deployment.cluster.stop(2).await?;
+    deployment.cluster.terminate(2).await?;
     deployment.restore_snapshot(0)?;
     deployment.cluster.spawn(0)?;
     deployment.cluster.restart(1).await?;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use saturn_model::TenantId;
 use saturn_proto::meta::cluster_command::{ChangeKey, Rotate, SetKey, change_key::Change};
 use saturn_proto::meta::{Key as KeyMessage, key::Scope as ScopeNumber};
-use saturn_ring::{AccessScope, ApiKey, Grant, KeyChange, SecretDigest, TenantChanges};
+use saturn_ring::{AccessScope, ApiKey, Grant, KeyChange, SecretDigest, TenantChanges, TenantLabel};
 
 use crate::metadata::raft::format::{Result, invalid};
 
@@ -61,6 +61,7 @@ pub(super) fn key_message(key: &ApiKey) -> KeyMessage {
     };
     let (former, former_until_ms) =
         key.former.as_ref().map_or((Bytes::new(), 0), |(digest, until_ms)| (bytes(digest), *until_ms));
+    let label = key.grant.tenant_label.as_ref();
     KeyMessage {
         name: key.name.clone(),
         scopes: key.grant.scopes.iter().map(|scope| number(scope).into()).collect(),
@@ -73,6 +74,8 @@ pub(super) fn key_message(key: &ApiKey) -> KeyMessage {
         former_until_ms,
         settings: key.settings.clone(),
         selectors: key.grant.selectors.clone(),
+        tenant_label: label.map(|label| label.name.clone()).unwrap_or_default(),
+        tenant_prefix: label.map(|label| label.prefix.clone()).unwrap_or_default(),
     }
 }
 
@@ -94,6 +97,9 @@ pub(super) fn key(message: KeyMessage) -> Result<ApiKey> {
             scopes: message.scopes().filter_map(scope).collect(),
             tenants,
             selectors: message.selectors,
+            tenant_label: Some(TenantLabel { name: message.tenant_label, prefix: message.tenant_prefix })
+                .filter(|label| !label.name.is_empty())
+                .map(Box::new),
         },
         name: message.name,
         created_ms: message.created_ms,

@@ -465,7 +465,7 @@ pub(super) fn tenant_record(record: meta::TenantRecord) -> Result<TenantRecord> 
         ingest: record.ingest,
         blocked_queries: record.blocked_queries.into_iter().map(blocked_query).collect(),
         replication: record.replication.map(regions::replication_from_message).transpose()?.map(Box::new),
-        rule_sources: regions::tenant_names(&record.rule_sources)?,
+        rule_sources: regions::tenant_selectors(&record.rule_sources)?,
         earlier_shard_sizes: record.earlier_spreads.into_iter().map(earlier).collect::<Result<_>>()?,
         widened_deletions: record.widened_deletions.into_iter().map(widened_deletion).collect(),
     })

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use saturn_model::{Selection, TenantId};
+use saturn_model::{Selection, TenantSelector};
 use saturn_proto::convert;
 use saturn_proto::meta::cluster_command::{Change, SetRegion, SetReplication, SetRuleSources};
 use saturn_proto::meta::{self, replication};
@@ -90,8 +90,8 @@ pub fn replication_from_message(message: meta::Replication) -> Result<Replicatio
     })
 }
 
-pub(super) fn tenant_names(names: &[String]) -> Result<BTreeSet<TenantId>> {
-    names.iter().map(|name| TenantId::new(name).map_err(invalid)).collect()
+pub(super) fn tenant_selectors(texts: &[String]) -> Result<BTreeSet<TenantSelector>> {
+    texts.iter().map(|text| TenantSelector::new(text).map_err(invalid)).collect()
 }
 
 pub(super) fn change_message(change: &RegionChange) -> Change {
@@ -123,6 +123,6 @@ pub(super) fn set_replication(message: SetReplication) -> Result<RegionChange> {
 pub(super) fn set_rule_sources(message: &SetRuleSources) -> Result<RegionChange> {
     Ok(RegionChange::SetRuleSources(
         convert::tenant_from_text(&message.tenant)?,
-        tenant_names(&message.sources)?,
+        tenant_selectors(&message.sources)?,
     ))
 }

@@ -235,6 +235,11 @@ impl Points {
         &self.labels[at.checked_sub(1).map_or(0, |before| self.points[before].0)..self.points[at].0]
     }
 
+    /// Returns the point at index `at`.
+    pub fn point(&self, at: usize) -> &Point {
+        &self.points[at].1
+    }
+
     /// Returns the approximate memory that the points take.
     pub fn bytes(&self) -> usize {
         self.bytes

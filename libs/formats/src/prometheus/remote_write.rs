@@ -6,6 +6,8 @@
 //!
 //! Field numbers: Prometheus Remote-Write specification 1.0, "Protobuf messages".
 
+use std::collections::BTreeMap;
+
 use prost::Message as _;
 use saturn_model::varint::put_varint;
 use saturn_model::{
@@ -67,6 +69,35 @@ pub fn walk_request<'a>(
     Ok(contents)
 }
 
+/// Splits an (uncompressed) request into one for each value of a label. Series without the label, and all metadata, go
+/// to the request for the empty value.
+///
+/// # Errors
+/// [`WireError::Malformed`] where the bytes are no `WriteRequest`.
+pub fn split_request<'a>(request: &'a [u8], label: &str) -> Result<BTreeMap<&'a str, Vec<u8>>, WireError> {
+    let put = |part: &mut Vec<u8>, tag: u8, message: &[u8]| {
+        part.push(tag);
+        put_varint(part, message.len() as u64);
+        part.extend_from_slice(message);
+    };
+
+    let mut parts: BTreeMap<&str, Vec<u8>> = BTreeMap::new();
+    let contents = walk_request(request, |series| {
+        put(parts.entry(series.label_value(label)?).or_default(), TAG_1_BYTES, series.bytes);
+        Ok(())
+    })?;
+
+    let mut fields = FieldReader::new(request, 0);
+    while contents.metadata > 0
+        && let Some(field) = fields.next()?
+    {
+        if let Field::Bytes(3, metadata) = field {
+            put(parts.entry("").or_default(), 3 << 3 | 2, metadata);
+        }
+    }
+    Ok(parts)
+}
+
 impl<'a> TimeSeries<'a> {
     /// The time series at `range` of `request`, as [`TimeSeries::range`] gave it.
     pub fn at(request: &'a [u8], range: (u32, u32)) -> Option<Self> {
@@ -92,6 +123,28 @@ impl<'a> TimeSeries<'a> {
                 None => return Some(&self.bytes[..end]),
             }
         }
+    }
+
+    /// The value of a label, or an empty string.
+    fn label_value(&self, name: &str) -> Result<&'a str, WireError> {
+        let mut rest = self.bytes;
+        while let [TAG_1_BYTES, len @ 0..0x80, tail @ ..] = rest
+            && let Some((label, next)) = tail.split_at_checked(usize::from(*len))
+        {
+            if let [TAG_1_BYTES, name_len, text @ ..] = label
+                && usize::from(*name_len) == name.len()
+                && let Some([TAG_2_BYTES, value_len, value @ ..]) = text.strip_prefix(name.as_bytes())
+                && usize::from(*value_len) == value.len()
+                && let Ok(value) = std::str::from_utf8(value)
+            {
+                return Ok(value);
+            }
+            rest = next;
+        }
+
+        let mut labels = Vec::new();
+        self.labels_into(&mut labels)?;
+        Ok(labels.iter().find(|(own, _)| *own == name).map_or("", |(_, value)| value))
     }
 
     /// Collects the labels, sorted by name, into a buffer that the caller reuses. The specification requires

@@ -307,7 +307,10 @@ fn check_sources(
     match alerting.evaluation.querier.sources(&*alerting.client.state.serving()?, tenant, &group) {
         Err(message) => rejected(400, message),
         Ok((sources, _)) => {
-            match sources.iter().find(|source| *source != tenant && !caller.reads_all_of(source)) {
+            match sources
+                .iter()
+                .find(|source| source.name() != Some(tenant) && !caller.reads_all_selected(source))
+            {
                 Some(source) => rejected(
                     403,
                     format!(

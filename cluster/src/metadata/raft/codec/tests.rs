@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use saturn_model::{MatchOp, Matcher, Selection, TenantId, TimestampMs};
+use saturn_model::{MatchOp, Matcher, Selection, TenantId, TenantSelector, TimestampMs};
 use saturn_ring::{
     AccessScope, ApiKey, ApiKeys, BlockedQuery, ClusterChange, ClusterCommand, ClusterMeta, EarlierShardSize,
     Epoch, Generation, Grant, KeyChange, LossCause, MemberChange, MemberStatus, MissingChange, MissingRange,
@@ -146,6 +146,7 @@ fn key() -> ApiKey {
             scopes: AccessScope::ALL.into(),
             tenants: Some(tenants.into()),
             selectors: Vec::new(),
+            tenant_label: None,
         },
         created_ms: 5,
         expires_ms: Some(0),
@@ -186,10 +187,12 @@ fn blocked_query() -> BlockedQuery {
     BlockedQuery { pattern: "a.*".into(), is_regex: true, reason: "b".into() }
 }
 
-/// The commands that versions 7 to 11 added.
+/// The commands that versions 7 to 12 added.
 fn later_commands(version: u32) -> Vec<MetaCommand> {
     let tenant = TenantId::new("demo").expect("valid");
     let restricted = ApiKey { grant: Grant { selectors: vec!["{a='b'}".into()], ..key().grant }, ..key() };
+    let tenant_label = Some(Box::new(saturn_ring::TenantLabel { name: "a".into(), prefix: "b".into() }));
+    let mapping = ApiKey { grant: Grant { tenant_label, ..key().grant }, ..key() };
     let changes = [
         (7, MemberChange::SetIngest(Some(tenant.clone()), "a: b".into())),
         (8, MemberChange::ChangeKey("k7".into(), KeyChange::Create(restricted))),
@@ -198,11 +201,25 @@ fn later_commands(version: u32) -> Vec<MetaCommand> {
         (8, MemberChange::ControlTenant(TenantControl::BeginDeletion(tenant.clone()))),
         (8, MemberChange::ControlTenant(TenantControl::FinishDeletion(tenant.clone()))),
         (11, MemberChange::ChangeRegions(RegionChange::SetRegion("us".into(), Some(region())))),
+        (12, MemberChange::ChangeKey("k8".into(), KeyChange::Create(mapping))),
         (
             11,
             MemberChange::ChangeRegions(RegionChange::SetReplication(tenant.clone(), Some(1), replication())),
         ),
-        (11, MemberChange::ChangeRegions(RegionChange::SetRuleSources(tenant.clone(), [tenant].into()))),
+        (
+            11,
+            MemberChange::ChangeRegions(RegionChange::SetRuleSources(
+                tenant.clone(),
+                [TenantSelector::Name(tenant.clone())].into(),
+            )),
+        ),
+        (
+            12,
+            MemberChange::ChangeRegions(RegionChange::SetRuleSources(
+                tenant.clone(),
+                [TenantSelector::Pattern(tenant)].into(),
+            )),
+        ),
         (10, MemberChange::FormCells(vec![vec![node("a"), node("b")], vec![node("c")]])),
         (10, MemberChange::AddShards(shard_generation())),
         (10, MemberChange::StartShards { shards: 4, from_ms: -1 }),
@@ -315,7 +332,12 @@ fn states(version: u32) -> [StoredState; 3] {
                 default: TenantRecord {
                     blocked_queries: vec![blocked_query()],
                     replication: replication().filter(|_| version >= 11),
-                    rule_sources: tenants().default_tenant.into_iter().filter(|_| version >= 11).collect(),
+                    rule_sources: tenants()
+                        .default_tenant
+                        .into_iter()
+                        .filter(|_| version >= 11)
+                        .map(TenantSelector::Name)
+                        .collect(),
                     ..tenants().default
                 },
                 regions: (version >= 11).then(|| ("us".to_owned(), region())).into_iter().collect(),
