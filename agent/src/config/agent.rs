@@ -84,7 +84,7 @@ pub(crate) struct HostConfig {
     pub(crate) exclude_mounts: Vec<String>,
 }
 
-/// The settings for ServiceMonitor and PodMonitor objects.
+/// The settings for the objects of the Prometheus Operator.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct MonitorsConfig {
@@ -94,8 +94,28 @@ pub(crate) struct MonitorsConfig {
     pub(crate) read_secrets: bool,
     /// Whether the objects may refer to the agent's files, including its service account token.
     pub(crate) read_files: bool,
+    /// The namespaces whose objects may refer to these files in any case, and may set `namespace_label`.
+    pub(crate) trusted_namespaces: Vec<String>,
+    /// The label that all series of an object get, with the name of its namespace.
+    pub(crate) namespace_label: Option<String>,
+    /// Whether Probe objects are scraped.
+    pub(crate) probes: bool,
+    /// Whether ScrapeConfig objects are scraped.
+    pub(crate) scrape_configs: bool,
+    /// Whether the objects that are not scraped get an Event.
+    pub(crate) events: bool,
     pub(crate) api_server: Option<String>,
     pub(crate) kubeconfig_file: Option<String>,
+}
+
+impl MonitorsConfig {
+    pub(crate) fn trusts(&self, namespace: &str) -> bool {
+        self.trusted_namespaces.iter().any(|trusted| trusted == namespace)
+    }
+
+    pub(crate) fn allows_files(&self, namespace: &str) -> bool {
+        self.read_files || self.trusts(namespace)
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, PartialOrd, Deserialize, clap::ValueEnum)]

@@ -15,6 +15,7 @@ mod expected;
 mod fields;
 pub mod fleet;
 pub mod json;
+pub mod kubernetes;
 pub mod listen;
 pub mod prometheus;
 pub mod snappy;

@@ -1,46 +1,115 @@
-//! Discovers the targets of the Prometheus Operator's ServiceMonitor and PodMonitor objects.
+//! Discovers the targets of the Prometheus Operator's objects, which `monitors/catalog.rs` reads.
 //!
-//! Each endpoint of an object is a job (`monitors/jobs.rs`). All jobs share two discoveries, so the number of
-//! watches does not grow with the number of objects.
+//! Each endpoint of a ServiceMonitor or PodMonitor is a job (`monitors/jobs.rs`). These share two discoveries, so the
+//! number of watches does not grow with the number of objects. A Probe or ScrapeConfig has its own
+//! (`monitors/standalone.rs`).
 
+mod catalog;
 mod jobs;
 mod references;
+mod standalone;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use futures::StreamExt as _;
+use futures::channel::{mpsc, oneshot};
+use saturn_formats::kubernetes::Warnings;
 use saturn_model::Labels;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::sync::mpsc::Sender;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::target_set::TargetSet;
 use super::updates::{DISCOVERY_DEBOUNCE, JobSource, JobUpdate};
-use crate::client::{self, HttpClient};
 use crate::config::agent::MonitorsConfig;
 use crate::config::job::{Job, RemoteJob};
-use crate::config::units::HttpUrl;
 use crate::config::{self, Config};
 use crate::health::Health;
 use crate::sources::discovery::kubernetes::{self, Candidate, Informer};
-use crate::sources::discovery::{GroupKey, Progress, Sink, TargetConsumer};
+use crate::sources::discovery::{self, GroupKey, Progress, Sink, TargetConsumer};
+use catalog::{Catalog, Definitions};
 use jobs::{MonitorJob, MonitorKind};
-use references::References;
 
 /// The interval at which the objects and the Secrets that they refer to are read.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(15);
-
-/// The definitions of all jobs, by name.
-type Definitions = BTreeMap<String, anyhow::Result<MonitorJob>>;
 
 /// The job of an endpoint, and its targets.
 struct RunningJob {
     definition: MonitorJob,
     job: Arc<Job>,
     targets: TargetSet,
+    own_discovery: Option<DiscoveryGuard>,
+}
+
+/// The state of a job's own discoveries. They do not share the agent's health, in which a discovery that has never
+/// succeeded keeps the agent out of its group.
+#[derive(Default)]
+struct OwnDiscovery {
+    health: Health,
+    progress: Progress,
+    is_started: Cell<bool>,
+}
+
+impl OwnDiscovery {
+    fn has_tried_all(&self) -> bool {
+        self.is_started.get() && self.progress.is_complete()
+    }
+}
+
+/// Ends the discoveries of a job when it is dropped.
+struct DiscoveryGuard {
+    state: Rc<OwnDiscovery>,
+    _running: oneshot::Sender<()>,
+}
+
+/// The discoveries of a job that have yet to start.
+struct NewDiscovery {
+    job: Arc<Job>,
+    state: Rc<OwnDiscovery>,
+    ended: oneshot::Receiver<()>,
+}
+
+impl NewDiscovery {
+    /// Runs until the job is replaced or deleted, and notifies `all` of each change.
+    async fn run(self, jobs: &RefCell<Jobs>, all: &Progress) {
+        let OwnDiscovery { health, progress, is_started } = &*self.state;
+        is_started.set(true);
+        let consumer = OwnJob { job: &self.job, jobs };
+        let notifying = async {
+            loop {
+                progress.reported.notified().await;
+                all.reported.notify_one();
+            }
+        };
+        tokio::select! {
+            biased;
+            _ = self.ended => {}
+            _ = async { tokio::join!(discovery::run(&self.job, &consumer, progress, health), notifying) } => {}
+        }
+    }
+}
+
+/// Passes the targets of a job's own discoveries to it.
+struct OwnJob<'a> {
+    job: &'a Job,
+    jobs: &'a RefCell<Jobs>,
+}
+
+impl TargetConsumer for OwnJob<'_> {
+    fn may_select(&self, _: &Candidate) -> bool {
+        true
+    }
+
+    fn replace(&self, group: &GroupKey, discovered: &[Labels]) {
+        if let Some(running) = self.jobs.borrow_mut().running.get_mut(&self.job.job_name) {
+            running.targets.replace(self.job, group, discovered);
+        }
+    }
 }
 
 /// The jobs of all monitors.
@@ -49,8 +118,9 @@ struct Jobs {
     running: BTreeMap<String, RunningJob>,
     /// The deleted jobs whose targets are still scraped.
     deleted: Vec<Arc<Job>>,
-    /// The names for which a problem is reported.
-    invalid: Vec<String>,
+    /// The reported problems by the name of the job.
+    problems: Vec<(String, String)>,
+    new_discoveries: Vec<NewDiscovery>,
 }
 
 /// Distributes the targets of one discovery to the jobs that select them.
@@ -62,7 +132,7 @@ struct JobsOfKind<'a> {
 impl TargetConsumer for JobsOfKind<'_> {
     fn may_select(&self, candidate: &Candidate) -> bool {
         self.jobs.borrow().running.values().any(|RunningJob { definition, .. }| {
-            definition.kind == self.kind && definition.may_select(|label| candidate.get(label))
+            definition.kind == Some(self.kind) && definition.may_select(|label| candidate.get(label))
         })
     }
 
@@ -71,8 +141,8 @@ impl TargetConsumer for JobsOfKind<'_> {
         let indexes: Vec<HashMap<&str, &str>> =
             discovered.iter().map(|labels| labels.iter().collect()).collect();
 
-        for RunningJob { definition, job, targets } in self.jobs.borrow_mut().running.values_mut() {
-            if definition.kind == self.kind {
+        for RunningJob { definition, job, targets, .. } in self.jobs.borrow_mut().running.values_mut() {
+            if definition.kind == Some(self.kind) {
                 let selected = discovered.iter().zip(&indexes).filter(|(_, index)| definition.selects(index));
                 targets.replace(job, group, selected.map(|(labels, _)| labels));
             }
@@ -82,13 +152,8 @@ impl TargetConsumer for JobsOfKind<'_> {
 
 /// A job that only discovers the targets of a role in the whole cluster.
 fn discovery_job(settings: &MonitorsConfig, role: &str) -> anyhow::Result<Job> {
-    let discovery = json!({
-        "role": role,
-        "cluster": true,
-        "attach_metadata": {"node": true},
-        "api_server": settings.api_server,
-        "kubeconfig_file": settings.kubeconfig_file,
-    });
+    let discovery =
+        standalone::in_own_cluster(settings, json!({"role": role, "attach_metadata": {"node": true}}));
     config::parse(
         &json!({"job_name": format!("monitors/{role}"), "kubernetes_sd_configs": [discovery]}).to_string(),
     )
@@ -118,13 +183,16 @@ pub(super) async fn run(config: &Config, health: &Health, updates: &Sender<JobUp
     let pods = informer(&of_pods, &pod_jobs, &progress, health);
 
     health.undiscovered().insert("agent.monitors".to_owned());
+    let (start_discovery, new_discoveries) = mpsc::unbounded::<NewDiscovery>();
+    let discovering = new_discoveries.for_each_concurrent(None, |new| new.run(&jobs, &progress));
     let refreshing = async {
+        let mut warnings = Warnings::default();
         let mut refresh = interval(REFRESH_INTERVAL);
         refresh.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             refresh.tick().await;
             let listed = list(settings, &of_pods).await;
-            let Some(listed) = health.record("agent.monitors", listed) else { continue };
+            let Some((catalog, listed)) = health.record("agent.monitors", listed) else { continue };
             health.undiscovered().remove("agent.monitors");
 
             // Nothing is awaited in between, so a changed job is never published without its targets.
@@ -135,7 +203,13 @@ pub(super) async fn run(config: &Config, health: &Health, updates: &Sender<JobUp
             if started.contains(&MonitorKind::Pod) {
                 pods.reselect();
             }
+            for new in jobs.borrow_mut().new_discoveries.drain(..) {
+                let _ = start_discovery.unbounded_send(new);
+            }
             progress.reported.notify_one();
+
+            let problems = jobs.borrow().problems.clone();
+            health.record("agent.monitors.events", catalog.report(&problems, &mut warnings).await);
         }
     };
     let publishing = async {
@@ -151,49 +225,21 @@ pub(super) async fn run(config: &Config, health: &Health, updates: &Sender<JobUp
             }
         }
     };
-    tokio::join!(services.run(), pods.run(), refreshing, publishing);
+    tokio::join!(services.run(), pods.run(), discovering, refreshing, publishing);
 }
 
-/// Reads all objects, and returns the jobs of their endpoints by name.
-async fn list(settings: &MonitorsConfig, discovery: &Job) -> anyhow::Result<Definitions> {
+async fn list<'a>(
+    settings: &'a MonitorsConfig,
+    discovery: &Job,
+) -> anyhow::Result<(Catalog<'a>, Definitions)> {
     let (client, server) = kubernetes::api_client(&discovery.kubernetes_sd_configs[0]).await?;
-    let (mut references, mut jobs) = (References::new(settings, &client, &server), BTreeMap::new());
-    for kind in [MonitorKind::Service, MonitorKind::Pod] {
-        for object in objects(&client, &server, kind, &settings.selector).await? {
-            for (name, endpoint) in kind.endpoints(&object) {
-                let http = references.http_config(&object, endpoint).await;
-                jobs.insert(
-                    name.clone(),
-                    http.and_then(|http| MonitorJob::new(kind, name, (&object, endpoint), http)),
-                );
-            }
-        }
-    }
-    Ok(jobs)
-}
-
-/// There are no objects if their kind is not installed.
-async fn objects(
-    client: &HttpClient,
-    server: &HttpUrl,
-    kind: MonitorKind,
-    selector: &str,
-) -> anyhow::Result<Vec<Value>> {
-    let address = server.join_path(&format!("/apis/monitoring.coreos.com/v1/{}", kind.plural()));
-    let address = address.with_query(&[("labelSelector", selector), ("resourceVersion", "0")]);
-    let response =
-        client.get(&address).await?.timeout(client::TIMEOUT).send().await.map_err(client::root_cause)?;
-    match response.status().as_u16() {
-        200 => Ok(std::mem::take(
-            client::json::<Value>(response).await?["items"].as_array_mut().unwrap_or(&mut Vec::new()),
-        )),
-        404 => Ok(Vec::new()),
-        _ => anyhow::bail!("cannot list {}: {}", kind.plural(), client::error_message(response).await),
-    }
+    let mut catalog = Catalog::new(settings, client, server);
+    let definitions = catalog.read().await?;
+    Ok((catalog, definitions))
 }
 
 fn parse_job(definition: &MonitorJob, config: &Config) -> anyhow::Result<Job> {
-    let mut job: Job = config::parse(&definition.text).map_err(|error| {
+    let mut job: Job = config::parse(&definition.settings.to_string()).map_err(|error| {
         // The text is generated, so its line says nothing.
         anyhow::anyhow!("{}", error.to_string().trim_start_matches("line 1: "))
     })?;
@@ -206,7 +252,7 @@ impl Jobs {
     /// Starts, replaces and deletes jobs. An endpoint that has become invalid keeps its last valid job. Returns
     /// the kinds of the started and replaced jobs, which have no targets yet.
     fn update(&mut self, listed: Definitions, config: &Config, health: &Health) -> Vec<MonitorKind> {
-        for name in self.invalid.drain(..).filter(|name| !listed.contains_key(name)) {
+        for (name, _) in self.problems.drain(..).filter(|(name, _)| !listed.contains_key(name)) {
             health.clear_problem(&name);
         }
         for (name, gone) in self.running.extract_if(.., |name, _| !listed.contains_key(name)) {
@@ -216,31 +262,47 @@ impl Jobs {
 
         let mut started = Vec::new();
         for (name, definition) in listed {
-            let changed = definition.and_then(|definition| self.job_if_changed(&name, definition, config));
-            match health.record(&name, changed) {
-                None => self.invalid.push(name),
-                Some(None) => {}
-                Some(Some(job)) => {
-                    started.push(job.definition.kind);
-                    self.running.insert(name, job);
-                }
+            let outcome =
+                definition.and_then(|definition| self.start(&name, definition, config, &mut started));
+            if let Err(error) = &outcome {
+                self.problems.push((name.clone(), format!("{error:#}")));
             }
+            health.record(&name, outcome);
         }
-        health.set("monitors_invalid", self.invalid.len() as f64);
+        health.set("monitors_invalid", self.problems.len() as f64);
         started
     }
 
-    fn job_if_changed(
-        &self,
+    /// Starts or replaces a job. If it is unchanged, returns the problem of its own discoveries.
+    fn start(
+        &mut self,
         name: &str,
         definition: MonitorJob,
         config: &Config,
-    ) -> anyhow::Result<Option<RunningJob>> {
-        if self.running.get(name).is_some_and(|current| current.definition == definition) {
-            return Ok(None);
+        started: &mut Vec<MonitorKind>,
+    ) -> anyhow::Result<()> {
+        if let Some(current) = self.running.get(name).filter(|current| current.definition == definition) {
+            let problem = current.own_discovery.as_ref().and_then(|own| own.state.health.problems().pop());
+            return problem.map_or(Ok(()), |problem| Err(anyhow::Error::msg(problem)));
         }
+
         let job = Arc::new(parse_job(&definition, config)?);
-        Ok(Some(RunningJob { definition, job, targets: TargetSet::default() }))
+        started.extend(definition.kind);
+        let own_discovery = definition.kind.is_none().then(|| {
+            let (running, ended) = oneshot::channel();
+            let state = Rc::default();
+            self.new_discoveries.push(NewDiscovery {
+                job: Arc::clone(&job),
+                state: Rc::clone(&state),
+                ended,
+            });
+            DiscoveryGuard { state, _running: running }
+        });
+        self.running.insert(
+            name.to_owned(),
+            RunningJob { definition, job, targets: TargetSet::default(), own_discovery },
+        );
+        Ok(())
     }
 
     fn take_updates(&mut self, health: &Health) -> Vec<JobUpdate> {
@@ -248,7 +310,11 @@ impl Jobs {
         for job in self.deleted.drain(..) {
             updates.push(JobUpdate { source: JobSource::Monitor(job), targets: HashMap::new() });
         }
-        for RunningJob { job, targets, .. } in self.running.values_mut() {
+        for RunningJob { job, targets, own_discovery, .. } in self.running.values_mut() {
+            // Until then, the job that it replaces keeps its targets.
+            if own_discovery.as_ref().is_some_and(|own| !own.state.has_tried_all()) {
+                continue;
+            }
             if let Some(targets) = targets.take_update(job, health) {
                 updates.push(JobUpdate { source: JobSource::Monitor(Arc::clone(job)), targets });
             }

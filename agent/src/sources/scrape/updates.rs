@@ -20,7 +20,7 @@ pub(super) struct JobUpdate {
 pub(super) enum JobSource {
     /// The job at this index of the configuration.
     Configured(usize),
-    /// An endpoint of a ServiceMonitor or PodMonitor.
+    /// A job of an object of the Prometheus Operator.
     Monitor(Arc<Job>),
 }
 

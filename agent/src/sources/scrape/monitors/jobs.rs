@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use crate::client::scalar_string;
 use crate::exposition::sanitized;
 
-const META: &str = "__meta_kubernetes_";
+pub(super) const META: &str = "__meta_kubernetes_";
 /// The keys of an endpoint that a job has too, in snake case.
 const ENDPOINT_KEYS: [&str; 7] = [
     "scrapeTimeout",
@@ -36,21 +36,22 @@ const SPEC_KEYS: [&str; 12] = [
     "keepDroppedTargets",
 ];
 
+/// A kind of object whose jobs share a discovery.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum MonitorKind {
     Service,
     Pod,
 }
 
-fn items(list: &Value) -> impl Iterator<Item = &Value> {
+pub(super) fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-fn text(value: &Value) -> Option<String> {
+pub(super) fn text(value: &Value) -> Option<String> {
     Some(scalar_string(value)).filter(|text| !value.is_null() && !text.is_empty())
 }
 
-fn snake_case(key: &str) -> String {
+pub(super) fn snake_case(key: &str) -> String {
     key.chars()
         .flat_map(|next| {
             next.is_ascii_uppercase().then_some('_').into_iter().chain([next.to_ascii_lowercase()])
@@ -59,10 +60,6 @@ fn snake_case(key: &str) -> String {
 }
 
 impl MonitorKind {
-    pub(super) fn plural(self) -> &'static str {
-        if self == Self::Service { "servicemonitors" } else { "podmonitors" }
-    }
-
     /// The endpoints of an object with the names of their jobs.
     pub(super) fn endpoints(self, object: &Value) -> impl Iterator<Item = (String, &Value)> {
         let (kind, key) = if self == Self::Service {
@@ -81,7 +78,7 @@ impl MonitorKind {
     }
 }
 
-fn full_name(object: &Value) -> String {
+pub(super) fn full_name(object: &Value) -> String {
     ["namespace", "name"].map(|key| scalar_string(&object["metadata"][key])).join("/")
 }
 
@@ -96,10 +93,11 @@ struct Requirement {
 /// The job of one endpoint.
 #[derive(PartialEq)]
 pub(super) struct MonitorJob {
-    pub(super) kind: MonitorKind,
+    /// `None` if the job has its own discoveries.
+    pub(super) kind: Option<MonitorKind>,
     requirements: Vec<Requirement>,
-    /// The entry of `scrape_configs`, as JSON.
-    pub(super) text: String,
+    /// The entry of `scrape_configs`.
+    pub(super) settings: Value,
 }
 
 impl MonitorJob {
@@ -110,13 +108,9 @@ impl MonitorJob {
         (object, endpoint): (&Value, &Value),
         mut job: Map<String, Value>,
     ) -> anyhow::Result<Self> {
-        for (keys, from) in [(&ENDPOINT_KEYS[..], endpoint), (&SPEC_KEYS[..], &object["spec"])] {
-            let set = keys.iter().filter_map(|key| Some((snake_case(key), from.get(key)?.clone())));
-            job.extend(set.filter(|(_, value)| value != ""));
-        }
+        copy_settings(&object["spec"], endpoint, &mut job);
 
-        let mut relabeling =
-            vec![json!({"source_labels": ["job"], "target_label": "__tmp_prometheus_job_name"})];
+        let mut relabeling = vec![keep_job_name()];
         if let Some((label, pattern)) = wanted_port(kind, endpoint).filter(|(_, port)| is_pattern(port)) {
             relabeling.push(json!({"action": "keep", "source_labels": [label], "regex": pattern}));
         }
@@ -132,12 +126,25 @@ impl MonitorJob {
             ("metric_relabel_configs", items(&endpoint["metricRelabelings"]).map(relabel_rule).collect()),
         ];
         job.extend(more.map(|(key, value)| (key.to_owned(), value)));
-        job.entry("fallback_scrape_protocol").or_insert(json!("PrometheusText0.0.4"));
         Ok(Self {
-            kind,
+            kind: Some(kind),
             requirements: requirements(kind, object, endpoint)?,
-            text: Value::Object(job).to_string(),
+            settings: job.into(),
         })
+    }
+
+    /// A job that has its own discoveries.
+    pub(super) fn standalone(job: Map<String, Value>) -> Self {
+        Self { kind: None, requirements: Vec::new(), settings: job.into() }
+    }
+
+    /// Sets a label on all targets and series, after the object's own relabeling.
+    pub(super) fn enforce_label(&mut self, name: &str, value: &str) {
+        for key in ["relabel_configs", "metric_relabel_configs"] {
+            if let Some(rules) = self.settings[key].as_array_mut() {
+                rules.push(json!({"target_label": name, "replacement": value}));
+            }
+        }
     }
 
     pub(super) fn selects(&self, target: &HashMap<&str, &str>) -> bool {
@@ -150,6 +157,20 @@ impl MonitorJob {
             known(label).is_none_or(|found| values.iter().any(|value| value == found) != *is_negated)
         })
     }
+}
+
+/// Copies the settings that differ from a job's only in their spelling.
+pub(super) fn copy_settings(spec: &Value, endpoint: &Value, job: &mut Map<String, Value>) {
+    for (keys, from) in [(&ENDPOINT_KEYS[..], endpoint), (&SPEC_KEYS[..], spec)] {
+        let set = keys.iter().filter_map(|key| Some((snake_case(key), from.get(key)?.clone())));
+        job.extend(set.filter(|(_, value)| value != ""));
+    }
+    job.entry("fallback_scrape_protocol").or_insert(json!("PrometheusText0.0.4"));
+}
+
+/// The first rule of every job.
+pub(super) fn keep_job_name() -> Value {
+    json!({"source_labels": ["job"], "target_label": "__tmp_prometheus_job_name"})
 }
 
 fn requirements(kind: MonitorKind, object: &Value, endpoint: &Value) -> anyhow::Result<Vec<Requirement>> {
@@ -244,7 +265,7 @@ fn target_labels(kind: MonitorKind, object: &Value, endpoint: &Value) -> Vec<Val
 }
 
 /// The Operator spells keys in camel case, accepts actions in any case, and takes most empty strings as unset.
-fn relabel_rule(rule: &Value) -> Value {
+pub(super) fn relabel_rule(rule: &Value) -> Value {
     let is_set =
         |(key, value): &(&String, &Value)| *value != "" || ["replacement", "separator"].contains(&&key[..]);
     let entries =
@@ -268,7 +289,7 @@ mod tests {
         let object = json!({"metadata": {"namespace": "shop", "name": "m"}, "spec": spec});
         let (name, endpoint) = kind.endpoints(&object).next().unwrap();
         let definition = MonitorJob::new(kind, name, (&object, endpoint), Map::new()).unwrap();
-        let mut job: Job = crate::config::parse(&definition.text).unwrap();
+        let mut job: Job = crate::config::parse(&definition.settings.to_string()).unwrap();
         job.apply_defaults(&Default::default()).unwrap();
         let pairs: Vec<_> =
             discovered.iter().map(|(name, value)| (format!("{META}{name}"), *value)).collect();

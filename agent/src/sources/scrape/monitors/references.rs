@@ -25,9 +25,10 @@ enum Field {
 }
 
 /// The path of each field in an endpoint, and the path of its setting in a job.
-const FIELDS: [(&str, Field, &str); 22] = [
+const FIELDS: [(&str, Field, &str); 23] = [
     ("/bearerTokenFile", Field::File, "bearer_token_file"),
     ("/bearerTokenSecret", Field::Secret, "bearer_token"),
+    ("/tokenRef", Field::Secret, "token"),
     ("/authorization/type", Field::Plain, "authorization.type"),
     ("/authorization/credentials", Field::Secret, "authorization.credentials"),
     ("/basicAuth/username", Field::Secret, "basic_auth.username"),
@@ -49,6 +50,11 @@ const FIELDS: [(&str, Field, &str); 22] = [
     ("/tlsConfig/serverName", Field::Plain, "tls_config.server_name"),
     ("/tlsConfig/insecureSkipVerify", Field::Plain, "tls_config.insecure_skip_verify"),
 ];
+
+/// Whether [`References::http_config`] handles this key.
+pub(super) fn is_http_key(key: &str) -> bool {
+    FIELDS.iter().any(|(pointer, ..)| pointer.split('/').nth(1) == Some(key))
+}
 
 /// Reads each Secret and ConfigMap at most once.
 pub(super) struct References<'a> {
@@ -83,8 +89,8 @@ impl<'a> References<'a> {
                 Field::File => {
                     let is_public = *value == format!("{SERVICE_ACCOUNT_DIR}/ca.crt");
                     ensure!(
-                        is_public || self.settings.read_files,
-                        "{} needs agent.monitors.read_files",
+                        is_public || self.settings.allows_files(&namespace),
+                        "{} needs agent.monitors.read_files, or its namespace in agent.monitors.trusted_namespaces",
                         key()
                     );
                     value.clone()
@@ -135,7 +141,11 @@ mod tests {
         let (client, server) =
             (HttpClient::new(&Default::default()), "http://127.0.0.1:1".to_owned().try_into()?);
         let resolve = async |read_secrets, endpoint: Value| {
-            let settings = MonitorsConfig { read_secrets, ..MonitorsConfig::default() };
+            let settings = MonitorsConfig {
+                read_secrets,
+                trusted_namespaces: vec!["monitoring".into()],
+                ..MonitorsConfig::default()
+            };
             let mut references = References::new(&settings, &client, &server);
             references
                 .objects
@@ -148,7 +158,15 @@ mod tests {
         assert!(resolve(false, password("a")).await.contains("basicAuth.password: reading Secrets"));
         assert!(resolve(true, password("../../other/secrets/a")).await.contains("invalid name"));
         let token = json!({"bearerTokenFile": format!("{SERVICE_ACCOUNT_DIR}/token")});
-        assert_eq!(resolve(true, token).await, "bearerTokenFile needs agent.monitors.read_files");
+        assert!(
+            resolve(true, token.clone()).await.starts_with("bearerTokenFile needs agent.monitors.read_files")
+        );
+
+        let settings =
+            MonitorsConfig { trusted_namespaces: vec!["monitoring".into()], ..MonitorsConfig::default() };
+        let trusted = json!({"metadata": {"namespace": "monitoring"}});
+        let job = References::new(&settings, &client, &server).http_config(&trusted, &token).await?;
+        assert!(job.contains_key("bearer_token_file"));
         Ok(())
     }
 }
