@@ -75,6 +75,13 @@ impl Declared {
         Self::read_with(input, ReadOptions::default())
     }
 
+    /// Whether it declares nothing but dashboards, and none of a particular tenant.
+    pub(crate) fn has_only_dashboards(&self) -> bool {
+        let is_dashboard =
+            |object: &Object| matches!(object, Object::Dashboard(tenant, _) if tenant == UNSET_TENANT);
+        self.replication_factor.is_none() && self.keys.is_empty() && self.objects.keys().all(is_dashboard)
+    }
+
     pub(super) fn read_with(input: &Input, options: ReadOptions<'_>) -> anyhow::Result<Self> {
         let mut declared = Self { unreadable: input.inaccessible.clone(), ..Self::default() };
         if options.skips_unreadable {

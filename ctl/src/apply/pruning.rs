@@ -12,7 +12,7 @@ pub(crate) enum Prune {
     All,
     /// The documents of the tenants whose folders were given. Their settings may be declared outside these folders.
     OfTenants(BTreeSet<String>),
-    /// Rule groups of independent sources, each with its own namespace. A mistake in one does not hold up the others.
+    /// Dashboards or rule groups of independent sources, each with its own rule namespace. A mistake in one does not hold up the others.
     BySource {
         /// The groups of the sources that could not be read.
         invalid: Vec<Object>,
@@ -40,6 +40,9 @@ impl Prune {
             ) => {
                 // A renamed source keeps the names of its groups.
                 new_source == source || (new_tenant == tenant && new_name == name)
+            }
+            (Self::BySource { .. }, Object::Dashboard(new_tenant, _), Object::Dashboard(tenant, _)) => {
+                new_tenant == tenant
             }
             // Rules can move to another tenant, or become an SLO. But a revocation waits only for another key.
             _ => matches!(new, Object::Key(_)) == matches!(old, Object::Key(_)),

@@ -21,7 +21,8 @@ impl Claim {
     pub(super) async fn list(kubernetes: &KubernetesClient, release: &Release) -> anyhow::Result<Vec<Self>> {
         let path = release.path("persistentvolumeclaims");
         let objects = kubernetes.list(&path, "app.kubernetes.io/component=node").await?.unwrap_or_default();
-        let is_kept = |claim: &Self| release.ordinal(&claim.pod).is_some_and(|ordinal| ordinal < release.replicas);
+        let is_kept =
+            |claim: &Self| release.ordinal(&claim.pod).is_some_and(|ordinal| ordinal < release.replicas);
         Ok(objects.iter().filter_map(Self::from_object).filter(is_kept).collect())
     }
 
@@ -29,7 +30,8 @@ impl Claim {
         let name = text(&claim["metadata"]["name"]);
         let requested = bytes(&text(&claim["spec"]["resources"]["requests"]["storage"]));
         let capacity = bytes(&text(&claim["status"]["capacity"]["storage"]));
-        let pending = condition(claim, "FileSystemResizePending").filter(|pending| pending["status"] == "True");
+        let pending =
+            condition(claim, "FileSystemResizePending").filter(|pending| pending["status"] == "True");
         Some(Self {
             pod: name.strip_prefix("data-")?.to_owned(),
             name,
@@ -50,7 +52,9 @@ impl Claim {
         query: &str,
     ) -> anyhow::Result<()> {
         let path = format!("{}/{}{query}", release.path("persistentvolumeclaims"), self.name);
-        kubernetes.patch(&path, &json!({"spec": {"resources": {"requests": {"storage": release.storage_size}}}})).await
+        kubernetes
+            .patch(&path, &json!({"spec": {"resources": {"requests": {"storage": release.storage_size}}}}))
+            .await
     }
 }
 

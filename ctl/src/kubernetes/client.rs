@@ -48,10 +48,18 @@ impl KubernetesClient {
         self.list_as("application/json", path, selector).await
     }
 
+    /// Like [`Self::list`], but the objects may have only their metadata.
+    pub(super) async fn list_metadata(
+        &self,
+        path: &str,
+        selector: &str,
+    ) -> anyhow::Result<Option<Vec<Value>>> {
+        self.list_as(METADATA_LIST, path, selector).await
+    }
+
     /// Lists the metadata of the nodes that match a label selector.
     pub(super) async fn nodes(&self, selector: &str) -> anyhow::Result<Vec<Value>> {
-        let nodes =
-            self.list_as(METADATA_LIST, "/api/v1/nodes", selector).await?.context("the API has no nodes")?;
+        let nodes = self.list_metadata("/api/v1/nodes", selector).await?.context("the API has no nodes")?;
         Ok(nodes.into_iter().map(|mut node| node["metadata"].take()).collect())
     }
 
@@ -82,14 +90,16 @@ impl KubernetesClient {
 
     /// Applies a JSON merge patch to an object, if it exists.
     pub(super) async fn patch(&self, path: &str, patch: &Value) -> anyhow::Result<()> {
-        let request = self.http.patch(format!("{}{path}", self.server)).query(&[("fieldManager", FIELD_MANAGER)]);
+        let request =
+            self.http.patch(format!("{}{path}", self.server)).query(&[("fieldManager", FIELD_MANAGER)]);
         let request = request.header(CONTENT_TYPE, "application/merge-patch+json").body(patch.to_string());
         self.send(path, request, StatusCode::NOT_FOUND).await.map(drop)
     }
 
     /// Deletes an object with these `DeleteOptions`, if it exists.
     pub(super) async fn delete(&self, path: &str, options: &Value) -> anyhow::Result<()> {
-        let request = self.http.delete(format!("{}{path}", self.server)).header(CONTENT_TYPE, "application/json");
+        let request =
+            self.http.delete(format!("{}{path}", self.server)).header(CONTENT_TYPE, "application/json");
         self.send(path, request.body(options.to_string()), StatusCode::NOT_FOUND).await.map(drop)
     }
 

@@ -1,9 +1,9 @@
 //! The controller of a release. It repeats each of its tasks until the pod is stopped, and is ready once the
 //! declarations are applied and all pods are up to date.
 
+mod object_sync;
 mod restart_plan;
 mod restarts;
-mod rule_sync;
 mod scale_down;
 mod status;
 mod volumes;
@@ -17,7 +17,7 @@ use saturn_formats::fleet::FleetReport;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::client::KubernetesClient;
-use super::release::Release;
+use super::release::{Release, RuleSync};
 use super::scaling::Progress;
 use crate::api::ApiClient;
 use crate::apply::declared::Declared;
@@ -26,6 +26,7 @@ use crate::apply::plan::{Plan, PlanOptions};
 use crate::apply::pruning::Prune;
 use crate::terminal::output::print_stderr;
 use crate::{agents, documents};
+use object_sync::{Kind, Syncer};
 use restarts::Restarts;
 use status::{APPLY, Status};
 
@@ -39,7 +40,7 @@ pub(super) async fn run(
     release: &Release,
 ) -> anyhow::Result<()> {
     let (status, mut stop) = (Status::default(), signal(SignalKind::terminate())?);
-    let (mut applied, mut synced) = (None, None);
+    let mut applied = None;
     let applying =
         status.repeat(APPLY, SHORT_PAUSE, async || apply_declarations(connect, release, &mut applied).await);
     let restarting = async {
@@ -57,11 +58,14 @@ pub(super) async fn run(
             status.repeat("volumes", LONG_PAUSE, async || volumes::expand(release).await).await;
         }
     };
+    let sync = async |kind: Kind, settings: &Option<RuleSync>| {
+        let Some(settings) = settings else { return };
+        let mut syncer = Syncer::new(kind, settings, release.tenant_per_namespace.as_ref());
+        let inventory = release.inventory(kind.task());
+        status.repeat(kind.task(), LONG_PAUSE, async || syncer.sync(&connect()?, &inventory).await).await;
+    };
     let syncing = async {
-        let Some(settings) = &release.rule_sync else { return };
-        let name = release.inventory("rules");
-        let sync = async || rule_sync::sync(&connect()?, (settings, &name), &mut synced).await;
-        status.repeat("rules", LONG_PAUSE, sync).await;
+        tokio::join!(sync(Kind::Rules, &release.rule_sync), sync(Kind::Dashboards, &release.dashboard_sync))
     };
     let retiring = async {
         let Some(tenant) = &release.agent_tenant else { return };
@@ -92,13 +96,45 @@ async fn apply_declarations(
     }
     if *applied != Some(hasher.finish()) {
         let prune = if release.prune { Prune::All } else { Prune::Nothing };
-        apply(&connect()?, &Declared::read(&input)?, &release.inventory("values"), prune).await?;
+        let api = connect()?;
+        allow_rule_sources(&api, release).await?;
+        let rejections = apply(&api, &Declared::read(&input)?, &release.inventory("values"), prune).await?;
+        ensure!(rejections.is_empty(), "{}", rejections.join("; "));
         *applied = Some(hasher.finish());
     }
     Ok(())
 }
 
-async fn apply(api: &ApiClient, declared: &Declared, name: &str, prune: Prune) -> anyhow::Result<()> {
+/// Lets the rules of the agents' tenant query those of the namespaces, and withdraws that for an earlier prefix.
+async fn allow_rule_sources(api: &ApiClient, release: &Release) -> anyhow::Result<()> {
+    let name = release.inventory("rule-sources");
+    let inventory = Inventory(api, &name);
+    let change = async |action: &str, entry: &str| {
+        let (tenant, pattern) = entry.split_once(' ').unwrap_or_default();
+        let path = format!("/api/v1/admin/tenants/{tenant}/rule_sources");
+        api.admin_post::<Vec<String>>(&path, &[(action, pattern.to_owned())]).await
+    };
+
+    let wanted = release.agent_tenant.as_ref().zip(release.tenant_per_namespace.as_ref());
+    let wanted = wanted.map(|(tenant, own)| format!("{tenant} {}", own.pattern()));
+    for entry in inventory.entries().await?.into_iter().filter(|entry| Some(entry) != wanted.as_ref()) {
+        change("remove", &entry).await?;
+        inventory.remove([entry]).await?;
+    }
+    if let Some(entry) = wanted {
+        inventory.add([entry.clone()]).await?;
+        change("add", &entry).await?;
+    }
+    Ok(())
+}
+
+/// Returns the errors of the objects that the cluster has rejected.
+async fn apply(
+    api: &ApiClient,
+    declared: &Declared,
+    name: &str,
+    prune: Prune,
+) -> anyhow::Result<Vec<String>> {
     let plan = Plan::new(
         api,
         declared,
@@ -107,9 +143,7 @@ async fn apply(api: &ApiClient, declared: &Declared, name: &str, prune: Prune) -
     .await?;
     let warnings = plan.warnings.iter().map(String::as_str).chain(plan.shorter_retention.lines());
     warnings.for_each(|warning| print_stderr(&format!("warning: {warning}\n")));
-    let rejections = plan.execute(api, |change| print_stderr(&format!("{change}\n"))).await?;
-    ensure!(rejections.is_empty(), "{}", rejections.join("; "));
-    Ok(())
+    plan.execute(api, |change| print_stderr(&format!("{change}\n"))).await
 }
 
 /// Retires the agents of Kubernetes nodes that were removed, so that they do not alert as silent. The tenant may

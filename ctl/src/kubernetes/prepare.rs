@@ -35,7 +35,8 @@ pub(super) async fn run(api: anyhow::Result<ApiClient>, release: &Release) -> an
     let workload = Workload::read(&kubernetes, release).await?;
     let mut is_resized = false;
     if let Some(set) = &workload.stateful_set {
-        is_resized = check_storage(&kubernetes, release, &set["spec"]["volumeClaimTemplates"][0]["spec"]).await?;
+        is_resized =
+            check_storage(&kubernetes, release, &set["spec"]["volumeClaimTemplates"][0]["spec"]).await?;
         take_over_drains(&kubernetes, release, set).await?;
     }
     if workload.stateful_set.is_some() || !workload.pods.is_empty() {
@@ -80,7 +81,11 @@ fn generate(release: &Release, name: &str, secret: &GeneratedSecret) -> anyhow::
 
 /// Returns whether the size changes. Kubernetes would reject a change of the template for claims, after Helm has changed
 /// other objects.
-async fn check_storage(kubernetes: &KubernetesClient, release: &Release, template: &Value) -> anyhow::Result<bool> {
+async fn check_storage(
+    kubernetes: &KubernetesClient,
+    release: &Release,
+    template: &Value,
+) -> anyhow::Result<bool> {
     let size = text(&template["resources"]["requests"]["storage"]);
     let class = text(&template["storageClassName"]);
     let is_resized =
@@ -104,14 +109,21 @@ async fn check_storage(kubernetes: &KubernetesClient, release: &Release, templat
     );
     for claim in Claim::list(kubernetes, release).await?.iter().filter(|claim| claim.is_too_small(release)) {
         claim.expand(kubernetes, release, "?dryRun=All").await.with_context(|| {
-            format!("storage.size: {} cannot be expanded. To use the size only for new volumes, {by_hand}", claim.name)
+            format!(
+                "storage.size: {} cannot be expanded. To use the size only for new volumes, {by_hand}",
+                claim.name
+            )
         })?;
     }
     Ok(true)
 }
 
 /// Stops the controller from draining nodes for an earlier release.
-async fn take_over_drains(kubernetes: &KubernetesClient, release: &Release, set: &Value) -> anyhow::Result<()> {
+async fn take_over_drains(
+    kubernetes: &KubernetesClient,
+    release: &Release,
+    set: &Value,
+) -> anyhow::Result<()> {
     if set["metadata"]["annotations"][DRAINING_ANNOTATION].is_null() {
         return Ok(());
     }

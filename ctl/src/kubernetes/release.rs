@@ -34,6 +34,9 @@ pub(super) struct Release {
     /// The tenant of the agents on the Kubernetes nodes, if there are any.
     pub(super) agent_tenant: Option<String>,
     pub(super) rule_sync: Option<RuleSync>,
+    pub(super) dashboard_sync: Option<RuleSync>,
+    /// Set if each Kubernetes namespace has its own tenant.
+    pub(super) tenant_per_namespace: Option<TenantPerNamespace>,
     /// Whether the controller runs, and may change the StatefulSet, its pods and their claims.
     #[serde(default)]
     pub(super) manages_pods: bool,
@@ -48,6 +51,8 @@ pub(super) struct RestartSettings {
     pub(super) template_checksum: String,
     /// `None` stands for a whole zone.
     pub(super) pods_per_step: Option<usize>,
+    /// The disruption budget, as a number of pods.
+    pub(super) unavailable_max: usize,
 }
 
 /// A Secret whose entries all have the same random value.
@@ -58,7 +63,7 @@ pub(super) struct GeneratedSecret {
     pub(super) is_api_key: bool,
 }
 
-/// Which PrometheusRule objects are synced, and into which tenants.
+/// Which PrometheusRule objects or dashboards are synced, and into which tenants.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(super) struct RuleSync {
@@ -66,6 +71,22 @@ pub(super) struct RuleSync {
     pub(super) tenant: String,
     /// Other tenants by Kubernetes namespace.
     pub(super) namespace_tenants: BTreeMap<String, String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(super) struct TenantPerNamespace {
+    /// The text before the namespace in the name of its tenant.
+    pub(super) prefix: String,
+    /// The namespaces whose objects concern the whole cluster, and stay in the agents' tenant.
+    pub(super) trusted_namespaces: Vec<String>,
+}
+
+impl TenantPerNamespace {
+    /// The pattern for all these tenants.
+    pub(super) fn pattern(&self) -> String {
+        format!("~{}*", self.prefix)
+    }
 }
 
 impl Release {

@@ -79,7 +79,9 @@ async fn undrain_kept(api: &ApiClient, release: &Release, ring: &RingReport) -> 
     // A cluster that runs an older version has no inventories.
     let drained = inventory.entries().await.unwrap_or_default();
 
-    for member in ring.members.iter().filter(|member| !is_surplus(release, member) && drained.contains(&member.id)) {
+    for member in
+        ring.members.iter().filter(|member| !is_surplus(release, member) && drained.contains(&member.id))
+    {
         if member.standing == "draining" {
             change(api, "undrain", member).await?;
         }
@@ -88,7 +90,11 @@ async fn undrain_kept(api: &ApiClient, release: &Release, ring: &RingReport) -> 
     Ok(())
 }
 
-pub(super) async fn start_drains(api: &ApiClient, release: &Release, ring: &RingReport) -> anyhow::Result<()> {
+pub(super) async fn start_drains(
+    api: &ApiClient,
+    release: &Release,
+    ring: &RingReport,
+) -> anyhow::Result<()> {
     let factor = ring.replication_factor;
     anyhow::ensure!(
         release.replicas >= factor.into(),
@@ -97,7 +103,9 @@ pub(super) async fn start_drains(api: &ApiClient, release: &Release, ring: &Ring
 
     let name = release.inventory(DRAINED);
     let inventory = Inventory(api, &name);
-    for member in ring.members.iter().filter(|member| is_surplus(release, member) && member.standing == "active") {
+    for member in
+        ring.members.iter().filter(|member| is_surplus(release, member) && member.standing == "active")
+    {
         if inventory.entries().await.is_ok() {
             inventory.add([member.id.clone()]).await?;
         }
@@ -107,7 +115,11 @@ pub(super) async fn start_drains(api: &ApiClient, release: &Release, ring: &Ring
 }
 
 /// Why the surplus pods cannot be stopped yet. `known` is any earlier report.
-pub(super) async fn obstacle(api: &ApiClient, release: &Release, known: &RingReport) -> anyhow::Result<Option<String>> {
+pub(super) async fn obstacle(
+    api: &ApiClient,
+    release: &Release,
+    known: &RingReport,
+) -> anyhow::Result<Option<String>> {
     // The first node is always a metadata voter, and only voters know who the others are.
     let first = known.members.iter().find(|member| release.ordinal(&member.id) == Some(0));
     let status = async |api: &ApiClient| api.report::<RingReport>(ring::STATUS).await;
@@ -136,7 +148,11 @@ fn obstacle_in(release: &Release, ring: &RingReport) -> Option<String> {
 }
 
 /// Removes the drained members whose pods are gone.
-pub(super) async fn forget_removed(api: &ApiClient, release: &Release, ring: &RingReport) -> anyhow::Result<()> {
+pub(super) async fn forget_removed(
+    api: &ApiClient,
+    release: &Release,
+    ring: &RingReport,
+) -> anyhow::Result<()> {
     for member in ring.members.iter().filter(|member| is_surplus(release, member)) {
         if member.standing == "draining" && shards_of(member) == 0 && member.state != "alive" {
             change(api, "forget", member).await?;

@@ -166,12 +166,25 @@ monitoring:
   interval: 30s
   # -- Number of scrapers: the agents that share the targets that belong to no single host.
   replicas: 2
+  # -- Namespaces whose monitors may use the scrapers' service account token, such as that of kube-prometheus.
+  trustedNamespaces: []
+  # -- If set, each namespace has its own tenant for its series, rules and dashboards: this text, and its name.
+  namespaceTenantPrefix: ""
+  spool:
+    # -- Size of each scraper's volume for unsent samples, such as 2Gi. If empty, they are lost with the pod.
+    size: ""
+    # -- Its storage class. If empty, the default one.
+    class: ""
   # -- Additional configuration of the scrapers: {agent: {series_limit: 1000000}, scrape_configs: [...]}.
   config: {}
   resources: {requests: {cpu: 20m, memory: 64Mi}, limits: {memory: 1Gi}}
   monitors:
     # -- Scrapes the targets of ServiceMonitor and PodMonitor objects.
     enabled: true
+    # -- Also scrapes the targets of Probe objects.
+    probes: false
+    # -- Also scrapes the targets of ScrapeConfig objects.
+    scrapeConfigs: false
     # -- Label selector for these objects, such as `release=saturn`.
     selector: ""
     # -- Lets the objects use Secrets and ConfigMaps of their namespace. The scrapers can then read all Secrets.
@@ -185,6 +198,11 @@ monitoring:
     selector: ""
     # -- Other tenants by Kubernetes namespace: {shop: payments}.
     namespaceTenants: {}
+  dashboards:
+    # -- Syncs the Grafana dashboards in ConfigMaps into the same tenants as the rules of their namespaces.
+    enabled: false
+    # -- Label selector for these ConfigMaps.
+    selector: grafana_dashboard=1
 
 service:
   type: ClusterIP

@@ -165,7 +165,7 @@ fn the_hook_may_change_only_the_secrets_that_it_generates() -> Result<()> {
         let objects = objects(&render("1.35", &["--show-only=templates/prepare.yaml", "--set", values])?)?;
         let rules = objects.iter().filter_map(|object| object["rules"].as_array()).flatten();
         Ok(rules
-            .filter(|rule| rule["verbs"][0] == "patch")
+            .filter(|rule| rule["resources"][0] == "secrets" && rule["verbs"] != json!(["create"]))
             .map(|rule| rule["resourceNames"].clone())
             .collect())
     };

@@ -52,7 +52,10 @@ impl Quorums {
             quorums.zones.insert(member.id.clone(), member.zone.clone());
         }
         for unreachable in reports.iter().flatten().flat_map(|report| report.unreachable.keys()) {
-            quorums.health.entry(unreachable.clone()).and_modify(|health| *health = Health::Impaired.min(*health));
+            quorums
+                .health
+                .entry(unreachable.clone())
+                .and_modify(|health| *health = Health::Impaired.min(*health));
         }
 
         shards.iter().rev().for_each(|shard| quorums.add_shard(shard));
@@ -70,7 +73,8 @@ impl Quorums {
     fn add_shard(&mut self, shard: &ShardReport) {
         let name = format!("shard {}", shard.shard);
         if let Some(moving) = &shard.moving {
-            let staying = shard.slots.iter().enumerate().filter(|(slot, _)| *slot != usize::from(moving.slot));
+            let staying =
+                shard.slots.iter().enumerate().filter(|(slot, _)| *slot != usize::from(moving.slot));
             let after = staying.map(|(_, node)| node).chain([&moving.to]);
             self.groups.insert(after.cloned().collect(), name.clone());
         }
@@ -90,10 +94,12 @@ impl Quorums {
         self.groups.iter().find_map(|(group, name)| {
             let (leaving, staying): (Vec<&str>, Vec<&str>) =
                 group.iter().map(String::as_str).partition(|node| stopping.contains(node));
-            let best = leaving.iter().map(|node| self.health_of(node)).max().filter(|best| *best > Health::Down)?;
+            let best =
+                leaving.iter().map(|node| self.health_of(node)).max().filter(|best| *best > Health::Down)?;
 
             let needed = best.max(Health::Recovering);
-            let (fit, unfit): (Vec<&str>, Vec<&str>) = staying.iter().partition(|node| self.health_of(node) >= needed);
+            let (fit, unfit): (Vec<&str>, Vec<&str>) =
+                staying.iter().partition(|node| self.health_of(node) >= needed);
             if 2 * fit.len() > group.len() {
                 return None;
             }
@@ -113,7 +119,11 @@ impl Quorums {
     }
 }
 
-async fn ask<T: serde::de::DeserializeOwned>(api: &ApiClient, member: &MemberReport, path: &str) -> Option<T> {
+async fn ask<T: serde::de::DeserializeOwned>(
+    api: &ApiClient,
+    member: &MemberReport,
+    path: &str,
+) -> Option<T> {
     let report = async |api: &ApiClient| api.report::<T>(path).await;
     tokio::time::timeout(MEMBER_TIMEOUT, api.on_member(member, &report)).await.ok()?.ok()
 }
@@ -162,7 +172,8 @@ mod tests {
     /// Whether `a` can stop, if a shard is on the first three of the nodes `a` to `d`.
     fn can_stop(health: [Health; 4], moving: Option<SlotMoveReport>) -> bool {
         let nodes = ["a", "b", "c", "d"].map(str::to_owned);
-        let mut quorums = Quorums { health: nodes.clone().into_iter().zip(health).collect(), ..Quorums::default() };
+        let mut quorums =
+            Quorums { health: nodes.clone().into_iter().zip(health).collect(), ..Quorums::default() };
         quorums.add_shard(&ShardReport {
             shard: 0,
             epoch: 1,
@@ -196,7 +207,8 @@ mod tests {
 
     #[test]
     fn the_target_of_a_move_counts_too() {
-        let moving = || Some(SlotMoveReport { slot: 2, to: "d".into(), step: "begun".into(), progress: None });
+        let moving =
+            || Some(SlotMoveReport { slot: 2, to: "d".into(), step: "begun".into(), progress: None });
         assert!(can_stop([Healthy; 4], moving()));
         assert!(!can_stop([Healthy, Healthy, Healthy, Down], moving()));
     }

@@ -15,6 +15,8 @@ pub(super) struct Situation<'a> {
     /// `None` if the cluster does not respond.
     pub(super) quorums: Option<&'a Quorums>,
     pub(super) pods_per_step: usize,
+    /// The number of pods that the chart's budget allows to be unavailable.
+    pub(super) unavailable_max: usize,
 }
 
 /// The pods to restart together.
@@ -85,19 +87,43 @@ impl<'a> Situation<'a> {
         self.quorums.is_none_or(|quorums| quorums.obstacle(&stopping).is_none())
     }
 
-    /// The value of the disruption label that a pod needs before `step` begins. Without a label, the chart's budget
-    /// counts the pods that are not ready. It counts labeled pods among those, so that it stays safe without the controller.
-    pub(super) fn disruption(&self, pod: &'a Pod, step: &Step<'a>) -> Option<&'static str> {
-        if !step.is_empty() {
-            return Some(if step.contains(pod.name.as_str()) { "allowed" } else { "blocked" });
-        }
+    /// The disruption label that each pod needs before `step` begins. The chart's budget counts all labeled pods as
+    /// unavailable, so it stays safe if the controller stops.
+    pub(super) fn disruptions(&self, step: &Step<'a>) -> Vec<Option<&'static str>> {
+        let impaired = self.quorums.filter(|quorums| !quorums.are_all_healthy());
+        let allowed = match impaired {
+            _ if !step.is_empty() => step.clone(),
+            Some(quorums) => self.evictable(quorums),
+            None => return vec![None; self.pods.len()],
+        };
 
-        let quorums = self.quorums.filter(|quorums| !quorums.are_all_healthy())?;
-        if !self.can_stop_with(pod, step) {
-            Some("blocked")
-        } else {
-            (quorums.health_of(&pod.name) < Health::Healthy).then_some("allowed")
+        let label = |pod: &'a Pod| {
+            if allowed.contains(pod.name.as_str()) {
+                Some("allowed")
+            } else {
+                (!step.is_empty() || !self.can_stop_with(pod, &allowed)).then_some("blocked")
+            }
+        };
+        self.pods.iter().map(label).collect()
+    }
+
+    /// The unhealthy pods that can stop, and as many others with them as the budget allows, first from their zones.
+    fn evictable(&self, quorums: &Quorums) -> Step<'a> {
+        let zone_of = |pod: &Pod| quorums.zones.get(&pod.name);
+        let (mut healthy, unhealthy): (Vec<&Pod>, Vec<&Pod>) =
+            self.pods.iter().partition(|pod| quorums.health_of(&pod.name) == Health::Healthy);
+        healthy.sort_by_key(|pod| !unhealthy.iter().any(|other| zone_of(other) == zone_of(pod)));
+
+        let missing = quorums.health.values().filter(|health| **health != Health::Healthy).count();
+        let mut room = self.unavailable_max.saturating_sub(missing.max(unhealthy.len()));
+        let mut allowed = self.as_many_as_can_stop(unhealthy, usize::MAX);
+        for pod in healthy {
+            if room > 0 && self.can_stop_with(pod, &allowed) {
+                allowed.insert(&pod.name);
+                room -= 1;
+            }
         }
+        allowed
     }
 }
 
@@ -115,7 +141,8 @@ mod tests {
 
     impl Cluster {
         fn outdated(size: usize) -> Self {
-            let pod = |number: usize| Pod { name: number.to_string(), revision: "old".into(), ..Pod::default() };
+            let pod =
+                |number: usize| Pod { name: number.to_string(), revision: "old".into(), ..Pod::default() };
             let pods: Vec<Pod> = (0..size).map(pod).collect();
 
             let mut quorums = Quorums::default();
@@ -142,6 +169,7 @@ mod tests {
                 is_available: self.pods.iter().all(Pod::is_ready),
                 quorums: Some(&self.quorums),
                 pods_per_step: usize::MAX,
+                unavailable_max: 1,
             }
         }
 
@@ -157,7 +185,7 @@ mod tests {
 
         fn labels(&self, step: &[&str]) -> Vec<&str> {
             let step = step.iter().copied().collect();
-            self.pods.iter().map(|pod| self.situation().disruption(pod, &step).unwrap_or("-")).collect()
+            self.situation().disruptions(&step).into_iter().map(|label| label.unwrap_or("-")).collect()
         }
     }
 
@@ -217,6 +245,16 @@ mod tests {
         cluster.fail(1, 10, Health::Down);
         assert_eq!(cluster.labels(&[]), ["blocked", "allowed", "blocked"]);
         assert_eq!(cluster.step(), "1");
+    }
+
+    #[test]
+    fn a_larger_budget_is_spent_in_the_zone_that_is_down() {
+        let mut cluster = Cluster::outdated(6);
+        cluster.fail(1, 10, Health::Down);
+        assert_eq!(cluster.labels(&[]), ["blocked", "allowed", "blocked", "-", "-", "-"]);
+
+        let labels = Situation { unavailable_max: 3, ..cluster.situation() }.disruptions(&Step::new());
+        assert_eq!(labels, ["blocked", "allowed", "blocked"].map(Some).repeat(2));
     }
 
     #[test]

@@ -36,7 +36,14 @@ pub(super) struct Restarts<'a> {
 impl<'a> Restarts<'a> {
     pub(super) fn new(release: &'a Release, settings: &'a RestartSettings, status: &'a Status) -> Self {
         status.rollout.borrow_mut().is_pending = true;
-        Self { release, settings, status, is_rolling: false, last_survey: None, progress: Progress::default() }
+        Self {
+            release,
+            settings,
+            status,
+            is_rolling: false,
+            last_survey: None,
+            progress: Progress::default(),
+        }
     }
 
     /// Takes at most one step. The client is an error if the credentials are unreadable.
@@ -54,12 +61,14 @@ impl<'a> Restarts<'a> {
         let revision = text(&set["status"]["updateRevision"]);
         let outdated = workload.pods.iter().filter(|pod| pod.revision != revision).chain(resized);
         let outdated: BTreeSet<&str> = outdated.map(|pod| pod.name.as_str()).collect();
-        let is_available = set["status"]["availableReplicas"].as_u64().unwrap_or(0) as usize == workload.pods.len()
+        let is_available = set["status"]["availableReplicas"].as_u64().unwrap_or(0) as usize
+            == workload.pods.len()
             && workload.pods.len() == workload.replicas(self.release)
             && workload.pods.iter().all(Pod::is_ready);
         self.publish(&workload, outdated.len(), is_available);
 
-        let is_quiet = is_available && outdated.is_empty() && workload.pods.iter().all(|pod| pod.disruption.is_none());
+        let is_quiet =
+            is_available && outdated.is_empty() && workload.pods.iter().all(|pod| pod.disruption.is_none());
         if is_quiet && self.last_survey.is_some_and(|last| last.elapsed() < LONG_PAUSE) {
             return Ok(());
         }
@@ -67,8 +76,14 @@ impl<'a> Restarts<'a> {
 
         let quorums = survey(api, &workload).await.ok();
         let pods_per_step = self.settings.pods_per_step.unwrap_or(usize::MAX);
-        let situation =
-            Situation { pods: &workload.pods, outdated, is_available, quorums: quorums.as_ref(), pods_per_step };
+        let situation = Situation {
+            pods: &workload.pods,
+            outdated,
+            is_available,
+            quorums: quorums.as_ref(),
+            pods_per_step,
+            unavailable_max: self.settings.unavailable_max,
+        };
         let step = situation.next_step().unwrap_or_else(|reason| {
             self.progress.report(reason);
             Step::new()
@@ -114,7 +129,8 @@ impl<'a> Restarts<'a> {
         let mut rollout = self.status.rollout.borrow_mut();
         rollout.is_pending = self.is_rolling;
         rollout.outdated_pods = outdated;
-        rollout.blocked_pods = workload.pods.iter().filter(|pod| pod.disruption.as_deref() == Some("blocked")).count();
+        rollout.blocked_pods =
+            workload.pods.iter().filter(|pod| pod.disruption.as_deref() == Some("blocked")).count();
     }
 
     /// Returns whether any label has changed.
@@ -124,7 +140,7 @@ impl<'a> Restarts<'a> {
         situation: &Situation<'_>,
         step: &Step<'_>,
     ) -> anyhow::Result<bool> {
-        let wanted = situation.pods.iter().map(|pod| (pod, situation.disruption(pod, step)));
+        let wanted = situation.pods.iter().zip(situation.disruptions(step));
         let mut changes: Vec<_> = wanted.filter(|(pod, label)| pod.disruption.as_deref() != *label).collect();
         // No pod is released before the others are blocked.
         changes.sort_by_key(|(_, label)| *label != Some("blocked"));
@@ -150,7 +166,7 @@ impl<'a> Restarts<'a> {
             kubernetes.delete(&format!("{}/{}", self.release.path("pods"), pod.name), &options).await
         };
         let pods = workload.pods.iter().filter(|pod| step.contains(pod.name.as_str()));
-        futures::future::try_join_all(pods.map(|pod| delete(pod))).await.map(drop)
+        futures::future::try_join_all(pods.map(delete)).await.map(drop)
     }
 }
 

@@ -59,9 +59,7 @@ impl Status {
         };
         loop {
             match listener.accept().await {
-                Ok((stream, _)) => {
-                    _ = tokio::time::timeout(REQUEST_TIMEOUT, self.respond(stream)).await
-                }
+                Ok((stream, _)) => _ = tokio::time::timeout(REQUEST_TIMEOUT, self.respond(stream)).await,
                 Err(_) => tokio::time::sleep(REQUEST_TIMEOUT).await,
             }
         }
@@ -93,7 +91,10 @@ impl Status {
     fn metrics(&self) -> String {
         let mut text = gauge_header("task_failing", "1 if the last run of the task failed.");
         for (task, outcome) in self.outcomes.borrow().iter() {
-            text += &format!("saturn_controller_task_failing{{task=\"{task}\"}} {}\n", u8::from(outcome.is_err()));
+            text += &format!(
+                "saturn_controller_task_failing{{task=\"{task}\"}} {}\n",
+                u8::from(outcome.is_err())
+            );
         }
 
         let rollout = self.rollout.borrow();

@@ -35,8 +35,10 @@ pub(super) async fn awaiting_restart<'a>(
 ) -> anyhow::Result<Vec<&'a Pod>> {
     let claims = Claim::list(kubernetes, release).await?;
     let needs_restart = |pod: &&Pod| {
-        let pending_since = claims.iter().find(|claim| claim.pod == pod.name).and_then(|claim| claim.resize_pending_since);
-        pending_since.is_some_and(|since| pod.created < since && since + ONLINE_RESIZE_TIMEOUT < Timestamp::now())
+        let pending_since =
+            claims.iter().find(|claim| claim.pod == pod.name).and_then(|claim| claim.resize_pending_since);
+        pending_since
+            .is_some_and(|since| pod.created < since && since + ONLINE_RESIZE_TIMEOUT < Timestamp::now())
     };
     Ok(pods.iter().filter(needs_restart).collect())
 }

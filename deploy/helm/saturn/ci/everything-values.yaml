@@ -25,7 +25,14 @@ prometheusRule:
   runbookUrl: https://wiki.example.com/saturn/alerts
 dashboards: {enabled: true, annotations: {grafana_folder: Saturn}}
 grafanaDatasource: {enabled: true, tenant: payments, apiKeyVariable: SATURN_KEY, caFile: /etc/saturn/ca.crt}
-monitoring: {enabled: true, monitors: {readSecrets: true}, rules: {namespaceTenants: {shop: payments}}}
+monitoring:
+  enabled: true
+  trustedNamespaces: [monitoring]
+  namespaceTenantPrefix: ns-
+  spool: {size: 3Gi, class: fast}
+  monitors: {readSecrets: true, probes: true, scrapeConfigs: true}
+  rules: {namespaceTenants: {shop: payments}}
+  dashboards: {enabled: true}
 tenantDefaults: {settings: {retention: 90d}}
 tenants:
   payments:
@@ -42,7 +49,7 @@ tenants:
     dashboards: {till: {title: Till, panels: []}}
   search: {alertmanagerSecret: search-alertmanager}
 keys:
-  prometheus: {scopes: [write], tenants: [payments]}
+  prometheus: {scopes: [write], tenants: [payments], tenantLabel: team, tenantPrefix: team-}
   grafana: {scopes: [read], allTenants: true, existingSecret: grafana-key}
 commonLabels: {cost-center: monitoring}
 topologySpreadConstraints: [{topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: DoNotSchedule}]

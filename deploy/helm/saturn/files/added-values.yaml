@@ -38,7 +38,11 @@ monitoring:
   resources:
     requests: {cpu: 20m, memory: 64Mi}
     limits: {memory: 1Gi}
-  monitors: {enabled: true, selector: '', readSecrets: false, readFiles: false}
+  trustedNamespaces: []
+  namespaceTenantPrefix: ''
+  spool: {size: '', class: ''}
+  dashboards: {enabled: false, selector: grafana_dashboard=1}
+  monitors: {enabled: true, probes: false, scrapeConfigs: false, selector: '', readSecrets: false, readFiles: false}
   rules:
     enabled: true
     selector: ''

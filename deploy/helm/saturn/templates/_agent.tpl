@@ -57,8 +57,16 @@ tls_config: {ca_file: /etc/saturn-agent/secret/ca.crt}
 {{- $agent = merge $agent (dict "instance" "${POD_NAME}" "host" (dict "profile" "off") "containers" "off" "pods" "off" "listen" ":9092" "group" $group) }}
 {{- with $monitoring.monitors }}
 {{- if .enabled }}
-{{- $_ := set $agent "monitors" (dict "selector" .selector "read_secrets" .readSecrets "read_files" .readFiles) }}
+{{- $monitors := dict "selector" .selector "read_secrets" .readSecrets "read_files" .readFiles "probes" .probes "scrape_configs" .scrapeConfigs "events" true "trusted_namespaces" $monitoring.trustedNamespaces }}
+{{- if $monitoring.namespaceTenantPrefix }}{{ $_ := set $monitors "namespace_label" "namespace" }}{{ end }}
+{{- $_ := set $agent "monitors" $monitors }}
 {{- end }}
+{{- end }}
+{{- with $monitoring.spool.size }}
+{{- /* The pods have other names then, but the agents keep theirs. The spool gets two thirds of the volume. */}}
+{{- $_ := set $agent "instance" (printf "%s-${POD_INDEX}" $name) }}
+{{- $mebibytes := mul (regexFind "[0-9]+" .) (get (dict "Mi" 1 "Gi" 1024 "Ti" 1048576) (regexFind "[MGT]i" .)) }}
+{{- $_ := set $agent "spool" (dict "max_bytes" (printf "%dMiB" (div (mul $mebibytes 2) 3))) }}
 {{- end }}
 {{- $defaults := .Files.Get "files/scraping.yaml" | fromYaml }}
 {{- $jobs := list }}

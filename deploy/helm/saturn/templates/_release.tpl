@@ -20,15 +20,20 @@
 {{- $keys := dict -}}
 {{- range $key, $values := .Values.keys -}}
 {{- $_ := set $keys $key (merge (dict "file" (printf "keys/%s" $key) "all_tenants" ($values.allTenants | default false)) (pick $values "scopes" "tenants" "selectors")) -}}
+{{- with $values.tenantLabel }}{{ $_ := set (get $keys $key) "tenant_label" . }}{{ end -}}
+{{- with $values.tenantPrefix }}{{ $_ := set (get $keys $key) "tenant_prefix" . }}{{ end -}}
 {{- if not $values.existingSecret }}{{ $_ := set $secrets (printf "%s-key-%s" $name $key) (dict "entries" (list "key") "isApiKey" true) }}{{ end -}}
 {{- end -}}
 {{- $agentTenant := dig "agent" "tenant" .Values.agent.tenant (.Values.agent.config | default dict) -}}
+{{- $prefix := .Values.monitoring.enabled | ternary .Values.monitoring.namespaceTenantPrefix "" -}}
 {{- $release := dict "namespace" .Release.Namespace "name" $name "replicas" (int .Values.replicas) "shards" (int .Values.shards) "drained" .Values.drained
       "storageSize" .Values.storage.size "storageClass" (.Values.storage.class | default "") "declarations" "/etc/saturn/release/values" "prune" .Values.controller.prune
       "checks" $checks "secrets" $secrets "labels" (merge (include "saturn.selector" . | fromYaml) .Values.commonLabels) -}}
 {{- $_ := set $release "managesPods" .Values.controller.enabled -}}
 {{- with include "saturn.controlledTemplate" . -}}
-{{- $_ := set $release "restarts" (dict "templateChecksum" . "podsPerStep" (int $.Values.controller.podsPerStep | default nil)) -}}
+{{- $budget := toString $.Values.podDisruptionBudget.maxUnavailable -}}
+{{- if hasSuffix "%" $budget }}{{ $budget = div (add 99 (mul (trimSuffix "%" $budget) $.Values.replicas)) 100 }}{{ end -}}
+{{- $_ := set $release "restarts" (dict "templateChecksum" . "unavailableMax" (int $budget) "podsPerStep" (int $.Values.controller.podsPerStep | default nil)) -}}
 {{- end -}}
 {{- /* This variable confines an agent's service discovery to its host. */ -}}
 {{- $_ := set $release "hiddenVariables" (dict "monitoring.config" (list "NODE_NAME")) -}}
@@ -41,6 +46,7 @@
 {{- /* A Secret that the operator has created lacks the second entry, so its key keeps its scopes and tenant. */ -}}
 {{- $_ := set $secrets (printf "%s-agent" $name) (dict "entries" (list "key" "generated-key") "isApiKey" true) -}}
 {{- $_ := set $keys "Kubernetes agent" (dict "file" "keys/_agent" "scopes" (list "write") "tenants" (list $agentTenant) "optional" true) -}}
+{{- with $prefix }}{{ $_ := merge (get $keys "Kubernetes agent") (dict "tenant_label" "namespace" "tenant_prefix" .) }}{{ end -}}
 {{- end -}}
 {{- $tenants := dict -}}
 {{- range $tenant, $values := .Values.tenants -}}
@@ -61,10 +67,18 @@
 {{- with .Values.monitoring -}}
 {{- if and .enabled .alerts -}}
 {{- range list "kubernetes" "hosts" -}}
-{{- $_ := set $files (printf "values/tenants/%s/saturn-%s.yml" $agentTenant .) ($.Files.Get (printf "files/%s.yaml" .) | replace "docs/alerts.md" $.Values.prometheusRule.runbookUrl) -}}
+{{- $rules := $.Files.Get (printf "files/%s.yaml" .) | replace "docs/alerts.md" $.Values.prometheusRule.runbookUrl -}}
+{{- if and $prefix (eq . "kubernetes") -}}
+{{- $parsed := fromYaml $rules -}}
+{{- range $parsed.groups }}{{ $_ := set . "source_tenants" (list $agentTenant (printf "~%s*" $prefix)) }}{{ end -}}
+{{- $rules = toYaml $parsed -}}
+{{- end -}}
+{{- $_ := set $files (printf "values/tenants/%s/saturn-%s.yml" $agentTenant .) $rules -}}
 {{- end -}}
 {{- end -}}
 {{- if and .enabled .rules.enabled }}{{ $_ := set $release "ruleSync" (dict "selector" .rules.selector "tenant" $agentTenant "namespaceTenants" .rules.namespaceTenants) }}{{ end -}}
+{{- if and .enabled .dashboards.enabled }}{{ $_ := set $release "dashboardSync" (dict "selector" .dashboards.selector "tenant" $agentTenant "namespaceTenants" .rules.namespaceTenants) }}{{ end -}}
+{{- if $prefix }}{{ $_ := set $release "tenantPerNamespace" (dict "prefix" $prefix "trustedNamespaces" .trustedNamespaces) }}{{ end -}}
 {{- end -}}
 {{- $factor := dig "cluster" "replication_factor" .Values.replicationFactor (.Values.config | default dict) -}}
 {{- $_ := set $files "values/cluster.yml" (toYaml (dict "replication_factor" (int $factor) "defaults" .Values.tenantDefaults "tenants" $tenants "keys" $keys)) -}}

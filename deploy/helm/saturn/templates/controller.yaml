@@ -9,6 +9,10 @@
 {{- if and .Values.monitoring.enabled .Values.monitoring.rules.enabled }}
 {{- $rules = append $rules (dict "apiGroups" (list "monitoring.coreos.com") "resources" (list "prometheusrules") "verbs" (list "list")) }}
 {{- end }}
+{{- with .Values.monitoring }}
+{{- if and .enabled .dashboards.enabled }}{{ $rules = append $rules (dict "apiGroups" (list "") "resources" (list "configmaps") "verbs" (list "list")) }}{{ end }}
+{{- if and .enabled (or .rules.enabled .dashboards.enabled) }}{{ $rules = append $rules (dict "apiGroups" (list "") "resources" (list "events") "verbs" (list "create")) }}{{ end }}
+{{- end }}
 apiVersion: v1
 kind: Secret
 metadata:

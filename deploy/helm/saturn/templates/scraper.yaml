@@ -7,7 +7,14 @@
 {{- $rules := list (dict "apiGroups" (list "") "resources" (list "nodes" "pods" "services") "verbs" $read) (dict "apiGroups" (list "discovery.k8s.io") "resources" (list "endpointslices") "verbs" $read) (dict "nonResourceURLs" (list "/metrics") "verbs" (list "get")) }}
 {{- with $monitoring.monitors }}
 {{- if .enabled }}
-{{- $rules = append $rules (dict "apiGroups" (list "monitoring.coreos.com") "resources" (list "servicemonitors" "podmonitors") "verbs" (list "list")) }}
+{{- $rules = append $rules (dict "apiGroups" (list "monitoring.coreos.com") "resources" (list "servicemonitors" "podmonitors" "probes" "scrapeconfigs" "alertmanagerconfigs") "verbs" (list "list")) }}
+{{- $rules = append $rules (dict "apiGroups" (list "") "resources" (list "events") "verbs" (list "create")) }}
+{{- if or .probes .scrapeConfigs }}{{ $rules = append $rules (dict "apiGroups" (list "networking.k8s.io") "resources" (list "ingresses") "verbs" $read) }}{{ end }}
+{{- if .scrapeConfigs }}{{ $rules = append $rules (dict "apiGroups" (list "") "resources" (list "endpoints") "verbs" $read) }}{{ end }}
+{{- if $monitoring.trustedNamespaces }}
+{{- $rules = append $rules (dict "apiGroups" (list "") "resources" (list "nodes/metrics") "verbs" (list "get")) }}
+{{- $rules = append $rules (dict "nonResourceURLs" (list "/metrics/slis") "verbs" (list "get")) }}
+{{- end }}
 {{- if .readSecrets }}{{ $rules = append $rules (dict "apiGroups" (list "") "resources" (list "secrets" "configmaps") "verbs" (list "get")) }}{{ end }}
 {{- end }}
 {{- end }}
@@ -44,7 +51,8 @@ spec:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $name }}
+  {{- /* Kubernetes cannot add claims to a StatefulSet, or remove them. */}}
+  name: {{ $name }}{{ if $monitoring.spool.size }}-pv{{ end }}
   labels: {{- include "saturn.labels" . | nindent 4 }}
 spec:
   replicas: {{ $monitoring.replicas }}
@@ -70,6 +78,10 @@ spec:
           env:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            {{- if $monitoring.spool.size }}
+            - name: POD_INDEX
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
+            {{- end }}
             {{- with .Values.agent.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -80,5 +92,16 @@ spec:
             - {name: spool, mountPath: /var/lib/saturn-agent}
       volumes:
         {{- include "saturn.agentVolume" (list . $name) | nindent 8 }}
+        {{- if not $monitoring.spool.size }}
         - {name: spool, emptyDir: {}}
+        {{- else }}
+  volumeClaimTemplates:
+    - metadata: {name: spool}
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with $monitoring.spool.class }}
+        storageClassName: {{ . }}
+        {{- end }}
+        resources: {requests: {storage: {{ $monitoring.spool.size }}}}
+        {{- end }}
 {{- end }}
