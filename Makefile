@@ -170,10 +170,10 @@ upgrade: build test-deps test-binaries $(or $(OLD),$(LAST_RELEASE)) ### test a r
 
 # Needs version 1 of control groups.
 .PHONY: test-kubernetes
-test-kubernetes: system-deps test-binaries $(RELEASES)/0.2.0/bin/saturn ### test the chart on a Kubernetes cluster with three kubelets (root)
+test-kubernetes: system-deps test-binaries $(LAST_RELEASE) ### test the chart on a Kubernetes cluster with three kubelets (root; SUITES)
 	@xtask/install-deps.sh kubernetes
 	KUBERNETES_TOOLS=$(HOME)/.cache/saturn/cluster-tools chaos-tests/kubernetes/cluster.sh \
-		$(CARGO_TARGET_DIR)/debug/saturn-kubernetes $(CARGO_TARGET_DIR)/debug $(RELEASES)/0.2.0/bin
+		$(CARGO_TARGET_DIR)/debug/saturn-kubernetes $(CARGO_TARGET_DIR)/debug $(dir $(LAST_RELEASE)) $(SUITES)
 
 .PHONY: lint-workflows
 lint-workflows: ### check the workflows with actionlint

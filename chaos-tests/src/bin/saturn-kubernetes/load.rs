@@ -24,6 +24,8 @@ struct History {
     acknowledged: BTreeSet<i64>,
     /// The number of requests that a sender would retry.
     retried: usize,
+    /// The number of those for which a shard had no quorum.
+    without_quorum: usize,
     /// The responses after which a sender would drop its samples.
     dropped: Vec<String>,
 }
@@ -64,6 +66,13 @@ impl Load {
                 .map(drop))
         })
         .await
+    }
+
+    /// Each request has series of all shards.
+    pub(crate) fn check_quorum_kept(&self) -> Result<()> {
+        let failed = self.history.lock().without_quorum;
+        ensure!(failed == 0, "{failed} writes found a shard without a quorum");
+        Ok(())
     }
 
     pub(crate) async fn check_stored(&self) -> Result<()> {
@@ -118,7 +127,13 @@ async fn write(client: reqwest::Client, authority: String, history: Arc<Mutex<Hi
                 let text = format!("{}: {:?}", response.status(), response.text().await);
                 history.lock().dropped.push(text);
             }
-            _ => history.lock().retried += 1,
+            Ok(response) => {
+                let text = response.text().await.unwrap_or_default();
+                let mut history = history.lock();
+                history.retried += 1;
+                history.without_quorum += usize::from(text.contains("err-saturn-write-quorum"));
+            }
+            Err(_) => history.lock().retried += 1,
         }
         tokio::time::sleep(PAUSE).await;
     }

@@ -3,52 +3,74 @@
 
 mod load;
 mod monitoring;
+mod outages;
 mod release;
+mod rollouts;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use load::Load;
 use release::{CHART, Release, shell, step, until};
-
-/// The commit of version 0.2.0.
-const OLD_RELEASE: &str = "921fff0";
 
 #[derive(Parser)]
 struct Options {
     /// The directory with the three programs of this version.
     new: PathBuf,
-    /// The directory with those of version 0.2.0.
+    /// The directory with those of the last release.
     old: PathBuf,
+    /// The suites to run. The default is all.
+    suites: Vec<Suite>,
+}
+
+#[derive(Clone, Copy, PartialEq, ValueEnum)]
+enum Suite {
+    Growth,
+    Rollouts,
+    Lifecycle,
+}
+
+/// Builds the images `new` and `old`, and `bad`, whose server passes the hook's checks but does not start.
+fn import_images(new: &Path, old: &Path) -> Result<()> {
+    let script = r#"
+        cp --archive --link $CLUSTER_DIR/new $CLUSTER_DIR/bad
+        rm $CLUSTER_DIR/bad/bin/saturn
+        cp "$(command -v busybox)" $CLUSTER_DIR/bad/bin/sh
+        printf '#!/bin/sh\ncase "$*" in *check*) ;; *) exit 1 ;; esac\n' > $CLUSTER_DIR/bad/bin/saturn
+        chmod 755 $CLUSTER_DIR/bad/bin/saturn
+        for tag in new old bad; do
+            chaos-tests/kubernetes/image.sh localhost/saturn:$tag $CLUSTER_DIR/$tag '["/bin/saturn"]' > $CLUSTER_DIR/$tag.tar
+            for node in 1 2 3; do $CLUSTER_NODE run $node ctr --namespace=k8s.io images import - < $CLUSTER_DIR/$tag.tar; done
+        done"#;
+    for (tag, programs) in [("new", new), ("old", old)] {
+        shell(&format!("deploy/image/rootfs.sh {} $CLUSTER_DIR/{tag}", programs.display()))?;
+    }
+    shell(script).map(drop)
 }
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let Options { new, old } = Options::parse();
-    for (tag, programs) in [("new", &new), ("old", &old)] {
-        shell(&format!(
-            "deploy/image/rootfs.sh {} $CLUSTER_DIR/{tag}
-             chaos-tests/kubernetes/image.sh localhost/saturn:{tag} $CLUSTER_DIR/{tag} '[\"/bin/saturn\"]' > $CLUSTER_DIR/{tag}.tar
-             for node in 1 2 3; do $CLUSTER_NODE run $node ctr --namespace=k8s.io images import - < $CLUSTER_DIR/{tag}.tar; done",
-            programs.display()
-        ))?;
+    let Options { new, old, suites } = Options::parse();
+    import_images(&new, &old)?;
+
+    // The last suite removes a host.
+    for suite in Suite::value_variants().iter().filter(|suite| suites.is_empty() || suites.contains(suite)) {
+        let outcome = match suite {
+            Suite::Growth => growth(&Release::new("small")?).await,
+            Suite::Rollouts => rollouts::run(&Release::new("rollouts")?).await,
+            Suite::Lifecycle => lifecycle(&Release::new("metrics")?).await,
+        };
+        outcome.inspect_err(|_| release::save_diagnostics())?;
     }
-    let outcome = async {
-        growth(&Release::new("small")?).await?;
-        lifecycle(&Release::new("metrics")?).await
-    };
-    outcome.await.inspect_err(|_| release::save_diagnostics())?;
     step("all steps passed");
     Ok(())
 }
 
-/// Takes a release of version 0.2.0 with TLS through an upgrade, scaling and failures.
+/// Takes the last release with TLS through an upgrade, scaling and failures.
 async fn lifecycle(release: &Release) -> Result<()> {
-    step("install version 0.2.0");
-    shell(&format!("git archive {OLD_RELEASE} {CHART} | tar --extract --directory=$CLUSTER_DIR"))?;
-    release.install(&format!("$CLUSTER_DIR/{CHART}"), "--set=image.tag=old,tls.secret=tls")?;
+    release.install_last_release("--set=tls.secret=tls")?;
     let key = release.saturnctl("key create load --scope write --scope read --tenant load")?;
     let load = Load::start(release, "https", &key)?;
 
@@ -65,7 +87,7 @@ async fn lifecycle(release: &Release) -> Result<()> {
         ("config.memory.maxx=1", "maxx"),
         ("agent.config.agent.intervall=1s", "intervall"),
         ("shards=8", "shards is 8"),
-        ("storage.size=60Gi", "storage.size"),
+        ("storage.class=other", "storage.class"),
     ] {
         release.check_rejected(value, named)?;
     }
@@ -78,6 +100,8 @@ async fn lifecycle(release: &Release) -> Result<()> {
 
     step("monitor the cluster");
     monitoring::check(release).await?;
+    step("give each namespace its own tenant");
+    monitoring::check_namespace_tenants(release).await?;
 
     step("crash a host");
     shell("$CLUSTER_NODE crash 3; kubectl wait node/node-3 --for=condition=Ready=Unknown --timeout=3m")?;

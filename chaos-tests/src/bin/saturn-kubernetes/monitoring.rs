@@ -72,6 +72,32 @@ pub(crate) async fn check(release: &Release) -> Result<()> {
     .await
 }
 
+/// Enables a tenant for each namespace, the remaining kinds of objects, and volumes for the spools.
+pub(crate) async fn check_namespace_tenants(release: &Release) -> Result<()> {
+    shell("kubectl create --filename=chaos-tests/kubernetes/teams.yaml")?;
+    release.upgrade("--values=chaos-tests/kubernetes/teams-values.yaml")?;
+
+    for (command, expected) in [
+        (r#"query --tenant=ns-shop 'up{job="scrapeConfig/shop/till"} == 1'"#, "scrapeConfig/shop/till"),
+        (r#"query --tenant=ns-shop 'till_orders{job="probe/shop/till"}'"#, "example.com"),
+        (r#"query --tenant='~ns-*' 'container_memory_working_set_bytes{namespace="shop"}'"#, "ns-shop"),
+        (r#"query --tenant='~*' 'up{job="kubernetes", endpoint="https"} == 1'"#, "ns-default"),
+        ("rules get --tenant=ns-shop", "TillIsBusy"),
+        ("rules get --tenant=kubernetes", "~ns-*"),
+        ("dashboard ls --tenant=ns-shop", "Orders"),
+    ] {
+        until(command, async || Ok(release.saturnctl(command)?.contains(expected).then_some(()))).await?;
+    }
+
+    for expected in
+        ["bearerTokenFile needs", "does not support AlertmanagerConfig", "PrometheusRule shop/broken"]
+    {
+        let events = || shell("kubectl get events --namespace=shop --field-selector=type=Warning");
+        until(expected, async || Ok(events()?.contains(expected).then_some(()))).await?;
+    }
+    release.kubectl("get pvc spool-saturn-scraper-pv-0").map(drop)
+}
+
 /// Waits for the webhook about an alert. Saturn retries it until this listens.
 async fn receive(name: &str) -> Result<Value> {
     let listener = TcpListener::bind(RECEIVER).await?;

@@ -13,6 +13,8 @@ use saturn_proto::report::RingReport;
 use crate::load::Load;
 
 pub(crate) const CHART: &str = "deploy/helm/saturn";
+/// The commit of version 0.3.0.
+const LAST_RELEASE: &str = "9b81a4c";
 /// Values that let all pods fit on a small machine.
 const SMALL: &str = "--set=image.repository=localhost/saturn,shards=16,shutdownDelaySeconds=2,\
                      resources.requests.cpu=100m,resources.requests.memory=256Mi";
@@ -71,6 +73,16 @@ impl Release {
         self.helm(&format!("install saturn {chart} --wait --timeout=10m {SMALL} {values}")).map(drop)
     }
 
+    pub(crate) fn install_last_release(&self, values: &str) -> Result<()> {
+        step("install the last release");
+        shell(&format!("git archive {LAST_RELEASE} {CHART} | tar --extract --directory=$CLUSTER_DIR"))?;
+        self.install(&format!("$CLUSTER_DIR/{CHART}"), &format!("--set=image.tag=old {values}"))
+    }
+
+    pub(crate) fn namespace(&self) -> &str {
+        self.namespace
+    }
+
     pub(crate) fn upgrade(&self, values: &str) -> Result<()> {
         self.helm(&format!("upgrade saturn {CHART} --reuse-values --wait --timeout=10m {values}")).map(drop)
     }
@@ -126,7 +138,8 @@ impl Release {
     /// succeed, and all acknowledged samples must be there.
     pub(crate) async fn check(&self, load: &Load, members: usize) -> Result<()> {
         until("the cluster has settled", async || {
-            let ring = self.ring()?;
+            let mut ring = self.ring()?;
+            ring.members.retain(|member| member.standing != "frontend");
             let is_settled = ring.moves_planned == Some(0) && ring.moves_under_way == 0;
             let are_active =
                 ring.members.iter().all(|member| member.standing == "active" && member.state == "alive");

@@ -1,0 +1,7 @@
+# Gives each namespace its own tenant.
+monitoring:
+  namespaceTenantPrefix: ns-
+  trustedNamespaces: [metrics]
+  monitors: {probes: true, scrapeConfigs: true}
+  dashboards: {enabled: true}
+  spool: {size: 1Gi}
