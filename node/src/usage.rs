@@ -180,6 +180,7 @@ impl UsageRecorder {
             tenants: vec![usage_tenant()],
             limits: Limits::default(),
             is_pattern: false,
+            merges_tenants: false,
             is_critical: false,
             caller: "usage".into(),
             counts_as_usage: true,

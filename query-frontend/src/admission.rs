@@ -21,6 +21,8 @@ pub struct QueryContext {
     pub tenants: Vec<TenantId>,
     /// Whether a pattern has selected them.
     pub is_pattern: bool,
+    /// Whether their series get no label for their tenant. Queries across regions do not support that.
+    pub merges_tenants: bool,
     /// The limits that apply to these tenants.
     pub limits: Limits,
     /// Whether the request goes ahead of other queued requests.
@@ -40,6 +42,7 @@ impl QueryContext {
         Self {
             tenants: tenants.iter().map(|tenant| tenant.id.clone()).collect(),
             is_pattern: tenants.is_pattern(),
+            merges_tenants: false,
             limits: limits.reduce(|all, limits| all.strictest(&limits)).unwrap_or_default(),
             is_critical: tenants.is_critical(),
             caller: tenants.caller().to_owned(),
@@ -50,7 +53,7 @@ impl QueryContext {
 
     /// Whether series get the label that names their tenant.
     pub(crate) fn is_federated(&self) -> bool {
-        self.tenants.len() > 1 || self.is_pattern
+        (self.tenants.len() > 1 || self.is_pattern) && !self.merges_tenants
     }
 
     /// Fails if a pattern has selected the tenants: other regions may have further ones.
@@ -65,6 +68,7 @@ impl QueryContext {
         Self {
             tenants,
             is_pattern: false,
+            merges_tenants: false,
             limits,
             is_critical: false,
             caller: String::new(),
@@ -153,6 +157,7 @@ mod tests {
             tenants,
             limits: Limits::default(),
             is_pattern: false,
+            merges_tenants: false,
             is_critical: false,
             caller: String::new(),
             counts_as_usage: true,

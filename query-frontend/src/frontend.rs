@@ -563,6 +563,7 @@ mod tests {
                 tenants,
                 limits: Limits::default(),
                 is_pattern: false,
+                merges_tenants: false,
                 is_critical: false,
                 caller: String::new(),
                 counts_as_usage: true,

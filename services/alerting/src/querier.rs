@@ -88,6 +88,9 @@ impl Querier {
         if !group.source_regions.is_empty() && tenants.iter().any(TenantSelector::is_pattern) {
             return Err("source_tenants: a pattern cannot be combined with source_regions".to_owned());
         }
+        if group.merge_tenants && !group.source_regions.is_empty() {
+            return Err("merge_tenants cannot be combined with source_regions".to_owned());
+        }
         let regions = self.view.regions.select(group.source_regions.iter().map(String::as_str));
         Ok((tenants, regions.map_err(|reason| format!("source_regions: {reason}"))?))
     }
@@ -126,10 +129,19 @@ impl Querier {
         // Rules go ahead of dashboards in the query queue, because a missed alert is worse than a slow graph.
         let is_critical = !query.is_background && query.caller.is_none_or(Caller::is_critical);
         let caller = query.caller.map_or("rules", |caller| &caller.name).to_owned();
+        let mut context = QueryContext::of_request(
+            &Tenants::forwarded(sources, caller, is_critical).with_pattern(is_pattern),
+        );
+        context.merges_tenants = query.sources.is_some_and(|group| group.merge_tenants);
+        // Otherwise, restricting one team would break the alerts about all teams.
+        if is_pattern {
+            let own = QueryContext::of_tenant(&tenant);
+            context.limits = own.limits;
+            context.blocked_queries = own.blocked_queries;
+        }
+
         let request = QueryRequest {
-            context: QueryContext::of_request(
-                &Tenants::forwarded(sources, caller, is_critical).with_pattern(is_pattern),
-            ),
+            context,
             text: query.text.to_owned(),
             time: query.time,
             timeout: None,

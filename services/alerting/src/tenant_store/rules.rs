@@ -67,6 +67,18 @@ impl TenantStore {
                         remove the key";
             return Err(RequestError::rejected(400, text.to_owned()));
         }
+        let can_merge = || {
+            self.context
+                .client
+                .state
+                .cluster()
+                .is_ok_and(|cluster| cluster.require_tenant_directory("").is_ok())
+        };
+        if group.merge_tenants && !can_merge() {
+            let text = "merge_tenants requires that all nodes are upgraded (err-saturn-upgrade-incomplete)";
+            return Err(RequestError::rejected(400, text));
+        }
+
         let group_key = (namespace.to_owned(), group.name);
         let old = state.rules.get(&group_key).and_then(|document| document.text.as_deref());
         let live = state.rules.values().filter(|document| document.text.is_some()).count();

@@ -30,6 +30,9 @@ pub struct RuleGroup {
     /// The tenants whose data the rules query (a Mimir option); empty for the group's own tenant.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub source_tenants: Vec<String>,
+    /// Whether the series of those tenants are read as if they were in one, without a label for their tenant.
+    #[serde(skip_serializing_if = "is_false")]
+    pub merge_tenants: bool,
     /// The regions whose data the rules query, or `*` for all; empty for a local query.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub source_regions: Vec<String>,

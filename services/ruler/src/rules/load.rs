@@ -21,7 +21,7 @@ const RULE_BYTES: usize = 2 << 10;
 /// Names in errors are shortened to this number of characters, because each error repeats them.
 const NAME_CHARS_MAX: usize = 200;
 
-const GROUP_KEYS: [&str; 11] = [
+const GROUP_KEYS: [&str; 12] = [
     "name",
     "interval",
     "query_offset",
@@ -29,6 +29,7 @@ const GROUP_KEYS: [&str; 11] = [
     "labels",
     "rules",
     "source_tenants",
+    "merge_tenants",
     "source_regions",
     "align_evaluation_time_on_interval",
     "evaluation_delay",
@@ -301,6 +302,7 @@ impl Decoder {
                     group.source_tenants =
                         self.list(value).iter().map(|tenant| self.string(tenant)).collect();
                 }
+                "merge_tenants" => group.merge_tenants = self.flag(value),
                 "source_regions" => {
                     group.source_regions =
                         self.list(value).iter().map(|region| self.string(region)).collect();
