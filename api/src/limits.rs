@@ -225,9 +225,10 @@ impl Limiter {
         self.metrics.take_usage()
     }
 
-    /// Counts new series of a tenant that a limit rejected.
+    /// Counts new series that a limit rejected. They belong to `tenant` unless they name another.
     pub fn count_rejected_series(&self, tenant: &TenantId, rejected: &[RejectedNewSeries]) {
         for rejected in rejected {
+            let tenant = rejected.tenant.as_ref().unwrap_or(tenant);
             self.metrics.count_rejected_samples(tenant, &rejected.limit, rejected.samples as u64);
         }
     }

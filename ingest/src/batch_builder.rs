@@ -13,6 +13,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use foldhash::HashMap;
 use saturn_cluster::Coordinator;
 use saturn_formats::decoders::{DecodeNotes, WrongUnit};
 use saturn_formats::prometheus::remote_write::SeriesContents;
@@ -78,6 +79,9 @@ pub(crate) struct WriteSummary {
     /// The number of `samples` that went to aggregation rules instead of the storage.
     #[serde(skip)]
     pub(crate) aggregated: usize,
+    /// The number of `samples` of each tenant, if several have shared the write.
+    #[serde(skip)]
+    pub(crate) samples_by_tenant: HashMap<TenantId, usize>,
 }
 
 impl WriteSummary {
@@ -92,7 +96,10 @@ impl WriteSummary {
 
     /// Accounts for new series that the replicas rejected.
     fn reject_new_series(&mut self, rejected: &RejectedNewSeries) {
-        let RejectedNewSeries { series, samples, example, reason, limit } = rejected;
+        let RejectedNewSeries { tenant, series, samples, example, reason, limit } = rejected;
+        if let Some(own) = tenant.as_ref().and_then(|tenant| self.samples_by_tenant.get_mut(tenant)) {
+            *own = own.saturating_sub(*samples);
+        }
         self.samples = self.samples.saturating_sub(*samples);
         self.rejects.series += series;
         self.rejects.samples += samples;
@@ -154,12 +161,11 @@ pub(crate) struct BatchBuilder<'a> {
     tenant: &'a TenantId,
     limits: &'a Limits,
     fingerprints: RequestFingerprints<'a>,
-    writes: ShardWrites<'a>,
+    shards: &'a WriteShards,
+    writes: ShardWrites,
     /// The accepted range of timestamps.
     timestamps: RangeInclusive<i64>,
     now_ms: i64,
-    /// The number of accepted series.
-    series: u32,
     /// Bytes of all labels that were hashed.
     label_bytes: usize,
     written: WriteSummary,
@@ -179,16 +185,9 @@ impl Batches {
         latest.max().copied().map(TimestampMs)
     }
 
-    /// The time of the earliest sample.
-    pub(crate) fn oldest(&self) -> Option<TimestampMs> {
-        let earliest = self.shards.iter().filter_map(|write| write.batch.timestamps.iter().min());
-        earliest.min().copied().map(TimestampMs)
-    }
-
-    /// The number of samples before a time.
-    pub(crate) fn older_than(&self, time_ms: i64) -> usize {
-        let timestamps = self.shards.iter().flat_map(|write| &write.batch.timestamps);
-        timestamps.filter(|timestamp| **timestamp < time_ms).count()
+    /// Whether each series has its own tenant.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.shards.iter().any(|write| write.batch.is_shared())
     }
 
     /// Writes each batch to the quorum of its shard. `labels` finds the series by their numbers, in the order
@@ -205,16 +204,32 @@ impl Batches {
         if self.shards.is_empty() {
             return Ok((self.written, Vec::new()));
         }
+        if self.is_shared() {
+            self.count_by_tenant();
+        }
+
         let rejected = coordinator.write(self.shards, labels).await?;
         rejected.iter().for_each(|rejected| self.written.reject_new_series(rejected));
         Ok((self.written, rejected))
     }
+
+    fn count_by_tenant(&mut self) {
+        let counts = &mut self.written.samples_by_tenant;
+        for write in &self.shards {
+            write.batch.visit_timestamps(|tenant, timestamps| match counts.get_mut(tenant) {
+                Some(count) => *count += timestamps.len(),
+                None => _ = counts.insert(tenant.clone(), timestamps.len()),
+            });
+        }
+    }
 }
 
 /// The batches of a request, each with the numbers of its series in the request.
-struct ShardWrites<'a> {
-    tenant: &'a TenantId,
-    shards: &'a WriteShards,
+pub(crate) struct ShardWrites {
+    tenant: TenantId,
+    is_shared: bool,
+    /// The number of accepted series.
+    series: u32,
     /// The expected number of series per shard, for preallocation.
     series_of_shard: usize,
     /// The index in `batches` of each shard.
@@ -222,11 +237,35 @@ struct ShardWrites<'a> {
     batches: Vec<(ShardBatch, Vec<u32>)>,
 }
 
-impl ShardWrites<'_> {
+impl ShardWrites {
+    fn new(tenant: &Tenant, latest_ms: i64, request_bytes: usize) -> Self {
+        Self {
+            tenant: tenant.id.clone(),
+            is_shared: false,
+            series: 0,
+            series_of_shard: request_bytes / SERIES_BYTES / tenant.write_shards.at(latest_ms).len() + 1,
+            index_of_shard: Vec::new(),
+            batches: Vec::new(),
+        }
+    }
+
+    /// Batches that the builders of several tenants fill in turn. `sender` is the tenant of the request.
+    pub(crate) fn shared(sender: &Tenant, latest_ms: i64, request_bytes: usize) -> Self {
+        Self { is_shared: true, ..Self::new(sender, latest_ms, request_bytes) }
+    }
+
+    pub(crate) fn finish(self, written: WriteSummary) -> Batches {
+        let into_write = |(batch, series)| ShardWrite { batch: Arc::new(batch), series };
+        Batches { shards: self.batches.into_iter().map(into_write).collect(), written }
+    }
+
     fn index_of(&mut self, shard: ShardId) -> usize {
         *self.index_of_shard[usize::from(shard.0)].get_or_insert_with(|| {
             let mut batch = ShardBatch::new(self.tenant.clone(), shard);
             batch.reserve(self.series_of_shard);
+            if self.is_shared {
+                batch.series_tenants.reserve(self.series_of_shard);
+            }
             self.batches.push((batch, Vec::with_capacity(self.series_of_shard)));
             self.batches.len() - 1
         })
@@ -236,7 +275,9 @@ impl ShardWrites<'_> {
 /// The current series. It is added to the batch of a shard with its first valid sample, histogram or exemplar
 /// for that shard. Its samples go to several shards if they belong to different shard generations.
 struct CurrentSeries<'a, 'b> {
-    writes: &'b mut ShardWrites<'a>,
+    tenant: &'a TenantId,
+    shards: &'a WriteShards,
+    writes: &'b mut ShardWrites,
     fingerprint: Fingerprint,
     /// The number of the series in the request.
     index: u32,
@@ -250,13 +291,16 @@ impl CurrentSeries<'_, '_> {
         if let Some((_, at)) = self.last.filter(|(times, _)| times.contains(&time.0)) {
             return &mut self.writes.batches[at].0;
         }
-        let (times, shards) = self.writes.shards.generation_at(time.0);
+        let (times, shards) = self.shards.generation_at(time.0);
         let at = self.writes.index_of(shards.shard_of(self.fingerprint));
         self.last = Some((times, at));
         let (batch, members) = &mut self.writes.batches[at];
         if members.last() != Some(&self.index) {
             batch.push_series(self.fingerprint);
             members.push(self.index);
+            if self.writes.is_shared {
+                batch.series_tenants.push(self.tenant.clone());
+            }
         }
         batch
     }
@@ -270,21 +314,26 @@ impl<'a> BatchBuilder<'a> {
         latest_ms: i64,
         request_bytes: usize,
     ) -> Self {
-        let (limits, shards) = (&tenant.limits, &tenant.write_shards);
+        Self::resume(tenant, cache, latest_ms, ShardWrites::new(tenant, latest_ms, request_bytes))
+    }
+
+    /// Creates a builder that adds a tenant's series to these batches.
+    pub(crate) fn resume(
+        tenant: &'a Tenant,
+        cache: &'a TenantFingerprints,
+        latest_ms: i64,
+        mut writes: ShardWrites,
+    ) -> Self {
+        let shards = usize::from(tenant.write_shards.at(i64::MAX).cluster_shards());
+        writes.index_of_shard.resize(shards.max(writes.index_of_shard.len()), None);
         Self {
             tenant: &tenant.id,
-            limits,
+            limits: &tenant.limits,
+            shards: &tenant.write_shards,
             fingerprints: cache.for_request(),
-            timestamps: allowed_times(limits, latest_ms),
+            timestamps: allowed_times(&tenant.limits, latest_ms),
             now_ms: latest_ms,
-            writes: ShardWrites {
-                tenant: &tenant.id,
-                shards,
-                series_of_shard: request_bytes / SERIES_BYTES / shards.at(latest_ms).len() + 1,
-                index_of_shard: vec![None; usize::from(shards.at(i64::MAX).cluster_shards())],
-                batches: Vec::new(),
-            },
-            series: 0,
+            writes,
             label_bytes: 0,
             written: WriteSummary::default(),
             encoded: String::new(),
@@ -298,9 +347,14 @@ impl<'a> BatchBuilder<'a> {
 
     /// Returns the batches.
     pub(crate) fn finish(self) -> Batches {
+        let (writes, written) = self.suspend();
+        writes.finish(written)
+    }
+
+    /// Returns the batches for the builder of the next tenant, and the summary of this one.
+    pub(crate) fn suspend(self) -> (ShardWrites, WriteSummary) {
         self.fingerprints.finish();
-        let into_write = |(batch, series)| ShardWrite { batch: Arc::new(batch), series };
-        Batches { shards: self.writes.batches.into_iter().map(into_write).collect(), written: self.written }
+        (self.writes, self.written)
     }
 
     /// Like [`Self::add`], but returns `None` and adds nothing unless the series' fingerprint is cached.
@@ -338,8 +392,14 @@ impl<'a> BatchBuilder<'a> {
 
     /// Adds the series' valid samples to the batch of its shard.
     fn admit(&mut self, series: &impl DecodedSeries, fingerprint: Fingerprint) -> Result<bool, WireError> {
-        let mut current =
-            CurrentSeries { writes: &mut self.writes, fingerprint, index: self.series, last: None };
+        let mut current = CurrentSeries {
+            tenant: self.tenant,
+            shards: self.shards,
+            index: self.writes.series,
+            writes: &mut self.writes,
+            fingerprint,
+            last: None,
+        };
         let mut out_of_range: Option<(TimestampMs, usize)> = None;
         let mut invalid: Option<(InvalidHistogram, usize)> = None;
         let (range, now_ms) = (&self.timestamps, self.now_ms);
@@ -377,7 +437,7 @@ impl<'a> BatchBuilder<'a> {
             })?;
         }
         let is_started = current.last.is_some();
-        self.series += u32::from(is_started);
+        self.writes.series += u32::from(is_started);
         if out_of_range.is_some() || invalid.is_some() {
             let mut labels = Vec::new();
             series.labels_into(&mut labels)?;
@@ -428,7 +488,7 @@ impl<'a> BatchBuilder<'a> {
             return;
         }
         let fingerprint = ShardBatch::fingerprint_of_metric(self.tenant, &metadata.metric);
-        let write = self.writes.index_of(self.writes.shards.at(self.now_ms).shard_of(fingerprint));
+        let write = self.writes.index_of(self.shards.at(self.now_ms).shard_of(fingerprint));
         self.writes.batches[write].0.metadata.push(metadata);
         self.written.metadata += 1;
     }
@@ -508,6 +568,13 @@ impl Rejections {
         if self.messages.len() < REJECTS_NAMED_MAX {
             self.messages.push(text());
             self.named += 1;
+        }
+    }
+
+    /// Begins each message with the tenant that it concerns.
+    pub(crate) fn name_tenant(&mut self, tenant: &TenantId) {
+        for message in &mut self.messages {
+            *message = format!("tenant {tenant}: {message}");
         }
     }
 

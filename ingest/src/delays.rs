@@ -32,6 +32,13 @@ struct TenantLabel {
     tenant: String,
 }
 
+/// The samples of one tenant in a request.
+struct Arrival {
+    oldest_ms: i64,
+    /// The number of those that are too late for rules.
+    late: usize,
+}
+
 /// The ingestion delays that this node has observed.
 pub struct IngestDelays {
     /// The start of the current period, and the histograms of the current and the previous period.
@@ -72,22 +79,39 @@ impl IngestDelays {
         self.backlogs.lock().clone()
     }
 
-    /// Records the delay of a write request.
-    pub(crate) fn observe(&self, tenant: &TenantId, batches: &Batches, now_ms: i64) {
-        let Some(oldest) = batches.oldest() else { return };
-        if oldest.0 < self.outage_end_ms.load(Ordering::Relaxed)
+    /// Records the delay of a write request for each of its tenants.
+    pub(crate) fn observe(&self, batches: &Batches, now_ms: i64) {
+        let late_before_ms = now_ms - WAIT_SECONDS_MAX as i64 * 1000;
+        let mut arrivals = foldhash::HashMap::default();
+        for write in &batches.shards {
+            write.batch.visit_timestamps(|tenant, timestamps| {
+                let Some(oldest_ms) = timestamps.iter().copied().min() else { return };
+                let arrival = arrivals.entry(tenant).or_insert(Arrival { oldest_ms, late: 0 });
+                arrival.oldest_ms = arrival.oldest_ms.min(oldest_ms);
+                if oldest_ms < late_before_ms {
+                    arrival.late += timestamps.iter().filter(|time_ms| **time_ms < late_before_ms).count();
+                }
+            });
+        }
+
+        for (tenant, arrival) in arrivals {
+            self.observe_tenant(tenant, arrival, now_ms);
+        }
+    }
+
+    fn observe_tenant(&self, tenant: &TenantId, Arrival { oldest_ms, late }: Arrival, now_ms: i64) {
+        if oldest_ms < self.outage_end_ms.load(Ordering::Relaxed)
             && now_ms < self.backlog_until_ms.load(Ordering::Relaxed)
         {
             self.backlogs.lock().insert(tenant.clone(), now_ms);
             return;
         }
-        let age_ms = now_ms.saturating_sub(oldest.0);
+        let age_ms = now_ms.saturating_sub(oldest_ms);
         if age_ms > BACKFILL_AGE_MS {
             return;
         }
         let seconds = usize::try_from(age_ms / 1000).unwrap_or(0);
         if seconds >= WAIT_SECONDS_MAX {
-            let late = batches.older_than(now_ms - WAIT_SECONDS_MAX as i64 * 1000);
             self.late.get_or_create(&TenantLabel { tenant: tenant.to_string() }).inc_by(late as u64);
         }
         let mut counted = self.counted.lock();

@@ -19,7 +19,7 @@ use saturn_replication::{LabelSource, ShardWrite};
 pub(crate) use self::offers::elections;
 use self::offers::{Decisions, decide};
 use self::replicas::Replicas;
-use self::selection::{CompressedLabels, select};
+use self::selection::{CompressedLabels, remove_tenants, select};
 use crate::batch_builder::{Batches, WriteSummary};
 use crate::error::IngestError;
 use crate::leader_state::coverage::Verdict;
@@ -98,20 +98,25 @@ impl Deferred {
             return;
         };
         let deferred = Self { shards, labels, replicas, arrived: Instant::now(), _memory: memory };
-        let timeout = writer.settings.ha_pairs.failover_timeout;
-        ingest.workers.spawn(deferred.run(ingest.clone(), writer.tenant.id.clone(), timeout));
+        let timeout = writer.sender_settings.ha_pairs.failover_timeout;
+        let sender = writer.sender.id.clone();
+        ingest.workers.spawn(deferred.run(ingest.clone(), sender, writer.tenant.id.clone(), timeout));
     }
 
-    async fn run(mut self, ingest: Ingest, tenant: TenantId, timeout: Duration) {
+    async fn run(mut self, ingest: Ingest, sender: TenantId, tenant: TenantId, timeout: Duration) {
         let mut pause = timeout / 30;
         while !self.shards.is_empty() && self.arrived.elapsed() < DEFERRED_MAX + timeout {
             tokio::time::sleep(pause).await;
             pause = (pause * 3).min(timeout / 4);
-            match TenantWriter::new(&ingest, &tenant) {
-                Ok(writer) if writer.is_closed() => return,
+
+            let writer = TenantWriter::new(&ingest, &sender).and_then(|writer| writer.for_tenant(&tenant));
+            let Ok(writer) = writer else { continue };
+            remove_tenants(&mut self.shards, |tenant| {
+                writer.for_tenant(tenant).is_ok_and(|own| own.is_closed())
+            });
+            if !self.shards.is_empty() {
                 // After an error, the same samples are offered again.
-                Ok(writer) => _ = self.offer(&writer).await,
-                Err(_) => {}
+                _ = self.offer(&writer).await;
             }
         }
         ingest.metrics.ha_unchecked_samples.inc_by(summarize(&self.shards).samples as u64);

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use saturn_formats::decoders::{Point, Points, Temporality, WrongUnit};
-use saturn_formats::prometheus::relabel::{LabelMap, relabel};
+use saturn_formats::prometheus::relabel::{LabelMap, RelabelRule, relabel};
 use saturn_model::{append_label_pair, decode_label_pairs};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::batch_builder::{WriteSummary, allowed_times};
-use super::writer::TenantWriter;
+use super::writer::{Share, TenantWriter};
 use crate::error::IngestError;
 use crate::ha_tracker::replicas::{Replicas, ha_labels};
 use crate::leader_state::total::DeltaSource;
@@ -29,6 +29,23 @@ pub(crate) async fn write(
         None => (Arc::clone(sent), Replicas::default()),
     };
     write_relabeled(writer, (&points, replicas), sent.iter().len(), source).await
+}
+
+/// Stores some points for several tenants, without relabeling. None of them may be a delta.
+pub(crate) async fn write_shared(
+    writer: &TenantWriter,
+    sent: &Arc<Points>,
+    shares: &[Share<'_, usize>],
+) -> Result<WriteSummary, IngestError> {
+    // Without rules, the points keep their indexes.
+    let (points, mut replicas) = match relabeled_by(writer, sent, &[])? {
+        Some((points, replicas)) => (Arc::new(points), replicas),
+        None => (Arc::clone(sent), Replicas::default()),
+    };
+
+    let (batches, labels) = writer.build_shared_points(&points, shares)?;
+    replicas.keep(labels.indexes.iter().copied());
+    ha_tracker::write(writer, batches, Arc::new(labels), replicas).await
 }
 
 /// Stores the points that remain of `sent` points after relabeling. `replicas` has the sender of each.
@@ -93,7 +110,15 @@ pub(crate) fn relabeled(
     writer: &TenantWriter,
     sent: &Points,
 ) -> Result<Option<(Points, Replicas)>, IngestError> {
-    let (rules, pairs) = (&sent.settings.metric_relabel_configs, &sent.settings.ha_pairs);
+    relabeled_by(writer, sent, &sent.settings.metric_relabel_configs)
+}
+
+fn relabeled_by(
+    writer: &TenantWriter,
+    sent: &Points,
+    rules: &[RelabelRule],
+) -> Result<Option<(Points, Replicas)>, IngestError> {
+    let pairs = &writer.sender_settings.ha_pairs;
     if rules.is_empty() && sent.iter().all(|(labels, _)| ha_labels(pairs, labels).is_none()) {
         return Ok(None);
     }

@@ -225,7 +225,7 @@ impl Write<'_> {
             (IngestFormat::Push(_, group), None) => {
                 pushgateway::write(writer, method, (group, extra), points).await?
             }
-            (_, Some(router)) => router.write_points(&points).await?,
+            (_, Some(router)) => router.write_points(points).await?,
             (_, None) => pipeline::write(writer, &Arc::new(points), DeltaSource::Client).await?,
         };
         Ok(WriteSummary { notes, ..written })

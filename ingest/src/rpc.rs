@@ -134,8 +134,12 @@ pub(crate) async fn call_leader<A: DeserializeOwned, E: Message + Default>(
     key: Fingerprint,
     (request, extension): (LeaderRequest<'_>, &impl Message),
 ) -> Result<(A, E), IngestError> {
-    let request = encode(SERVICE.prefix(), &(&writer.tenant.id, request), extension)?;
-    let shard = key.shard(writer.tenant.write_shards.initial_cluster_shards());
+    let tenant = match request {
+        LeaderRequest::Add(_) => &writer.tenant,
+        LeaderRequest::Elect(_) => &writer.sender,
+    };
+    let request = encode(SERVICE.prefix(), &(&tenant.id, request), extension)?;
+    let shard = key.shard(tenant.write_shards.initial_cluster_shards());
     let response = writer.serving.cluster.call_leader(SERVICE, shard, request).await?;
     let (response, extension) = postcard::take_from_bytes(&response).map_err(IngestError::unavailable)?;
     Ok((response, E::decode(extension).map_err(IngestError::unavailable)?))

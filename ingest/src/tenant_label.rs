@@ -1,27 +1,28 @@
 //! Splits a request among the tenants that a label of its series chooses.
 //!
-//! Each part is written as if its tenant had been sent it alone. A sender retries or drops a request as a whole, so
+//! Each part is subject to the limits and settings of its tenant. A sender retries or drops a request as a whole, so
 //! whatever concerns one tenant only is reported as rejected samples, and never as a reason to retry.
+//!
+//! A batch for each tenant and shard would have only one or two samples. So all parts whose series are stored unchanged
+//! share one write.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod requests;
+
 use std::sync::Arc;
 
 use axum::http::request::Parts;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use saturn_api::{Caller, Charge, Resource, suspension_message};
 use saturn_cluster::tenant_directory::TenantLimit;
-use saturn_formats::decoders::{DecodeError, IngestFormat, Points};
-use saturn_formats::prometheus::remote_write::{split_request, walk_request};
-use saturn_model::{METRIC_NAME, MemoryReservation, TenantId, decode_label_pairs};
+use saturn_formats::decoders::Points;
+use saturn_model::{MemoryReservation, TenantId};
 use saturn_replication::RejectedNewSeries;
-use saturn_ring::{Grant, SUSPENDED, TENANTS_MAX, TenantLabel};
+use saturn_ring::{Grant, TENANTS_MAX, TenantLabel};
 
+use self::requests::{ByValue, Divisible, RemoteWrite, group_points};
 use crate::batch_builder::WriteSummary;
 use crate::error::IngestError;
-use crate::leader_state::total::DeltaSource;
-use crate::pipeline;
-use crate::writer::TenantWriter;
-use crate::zero_copy::{self, RemoteWriteVersion};
+use crate::writer::{Share, TenantWriter};
 
 /// The name under which samples are counted that the label, or the state of its tenant, has rejected.
 const REJECTED_BY_LABEL: &str = "tenant_label";
@@ -36,12 +37,11 @@ pub(crate) struct TenantRouter<'a> {
     tenants_max: usize,
 }
 
-/// The series of a request that have the same value of the label.
-enum Part<'a> {
-    /// A remote-write 1.0 request.
-    Request(Vec<u8>),
-    /// The indexes of some points.
-    Points(&'a Points, Vec<usize>),
+/// The series of a request that have the same value of the label, and that their tenant has admitted.
+struct Part<S> {
+    writer: TenantWriter,
+    charge: Charge,
+    series: Vec<S>,
 }
 
 /// The reason why a part is not written.
@@ -63,22 +63,13 @@ impl<'a> TenantRouter<'a> {
         request: Vec<u8>,
         memory: MemoryReservation,
     ) -> Result<WriteSummary, IngestError> {
-        memory.grow(request.len()).map_err(IngestError::unavailable)?;
-        let parts = split_request(&request, &self.label.name).map_err(DecodeError::from)?;
-        self.write(parts.into_iter().map(|(value, part)| (value, Part::Request(part))).collect()).await
+        let (request, groups) = RemoteWrite::group(request, memory, &self.label.name)?;
+        self.write(&request, groups).await
     }
 
-    pub(crate) async fn write_points(&self, points: &Points) -> Result<WriteSummary, IngestError> {
-        let mut indexes: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
-        for (at, (labels, _)) in points.iter().enumerate() {
-            indexes.entry(value_of(labels, &self.label.name)).or_default().push(at);
-        }
-        if indexes.is_empty() {
-            indexes.insert("", Vec::new());
-        }
-
-        let parts = indexes.into_iter().map(|(value, indexes)| (value, Part::Points(points, indexes)));
-        let mut written = self.write(parts.collect()).await?;
+    pub(crate) async fn write_points(&self, points: Points) -> Result<WriteSummary, IngestError> {
+        let points = Arc::new(points);
+        let mut written = self.write(&points, group_points(&points, &self.label.name)).await?;
 
         let mut skipped = WriteSummary::default();
         skipped.rejects.add_several(points.skipped.count, &points.skipped.messages);
@@ -88,18 +79,100 @@ impl<'a> TenantRouter<'a> {
         Ok(written)
     }
 
-    async fn write(&self, parts: Vec<(&str, Part<'_>)>) -> Result<WriteSummary, IngestError> {
-        let mut tenants: Vec<_> = parts.iter().map(|(value, _)| self.tenant_of(value)).collect();
-        self.limit_new_tenants(&mut tenants).await?;
+    /// Fails only if the cluster cannot store a part now.
+    async fn write<R: Divisible>(
+        &self,
+        request: &R,
+        groups: ByValue<R::Series>,
+    ) -> Result<WriteSummary, IngestError> {
+        let mut tenants: Vec<_> = groups.iter().map(|(value, _)| self.tenant_of(value)).collect();
+        self.limit_new_tenants(&mut tenants).await;
 
-        let writes = tenants.into_iter().zip(parts).map(|(tenant, (_, part))| self.write_part(tenant, part));
         let mut all = WriteSummary::default();
-        for written in join_all(writes).await {
-            let written = written?;
-            all.dropped += written.dropped;
-            all.join(written);
+        let mut shared = Vec::with_capacity(groups.len());
+        let mut separate = Vec::new();
+        for (tenant, (_, series)) in tenants.into_iter().zip(groups) {
+            let writer = match tenant {
+                Ok(tenant) => self.home.for_tenant(&tenant)?,
+                Err(refusal) => {
+                    all.join(self.reject(&self.home.tenant.id, request.samples(&series), refusal));
+                    continue;
+                }
+            };
+
+            let mut charge = Charge::of_tenant(&writer.tenant, Resource::Samples);
+            writer.ingest.limits.add_agent(&mut charge, &writer.tenant, self.request);
+            if let Some(message) = self.reason_to_refuse(&writer, &charge) {
+                let refusal = Refusal { limit: REJECTED_BY_LABEL, message };
+                all.join(self.reject(&writer.tenant.id, request.samples(&series), refusal));
+            } else if stores_unchanged(&writer) && request.has_only_samples(&writer, &series) {
+                shared.push(Part { writer, charge, series });
+            } else {
+                separate.push(Part { writer, charge, series });
+            }
         }
-        Ok(all)
+
+        let (shared, separate) =
+            join(self.write_shared(request, &shared), self.write_separately(request, &separate)).await;
+        sum([Ok(all), shared, separate])
+    }
+
+    async fn write_shared<R: Divisible>(
+        &self,
+        request: &R,
+        parts: &[Part<R::Series>],
+    ) -> Result<WriteSummary, IngestError> {
+        if parts.is_empty() {
+            return Ok(WriteSummary::default());
+        }
+
+        let shares: Vec<_> =
+            parts.iter().map(|part| Share { tenant: &part.writer.tenant.id, series: &part.series }).collect();
+        let mut written = match request.write_shared(self.home, &shares).await {
+            // The error may concern a single tenant.
+            Err(error) if error.wait_seconds.is_none() => return self.write_separately(request, parts).await,
+            written => written?,
+        };
+
+        let ingest = &self.home.ingest;
+        for part in parts {
+            let samples = written.samples_by_tenant.remove(&part.writer.tenant.id);
+            ingest.limits.charge(&part.charge, samples.unwrap_or(0));
+        }
+        ingest.metrics.count_samples(&written);
+        Ok(written)
+    }
+
+    async fn write_separately<R: Divisible>(
+        &self,
+        request: &R,
+        parts: &[Part<R::Series>],
+    ) -> Result<WriteSummary, IngestError> {
+        let writes: Vec<_> = parts.iter().map(|part| self.write_part(request, part)).collect();
+        sum(join_all(writes).await)
+    }
+
+    async fn write_part<R: Divisible>(
+        &self,
+        request: &R,
+        part: &Part<R::Series>,
+    ) -> Result<WriteSummary, IngestError> {
+        let tenant = &part.writer.tenant.id;
+        let mut written = match request.write_alone(&part.writer, &part.series).await {
+            Ok(written) => {
+                part.writer.charge(&part.charge, &written);
+                written
+            }
+            Err(IngestError { wait_seconds: None, message, .. }) => self.reject(
+                tenant,
+                request.samples(&part.series),
+                Refusal { limit: REJECTED_BY_LABEL, message },
+            ),
+            Err(error) => return Err(error),
+        };
+
+        written.rejects.name_tenant(tenant);
+        Ok(written)
     }
 
     fn tenant_of(&self, value: &str) -> Result<TenantId, Refusal> {
@@ -119,24 +192,21 @@ impl<'a> TenantRouter<'a> {
     }
 
     /// Refuses the tenants that do not exist and exceed the limit. Those that the key or the request names are exempt.
-    async fn limit_new_tenants(&self, tenants: &mut [Result<TenantId, Refusal>]) -> Result<(), IngestError> {
-        let settings = self.home.serving.coordinator.tenants();
+    async fn limit_new_tenants(&self, tenants: &mut [Result<TenantId, Refusal>]) {
+        let coordinator = &self.home.serving.coordinator;
         let is_limited = |tenant: &TenantId| {
             // A deleted tenant stays suspended, and must not count again.
-            !settings.is_enabled(tenant, SUSPENDED)
+            !coordinator.tenant(tenant).is_suspended
                 && *tenant != self.home.tenant.id
                 && !self.grant.tenants.as_ref().is_some_and(|own| own.contains(tenant))
         };
         let limited: Vec<&TenantId> = tenants.iter().flatten().filter(|tenant| is_limited(tenant)).collect();
-        if limited.is_empty() {
-            return Ok(());
-        }
 
         let limit = TenantLimit { prefix: self.label.prefix.clone(), tenants_max: self.tenants_max };
-        let listed = self.home.serving.cluster.admit_tenants(&limited, limit).await?;
+        let refused = self.home.serving.cluster.admit_tenants(&limited, &limit).await;
         for outcome in tenants {
             let Ok(tenant) = outcome else { continue };
-            if is_limited(tenant) && !listed.contains(tenant) {
+            if refused.contains(tenant) {
                 let message = format!(
                     "cannot create tenant {tenant}: the key has reached its limit of {} tenants (key setting \
                      {TENANTS_MAX}): raise it, or delete unused tenants (err-saturn-tenant-label)",
@@ -144,46 +214,6 @@ impl<'a> TenantRouter<'a> {
                 );
                 *outcome = Err(Refusal { limit: TENANTS_MAX, message });
             }
-        }
-        Ok(())
-    }
-
-    /// Fails only if the cluster cannot store the part now.
-    async fn write_part(
-        &self,
-        tenant: Result<TenantId, Refusal>,
-        part: Part<'_>,
-    ) -> Result<WriteSummary, IngestError> {
-        let writer = match tenant {
-            Ok(tenant) => TenantWriter::new(&self.home.ingest, &tenant)?,
-            Err(refusal) => return Ok(self.reject(&self.home.tenant.id, part.samples(), refusal)),
-        };
-        let tenant = &writer.tenant;
-        let refuse = |samples, message| {
-            Ok(self.reject(&tenant.id, samples, Refusal { limit: REJECTED_BY_LABEL, message }))
-        };
-
-        let mut charge = Charge::of_tenant(tenant, Resource::Samples);
-        writer.ingest.limits.add_agent(&mut charge, tenant, self.request);
-        if let Some(reason) = self.reason_to_refuse(&writer, &charge) {
-            return refuse(part.samples(), reason);
-        }
-
-        let samples = part.samples_at_least();
-        match part.write(&writer).await {
-            Ok(mut written) => {
-                writer.charge(&charge, &written);
-                written
-                    .rejects
-                    .messages
-                    .iter_mut()
-                    .for_each(|text| *text = format!("tenant {}: {text}", tenant.id));
-                Ok(written)
-            }
-            Err(error) if error.wait_seconds.is_none() => {
-                refuse(samples, format!("tenant {}: {}", tenant.id, error.message))
-            }
-            Err(error) => Err(error),
         }
     }
 
@@ -210,72 +240,18 @@ impl<'a> TenantRouter<'a> {
     }
 }
 
-impl Part<'_> {
-    fn samples(&self) -> usize {
-        match self {
-            Self::Points(_, indexes) => indexes.len(),
-            Self::Request(request) => {
-                let mut samples = 0;
-                // A malformed series ends the count.
-                let _ = walk_request(request, |series| {
-                    let histograms = series.walk_samples(|_| samples += 1)?.histograms;
-                    samples += histograms;
-                    Ok(())
-                });
-                samples
-            }
-        }
-    }
-
-    /// A cheaper count, which assumes one sample for each series.
-    fn samples_at_least(&self) -> usize {
-        let Self::Request(request) = self else { return self.samples() };
-        let mut series = 0;
-        let _ = walk_request(request, |_| {
-            series += 1;
-            Ok(())
-        });
-        series
-    }
-
-    async fn write(self, writer: &TenantWriter) -> Result<WriteSummary, IngestError> {
-        let mut own = writer.buffer(writer.tenant.limits.write_decoded_bytes_max);
-        match self {
-            Self::Request(request) => {
-                let format = IngestFormat::RemoteWrite;
-                if let Some(version) = RemoteWriteVersion::of(&format, &writer.settings, &request) {
-                    let memory =
-                        writer.ingest.memory.reserve(request.len()).map_err(IngestError::unavailable)?;
-                    return zero_copy::write(writer, version, request, memory).await;
-                }
-                format.decode(&request, &mut own)?;
-            }
-            Self::Points(all, indexes) => copy_points(all, &indexes, &mut own)?,
-        }
-        pipeline::write(writer, &Arc::new(own), DeltaSource::Client).await
-    }
+fn stores_unchanged(writer: &TenantWriter) -> bool {
+    writer.settings.metric_relabel_configs.is_empty() && writer.aggregation.by_id.is_empty()
 }
 
-fn value_of<'a>(labels: &'a str, name: &str) -> &'a str {
-    decode_label_pairs(labels).find(|(own, _)| *own == name).map_or("", |(_, value)| value)
-}
-
-/// Copies points with the metadata of their metrics. Without points, it copies all metadata.
-fn copy_points(all: &Points, indexes: &[usize], own: &mut Points) -> Result<(), DecodeError> {
-    let mut metrics = BTreeSet::new();
-    for at in indexes {
-        own.push_encoded(all.labels(*at), all.point(*at).clone())?;
-        metrics.insert(value_of(all.labels(*at), METRIC_NAME));
+fn sum(
+    outcomes: impl IntoIterator<Item = Result<WriteSummary, IngestError>>,
+) -> Result<WriteSummary, IngestError> {
+    let mut all = WriteSummary::default();
+    for written in outcomes {
+        let written = written?;
+        all.dropped += written.dropped;
+        all.join(written);
     }
-    if indexes.is_empty() {
-        own.metadata.clone_from(&all.metadata);
-    }
-
-    for metric in metrics {
-        // The series of a histogram or a counter may have a suffix that its metadata lacks.
-        let names = [metric].into_iter().chain(metric.rsplit_once('_').map(|(family, _)| family));
-        let metadata = names.filter_map(|name| all.metadata.get_key_value(name));
-        own.metadata.extend(metadata.map(|(name, metadata)| (name.clone(), metadata.clone())));
-    }
-    Ok(())
+    Ok(all)
 }

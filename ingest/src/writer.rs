@@ -13,7 +13,7 @@ use saturn_model::{
 };
 use saturn_replication::{LabelSource, Tenant};
 
-use super::batch_builder::{BatchBuilder, Batches, DecodedSeries, WriteSummary};
+use super::batch_builder::{BatchBuilder, Batches, DecodedSeries, ShardWrites, WriteSummary};
 use super::metrics::WriteOutcome;
 use crate::aggregation::{DroppingRules, InputRouter};
 use crate::error::IngestError;
@@ -30,6 +30,15 @@ pub(crate) struct TenantWriter {
     pub(crate) tenant: Arc<Tenant>,
     pub(crate) settings: Arc<IngestSettings>,
     pub(crate) aggregation: Arc<DroppingRules>,
+    /// The tenant of the request, which differs from `tenant` if a label has chosen that. It has the HA pairs.
+    pub(crate) sender: Arc<Tenant>,
+    pub(crate) sender_settings: Arc<IngestSettings>,
+}
+
+/// The series of one tenant in a write that several tenants share.
+pub(crate) struct Share<'a, S> {
+    pub(crate) tenant: &'a TenantId,
+    pub(crate) series: &'a [S],
 }
 
 impl TenantWriter {
@@ -37,12 +46,24 @@ impl TenantWriter {
         let serving = ingest.state.serving().map_err(ApiError::from)?;
         let (settings, aggregation) =
             ingest.settings.get(&serving.coordinator.tenants(), tenant).map_err(IngestError::unavailable)?;
+        let tenant = serving.coordinator.tenant(tenant);
         Ok(Self {
             ingest: ingest.clone(),
-            tenant: serving.coordinator.tenant(tenant),
+            sender: Arc::clone(&tenant),
+            sender_settings: Arc::clone(&settings),
+            tenant,
             serving,
             settings,
             aggregation,
+        })
+    }
+
+    /// A writer for the series of the same request that belong to another tenant.
+    pub(crate) fn for_tenant(&self, tenant: &TenantId) -> Result<Self, IngestError> {
+        Ok(Self {
+            sender: Arc::clone(&self.sender),
+            sender_settings: Arc::clone(&self.sender_settings),
+            ..Self::new(&self.ingest, tenant)?
         })
     }
 
@@ -132,6 +153,48 @@ impl TenantWriter {
         })
     }
 
+    /// Returns shared batches with the series of several tenants, which `add` adds to the builder one at a time.
+    pub(crate) fn build_shared<S>(
+        &self,
+        bytes: usize,
+        shares: &[Share<'_, S>],
+        mut add: impl FnMut(&mut BatchBuilder<'_>, &S) -> Result<(), WireError>,
+    ) -> Result<Batches, IngestError> {
+        let latest_ms = self.ingest.clock.latest_ms();
+        let mut writes = ShardWrites::shared(&self.sender, latest_ms, bytes);
+        let mut all = WriteSummary::default();
+        for share in shares {
+            let tenant = self.serving.coordinator.tenant(share.tenant);
+            let cache = self.ingest.fingerprints.for_tenant(&tenant.id, &tenant.limits);
+            let mut builder = BatchBuilder::resume(&tenant, &cache, latest_ms, writes);
+            for series in share.series {
+                add(&mut builder, series).map_err(DecodeError::from)?;
+            }
+
+            let mut written;
+            (writes, written) = builder.suspend();
+            written.rejects.name_tenant(&tenant.id);
+            all.join(written);
+        }
+        Ok(writes.finish(all))
+    }
+
+    /// Returns shared batches with the points at the indexes that the shares have.
+    pub(crate) fn build_shared_points(
+        &self,
+        points: &Arc<Points>,
+        shares: &[Share<'_, usize>],
+    ) -> Result<(Batches, PointLabels), IngestError> {
+        let mut indexes = Vec::with_capacity(points.iter().len());
+        let batches = self.build_shared(points.bytes(), shares, |builder, at| {
+            if builder.add(&Labelled(points.labels(*at), points.point(*at)))? {
+                indexes.push(*at);
+            }
+            Ok(())
+        })?;
+        Ok((batches, PointLabels { points: Arc::clone(points), indexes }))
+    }
+
     /// Writes a client's batches to the quorum of each shard, and records how late its samples are.
     pub(crate) async fn write(
         &self,
@@ -142,7 +205,7 @@ impl TenantWriter {
         if let Some(newest) = batches.newest() {
             self.ingest.metrics.count_age(now_ms.saturating_sub(newest.0));
         }
-        self.ingest.delays.observe(&self.tenant.id, &batches, now_ms);
+        self.ingest.delays.observe(&batches, now_ms);
         self.write_unobserved(batches, labels).await
     }
 
@@ -160,7 +223,9 @@ impl TenantWriter {
             rules: &self.aggregation,
             memory: &self.ingest.memory,
         };
-        router.divert(&mut batches, &*labels).await?;
+        if !batches.is_shared() {
+            router.divert(&mut batches, &*labels).await?;
+        }
         let (written, rejected) =
             batches.write(&self.serving.coordinator, labels).await.map_err(IngestError::unavailable)?;
         self.ingest.limits.count_rejected_series(&self.tenant.id, &rejected);
@@ -173,9 +238,17 @@ impl TenantWriter {
         self.write(batches, Arc::new(labels)).await
     }
 
-    /// Charges a write that no request is waiting for to the tenant.
+    /// Charges a write that no request is waiting for to its tenants.
     pub(crate) fn charge_tenant(&self, written: &WriteSummary) {
-        self.charge(&Charge::of_tenant(&self.tenant, Resource::Samples), written);
+        if written.samples_by_tenant.is_empty() {
+            return self.charge(&Charge::of_tenant(&self.tenant, Resource::Samples), written);
+        }
+
+        for (tenant, samples) in &written.samples_by_tenant {
+            let charge = Charge::of_tenant(&self.serving.coordinator.tenant(tenant), Resource::Samples);
+            self.ingest.limits.charge(&charge, *samples);
+        }
+        self.ingest.metrics.count_samples(written);
     }
 
     /// Whether the tenant must get no new samples, because it is suspended, being deleted, or a standby.

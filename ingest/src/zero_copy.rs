@@ -6,6 +6,7 @@ mod ha_pairs;
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use saturn_formats::decoders::{IngestFormat, IngestSettings};
 use saturn_formats::prometheus::remote_write::{SeriesContents, TimeSeries, walk_metadata, walk_request};
 use saturn_formats::prometheus::remote_write2::{Symbols, TimeSeries2, walk_request2};
@@ -18,7 +19,10 @@ use self::ha_pairs::{PairDecoder, StoredLabels};
 use super::batch_builder::{BatchBuilder, Batches, DecodedSeries, WriteSummary};
 use crate::error::IngestError;
 use crate::ha_tracker;
-use crate::writer::TenantWriter;
+use crate::writer::{Share, TenantWriter};
+
+/// The start and end of a series in its request.
+pub(crate) type ByteRange = (u32, u32);
 
 /// The remote-write version of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,14 +60,46 @@ pub(crate) async fn write(
     request: Vec<u8>,
     memory: MemoryReservation,
 ) -> Result<WriteSummary, IngestError> {
-    let has_pairs = version == RemoteWriteVersion::V1 && may_be_of_pair(&writer.settings, &request);
-    let mut pairs = has_pairs.then(|| PairDecoder::new(&writer.settings.ha_pairs));
+    let mut pairs = if version == RemoteWriteVersion::V1 { pair_decoder(writer, &request) } else { None };
     let (batches, labels) =
         writer.build(request.len(), |builder| decode((version, pairs.as_mut()), request, builder, memory))?;
+    write_decoded(writer, batches, labels, pairs).await
+}
+
+/// Stores some series of a remote-write 1.0 request for several tenants. `memory` accounts for the request.
+pub(crate) async fn write_shared(
+    writer: &TenantWriter,
+    request: &Bytes,
+    memory: &Arc<MemoryReservation>,
+    shares: &[Share<'_, ByteRange>],
+) -> Result<WriteSummary, IngestError> {
+    let mut pairs = pair_decoder(writer, request);
+    let mut ranges = Vec::new();
+    let batches = writer.build_shared(request.len(), shares, |builder, range| {
+        let series = TimeSeries::at(request, *range).expect("the range is from this request");
+        add_v1(series, pairs.as_mut(), builder, &mut ranges)
+    })?;
+
+    let labels =
+        RequestLabels { request: request.clone(), symbols: None, ranges, _memory: Arc::clone(memory) };
+    write_decoded(writer, batches, labels, pairs).await
+}
+
+fn pair_decoder<'a>(writer: &'a TenantWriter, request: &[u8]) -> Option<PairDecoder<'a>> {
+    let settings = &writer.sender_settings;
+    may_be_of_pair(settings, request).then(|| PairDecoder::new(&settings.ha_pairs))
+}
+
+async fn write_decoded(
+    writer: &TenantWriter,
+    batches: Batches,
+    labels: RequestLabels,
+    pairs: Option<PairDecoder<'_>>,
+) -> Result<WriteSummary, IngestError> {
     match pairs.map(PairDecoder::finish).transpose()? {
         None => writer.write(batches, Arc::new(labels)).await,
         Some(replicas) => {
-            let labels = StoredLabels(labels, Arc::clone(&writer.settings));
+            let labels = StoredLabels(labels, Arc::clone(&writer.sender_settings));
             ha_tracker::write(writer, batches, Arc::new(labels), replicas).await
         }
     }
@@ -71,13 +107,13 @@ pub(crate) async fn write(
 
 /// Finds the labels of a series in the request's bytes when a replica asks for them.
 struct RequestLabels {
-    request: Vec<u8>,
+    request: Bytes,
     /// The symbol table of a remote-write 2.0 request.
     symbols: Option<Symbols>,
     /// The byte range of each accepted series.
-    ranges: Vec<(u32, u32)>,
+    ranges: Vec<ByteRange>,
     /// The memory reservation of the request.
-    _memory: MemoryReservation,
+    _memory: Arc<MemoryReservation>,
 }
 
 impl LabelSource for RequestLabels {
@@ -118,27 +154,37 @@ fn decode(
             Some(symbols)
         }
     };
-    Ok((builder.finish(), RequestLabels { request, symbols, ranges, _memory: memory }))
+    Ok((
+        builder.finish(),
+        RequestLabels { request: request.into(), symbols, ranges, _memory: Arc::new(memory) },
+    ))
 }
 
 fn decode_v1(
     request: &[u8],
     mut pairs: Option<&mut PairDecoder<'_>>,
     builder: &mut BatchBuilder<'_>,
-    ranges: &mut Vec<(u32, u32)>,
+    ranges: &mut Vec<ByteRange>,
 ) -> Result<(), WireError> {
-    let contents = walk_request(request, |series| {
-        let is_added = match &mut pairs {
-            None => builder.add(&series)?,
-            Some(pairs) => pairs.add(builder, series)?,
-        };
-        if is_added {
-            ranges.push(series.range());
-        }
-        Ok(())
-    })?;
+    let contents = walk_request(request, |series| add_v1(series, pairs.as_deref_mut(), builder, ranges))?;
     if contents.metadata > 0 {
         walk_metadata(request, |metadata| builder.add_metadata(metadata))?;
+    }
+    Ok(())
+}
+
+fn add_v1(
+    series: TimeSeries<'_>,
+    pairs: Option<&mut PairDecoder<'_>>,
+    builder: &mut BatchBuilder<'_>,
+    ranges: &mut Vec<ByteRange>,
+) -> Result<(), WireError> {
+    let is_added = match pairs {
+        None => builder.add(&series)?,
+        Some(pairs) => pairs.add(builder, series)?,
+    };
+    if is_added {
+        ranges.push(series.range());
     }
     Ok(())
 }
@@ -147,7 +193,7 @@ fn decode_v2(
     request: &[u8],
     symbols: &Symbols,
     builder: &mut BatchBuilder<'_>,
-    ranges: &mut Vec<(u32, u32)>,
+    ranges: &mut Vec<ByteRange>,
 ) -> Result<(), WireError> {
     let (mut labels, mut described) = (Vec::new(), HashSet::new());
     walk_request2(request, symbols, |at, series| {

@@ -15,7 +15,8 @@ use saturn_model::{
 
 use crate::peer;
 
-/// A batch, stamped with the epoch of its shard's placement, as sent to a replica.
+/// A batch, stamped with the epoch of its shard's placement, as sent to a replica. The tenants of a shared batch are
+/// left to the caller, because a request names each of them once.
 pub fn batch_to_message(batch: &ShardBatch, epoch: u64) -> peer::AppendBatch {
     let mut fingerprints = Vec::with_capacity(batch.fingerprints.len() * 16);
     for fingerprint in &batch.fingerprints {
@@ -41,6 +42,7 @@ pub fn batch_to_message(batch: &ShardBatch, epoch: u64) -> peer::AppendBatch {
         histograms: histograms_to_bytes(&batch.histograms.values),
         exemplars: batch.exemplars.iter().map(|(series, e)| exemplar_to_message(*series, e)).collect(),
         metadata: batch.metadata.iter().map(metadata_to_message).collect(),
+        series_tenants: Vec::new(),
     }
 }
 
@@ -95,6 +97,7 @@ pub fn batch_from_message(message: &peer::AppendBatch) -> Result<ShardBatch, Wir
     let exemplars = message.exemplars.iter().map(|e| Ok((e.series, exemplar_from_message(e)?)));
     let batch = ShardBatch {
         tenant: tenant_from_text(&message.tenant)?,
+        series_tenants: Vec::new(),
         shard: shard_from_number(message.shard)?,
         fingerprints: fingerprints.iter().map(|bytes| Fingerprint::from_bytes(*bytes)).collect(),
         sample_counts,

@@ -44,8 +44,8 @@ pub use reads::position::ReadPosition;
 pub use reads::progress::{RESTARTS_MAX, ReadProgress, ReplicaCall};
 pub use requests::{
     AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, FencedBatch, LabelItems, LabelsQuery,
-    LabelsRequest, LabelsResponse, PeerError, PositionRecorder, ReplicaChanges, ReplicaPosition, Replies,
-    ReplyBatcher, SelectRequest, ShardRejection, ShardReply,
+    LabelsRequest, LabelsResponse, OverLimit, PeerError, PositionRecorder, ReplicaChanges, ReplicaPosition,
+    Replies, ReplyBatcher, SelectRequest, ShardRejection, ShardReply,
 };
 pub use tenants::Tenant;
 pub use types::{

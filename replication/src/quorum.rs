@@ -7,6 +7,8 @@
 //! Responses count within one epoch: if a shard is restarted under a newer record, earlier responses are
 //! dropped.
 
+use std::collections::BTreeMap;
+
 use saturn_ring::{Epoch, NodeId, ShardRecord};
 
 use crate::RejectedNewSeries;
@@ -30,7 +32,7 @@ enum NodeState {
     Waiting,
     Stored,
     /// The replica has permanently rejected some new series of the batch, and stored all others.
-    Rejected(RejectedNewSeries),
+    Rejected(Vec<RejectedNewSeries>),
     Failed(String),
 }
 
@@ -52,6 +54,29 @@ impl ShardProgress {
             nodes.into_iter().map(move |node| (node.clone(), slot, NodeState::Waiting))
         });
         Self { epoch: record.epoch, quorum: record.quorum(), nodes: nodes.collect() }
+    }
+
+    /// The largest rejection of each tenant whose series no quorum has stored completely.
+    fn rejected_series(&self) -> impl Iterator<Item = &RejectedNewSeries> {
+        let mut largest = BTreeMap::new();
+        for (_, _, state) in &self.nodes {
+            let NodeState::Rejected(all) = state else { continue };
+            for rejected in all {
+                let known = largest.entry(&rejected.tenant).or_insert(rejected);
+                if known.series < rejected.series {
+                    *known = rejected;
+                }
+            }
+        }
+
+        largest.into_values().filter(|rejected| {
+            let has_stored = |state: &NodeState| match state {
+                NodeState::Rejected(all) => all.iter().all(|other| other.tenant != rejected.tenant),
+                state => *state == NodeState::Stored,
+            };
+            let slots = self.nodes.chunk_by(|a, b| a.1 == b.1);
+            slots.filter(|slot| slot.iter().all(|(_, _, state)| has_stored(state))).count() < self.quorum
+        })
     }
 
     /// A slot has stored when all of its nodes have, and has failed when one of them has.
@@ -92,7 +117,7 @@ impl QuorumTracker {
     }
 
     /// Records that `node` has stored the shard's batch, except for new series that exceed a limit.
-    pub fn rejected(&mut self, index: usize, node: &NodeId, series: RejectedNewSeries) {
+    pub fn rejected(&mut self, index: usize, node: &NodeId, series: Vec<RejectedNewSeries>) {
         self.set(index, node, NodeState::Rejected(series));
     }
 
@@ -102,22 +127,11 @@ impl QuorumTracker {
         nodes.any(|(node, _, state)| *state == NodeState::Waiting && predicate(node))
     }
 
-    /// Returns the series that have no quorum because replicas rejected them, by limit.
+    /// Returns the series that have no quorum because replicas rejected them, by tenant and limit.
     pub fn rejected_series(&self) -> Vec<RejectedNewSeries> {
         let mut all: Vec<RejectedNewSeries> = Vec::new();
-        for shard in &self.shards {
-            let is_stored = |state: &NodeState| *state == NodeState::Stored;
-            let slots = shard.nodes.chunk_by(|a, b| a.1 == b.1);
-            let stored = slots.filter(|slot| slot.iter().all(|(_, _, state)| is_stored(state))).count();
-            let rejected = shard.nodes.iter().filter_map(|(_, _, state)| match state {
-                NodeState::Rejected(series) => Some(series),
-                _ => None,
-            });
-            let Some(most) = rejected.max_by_key(|series| series.series).filter(|_| stored < shard.quorum)
-            else {
-                continue;
-            };
-            match all.iter_mut().find(|known| known.limit == most.limit) {
+        for most in self.shards.iter().flat_map(ShardProgress::rejected_series) {
+            match all.iter_mut().find(|known| known.tenant == most.tenant && known.limit == most.limit) {
                 Some(known) => {
                     known.series += most.series;
                     known.samples += most.samples;
@@ -240,11 +254,28 @@ mod tests {
             |series| RejectedNewSeries { series, samples: 2 * series, ..RejectedNewSeries::default() };
         let mut tracker = QuorumTracker::new(&[record(1, &["a", "b", "c"])]);
         tracker.stored(0, &node("a"));
-        tracker.rejected(0, &node("b"), rejected(3));
+        tracker.rejected(0, &node("b"), vec![rejected(3)]);
         assert_eq!(tracker.state(), QuorumState::Acked);
         assert_eq!(tracker.rejected_series(), [rejected(3)]);
         tracker.stored(0, &node("c"));
         assert_eq!(tracker.rejected_series(), []);
+    }
+
+    #[test]
+    fn each_tenant_of_a_shared_batch_has_its_own_quorum() {
+        let rejected = |tenant| RejectedNewSeries {
+            tenant: saturn_model::TenantId::new(tenant).ok(),
+            series: 1,
+            ..RejectedNewSeries::default()
+        };
+        let mut tracker = QuorumTracker::new(&[record(1, &["a", "b", "c"])]);
+
+        tracker.rejected(0, &node("a"), vec![rejected("x")]);
+        tracker.rejected(0, &node("b"), vec![rejected("y")]);
+        assert_eq!(tracker.rejected_series(), [rejected("x"), rejected("y")]);
+
+        tracker.rejected(0, &node("c"), vec![rejected("y")]);
+        assert_eq!(tracker.rejected_series(), [rejected("y")]);
     }
 
     #[test]

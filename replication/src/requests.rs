@@ -42,17 +42,22 @@ pub enum BatchReply {
     Behind,
     /// The record, which both sides agree on, names other nodes; nothing was stored.
     NotOwner,
-    /// Every series of the batch is durable, except those at these indexes: they are new, and exceed a limit.
-    TooManySeries {
-        /// Indexes into the batch's series.
-        series: Vec<u32>,
-        /// The name of the limit.
-        limit: String,
-        /// The error message.
-        reason: String,
-    },
+    /// Every series of the batch is durable, except those that are new and exceed a limit. There is one entry for
+    /// each of their tenants.
+    TooManySeries(Vec<OverLimit>),
     /// Any other error. It is unknown what was stored.
     Failed(String),
+}
+
+/// The new series of one tenant that a replica has rejected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OverLimit {
+    /// Indexes into the batch's series.
+    pub series: Vec<u32>,
+    /// The name of the limit.
+    pub limit: String,
+    /// The error message.
+    pub reason: String,
 }
 
 /// A selection over some shards, for one replica.

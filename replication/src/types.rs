@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use saturn_model::{Labels, OverBudget, SampleBudget, ShardBatch, ShardId};
+use saturn_model::{Labels, OverBudget, SampleBudget, ShardBatch, ShardId, TenantId};
 
 /// The part of a write request that belongs to one shard.
 #[derive(Clone, Debug)]
@@ -39,6 +39,8 @@ pub struct MissingShard {
 /// New series that the replicas rejected because of a limit. The rest of the write was stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RejectedNewSeries {
+    /// Their tenant, if they were in a shared batch.
+    pub tenant: Option<TenantId>,
     /// Number of rejected series.
     pub series: usize,
     /// Number of their samples in the request.

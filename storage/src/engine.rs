@@ -6,6 +6,7 @@
 //! file explains it.
 
 pub(crate) mod admitted;
+mod append;
 pub(crate) mod archive;
 pub(crate) mod change_tracker;
 pub(crate) mod clock;
@@ -30,10 +31,11 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use saturn_model::{
-    BUCKETS_MAX, Cardinality, CardinalityFilter, Fingerprint, Labels, LimitedList, MetricMetadata, Selection,
+    Cardinality, CardinalityFilter, Fingerprint, Labels, LimitedList, MetricMetadata, Selection,
     SelectionEstimate, SeriesColumns, SeriesExemplars, ShardBatch, ShardId, TenantId, TimestampMs,
 };
 
+pub use self::append::AppendOutcome;
 use crate::auxiliary::AuxiliaryStore;
 use crate::cardinality;
 use crate::check::CheckReport;
@@ -45,16 +47,14 @@ use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::exchange::drop_shard;
 use crate::exchange::snapshot::LogPosition;
-use crate::head::late_writes::{self, ScreenedBatch};
-use crate::head::series_quota::{SeriesLimit, SeriesLimits};
+use crate::head::series_quota::SeriesLimits;
 use crate::labels;
 use crate::read::{self, SeriesStream};
 use crate::segments::days::{self, DayState};
 use crate::segments::flush;
-use crate::segments::keys::{Span, Window};
+use crate::segments::keys::Span;
 use crate::segments::retention::Retention;
 use crate::segments::tombstones::{self, AgreedDeletions};
-use crate::wal::AckLevel;
 
 /// The storage engine of one node. Clones are handles to the same engine; dropping the last one closes it.
 #[derive(Clone, Debug)]
@@ -67,17 +67,6 @@ struct Inner {
     store: Arc<Store>,
     /// The threads for flushes, maintenance, sweeps and scrubs, until they are joined.
     threads: Mutex<Vec<JoinHandle<()>>>,
-}
-
-/// The series of one batch that an append did not store.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AppendOutcome {
-    /// Indexes of series that arrived without labels and that this node does not know. Their samples are not
-    /// stored: the caller must send them again with labels (`ShardBatch::subset_with_labels`).
-    pub unknown: Vec<u32>,
-    /// Indexes of new series that a limit rejected. Their samples are not stored, and an early retry will not
-    /// help.
-    pub rejected: Vec<(u32, SeriesLimit)>,
 }
 
 impl Engine {
@@ -104,66 +93,7 @@ impl Engine {
     /// # Errors
     /// `Invalid` describes the problem; `Overloaded` and `DiskFull` are retryable; `Failed` and `Closed` are final.
     pub async fn append(&self, batches: Vec<Arc<ShardBatch>>) -> Result<Vec<AppendOutcome>, StorageError> {
-        let store = &self.inner.store;
-        store.wal().check()?;
-        store.check_load()?;
-        store.check_disk()?;
-        let mut bytes = 0;
-        for batch in &batches {
-            validate_batch(batch)?;
-            bytes += record_bytes_estimate(batch);
-        }
-        let room = store.wal().acquire_permit(bytes).await?;
-        let mut outcomes = Vec::with_capacity(batches.len());
-        let durability = Arc::clone(&store.durability.read());
-        let series_limits = Arc::clone(&store.series_limits.read());
-        let mut wait_for = None;
-        for batch in &batches {
-            let (shard, mut screened) = (store.shard(batch.shard), None::<ScreenedBatch>);
-            let appended = loop {
-                let room = (store.is_full_of_series(), series_limits.of(&batch.tenant));
-                let storable = screened
-                    .as_ref()
-                    .map_or((&**batch, None), |screened| (&*screened.batch, Some(screened.as_of)));
-                let appended = shard.append(storable, store.wal(), store.auxiliary_limits(), room);
-                // Batches that were stored before an error stay stored, so their changes must be recorded.
-                if let Some(appended) = appended.inspect_err(|_| store.record_changes(&batches))? {
-                    break appended;
-                }
-                store.record_changes(&batches[..outcomes.len()]);
-                let (store, shard, batch) = (Arc::clone(store), Arc::clone(&shard), Arc::clone(batch));
-                let screening =
-                    tokio::task::spawn_blocking(move || late_writes::screen(&store, &shard, batch));
-                screened = Some(screening.await.map_err(|_| StorageError::Closed)??);
-            };
-            if appended.logged {
-                wait_for = match durability.of(&batch.tenant) {
-                    Durability::Fsync => Some(AckLevel::Durable),
-                    Durability::Interval => wait_for.or(Some(AckLevel::Written)),
-                };
-            }
-            store.count_append(&appended);
-            for (ordinal, conflicts) in &appended.conflicts {
-                store.report_conflicts(&shard, *ordinal, *conflicts);
-            }
-            if !appended.rejected.is_empty() {
-                store.rejected.add(&batch.tenant, labels_of(batch, &appended.rejected));
-            }
-            let mut outcome = AppendOutcome { unknown: appended.unknown, rejected: appended.rejected };
-            if let Some(ScreenedBatch { unknown, rejected, .. }) = screened {
-                outcome.unknown.extend(unknown);
-                outcome.unknown.sort_unstable();
-                outcome.unknown.dedup();
-                outcome.rejected.extend(rejected.into_iter().map(|index| (index, SeriesLimit::Downsampled)));
-            }
-            outcomes.push(outcome);
-        }
-        store.record_changes(&batches);
-        if let Some(ack) = wait_for {
-            store.request_flush_if_due();
-            store.wal().wait(ack, room).await?;
-        }
-        Ok(outcomes)
+        append::append(&self.inner.store, &batches).await
     }
 
     /// Returns the samples of one shard's matching series, merged from memory and disk. Timestamps are
@@ -619,57 +549,4 @@ fn spawn(store: &Arc<Store>, name: &str, run: fn(&Store)) -> Result<JoinHandle<(
         run(&own);
     });
     thread.map_err(|e| StorageError::io("start a thread for", &store.options.dir, e))
-}
-
-/// Validates a batch on its own, without reference to stored data.
-fn validate_batch(batch: &ShardBatch) -> Result<(), StorageError> {
-    let invalid = |reason: String| Err(StorageError::Invalid { reason });
-    if !batch.is_consistent() {
-        return invalid(format!("the columns of a batch for shard {} have different lengths", batch.shard));
-    }
-    let mut timestamps = batch.timestamps.iter().chain(&batch.histograms.timestamps);
-    if let Some(timestamp) = timestamps.find(|t| Window::of(**t).is_none()) {
-        return invalid(format!("timestamp {timestamp} ms is out of range"));
-    }
-    if let Some(histogram) = batch.histograms.values.iter().find(|h| h.is_too_large()) {
-        let buckets = histogram.positive.counts().len() + histogram.negative.counts().len();
-        return invalid(format!(
-            "native histogram with {buckets} buckets exceeds the limit of {BUCKETS_MAX}"
-        ));
-    }
-    for (index, labels) in &batch.labels {
-        let announced = batch.fingerprints[*index as usize];
-        let actual = Fingerprint::of(&batch.tenant, labels.as_encoded());
-        if actual != announced {
-            return invalid(format!(
-                "series {labels} has fingerprint {actual}, but the request specifies {announced}"
-            ));
-        }
-    }
-    Ok(())
-}
-
-/// The labels of the rejected series.
-fn labels_of<'a>(
-    batch: &'a ShardBatch,
-    rejected: &'a [(u32, SeriesLimit)],
-) -> impl Iterator<Item = &'a Labels> {
-    let mut labels = batch.labels.iter();
-    rejected.iter().filter_map(move |(index, _)| {
-        labels.by_ref().find(|(labelled, _)| labelled == index).map(|(_, labels)| labels)
-    })
-}
-
-/// Approximate WAL size of the series that an exemplar belongs to.
-const EXEMPLAR_SERIES_BYTES: usize = 200;
-
-/// Estimates the size of the batch's WAL record.
-fn record_bytes_estimate(batch: &ShardBatch) -> usize {
-    let labels: usize = batch.labels.iter().map(|(_, labels)| labels.as_encoded().len() + 24).sum();
-    let auxiliary = batch.auxiliary_bytes() + batch.exemplars.len() * EXEMPLAR_SERIES_BYTES;
-    96 + auxiliary
-        + batch.histograms.size_bytes()
-        + batch.sample_count() * 10
-        + batch.series_count() * 4
-        + labels
 }

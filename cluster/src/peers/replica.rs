@@ -3,6 +3,7 @@
 //! Local and remote requests take the same path, so that the same rule holds for both: a replica rejects a
 //! request whose epoch differs from its own.
 
+use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,8 +14,8 @@ use saturn_model::{
 };
 use saturn_replication::{
     AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, LabelItems, LabelsQuery, LabelsRequest,
-    LabelsResponse, PeerError, PlacementHandle, RejectedNewSeries, ReplicaChanges, ReplicaPosition, Replies,
-    ReplyBatcher, SelectRequest, SelectSink, ShardRejection, ShardReply,
+    LabelsResponse, OverLimit, PeerError, PlacementHandle, RejectedNewSeries, ReplicaChanges,
+    ReplicaPosition, Replies, ReplyBatcher, SelectRequest, SelectSink, ShardRejection, ShardReply,
 };
 use saturn_ring::{ALL_TIME, AccessKind, Epoch, FenceDecision, NodeId, SHARDS_MAX, TenantSetting};
 use saturn_storage::{AppendOutcome, Engine, ReadLimits, SeriesLimit, SeriesStream, StorageError};
@@ -226,16 +227,23 @@ impl Replica {
     /// Converts the storage engine's outcome of a batch into the reply to the coordinator.
     fn reply(&self, batch: &ShardBatch, outcome: AppendOutcome) -> BatchReply {
         let AppendOutcome { mut unknown, rejected } = outcome;
-        let Some((_, limit)) = rejected.first() else { return BatchReply::Stored { unknown } };
-        let series = rejected.iter().map(|(index, _)| *index);
-        if !unknown.is_empty() {
+        if rejected.is_empty() || !unknown.is_empty() {
             // The coordinator resends all of these series with labels, and the limit then rejects them again.
-            unknown.extend(series);
+            unknown.extend(rejected.iter().map(|(index, _)| *index));
             unknown.sort_unstable();
             return BatchReply::Stored { unknown };
         }
-        let (limit, reason) = self.describe_limit(&batch.tenant, *limit);
-        BatchReply::TooManySeries { series: series.collect(), limit: limit.to_owned(), reason }
+
+        let mut by_tenant = BTreeMap::new();
+        for (index, limit) in rejected {
+            let tenant = batch.tenant_of(index as usize);
+            let over_limit = by_tenant.entry(tenant).or_insert_with(|| {
+                let (limit, reason) = self.describe_limit(tenant, limit);
+                OverLimit { series: Vec::new(), limit: limit.to_owned(), reason }
+            });
+            over_limit.series.push(index);
+        }
+        BatchReply::TooManySeries(by_tenant.into_values().collect())
     }
 
     /// Returns the name of a limit and its error message.

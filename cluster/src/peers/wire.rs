@@ -16,8 +16,8 @@ use saturn_model::{
 use saturn_proto::{convert, peer};
 use saturn_replication::{
     AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, FencedBatch, LabelItems, LabelsQuery,
-    LabelsRequest, LabelsResponse, PeerError, ReplicaPosition, Replies, SelectRequest, ShardRejection,
-    ShardReply,
+    LabelsRequest, LabelsResponse, OverLimit, PeerError, ReplicaPosition, Replies, SelectRequest,
+    ShardRejection, ShardReply,
 };
 use saturn_ring::{
     Deletion, Epoch, LossCause, MissingRange, MoveStep, NodeId, Placement, ShardRecord, SlotMove,
@@ -67,14 +67,36 @@ pub(crate) fn placement_from_bytes(bytes: &[u8]) -> Result<Placement, WireError>
 }
 
 pub(crate) fn append_request(cluster: Bytes, request: &AppendRequest) -> peer::AppendRequest {
-    let batch = |fenced: &FencedBatch| convert::batch_to_message(&fenced.batch, fenced.epoch.0);
-    peer::AppendRequest { cluster, batches: request.batches.iter().map(batch).collect() }
+    let mut tenants = Vec::new();
+    let mut numbers = foldhash::HashMap::default();
+    let mut batches = Vec::with_capacity(request.batches.len());
+    for FencedBatch { epoch, batch } in &request.batches {
+        let mut message = convert::batch_to_message(batch, epoch.0);
+        message.series_tenants.reserve(batch.series_tenants.len());
+        for same in batch.series_tenants.chunk_by(|a, b| a == b) {
+            let number = *numbers.entry(&same[0]).or_insert_with(|| {
+                tenants.push(same[0].as_str().to_owned());
+                tenants.len() as u32 - 1
+            });
+            message.series_tenants.resize(message.series_tenants.len() + same.len(), number);
+        }
+        batches.push(message);
+    }
+    peer::AppendRequest { cluster, batches, tenants }
 }
 
 pub(crate) fn append_request_from(message: &peer::AppendRequest) -> Result<AppendRequest, WireError> {
-    let fenced = |batch: &peer::AppendBatch| {
-        let epoch = Epoch(batch.epoch);
-        Ok(FencedBatch { epoch, batch: convert::batch_from_message(batch)?.into() })
+    let tenants = message.tenants.iter().map(|name| convert::tenant_from_text(name));
+    let tenants: Vec<_> = tenants.collect::<Result<_, _>>()?;
+
+    let fenced = |sent: &peer::AppendBatch| {
+        let mut batch = convert::batch_from_message(sent)?;
+        batch.series_tenants.reserve(sent.series_tenants.len());
+        for number in &sent.series_tenants {
+            let unknown = || WireError::Invalid(format!("the request has no tenant number {number}"));
+            batch.series_tenants.push(tenants.get(*number as usize).ok_or_else(unknown)?.clone());
+        }
+        Ok(FencedBatch { epoch: Epoch(sent.epoch), batch: batch.into() })
     };
     Ok(AppendRequest { batches: message.batches.iter().map(fenced).collect::<Result<_, WireError>>()? })
 }
@@ -93,8 +115,12 @@ pub(crate) fn append_reply_message(
         BatchReply::Stale(record) => rejected(ShardRejection::Stale(record)),
         BatchReply::Behind => rejected(ShardRejection::Behind),
         BatchReply::NotOwner => rejected(ShardRejection::NotOwner),
-        BatchReply::TooManySeries { series, limit, reason } => {
-            peer::BatchReply { unknown: series, limit, ..rejected(ShardRejection::TooManySeries(reason)) }
+        BatchReply::TooManySeries(over_limits) => {
+            let mut messages = over_limits.into_iter().map(|OverLimit { series, limit, reason }| {
+                peer::BatchReply { unknown: series, limit, ..rejected(ShardRejection::TooManySeries(reason)) }
+            });
+            let first = messages.next().unwrap_or_default();
+            peer::BatchReply { other_tenants: messages.collect(), ..first }
         }
         BatchReply::Failed(text) => rejected(ShardRejection::Failed(text)),
     };
@@ -110,14 +136,20 @@ pub(crate) fn append_reply(
     }
     let reply = |(reply, fenced): (peer::BatchReply, &FencedBatch)| {
         let count = u32::try_from(fenced.batch.series_count()).unwrap_or(u32::MAX);
-        if reply.unknown.iter().any(|index| *index >= count) {
+        let of_others = reply.other_tenants.iter().flat_map(|other| &other.unknown);
+        if of_others.chain(&reply.unknown).any(|index| *index >= count) {
             return Err(mismatch("series that were not sent"));
         }
         Ok(match reply.refusal.map(rejection_from).transpose()? {
             None => BatchReply::Stored { unknown: reply.unknown },
             Some(ShardRejection::TooManySeries(reason)) => {
                 let series = if reply.unknown.is_empty() { (0..count).collect() } else { reply.unknown };
-                BatchReply::TooManySeries { series, limit: reply.limit, reason }
+                let mut over_limits = vec![OverLimit { series, limit: reply.limit, reason }];
+                for other in reply.other_tenants {
+                    let reason = other.refusal.unwrap_or_default().text;
+                    over_limits.push(OverLimit { series: other.unknown, limit: other.limit, reason });
+                }
+                BatchReply::TooManySeries(over_limits)
             }
             Some(rejection) => rejection.into(),
         })

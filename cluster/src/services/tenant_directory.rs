@@ -37,6 +37,9 @@ const ADDED_MAX: usize = 1000;
 /// How long a node uses its copy before it asks the leader again, and how long it waits for the response then.
 const COPY_VALID_FOR: Duration = Duration::from_secs(2);
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a write waits for the leader to admit its new tenants, and how long no other one waits after a failure.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// The interval at which a node looks for new tenants in its memory.
 const SCAN_EVERY: Duration = Duration::from_secs(5);
 
@@ -120,15 +123,37 @@ impl Cluster {
         }
     }
 
-    /// Adds as many of the tenants as the limit admits. Returns all listed tenants.
+    /// Adds as many of the tenants as the limit admits, and returns the others.
     ///
-    /// # Errors
-    ///
-    /// If a tenant is new, and the directory has no leader.
-    pub async fn admit_tenants(
+    /// A request must not fail because one of its tenants is new. So while the directory does not respond, each node
+    /// applies the limit on its own.
+    pub async fn admit_tenants(&self, wanted: &[&TenantId], limit: &TenantLimit) -> BTreeSet<TenantId> {
+        let directory = &self.0.tenant_cache;
+        let mut new = directory.unknown(wanted);
+        if new.is_empty() {
+            return new;
+        }
+
+        if !directory.has_failed_within(RETRY_AFTER) {
+            match tokio::time::timeout(ADMISSION_TIMEOUT, self.add_tenants(&new, limit)).await {
+                Ok(Ok(listed)) => return &new - &listed,
+                _ => directory.record_failure(),
+            }
+        }
+
+        let listed = directory.copy(Duration::MAX).unwrap_or_default();
+        let mut unconfirmed = directory.unconfirmed.lock();
+        let admitted = &*listed | &*unconfirmed;
+        new.retain(|tenant| !admitted.contains(tenant));
+        unconfirmed.extend(new.iter().take(limit.room(&admitted)).cloned());
+        &new - &unconfirmed
+    }
+
+    /// Returns all listed tenants.
+    async fn add_tenants(
         &self,
-        wanted: &[&TenantId],
-        limit: TenantLimit,
+        wanted: &BTreeSet<TenantId>,
+        limit: &TenantLimit,
     ) -> Result<Tenants, ClusterError> {
         let directory = &self.0.tenant_cache;
         let is_complete = |listed: &Tenants| wanted.iter().all(|tenant| listed.contains(tenant));
@@ -147,8 +172,7 @@ impl Cluster {
             }
 
             let before = directory.copy(Duration::MAX).unwrap_or_default();
-            let new = wanted.iter().filter(|tenant| !before.contains(**tenant)).take(ADDED_MAX);
-            let add_tenants = new.map(|tenant| (*tenant).clone()).collect();
+            let add_tenants = wanted.difference(&before).take(ADDED_MAX).cloned().collect();
             let listed =
                 self.ask_directory(&DirectoryRequest { add_tenants, limit: Some(limit.clone()) }).await?;
             if listed == before {
@@ -161,6 +185,7 @@ impl Cluster {
         let listed = self.call_leader_json(SERVICE, SHARD, request).await;
         let listed =
             listed.map_err(|error| ClusterError::Unavailable(format!("cannot list the tenants: {error}")))?;
+        self.0.tenant_cache.unconfirmed.lock().clear();
         Ok(self.0.tenant_cache.keep(Arc::new(listed)))
     }
 }

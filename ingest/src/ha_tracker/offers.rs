@@ -1,10 +1,11 @@
 //! Offers the samples of a request to the leaders of their HA pairs, and collects the verdicts.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use foldhash::HashMap;
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
-use saturn_model::{Fingerprint, Labels};
+use saturn_model::{Fingerprint, Labels, TenantId};
 use saturn_replication::{LabelSource, ShardWrite};
 
 use super::replicas::{Replicas, too_many};
@@ -18,6 +19,8 @@ use crate::writer::TenantWriter;
 
 /// Maximum number of concurrent calls per request.
 const CALL_CONCURRENCY: usize = 32;
+/// Maximum number of tenants whose stored samples a request reads concurrently.
+const READ_CONCURRENCY: usize = 8;
 /// The stored samples are read from this long before the first undecided sample.
 const HISTORY_MS: i64 = 2 * SKEW_MAX_MS;
 
@@ -109,7 +112,7 @@ pub(super) async fn decide(
         .names
         .iter()
         .zip(&offers)
-        .map(|(names, offer)| decide_replica(writer, names, offer, labels).map(split_rejection))
+        .map(|(names, offer)| decide_replica(writer, names, offer, shards, labels).map(split_rejection))
         .collect();
     let outcomes: Vec<_> = futures::stream::iter(calls).buffered(CALL_CONCURRENCY).try_collect().await?;
 
@@ -157,6 +160,7 @@ async fn decide_replica(
     writer: &TenantWriter,
     names: &[String; 2],
     ReplicaSamples { candidates, positions }: &ReplicaSamples,
+    shards: &[ShardWrite],
     labels: &dyn LabelSource,
 ) -> Result<(bool, Vec<Verdict>), IngestError> {
     let newest_ms = candidates.times_ms.iter().copied().max().unwrap_or_default();
@@ -168,9 +172,9 @@ async fn decide_replica(
             (Candidates { waited_ms: candidates.waited_ms, ..Candidates::default() }, HashMap::default());
         for at in unknown.iter().copied() {
             again.push(candidates.series[at], candidates.times_ms[at], candidates.values[at]);
-            series.entry(candidates.series[at]).or_insert_with(|| labels.labels(positions[at].1));
+            series.entry(positions[at].1).or_insert_with_key(|number| labels.labels(*number));
         }
-        let stored = add_histories(writer, &mut again, &series).await;
+        let stored = add_histories(writer, &mut again, shards, &series).await;
         let (_, decided) = call(writer, names, newest_ms, &again).await?;
         for ((at, verdict), (series, time_ms, value)) in unknown.into_iter().zip(decided).zip(again.iter()) {
             // This is a retry, and its first write may not have reached a quorum.
@@ -181,23 +185,48 @@ async fn decide_replica(
     Ok((election.elected() != names[1], verdicts))
 }
 
-/// Adds the histories of the candidates' series, and returns their stored samples.
+/// Adds the histories of the candidates' series, and returns their stored samples. `series` has the labels of each by
+/// its number in the request.
 async fn add_histories(
     writer: &TenantWriter,
     candidates: &mut Candidates,
-    series: &HashMap<u64, Labels>,
+    shards: &[ShardWrite],
+    series: &HashMap<u32, Labels>,
 ) -> HashMap<u64, Vec<(i64, f64)>> {
+    let mut by_tenant: HashMap<&TenantId, BTreeSet<&Labels>> = HashMap::default();
+    for write in shards {
+        for (at, number) in write.series.iter().enumerate() {
+            if let Some(labels) = series.get(number) {
+                by_tenant.entry(write.batch.tenant_of(at)).or_default().insert(labels);
+            }
+        }
+    }
+
     let from_ms = candidates.times_ms.iter().copied().min().unwrap_or_default() - HISTORY_MS;
+    let reads: Vec<_> =
+        by_tenant.into_iter().map(|(tenant, series)| read_stored(writer, tenant, series, from_ms)).collect();
+    let stored = futures::stream::iter(reads).buffer_unordered(READ_CONCURRENCY).concat().await;
+
+    candidates.histories.extend(stored.iter().map(|(series, samples)| (*series, History::of(samples))));
+    candidates.history_from_ms = Some(from_ms);
+    stored
+}
+
+async fn read_stored(
+    writer: &TenantWriter,
+    tenant: &TenantId,
+    series: BTreeSet<&Labels>,
+    from_ms: i64,
+) -> HashMap<u64, Vec<(i64, f64)>> {
+    let reading = async { stored_samples::read(&writer.for_tenant(tenant)?, series, from_ms).await };
     // A few duplicates do less harm than rejecting the writes of a pair until the read succeeds.
-    let found = stored_samples::read(writer, series.values().collect(), from_ms).await.unwrap_or_default();
+    let found = reading.await.unwrap_or_default();
+
     let mut stored = HashMap::default();
     for (labels, samples) in found {
-        let series = Fingerprint::of(&writer.tenant.id, labels.as_encoded()).0 as u64;
-        let samples: Vec<_> = samples.iter().map(|(time_ms, value)| (*time_ms, value.count())).collect();
-        candidates.histories.insert(series, History::of(&samples));
-        stored.insert(series, samples);
+        let series = Fingerprint::of(tenant, labels.as_encoded()).0 as u64;
+        stored.insert(series, samples.iter().map(|(time_ms, value)| (*time_ms, value.count())).collect());
     }
-    candidates.history_from_ms = Some(from_ms);
     stored
 }
 
@@ -209,10 +238,10 @@ async fn call(
 ) -> Result<(Election, Vec<Verdict>), IngestError> {
     // A sample from the future must not win or keep an election.
     let report = ReplicaReport { cluster, replica, newest_ms: newest_ms.min(writer.ingest.clock.now_ms()) };
-    let key = Fingerprint::of(&writer.tenant.id, cluster);
+    let key = Fingerprint::of(&writer.sender.id, cluster);
     let (election, Verdicts { verdicts }) =
         call_leader::<Option<Election>, _>(writer, key, (LeaderRequest::Elect(report), candidates)).await?;
-    let election = election.ok_or_else(|| too_many(&writer.settings.ha_pairs))?;
+    let election = election.ok_or_else(|| too_many(&writer.sender_settings.ha_pairs))?;
     let verdicts: Option<Vec<_>> = verdicts.into_iter().map(Verdict::from_number).collect();
     // During an upgrade, the leader sends no verdicts, and the election alone decides.
     let verdicts =

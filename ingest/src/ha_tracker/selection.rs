@@ -1,8 +1,9 @@
 //! Selects the samples of batches by their verdicts, and keeps the labels of deferred ones.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 
-use saturn_model::{Labels, Sample, ShardBatch, TimestampMs};
+use saturn_model::{Labels, Sample, ShardBatch, TenantId, TimestampMs};
 use saturn_replication::{LabelSource, ShardWrite};
 
 use super::offers::Decisions;
@@ -48,6 +49,7 @@ pub(super) fn select(shards: &[ShardWrite], decisions: &Decisions, wanted: Verdi
                 kept.fingerprints.pop();
                 kept.sample_counts.pop();
             } else {
+                kept.series_tenants.extend(batch.series_tenants.get(at).cloned());
                 kept_series.push(series[at]);
             }
         }
@@ -59,6 +61,27 @@ pub(super) fn select(shards: &[ShardWrite], decisions: &Decisions, wanted: Verdi
         }
     }
     selected
+}
+
+/// Removes the series of the tenants for which `is_removed` holds.
+pub(super) fn remove_tenants(shards: &mut Vec<ShardWrite>, is_removed: impl Fn(&TenantId) -> bool) {
+    let mut tenants = foldhash::HashSet::default();
+    for write in shards.iter() {
+        write.batch.visit_timestamps(|tenant, _| _ = tenants.insert(tenant));
+    }
+    let removed: BTreeSet<TenantId> =
+        tenants.into_iter().filter(|tenant| is_removed(tenant)).cloned().collect();
+    if removed.is_empty() {
+        return;
+    }
+
+    for ShardWrite { batch, series } in shards.iter_mut() {
+        let is_kept = |at: &u32| !removed.contains(batch.tenant_of(*at as usize));
+        let kept: Vec<u32> = (0..).take(series.len()).filter(is_kept).collect();
+        *series = kept.iter().map(|at| series[*at as usize]).collect();
+        *batch = Arc::new(batch.subset(&kept));
+    }
+    shards.retain(|write| !write.series.is_empty());
 }
 
 /// The labels of deferred series. They are compressed, because they are large and rarely needed.

@@ -1,4 +1,4 @@
-//! Write batches: the samples of one tenant for one shard, in columns.
+//! Write batches: the samples of a request for one shard, in columns.
 //!
 //! The node that receives a write builds each batch once. The requests to all three replicas share it, and
 //! storage appends it unchanged. A batch normally carries no labels: a replica that does not know a
@@ -11,12 +11,14 @@ use crate::{
     TimestampMs, append_label_pair,
 };
 
-/// Samples of one tenant and one shard. `sample_counts` says how many of the concatenated samples belong to
+/// Samples of one shard. `sample_counts` says how many of the concatenated samples belong to
 /// each series; within a series samples may come in any order.
 #[derive(Clone, Debug)]
 pub struct ShardBatch {
-    /// The tenant that owns the samples.
+    /// The tenant that owns the metadata, and the series unless the batch is shared.
     pub tenant: TenantId,
+    /// The tenant of each series if several tenants share the batch, and otherwise empty.
+    pub series_tenants: Vec<TenantId>,
     /// The shard that every fingerprint of the batch belongs to.
     pub shard: ShardId,
     /// The fingerprint of each series.
@@ -99,6 +101,7 @@ impl ShardBatch {
     pub fn new(tenant: TenantId, shard: ShardId) -> Self {
         Self {
             tenant,
+            series_tenants: Vec::new(),
             shard,
             fingerprints: Vec::new(),
             sample_counts: Vec::new(),
@@ -170,6 +173,37 @@ impl ShardBatch {
         self.fingerprints.len()
     }
 
+    /// Whether each series has its own tenant.
+    pub fn is_shared(&self) -> bool {
+        !self.series_tenants.is_empty()
+    }
+
+    /// The tenant of the series at an index.
+    pub fn tenant_of(&self, series: usize) -> &TenantId {
+        self.series_tenants.get(series).unwrap_or(&self.tenant)
+    }
+
+    /// Calls `visit` with the timestamps of all samples, in runs that each belong to one tenant.
+    pub fn visit_timestamps<'a>(&'a self, mut visit: impl FnMut(&'a TenantId, &[i64])) {
+        if !self.is_shared() {
+            visit(&self.tenant, &self.timestamps);
+            return visit(&self.tenant, &self.histograms.timestamps);
+        }
+
+        let mut start = 0;
+        let mut end = 0;
+        for (index, tenant) in self.series_tenants.iter().enumerate() {
+            end += self.sample_counts[index] as usize;
+            if self.series_tenants.get(index + 1) != Some(tenant) {
+                visit(tenant, &self.timestamps[start..end]);
+                start = end;
+            }
+        }
+        for (index, timestamps, _) in self.histograms.iter() {
+            visit(self.tenant_of(index as usize), timestamps);
+        }
+    }
+
     /// The timestamp of the earliest sample.
     pub fn earliest_ms(&self) -> Option<i64> {
         self.timestamps.iter().chain(&self.histograms.timestamps).min().copied()
@@ -219,6 +253,11 @@ impl ShardBatch {
             move |(index, item)| (first + index, item.clone())
         }
         let first = u32::try_from(self.series_count()).expect("a batch has fewer than 2^32 series");
+        if self.is_shared() || other.is_shared() {
+            self.series_tenants.resize(self.series_count(), self.tenant.clone());
+            self.series_tenants.extend((0..other.series_count()).map(|index| other.tenant_of(index).clone()));
+        }
+
         self.fingerprints.extend_from_slice(&other.fingerprints);
         self.sample_counts.extend_from_slice(&other.sample_counts);
         self.timestamps.extend_from_slice(&other.timestamps);
@@ -231,9 +270,16 @@ impl ShardBatch {
         self.labels.extend(other.labels.iter().map(moved(first)));
     }
 
-    /// Returns a batch with only the series at `indexes` (ascending) and without metadata. Each series
-    /// carries the labels that `labels_of` returns for it.
-    pub fn subset_with_labels(&self, indexes: &[u32], mut labels_of: impl FnMut(u32) -> Labels) -> Self {
+    /// Like [`Self::subset`], but each series carries the labels that `labels_of` returns for it.
+    pub fn subset_with_labels(&self, indexes: &[u32], labels_of: impl FnMut(u32) -> Labels) -> Self {
+        let mut subset = self.subset(indexes);
+        subset.labels =
+            (0..).zip(indexes.iter().copied().map(labels_of)).take(subset.series_count()).collect();
+        subset
+    }
+
+    /// Returns a batch with only the series at `indexes` (ascending) and without metadata.
+    pub fn subset(&self, indexes: &[u32]) -> Self {
         let mut subset = Self::new(self.tenant.clone(), self.shard);
         let mut wanted = indexes.iter().copied().peekable();
         let mut histograms = self.histograms.iter().peekable();
@@ -244,6 +290,7 @@ impl ShardBatch {
             };
             let position = subset.fingerprints.len();
             subset.push_series(fingerprint);
+            subset.series_tenants.extend(self.series_tenants.get(index).cloned());
             for (timestamp, value) in timestamps.iter().zip(values) {
                 subset.push_sample(Sample { timestamp: TimestampMs(*timestamp), value: *value });
             }
@@ -258,7 +305,9 @@ impl ShardBatch {
             while let Some((_, exemplar)) = exemplars.next_if(|(index, _)| *index == next) {
                 subset.push_exemplar(exemplar.clone());
             }
-            subset.labels.push((position, labels_of(next)));
+            if let Ok(at) = self.labels.binary_search_by_key(&next, |(index, _)| *index) {
+                subset.labels.push((position, self.labels[at].1.clone()));
+            }
         }
         subset
     }
@@ -268,6 +317,7 @@ impl ShardBatch {
         let counted: u64 = self.sample_counts.iter().map(|n| u64::from(*n)).sum();
         let series = self.fingerprints.len();
         self.sample_counts.len() == series
+            && (!self.is_shared() || self.series_tenants.len() == series)
             && self.values.len() == self.timestamps.len()
             && counted == self.timestamps.len() as u64
             && self.histograms.is_consistent(series)

@@ -16,7 +16,7 @@ use tracing::Instrument as _;
 use super::request::{BatchOutcome, BatchResult, CombinedBatch, ReplicaReport, WriteRequest, batch_bytes};
 use crate::context::CoordinatorContext;
 use crate::metrics::{AppendErrorKind, BackgroundDrop};
-use crate::{AppendRequest, BatchReply, FencedBatch, PeerError, Peers, RejectedNewSeries};
+use crate::{AppendRequest, BatchReply, FencedBatch, OverLimit, PeerError, Peers, RejectedNewSeries};
 
 /// One batch on its way to one replica.
 #[derive(Clone)]
@@ -42,23 +42,28 @@ impl PendingBatch {
         }));
     }
 
-    /// The outcome of one part, if a limit has rejected these series of the batch.
-    fn rejection(&self, part: usize, rejected: &[u32], limit: &str, reason: &str) -> BatchOutcome {
+    /// The outcome of one part, if limits have rejected these series of the batch.
+    fn outcome(&self, part: usize, over_limits: &[OverLimit]) -> BatchOutcome {
+        let rejected: Vec<_> = over_limits.iter().filter_map(|over| self.rejection(part, over)).collect();
+        if rejected.is_empty() { BatchOutcome::Stored } else { BatchOutcome::Rejected(rejected) }
+    }
+
+    fn rejection(&self, part: usize, over: &OverLimit) -> Option<RejectedNewSeries> {
         let is_own = |series: &u32| {
             let combined = self.labelled.as_ref().and_then(|all| all.get(*series as usize)).unwrap_or(series);
             self.combined.part_of(*combined) == part
         };
-        let series: Vec<u32> = rejected.iter().copied().filter(is_own).collect();
-        if series.is_empty() {
-            return BatchOutcome::Stored;
-        }
+        let series: Vec<u32> = over.series.iter().copied().filter(is_own).collect();
+        let first = *series.first()?;
+
         let example = self.batch.labels.iter().find(|(index, _)| series.contains(index));
-        BatchOutcome::Rejected(RejectedNewSeries {
+        Some(RejectedNewSeries {
+            tenant: self.batch.series_tenants.get(first as usize).cloned(),
             series: series.len(),
             samples: self.batch.samples_of(&series),
             example: example.map(|(_, labels)| labels.clone()),
-            limit: limit.to_owned(),
-            reason: reason.to_owned(),
+            limit: over.limit.clone(),
+            reason: over.reason.clone(),
         })
     }
 }
@@ -198,9 +203,9 @@ impl<P: Peers> Delivery<P> {
             BatchReply::NotOwner => {
                 (AppendErrorKind::NotOwner, BatchOutcome::Failed("does not own the shard".to_owned()))
             }
-            BatchReply::TooManySeries { series, limit, reason } => {
+            BatchReply::TooManySeries(over_limits) => {
                 self.core.metrics.append_error(AppendErrorKind::TooManySeries);
-                return item.add_results(results, |part| item.rejection(part, &series, &limit, &reason));
+                return item.add_results(results, |part| item.outcome(part, &over_limits));
             }
             BatchReply::Failed(reason) => (AppendErrorKind::Failed, BatchOutcome::Failed(reason)),
         };

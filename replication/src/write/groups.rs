@@ -4,6 +4,7 @@
 //! group, which is sent when the earlier requests have completed, when it is full, or after [`WAIT_MAX`]. In a
 //! large cluster, where a group costs a call to each node, it does not leave early when those requests complete.
 //! Tenants never share a group, so that the limits, durability and slow appends of one do not affect another.
+//! The shared batches of a collector count as those of the collector's own tenant.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};

@@ -48,7 +48,7 @@ pub(crate) struct BatchResult {
 pub(crate) enum BatchOutcome {
     Stored,
     /// Stored, except for new series that exceed a limit.
-    Rejected(RejectedNewSeries),
+    Rejected(Vec<RejectedNewSeries>),
     Stale(ShardRecord),
     Failed(String),
 }

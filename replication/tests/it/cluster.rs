@@ -14,9 +14,9 @@ use saturn_model::{
 };
 use saturn_replication::{
     AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, Coordinator, CoordinatorSettings,
-    LabelItems, LabelSource, LabelsQuery, LabelsRequest, LabelsResponse, PeerError, Peers, PlacementHandle,
-    PositionRecorder, ReplicaChanges, ReplicaPosition, Replies, SelectRequest, SelectSink, ShardRejection,
-    ShardReply, ShardWrite,
+    LabelItems, LabelSource, LabelsQuery, LabelsRequest, LabelsResponse, OverLimit, PeerError, Peers,
+    PlacementHandle, PositionRecorder, ReplicaChanges, ReplicaPosition, Replies, SelectRequest, SelectSink,
+    ShardRejection, ShardReply, ShardWrite,
 };
 use saturn_ring::{
     AccessKind, ClusterId, Epoch, FenceDecision, Generation, NodeId, Placement, PlacementMember, ShardRecord,
@@ -241,11 +241,11 @@ impl Replica {
             }
         }
         if !rejected.is_empty() {
-            return BatchReply::TooManySeries {
+            return BatchReply::TooManySeries(vec![OverLimit {
                 series: rejected,
                 limit: "test".into(),
                 reason: String::new(),
-            };
+            }]);
         }
         BatchReply::Stored { unknown }
     }

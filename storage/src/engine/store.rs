@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
-use saturn_model::{ShardBatch, ShardId};
+use saturn_model::ShardId;
 
 use crate::engine::archive::{ArchiveBackend, ReplicaAgreement};
 use crate::engine::change_tracker::ChangeTracker;
@@ -282,15 +282,6 @@ impl Store {
     /// The current threshold for idle series.
     pub(crate) fn idle_threshold(&self) -> IdleThreshold {
         IdleThreshold { now_ms: self.options.clock.now_ms(), after: self.options.series_idle }
-    }
-
-    /// Records the changes that these batches made. Batches of one tenant must be adjacent.
-    pub(crate) fn record_changes(&self, batches: &[Arc<ShardBatch>]) {
-        for same in batches.chunk_by(|a, b| a.tenant == b.tenant) {
-            if let Some(earliest) = same.iter().filter_map(|batch| batch.earliest_ms()).min() {
-                self.changes.record(&same[0].tenant, earliest);
-            }
-        }
     }
 
     /// Evicts idle series from memory and updates the gauges. Waits for a running flush.

@@ -198,6 +198,11 @@ impl Index {
         self.positions.get(tenant).copied()
     }
 
+    /// The tenant at a position.
+    pub(crate) fn tenant_at(&self, position: u32) -> &TenantId {
+        &self.tenants[position as usize].tenant
+    }
+
     /// Adds a series of the tenant at this position. Its ordinal must be above all others.
     pub(crate) fn add(&mut self, tenant: u32, ordinal: u32, fingerprint: Fingerprint, labels: &Labels) {
         let at = &mut self.tenants[tenant as usize];

@@ -63,7 +63,7 @@ pub(crate) fn screen(
         late.sort_unstable();
         let before = dropped.len();
         for of_day in late.chunk_by(|a, b| a.0 == b.0) {
-            let stored = read_day(store, &batch, (fingerprint, &labels), of_day[0].0)?;
+            let stored = read_day(store, &batch, index, (fingerprint, &labels), of_day[0].0)?;
             dropped.extend(
                 of_day.iter().filter(|(_, time)| is_in_gap(&stored, *time)).map(|(_, time)| (index, *time)),
             );
@@ -87,13 +87,15 @@ fn labels_of(shard: &Shard, batch: &ShardBatch, (index, fingerprint): (u32, Fing
 fn read_day(
     store: &Store,
     batch: &ShardBatch,
+    index: u32,
     (fingerprint, labels): (Fingerprint, &Labels),
     day: Window,
 ) -> Result<SeriesColumns, StorageError> {
     let matchers =
         labels.iter().filter_map(|(name, value)| Matcher::new(name, MatchOp::Equal, value).ok()).collect();
     let (start, end) = (TimestampMs(day.start()), TimestampMs(day.start() + Span::Day.ms() - 1));
-    let selection = Selection { tenant: batch.tenant.clone(), matchers, start, end, windows: None };
+    let tenant = batch.tenant_of(index as usize).clone();
+    let selection = Selection { tenant, matchers, start, end, windows: None };
     let limits = ReadLimits { series_max: usize::MAX, bytes_max: u64::MAX };
     let mut stream = read::stream(
         store,

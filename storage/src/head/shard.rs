@@ -149,7 +149,7 @@ impl Shard {
 
     /// Appends a validated batch: enqueues its WAL record and inserts its samples under one acquisition of
     /// the `head` lock. New series are admitted within the limits, or not at all if `is_full`. Returns `None`
-    /// if the batch must be screened first (`late_writes.rs`).
+    /// if the batch must be screened first (`late_writes.rs`). A shared batch must have no labels or exemplars.
     pub(crate) fn append(
         &self,
         (batch, screened): (&ShardBatch, Option<DownsamplingWatermark>),
@@ -164,7 +164,7 @@ impl Shard {
         let (mut plan, unstored, sums) = {
             let index = self.index.read();
             let mut quota = SeriesQuota::new(is_full, series, index.tenant(&batch.tenant));
-            head.plan(batch, index.position_of(&batch.tenant), &mut quota)?
+            head.plan(batch, &index, &mut quota)?
         };
         let UnstoredSeries { unknown, rejected } = unstored;
         self.plan_auxiliary(&head, batch, limits, &mut plan);

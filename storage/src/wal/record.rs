@@ -14,7 +14,7 @@
 //! |---|---|---|
 //! | kind | 1 | 2 |
 //! | shard | 2 | |
-//! | tenant | varint + n | length and name |
+//! | tenant | varint + n | length and name; it owns the new series, exemplars and metadata |
 //! | first new ordinal | varint | of the new series, which are numbered upwards from it |
 //! | new series | varint | how many |
 //! | per new series | 16, varint + n | fingerprint; length and encoded labels |

@@ -11,4 +11,5 @@ mod engine_api;
 mod label_lists;
 mod many_series;
 mod shard_hashes;
+mod shared_batches;
 mod support;

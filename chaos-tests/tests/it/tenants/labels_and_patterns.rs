@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use saturn_chaos_tests::placement::shard_leaders;
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, HttpResponse, LogTolerance, eventually, now_ms};
 
@@ -11,6 +12,8 @@ use crate::alerting::{set_rules, signal};
 
 const LIMIT: Duration = Duration::from_secs(40);
 const BY_TENANT: &str = "sum by (__tenant_id__) (orders)";
+const MAPPING: [&str; 4] =
+    ["--scope=write", "--tenant=home", "--tenant-label=namespace", "--tenant-prefix=ns-"];
 
 fn client(cluster: &Cluster, node: usize, key: &str) -> Endpoint {
     Endpoint::plain(&cluster.url(node)).with_key(key)
@@ -44,8 +47,7 @@ async fn expect(endpoint: &Endpoint, tenants: &str, query: &str, expected: &str)
 #[tokio::test]
 async fn each_team_reads_its_own_namespace_and_the_platform_reads_all() -> Result<()> {
     let cluster = authenticated_cluster(3).await?;
-    let mapping = ["--scope=write", "--tenant=home", "--tenant-label=namespace", "--tenant-prefix=ns-"];
-    let collector = client(&cluster, 0, &create(&cluster, &mapping)?);
+    let collector = client(&cluster, 0, &create(&cluster, &MAPPING)?);
     let platform = client(&cluster, 1, &create(&cluster, &["--scope=read", "--all-tenants"])?);
     let team = client(&cluster, 2, &create(&cluster, &["--scope=read", "--tenant=ns-shop"])?);
 
@@ -87,10 +89,7 @@ async fn a_rejected_tenant_holds_back_no_other() -> Result<()> {
     cluster.tolerate(LogTolerance::Warnings);
     let listed = ["--scope=write", "--tenant=home", "--tenant=a", "--tenant-label=namespace"];
     let listed = client(&cluster, 0, &create(&cluster, &listed)?).with_header("X-Scope-OrgID", "home");
-    let key = create(
-        &cluster,
-        &["--scope=write", "--tenant=home", "--tenant-label=namespace", "--tenant-prefix=ns-"],
-    )?;
+    let key = create(&cluster, &MAPPING)?;
     let collector = client(&cluster, 0, &key);
     let platform = client(&cluster, 0, &create(&cluster, &["--scope=read", "--all-tenants"])?);
 
@@ -116,6 +115,151 @@ async fn a_rejected_tenant_holds_back_no_other() -> Result<()> {
     cluster.finish().await
 }
 
+fn set_ingest(cluster: &Cluster, tenant: &str, settings: &str) -> Result<()> {
+    let file = cluster.dir().join("ingest.yml");
+    std::fs::write(&file, settings)?;
+    cluster
+        .saturnctl(0, &["tenant", "ingest", "--tenant", tenant, "--file", &file.display().to_string()])
+        .map(drop)
+}
+
+/// The sum of the node's own series that contain all of these texts.
+async fn metric(endpoint: &Endpoint, texts: &[&str]) -> Result<f64> {
+    let exposition = endpoint.get("/metrics", &[]).await?.text;
+    let lines = exposition.lines().filter(|line| texts.iter().all(|text| line.contains(text)));
+    Ok(lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum())
+}
+
+#[tokio::test]
+async fn tenants_share_batches_but_not_limits_or_usage() -> Result<()> {
+    const PODS: usize = 40;
+    let mut cluster = authenticated_cluster(3).await?;
+    cluster.tolerate(LogTolerance::Warnings);
+    let collector = client(&cluster, 0, &create(&cluster, &MAPPING)?);
+    let platform = client(&cluster, 0, &create(&cluster, &["--scope=read", "--all-tenants"])?);
+    cluster.saturnctl(0, &["tenant", "set", "--tenant=ns-0", "series_max=8"])?;
+    cluster.saturnctl(0, &["tenant", "set", "--tenant=ns-1", "series_per_metric_max=8"])?;
+    cluster.saturnctl(0, &["tenant", "set", "--tenant=ns-2", "labels_per_series_max=3"])?;
+
+    let id = "long".repeat(50);
+    let series = |number: usize| {
+        let [namespace, pod] = [number / PODS, number % PODS].map(|number| number.to_string());
+        let labels = [("__name__", "orders"), ("id", &id), ("namespace", &namespace), ("pod", &pod)];
+        Series::new(&labels, &[(now_ms(), 1.0)])
+    };
+    let response = collector.write(&Vec::from_iter((0..50 * PODS).map(series))).await?;
+    response.check(400, "tenant ns-2: ")?;
+    expect(&platform, "~*", &format!("count({BY_TENANT} == {PODS})"), "=47").await?;
+
+    for (tenant, limit) in [("ns-0", "series_max"), ("ns-1", "series_per_metric_max"), ("ns-3", "")] {
+        let label = format!("tenant={tenant:?}");
+        let stored = metric(&platform, &["saturn_tenant_samples_total", &label]).await?;
+        let rejected = metric(&platform, &["saturn_tenant_refused_samples_total", &label, limit]).await?;
+        ensure!(stored + rejected == PODS as f64, "{tenant}: {stored} stored and {rejected} rejected");
+        ensure!((rejected == 0.0) == limit.is_empty(), "{tenant}: {rejected} rejected");
+        expect(&platform, tenant, "sum(orders)", &format!("={stored}")).await?;
+    }
+
+    // Each of 8 shards has three replicas, which get it again with labels. A batch for each tenant makes 2,300.
+    let batches = metric(&platform, &["_append_batches_total"]).await?;
+    ensure!((24.0..500.0).contains(&batches), "{batches} batches");
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn an_ha_pair_is_deduplicated_in_all_tenants_by_the_settings_of_its_own() -> Result<()> {
+    let mut cluster = authenticated_cluster(3).await?;
+    cluster.tolerate(LogTolerance::Warnings);
+    let collector = client(&cluster, 0, &create(&cluster, &MAPPING)?);
+    let platform = client(&cluster, 1, &create(&cluster, &["--scope=read", "--all-tenants"])?);
+    set_ingest(&cluster, "home", "ha_pairs: {replica_label: server}")?;
+    set_ingest(&cluster, "ns-c", "metric_relabel_configs: [{target_label: team, replacement: c}]")?;
+
+    let start_ms = now_ms() - 200_000;
+    let scrape = async |server: &str, number: i64, namespaces: &[&str]| {
+        let time_ms = start_ms + number * 10_000 + i64::from(server == "standby") * 1000;
+        let series = |namespace: &&str| {
+            let labels =
+                [("__name__", "orders"), ("cluster", "x"), ("namespace", namespace), ("server", server)];
+            Series::new(&labels, &[(time_ms, 1.0)])
+        };
+        collector.write(&Vec::from_iter(namespaces.iter().map(series))).await?.check(204, "")
+    };
+    for number in 0..12 {
+        // The elected server misses two scrapes of one namespace.
+        let seen: &[&str] = if (5..7).contains(&number) { &["a", "c"] } else { &["a", "b", "c"] };
+        scrape("elected", number, seen).await?;
+        if number < 10 {
+            scrape("standby", number, &["a", "b", "c"]).await?;
+        }
+    }
+    let samples = "count_over_time(orders[1h])";
+    expect(&platform, "~*", samples, "ns-a=12 ns-b=12 ns-c=12").await?;
+
+    // A new leader must find the stored samples in each tenant.
+    cluster.kill9_all()?;
+    cluster.restart_all().await?;
+    scrape("standby", 10, &["a", "b", "c"]).await?;
+    for number in 12..17 {
+        scrape("elected", number, &["a", "b", "c"]).await?;
+    }
+    scrape("standby", 11, &["a", "b", "c"]).await?;
+    expect(&platform, "~*", samples, "ns-a=17 ns-b=17 ns-c=17").await?;
+    expect(&platform, "~*", r#"orders{team="c"}"#, "ns-c=1").await?;
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn the_invalid_series_of_one_tenant_cost_no_other_its_samples() -> Result<()> {
+    let cluster = authenticated_cluster(1).await?;
+    let collector = client(&cluster, 0, &create(&cluster, &MAPPING)?);
+    let platform = client(&cluster, 0, &create(&cluster, &["--scope=read", "--all-tenants"])?);
+
+    let replica = "r".repeat(300);
+    let series = [("a", ""), ("b", &replica), ("c", "")].map(|(namespace, replica)| {
+        let labels =
+            [("__name__", "orders"), ("__replica__", replica), ("cluster", "x"), ("namespace", namespace)];
+        Series::new(&labels, &[(now_ms(), 1.0)])
+    });
+    collector.write(&series).await?.check(400, "tenant ns-b: too many HA clusters")?;
+
+    let text = format!(
+        "orders{{namespace=\"d\"}} 1\norders{{namespace=\"b\",cluster=\"x\",__replica__={replica:?}}} 1\n"
+    );
+    let request = collector.request("POST", "/api/v1/import/prometheus")?.body(text);
+    collector.send(request).await?.check(400, "tenant ns-b: too many HA clusters")?;
+    expect(&platform, "~*", BY_TENANT, "ns-a=1 ns-c=1 ns-d=1").await?;
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn new_tenants_are_admitted_and_limited_while_their_directory_is_down() -> Result<()> {
+    let extra_args = ["--cluster.replication-factor=1", "--web.enable-admin-api"].map(String::from).into();
+    let options = ClusterOptions { nodes: 3, with_secret: true, extra_args, ..ClusterOptions::default() };
+    let mut cluster = Cluster::start_with(options).await?;
+    cluster.tolerate(LogTolerance::Warnings);
+    let key = create(&cluster, &MAPPING)?;
+    cluster.saturnctl(0, &["key", "set", id(&key)?, "tenants_max=10"])?;
+    let directory = shard_leaders(&cluster, 0).await?[0];
+    let collector = client(&cluster, (directory + 1) % 3, &key);
+    cluster.kill9(directory)?;
+
+    let mut stored = Vec::new();
+    for number in 0..10 {
+        let response = write(&collector, &[&number.to_string()]).await?;
+        match response.check(204, "") {
+            Ok(()) => stored.push(format!("ns-{number}=1")),
+            Err(_) => response.check(503, "quorum")?,
+        }
+    }
+    ensure!(!stored.is_empty(), "the other shards take no new tenants");
+    write(&collector, &["10"]).await?.check(400, "cannot create tenant ns-10")?;
+
+    cluster.restart(directory).await?;
+    expect(&Endpoint::plain(&cluster.url(directory)), "~ns-*", BY_TENANT, &stored.join(" ")).await?;
+    cluster.finish().await
+}
+
 #[tokio::test]
 async fn rules_query_the_patterns_that_an_operator_allows() -> Result<()> {
     let cluster = Cluster::start_with(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
@@ -133,5 +277,14 @@ async fn rules_query_the_patterns_that_an_operator_allows() -> Result<()> {
         signal(&cluster.endpoint(0, tenant), [0], value).await?;
     }
     expect(&Endpoint::plain(&cluster.url(0)), "platform", "total", "=3").await?;
+
+    // A recorded series matches its source, and the limits of a team do not apply.
+    cluster.saturnctl(0, &["tenant", "set", "--tenant=team-a", "query_series_max=1"])?;
+    write(&cluster.endpoint(0, "team-a"), &["a1", "a2"]).await?.check(204, "")?;
+    write(&cluster.endpoint(0, "team-b"), &["b"]).await?.check(204, "")?;
+    let merged = "name: m\ninterval: 1s\nsource_tenants: [platform, ~team-*]\nmerge_tenants: true\n\
+                  rules: [{record: twice, expr: 2 * orders}, {record: ratio, expr: twice / orders}]";
+    set_rules(&platform, "n", merged).await?;
+    expect(&Endpoint::plain(&cluster.url(0)), "platform", "ratio", "=2 =2 =2").await?;
     cluster.finish().await
 }

@@ -6,8 +6,6 @@
 //!
 //! Field numbers: Prometheus Remote-Write specification 1.0, "Protobuf messages".
 
-use std::collections::BTreeMap;
-
 use prost::Message as _;
 use saturn_model::varint::put_varint;
 use saturn_model::{
@@ -69,33 +67,28 @@ pub fn walk_request<'a>(
     Ok(contents)
 }
 
-/// Splits an (uncompressed) request into one for each value of a label. Series without the label, and all metadata, go
-/// to the request for the empty value.
+/// Returns an (uncompressed) request with these series, and with the metadata of the request `metadata_from`.
 ///
 /// # Errors
-/// [`WireError::Malformed`] where the bytes are no `WriteRequest`.
-pub fn split_request<'a>(request: &'a [u8], label: &str) -> Result<BTreeMap<&'a str, Vec<u8>>, WireError> {
-    let put = |part: &mut Vec<u8>, tag: u8, message: &[u8]| {
-        part.push(tag);
-        put_varint(part, message.len() as u64);
-        part.extend_from_slice(message);
+/// [`WireError::Malformed`] where those bytes are no `WriteRequest`.
+pub fn assemble_request(series: &[TimeSeries<'_>], metadata_from: &[u8]) -> Result<Vec<u8>, WireError> {
+    let mut request = Vec::new();
+    let mut put = |tag: u8, message: &[u8]| {
+        request.push(tag);
+        put_varint(&mut request, message.len() as u64);
+        request.extend_from_slice(message);
     };
 
-    let mut parts: BTreeMap<&str, Vec<u8>> = BTreeMap::new();
-    let contents = walk_request(request, |series| {
-        put(parts.entry(series.label_value(label)?).or_default(), TAG_1_BYTES, series.bytes);
-        Ok(())
-    })?;
-
-    let mut fields = FieldReader::new(request, 0);
-    while contents.metadata > 0
-        && let Some(field) = fields.next()?
-    {
+    for series in series {
+        put(TAG_1_BYTES, series.bytes);
+    }
+    let mut fields = FieldReader::new(metadata_from, 0);
+    while let Some(field) = fields.next()? {
         if let Field::Bytes(3, metadata) = field {
-            put(parts.entry("").or_default(), 3 << 3 | 2, metadata);
+            put(3 << 3 | 2, metadata);
         }
     }
-    Ok(parts)
+    Ok(request)
 }
 
 impl<'a> TimeSeries<'a> {
@@ -126,25 +119,31 @@ impl<'a> TimeSeries<'a> {
     }
 
     /// The value of a label, or an empty string.
-    fn label_value(&self, name: &str) -> Result<&'a str, WireError> {
-        let mut rest = self.bytes;
-        while let [TAG_1_BYTES, len @ 0..0x80, tail @ ..] = rest
-            && let Some((label, next)) = tail.split_at_checked(usize::from(*len))
-        {
-            if let [TAG_1_BYTES, name_len, text @ ..] = label
-                && usize::from(*name_len) == name.len()
-                && let Some([TAG_2_BYTES, value_len, value @ ..]) = text.strip_prefix(name.as_bytes())
-                && usize::from(*value_len) == value.len()
-                && let Ok(value) = std::str::from_utf8(value)
-            {
-                return Ok(value);
-            }
-            rest = next;
-        }
+    pub fn label_value(&self, name: &str) -> Result<&'a str, WireError> {
+        let has_other_name = |label: &[u8]| {
+            matches!(label, [TAG_1_BYTES, len @ 0..0x80, text @ ..]
+                if usize::from(*len) != name.len() || !text.starts_with(name.as_bytes()))
+        };
 
-        let mut labels = Vec::new();
-        self.labels_into(&mut labels)?;
-        Ok(labels.iter().find(|(own, _)| *own == name).map_or("", |(_, value)| value))
+        let mut fields = FieldReader::new(self.bytes, self.offset);
+        loop {
+            while let [TAG_1_BYTES, len @ 0..0x80, rest @ ..] = &self.bytes[fields.at..]
+                && rest.get(..usize::from(*len)).is_some_and(has_other_name)
+            {
+                fields.at += 2 + usize::from(*len);
+            }
+
+            match fields.next()? {
+                Some(Field::Bytes(1, label)) if !has_other_name(label) => {
+                    let (own, value) = walk_label(label, fields.offset_of(label))?;
+                    if own == name {
+                        return Ok(value);
+                    }
+                }
+                Some(_) => {}
+                None => return Ok(""),
+            }
+        }
     }
 
     /// Collects the labels, sorted by name, into a buffer that the caller reuses. The specification requires

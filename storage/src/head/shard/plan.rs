@@ -7,6 +7,7 @@ use saturn_model::{Fingerprint, ShardBatch};
 use super::Head;
 use crate::error::StorageError;
 use crate::exchange::hash::SeriesHash;
+use crate::head::index::Index;
 use crate::head::recent_writes::BatchSums;
 use crate::head::series_quota::{SeriesQuota, UnstoredSeries};
 use crate::wal::AppendPlan;
@@ -17,9 +18,15 @@ impl Head {
     pub(super) fn plan<'a>(
         &self,
         batch: &'a ShardBatch,
-        tenant: Option<u32>,
+        known_series: &Index,
         quota: &mut SeriesQuota<'_, 'a>,
     ) -> Result<(AppendPlan<'a>, UnstoredSeries, BatchSums), StorageError> {
+        let tenant = known_series.position_of(&batch.tenant);
+        let belongs_to = |series: u32, position: u32| match batch.series_tenants.get(series as usize) {
+            Some(own) => own == known_series.tenant_at(position),
+            None => tenant == Some(position),
+        };
+
         let first_new = self.next_ordinal;
         let mut unstored = UnstoredSeries::default();
         let mut sums = BatchSums::default();
@@ -52,9 +59,10 @@ impl Head {
             histograms_at = histogram_range.end;
             let own_labels = labels.next_if(|(i, _)| *i == index).map(|(_, labels)| labels);
             let ordinal = match self.series_refs.get_next(fingerprint.0, &mut next) {
-                Some(known) if Some(known.tenant) == tenant => known.ordinal,
+                Some(known) if belongs_to(index, known.tenant) => known.ordinal,
                 Some(_) => {
-                    let reason = format!("series {fingerprint} does not belong to tenant {}", batch.tenant);
+                    let tenant = batch.tenant_of(index as usize);
+                    let reason = format!("series {fingerprint} does not belong to tenant {tenant}");
                     return Err(StorageError::Invalid { reason });
                 }
                 None => match (new_ordinals.get(fingerprint), own_labels) {

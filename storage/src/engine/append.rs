@@ -1,0 +1,226 @@
+//! Validates batches, and appends them to the WAL and the head.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use saturn_model::{BUCKETS_MAX, Fingerprint, Labels, ShardBatch, TenantId};
+
+use crate::engine::durability::Durability;
+use crate::engine::options::PerTenant;
+use crate::engine::store::Store;
+use crate::error::StorageError;
+use crate::head::late_writes::{self, ScreenedBatch};
+use crate::head::series_quota::{SeriesLimit, SeriesLimits};
+use crate::segments::keys::Window;
+use crate::wal::AckLevel;
+
+/// The series of one batch that an append did not store.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AppendOutcome {
+    /// Indexes of series that arrived without labels and that this node does not know. Their samples are not
+    /// stored: the caller must send them again with labels (`ShardBatch::subset_with_labels`).
+    pub unknown: Vec<u32>,
+    /// Indexes of new series that a limit rejected. Their samples are not stored, and an early retry will not
+    /// help.
+    pub rejected: Vec<(u32, SeriesLimit)>,
+}
+
+/// Implements [`crate::Engine::append`].
+pub(super) async fn append(
+    store: &Arc<Store>,
+    batches: &[Arc<ShardBatch>],
+) -> Result<Vec<AppendOutcome>, StorageError> {
+    store.wal().check()?;
+    store.check_load()?;
+    store.check_disk()?;
+    let mut bytes = 0;
+    for batch in batches {
+        validate_batch(batch)?;
+        bytes += record_bytes_estimate(batch);
+    }
+    let room = store.wal().acquire_permit(bytes).await?;
+
+    let mut append = Append::new(store);
+    let mut outcomes = Vec::with_capacity(batches.len());
+    for batch in batches {
+        // A WAL record has one tenant for its new series and exemplars.
+        if batch.is_shared() && !(batch.labels.is_empty() && batch.exemplars.is_empty()) {
+            outcomes.push(append.store_by_tenant(batch).await?);
+        } else {
+            outcomes.push(append.store(batch).await?);
+        }
+    }
+    append.record_changes();
+
+    if let Some(ack) = append.wait_for {
+        store.request_flush_if_due();
+        store.wal().wait(ack, room).await?;
+    }
+    Ok(outcomes)
+}
+
+/// An append of several batches in progress.
+struct Append<'a> {
+    store: &'a Arc<Store>,
+    durability: Arc<PerTenant<Durability>>,
+    series_limits: Arc<PerTenant<SeriesLimits>>,
+    /// The level that the records so far must reach.
+    wait_for: Option<AckLevel>,
+    /// The earliest timestamp of each tenant's stored samples that the change tracker does not have yet.
+    changes: foldhash::HashMap<TenantId, i64>,
+}
+
+impl<'a> Append<'a> {
+    fn new(store: &'a Arc<Store>) -> Self {
+        let durability = Arc::clone(&store.durability.read());
+        let series_limits = Arc::clone(&store.series_limits.read());
+        Self { store, durability, series_limits, wait_for: None, changes: foldhash::HashMap::default() }
+    }
+
+    async fn store_by_tenant(&mut self, batch: &ShardBatch) -> Result<AppendOutcome, StorageError> {
+        let mut by_tenant: BTreeMap<&TenantId, Vec<u32>> = BTreeMap::new();
+        for (index, tenant) in (0..).zip(&batch.series_tenants) {
+            by_tenant.entry(tenant).or_default().push(index);
+        }
+        if !batch.metadata.is_empty() {
+            by_tenant.entry(&batch.tenant).or_default();
+        }
+
+        let mut outcome = AppendOutcome::default();
+        for (tenant, indexes) in by_tenant {
+            let mut own =
+                ShardBatch { tenant: tenant.clone(), series_tenants: Vec::new(), ..batch.subset(&indexes) };
+            if *tenant == batch.tenant {
+                own.metadata.clone_from(&batch.metadata);
+            }
+
+            let AppendOutcome { unknown, rejected } = self.store(&Arc::new(own)).await?;
+            outcome.unknown.extend(unknown.into_iter().map(|at| indexes[at as usize]));
+            outcome.rejected.extend(rejected.into_iter().map(|(at, limit)| (indexes[at as usize], limit)));
+        }
+        outcome.unknown.sort_unstable();
+        Ok(outcome)
+    }
+
+    async fn store(&mut self, batch: &Arc<ShardBatch>) -> Result<AppendOutcome, StorageError> {
+        let store = self.store;
+        let shard = store.shard(batch.shard);
+        let mut screened: Option<ScreenedBatch> = None;
+        let appended = loop {
+            let room = (store.is_full_of_series(), self.series_limits.of(&batch.tenant));
+            let storable = screened
+                .as_ref()
+                .map_or((&**batch, None), |screened| (&*screened.batch, Some(screened.as_of)));
+            let appended = shard.append(storable, store.wal(), store.auxiliary_limits(), room);
+            if let Ok(Some(appended)) = appended {
+                break appended;
+            }
+
+            // Earlier batches stay stored after an error or a cancellation.
+            self.record_changes();
+            appended?;
+            let (store, shard, batch) = (Arc::clone(store), Arc::clone(&shard), Arc::clone(batch));
+            let screening = tokio::task::spawn_blocking(move || late_writes::screen(&store, &shard, batch));
+            screened = Some(screening.await.map_err(|_| StorageError::Closed)??);
+        };
+
+        self.add_changes(batch);
+        if appended.logged {
+            self.require_durability(batch);
+        }
+        store.count_append(&appended);
+        for (ordinal, conflicts) in &appended.conflicts {
+            store.report_conflicts(&shard, *ordinal, *conflicts);
+        }
+        if !appended.rejected.is_empty() {
+            store.rejected.add(&batch.tenant, labels_of(batch, &appended.rejected));
+        }
+
+        let mut outcome = AppendOutcome { unknown: appended.unknown, rejected: appended.rejected };
+        if let Some(ScreenedBatch { unknown, rejected, .. }) = screened {
+            outcome.unknown.extend(unknown);
+            outcome.unknown.sort_unstable();
+            outcome.unknown.dedup();
+            outcome.rejected.extend(rejected.into_iter().map(|index| (index, SeriesLimit::Downsampled)));
+        }
+        Ok(outcome)
+    }
+
+    fn require_durability(&mut self, batch: &ShardBatch) {
+        let mut tenants = batch.series_tenants.iter().chain([&batch.tenant]);
+        if tenants.any(|tenant| self.durability.of(tenant) == Durability::Fsync) {
+            self.wait_for = Some(AckLevel::Durable);
+        } else {
+            self.wait_for.get_or_insert(AckLevel::Written);
+        }
+    }
+
+    fn add_changes(&mut self, batch: &ShardBatch) {
+        batch.visit_timestamps(|tenant, timestamps| {
+            let Some(earliest) = timestamps.iter().copied().min() else { return };
+            match self.changes.get_mut(tenant) {
+                Some(known) => *known = earliest.min(*known),
+                None => _ = self.changes.insert(tenant.clone(), earliest),
+            }
+        });
+    }
+
+    fn record_changes(&mut self) {
+        for (tenant, earliest) in self.changes.drain() {
+            self.store.changes.record(&tenant, earliest);
+        }
+    }
+}
+
+/// Validates a batch on its own, without reference to stored data.
+fn validate_batch(batch: &ShardBatch) -> Result<(), StorageError> {
+    let invalid = |reason: String| Err(StorageError::Invalid { reason });
+    if !batch.is_consistent() {
+        return invalid(format!("the columns of a batch for shard {} have different lengths", batch.shard));
+    }
+    let mut timestamps = batch.timestamps.iter().chain(&batch.histograms.timestamps);
+    if let Some(timestamp) = timestamps.find(|t| Window::of(**t).is_none()) {
+        return invalid(format!("timestamp {timestamp} ms is out of range"));
+    }
+    if let Some(histogram) = batch.histograms.values.iter().find(|h| h.is_too_large()) {
+        let buckets = histogram.positive.counts().len() + histogram.negative.counts().len();
+        return invalid(format!(
+            "native histogram with {buckets} buckets exceeds the limit of {BUCKETS_MAX}"
+        ));
+    }
+    for (index, labels) in &batch.labels {
+        let announced = batch.fingerprints[*index as usize];
+        let actual = Fingerprint::of(batch.tenant_of(*index as usize), labels.as_encoded());
+        if actual != announced {
+            return invalid(format!(
+                "series {labels} has fingerprint {actual}, but the request specifies {announced}"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// The labels of the rejected series.
+fn labels_of<'a>(
+    batch: &'a ShardBatch,
+    rejected: &'a [(u32, SeriesLimit)],
+) -> impl Iterator<Item = &'a Labels> {
+    let mut labels = batch.labels.iter();
+    rejected.iter().filter_map(move |(index, _)| {
+        labels.by_ref().find(|(labelled, _)| labelled == index).map(|(_, labels)| labels)
+    })
+}
+
+/// Approximate WAL size of the series that an exemplar belongs to.
+const EXEMPLAR_SERIES_BYTES: usize = 200;
+
+/// Estimates the size of the batch's WAL record.
+fn record_bytes_estimate(batch: &ShardBatch) -> usize {
+    let labels: usize = batch.labels.iter().map(|(_, labels)| labels.as_encoded().len() + 24).sum();
+    let auxiliary = batch.auxiliary_bytes() + batch.exemplars.len() * EXEMPLAR_SERIES_BYTES;
+    96 + auxiliary
+        + batch.histograms.size_bytes()
+        + batch.sample_count() * 10
+        + batch.series_count() * 4
+        + labels
+}
