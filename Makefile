@@ -347,6 +347,10 @@ bench-aggregation: build ### compare aggregating one million series with storing
 bench-tenants: build ### check three nodes with 10,000 tenants, 100,000 API keys and 250,000 agents
 	$(BENCH) tenants $(BENCH_FLAGS)
 
+.PHONY: bench-namespaces
+bench-namespaces: build-server peers ### compare a tenant for each of 100 namespaces with one tenant, fed by Prometheus
+	ulimit -n hard; $(BENCH) namespaces $(BENCH_FLAGS)
+
 .PHONY: bench-regions
 bench-regions: build ### measure a standby region and queries across regions, over a slow link (needs root)
 	$(BENCH) regions $(BENCH_FLAGS)

@@ -13,6 +13,7 @@ mod ingest;
 mod kubernetes;
 mod labels;
 mod latency;
+mod namespaces;
 mod node;
 mod promql;
 mod protocols;
@@ -54,6 +55,8 @@ enum Benchmark {
     Labels(labels::Options),
     /// The limits of the latencies that black-box tests measure.
     Latency,
+    /// CPU time of a tenant for each of 100 namespaces, compared with one tenant.
+    Namespaces(namespaces::Options),
     /// One node with ten million series, compared with one million.
     Node(node::Options),
     /// Speed of PromQL evaluation, compared with Prometheus.
@@ -96,6 +99,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Kubernetes(options) => kubernetes::execute(options),
         Benchmark::Labels(options) => labels::execute(options),
         Benchmark::Latency => latency::execute(),
+        Benchmark::Namespaces(options) => namespaces::execute(options),
         Benchmark::Node(options) => node::execute(options),
         Benchmark::Promql(options) => promql::execute(options),
         Benchmark::Queries(options) => queries::execute(options),
