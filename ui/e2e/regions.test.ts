@@ -12,6 +12,18 @@ test('queries cover other regions only on request', async () => {
   await close();
 });
 
+test('a tenant pattern applies to queries, but not to the list of dashboards', async () => {
+  const { page, open, close } = await newSession();
+  await open(`explore?q=${encodeURIComponent('max(weight{__tenant_id__!=""} * 0 + 77)')}`);
+  await page.getByRole('button', { name: /operator/ }).click();
+  await page.getByLabel('Also query').fill('~a*, ~b*');
+  await page.getByLabel('Also query').blur();
+  await page.getByRole('cell', { name: '77', exact: true }).first().waitFor();
+  await open('dashboards');
+  await page.getByText(/more built-in dashboards/).waitFor();
+  await close();
+});
+
 test('an operator sees the lag and promotes the standby', async () => {
   const { page, open, close } = await newSession();
   await open('cluster');

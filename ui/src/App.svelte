@@ -11,7 +11,7 @@
   import Shortcuts from './components/Shortcuts.svelte';
   import SignIn from './components/SignIn.svelte';
   import { navigate, link, route } from './router.svelte';
-  import { currentTenant, isGlobal, loadCaller, session } from './session.svelte';
+  import { isGlobal, loadCaller, queriedTenants, session } from './session.svelte';
 
   const page = $derived(PAGES.find(({ path }) => path === route.page) ?? PAGES[0]!);
   const pageModule = $derived(page.load());
@@ -96,7 +96,7 @@
           {#await pageModule}
             <Loading />
           {:then { default: Content }}
-            {#key `${currentTenant()} ${session.credential} ${isGlobal()}`}<Content />{/key}
+            {#key `${queriedTenants()} ${session.credential} ${isGlobal()}`}<Content />{/key}
           {:catch error}
             <Notice kind="bad">
               Failed to load this page: {describeError(error)}. Saturn may have been upgraded. Reload the

@@ -29,6 +29,8 @@ export const session = $state({
   credential: sessionStorage.getItem('saturn.credential') ?? '',
   /** Selected tenant. If empty, the server uses its default tenant. */
   tenant: storedSetting('tenant'),
+  /** Further tenants and tenant patterns that queries cover, separated by `|`. */
+  otherTenants: storedSetting('otherTenants'),
   /** Whether queries cover all regions. */
   readsAllRegions: storedSetting('regions') === '*',
   theme: (storedSetting('theme') || 'system') as Theme,
@@ -81,6 +83,21 @@ export function currentTenant(): string {
 export function selectTenant(tenant: string): void {
   session.tenant = tenant;
   localStorage.setItem('saturn.tenant', tenant);
+  selectOtherTenants('');
+}
+
+/** Returns the tenant header for queries. */
+export function queriedTenants(): string {
+  return [currentTenant(), session.otherTenants].filter(Boolean).join('|');
+}
+
+/** Takes names and patterns with any separator that neither can contain. */
+export function selectOtherTenants(text: string): void {
+  session.otherTenants = text
+    .split(/[\s,;|]+/)
+    .filter(Boolean)
+    .join('|');
+  localStorage.setItem('saturn.otherTenants', session.otherTenants);
 }
 
 /** Returns whether queries cover all regions instead of only this one. */

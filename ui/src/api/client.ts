@@ -1,5 +1,5 @@
 /** HTTP client for the Saturn API. It adds the session's credential and tenant to every request. */
-import { isGlobal, session } from '../session.svelte';
+import { isGlobal, queriedTenants, session } from '../session.svelte';
 
 /** Response data with its warnings and trace. */
 export interface ApiResponse<T> {
@@ -48,10 +48,15 @@ function encodeForm(parameters: Parameters): URLSearchParams {
 const GLOBAL_PATHS =
   /^api\/v1\/(query|query_range|query_exemplars|series|labels|label\/.+\/values|metadata)(\?|$)/;
 
+/** The other endpoints that queries across tenants need. */
+const FEDERATED_PATHS = /^api\/v1\/(explain_query|search\/)/;
+
 /** Sends a request. Paths are relative to the page, so they work behind a proxy with a path prefix. */
 export async function send(path: string, options: RequestInit = {}): Promise<Response> {
   const headers = new Headers(options.headers);
-  if (session.tenant) headers.set('X-Scope-OrgID', session.tenant);
+  const isFederated = session.otherTenants && (GLOBAL_PATHS.test(path) || FEDERATED_PATHS.test(path));
+  const tenants = isFederated ? queriedTenants() : session.tenant;
+  if (tenants) headers.set('X-Scope-OrgID', tenants);
   if (session.credential) headers.set('Authorization', session.credential);
   const url = new URL(path, new URL('.', document.baseURI));
   if (isGlobal() && GLOBAL_PATHS.test(path)) url.searchParams.set('regions', '*');

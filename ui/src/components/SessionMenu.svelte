@@ -6,6 +6,8 @@
   import { link } from '../router.svelte';
   import {
     isGlobal,
+    queriedTenants,
+    selectOtherTenants,
     selectRegions,
     selectTenant,
     selectTheme,
@@ -44,13 +46,13 @@
 </script>
 
 <Menu
-  label="Tenant {currentTenant()}{isGlobal() ? ', all regions' : ''}, {session.caller?.name ??
+  label="Tenant {queriedTenants()}{isGlobal() ? ', all regions' : ''}, {session.caller?.name ??
     'not signed in'}: tenant, account and theme"
   kind="plain account"
 >
   {#snippet button()}
     <CircleUser size={18} /><span class="who">
-      <b>{currentTenant() || '–'}{isGlobal() ? ', all regions' : ''}</b><span>
+      <b>{queriedTenants() || '–'}{isGlobal() ? ', all regions' : ''}</b><span>
         {session.caller?.name ?? 'not signed in'}
       </span>
     </span>
@@ -73,6 +75,15 @@
         <datalist id="tenants">
           {#each tenants as tenant (tenant)}<option value={tenant}></option>{/each}
         </datalist>
+      </label>
+      <label class="field">
+        Also query
+        <input
+          placeholder="payments, ~team-*"
+          value={session.otherTenants}
+          onchange={({ currentTarget: input }) =>
+            mayLeave() ? selectOtherTenants(input.value) : (input.value = session.otherTenants)}
+        />
       </label>
       {#if session.caller?.hasRegions}
         <label class="row">

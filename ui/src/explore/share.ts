@@ -1,6 +1,6 @@
 /** Query history, and export of queries and results to the clipboard and to files. */
 import type { Columns } from '../charts/series';
-import { currentTenant } from '../session.svelte';
+import { queriedTenants } from '../session.svelte';
 import type { TimeRange } from '../time.svelte';
 
 const HISTORY_MAX = 50;
@@ -28,7 +28,7 @@ export function asCurl(query: string, { start, end }: TimeRange): string {
   const quote = (text: string) => `'${text.replaceAll("'", "'\\''")}'`;
   const step = Math.max(1, Math.round((end - start) / 300));
   return (
-    `curl ${quote(url.href)} -H ${quote(`X-Scope-OrgID: ${currentTenant()}`)} --data-urlencode ${quote(`query=${query}`)} ` +
+    `curl ${quote(url.href)} -H ${quote(`X-Scope-OrgID: ${queriedTenants()}`)} --data-urlencode ${quote(`query=${query}`)} ` +
     `-d start=${Math.round(start)} -d end=${Math.round(end)} -d step=${step}`
   );
 }
