@@ -81,7 +81,8 @@ pub(super) fn probe(
     object: &Value,
     http: Settings,
 ) -> anyhow::Result<MonitorJob> {
-    let (spec, prober) = (&object["spec"], &object["spec"]["prober"]);
+    let spec = &object["spec"];
+    let prober = &spec["prober"];
     let address = text(&prober["url"]).context("prober.url is missing")?;
     let namespace = scalar_string(&object["metadata"]["namespace"]);
     let (mut job, mut relabeling) = common_settings(name, spec, http);
@@ -96,7 +97,8 @@ pub(super) fn probe(
     job.insert("scheme".into(), lowercase(&prober["scheme"]));
     job.extend(text(&prober["proxyUrl"]).map(|url| ("proxy_url".to_owned(), url.into())));
 
-    let (listed, ingress) = (&spec["targets"]["staticConfig"], &spec["targets"]["ingress"]);
+    let listed = &spec["targets"]["staticConfig"];
+    let ingress = &spec["targets"]["ingress"];
     let targets = if listed.is_object() {
         let mut labels = listed["labels"].as_object().cloned().unwrap_or_default();
         labels.entry("namespace").or_insert(namespace.into());
@@ -199,6 +201,10 @@ pub(super) async fn scrape_config(
     Ok(MonitorJob::standalone(job))
 }
 
+fn role_selector(selector: &Value) -> Value {
+    json!({"role": lowercase(&selector["role"]), "label": selector["label"], "field": selector["field"]})
+}
+
 /// `converted` has the HTTP settings of the entry.
 fn discovery(
     settings: &MonitorsConfig,
@@ -216,7 +222,7 @@ fn discovery(
         ensure!(DISCOVERY_KEYS.contains(&key.as_str()), "{key} is not supported");
         let value = match key.as_str() {
             "role" | "scheme" => lowercase(value),
-            "selectors" => items(value).map(|selector| json!({"role": lowercase(&selector["role"]), "label": selector["label"], "field": selector["field"]})).collect(),
+            "selectors" => items(value).map(role_selector).collect(),
             "namespaces" => {
                 check_namespaces(items(&value["names"]).filter_map(Value::as_str))?;
                 json!({"names": Vec::from_iter(items(&value["names"])), "own_namespace": value["ownNamespace"] == true})
@@ -226,8 +232,15 @@ fn discovery(
         converted.insert(snake_case(key), value);
     }
 
-    let is_kubernetes = converted.contains_key("role");
-    Ok(if is_kubernetes { in_own_cluster(settings, converted.into()) } else { converted.into() })
+    if !converted.contains_key("role") {
+        return Ok(converted.into());
+    }
+
+    // A proxy or another authority would get the agent's token.
+    for key in entry.as_object().into_iter().flat_map(Map::keys) {
+        ensure!(!is_http_key(key) && key != "proxyUrl", "{key} is not supported");
+    }
+    Ok(in_own_cluster(settings, converted.into()))
 }
 
 #[cfg(test)]
@@ -322,6 +335,10 @@ mod tests {
             (
                 json!({"kubernetesSDConfigs": [{"role": "Pod", "namespaces": {"names": ["../a"]}}]}),
                 "invalid namespace",
+            ),
+            (
+                json!({"kubernetesSDConfigs": [{"role": "Pod", "proxyUrl": "http://a"}]}),
+                "proxyUrl is not supported",
             ),
             (json!({"azureSDConfigs": [{}]}), "azureSDConfigs is not supported"),
         ] {
