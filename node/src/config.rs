@@ -294,7 +294,7 @@ impl Config {
             effective: EffectiveSettings::default(),
         };
         config.effective = config.list(&raw);
-        config.check_addresses()?;
+        check_addresses(&raw)?;
         config.secure_addresses()?;
         Ok(config)
     }
@@ -339,19 +339,6 @@ impl Config {
             flag => raw.value(flag).text,
         };
         EffectiveSettings(SETTINGS.iter().map(|setting| (setting.flag, text(setting))).collect())
-    }
-
-    fn check_addresses(&self) -> Result<(), ConfigError> {
-        if self.http_listen == self.grpc_listen {
-            let text = format!(
-                "--{} and --{} are both {}: use a different address for each",
-                settings::HTTP_LISTEN,
-                settings::GRPC_LISTEN,
-                self.http_listen
-            );
-            return Err(ConfigError::Conflict(text));
-        }
-        Ok(())
     }
 
     /// Requires a secret if other hosts can reach the node. A standalone node generates one.
@@ -402,6 +389,19 @@ impl Config {
     pub(crate) fn is_open(&self) -> bool {
         !self.http_listen.ip().is_loopback() && self.allows_anonymous && !self.web.requires_authentication()
     }
+}
+
+fn check_addresses(raw: &RawSettings) -> Result<(), ConfigError> {
+    let address = raw.listen_address(settings::HTTP_LISTEN)?;
+    if address == raw.listen_address(settings::GRPC_LISTEN)? {
+        let text = format!(
+            "--{} and --{} are both {address}: use a different address for each",
+            settings::HTTP_LISTEN,
+            settings::GRPC_LISTEN,
+        );
+        return Err(ConfigError::Conflict(text));
+    }
+    Ok(())
 }
 
 fn node_id(raw: &RawSettings) -> Result<String, ConfigError> {
