@@ -55,7 +55,7 @@ create_identities() (
     mkdir "$CLUSTER_DIR/pki" && cd "$CLUSTER_DIR/pki"
     openssl req -x509 -newkey rsa:2048 -noenc -out ca.crt -keyout ca.key -subj /CN=kubernetes 2>/dev/null
     identity admin /O=system:masters/CN=admin DNS:admin
-    identity apiserver /CN=apiserver IP:172.31.0.254,IP:10.96.0.1,DNS:kubernetes.default.svc
+    identity apiserver /CN=apiserver IP:172.31.0.254,IP:10.96.0.1,DNS:kubernetes,DNS:kubernetes.default.svc
     for number in 1 2 3; do
         identity "node-$number" "/O=system:nodes/CN=system:node:node-$number" "IP:172.31.0.$number"
     done

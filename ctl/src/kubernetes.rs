@@ -8,6 +8,7 @@ mod client;
 mod controller;
 mod prepare;
 mod release;
+mod rolling_update;
 mod scaling;
 mod workload;
 mod zone;

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::claims::{Claim, bytes};
 use super::client::KubernetesClient;
 use super::release::{GeneratedSecret, Release};
+use super::rolling_update;
 use super::scaling::{self, DRAINING_ANNOTATION, Progress};
 use super::workload::{Workload, text};
 use crate::access::key;
@@ -105,7 +106,8 @@ async fn check_storage(
 
     ensure!(
         release.manages_pods,
-        "storage.size cannot change from {size:?} without the controller. Change the claims, {by_hand}"
+        "storage.size cannot change from {size:?} unless controller.managePods is set. Otherwise change the claims, \
+         {by_hand}"
     );
     for claim in Claim::list(kubernetes, release).await?.iter().filter(|claim| claim.is_too_small(release)) {
         claim.expand(kubernetes, release, "?dryRun=All").await.with_context(|| {
@@ -173,10 +175,13 @@ async fn prepare_cluster(
         ring.initial_shards()
     );
 
-    if release.restarts.is_none() {
-        scaling::wait_for_recovery(&api, &ring).await;
-    }
     scaling::drain_surplus(&api, release, &ring)
         .await
-        .with_context(|| format!("cannot scale to {} replicas", release.replicas))
+        .with_context(|| format!("cannot scale to {} replicas", release.replicas))?;
+
+    let is_unchanged = workload.stateful_set.as_ref().is_some_and(|set| release.has_template(set));
+    if release.is_rolled_by_kubernetes && !is_unchanged {
+        rolling_update::wait_until_safe(&api, release).await?;
+    }
+    Ok(())
 }

@@ -40,6 +40,12 @@ pub(super) struct Release {
     /// Whether the controller runs, and may change the StatefulSet, its pods and their claims.
     #[serde(default)]
     pub(super) manages_pods: bool,
+    /// Identifies the pod template of this revision of the release.
+    #[serde(default)]
+    pub(super) template_checksum: String,
+    /// Whether Kubernetes restarts the pods when their template changes.
+    #[serde(default)]
+    pub(super) is_rolled_by_kubernetes: bool,
     /// `None` if Kubernetes or the operator restarts the pods.
     pub(super) restarts: Option<RestartSettings>,
 }
@@ -47,8 +53,6 @@ pub(super) struct Release {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(super) struct RestartSettings {
-    /// Identifies the pod template of this revision of the release.
-    pub(super) template_checksum: String,
     /// `None` stands for a whole zone.
     pub(super) pods_per_step: Option<usize>,
     /// The disruption budget, as a number of pods.
@@ -97,6 +101,11 @@ impl Release {
     /// The number of the pod that runs a member.
     pub(super) fn ordinal(&self, member: &str) -> Option<usize> {
         member.strip_prefix(&self.name)?.strip_prefix('-')?.parse().ok()
+    }
+
+    /// Whether a StatefulSet has the pod template of this revision.
+    pub(super) fn has_template(&self, set: &serde_json::Value) -> bool {
+        set["metadata"]["annotations"]["checksum/template"] == self.template_checksum.as_str()
     }
 
     /// The API path of a core resource in the release's namespace.

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use saturn_proto::report::{MemberReport, NodeReport, PlanReport, RingReport};
+use saturn_proto::report::{MemberReport, PlanReport, RingReport};
 
 use super::release::Release;
 use crate::api::ApiClient;
@@ -34,20 +34,6 @@ async fn change(api: &ApiClient, action: &str, member: &MemberReport) -> anyhow:
         .await?;
     print_stderr(&format!("{action} {}\n", member.id));
     Ok(())
-}
-
-/// Waits while a node copies back lost data. A rolling update by Kubernetes would not wait for a pod with a lower number. A
-/// recovery that lacks a node cannot finish, so then this does not wait.
-pub(super) async fn wait_for_recovery(api: &ApiClient, ring: &RingReport) {
-    let report = async |api: &ApiClient| api.report::<NodeReport>("/api/v1/status/node").await;
-    let mut progress = Progress::default();
-    loop {
-        let members = ring.members.iter().filter(|member| member.shards_owned > 0);
-        let reports =
-            futures::future::try_join_all(members.map(|member| api.on_member(member, &report))).await;
-        let Some(node) = reports.into_iter().flatten().find(|node| node.lost_shards > 0) else { return };
-        progress.wait(format!("{} is recovering {}", node.id, pluralize(node.lost_shards, "shard"))).await;
-    }
 }
 
 /// Drains the members whose pods the release removes, and waits until the cluster no longer needs them.

@@ -1,14 +1,19 @@
 //! The StatefulSet of a release and its pods, as the Kubernetes API reports them.
 
+use std::time::Duration;
+
 use jiff::Timestamp;
 use serde_json::Value;
 
 use super::client::KubernetesClient;
 use super::release::Release;
 use crate::api::ApiClient;
+use crate::cluster::ring::quorum::{Health, Quorums};
 
 /// The label that selects the disruption budget of a pod.
 pub(super) const DISRUPTION_LABEL: &str = "saturn/disruption";
+/// How long the cluster may take to report the health of its members.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pod {
@@ -90,6 +95,19 @@ impl Workload {
         let wanted = self.stateful_set.as_ref().and_then(|set| set["spec"]["replicas"].as_u64());
         let running = self.pods.first().and_then(|pod| release.ordinal(&pod.name)).map_or(0, |last| last + 1);
         wanted.map_or(running, |wanted| wanted as usize)
+    }
+
+    /// Asks the ring, and adds what only Kubernetes knows.
+    pub(super) async fn quorums(&self, api: &ApiClient) -> anyhow::Result<Quorums> {
+        let mut quorums = tokio::time::timeout(SURVEY_TIMEOUT, Quorums::fetch(&self.client(api))).await??;
+
+        for pod in self.pods.iter().filter(|pod| !pod.is_ready()) {
+            let Some(health) = quorums.health.get_mut(&pod.name) else { continue };
+            if pod.is_terminating || *health == Health::Impaired {
+                *health = Health::Down;
+            }
+        }
+        Ok(quorums)
     }
 
     /// Adapts a client to the running pods. While a release enables or disables TLS, all of them serve plain HTTP.

@@ -6,13 +6,14 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::Args;
-use serde_json::Value;
+use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::client::KubernetesClient;
 use crate::terminal::output::print_stderr;
 
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+const USES_ZONES_ANNOTATION: &str = "saturn/uses-zones";
 /// Maximum length of a zone in Saturn.
 const ZONE_BYTES_MAX: usize = 63;
 
@@ -33,21 +34,46 @@ pub(crate) struct ZoneArgs {
     /// File on the pod's volume that remembers its zone. A pod that has had a zone never uses its host instead.
     #[arg(long, value_name = "FILE")]
     state_file: Option<PathBuf>,
+    /// ConfigMap that remembers whether any pod has had a zone. If so, pods with new volumes use theirs too.
+    #[arg(long, value_name = "NAMESPACE/NAME")]
+    config_map: Option<String>,
 }
 
 /// Fails if the API does not respond. A guess could put two replicas into one zone, and would move shards.
 pub(super) async fn run(args: &ZoneArgs) -> anyhow::Result<()> {
     let nodes =
         if args.min_zones == 0 { Vec::new() } else { KubernetesClient::new()?.nodes(&args.selector).await? };
-    let zone = match &args.state_file {
-        Some(state_file) => lasting_zone(&args.node, &nodes, args.min_zones, state_file)?,
-        None => zone_of(&args.node, &nodes, args.min_zones).map(str::to_owned),
+    let config_map =
+        args.config_map.as_deref().filter(|_| args.min_zones > 0).map(config_map_path).transpose()?;
+    let stored = match &config_map {
+        Some(path) => KubernetesClient::new()?.get(path).await?.unwrap_or_default(),
+        None => Value::Null,
     };
+    let uses_zones = stored["metadata"]["annotations"][USES_ZONES_ANNOTATION] == "true";
+
+    let min_zones = if uses_zones { 1 } else { args.min_zones };
+    let zone = match &args.state_file {
+        Some(state_file) => lasting_zone(&args.node, &nodes, min_zones, state_file)?,
+        None => zone_of(&args.node, &nodes, min_zones).map(str::to_owned),
+    };
+
+    if let Some(path) = config_map.filter(|_| zone.is_some() && !uses_zones) {
+        let patch = json!({"metadata": {"annotations": {USES_ZONES_ANNOTATION: "true"}}});
+        if let Err(error) = KubernetesClient::new()?.patch(&path, &patch).await {
+            print_stderr(&format!("warning: cannot record that the cluster uses zones: {error:#}\n"));
+        }
+    }
 
     let kind = if zone.is_some() { "zone" } else { "host" };
     let domain = zone.unwrap_or_else(|| as_zone(&args.node));
     print_stderr(&format!("the failure domain is the {kind} {domain}\n"));
     std::fs::write(&args.file, domain).with_context(|| format!("cannot write {}", args.file.display()))
+}
+
+fn config_map_path(full_name: &str) -> anyhow::Result<String> {
+    let (namespace, name) =
+        full_name.split_once('/').context("invalid --config-map: expected NAMESPACE/NAME")?;
+    Ok(format!("/api/v1/namespaces/{namespace}/configmaps/{name}"))
 }
 
 /// Cloud controllers delete the nodes of a zone during its outage, so the number of zones matters only at first.
@@ -96,8 +122,6 @@ fn as_zone(host: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]

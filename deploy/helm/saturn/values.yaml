@@ -53,10 +53,10 @@ tenants: {}
 keys: {}
 
 controller:
-  # -- Runs the pod that restarts and removes nodes, expands their volumes, and applies tenants and keys.
+  # -- Runs the pod that applies tenants and keys, and forgets removed nodes.
   enabled: true
-  # -- Lets the controller restart the pods, unless `updateStrategy` is changed. If false, Kubernetes does.
-  restartPods: true
+  # -- Recommended. Lets the controller restart pods by zone, guard evictions and scale-downs, and expand volumes.
+  managePods: false
   # -- Maximum number of pods that restart together. 0 stands for a whole zone.
   podsPerStep: 0
   # -- Deletes the settings, keys, rules and dashboards that are removed from the values.
@@ -76,7 +76,7 @@ tls:
   optional: false
 
 storage:
-  # -- Volume size per node. If you raise it, the controller expands the volumes. They never shrink.
+  # -- Volume size per node. With `controller.managePods`, you can raise it later. Volumes never shrink.
   size: 50Gi
   # -- Storage class. If empty, the default storage class is used.
   class: ""

@@ -87,7 +87,8 @@ async fn lifecycle(release: &Release) -> Result<()> {
         ("config.memory.maxx=1", "maxx"),
         ("agent.config.agent.intervall=1s", "intervall"),
         ("shards=8", "shards is 8"),
-        ("storage.class=other", "storage.class"),
+        ("storage.size=60Gi", "storage.size"),
+        ("alerting.quorumLossReceiver=unknown", "quorum-loss"),
     ] {
         release.check_rejected(value, named)?;
     }
@@ -109,9 +110,21 @@ async fn lifecycle(release: &Release) -> Result<()> {
     shell("$CLUSTER_NODE start 3; kubectl wait node/node-3 --for=condition=Ready --timeout=3m")?;
     release.check(&load, 6).await?;
 
-    step("delete a volume");
+    step("delete a volume during a zone outage");
+    // The new volume has no stored zone, and the hosts seem to have only two.
+    let host = release.kubectl("get pod saturn-1 --output=jsonpath='{.spec.nodeName}'")?;
+    let other = if host == "node-1" { 2 } else { 1 };
+    shell(&format!(
+        "kubectl cordon node-{other}; kubectl label node node-{other} topology.kubernetes.io/zone-"
+    ))?;
     release.kubectl("delete pvc/data-saturn-1 pod/saturn-1")?;
     release.kubectl("wait pod/saturn-1 --for=create --for=condition=Ready --timeout=5m")?;
+    let domain = release.kubectl("logs saturn-1 --container=zone")?;
+    ensure!(domain.contains("is the zone"), "{domain}");
+    shell(&format!(
+        "kubectl uncordon node-{other}; kubectl label node node-{other} topology.kubernetes.io/zone=zone-{other}"
+    ))?;
+
     let findings = release.saturnctl("doctor || true")?;
     ensure!(!findings.contains("the disk lost data"), "the pod is ready before it has its data:\n{findings}");
     release.check(&load, 6).await?;
@@ -139,8 +152,15 @@ async fn growth(release: &Release) -> Result<()> {
     let ring = release.ring()?;
     ensure!(ring.replication_factor == 3, "{ring:?}");
 
-    step("enable TLS");
-    release.upgrade("--set=tls.secret=tls,tls.optional=true")?;
+    step("refuse an upgrade while a pod is down");
+    let host = release.kubectl("get pod saturn-0 --output=jsonpath='{.spec.nodeName}'")?;
+    shell(&format!("kubectl cordon {host}"))?;
+    release.kubectl("delete pod saturn-0")?;
+    release.check_rejected("config.log.format=json", "saturn-0 is down")?;
+    shell(&format!("kubectl uncordon {host}"))?;
+
+    step("enable TLS, and let the controller restart the pods");
+    release.upgrade("--set=tls.secret=tls,tls.optional=true,controller.managePods=true")?;
     release.check(&load, 3).await?;
     load.set_scheme("https");
     release.upgrade("--set=tls.optional=false")?;

@@ -222,9 +222,27 @@ fn the_hook_rejects_mistakes_in_every_rendered_file() -> Result<()> {
         ("sources.otlp={localhost}", "sources"),
         ("archive.url=s4://a/b", "config"),
         ("config.http.listen=9090", "config"),
+        ("config.http.listen=:9095", "config"),
+        ("config.cluster.replication_factor=2", "config"),
+        ("alerting.quorumLossReceiver=unknown", "config"),
         (&format!("{scrapers},monitoring.config.agent.series_limt=1"), "monitoring.config"),
     ] {
         ensure!(values_rejected_by_hook(mistake)? == [value], "{mistake}");
+    }
+    Ok(())
+}
+
+#[test]
+fn kubernetes_restarts_the_pods_unless_the_controller_manages_them() -> Result<()> {
+    for (values, is_partitioned) in [
+        ("replicas=3", false),
+        ("controller.managePods=true", true),
+        ("controller.managePods=true,controller.enabled=false", false),
+        ("controller.managePods=true,updateStrategy.type=OnDelete", false),
+    ] {
+        let objects = objects(&render("1.35", &["--show-only=templates/nodes.yaml", "--set", values])?)?;
+        let set = objects.iter().find(|object| object["kind"] == "StatefulSet").context("no StatefulSet")?;
+        ensure!(set["spec"]["updateStrategy"]["rollingUpdate"].is_object() == is_partitioned, "{values}");
     }
     Ok(())
 }

@@ -175,6 +175,7 @@ impl<'a> Syncer<'a> {
         if let Some(own) = self.per_namespace.filter(|_| tenant == self.settings.tenant) {
             for group in groups.as_array_mut().into_iter().flatten().filter(|group| group.is_object()) {
                 group["source_tenants"] = json!([tenant, own.pattern()]);
+                group["merge_tenants"] = true.into();
             }
         }
         vec![file(format!("PrometheusRule {name}"), json!({"namespace": name, "groups": groups}).to_string())]

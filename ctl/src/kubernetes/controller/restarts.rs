@@ -13,15 +13,14 @@ use super::restart_plan::{Situation, Step};
 use super::status::Status;
 use super::{LONG_PAUSE, volumes};
 use crate::api::ApiClient;
-use crate::cluster::ring::quorum::{Health, Quorums};
 use crate::kubernetes::client::KubernetesClient;
 use crate::kubernetes::release::{Release, RestartSettings};
 use crate::kubernetes::scaling::Progress;
 use crate::kubernetes::workload::{DISRUPTION_LABEL, Pod, Workload, text};
 use crate::terminal::output::print_stderr;
 
-/// How long the cluster may take to report the health of its members.
-const SURVEY_TIMEOUT: Duration = Duration::from_secs(20);
+/// If ready pods do not respond for this long, the cause is probably a credential that only their restart can change.
+const UNREACHABLE_MAX: Duration = Duration::from_mins(2);
 
 pub(super) struct Restarts<'a> {
     release: &'a Release,
@@ -30,6 +29,8 @@ pub(super) struct Restarts<'a> {
     /// Whether pods have been outdated since all were last available.
     is_rolling: bool,
     last_survey: Option<Instant>,
+    /// The first of the surveys that have failed in a row.
+    unreachable_since: Option<Instant>,
     progress: Progress,
 }
 
@@ -42,6 +43,7 @@ impl<'a> Restarts<'a> {
             status,
             is_rolling: false,
             last_survey: None,
+            unreachable_since: None,
             progress: Progress::default(),
         }
     }
@@ -74,7 +76,17 @@ impl<'a> Restarts<'a> {
         }
         self.last_survey = Some(Instant::now());
 
-        let quorums = survey(api, &workload).await.ok();
+        let survey = async { workload.quorums(&api?).await }.await;
+        self.unreachable_since = survey.is_err().then(|| self.unreachable_since.unwrap_or_else(Instant::now));
+        if let Err(error) = &survey
+            && workload.pods.iter().all(Pod::is_ready)
+            && self.unreachable_since.is_some_and(|since| since.elapsed() < UNREACHABLE_MAX)
+        {
+            self.progress.report(format!("cannot check the quorums: {error:#}"));
+            return Ok(());
+        }
+
+        let quorums = survey.ok();
         let pods_per_step = self.settings.pods_per_step.unwrap_or(usize::MAX);
         let situation = Situation {
             pods: &workload.pods,
@@ -102,12 +114,12 @@ impl<'a> Restarts<'a> {
         kubernetes: &KubernetesClient,
         set: &Value,
     ) -> anyhow::Result<Option<&'static str>> {
-        let (metadata, status) = (&set["metadata"], &set["status"]);
+        let status = &set["status"];
         // Helm updates the controller before the StatefulSet.
-        if metadata["annotations"]["checksum/template"] != self.settings.template_checksum.as_str() {
+        if !self.release.has_template(set) {
             return Ok(Some("the StatefulSet belongs to another revision of the release"));
         }
-        if status["observedGeneration"] != metadata["generation"] {
+        if status["observedGeneration"] != set["metadata"]["generation"] {
             return Ok(Some("Kubernetes has not processed the StatefulSet yet"));
         }
         if status["currentRevision"] == status["updateRevision"] {
@@ -168,18 +180,4 @@ impl<'a> Restarts<'a> {
         let pods = workload.pods.iter().filter(|pod| step.contains(pod.name.as_str()));
         futures::future::try_join_all(pods.map(delete)).await.map(drop)
     }
-}
-
-/// Asks the ring, and adds what only Kubernetes knows.
-async fn survey(api: anyhow::Result<ApiClient>, workload: &Workload) -> anyhow::Result<Quorums> {
-    let api = workload.client(&api?);
-    let mut quorums = tokio::time::timeout(SURVEY_TIMEOUT, Quorums::fetch(&api)).await??;
-
-    for pod in workload.pods.iter().filter(|pod| !pod.is_ready()) {
-        let Some(health) = quorums.health.get_mut(&pod.name) else { continue };
-        if pod.is_terminating || *health == Health::Impaired {
-            *health = Health::Down;
-        }
-    }
-    Ok(quorums)
 }

@@ -71,3 +71,4 @@ extraObjects:
     kind: ConfigMap
     metadata: {name: "{{ .Release.Name }}-more"}
     data: {a: b}
+controller: {managePods: true}

@@ -10,7 +10,7 @@ tenants: {}
 keys: {}
 controller:
   enabled: true
-  restartPods: true
+  managePods: false
   podsPerStep: 0
   prune: true
   resources:

@@ -5,12 +5,22 @@
 {{- else }}{{ .Values.topology }}{{ end -}}
 {{- end -}}
 
-{{/* Identifies the pod template of the nodes if the controller restarts them, and is empty otherwise. */}}
-{{- define "saturn.controlledTemplate" -}}
-{{- $strategy := .Values.updateStrategy -}}
-{{- if and .Values.controller.enabled .Values.controller.restartPods (ne ($strategy.type | default "") "OnDelete") (not $strategy.rollingUpdate) -}}
+{{/* Identifies the pod template of the nodes. */}}
+{{- define "saturn.templateChecksum" -}}
 {{- include "saturn.pod" (list . "node" .Values.resources) | sha256sum -}}
 {{- end -}}
+
+{{- define "saturn.managesPods" -}}
+{{- if and .Values.controller.enabled .Values.controller.managePods }}true{{ end -}}
+{{- end -}}
+
+{{/* Who restarts outdated pods: the `controller`, `kubernetes` or the `operator`. */}}
+{{- define "saturn.restartedBy" -}}
+{{- $strategy := .Values.updateStrategy -}}
+{{- $partition := int ($strategy.rollingUpdate | default dict).partition -}}
+{{- if or (eq ($strategy.type | default "") "OnDelete") (ge $partition (int .Values.replicas)) }}operator
+{{- else if and (include "saturn.managesPods" .) (not $strategy.rollingUpdate) }}controller
+{{- else }}kubernetes{{ end -}}
 {{- end -}}
 
 {{/* The pod of a node. Arguments: the root context, the component, its resources. */}}
@@ -77,6 +87,9 @@ spec:
         - --min-zones={{ if eq $zone "host" }}0{{ else if .Values.zones }}1{{ else }}{{ max 3 .Values.replicationFactor }}{{ end }}
         - --selector={{ join "," $selector }}
         - --state-file=/data/kubernetes-zone
+        {{- if eq $zone "api" }}
+        - --config-map={{ .Release.Namespace }}/{{ include "saturn.fullname" . }}-zones
+        {{- end }}
       env:
         - name: NODE_NAME
           valueFrom: {fieldRef: {fieldPath: spec.nodeName}}

@@ -3,6 +3,8 @@
 {{- $name := include "saturn.fullname" . -}}
 {{- $files := dict "saturn.yml" (include "saturn.config" .) -}}
 {{- $checks := dict "config" (list "/bin/saturn" "--config.file=/etc/saturn/release/saturn.yml" "check") -}}
+{{- /* The hook does not see the settings in the nodes' environment, which may resolve a conflict. */ -}}
+{{- if not (contains "SATURN_" (toJson .Values.extraEnv)) }}{{ $_ := set $checks "config" (append $checks.config "--conflicts") }}{{ end -}}
 {{- if not .Values.webConfigSecret -}}
 {{- $_ := set $files "web.yml" (include "saturn.webConfig" .) -}}
 {{- $_ := set $checks "webConfig" (list "/bin/saturn" "--web.config.file=/etc/saturn/release/web.yml" "check" "--files") -}}
@@ -29,11 +31,13 @@
 {{- $release := dict "namespace" .Release.Namespace "name" $name "replicas" (int .Values.replicas) "shards" (int .Values.shards) "drained" .Values.drained
       "storageSize" .Values.storage.size "storageClass" (.Values.storage.class | default "") "declarations" "/etc/saturn/release/values" "prune" .Values.controller.prune
       "checks" $checks "secrets" $secrets "labels" (merge (include "saturn.selector" . | fromYaml) .Values.commonLabels) -}}
-{{- $_ := set $release "managesPods" .Values.controller.enabled -}}
-{{- with include "saturn.controlledTemplate" . -}}
+{{- $_ := set $release "managesPods" (not (empty (include "saturn.managesPods" .))) -}}
+{{- $_ := set $release "templateChecksum" (include "saturn.templateChecksum" .) -}}
+{{- $_ := set $release "isRolledByKubernetes" (eq (include "saturn.restartedBy" .) "kubernetes") -}}
+{{- if eq (include "saturn.restartedBy" .) "controller" -}}
 {{- $budget := toString $.Values.podDisruptionBudget.maxUnavailable -}}
 {{- if hasSuffix "%" $budget }}{{ $budget = div (add 99 (mul (trimSuffix "%" $budget) $.Values.replicas)) 100 }}{{ end -}}
-{{- $_ := set $release "restarts" (dict "templateChecksum" . "unavailableMax" (int $budget) "podsPerStep" (int $.Values.controller.podsPerStep | default nil)) -}}
+{{- $_ := set $release "restarts" (dict "unavailableMax" (int $budget) "podsPerStep" (int $.Values.controller.podsPerStep | default nil)) -}}
 {{- end -}}
 {{- /* This variable confines an agent's service discovery to its host. */ -}}
 {{- $_ := set $release "hiddenVariables" (dict "monitoring.config" (list "NODE_NAME")) -}}
@@ -70,7 +74,7 @@
 {{- $rules := $.Files.Get (printf "files/%s.yaml" .) | replace "docs/alerts.md" $.Values.prometheusRule.runbookUrl -}}
 {{- if and $prefix (eq . "kubernetes") -}}
 {{- $parsed := fromYaml $rules -}}
-{{- range $parsed.groups }}{{ $_ := set . "source_tenants" (list $agentTenant (printf "~%s*" $prefix)) }}{{ end -}}
+{{- range $parsed.groups }}{{ $_ := set . "source_tenants" (list $agentTenant (printf "~%s*" $prefix)) }}{{ $_ := set . "merge_tenants" true }}{{ end -}}
 {{- $rules = toYaml $parsed -}}
 {{- end -}}
 {{- $_ := set $files (printf "values/tenants/%s/saturn-%s.yml" $agentTenant .) $rules -}}

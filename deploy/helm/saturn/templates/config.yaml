@@ -40,8 +40,4 @@ metadata:
   {{- end }}
 automountServiceAccountToken: false
 {{- end }}
-{{- if eq (include "saturn.zoneSource" .) "api" }}
----
-{{ include "saturn.clusterRole" (list . (include "saturn.serviceAccountName" .) (list (dict "apiGroups" (list "") "resources" (list "nodes") "verbs" (list "list")))) }}
-{{- end }}
 {{- end }}

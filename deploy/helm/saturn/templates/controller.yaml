@@ -25,6 +25,7 @@ kind: ServiceAccount
 metadata:
   name: {{ $name }}
   labels: {{- include "saturn.labels" . | nindent 4 }}
+{{- if .Values.controller.managePods }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -44,6 +45,7 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
 subjects:
   - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
+{{- end }}
 {{- with $rules }}
 ---
 {{ include "saturn.clusterRole" (list $ $name .) }}

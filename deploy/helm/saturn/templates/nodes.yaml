@@ -1,7 +1,7 @@
 {{- include "saturn.complete" . }}
 {{- if .Values.server.enabled }}
 {{- $name := include "saturn.fullname" . }}
-{{- $checksum := include "saturn.controlledTemplate" . }}
+{{- $isControlled := eq (include "saturn.restartedBy" .) "controller" }}
 {{- if lt (int .Values.replicas) (int .Values.replicationFactor) }}
 {{- fail (printf "replicas is %d, but replicationFactor is %d: replicas must be at least replicationFactor" (int .Values.replicas) (int .Values.replicationFactor)) }}
 {{- end }}
@@ -11,15 +11,13 @@ metadata:
   name: {{ $name }}
   labels:
     {{- include "saturn.labels" . | nindent 4 }}
-  {{- with $checksum }}
   annotations:
-    checksum/template: {{ . }}
-  {{- end }}
+    checksum/template: {{ include "saturn.templateChecksum" . | quote }}
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-nodes
   podManagementPolicy: Parallel
-  {{- if $checksum }}
+  {{- if $isControlled }}
   # Kubernetes restarts no pod below the partition: the controller does. OnDelete would break `kubectl rollout status`.
   updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 100000}}
   {{- else }}
@@ -59,7 +57,7 @@ spec:
     matchLabels:
       {{- include "saturn.selector" . | nindent 6 }}
       app.kubernetes.io/component: node
-{{- if $checksum }}
+{{- if $isControlled }}
     matchExpressions: [{key: saturn/disruption, operator: DoesNotExist}]
 ---
 # The controller moves pods into this budget while a shard cannot do without them.

@@ -28,9 +28,12 @@ rules:
   {{- with (get (include "saturn.releaseFiles" . | fromJson) "release.yml" | fromYaml).secrets }}
   - {apiGroups: [""], resources: [secrets], resourceNames: {{ keys . | sortAlpha | toJson }}, verbs: [patch]}
   {{- end }}
-  - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ include "saturn.fullname" . }}], verbs: [get, patch, delete]}
+  - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ include "saturn.fullname" . }}], verbs: [get, patch]}
   - {apiGroups: [""], resources: [pods], verbs: [list]}
+  {{- if include "saturn.managesPods" . }}
+  - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ include "saturn.fullname" . }}], verbs: [delete]}
   - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list, patch]}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
