@@ -195,7 +195,7 @@ async fn limit_queries(
     request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
-    for tenant in tenants.iter() {
+    for tenant in tenants.limiting() {
         let charge = Charge::new(tenant, &caller, Resource::Queries);
         limiter.admit(&charge)?;
         limiter.charge(&charge, 1);

@@ -180,7 +180,7 @@ impl UsageRecorder {
             tenants: vec![usage_tenant()],
             limits: Limits::default(),
             is_pattern: false,
-            merges_tenants: false,
+            merged_into: None,
             is_critical: false,
             caller: "usage".into(),
             counts_as_usage: true,

@@ -21,8 +21,9 @@ pub struct QueryContext {
     pub tenants: Vec<TenantId>,
     /// Whether a pattern has selected them.
     pub is_pattern: bool,
-    /// Whether their series get no label for their tenant. Queries across regions do not support that.
-    pub merges_tenants: bool,
+    /// If set, series get no label for their tenant, and equal series of this tenant and another count as one. Queries
+    /// across regions do not support that.
+    pub merged_into: Option<TenantId>,
     /// The limits that apply to these tenants.
     pub limits: Limits,
     /// Whether the request goes ahead of other queued requests.
@@ -38,22 +39,22 @@ pub struct QueryContext {
 impl QueryContext {
     /// The context of an HTTP request. With several tenants, the strictest of their limits apply.
     pub fn of_request(tenants: &Tenants) -> Self {
-        let limits = tenants.iter().map(|tenant| tenant.limits.clone());
+        let limits = tenants.limiting().map(|tenant| tenant.limits.clone());
         Self {
             tenants: tenants.iter().map(|tenant| tenant.id.clone()).collect(),
             is_pattern: tenants.is_pattern(),
-            merges_tenants: false,
+            merged_into: None,
             limits: limits.reduce(|all, limits| all.strictest(&limits)).unwrap_or_default(),
             is_critical: tenants.is_critical(),
             caller: tenants.caller().to_owned(),
             counts_as_usage: true,
-            blocked_queries: tenants.iter().flat_map(blocked_queries).collect(),
+            blocked_queries: tenants.limiting().flat_map(blocked_queries).collect(),
         }
     }
 
     /// Whether series get the label that names their tenant.
     pub(crate) fn is_federated(&self) -> bool {
-        (self.tenants.len() > 1 || self.is_pattern) && !self.merges_tenants
+        (self.tenants.len() > 1 || self.is_pattern) && self.merged_into.is_none()
     }
 
     /// Fails if a pattern has selected the tenants: other regions may have further ones.
@@ -68,7 +69,7 @@ impl QueryContext {
         Self {
             tenants,
             is_pattern: false,
-            merges_tenants: false,
+            merged_into: None,
             limits,
             is_critical: false,
             caller: String::new(),
@@ -157,7 +158,7 @@ mod tests {
             tenants,
             limits: Limits::default(),
             is_pattern: false,
-            merges_tenants: false,
+            merged_into: None,
             is_critical: false,
             caller: String::new(),
             counts_as_usage: true,

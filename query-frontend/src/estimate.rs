@@ -171,7 +171,7 @@ mod tests {
             tenants: vec![TenantId::new("a").expect("valid")],
             limits: Limits::default(),
             is_pattern: false,
-            merges_tenants: false,
+            merged_into: None,
             is_critical: false,
             caller: String::new(),
             counts_as_usage: true,

@@ -28,7 +28,7 @@ use crate::queried_metrics::METRICS_MAX;
 use crate::scans::job::{ScanError, ScanJob, ScanOutcome};
 use crate::scans::owners::Owners;
 use crate::scans::part::{Gaps, Part, ScanContext, ScanResources};
-use crate::scans::{local, quorum, remote};
+use crate::scans::{local, overlaps, quorum, remote};
 
 /// Maximum number of shards that a warning names per reason.
 const SHARDS_NAMED_MAX: usize = 8;
@@ -78,12 +78,28 @@ impl SeriesSource for QuorumSource {
                 _ if has_new_shards => {}
                 Ok(outcome) => return Ok(outcome),
                 Err(ScanError::Misplaced) if !locates => locates = true,
-                Err(ScanError::Failed(error)) => return Err(error),
-                Err(other) => {
-                    return Err(QueryError::Internal(format!("a scan ended unexpectedly: {other:?}")));
-                }
+                Err(error) => return Err(error.into_final()),
             }
         }
+    }
+
+    async fn scan_overlapping(
+        &self,
+        job: ScanJob,
+        tenants: &[&TenantId],
+        position: Option<&ReadPosition>,
+    ) -> Result<Option<ScanOutcome>, QueryError> {
+        let serving = self.state.serving()?;
+        let owners = owners_of(&job, &serving.coordinator.assign_shards(&job.selection));
+        let context = Arc::new(ScanContext { job, owners, serving, resources: Arc::clone(&self.resources) });
+        let part = Part::new(&context, &[], None);
+        if !Box::pin(overlaps::scan(&part, tenants, position)).await.map_err(ScanError::into_final)? {
+            return Ok(None);
+        }
+
+        let result = part.take_result().unwrap_or_else(|| ScanResult::new(&context.job.scan));
+        let missing = describe_gaps(std::mem::take(&mut *part.gaps.lock()), usize::MAX)?;
+        Ok(Some(ScanOutcome { result, missing, is_pushed_down: false }))
     }
 
     async fn record_usage(&self, selection: &Selection, usage: &LabelUsage) {
@@ -128,8 +144,7 @@ impl QuorumSource {
     ) -> BoxFuture<'a, Result<ScanOutcome, ScanError>> {
         Box::pin(async move {
             let tenant = &assignment.tenant;
-            let written = tenant.write_shards.at(job.selection.end.0).clone();
-            let mut owners = Owners { written, members_version: assignment.members_version, moved: None };
+            let mut owners = owners_of(job, assignment);
             let mut gaps = Gaps::default();
 
             let budget = Arc::new(SampleBudget::new(0, job.bytes_max, &self.resources.memory));
@@ -168,6 +183,11 @@ impl QuorumSource {
             Ok(ScanOutcome { result, missing, is_pushed_down })
         })
     }
+}
+
+fn owners_of(job: &ScanJob, assignment: &ShardAssignment) -> Owners {
+    let written = assignment.tenant.write_shards.at(job.selection.end.0).clone();
+    Owners { written, members_version: assignment.members_version, moved: None }
 }
 
 /// The attempt that has scanned some shards.

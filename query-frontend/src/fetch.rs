@@ -131,6 +131,7 @@ impl<S: SeriesSource> Frontend<S> {
         let mut all =
             ScanOutcome { result: ScanResult::new(&scan), missing: Vec::new(), is_pushed_down: true };
         let mut series: BTreeMap<&TenantId, usize> = BTreeMap::new();
+        let mut unmerged = Vec::new();
         for selection in &selections {
             let outcome = outcomes.next().await.expect("each selection has an outcome")?;
             let of_tenant = series.entry(&selection.tenant).or_default();
@@ -140,9 +141,29 @@ impl<S: SeriesSource> Frontend<S> {
                 check_series_limit(*of_tenant, request.context.limits.query_series_max)?;
             }
 
-            all.result = merge(&request.text, all.result, outcome.result).await?;
+            // Results with the same series cannot be merged.
+            if request.context.merged_into.is_some() {
+                unmerged.push(outcome.result);
+            } else {
+                all.result = merge(&request.text, all.result, outcome.result).await?;
+            }
             all.missing.extend(outcome.missing);
             all.is_pushed_down &= outcome.is_pushed_down;
+        }
+
+        let matched =
+            Vec::from_iter(series.iter().filter(|(_, count)| **count > 0).map(|(tenant, _)| *tenant));
+        if matched.len() > 1 && request.context.merged_into.as_ref().is_some_and(|own| matched.contains(&own))
+        {
+            let job = job_of(query, &scan, &selections[..1], None);
+            if let Some(mut merged) = self.source.scan_overlapping(job, &matched, position).await? {
+                merged.missing.append(&mut all.missing);
+                all = merged;
+                unmerged.clear();
+            }
+        }
+        for result in unmerged {
+            all.result = merge(&request.text, all.result, result).await?;
         }
 
         if let Some(usage) = &usage {

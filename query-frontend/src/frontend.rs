@@ -62,6 +62,17 @@ pub trait SeriesSource: Send + Sync + 'static {
         position: Option<&Self::Position>,
     ) -> impl Future<Output = Result<ScanOutcome, QueryError>> + Send;
 
+    /// Runs a scan over several tenants, in which series with equal labels count as one. Returns `None` if there are no
+    /// such series.
+    fn scan_overlapping(
+        &self,
+        _job: ScanJob,
+        _tenants: &[&TenantId],
+        _position: Option<&Self::Position>,
+    ) -> impl Future<Output = Result<Option<ScanOutcome>, QueryError>> + Send {
+        async { Ok(None) }
+    }
+
     /// The warnings about deletions that have removed more of a selection than was asked.
     fn deletion_warnings(&self, _selection: &Selection) -> Vec<String> {
         Vec::new()
@@ -258,6 +269,7 @@ fn cache_key(request: &QueryRequest, expr: &Expr, params: &EvalParams) -> Option
     (params.step_ms > 0 && is_range_independent(expr)).then(|| CacheKey {
         tenants: context.tenants.clone(),
         is_federated: context.is_federated(),
+        merged_into: context.merged_into.clone(),
         text: text.clone(),
         filters: filters.clone(),
         reads_raw_samples: *resolution == ReadResolution::Raw,
@@ -563,7 +575,7 @@ mod tests {
                 tenants,
                 limits: Limits::default(),
                 is_pattern: false,
-                merges_tenants: false,
+                merged_into: None,
                 is_critical: false,
                 caller: String::new(),
                 counts_as_usage: true,

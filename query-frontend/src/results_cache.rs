@@ -45,6 +45,7 @@ impl Drop for InFlightGuard {
 pub(crate) struct CacheKey {
     pub(crate) tenants: Vec<TenantId>,
     pub(crate) is_federated: bool,
+    pub(crate) merged_into: Option<TenantId>,
     pub(crate) text: String,
     pub(crate) filters: LabelFilters,
     /// Whether downsampled data is bypassed.

@@ -51,8 +51,8 @@ async fn forward(api: &QueryApi, tenants: &Tenants, params: &Params) -> Option<R
     if params.is_restricted() || params.pairs().any(|(name, _)| is_filter(name)) {
         return None;
     }
-    // The other node would not label the series of a single tenant.
-    if tenants.is_pattern() && tenants.iter().count() == 1 {
+    // The other node would treat the tenants as named ones, which changes their labels and limits.
+    if tenants.is_pattern() {
         return None;
     }
     let serving = api.state.serving().ok()?;

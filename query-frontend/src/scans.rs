@@ -6,6 +6,7 @@
 pub(crate) mod comparison_cache;
 pub(crate) mod job;
 pub(crate) mod local;
+pub(crate) mod overlaps;
 pub(crate) mod owners;
 pub(crate) mod part;
 pub(crate) mod quorum;

@@ -34,6 +34,8 @@ pub struct Tenant(pub Arc<saturn_replication::Tenant>);
 pub struct Tenants {
     all: Vec<Arc<saturn_replication::Tenant>>,
     is_pattern: bool,
+    /// The number of tenants at the beginning whose limits apply.
+    limiting: usize,
     is_critical: bool,
     caller: String,
 }
@@ -45,7 +47,7 @@ impl Tenants {
         caller_name: String,
         is_critical: bool,
     ) -> Self {
-        Self { all, is_pattern: false, is_critical, caller: caller_name }
+        Self { limiting: all.len(), all, is_pattern: false, is_critical, caller: caller_name }
     }
 
     /// Sets whether a pattern has selected the tenants.
@@ -62,6 +64,11 @@ impl Tenants {
     /// Iterates over the tenants.
     pub fn iter(&self) -> impl Iterator<Item = &saturn_replication::Tenant> {
         self.all.iter().map(|tenant| &**tenant)
+    }
+
+    /// Iterates over the tenants whose query limits apply.
+    pub fn limiting(&self) -> impl Iterator<Item = &saturn_replication::Tenant> {
+        self.iter().take(self.limiting)
     }
 
     /// The name of the caller.
@@ -90,6 +97,7 @@ impl Tenants {
 pub(crate) struct ResolvedTenants {
     all: Result<Vec<Arc<saturn_replication::Tenant>>, ApiError>,
     is_pattern: bool,
+    limiting: usize,
 }
 
 impl ResolvedTenants {
@@ -110,12 +118,18 @@ impl<S: Sync> FromRequestParts<S> for Tenants {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
-        let ResolvedTenants { all, is_pattern } =
+        let ResolvedTenants { all, is_pattern, limiting } =
             parts.extensions.get().expect("all routes are behind a guard");
         let caller: Option<&Caller> = parts.extensions.get();
         let is_critical = caller.is_some_and(Caller::is_critical);
         let caller_name = caller.map(|caller| caller.name.clone()).unwrap_or_default();
-        Ok(Self { all: all.clone()?, is_pattern: *is_pattern, is_critical, caller: caller_name })
+        Ok(Self {
+            all: all.clone()?,
+            is_pattern: *is_pattern,
+            limiting: *limiting,
+            is_critical,
+            caller: caller_name,
+        })
     }
 }
 
@@ -233,10 +247,15 @@ pub(crate) async fn resolve(
     state: &NodeState,
     may_be_suspended: bool,
 ) -> ResolvedTenants {
+    let named: BTreeSet<&TenantId> = selectors.iter().filter_map(TenantSelector::name).collect();
+    // The dashboards of a platform team must not depend on the limits of every other team, or use them up.
+    let limiting = if grant.tenants.is_none() && !named.is_empty() { named.len() } else { usize::MAX };
+
     let find = async {
         let names = select_tenants(state, selectors, grant.tenants.as_ref()).await?;
         let coordinator = &state.serving()?.coordinator;
         let mut tenants: Vec<_> = names.iter().map(|name| coordinator.tenant(name)).collect();
+        tenants.sort_by_key(|tenant| !named.contains(&tenant.id));
         if tenants.is_empty() {
             let default = coordinator.tenants().default_tenant.clone();
             let default = default.expect("the flags of a node name one, and so does the cluster");
@@ -248,7 +267,11 @@ pub(crate) async fn resolve(
             Some(tenant) => Err(ApiError::forbidden(suspension_message(&tenant.id))),
         }
     };
-    ResolvedTenants { all: find.await, is_pattern: selectors.iter().any(TenantSelector::is_pattern) }
+    ResolvedTenants {
+        all: find.await,
+        limiting,
+        is_pattern: selectors.iter().any(TenantSelector::is_pattern),
+    }
 }
 
 /// The error for the requests of a suspended tenant.

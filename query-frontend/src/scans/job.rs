@@ -55,6 +55,16 @@ pub(crate) enum ScanError {
     Failed(QueryError),
 }
 
+impl ScanError {
+    /// The error of the query, if there is no other way to run the scan.
+    pub(crate) fn into_final(self) -> QueryError {
+        match self {
+            Self::Failed(error) => error,
+            other => QueryError::Internal(format!("a scan ended unexpectedly: {other:?}")),
+        }
+    }
+}
+
 impl ScanJob {
     /// The names of the only labels that the job reads, or `None` if it needs all.
     pub(crate) fn needed_labels(&self) -> Option<Vec<&str>> {

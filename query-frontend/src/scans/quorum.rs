@@ -14,11 +14,11 @@ use crate::scans::owners::Located;
 use crate::scans::part::{Feed, Part, ScanContext};
 
 /// Maximum number of samples in one read, unless it has a single series.
-const READ_SAMPLES_MAX: usize = 1 << 20;
+pub(super) const READ_SAMPLES_MAX: usize = 1 << 20;
 /// Maximum number of series that one read names.
-const READ_SERIES_MAX: usize = 1 << 14;
+pub(super) const READ_SERIES_MAX: usize = 1 << 14;
 /// The number of series that the first read names. Their samples tell how many fit into the next.
-const FIRST_READ_SERIES: usize = 64;
+pub(super) const FIRST_READ_SERIES: usize = 64;
 /// After a read that was too large, the following ones are smaller by this factor.
 const SHRINK_FACTOR: usize = 4;
 
@@ -135,7 +135,7 @@ fn evaluate(part: &Part, all: Vec<SeriesColumns>, whole_shards: Option<&[ShardId
     feed.finish()
 }
 
-fn note_gaps<T>(part: &Part, result: ReadResult<T>) -> T {
+pub(super) fn note_gaps<T>(part: &Part, result: ReadResult<T>) -> T {
     if let Completeness::Partial { missing } = result.completeness {
         part.gaps.lock().shards.extend(missing);
     }

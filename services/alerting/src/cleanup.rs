@@ -130,7 +130,7 @@ impl Cleanup {
         let is_recovering = self
             .context
             .outages
-            .recovery(&name.tenant)
+            .recovery(&name.tenant, rules)
             .is_some_and(|recovery| recovery.is_waiting(self.context.now()));
         let is_due = are_all_ready && (have_all_moved || (waited >= GRACE && is_complete && !is_recovering));
         // Otherwise, quickly repeated changes could pile up copies of the state.

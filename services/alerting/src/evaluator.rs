@@ -222,7 +222,10 @@ impl Evaluator {
         let began = Instant::now();
         // Two leaders would write two values for one timestamp.
         self.store.confirm().await?;
-        if context.outages.recovery(self.tenant()).is_some_and(|recovery| recovery.is_waiting(context.now()))
+        if context
+            .outages
+            .recovery(self.tenant(), &self.group.rules)
+            .is_some_and(|recovery| recovery.is_waiting(context.now()))
         {
             return Err(AlertingError::Recovering);
         }

@@ -26,6 +26,7 @@ use crate::evaluator::BusyTime;
 use crate::evaluator::context::EvaluationContext;
 use crate::evaluator::quarantine::QUARANTINE_KEY;
 use crate::evaluator::slo_history::HISTORY_KEY;
+use crate::source_tenants::SourceTenants;
 use crate::tenant_store::context::NotificationContext;
 
 /// Retention of history events.
@@ -73,10 +74,13 @@ impl LedShards {
     }
 
     /// The tenants whose rules this node evaluates.
-    pub(crate) fn tenants_with_rules(&self) -> Vec<TenantId> {
-        let tenants: BTreeSet<TenantId> =
-            self.all().iter().flat_map(|leader| leader.tenants_with_rules()).collect();
-        tenants.into_iter().collect()
+    pub(crate) fn tenants_with_rules(&self) -> BTreeSet<TenantId> {
+        self.all().iter().flat_map(|leader| leader.tenants_with_rules()).collect()
+    }
+
+    pub(crate) fn source_tenants(&self) -> SourceTenants {
+        let evaluators: Vec<_> = self.all().into_iter().flat_map(|leader| leader.evaluators()).collect();
+        SourceTenants::of(evaluators.iter().map(|evaluator| &evaluator.group.rules))
     }
 
     /// The shards in which all stored groups of a tenant have been started.

@@ -32,6 +32,7 @@ mod rpc;
 mod rule_index;
 mod sender;
 mod service;
+mod source_tenants;
 mod stored;
 mod tenant_store;
 

@@ -11,11 +11,13 @@ use parking_lot::Mutex;
 use saturn_cluster::{Clock, encode_json};
 use saturn_ingest::IngestDelays;
 use saturn_model::{ShardId, TenantId, TimestampMs};
+use saturn_ruler::rules::RuleGroup;
 use tokio::time::sleep;
 
 use self::tracker::{Availability, Outage, OutageReport, OutageTracker, Recovery};
 use crate::config::{AlertingConfig, RETRY_INTERVAL};
 use crate::rpc::{AlertingClient, AlertingRequest};
+use crate::source_tenants::SourceTenants;
 
 const OBSERVE_INTERVAL: Duration = Duration::from_millis(250);
 const SAVE_INTERVAL: Duration = Duration::from_secs(3);
@@ -50,19 +52,22 @@ impl Outages {
         TimestampMs(self.clock.now_ms())
     }
 
-    /// The effect of the last outage on a tenant's samples.
-    pub(crate) fn recovery(&self, tenant: &TenantId) -> Option<Recovery> {
+    /// The effect of the last outage on the samples that a tenant's group reads.
+    pub(crate) fn recovery(&self, tenant: &TenantId, group: &RuleGroup) -> Option<Recovery> {
+        let sources = SourceTenants::of([group]);
         let uses = |shard| {
-            let serving = self.client.state.serving();
-            serving.map_or(true, |serving| serving.coordinator.tenant(tenant).write_shards.contains(shard))
+            let Ok(serving) = self.client.state.serving() else { return true };
+            let has_shard = |tenant| serving.coordinator.tenant(tenant).write_shards.contains(shard);
+            has_shard(tenant) || sources.has_patterns() || sources.names().any(has_shard)
         };
-        self.tracker.lock().recovery(self.now(), tenant, uses)
+        self.tracker.lock().recovery(self.now(), tenant, &sources, uses)
     }
 
     /// The recent outage during which a tenant's state in a shard could not be updated, if any.
     pub fn recent(&self, tenant: &TenantId, shard: ShardId) -> Option<Outage> {
         let now = self.now();
-        let recovery = self.tracker.lock().recovery(now, tenant, |other| other == shard)?;
+        let recovery =
+            self.tracker.lock().recovery(now, tenant, &SourceTenants::default(), |other| other == shard)?;
         Some(recovery.outage).filter(|outage| now < outage.deadline)
     }
 
@@ -73,7 +78,7 @@ impl Outages {
         };
         self.tracker
             .lock()
-            .recovery(self.now(), tenant, |other| other == shard)
+            .recovery(self.now(), tenant, &SourceTenants::default(), |other| other == shard)
             .is_none_or(|recovery| recovery.wait_end.is_some())
     }
 

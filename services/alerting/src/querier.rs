@@ -132,7 +132,7 @@ impl Querier {
         let mut context = QueryContext::of_request(
             &Tenants::forwarded(sources, caller, is_critical).with_pattern(is_pattern),
         );
-        context.merges_tenants = query.sources.is_some_and(|group| group.merge_tenants);
+        context.merged_into = query.sources.filter(|group| group.merge_tenants).map(|_| tenant.id.clone());
         // Otherwise, restricting one team would break the alerts about all teams.
         if is_pattern {
             let own = QueryContext::of_tenant(&tenant);

@@ -57,6 +57,9 @@ pub(crate) struct FoundRule {
     pub(crate) next_evaluation: TimestampMs,
     /// Set for a recording rule that was found by its output.
     pub(crate) definition: Option<RecordingDefinition>,
+    /// Only a group with the same source tenants can compute that definition.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) source_tenants: Vec<String>,
 }
 
 /// One node's response to a [`RuleSearch`].
@@ -129,8 +132,7 @@ impl IndexedGroup {
     fn found(&self, key: RuleKey, index: usize, searching: &GroupName) -> FoundRule {
         let (rule, interval_ms) = (&self.rules.rules[index], self.schedule.interval_ms);
         let GroupProgress { state, cursor, is_sent } = self.progress.lock().clone();
-        // Other groups cannot compute a rule that has its own sources.
-        let is_computable = rule.kind == RuleKind::Recording && !self.rules.has_sources();
+        let is_computable = rule.kind == RuleKind::Recording && self.rules.reads_stored_labels();
         let definition = (matches!(key, RuleKey::Output(_)) && is_computable).then(|| {
             let labels = self
                 .rules
@@ -150,6 +152,7 @@ impl IndexedGroup {
             is_removed: self.is_removed,
             is_sent,
             next_evaluation: self.schedule.next_after(cursor),
+            source_tenants: if definition.is_some() { self.rules.source_tenants.clone() } else { Vec::new() },
             definition,
         }
     }

@@ -268,14 +268,15 @@ impl Alerting {
         }
     }
 
-    /// Collects from all nodes how late samples arrive, for the tenants whose rules this node evaluates.
+    /// Collects from all nodes how late samples arrive, for the tenants that this node's rules read.
     async fn track_delays(&self) {
         loop {
-            let tenants = self.led_shards.tenants_with_rules();
+            let mut tenants = self.led_shards.tenants_with_rules();
             // The delays around an outage are not typical.
             let is_due = !tenants.is_empty() && self.evaluation.outages.is_settled();
             if is_due {
-                let delays = self.client.delays(&tenants).await;
+                tenants.extend(self.led_shards.source_tenants().list(&self.client.state).await);
+                let delays = self.client.delays(&Vec::from_iter(tenants)).await;
                 let waits = delays.into_iter().map(|(tenant, counts)| (tenant, rule_wait_ms(&counts)));
                 *self.evaluation.waits_ms.lock() = waits.collect();
             }

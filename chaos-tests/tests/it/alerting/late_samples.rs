@@ -68,3 +68,67 @@ async fn late_samples_are_reported_to_users() -> Result<()> {
     ensure!(text.contains("100% of recent write requests contained samples at least 30s old"), "{text}");
     cluster.finish().await
 }
+
+#[tokio::test]
+async fn rules_wait_for_the_samples_of_their_source_tenants() -> Result<()> {
+    const DELAY_MS: i64 = 20_000;
+    let cluster = Cluster::start(1).await?;
+    let platform = cluster.endpoint(0, "platform");
+    let write = async |age_ms: i64| {
+        let late = Series::new(&[("__name__", "up")], &[(now_ms() - age_ms, 1.0)]);
+        cluster.endpoint(0, "team").write(&[late]).await?.check(204, "")
+    };
+    write(DELAY_MS).await?;
+    cluster.saturnctl(0, &["tenant", "rule-sources", "platform", "--add=~t*"])?;
+    let all = cluster.endpoint(0, "~t*");
+    eventually("the tenant is listed", LIMIT, async || all.query("up", now_ms()).await.map(Some)).await?;
+
+    let start_ms = now_ms();
+    let rules = "[{record: fresh, expr: 'count(last_over_time(up[5s]))'}]";
+    set_rules(&platform, "ns", &format!("{{name: g, interval: 1s, source_tenants: [~t*], rules: {rules}}}"))
+        .await?;
+    eventually("an evaluation has its input", 2 * LIMIT, async || {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        write(DELAY_MS).await?;
+        let recorded = platform.query(&format!("timestamp(fresh) > {}", start_ms / 1000), now_ms()).await?;
+        Ok((!recorded.is_empty()).then_some(()))
+    })
+    .await?;
+
+    for _ in 0..10 {
+        write(50_000).await?;
+    }
+    platform.get("/api/v1/rules", &[]).await?.check(200, "contained samples at least 30s old")?;
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn merged_groups_fire_on_fresh_samples_while_they_wait_for_a_backlog() -> Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    let platform = cluster.endpoint(0, "platform");
+    let team = cluster.endpoint(0, "team");
+    cluster.saturnctl(0, &["tenant", "rule-sources", "platform", "--add=team"])?;
+    let group = "name: g\ninterval: 1s\nsource_tenants: [platform, team]\nmerge_tenants: true\n\
+                 rules: [{record: twice, expr: 2 * errors}, {alert: Failing, expr: twice > 1}]";
+    set_rules(&platform, "ns", group).await?;
+    let rules_have = async |text| platform.get("/api/v1/rules", &[]).await?.check(200, text);
+    eventually("the rules are evaluated", LIMIT, async || rules_have(r#""health":"ok""#).await.map(Some))
+        .await?;
+
+    let outage_ms = now_ms();
+    cluster.terminate(0).await?;
+    cluster.restart(0).await?;
+    let without_backlog_ms = now_ms() + 15_000;
+
+    eventually("the alert fires", LIMIT, async || {
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        let backlog = Series::new(&[("__name__", "old")], &[(outage_ms, 1.0)]);
+        let fresh = Series::new(&[("__name__", "errors")], &[(now_ms(), 1.0)]);
+        team.write(&[backlog, fresh]).await?.check(204, "")?;
+        rules_have(r#""state":"firing""#).await?;
+        Ok((now_ms() > without_backlog_ms).then_some(()))
+    })
+    .await?;
+    ensure!(platform.query("twice", now_ms()).await?.is_empty(), "the group has not waited");
+    cluster.finish().await
+}

@@ -40,10 +40,10 @@ pub(super) async fn backfill(
     }
     // A value from incomplete input could not be corrected later.
     let (context, now) = (&alerting.evaluation, alerting.now());
-    let end = end.min(TimestampMs(now.0 - context.wait_ms(&tenant.id)));
+    let end = end.min(TimestampMs(now.0 - context.wait_ms(&tenant.id, &group)));
     if context
         .outages
-        .recovery(&tenant.id)
+        .recovery(&tenant.id, &group)
         .is_some_and(|recovery| recovery.is_waiting(now) && end > recovery.outage.start)
     {
         return Err(ApiError::unavailable(

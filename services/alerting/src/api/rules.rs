@@ -23,6 +23,7 @@ use super::{error_response, plain, yaml, yaml_consistency};
 use crate::config::INTERVAL_MS;
 use crate::rpc::{AlertingRequest, GroupReport, TenantRequest};
 use crate::service::Alerting;
+use crate::source_tenants::SourceTenants;
 use crate::stored::{GroupName, StoredGroup};
 use crate::tenant_store::replica::{ReadConsistency, read_tenant_store};
 
@@ -107,12 +108,17 @@ impl Alerting {
         &self,
         tenant: &TenantId,
     ) -> Result<(Vec<GroupWithState>, Warnings), ApiError> {
-        let (request, only) = (AlertingRequest::States(tenant.clone()), [tenant.clone()]);
-        let (groups, states, delays) = tokio::join!(
-            self.stored_groups(tenant, ReadConsistency::Leader),
-            self.client.call_all::<Vec<GroupReport>>(&request),
-            self.client.delays(&only)
-        );
+        let request = AlertingRequest::States(tenant.clone());
+        let reading = async {
+            let groups = self.stored_groups(tenant, ReadConsistency::Leader).await;
+            let sources = SourceTenants::of(groups.iter().flatten().map(|(_, group)| group));
+            let mut inputs = sources.list(&self.client.state).await;
+            inputs.insert(tenant.clone());
+            (groups, self.client.delays(&Vec::from_iter(inputs)).await)
+        };
+        let ((groups, delays), states) =
+            tokio::join!(reading, self.client.call_all::<Vec<GroupReport>>(&request));
+
         let (reports, mut warnings) = states?;
         let mut reports: BTreeMap<GroupName, GroupReport> =
             reports.into_iter().flatten().map(|report| (report.name.clone(), report)).collect();
@@ -140,6 +146,11 @@ impl Alerting {
         }
         if !with_state.is_empty() {
             warnings.extend(delays.get(tenant).and_then(late_samples_warning));
+            let of_sources =
+                delays.iter().filter(|(source, _)| *source != tenant).filter_map(|(source, counts)| {
+                    Some(format!("source tenant {source}: {}", late_samples_warning(counts)?))
+                });
+            warnings.extend(of_sources.min());
         }
         Ok((with_state, Warnings { warnings, ..Warnings::default() }))
     }

@@ -8,7 +8,7 @@ use saturn_api::{FairQueue, Limiter, WorkPool};
 use saturn_cluster::Clock;
 use saturn_ingest::{Appender, DelayHistogram, rule_wait_ms};
 use saturn_model::{Labels, MemoryPool, TenantId, TimestampMs};
-use saturn_ruler::rules::ServerContext;
+use saturn_ruler::rules::{RuleGroup, ServerContext};
 use tokio::sync::Semaphore;
 
 use super::crash_log::CrashLog;
@@ -18,6 +18,7 @@ use crate::outages::Outages;
 use crate::querier::Querier;
 use crate::rpc::AlertingClient;
 use crate::rule_index::RuleIndex;
+use crate::source_tenants::SourceTenants;
 
 /// Everything that an evaluator needs besides its shard store.
 pub(crate) struct EvaluationContext {
@@ -80,9 +81,11 @@ impl EvaluationContext {
         ServerContext { external_labels: &self.external_labels, external_url: &self.external_url }
     }
 
-    /// How long a tenant's rules wait for late samples.
-    pub(crate) fn wait_ms(&self, tenant: &TenantId) -> i64 {
-        let known = self.waits_ms.lock().get(tenant).copied();
-        known.unwrap_or_else(|| rule_wait_ms(&DelayHistogram::default()))
+    /// How long a tenant's group waits for late samples.
+    pub(crate) fn wait_ms(&self, tenant: &TenantId, group: &RuleGroup) -> i64 {
+        let sources = SourceTenants::of([group]);
+        let waits_ms = self.waits_ms.lock();
+        let own = waits_ms.get(tenant).copied().unwrap_or_else(|| rule_wait_ms(&DelayHistogram::default()));
+        own.max(sources.max(&*waits_ms).unwrap_or(0))
     }
 }

@@ -45,7 +45,7 @@ impl Evaluator {
     pub(super) async fn take_over(&self, promotion: Promotion) -> Result<(), AlertingError> {
         let (context, group, schedule) = (&self.context, &self.group.rules, self.group.schedule);
         let complete = Outage::before(promotion, 0).start.0;
-        let first = schedule.at_or_before(TimestampMs(complete - context.wait_ms(self.tenant())));
+        let first = schedule.at_or_before(TimestampMs(complete - context.wait_ms(self.tenant(), group)));
         let cursor = TimestampMs(first.0 - schedule.interval_ms);
         let mut state = GroupState { last_evaluation: Some(cursor), ..GroupState::new(group) };
         for (rule, state) in

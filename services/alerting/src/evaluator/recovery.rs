@@ -49,8 +49,8 @@ impl Evaluator {
     /// Returns the provisional query of each rule, and whether all nodes have named their recording rules.
     async fn fresh_queries(&self) -> (Arc<[Option<String>]>, bool) {
         let rules = &self.group.rules.rules;
-        // The recording rules of other tenants and regions are not known here.
-        if self.group.rules.has_sources() {
+        // A recomputed series would lack the labels of its tenant and region.
+        if !self.group.rules.reads_stored_labels() {
             return (vec![None; rules.len()].into(), true);
         }
         let alerting = rules.iter().filter(|rule| rule.kind != RuleKind::Recording);
@@ -60,7 +60,9 @@ impl Evaluator {
             let keys = std::mem::take(&mut open).iter().map(|name| RuleKey::output(name)).collect();
             let (found, is_complete) = self.context.client.find_rules(&self.stored.name, keys).await;
             are_all_known &= is_complete;
-            for definition in found.into_iter().filter_map(|rule| rule.definition) {
+            let computable =
+                found.into_iter().filter(|rule| rule.source_tenants == self.group.rules.source_tenants);
+            for definition in computable.filter_map(|rule| rule.definition) {
                 open.extend(metrics_of(&definition.query));
                 recorded.entry(definition.name.clone()).or_default().insert(definition);
             }
@@ -189,6 +191,7 @@ mod tests {
             is_sent: true,
             next_evaluation,
             definition: None,
+            source_tenants: Vec::new(),
         }
     }
 

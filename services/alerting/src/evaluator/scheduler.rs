@@ -112,8 +112,9 @@ impl Scheduler {
         }
         self.follow_promotion().await?;
         // A group with a query offset need not wait for the newest samples.
+        let group = &evaluator.group.rules;
         let wait_ms =
-            (context.wait_ms(evaluator.tenant()) - evaluator.group.rules.query_offset_ms.unwrap_or(0)).max(0);
+            (context.wait_ms(evaluator.tenant(), group) - group.query_offset_ms.unwrap_or(0)).max(0);
         let latest = schedule.at_or_before(TimestampMs(context.now().0 - wait_ms));
         // The previous leader may have failed after it committed an evaluation and before it sent the alerts.
         self.send_alerts(latest, true).await?;
@@ -168,7 +169,13 @@ impl Scheduler {
     /// The outage whose wait ends last: that of the cluster, or that of this group's writes.
     fn recovery(&self) -> Option<Recovery> {
         let own = self.write_outage.map(|outage| Recovery { outage, wait_end: Some(outage.wait_end(None)) });
-        let all = self.evaluator.context.outages.recovery(self.evaluator.tenant()).into_iter().chain(own);
+        let all = self
+            .evaluator
+            .context
+            .outages
+            .recovery(self.evaluator.tenant(), &self.evaluator.group.rules)
+            .into_iter()
+            .chain(own);
         all.max_by_key(|recovery| recovery.wait_end.unwrap_or(TimestampMs(i64::MAX)))
     }
 

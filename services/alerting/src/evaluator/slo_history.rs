@@ -78,8 +78,11 @@ impl Evaluator {
             [Resource::Queries, Resource::Samples].map(|resource| Charge::of_tenant(&tenant, resource));
         // A value from incomplete input could not be corrected later.
         if self.is_standby()
-            || end.0 > now.0 - context.wait_ms(&tenant.id)
-            || context.outages.recovery(&tenant.id).is_some_and(|recovery| recovery.is_waiting(now))
+            || end.0 > now.0 - context.wait_ms(&tenant.id, &self.group.rules)
+            || context
+                .outages
+                .recovery(&tenant.id, &self.group.rules)
+                .is_some_and(|recovery| recovery.is_waiting(now))
             || context.limiter.admit(&queries).and_then(|()| context.limiter.admit(&writes)).is_err()
         {
             return Ok(None);

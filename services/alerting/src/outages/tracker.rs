@@ -7,6 +7,8 @@ use saturn_model::{ShardId, TenantId, TimestampMs};
 use saturn_ring::Promotion;
 use serde::{Deserialize, Serialize};
 
+use crate::source_tenants::SourceTenants;
+
 /// A longer gap between two observations means that the process was suspended.
 const SUSPENDED_AFTER_MS: i64 = 5_000;
 /// The time that heartbeats need to notice the loss of a quorum.
@@ -174,11 +176,12 @@ impl OutageTracker {
         })
     }
 
-    /// The effect of outages on a tenant that `uses` some of the shards.
+    /// The effect of outages on a tenant that `uses` some of the shards, and that also reads `sources`.
     pub(super) fn recovery(
         &self,
         now: TimestampMs,
         tenant: &TenantId,
+        sources: &SourceTenants,
         uses: impl Fn(ShardId) -> bool,
     ) -> Option<Recovery> {
         if self.wait_ms_max == 0 {
@@ -189,7 +192,8 @@ impl OutageTracker {
             return Some(Recovery { outage: Outage::new(start, now, self.wait_ms_max), wait_end: None });
         }
         let outage = self.last.filter(|last| last.start < last.end)?;
-        Some(Recovery { outage, wait_end: Some(outage.wait_end(self.backlogs.get(tenant).copied())) })
+        let backlog = self.backlogs.get(tenant).copied().max(sources.max(&self.backlogs));
+        Some(Recovery { outage, wait_end: Some(outage.wait_end(backlog)) })
     }
 }
 
@@ -226,7 +230,7 @@ mod tests {
                 },
             );
             tracker
-                .recovery(now, &tenant(), |shard| shard.0 == 0)
+                .recovery(now, &tenant(), &SourceTenants::default(), |shard| shard.0 == 0)
                 .is_some_and(|recovery| recovery.is_waiting(now))
         };
         (100..400).filter(step).collect()
@@ -249,6 +253,22 @@ mod tests {
             );
         }
         assert!(waits(&mut OutageTracker::new(stopped_at(0), 0), |_| Some(0), |_| true).is_empty());
+    }
+
+    #[test]
+    fn a_group_waits_for_the_backlogs_of_its_source_tenants() {
+        let mut tracker = OutageTracker::new(stopped_at(70), 120_000);
+        waits(&mut tracker, |_| None, |second| (120..141).contains(&second));
+
+        for (source, end) in [("a", 170), ("~a*", 170), ("~b*", 130)] {
+            let group = saturn_ruler::rules::RuleGroup {
+                source_tenants: vec![source.to_owned()],
+                ..Default::default()
+            };
+            let own = TenantId::new("platform").unwrap();
+            let recovery = tracker.recovery(at(399), &own, &SourceTenants::of([&group]), |_| true);
+            assert_eq!(recovery.unwrap().wait_end, Some(at(end)), "{source}");
+        }
     }
 
     #[test]

@@ -104,6 +104,11 @@ impl RuleGroup {
         !self.source_tenants.is_empty() || !self.source_regions.is_empty()
     }
 
+    /// Whether the rules see series with their stored labels, without any for their tenant or region.
+    pub fn reads_stored_labels(&self) -> bool {
+        !self.has_sources() || self.merge_tenants
+    }
+
     /// The labels that a rule adds to its result: its own, and those of the group that it does not set.
     pub fn labels_of<'a>(&'a self, rule: &'a Rule) -> BTreeMap<&'a str, &'a str> {
         let pairs = self.labels.iter().chain(&rule.labels);
