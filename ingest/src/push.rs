@@ -159,6 +159,10 @@ impl PushRequest {
 fn admit(writer: &TenantWriter, request: &Parts, caller: &Caller) -> Result<Charge, IngestError> {
     let limits = &writer.ingest.limits;
     if caller.grant_with_tenant_label().is_some() {
+        if let Some(error) = writer.tenant.standby_error() {
+            return Err(IngestError::unavailable(error));
+        }
+
         let charge = Charge::of_key(&writer.tenant, caller, Resource::Samples);
         limits.admit(&charge).map_err(|error| writer.over_limit(&error))?;
         return Ok(charge);

@@ -1,7 +1,7 @@
 //! Splits a request among the tenants that a label of its series chooses.
 //!
 //! Each part is subject to the limits and settings of its tenant. A sender retries or drops a request as a whole, so
-//! whatever concerns one tenant only is reported as rejected samples, and never as a reason to retry.
+//! whatever concerns one tenant only is reported as rejected samples, and not as a reason to retry. Only a failover is one.
 //!
 //! A batch for each tenant and shard would have only one or two samples. So all parts whose series are stored unchanged
 //! share one write.
@@ -99,6 +99,13 @@ impl<'a> TenantRouter<'a> {
                     continue;
                 }
             };
+
+            // Tenants fail over one by one, and the sender must keep their samples until all have.
+            if self.home.tenant.replication.is_some()
+                && let Some(error) = writer.tenant.standby_error()
+            {
+                return Err(IngestError::unavailable(error));
+            }
 
             let mut charge = Charge::of_tenant(&writer.tenant, Resource::Samples);
             writer.ingest.limits.add_agent(&mut charge, &writer.tenant, self.request);

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use saturn_model::{ShardId, TenantId, TenantSelector};
 use saturn_ring::{HEALING_VERSION, TenantConfigs};
@@ -26,7 +26,7 @@ pub const SERVICE: Service = Service::new("tenant directory");
 pub const ENTRIES: KeyFamily = family(
     "directory/TENANT/listed",
     Quota::BoundedBy("the limit of 100,000 tenants"),
-    Backup::Deferred,
+    Backup::OnChange,
     Standby::Local,
 );
 
@@ -42,6 +42,8 @@ const ADMISSION_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// The interval at which a node looks for new tenants in its memory.
 const SCAN_EVERY: Duration = Duration::from_secs(5);
+/// After a search of its disk, a node pauses for this many times its duration.
+const SEARCH_PAUSE_FACTOR: u32 = 20;
 
 /// Admits new tenants only while fewer than `tenants_max` begin with `prefix`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -229,8 +231,12 @@ pub async fn handle(
 
 /// Adds the tenants of this node's storage. Never returns.
 pub async fn run(state: NodeState) {
-    let mut unlisted = None;
-    let mut configs = Arc::default();
+    let mut stored = StoredTenants {
+        unlisted: BTreeSet::new(),
+        configs: Arc::default(),
+        searched_epochs: None,
+        next_search: Instant::now(),
+    };
     loop {
         tokio::time::sleep(SCAN_EVERY).await;
         let Ok(serving) = state.serving() else { continue };
@@ -238,43 +244,63 @@ pub async fn run(state: NodeState) {
             continue;
         }
 
-        if let Err(error) = add_stored_tenants(&serving, &mut unlisted, &mut configs).await {
+        if let Err(error) = stored.add(&serving).await {
             tracing::debug!(error = format!("{error:#}"), "cannot add tenants to the directory; retrying");
         }
     }
 }
 
-/// `unlisted` has the tenants that are still to be added, or `None` until the disk has been searched. `configs` are the
-/// settings of the last round, which change when a tenant is deleted.
-async fn add_stored_tenants(
-    serving: &Serving,
-    unlisted: &mut Option<BTreeSet<TenantId>>,
-    configs: &mut Arc<TenantConfigs>,
-) -> anyhow::Result<()> {
-    let cluster = &serving.cluster;
-    let engine = serving.engine.clone();
-    let is_first = unlisted.is_none();
-    let search = move || {
+/// The progress of a node in listing the tenants of its storage.
+struct StoredTenants {
+    /// The tenants that are still to be added.
+    unlisted: BTreeSet<TenantId>,
+    /// The settings of the last round, which change when a tenant is deleted.
+    configs: Arc<TenantConfigs>,
+    /// The sum of the shards' epochs at the last search of the disk. A restore bypasses the memory, and ends with new epochs.
+    searched_epochs: Option<u64>,
+    next_search: Instant,
+}
+
+impl StoredTenants {
+    async fn search(&mut self, serving: &Serving) -> anyhow::Result<()> {
+        let engine = serving.engine.clone();
+        self.unlisted.extend(tokio::task::spawn_blocking(move || engine.tenants_in_memory()).await?);
+
+        let epochs = serving.replica.position().epochs;
+        let started = Instant::now();
+        if self.searched_epochs == Some(epochs) || started < self.next_search {
+            return Ok(());
+        }
+
+        let engine = serving.engine.clone();
+        let on_disk = tokio::task::spawn_blocking(move || engine.tenants_on_disk()).await?;
         // The scrub reports damage, and the other replicas have the same tenants.
-        let on_disk = if is_first { engine.tenants_on_disk().unwrap_or_default() } else { BTreeSet::new() };
-        &on_disk | &engine.tenants_in_memory()
-    };
-    let found = tokio::task::spawn_blocking(search).await?;
-    let unlisted = unlisted.get_or_insert_default();
-    unlisted.extend(found);
-
-    let current = serving.coordinator.tenants();
-    let copy = cluster.0.tenant_cache.copy(Duration::MAX).filter(|_| Arc::ptr_eq(configs, &current));
-    let listed = match copy {
-        Some(listed) => listed,
-        None => cluster.ask_directory(&DirectoryRequest::default()).await?,
-    };
-    *configs = current;
-
-    unlisted.retain(|tenant| !listed.contains(tenant) && !is_suspended(configs, tenant));
-    if !unlisted.is_empty() && listed.len() < ENTRIES_MAX {
-        let add_tenants = unlisted.iter().take(ADDED_MAX).cloned().collect();
-        cluster.ask_directory(&DirectoryRequest { add_tenants, limit: None }).await?;
+        self.unlisted.extend(on_disk.unwrap_or_default());
+        self.searched_epochs = Some(epochs);
+        self.next_search = Instant::now() + SEARCH_PAUSE_FACTOR * started.elapsed();
+        Ok(())
     }
-    Ok(())
+
+    async fn add(&mut self, serving: &Serving) -> anyhow::Result<()> {
+        self.search(serving).await?;
+
+        let cluster = &serving.cluster;
+        let configs = serving.coordinator.tenants();
+        let copy =
+            cluster.0.tenant_cache.copy(Duration::MAX).filter(|_| Arc::ptr_eq(&self.configs, &configs));
+        let listed = match copy {
+            Some(listed) => listed,
+            None => cluster.ask_directory(&DirectoryRequest::default()).await?,
+        };
+        self.configs = configs;
+
+        // A suspended tenant may be a deleted one, so it is added only when it is resumed.
+        self.unlisted.retain(|tenant| !listed.contains(tenant));
+        let active = self.unlisted.iter().filter(|tenant| !is_suspended(&self.configs, tenant));
+        let add_tenants: Vec<TenantId> = active.take(ADDED_MAX).cloned().collect();
+        if !add_tenants.is_empty() && listed.len() < ENTRIES_MAX {
+            cluster.ask_directory(&DirectoryRequest { add_tenants, limit: None }).await?;
+        }
+        Ok(())
+    }
 }

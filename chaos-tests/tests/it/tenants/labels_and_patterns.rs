@@ -78,6 +78,15 @@ async fn each_team_reads_its_own_namespace_and_the_platform_reads_all() -> Resul
         .await?
         .check(400, "no permitted tenant matches")?;
     as_tenant(&platform, "ns-ads").get("/api/v1/metadata", &[]).await?.check(200, "Orders.")?;
+
+    cluster.saturnctl(0, &["tenant", "set", "--tenant=ns-shop", "query_rate_max=1", "query_series_max=1"])?;
+    for _ in 0..50 {
+        as_tenant(&platform, "platform|~ns-*").get("/api/v1/query", &query).await?.check(200, "ns-shop")?;
+    }
+    let both =
+        client(&cluster, 1, &create(&cluster, &["--scope=read", "--tenant=ns-shop", "--tenant=home"])?);
+    as_tenant(&both, "home|~ns-*").get("/api/v1/query", &query).await?.check(422, "query_series_max")?;
+
     write(&as_tenant(&collector, "~*"), &["shop"]).await?.check(400, "only one tenant")?;
     write(&as_tenant(&collector, "ns-shop"), &[""]).await?.check(403, "err-saturn-tenant-forbidden")?;
     cluster.finish().await
@@ -287,4 +296,86 @@ async fn rules_query_the_patterns_that_an_operator_allows() -> Result<()> {
     set_rules(&platform, "n", merged).await?;
     expect(&Endpoint::plain(&cluster.url(0)), "platform", "ratio", "=2 =2 =2").await?;
     cluster.finish().await
+}
+
+#[tokio::test]
+async fn merged_tenants_count_a_series_once_that_has_moved_between_them() -> Result<()> {
+    let cluster = Cluster::start(3).await?;
+    cluster.saturnctl(0, &["tenant", "rule-sources", "home", "--add=~ns-*"])?;
+    let start_ms = now_ms() - 30_000;
+    for (tenant, namespace, offset_ms, value) in [
+        ("home", "a", 0, 1.0),
+        ("ns-a", "a", 29_000, 2.0),
+        ("home", "", 29_000, 4.0),
+        ("ns-b", "b", 29_000, 8.0),
+    ] {
+        let series = |pod: usize| {
+            let labels = [("__name__", "orders"), ("namespace", namespace), ("pod", &pod.to_string())];
+            Series::new(&labels, &[(start_ms + offset_ms, value)])
+        };
+        cluster.endpoint(0, tenant).write(&Vec::from_iter((0..100).map(series))).await?.check(204, "")?;
+    }
+
+    let rules = [
+        ("latest", "sum(orders)", "=1400"),
+        ("old", "count(orders == 1) or vector(0)", "=0"),
+        ("changed", "sum(changes(orders[1h]))", "=100"),
+        ("rows", "count_over_time(orders{pod=\"0\"}[1h])", "=1 =1 =2"),
+    ];
+    let group = serde_json::json!({
+        "name": "g", "interval": "1s", "source_tenants": ["home", "~ns-*"], "merge_tenants": true,
+        "rules": rules.map(|(name, query, _)| serde_json::json!({"record": name, "expr": query})),
+    });
+    set_rules(&cluster.endpoint(0, "home"), "n", &group.to_string()).await?;
+    for (name, _, expected) in rules {
+        expect(&Endpoint::plain(&cluster.url(0)), "home", name, expected).await?;
+    }
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn patterns_find_a_restored_tenant() -> Result<()> {
+    let archive = tempfile::tempdir()?;
+    let extra_args =
+        vec![format!("--archive.url={}", archive.path().display()), "--web.enable-admin-api".into()];
+    let options = || ClusterOptions { nodes: 1, extra_args: extra_args.clone(), ..ClusterOptions::default() };
+    let lost = Cluster::start_with(options()).await?;
+    let old = Series::new(&[("__name__", "orders")], &[(now_ms() - 3 * 86_400_000, 1.0)]);
+    lost.endpoint(0, "ns-old").write(&[old]).await?.check(204, "")?;
+    lost.saturnctl(0, &["archive", "save", "--all"])?;
+    lost.finish().await?;
+
+    let mut cluster = Cluster::start_with(options()).await?;
+    cluster.tolerate(LogTolerance::Warnings);
+    let platform = Endpoint::plain(&cluster.url(0));
+    write(&cluster.endpoint(0, "ns-new"), &[""]).await?.check(204, "")?;
+    expect(&platform, "~ns-*", "count_over_time(orders[5d])", "ns-new=1").await?;
+
+    cluster.saturnctl(0, &["archive", "restore", "--yes"])?;
+    expect(&platform, "~ns-*", "count_over_time(orders[5d])", "ns-new=1 ns-old=1").await?;
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn a_collector_keeps_its_samples_while_its_tenants_are_in_another_region() -> Result<()> {
+    let extra_args = vec!["--cluster.region=eu".to_owned()];
+    let mut eu =
+        Cluster::start_with(ClusterOptions { nodes: 1, extra_args, ..ClusterOptions::default() }).await?;
+    let mut us = crate::regions::start_standby(&eu).await?;
+    eu.tolerate(LogTolerance::Warnings);
+    us.tolerate(LogTolerance::Warnings);
+    us.saturnctl(0, &["region", "replicate", "promoted", "--to", "eu"])?;
+    let key = create(&us, &["--scope=write", "--all-tenants", "--tenant-label=namespace"])?;
+
+    for (home, namespace, status) in
+        [("replicated", "a", 503), ("promoted", "replicated", 503), ("local", "replicated", 400)]
+    {
+        let collector = us.endpoint(0, home).with_key(&key);
+        eventually(home, LIMIT, async || {
+            write(&collector, &[namespace]).await?.check(status, "standby").map(Some)
+        })
+        .await?;
+    }
+    us.finish().await?;
+    eu.finish().await
 }
