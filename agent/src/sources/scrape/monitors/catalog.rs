@@ -87,8 +87,8 @@ impl<'a> Catalog<'a> {
                 let namespace = scalar_string(&object["metadata"]["namespace"]);
                 let label = settings.namespace_label.as_ref().filter(|_| !settings.trusts(&namespace));
                 for (name, mut job) in jobs_of(settings, kind, &object, &mut references).await {
-                    if let (Ok(job), Some(label)) = (&mut job, label) {
-                        job.enforce_label(label, &namespace);
+                    if let Some(label) = label {
+                        job = job.and_then(|mut job| job.confine(label, &namespace).map(|()| job));
                     }
                     self.owners.insert(name.clone(), Rc::clone(&object));
                     definitions.insert(name, job);

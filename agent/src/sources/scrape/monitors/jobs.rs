@@ -138,13 +138,31 @@ impl MonitorJob {
         Self { kind: None, requirements: Vec::new(), settings: job.into() }
     }
 
-    /// Sets a label on all targets and series, after the object's own relabeling.
-    pub(super) fn enforce_label(&mut self, name: &str, value: &str) {
-        for key in ["relabel_configs", "metric_relabel_configs"] {
-            if let Some(rules) = self.settings[key].as_array_mut() {
-                rules.push(json!({"target_label": name, "replacement": value}));
-            }
+    /// Discovers targets only in one namespace, and names it in a label of all series, whatever the object's own
+    /// relabeling does. Fails if the object asks for other namespaces by name.
+    pub(super) fn confine(&mut self, label: &str, namespace: &str) -> anyhow::Result<()> {
+        let discovered = format!("{META}namespace");
+        let named = self.requirements.iter().filter(|requirement| requirement.label == discovered);
+        if let Some(other) = named.flat_map(|requirement| &requirement.values).find(|name| *name != namespace)
+        {
+            bail!("selecting the namespace {other} needs {namespace} in agent.monitors.trusted_namespaces");
         }
+
+        let set = json!({"target_label": label, "replacement": namespace});
+        if let Some(rules) = self.settings["relabel_configs"].as_array_mut() {
+            rules.insert(
+                0,
+                json!({"action": "keep", "source_labels": [discovered], "regex": format!("{namespace}|")}),
+            );
+            rules.push(set.clone());
+        }
+        // Series that differ only in that label must stay apart.
+        if let Some(rules) = self.settings["metric_relabel_configs"].as_array_mut() {
+            rules.push(json!({"source_labels": [label], "regex": namespace, "target_label": label, "replacement": ""}));
+            rules.push(json!({"source_labels": [label], "regex": "(.+)", "target_label": format!("exported_{label}")}));
+            rules.push(set);
+        }
+        Ok(())
     }
 
     pub(super) fn selects(&self, target: &HashMap<&str, &str>) -> bool {

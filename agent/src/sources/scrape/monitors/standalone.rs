@@ -186,6 +186,9 @@ pub(super) async fn scrape_config(
 
     let is_discovery = |key: &str| key.ends_with("SDConfigs") || key == "staticConfigs";
     for (key, entries) in spec.as_object().into_iter().flatten().filter(|(key, _)| is_discovery(key)) {
+        if items(entries).next().is_none() {
+            continue;
+        }
         let Some((_, setting)) = DISCOVERIES.iter().find(|(known, _)| known == key) else {
             bail!("{key} is not supported: expected {}", DISCOVERIES.map(|(known, _)| known).join(", "));
         };
@@ -309,13 +312,26 @@ mod tests {
         let mut job = converted(json!({
             "scheme": "HTTPS",
             "metricsPath": "/m",
+            "ec2SDConfigs": [],
             "staticConfigs": [{"targets": ["a:1"], "labels": {"camelCase": "b"}}],
             "dnsSDConfigs": [{"names": ["a"], "type": "A", "port": 1, "refreshInterval": "1m"}],
             "kubernetesSDConfigs": [{"role": "Pod", "namespaces": {"names": ["a"]}, "selectors": [{"role": "Pod", "label": "a"}]}],
             "relabelings": [{"targetLabel": "namespace", "replacement": "other"}],
         }))
         .await?;
-        job.enforce_label("namespace", "shop");
+        job.confine("namespace", "shop")?;
+
+        let mut parsed: Job = crate::config::parse(&job.settings.to_string())?;
+        parsed.apply_defaults(&Default::default())?;
+        let foreign = Labels::from_pairs([("__address__", "a:1"), ("__meta_kubernetes_namespace", "a")])?;
+        assert!(Target::new(&parsed, &foreign).unwrap().is_none());
+        for (exposed, exported) in [("shop", None), ("mail", Some("mail"))] {
+            let mut labels = [("namespace".into(), exposed.into())].into_iter().collect();
+            saturn_formats::prometheus::relabel::relabel(&parsed.metric_relabel_configs, &mut labels);
+            assert_eq!(labels["namespace"], "shop");
+            assert_eq!(labels.get("exported_namespace").map(|value| &value[..]), exported);
+        }
+
         assert_eq!(
             scraped(&job, &[("__address__", "a:1")]),
             "https://a:1/m instance=a:1 job=j namespace=shop"
