@@ -97,6 +97,11 @@ impl Workload {
         wanted.map_or(running, |wanted| wanted as usize)
     }
 
+    /// Whether no pod is missing or terminating.
+    pub(super) fn has_all_pods(&self, release: &Release) -> bool {
+        self.pods.len() == self.replicas(release) && !self.pods.iter().any(|pod| pod.is_terminating)
+    }
+
     /// Asks the ring, and adds what only Kubernetes knows.
     pub(super) async fn quorums(&self, api: &ApiClient) -> anyhow::Result<Quorums> {
         let mut quorums = tokio::time::timeout(SURVEY_TIMEOUT, Quorums::fetch(&self.client(api))).await??;

@@ -78,10 +78,16 @@ pub(crate) async fn check_namespace_tenants(release: &Release) -> Result<()> {
     release.upgrade("--values=chaos-tests/kubernetes/teams-values.yaml")?;
 
     for (command, expected) in [
-        (r#"query --tenant=ns-shop 'up{job="scrapeConfig/shop/till"} == 1'"#, "scrapeConfig/shop/till"),
-        (r#"query --tenant=ns-shop 'till_orders{job="probe/shop/till"}'"#, "example.com"),
-        (r#"query --tenant='~ns-*' 'container_memory_working_set_bytes{namespace="shop"}'"#, "ns-shop"),
-        (r#"query --tenant='~*' 'up{job="kubernetes", endpoint="https"} == 1'"#, "ns-default"),
+        (
+            r#"query instant --tenant=ns-shop 'up{job="scrapeConfig/shop/till"} == 1'"#,
+            "scrapeConfig/shop/till",
+        ),
+        (r#"query instant --tenant=ns-shop 'till_orders{job="probe/shop/till"}'"#, "example.com"),
+        (
+            r#"query instant --tenant='~ns-*' 'container_memory_working_set_bytes{namespace="shop"}'"#,
+            "ns-shop",
+        ),
+        (r#"query instant --tenant='~*' 'up{job="kubernetes", endpoint="https"} == 1'"#, "ns-default"),
         ("rules get --tenant=ns-shop", "TillIsBusy"),
         ("rules get --tenant=kubernetes", "~ns-*"),
         ("dashboard ls --tenant=ns-shop", "Orders"),

@@ -108,9 +108,14 @@ impl Rollouts<'_> {
         step("roll back a bad image");
         let revision = self.release.revision()?;
         let outages = Outages::watch(self.release)?;
+        let current =
+            || self.release.kubectl("get statefulset saturn --output=jsonpath='{.status.currentRevision}'");
+        let good = current()?;
         let upgrade = self.upgrade_without_waiting("--set=image.tag=bad --wait --timeout=50s");
         ensure!(upgrade.is_err(), "helm has not noticed the bad image");
         self.wait_for_log("restarting").await?;
+        until("a preempted pod would get the good image", async || Ok((current()? == good).then_some(())))
+            .await?;
         self.load.check_all_succeed(Duration::from_secs(5)).await?;
 
         self.release.helm(&format!("rollback saturn {revision} --wait --timeout=5m"))?;

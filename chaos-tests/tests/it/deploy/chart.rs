@@ -248,6 +248,24 @@ fn kubernetes_restarts_the_pods_unless_the_controller_manages_them() -> Result<(
 }
 
 #[test]
+fn all_built_in_alerts_query_the_tenants_of_the_namespaces() -> Result<()> {
+    let values = "--set=monitoring.enabled=true,monitoring.namespaceTenantPrefix=ns-";
+    let objects = objects(&render("1.35", &["--show-only=templates/controller.yaml", values])?)?;
+    let secret = objects.iter().find(|object| object["kind"] == "Secret").context("no Secret")?;
+
+    let mut groups = Vec::new();
+    for encoded in secret["data"].as_object().context("no files")?.values().filter_map(Value::as_str) {
+        let file: Value = serde_saphyr::from_str(&String::from_utf8(BASE64.decode(encoded)?)?)?;
+        groups.extend(file["groups"].as_array().cloned().unwrap_or_default());
+    }
+    ensure!(groups.len() >= 2);
+    for group in groups {
+        ensure!(group["source_tenants"][1] == "~ns-*" && group["merge_tenants"] == true, "{}", group["name"]);
+    }
+    Ok(())
+}
+
+#[test]
 fn presets_and_the_global_registry_apply_unless_overridden() -> Result<()> {
     for (values, expected) in [
         ("preset=large", "storage: 3Ti"),
@@ -339,6 +357,10 @@ fn invalid_values_are_rejected_with_clear_errors() -> Result<()> {
         (
             "replicas=2",
             "replicas is 2, but replicationFactor is 3: replicas must be at least replicationFactor",
+        ),
+        (
+            "monitoring.enabled=true,monitoring.namespaceTenantPrefix=ns-,monitoring.rules.namespaceTenants.a=b",
+            "sends its series to ns-a",
         ),
         ("replica=4", "'replica' not allowed"),
         ("storage.size=50", "/storage/size'"),

@@ -22,6 +22,16 @@ pub(super) struct Situation<'a> {
 /// The pods to restart together.
 pub(super) type Step<'a> = BTreeSet<&'a str>;
 
+/// A revision that works, if pods have tried the newest one and none of them is ready. A pod of another zone that is
+/// preempted meanwhile must return with it.
+pub(super) fn fallback_revision<'a>(pods: &'a [Pod], newest: &str) -> Option<&'a str> {
+    let (updated, outdated): (Vec<&Pod>, Vec<&Pod>) = pods.iter().partition(|pod| pod.revision == newest);
+    if updated.is_empty() || updated.iter().any(|pod| pod.is_ready()) {
+        return None;
+    }
+    outdated.into_iter().find(|pod| pod.is_ready()).map(|pod| pod.revision.as_str())
+}
+
 impl<'a> Situation<'a> {
     /// Returns an empty step if no pod is outdated, and otherwise the reason for waiting if none can restart.
     pub(super) fn next_step(&self) -> Result<Step<'a>, String> {
@@ -186,6 +196,23 @@ mod tests {
         fn labels(&self, step: &[&str]) -> Vec<&str> {
             let step = step.iter().copied().collect();
             self.situation().disruptions(&step).into_iter().map(|label| label.unwrap_or("-")).collect()
+        }
+    }
+
+    #[test]
+    fn new_pods_get_the_old_revision_while_the_new_one_fails() {
+        let pod = |revision: &str, is_ready: bool| Pod {
+            revision: revision.into(),
+            unready_since: (!is_ready).then(Default::default),
+            ..Pod::default()
+        };
+        for (pods, expected) in [
+            ([pod("new", false), pod("bad", false), pod("old", true)], Some("old")),
+            ([pod("new", false), pod("new", true), pod("old", true)], None),
+            ([pod("old", false), pod("old", true), pod("old", true)], None),
+            ([pod("new", false), pod("old", false), pod("old", false)], None),
+        ] {
+            assert_eq!(fallback_revision(&pods, "new"), expected);
         }
     }
 

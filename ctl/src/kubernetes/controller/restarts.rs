@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use serde_json::{Value, json};
 
-use super::restart_plan::{Situation, Step};
+use super::restart_plan::{Situation, Step, fallback_revision};
 use super::status::Status;
 use super::{LONG_PAUSE, volumes};
 use crate::api::ApiClient;
@@ -53,19 +53,24 @@ impl<'a> Restarts<'a> {
         let kubernetes = KubernetesClient::new()?;
         let workload = Workload::read(&kubernetes, self.release).await?;
         let set = workload.stateful_set.as_ref().context("the StatefulSet does not exist")?;
-        if let Some(reason) = self.advance_revision(&kubernetes, set).await? {
+        if let Some(reason) = self.reason_to_wait(set) {
             self.status.rollout.borrow_mut().is_pending = true;
             self.progress.report(reason.to_owned());
             return Ok(());
         }
 
-        let resized = volumes::awaiting_restart(&kubernetes, self.release, &workload.pods).await?;
         let revision = text(&set["status"]["updateRevision"]);
+        let fallback = fallback_revision(&workload.pods, &revision);
+        if fallback.is_none() && self.set_revision(&kubernetes, set, &revision).await? {
+            return Ok(());
+        }
+
+        let resized = volumes::awaiting_restart(&kubernetes, self.release, &workload.pods).await?;
         let outdated = workload.pods.iter().filter(|pod| pod.revision != revision).chain(resized);
         let outdated: BTreeSet<&str> = outdated.map(|pod| pod.name.as_str()).collect();
         let is_available = set["status"]["availableReplicas"].as_u64().unwrap_or(0) as usize
             == workload.pods.len()
-            && workload.pods.len() == workload.replicas(self.release)
+            && workload.has_all_pods(self.release)
             && workload.pods.iter().all(Pod::is_ready);
         self.publish(&workload, outdated.len(), is_available);
 
@@ -101,6 +106,13 @@ impl<'a> Restarts<'a> {
             Step::new()
         });
 
+        if !step.is_empty() && self.set_revision(&kubernetes, set, &revision).await? {
+            return Ok(());
+        }
+        if let Some(fallback) = fallback.filter(|_| step.is_empty() && workload.has_all_pods(self.release)) {
+            self.set_revision(&kubernetes, set, fallback).await?;
+        }
+
         // An eviction may have begun before the labels changed, so the next round must confirm the step.
         if !self.update_labels(&kubernetes, &situation, &step).await? && !step.is_empty() {
             self.restart(&kubernetes, &workload, &step).await?;
@@ -108,27 +120,30 @@ impl<'a> Restarts<'a> {
         Ok(())
     }
 
-    /// Makes the newest revision the one that pods are created from. Returns a reason to wait until it is.
-    async fn advance_revision(
+    fn reason_to_wait(&self, set: &Value) -> Option<&'static str> {
+        // Helm updates the controller before the StatefulSet.
+        if !self.release.has_template(set) {
+            return Some("the StatefulSet belongs to another revision of the release");
+        }
+        let is_observed = set["status"]["observedGeneration"] == set["metadata"]["generation"];
+        (!is_observed).then_some("Kubernetes has not processed the StatefulSet yet")
+    }
+
+    /// Sets the revision that pods are created from. Returns whether it has changed.
+    async fn set_revision(
         &self,
         kubernetes: &KubernetesClient,
         set: &Value,
-    ) -> anyhow::Result<Option<&'static str>> {
-        let status = &set["status"];
-        // Helm updates the controller before the StatefulSet.
-        if !self.release.has_template(set) {
-            return Ok(Some("the StatefulSet belongs to another revision of the release"));
-        }
-        if status["observedGeneration"] != set["metadata"]["generation"] {
-            return Ok(Some("Kubernetes has not processed the StatefulSet yet"));
-        }
-        if status["currentRevision"] == status["updateRevision"] {
-            return Ok(None);
+        revision: &str,
+    ) -> anyhow::Result<bool> {
+        if set["status"]["currentRevision"] == revision {
+            return Ok(false);
         }
 
-        let patch = json!({"status": {"currentRevision": status["updateRevision"]}});
+        self.status.rollout.borrow_mut().is_pending = true;
+        let patch = json!({"status": {"currentRevision": revision}});
         kubernetes.patch(&format!("{}/status", self.release.stateful_set_path()), &patch).await?;
-        Ok(Some("the StatefulSet has a new revision"))
+        Ok(true)
     }
 
     fn publish(&mut self, workload: &Workload, outdated: usize, is_available: bool) {

@@ -72,7 +72,7 @@
 {{- if and .enabled .alerts -}}
 {{- range list "kubernetes" "hosts" -}}
 {{- $rules := $.Files.Get (printf "files/%s.yaml" .) | replace "docs/alerts.md" $.Values.prometheusRule.runbookUrl -}}
-{{- if and $prefix (eq . "kubernetes") -}}
+{{- if $prefix -}}
 {{- $parsed := fromYaml $rules -}}
 {{- range $parsed.groups }}{{ $_ := set . "source_tenants" (list $agentTenant (printf "~%s*" $prefix)) }}{{ $_ := set . "merge_tenants" true }}{{ end -}}
 {{- $rules = toYaml $parsed -}}
@@ -82,6 +82,11 @@
 {{- end -}}
 {{- if and .enabled .rules.enabled }}{{ $_ := set $release "ruleSync" (dict "selector" .rules.selector "tenant" $agentTenant "namespaceTenants" .rules.namespaceTenants) }}{{ end -}}
 {{- if and .enabled .dashboards.enabled }}{{ $_ := set $release "dashboardSync" (dict "selector" .dashboards.selector "tenant" $agentTenant "namespaceTenants" .rules.namespaceTenants) }}{{ end -}}
+{{- range $namespace, $tenant := .rules.namespaceTenants -}}
+{{- if and $prefix (not (has $tenant (list $agentTenant (print $prefix $namespace)))) -}}
+{{- fail (printf "monitoring.rules.namespaceTenants sends the rules of %s to the tenant %s, but namespaceTenantPrefix sends its series to %s%s: remove the entry" $namespace $tenant $prefix $namespace) -}}
+{{- end -}}
+{{- end -}}
 {{- if $prefix }}{{ $_ := set $release "tenantPerNamespace" (dict "prefix" $prefix "trustedNamespaces" .trustedNamespaces) }}{{ end -}}
 {{- end -}}
 {{- $factor := dig "cluster" "replication_factor" .Values.replicationFactor (.Values.config | default dict) -}}
