@@ -291,7 +291,7 @@ async fn rules_query_the_patterns_that_an_operator_allows() -> Result<()> {
     cluster.saturnctl(0, &["tenant", "set", "--tenant=team-a", "query_series_max=1"])?;
     write(&cluster.endpoint(0, "team-a"), &["a1", "a2"]).await?.check(204, "")?;
     write(&cluster.endpoint(0, "team-b"), &["b"]).await?.check(204, "")?;
-    let merged = "name: m\ninterval: 1s\nsource_tenants: [platform, ~team-*]\nmerge_tenants: true\n\
+    let merged = "name: m\ninterval: 1s\nsource_tenants: [platform, ~team-*]\nmerge_tenants: True\n\
                   rules: [{record: twice, expr: 2 * orders}, {record: ratio, expr: twice / orders}]";
     set_rules(&platform, "n", merged).await?;
     expect(&Endpoint::plain(&cluster.url(0)), "platform", "ratio", "=2 =2 =2").await?;

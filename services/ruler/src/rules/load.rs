@@ -264,8 +264,8 @@ impl Decoder {
     fn flag(&mut self, node: &Node) -> bool {
         let at = node.at;
         match self.string(node).as_str() {
-            "true" => true,
-            "false" | "" => false,
+            "true" | "True" | "TRUE" => true,
+            "false" | "False" | "FALSE" | "" => false,
             other => {
                 self.add_error(at, format!("expected true or false, found {other:?}"));
                 false
