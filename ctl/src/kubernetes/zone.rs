@@ -34,8 +34,8 @@ pub(crate) struct ZoneArgs {
     /// File on the pod's volume that remembers its zone. A pod that has had a zone never uses its host instead.
     #[arg(long, value_name = "FILE")]
     state_file: Option<PathBuf>,
-    /// ConfigMap that remembers whether any pod has had a zone. If so, pods with new volumes use theirs too.
-    #[arg(long, value_name = "NAMESPACE/NAME")]
+    /// ConfigMap, as NAMESPACE/NAME, that remembers whether any pod has had a zone. If so, pods with new volumes use theirs too.
+    #[arg(long, value_name = "NAME")]
     config_map: Option<String>,
 }
 
