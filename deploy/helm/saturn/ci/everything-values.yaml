@@ -31,7 +31,7 @@ monitoring:
   namespaceTenantPrefix: ns-
   spool: {size: 3Gi, class: fast}
   monitors: {readSecrets: true, probes: true, scrapeConfigs: true}
-  rules: {namespaceTenants: {shop: payments}}
+  rules: {namespaceTenants: {shop: kubernetes}}
   dashboards: {enabled: true}
 tenantDefaults: {settings: {retention: 90d}}
 tenants:
