@@ -84,7 +84,10 @@ impl Release {
     }
 
     pub(crate) fn upgrade(&self, values: &str) -> Result<()> {
-        self.helm(&format!("upgrade saturn {CHART} --reuse-values --wait --timeout=10m {values}")).map(drop)
+        self.helm(&format!(
+            "upgrade saturn {CHART} --reuse-values --history-max=0 --wait --timeout=10m {values}"
+        ))
+        .map(drop)
     }
 
     pub(crate) fn revision(&self) -> Result<String> {
