@@ -82,6 +82,10 @@ pub struct Limits {
     pub pushed_bytes_max: u64,
     /// The interval at which the values of Pushgateway groups are written again. Zero: never.
     pub push_keep_alive: Duration,
+    /// Maximum samples per second of bulk imports.
+    pub import_rate: u64,
+    /// Maximum number of series that a bulk import may leave in one day of history.
+    pub import_series_per_day_max: u64,
 }
 
 /// Numeric access to a limit of any type. Durations are in milliseconds.
@@ -125,7 +129,7 @@ impl Limit for Duration {
 
 impl Limits {
     /// Every limit with the name of its setting.
-    pub fn by_name(&mut self) -> [(&'static str, &mut dyn Limit); 36] {
+    pub fn by_name(&mut self) -> [(&'static str, &mut dyn Limit); 38] {
         [
             ("write_rate_max", &mut self.write_rate_max),
             ("write_burst_max", &mut self.write_burst_max),
@@ -163,6 +167,8 @@ impl Limits {
             ("agents_bytes_max", &mut self.agents_bytes_max),
             ("pushed_bytes_max", &mut self.pushed_bytes_max),
             ("push_keep_alive", &mut self.push_keep_alive),
+            ("import_rate", &mut self.import_rate),
+            ("import_series_per_day_max", &mut self.import_series_per_day_max),
         ]
     }
 
@@ -221,6 +227,8 @@ impl Default for Limits {
             agents_bytes_max: 128 << 20,
             pushed_bytes_max: 8 << 20,
             push_keep_alive: Duration::ZERO,
+            import_rate: 50_000_000,
+            import_series_per_day_max: 100_000_000,
         }
     }
 }

@@ -218,6 +218,21 @@ pub const TENANT_SETTINGS: &[TenantSetting] = &[
         help: "Maximum size of the tenant's samples on disk, before replication. At the limit, writes are \
                rejected.",
     },
+    TenantSetting {
+        name: "import_rate",
+        unit: SettingUnit::Count,
+        min: 1,
+        max: UNLIMITED,
+        help: "Rate limit of saturnctl import in samples per second, separate from write_rate_max.",
+    },
+    TenantSetting {
+        name: "import_series_per_day_max",
+        unit: SettingUnit::Count,
+        min: 0,
+        max: UNLIMITED,
+        help: "Maximum number of series that saturnctl import may leave in one day of history, separate \
+               from series_max.",
+    },
     QUERY_RATE,
     TenantSetting {
         name: "queries_running_max",

@@ -68,6 +68,9 @@ const TESTED_ELSEWHERE: &[&str] = &[
     // In `protocols/pushgateway.rs`.
     "pushed_bytes_max",
     "push_keep_alive",
+    // In the tests of `saturnctl import`.
+    "import_rate",
+    "import_series_per_day_max",
 ];
 
 /// Returns a string that cannot be compressed to less than two thirds of its size.
