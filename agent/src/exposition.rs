@@ -33,6 +33,8 @@ pub(crate) struct ParseOptions {
     pub(crate) keep_classic_histograms: bool,
     pub(crate) convert_classic_histograms: bool,
     pub(crate) start_timestamps: bool,
+    /// Whether the values of `le` and `quantile` stay as they are written.
+    pub(crate) verbatim_bounds: bool,
     /// Parsing stops once the exposition has more series than this.
     pub(crate) series_max: Option<usize>,
 }

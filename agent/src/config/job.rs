@@ -40,6 +40,7 @@ pub(crate) struct Global {
     pub(super) always_scrape_classic_histograms: Option<bool>,
     pub(super) convert_classic_histograms_to_nhcb: Option<bool>,
     pub(super) extra_scrape_metrics: Option<bool>,
+    pub(super) normalize_le_and_quantile: Option<bool>,
     pub(super) evaluation_interval: Option<IgnoredAny>,
     pub(super) rule_query_offset: Option<IgnoredAny>,
     pub(super) query_log_file: Option<IgnoredAny>,
@@ -68,6 +69,8 @@ pub(crate) struct Job {
     pub(crate) always_scrape_classic_histograms: Option<bool>,
     pub(crate) convert_classic_histograms_to_nhcb: Option<bool>,
     pub(crate) extra_scrape_metrics: Option<bool>,
+    /// Whether `le="1"` becomes `le="1.0"`, as in Prometheus 3, which has no such key. Defaults to true.
+    pub(crate) normalize_le_and_quantile: Option<bool>,
     pub(crate) fallback_scrape_protocol: Option<ScrapeProtocol>,
     pub(crate) native_histogram_bucket_limit: usize,
     pub(crate) native_histogram_min_bucket_factor: f64,
@@ -172,6 +175,7 @@ impl Job {
         inherit(&mut self.always_scrape_classic_histograms, &global.always_scrape_classic_histograms);
         inherit(&mut self.convert_classic_histograms_to_nhcb, &global.convert_classic_histograms_to_nhcb);
         inherit(&mut self.extra_scrape_metrics, &global.extra_scrape_metrics);
+        inherit(&mut self.normalize_le_and_quantile, &global.normalize_le_and_quantile);
 
         ensure!(!self.job_name.is_empty(), "job_name is missing");
         ensure!(

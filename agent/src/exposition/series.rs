@@ -264,7 +264,8 @@ impl SeriesParser<'_> {
             Some(MetricType::Counter) => Some(""),
             _ => None,
         };
-        if let Some(text) = bound_name.and_then(|name| labels.get_mut(name))
+        if !self.options.verbatim_bounds
+            && let Some(text) = bound_name.and_then(|name| labels.get_mut(name))
             && let Ok(bound) = text.parse()
         {
             *text = format_bound(bound).into();

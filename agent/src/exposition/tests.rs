@@ -42,7 +42,7 @@ fn parse(case: &Value) -> (Collection, anyhow::Result<()>) {
             keep_classic_histograms: keeps_classic,
             convert_classic_histograms: converts_classic,
             start_timestamps: takes_start_times,
-            series_max: None,
+            ..ParseOptions::default()
         },
         Exposition::default(),
     );
@@ -240,4 +240,18 @@ fn the_way_a_text_is_saved_does_not_change_its_series() {
         assert!(error.starts_with("line 2: invalid UTF-8"), "{error}");
     }
     assert_eq!(parsed(plain.replace('\n', "\r\n").replace(' ', "\u{a0}").as_bytes(), false), expected);
+}
+
+#[test]
+fn bounds_can_stay_as_prometheus_2_stored_them() {
+    let body = b"# TYPE a histogram\na_bucket{le=\"1\"} 1\n# TYPE b summary\nb{quantile=\"0\"} 1\n";
+    for (verbatim_bounds, expected) in [(false, ["1.0", "0.0"]), (true, ["1", "0"])] {
+        let options = ParseOptions { verbatim_bounds, ..ParseOptions::default() };
+        let mut exposition = Exposition::default();
+        exposition.parse(body, ExpositionFormat::Classic, options).expect("valid");
+
+        let (series, _) = exposition.series(options);
+        assert_eq!(series[0].labels()["le"], expected[0]);
+        assert_eq!(series[1].labels()["quantile"], expected[1]);
+    }
 }

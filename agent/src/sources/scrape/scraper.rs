@@ -139,6 +139,7 @@ impl Scraper<'_> {
             native_histograms: job.scrape_native_histograms == Some(true),
             keep_classic_histograms: job.always_scrape_classic_histograms == Some(true),
             convert_classic_histograms: job.convert_classic_histograms_to_nhcb == Some(true),
+            verbatim_bounds: job.normalize_le_and_quantile == Some(false),
             start_timestamps: true,
             series_max: Some(self.series_max),
         };
