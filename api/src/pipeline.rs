@@ -11,6 +11,7 @@ use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::Uri;
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::Response;
+use axum::routing::get;
 use saturn_ring::AccessScope;
 use tower::ServiceBuilder;
 
@@ -38,9 +39,9 @@ fn account_prefixes(permission: Permission) -> &'static [&'static str] {
     match permission {
         // The public routes with prefixes are those that InfluxDB clients call before they write.
         Permission::Tenant(AccessScope::Write) | Permission::Public => {
-            &["/insert/{account}", "/insert/{account}/prometheus"]
+            &["/insert/{account}", "/insert/{account}/prometheus", "/insert/prometheus"]
         }
-        Permission::Tenant(AccessScope::Read) => &["/select/{account}/prometheus"],
+        Permission::Tenant(AccessScope::Read) => &["/select/{account}/prometheus", "/select/prometheus"],
         _ => &[],
     }
 }
@@ -135,10 +136,10 @@ pub struct Pipeline {
 }
 
 impl Pipeline {
-    /// The endpoints of the pipeline itself, for signing in and out.
+    /// The endpoints of the pipeline itself: signing in and out, and the base URLs of the API.
     pub fn routes(&self) -> Vec<RouteGroup> {
         let routes = sign_in::routes(Arc::clone(&self.authenticator));
-        vec![RouteGroup::new(Permission::Public, Filtering::Applied, routes).root_only()]
+        vec![RouteGroup::new(Permission::Public, Filtering::Applied, routes).root_only(), base_url_routes()]
     }
 
     /// Builds the router of the HTTP listener. One in `traced_one_in` requests is traced without asking for it.
@@ -185,6 +186,20 @@ impl Pipeline {
             .option_layer(group.is_rate_limited.then(|| from_fn_with_state(limiter, limit_queries)));
         group.routes.layer(layers)
     }
+}
+
+/// Some clients test their connection with a request for the base URL, where Prometheus has its web UI.
+fn base_url_routes() -> RouteGroup {
+    let read = Permission::Tenant(AccessScope::Read);
+    let mut routes = Router::new();
+    for prefix in PREFIXES.iter().chain(account_prefixes(read)) {
+        routes = routes.route(&format!("{prefix}/"), get(base_url));
+    }
+    RouteGroup::new(read, Filtering::Applied, routes).root_only().light()
+}
+
+async fn base_url(_: Tenants) -> &'static str {
+    "Saturn serves the Prometheus API below this URL, at api/v1/.\n"
 }
 
 /// Rejects a query if one of its tenants or its API key is over the rate limit.

@@ -20,11 +20,13 @@ use saturn_formats::prometheus::remote_write::SeriesContents;
 use saturn_model::{
     Exemplar, Fingerprint, FingerprintCache, Histogram, InvalidHistogram, Limits, METRIC_NAME,
     MetricMetadata, RequestFingerprints, Sample, ShardBatch, ShardId, TenantFingerprints, TenantId,
-    TimestampMs, WireError, append_label_pair,
+    TimestampMs, WireError, append_label_pair, is_stale_nan,
 };
 use saturn_replication::{LabelSource, RejectedNewSeries, ShardWrite, Tenant, WriteError};
 use saturn_ring::WriteShards;
 use serde::{Deserialize, Serialize};
+
+use crate::dedup::DedupInterval;
 
 /// Maximum number of rejected series that a response names.
 const REJECTS_NAMED_MAX: usize = 10;
@@ -166,6 +168,7 @@ pub(crate) struct BatchBuilder<'a> {
     /// The accepted range of timestamps.
     timestamps: RangeInclusive<i64>,
     now_ms: i64,
+    dedup: DedupInterval,
     /// Bytes of all labels that were hashed.
     label_bytes: usize,
     written: WriteSummary,
@@ -333,11 +336,17 @@ impl<'a> BatchBuilder<'a> {
             fingerprints: cache.for_request(),
             timestamps: allowed_times(&tenant.limits, latest_ms),
             now_ms: latest_ms,
+            dedup: DedupInterval::OFF,
             writes,
             label_bytes: 0,
             written: WriteSummary::default(),
             encoded: String::new(),
         }
+    }
+
+    /// Deduplicates the samples that are added from now on.
+    pub(crate) fn deduplicate(&mut self, interval: DedupInterval) {
+        self.dedup = interval;
     }
 
     /// Lifts the limit on the age of samples.
@@ -406,7 +415,9 @@ impl<'a> BatchBuilder<'a> {
         let is_valid =
             |time: TimestampMs| range.contains(&time.0) && WrongUnit::detect_ms(time.0, now_ms).is_none();
         let written = &mut self.written;
-        let contents = series.walk_samples(|sample| {
+        let dedup = self.dedup;
+        let contents = series.walk_samples(|mut sample| {
+            sample.timestamp = dedup.stored_time(sample.timestamp, is_stale_nan(sample.value));
             if !is_valid(sample.timestamp) {
                 out_of_range.get_or_insert((sample.timestamp, 0)).1 += 1;
                 return;
@@ -415,16 +426,20 @@ impl<'a> BatchBuilder<'a> {
             written.samples += 1;
         })?;
         if contents.histograms > 0 {
-            series.walk_histograms(|timestamp, histogram| match histogram {
-                Ok(_) if !is_valid(timestamp) => {
-                    out_of_range.get_or_insert((timestamp, 0)).1 += 1;
+            series.walk_histograms(|timestamp, histogram| {
+                let timestamp =
+                    dedup.stored_time(timestamp, histogram.as_ref().is_ok_and(Histogram::is_stale));
+                match histogram {
+                    Ok(_) if !is_valid(timestamp) => {
+                        out_of_range.get_or_insert((timestamp, 0)).1 += 1;
+                    }
+                    Ok(histogram) => {
+                        current.batch(timestamp).push_histogram(timestamp, Arc::new(histogram));
+                        written.samples += 1;
+                        written.histograms += 1;
+                    }
+                    Err(reason) => invalid.get_or_insert((reason, 0)).1 += 1,
                 }
-                Ok(histogram) => {
-                    current.batch(timestamp).push_histogram(timestamp, Arc::new(histogram));
-                    written.samples += 1;
-                    written.histograms += 1;
-                }
-                Err(reason) => invalid.get_or_insert((reason, 0)).1 += 1,
             })?;
         }
         if contents.exemplars > 0 {

@@ -18,6 +18,7 @@ mod aggregate_writer;
 mod aggregation;
 mod appender;
 mod batch_builder;
+mod dedup;
 mod delays;
 mod deltas;
 mod dictionaries;

@@ -10,8 +10,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::batch_builder::{WriteSummary, allowed_times};
 use super::writer::{Share, TenantWriter};
+use crate::dedup::DedupInterval;
 use crate::error::IngestError;
-use crate::ha_tracker::replicas::{Replicas, ha_labels};
+use crate::ha_tracker::replicas::{Replicas, Sender};
 use crate::leader_state::total::DeltaSource;
 use crate::{deltas, ha_tracker};
 
@@ -28,7 +29,8 @@ pub(crate) async fn write(
         Some((points, replicas)) => (Arc::new(points), replicas),
         None => (Arc::clone(sent), Replicas::default()),
     };
-    write_relabeled(writer, (&points, replicas), sent.iter().len(), source).await
+    let dedup = DedupInterval::of(&writer.tenant.limits);
+    write_relabeled(writer, (&points, replicas), sent.iter().len(), source, dedup).await
 }
 
 /// Stores some points for several tenants, without relabeling. None of them may be a delta.
@@ -54,6 +56,7 @@ pub(crate) async fn write_relabeled(
     (points, mut replicas): (&Arc<Points>, Replicas),
     sent: usize,
     source: DeltaSource,
+    dedup: DedupInterval,
 ) -> Result<WriteSummary, IngestError> {
     // The batch builder rejects the other deltas with a reason. A total with a wrong timestamp would block
     // all later deltas.
@@ -64,7 +67,7 @@ pub(crate) async fn write_relabeled(
             && times.contains(&point.time_ms)
             && WrongUnit::detect_ms(point.time_ms, now_ms).is_none()
     };
-    let (mut batches, labels) = writer.build_points(points, |point| !is_delta(point))?;
+    let (mut batches, labels) = writer.build_points(points, dedup, |point| !is_delta(point))?;
     let deltas: Vec<_> = points.iter().enumerate().filter(|(_, (_, point))| is_delta(point)).collect();
     let deltas = elected_deltas(writer, deltas, &replicas, &mut batches.written).await?;
     replicas.keep(labels.indexes.iter().copied());
@@ -119,16 +122,16 @@ fn relabeled_by(
     rules: &[RelabelRule],
 ) -> Result<Option<(Points, Replicas)>, IngestError> {
     let pairs = &writer.sender_settings.ha_pairs;
-    if rules.is_empty() && sent.iter().all(|(labels, _)| ha_labels(pairs, labels).is_none()) {
+    if rules.is_empty() && sent.iter().all(|(labels, _)| Sender::of(pairs, labels).is_none()) {
         return Ok(None);
     }
     let mut points = writer.buffer(sent.bytes() + writer.tenant.limits.write_decoded_bytes_max);
     (points.metadata, points.skipped) = (sent.metadata.clone(), sent.skipped.clone());
     let (mut replicas, mut encoded) = (Replicas::default(), String::new());
     for (own, point) in sent.iter() {
-        let replica = ha_labels(pairs, own);
+        let replica = Sender::of(pairs, own);
         let labels =
-            decode_label_pairs(own).filter(|(name, _)| replica.is_none() || *name != pairs.replica_label);
+            decode_label_pairs(own).filter(|(name, _)| replica.is_none() || !pairs.is_replica_label(name));
         encoded.clear();
         if rules.is_empty() {
             labels.for_each(|(name, value)| append_label_pair(&mut encoded, name, value));
@@ -140,7 +143,7 @@ fn relabeled_by(
             let kept = labels.iter().filter(|(name, _)| {
                 !name.starts_with("__")
                     || KEPT_LABELS.contains(&name.as_ref())
-                    || **name == pairs.replica_label
+                    || pairs.is_replica_label(name)
             });
             kept.for_each(|(name, value)| append_label_pair(&mut encoded, name, value));
         }
@@ -151,7 +154,7 @@ fn relabeled_by(
             point.origin
         };
         points.push_encoded(&encoded, Point { origin, ..point.clone() })?;
-        replicas.push(pairs, replica)?;
+        replicas.push(pairs, replica.as_ref().map(Sender::names))?;
     }
     Ok(Some((points, replicas)))
 }

@@ -9,6 +9,7 @@ mod json_lines;
 mod otlp;
 mod remote_write;
 mod text;
+mod unsupported;
 
 use axum::Router;
 use axum::routing::{MethodRouter, get, post};
@@ -54,14 +55,27 @@ fn write_routes() -> Router<Ingest> {
     let pushgateway = post(text::push).put(text::push).delete(text::push);
     otlp_routes()
         .merge(at(
-            &["/api/v1/write", "/api/v1/push", "/api/prom/push", "/api/v1/receive", COMPACT_PATH],
+            &[
+                "/api/v1/write",
+                "/api/v1/push",
+                "/api/prom/push",
+                "/api/v1/receive",
+                "/api/v1/prom/remote/write",
+                COMPACT_PATH,
+            ],
             &post(remote_write::write),
         ))
-        .merge(at(&["/write", "/influx/write"], &post(influx::write_v1)))
+        .merge(at(&["/write", "/influx/write", "/api/v1/influxdb/write"], &post(influx::write_v1)))
         .merge(at(
             &["/api/v2/write", "/influx/api/v2/write", "/api/v1/push/influx/write"],
             &post(influx::write_v2),
         ))
+        .route("/api/v3/write_lp", post(influx::write_v3))
+        .route(
+            "/api/v1/upload/block/{*other}",
+            get(unsupported::block_upload).post(unsupported::block_upload),
+        )
+        .route("/api/v1/import/native", post(unsupported::native_import).put(unsupported::native_import))
         .route("/api/v1/import", post(json_lines::import).put(json_lines::import))
         .route("/api/v1/import/prometheus", post(text::import).put(text::import))
         .merge(at(&["/metrics/{*group}", "/api/v1/import/prometheus/metrics/{*group}"], &pushgateway))

@@ -17,6 +17,7 @@ use saturn_model::{Fingerprint, LabelsBuilder};
 pub(crate) use self::leader::{change_group, keep_alive};
 use self::messages::{GroupChange, GroupChanged, Replaces};
 use crate::batch_builder::WriteSummary;
+use crate::dedup::DedupInterval;
 use crate::error::IngestError;
 use crate::leader_state::total::DeltaSource;
 use crate::pipeline;
@@ -55,5 +56,9 @@ pub(crate) async fn write(
             GroupChanged { time_ms, .. } => points.set_time(time_ms),
         }
     }
-    pipeline::write_relabeled(writer, (&Arc::new(points), replicas), sent_count, DeltaSource::Client).await
+
+    // A push replaces the previous value, even a larger one.
+    let dedup = DedupInterval::OFF;
+    pipeline::write_relabeled(writer, (&Arc::new(points), replicas), sent_count, DeltaSource::Client, dedup)
+        .await
 }

@@ -8,16 +8,16 @@ use saturn_aggregation::{AggregationRule, read_aggregation_rules};
 use saturn_formats::decoders::IngestSettings;
 use saturn_formats::yaml;
 use saturn_model::{TenantId, format_bytes};
-use saturn_ring::TenantConfigs;
+use saturn_ring::{NAMING, TenantConfigs};
 
 use crate::aggregation::DroppingRules;
 
 /// Size limit of one tenant's YAML, because every node holds that of all tenants.
 const TEXT_BYTES_MAX: usize = 64 << 10;
 
-/// Parsed settings by their YAML, for one version of the tenant settings.
+/// Parsed settings by the value of `naming` and their YAML, for one version of the tenant settings.
 #[derive(Default)]
-pub(crate) struct SettingsCache(Mutex<(Arc<TenantConfigs>, ByText)>);
+pub(crate) struct SettingsCache(Mutex<(Arc<TenantConfigs>, [ByText; 2])>);
 
 type ByText = HashMap<String, Parsed>;
 type Parsed = (Arc<IngestSettings>, Arc<DroppingRules>);
@@ -50,7 +50,15 @@ pub fn parse_settings(text: &str) -> Result<(IngestSettings, Vec<AggregationRule
     }
     let parsed = yaml::read_document(text)
         .and_then(|root| Ok((yaml::from_node(&root)?, read_aggregation_rules(&root)?)));
-    parsed.map_err(|error| SettingsError::Invalid(error.to_string()))
+    let (settings, rules): (IngestSettings, _) =
+        parsed.map_err(|error| SettingsError::Invalid(error.to_string()))?;
+
+    let pairs = &settings.ha_pairs;
+    if pairs.replica_labels.contains(&pairs.cluster_label) {
+        let text = format!("ha_pairs.replica_labels has the cluster label {:?}", pairs.cluster_label);
+        return Err(SettingsError::Invalid(text));
+    }
+    Ok((settings, rules))
 }
 
 impl SettingsCache {
@@ -62,14 +70,21 @@ impl SettingsCache {
     ) -> Result<Parsed, SettingsError> {
         let (mut cache, text) = (self.0.lock(), tenants.ingest(Some(tenant)));
         if !Arc::ptr_eq(&cache.0, tenants) {
-            *cache = (Arc::clone(tenants), HashMap::new());
+            *cache = (Arc::clone(tenants), Default::default());
         }
-        if let Some(settings) = cache.1.get(text) {
+
+        let has_victoriametrics_names = tenants.is_enabled(tenant, NAMING);
+        let by_text = &mut cache.1[usize::from(has_victoriametrics_names)];
+        if let Some(settings) = by_text.get(text) {
             return Ok(settings.clone());
         }
-        let (settings, rules) = parse_settings(text)?;
+
+        let (mut settings, rules) = parse_settings(text)?;
+        if has_victoriametrics_names {
+            settings.use_victoriametrics_names();
+        }
         let parsed = (Arc::new(settings), Arc::new(DroppingRules::new(rules)));
-        cache.1.insert(text.to_owned(), parsed.clone());
+        by_text.insert(text.to_owned(), parsed.clone());
         Ok(parsed)
     }
 }

@@ -16,6 +16,7 @@ use saturn_replication::{LabelSource, Tenant};
 use super::batch_builder::{BatchBuilder, Batches, DecodedSeries, ShardWrites, WriteSummary};
 use super::metrics::WriteOutcome;
 use crate::aggregation::{DroppingRules, InputRouter};
+use crate::dedup::DedupInterval;
 use crate::error::IngestError;
 use crate::state::Ingest;
 
@@ -134,14 +135,19 @@ impl TenantWriter {
     pub(crate) fn build_points(
         &self,
         points: &Arc<Points>,
+        dedup: DedupInterval,
         is_wanted: impl Fn(&Point) -> bool,
     ) -> Result<(Batches, PointLabels), IngestError> {
         self.build(points.bytes(), |mut builder| {
+            builder.deduplicate(dedup);
             let mut indexes = Vec::with_capacity(points.iter().len());
             for (at, (labels, point)) in points.iter().enumerate().filter(|(_, (_, point))| is_wanted(point))
             {
-                let zero =
-                    self.settings.created_timestamp_zero_ingestion.then(|| zero_before(point)).flatten();
+                let zero = self
+                    .settings
+                    .created_timestamp_zero_ingestion
+                    .then(|| zero_before(point, dedup))
+                    .flatten();
                 for point in zero.iter().chain([point]) {
                     if builder.add(&Labelled(labels, point))? {
                         indexes.push(at);
@@ -167,6 +173,7 @@ impl TenantWriter {
             let tenant = self.serving.coordinator.tenant(share.tenant);
             let cache = self.ingest.fingerprints.for_tenant(&tenant.id, &tenant.limits);
             let mut builder = BatchBuilder::resume(&tenant, &cache, latest_ms, writes);
+            builder.deduplicate(DedupInterval::of(&tenant.limits));
             for series in share.series {
                 add(&mut builder, series).map_err(DecodeError::from)?;
             }
@@ -234,7 +241,7 @@ impl TenantWriter {
 
     /// Writes points unchanged.
     pub(crate) async fn write_points(&self, points: &Arc<Points>) -> Result<WriteSummary, IngestError> {
-        let (batches, labels) = self.build_points(points, |_| true)?;
+        let (batches, labels) = self.build_points(points, DedupInterval::OFF, |_| true)?;
         self.write(batches, Arc::new(labels)).await
     }
 
@@ -260,13 +267,14 @@ impl TenantWriter {
 }
 
 /// The zero sample of a counter at its start time, if it started recently.
-fn zero_before(point: &Point) -> Option<Point> {
+fn zero_before(point: &Point, dedup: DedupInterval) -> Option<Point> {
     let has_just_started =
         point.start_ms > 0 && (1..=JUST_STARTED_MS).contains(&point.time_ms.saturating_sub(point.start_ms));
     let value = point.value.as_ref().filter(|value| {
         point.temporality == Temporality::Cumulative && has_just_started && !value.is_stale()
     })?;
-    Some(Point { time_ms: point.start_ms, value: Some(value.zero()), ..Point::default() })
+    // In the same interval, the first value would replace the zero.
+    Some(Point { time_ms: dedup.round_down(point.start_ms), value: Some(value.zero()), ..Point::default() })
 }
 
 /// Points, and the indexes of those that the builder accepted.

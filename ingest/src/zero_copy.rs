@@ -17,6 +17,7 @@ use saturn_replication::LabelSource;
 
 use self::ha_pairs::{PairDecoder, StoredLabels};
 use super::batch_builder::{BatchBuilder, Batches, DecodedSeries, WriteSummary};
+use crate::dedup::DedupInterval;
 use crate::error::IngestError;
 use crate::ha_tracker;
 use crate::writer::{Share, TenantWriter};
@@ -50,7 +51,8 @@ impl RemoteWriteVersion {
 }
 
 fn may_be_of_pair(IngestSettings { ha_pairs, .. }: &IngestSettings, request: &[u8]) -> bool {
-    ha_pairs.enabled && memchr::memmem::find(request, ha_pairs.replica_label.as_bytes()).is_some()
+    let occurs = |name: &str| memchr::memmem::find(request, name.as_bytes()).is_some();
+    ha_pairs.enabled && ha_pairs.all_replica_labels().any(occurs)
 }
 
 /// Stores a request. `memory` accounts for it.
@@ -61,8 +63,10 @@ pub(crate) async fn write(
     memory: MemoryReservation,
 ) -> Result<WriteSummary, IngestError> {
     let mut pairs = if version == RemoteWriteVersion::V1 { pair_decoder(writer, &request) } else { None };
-    let (batches, labels) =
-        writer.build(request.len(), |builder| decode((version, pairs.as_mut()), request, builder, memory))?;
+    let (batches, labels) = writer.build(request.len(), |mut builder| {
+        builder.deduplicate(DedupInterval::of(&writer.tenant.limits));
+        decode((version, pairs.as_mut()), request, builder, memory)
+    })?;
     write_decoded(writer, batches, labels, pairs).await
 }
 

@@ -5,6 +5,7 @@ pub(crate) mod exemplars;
 pub(crate) mod export;
 pub(crate) mod federate;
 pub(crate) mod lists;
+mod partial;
 pub(crate) mod query;
 pub(crate) mod regions;
 pub(crate) mod remote_read;

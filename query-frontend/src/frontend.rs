@@ -116,7 +116,7 @@ pub struct QueryRequest {
     pub time: QueryTime,
     /// The requested timeout, which the tenant's limit caps.
     pub timeout: Option<Duration>,
-    /// How far an instant selector looks back, in milliseconds; Prometheus's default of 5 m if not given.
+    /// How far an instant selector looks back, in milliseconds; the tenant's `query_lookback` if not given.
     pub lookback_ms: Option<i64>,
     /// Whether the results cache is used.
     pub cache: CacheMode,
@@ -542,9 +542,7 @@ pub(crate) fn params(request: &QueryRequest) -> Result<EvalParams, QueryError> {
     params.ignores_order = !request.age_max.is_zero();
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     params.raw_since = TimestampMs(i64::try_from(now_ms).unwrap_or(i64::MAX).saturating_sub(RAW_AGE_MIN_MS));
-    if let Some(lookback_ms) = request.lookback_ms {
-        params.lookback_ms = lookback_ms;
-    }
+    params.lookback_ms = request.lookback_ms.unwrap_or(request.context.limits.lookback_ms());
     Ok(params)
 }
 

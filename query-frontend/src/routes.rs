@@ -80,5 +80,7 @@ fn read_routes() -> Router<QueryApi> {
         .route("/api/v1/user_limits", get(user_limits::user_limits))
         .route("/federate", get(federate::federate));
     // Remote read has its own compression.
-    form_routes(reading).route("/api/v1/read", post(remote_read::read))
+    form_routes(reading)
+        .route("/api/v1/read", post(remote_read::read))
+        .route("/api/v1/prom/remote/read", post(remote_read::read))
 }

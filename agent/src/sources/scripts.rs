@@ -132,7 +132,7 @@ fn influx(metrics: &mut Exposition, output: &[u8]) -> anyhow::Result<()> {
         0,
         (8 * OUTPUT_BYTES_MAX, MemoryPool::unlimited().empty_reservation()),
     );
-    IngestFormat::Influx { precision_ns: None, database: String::new() }.decode(output, &mut points)?;
+    IngestFormat::Influx { precision_ns: None, database: Default::default() }.decode(output, &mut points)?;
     ensure!(points.skipped.count == 0, "{}", points.skipped.messages.join("; "));
     for (labels, point) in points.iter() {
         let (name, labels): (Vec<_>, Vec<_>) =

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use saturn_model::{ShardId, TenantId};
+use saturn_model::{ShardId, TenantId, format_duration};
 use saturn_proto::report::{BlockedQueryReport, TenantReport, TenantSettingReport};
 use saturn_ring::{
-    BlockedQuery, MemberChange, TENANT_SETTINGS, TenantChanges, TenantConfigs, TenantControl, TenantSetting,
-    split_selector,
+    BlockedQuery, HEALING_VERSION, MemberChange, SETTINGS_OF_VERSION_12, TENANT_SETTINGS, TenantChanges,
+    TenantConfigs, TenantControl, TenantSetting, split_selector,
 };
 
 use crate::handle::{Cluster, ClusterError};
@@ -86,6 +86,15 @@ impl Cluster {
     pub fn has_aggregation(&self) -> bool {
         // They came with the same metadata version as regions.
         self.has_regions()
+    }
+
+    /// Checks that all members support a tenant setting or ingest setting of metadata version 12.
+    ///
+    /// # Errors
+    ///
+    /// During an upgrade.
+    pub fn require_setting(&self, name: &str) -> Result<(), ClusterError> {
+        self.require_version(HEALING_VERSION, &format!("{name} cannot be set"))
     }
 
     /// Blocks queries of a tenant, or of all tenants. Returns when the rule is in force.
@@ -246,6 +255,16 @@ impl Cluster {
         changes: &TenantChanges,
     ) -> Result<(), ClusterError> {
         validate_settings(changes, TENANT_SETTINGS)?;
+        for name in SETTINGS_OF_VERSION_12 {
+            if changes.get(name).is_some_and(Option::is_some) {
+                self.require_setting(name)?;
+            }
+        }
+        if changes.contains_key("dedup_interval") || changes.contains_key("future_max") {
+            let tenants = self.serving()?.handles.coordinator.tenants();
+            check_dedup_intervals(&tenants.with_changes(tenant, changes))?;
+        }
+
         for name in changes.keys() {
             let Some((setting, selector)) = split_selector(name) else { continue };
             if tenant.is_none() {
@@ -281,6 +300,22 @@ impl Cluster {
         };
         Ok(std::iter::once(self.tenant(None)?).chain(tenants.records.keys().map(report)).collect())
     }
+}
+
+/// Deduplication moves a timestamp up to two intervals ahead, which `future_max` must allow.
+fn check_dedup_intervals(tenants: &TenantConfigs) -> Result<(), ClusterError> {
+    let own = tenants.records.keys().map(|tenant| (format!("tenant {tenant}"), tenants.limits(tenant)));
+    for (subject, limits) in std::iter::once(("all tenants".to_owned(), tenants.default_limits())).chain(own)
+    {
+        if limits.future_max < 2 * limits.dedup_interval {
+            return Err(ClusterError::Invalid(format!(
+                "future_max of {subject} would be {}, but must be at least twice the dedup_interval of {}",
+                format_duration(limits.future_max),
+                format_duration(limits.dedup_interval)
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn report_of(tenants: &TenantConfigs, tenant: Option<&TenantId>) -> TenantReport {

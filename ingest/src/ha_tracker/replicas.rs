@@ -1,5 +1,7 @@
 //! Finds the replicas of HA pairs that sent the series of a request.
 
+use std::borrow::Cow;
+
 use foldhash::HashMap;
 use saturn_formats::decoders::HaPairs;
 use saturn_model::decode_label_pairs;
@@ -15,17 +17,45 @@ pub(super) fn too_many(settings: &HaPairs) -> IngestError {
     IngestError::invalid(format!(
         "too many HA clusters, or an HA label value is too long: labels {} and {} must be the same on all \
          series from one Prometheus server (err-saturn-ha-cluster-limit)",
-        settings.cluster_label, settings.replica_label
+        settings.cluster_label,
+        Vec::from_iter(settings.all_replica_labels()).join(", ")
     ))
 }
 
-/// The values of the cluster and replica labels of a series, if it has both.
-pub(crate) fn ha_labels<'a>(settings: &HaPairs, labels: &'a str) -> Option<[&'a str; 2]> {
-    let get = |wanted: &str| {
-        decode_label_pairs(labels).find(|(name, _)| *name >= wanted).filter(|(name, _)| *name == wanted)
-    };
-    let (_, replica) = get(&settings.replica_label).filter(|_| settings.enabled)?;
-    Some([get(&settings.cluster_label)?.1, replica])
+/// The server of an HA pair that sent a series.
+#[derive(Debug)]
+pub(crate) struct Sender<'a> {
+    /// Empty for the pair without a cluster label.
+    cluster: &'a str,
+    /// The values of the replica labels, joined with commas.
+    replica: Cow<'a, str>,
+}
+
+impl<'a> Sender<'a> {
+    /// The sender of a series, if it belongs to a pair. `get` returns the value of one of its labels.
+    pub(crate) fn find(settings: &HaPairs, get: impl Fn(&str) -> Option<&'a str>) -> Option<Self> {
+        if !settings.enabled {
+            return None;
+        }
+
+        let values = settings.all_replica_labels().filter_map(&get).map(Cow::Borrowed);
+        let replica = values.reduce(|all, value| format!("{all},{value}").into())?;
+        let cluster = get(&settings.cluster_label).or((!settings.require_cluster_label).then_some(""))?;
+        Some(Self { cluster, replica })
+    }
+
+    /// Like [`Self::find`], for the canonical encoding of the labels.
+    pub(crate) fn of(settings: &HaPairs, labels: &'a str) -> Option<Self> {
+        Self::find(settings, |wanted| {
+            let (name, value) = decode_label_pairs(labels).find(|(name, _)| *name >= wanted)?;
+            (name == wanted).then_some(value)
+        })
+    }
+
+    /// The names of the cluster and the replica.
+    pub(crate) fn names(&self) -> [&str; 2] {
+        [self.cluster, &self.replica]
+    }
 }
 
 /// The replicas of a request, and the one that sent each of its series.
@@ -85,6 +115,40 @@ impl Replicas {
     pub(crate) fn keep(&mut self, indexes: impl Iterator<Item = usize>) {
         if !self.is_empty() {
             self.of_series = indexes.map(|at| self.of_series[at]).collect();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use saturn_model::Labels;
+
+    use super::*;
+    use crate::settings::parse_settings;
+
+    fn sender(settings: &str, labels: &[(&str, &str)]) -> Option<String> {
+        let (settings, _) = parse_settings(settings).unwrap();
+        let labels = Labels::from_pairs(labels.iter().copied()).unwrap();
+        Sender::of(&settings.ha_pairs, labels.as_encoded()).map(|sender| sender.names().join("/"))
+    }
+
+    #[test]
+    fn all_replica_labels_of_a_series_name_its_sender() {
+        let several = "ha_pairs: {replica_labels: [a, b]}";
+        assert_eq!(sender(several, &[("b", "1"), ("cluster", "eu")]).unwrap(), "eu/1");
+        assert_eq!(sender(several, &[("a", "0"), ("b", "1"), ("cluster", "eu")]).unwrap(), "eu/0,1");
+        assert_eq!(sender(several, &[("b", "1")]), None);
+
+        let optional = "ha_pairs: {require_cluster_label: false}";
+        assert_eq!(sender(optional, &[("__replica__", "1")]).unwrap(), "/1");
+        assert_eq!(sender(optional, &[("__replica__", "1"), ("cluster", "eu")]).unwrap(), "eu/1");
+        assert_eq!(sender(optional, &[("cluster", "eu")]), None);
+    }
+
+    #[test]
+    fn labels_that_cannot_name_a_replica_are_rejected() {
+        for list in ["[cluster]", "[__name__]", "['']", "['a,b']", "[a, b, c, d, e, f, g, h, i]"] {
+            assert!(parse_settings(&format!("ha_pairs: {{replica_labels: {list}}}")).is_err(), "{list}");
         }
     }
 }

@@ -1,10 +1,10 @@
-//! Handlers for InfluxDB's write endpoints, versions 1 and 2, and for the probes of its clients.
+//! Handlers for InfluxDB's write endpoints, versions 1 to 3, and for the probes of its clients.
 
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use saturn_api::Params;
-use saturn_formats::decoders::IngestFormat;
+use saturn_formats::decoders::{InfluxDatabase, IngestFormat};
 use serde_json::json;
 
 use crate::error::IngestError;
@@ -33,13 +33,22 @@ pub(crate) async fn write_v2(push: PushRequest) -> Result<impl IntoResponse, Res
     })
 }
 
+pub(crate) async fn write_v3(push: PushRequest) -> Result<impl IntoResponse, Response> {
+    if push.parameters("accept_partial").iter().any(|value| value.eq_ignore_ascii_case("false")) {
+        let message =
+            "accept_partial=false is not supported: Saturn always stores the valid lines of a request";
+        return Err((StatusCode::BAD_REQUEST, Json(json!({"error": message}))).into_response());
+    }
+    write_v1(push).await
+}
+
 async fn write(push: PushRequest) -> Result<impl IntoResponse, IngestError> {
     let precision_ns = match push.parameters("precision").pop().unwrap_or_default().as_str() {
-        "" => Ok(None),
-        "n" | "ns" => Ok(Some(1)),
-        "u" | "us" | "µ" => Ok(Some(1000)),
-        "ms" => Ok(Some(1_000_000)),
-        "s" => Ok(Some(1_000_000_000)),
+        "" | "auto" => Ok(None),
+        "n" | "ns" | "nanosecond" => Ok(Some(1)),
+        "u" | "us" | "µ" | "microsecond" => Ok(Some(1000)),
+        "ms" | "millisecond" => Ok(Some(1_000_000)),
+        "s" | "second" => Ok(Some(1_000_000_000)),
         "m" => Ok(Some(60_000_000_000)),
         "h" => Ok(Some(3_600_000_000_000)),
         other => {
@@ -47,7 +56,7 @@ async fn write(push: PushRequest) -> Result<impl IntoResponse, IngestError> {
         }
     };
     let database =
-        push.parameters("db").pop().or_else(|| push.parameters("bucket").pop()).unwrap_or_default();
+        InfluxDatabase { db: push.parameters("db").pop(), bucket: push.parameters("bucket").pop() };
     let rejects = push
         .store(precision_ns.map(|precision_ns| IngestFormat::Influx { precision_ns, database }))
         .await?

@@ -15,6 +15,7 @@ use saturn_model::{Fingerprint, METRIC_NAME, STALE_NAN_BITS, TenantId, decode_la
 
 use super::messages::{GroupChange, GroupChanged, Replaces};
 use crate::batch_builder::WriteSummary;
+use crate::dedup::DedupInterval;
 use crate::error::IngestError;
 use crate::leader_state::groups::{Group, KEY_PREFIX, ShardGroups, StoredGroup};
 use crate::state::Ingest;
@@ -133,7 +134,7 @@ async fn write(writer: &TenantWriter, samples: &[Sample<'_>]) -> Result<WriteSum
         for (labels, time_ms, bits) in some {
             points.push_encoded(labels, Point::float(*time_ms, f64::from_bits(*bits)))?;
         }
-        let (batches, labels) = writer.build_points(&Arc::new(points), |_| true)?;
+        let (batches, labels) = writer.build_points(&Arc::new(points), DedupInterval::OFF, |_| true)?;
         written.join(writer.write_unobserved(batches, Arc::new(labels)).await?);
     }
     Ok(written)

@@ -213,7 +213,7 @@ fn decode(format: RecordFormat, record: &ConsumerRecord, points: &mut Points) ->
         RecordFormat::Mimir => IngestFormat::RemoteWrite,
         RecordFormat::OtlpProto => IngestFormat::Otlp,
         RecordFormat::OtlpJson => IngestFormat::OtlpJson,
-        RecordFormat::Influx => IngestFormat::Influx { precision_ns: None, database: String::new() },
+        RecordFormat::Influx => IngestFormat::Influx { precision_ns: None, database: Default::default() },
         RecordFormat::Graphite => IngestFormat::Graphite,
         RecordFormat::Text => IngestFormat::Text(ExpositionFormat::Classic),
         RecordFormat::Json => IngestFormat::Json,

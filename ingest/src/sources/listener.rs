@@ -49,7 +49,7 @@ pub(crate) async fn run(source: Source, config: ListenerConfig, mut lines: Lines
         }
         LineProtocol::Graphite => (Decoder::Samples(IngestFormat::Graphite), FLUSH_INTERVAL),
         LineProtocol::Influx => (
-            Decoder::Samples(IngestFormat::Influx { precision_ns: None, database: String::new() }),
+            Decoder::Samples(IngestFormat::Influx { precision_ns: None, database: Default::default() }),
             FLUSH_INTERVAL,
         ),
     };

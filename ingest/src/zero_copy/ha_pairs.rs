@@ -15,11 +15,11 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::batch_builder::{BatchBuilder, DecodedSeries};
 use crate::error::IngestError;
-use crate::ha_tracker::replicas::{Replicas, ha_labels};
+use crate::ha_tracker::replicas::{Replicas, Sender};
 
 /// The first byte of the cache keys of this module. No other label bytes start with it.
 const KEY_MARKER: u8 = 0xFF;
-/// The marker, and a hash of the names and values of the cluster and replica labels.
+/// The marker, and a hash of the settings and of the values of the cluster and replica labels.
 const KEY_PREFIX_BYTES: usize = 1 + size_of::<u128>();
 
 /// Adds the series of one request to its batches, and records the replica of each.
@@ -52,9 +52,8 @@ impl<'a> PairDecoder<'a> {
             None => {
                 let mut labels = Vec::new();
                 series.labels_into(&mut labels)?;
-                let HaPairs { cluster_label, replica_label, .. } = self.settings;
-                let values = only_value(&labels, cluster_label).zip(only_value(&labels, replica_label));
-                self.set_sender(values.map(Into::into));
+                let sender = sender_of(self.settings, &labels);
+                self.set_sender(sender.as_ref().map(Sender::names));
                 // The request will be rejected, and its keys no longer match the sender.
                 self.error.is_none() && builder.add(&self.as_stored(series))?
             }
@@ -74,7 +73,7 @@ impl<'a> PairDecoder<'a> {
             Ok(sender) => self.sender = sender,
             Err(error) => (self.sender, self.error) = (None, Some(error)),
         }
-        let parts = (&self.settings.cluster_label, &self.settings.replica_label, values);
+        let parts = (self.settings, values);
         self.key.clear();
         self.key.push(KEY_MARKER);
         self.key.extend(xxh3_128(format!("{parts:?}").as_bytes()).to_le_bytes());
@@ -87,21 +86,27 @@ impl<'a> PairDecoder<'a> {
             self.key.extend_from_slice(bytes);
             &self.key[..]
         });
-        StoredSeries { series, key, omitted: self.sender.map(|_| &self.settings.replica_label[..]) }
+        StoredSeries { series, key, pair: self.sender.map(|_| self.settings) }
     }
 }
 
-/// The value of a label that occurs once and is not empty.
-fn only_value<'a>(labels: &[(&str, &'a str)], wanted: &str) -> Option<&'a str> {
-    let mut values = labels.iter().filter(|(name, _)| *name == wanted).map(|(_, value)| *value);
-    values.next().filter(|value| !value.is_empty() && values.next().is_none())
+/// The sender of a series with these sorted labels. With a duplicate name it has none, so that the builder sees all labels
+/// and rejects it.
+fn sender_of<'a>(settings: &HaPairs, labels: &[(&str, &'a str)]) -> Option<Sender<'a>> {
+    if labels.windows(2).any(|pair| pair[0].0 == pair[1].0) {
+        return None;
+    }
+
+    Sender::find(settings, |wanted| {
+        labels.iter().find(|(name, value)| *name == wanted && !value.is_empty()).map(|(_, value)| *value)
+    })
 }
 
 struct StoredSeries<'a> {
     series: TimeSeries<'a>,
     key: Option<&'a [u8]>,
-    /// The name of the replica label, if the series is from a pair.
-    omitted: Option<&'a str>,
+    /// The settings that name the replica labels, if the series is from a pair.
+    pair: Option<&'a HaPairs>,
 }
 
 impl DecodedSeries for StoredSeries<'_> {
@@ -111,7 +116,9 @@ impl DecodedSeries for StoredSeries<'_> {
 
     fn labels_into<'a>(&'a self, labels: &mut Vec<(&'a str, &'a str)>) -> Result<(), WireError> {
         self.series.labels_into(labels)?;
-        labels.retain(|(name, _)| Some(*name) != self.omitted);
+        if let Some(pair) = self.pair {
+            labels.retain(|(name, _)| !pair.is_replica_label(name));
+        }
         Ok(())
     }
 
@@ -137,10 +144,10 @@ pub(super) struct StoredLabels<L>(pub(super) L, pub(super) Arc<IngestSettings>);
 impl<L: LabelSource> LabelSource for StoredLabels<L> {
     fn labels(&self, series: u32) -> Labels {
         let (labels, settings) = (self.0.labels(series), &self.1.ha_pairs);
-        if ha_labels(settings, labels.as_encoded()).is_none() {
+        if Sender::of(settings, labels.as_encoded()).is_none() {
             return labels;
         }
-        let kept = labels.iter().filter(|(name, _)| *name != settings.replica_label);
+        let kept = labels.iter().filter(|(name, _)| !settings.is_replica_label(name));
         Labels::from_pairs(kept).expect("the series was admitted")
     }
 

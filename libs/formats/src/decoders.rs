@@ -33,6 +33,7 @@ use saturn_model::{MemoryPool, WireError};
 use crate::fields::{Field, FieldReader};
 
 pub use encoding::{ContentEncoding, Decompressed, StreamDecompressor};
+pub use influx::InfluxDatabase;
 pub use json::JsonResponse;
 pub use notes::{DecodeNotes, Warnings};
 pub use otlp::response::{ExportResponse, GRPC_EXPORT_PATH, unframe};
@@ -61,7 +62,7 @@ pub enum IngestFormat {
         /// Nanoseconds per unit of its timestamps. With `None`, the unit is inferred from their magnitude.
         precision_ns: Option<i64>,
         /// The database or bucket that the client names.
-        database: String,
+        database: InfluxDatabase,
     },
     /// Prometheus's exposition formats.
     Text(ExpositionFormat),
@@ -197,7 +198,10 @@ pub fn fuzz(body: &[u8]) {
         settings.otlp.promote_all_resource_attributes = true;
         settings.otlp.promote_scope_metadata = true;
         settings.otlp.convert_histograms_to_nhcb = true;
-        settings.otlp.translation_strategy = settings::TranslationStrategy::NoUTF8EscapingWithSuffixes;
+        settings.otlp.translation_strategy = Some(settings::TranslationStrategy::NoUTF8EscapingWithSuffixes);
+    }
+    if body.len() % 3 == 1 {
+        settings.use_victoriametrics_names();
     }
     let mut points = Points::new(Arc::new(settings), 1, (BYTES_MAX, memory.empty_reservation()));
     for encoding in [
@@ -215,7 +219,7 @@ pub fn fuzz(body: &[u8]) {
         IngestFormat::Compact,
         IngestFormat::Otlp,
         IngestFormat::OtlpJson,
-        IngestFormat::Influx { precision_ns: None, database: String::new() },
+        IngestFormat::Influx { precision_ns: None, database: InfluxDatabase::default() },
         IngestFormat::Text(ExpositionFormat::OpenMetrics),
         IngestFormat::Push(ExpositionFormat::Classic, Vec::new()),
         IngestFormat::Push(ExpositionFormat::Protobuf, Vec::new()),

@@ -86,6 +86,12 @@ pub struct Limits {
     pub import_rate: u64,
     /// Maximum number of series that a bulk import may leave in one day of history.
     pub import_series_per_day_max: u64,
+    /// Each series keeps one sample per interval of this length. Zero: all samples.
+    pub dedup_interval: Duration,
+    /// How far an instant selector looks back, unless the request says so.
+    pub query_lookback: Duration,
+    /// Whether a request may get an incomplete result with a warning, instead of an error.
+    pub partial_response: bool,
 }
 
 /// Numeric access to a limit of any type. Durations are in milliseconds.
@@ -117,6 +123,16 @@ impl Limit for usize {
     }
 }
 
+impl Limit for bool {
+    fn get(&self) -> u64 {
+        u64::from(*self)
+    }
+
+    fn set(&mut self, value: u64) {
+        *self = value != 0;
+    }
+}
+
 impl Limit for Duration {
     fn get(&self) -> u64 {
         u64::try_from(self.as_millis()).unwrap_or(u64::MAX)
@@ -129,7 +145,7 @@ impl Limit for Duration {
 
 impl Limits {
     /// Every limit with the name of its setting.
-    pub fn by_name(&mut self) -> [(&'static str, &mut dyn Limit); 38] {
+    pub fn by_name(&mut self) -> [(&'static str, &mut dyn Limit); 41] {
         [
             ("write_rate_max", &mut self.write_rate_max),
             ("write_burst_max", &mut self.write_burst_max),
@@ -169,7 +185,15 @@ impl Limits {
             ("push_keep_alive", &mut self.push_keep_alive),
             ("import_rate", &mut self.import_rate),
             ("import_series_per_day_max", &mut self.import_series_per_day_max),
+            ("dedup_interval", &mut self.dedup_interval),
+            ("query_lookback", &mut self.query_lookback),
+            ("partial_response", &mut self.partial_response),
         ]
+    }
+
+    /// The default lookback of queries, in milliseconds.
+    pub fn lookback_ms(&self) -> i64 {
+        i64::try_from(self.query_lookback.as_millis()).unwrap_or(i64::MAX)
     }
 
     /// The limits of the work budget of one request or rule evaluation.
@@ -229,6 +253,9 @@ impl Default for Limits {
             push_keep_alive: Duration::ZERO,
             import_rate: 50_000_000,
             import_series_per_day_max: 100_000_000,
+            dedup_interval: Duration::ZERO,
+            query_lookback: Duration::from_secs(300),
+            partial_response: true,
         }
     }
 }
@@ -248,11 +275,12 @@ mod tests {
     #[test]
     fn set_and_get_round_trip() {
         let mut limits = Limits::default();
-        for (_, limit) in limits.by_name() {
-            limit.set(5);
-            assert_eq!(limit.get(), 5);
-            limit.set(u64::MAX);
-            assert_eq!(limit.get(), u64::MAX);
+        for (name, limit) in limits.by_name() {
+            let values = if name == "partial_response" { [0, 1] } else { [5, u64::MAX] };
+            for value in values {
+                limit.set(value);
+                assert_eq!(limit.get(), value, "{name}");
+            }
         }
     }
 }

@@ -187,10 +187,16 @@ pub(crate) async fn store_ingest(
     text: &str,
 ) -> Result<(), ApiError> {
     let (_, rules) = parse_settings(text).map_err(|error| ApiError::bad_data(error.to_string()))?;
-    let has_key =
-        yaml::read_document(text).is_ok_and(|root| yaml::documents::get(&root, "aggregation").is_some());
+    let root = yaml::read_document(text).ok();
+    let section = |name| yaml::documents::get(root.as_ref()?, name);
+
     // Nodes of earlier releases could not parse the settings, and would reject all writes.
-    if has_key && !serving.cluster.has_aggregation() {
+    for key in ["replica_labels", "require_cluster_label"] {
+        if section("ha_pairs").is_some_and(|pairs| yaml::documents::get(pairs, key).is_some()) {
+            serving.cluster.require_setting(&format!("ha_pairs.{key}"))?;
+        }
+    }
+    if section("aggregation").is_some() && !serving.cluster.has_aggregation() {
         return Err(ApiError::unavailable(
             "aggregation rules require that all nodes are upgraded (err-saturn-upgrade-incomplete)",
         ));
@@ -291,14 +297,19 @@ mod tests {
             ("shards", "16", 16),
             ("series_max", "unlimited", u64::MAX),
             ("suspended", "yes", 1),
+            ("naming", "victoriametrics", 1),
         ] {
             let setting = TenantSetting::by_name(name).expect(name);
             let read = value(name, text, setting.unit).expect(text);
             assert_eq!((read, setting.format_value(read)), (wanted, text.to_owned()));
         }
-        for (name, text) in
-            [("retention", "long"), ("durability", "maybe"), ("shards", "-1"), ("suspended", "1")]
-        {
+        for (name, text) in [
+            ("retention", "long"),
+            ("durability", "maybe"),
+            ("shards", "-1"),
+            ("suspended", "1"),
+            ("naming", "vm"),
+        ] {
             let unit = TenantSetting::by_name(name).expect(name).unit;
             let text = value(name, text, unit).expect_err(text).into_plain().1;
             assert!(text.contains(name) && text.contains("expected"), "{text}");

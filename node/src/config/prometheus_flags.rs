@@ -50,7 +50,7 @@ const HINTS: &[(&str, &str)] = &[
     ),
     (
         "query.lookback-delta",
-        "the lookback delta is 5m; a request can override it with the lookback_delta parameter",
+        "set the lookback delta with `saturnctl tenant set --all query_lookback=DURATION`",
     ),
     ("enable-feature", "Saturn has no feature flags; remove the flag"),
     (

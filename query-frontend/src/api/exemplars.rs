@@ -11,7 +11,8 @@ use saturn_model::{Exemplar, Labels, TimestampMs};
 use saturn_promql::{ParseLimits, parse_with_limits};
 use saturn_proto::region::list_request::Kind;
 
-use super::query::{missing, select_in_tenants};
+use super::partial::PartialResponse;
+use super::query::select_in_tenants;
 use super::results::{write_exemplar, write_labels};
 use super::{QueryApi, regions};
 use crate::admission::QueryContext;
@@ -55,17 +56,16 @@ pub(crate) async fn query(
     let Serving { coordinator, .. } = &*api.state.serving()?;
     let (_permit, budget) = (api.frontend.admit(&context).await?, api.frontend.budget(&context.limits));
     let mut found: BTreeMap<Labels, BTreeSet<Exemplar>> = BTreeMap::new();
+    let partial = PartialResponse::of(&tenants, &params);
     let mut incomplete = BTreeSet::new();
     selectors.iter().try_for_each(|selector| filters.charge_reads(selector, 1))?;
     let selectors: Vec<_> = selectors.into_iter().flat_map(|selector| filters.apply(selector)).collect();
     for selection in select_in_tenants(&tenants, &selectors, (start, end))? {
         let response = coordinator.exemplars(&selection, &budget).await;
         let response = response.map_err(ApiError::from)?;
-        incomplete.extend(missing(
-            &params,
-            &response.completeness,
-            tenants.get(&selection.tenant).read_shards.len(),
-        )?);
+        incomplete.extend(
+            partial.missing(&response.completeness, tenants.get(&selection.tenant).read_shards.len())?,
+        );
         for series in response.value {
             let labels = if tenants.is_federated() {
                 with_tenant_label(&series.labels, &selection.tenant)

@@ -17,9 +17,6 @@ use super::{QueryApi, regions};
 use crate::admission::QueryContext;
 use crate::fanout::describe_missing;
 
-/// Maximum age of the newest sample: Prometheus's default lookback.
-const LOOKBACK_MS: i64 = 300_000;
-
 /// `GET /federate?match[]=...`
 pub(crate) async fn federate(
     State(api): State<QueryApi>,
@@ -34,7 +31,7 @@ pub(crate) async fn federate(
     let now = api.clock.now_ms();
     let mut newest: BTreeMap<Labels, (i64, f64)> = BTreeMap::new();
     for matchers in params.selectors()? {
-        let (start, end) = (TimestampMs(now - LOOKBACK_MS + 1), TimestampMs(now));
+        let (start, end) = (TimestampMs(now - tenant.limits.lookback_ms() + 1), TimestampMs(now));
         let selection = Selection { tenant: tenant.id.clone(), matchers, start, end, windows: None };
         let response = coordinator
             .select(&selection, tenant.limits.query_series_max, &budget, Freshness::default())

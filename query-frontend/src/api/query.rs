@@ -14,16 +14,16 @@ use saturn_model::{Labels, LimitedList, Matcher, SampleBudget, Selection, Tenant
 use saturn_promql::{SampleStats, StagePlan, Value};
 use saturn_proto::region::list_request::Kind;
 use saturn_proto::report::{QueryPlanReport, ReadReport, StageReport};
-use saturn_replication::{Completeness, ListBounds, ReadError, ReadResult};
+use saturn_replication::{ListBounds, ReadError, ReadResult};
 use tracing::{Instrument as _, Span};
 
 use super::QueryApi;
-use super::regions::{self, check_partial_response};
+use super::partial::PartialResponse;
+use super::regions;
 use super::results::{query_response, write_labels, write_string};
 use super::trace::Trace;
 use crate::admission::QueryContext;
 use crate::estimate::PlannedRead;
-use crate::fanout::{describe_missing, no_shard_responded};
 use crate::frontend::{CacheMode, QueryRequest, QueryResponse, QueryTime, QueryTimings, ReadResolution};
 use crate::global::lists::{ListQuery, Lists};
 use crate::tenants::{self, OWN_TENANT_LABEL, TENANT_LABEL};
@@ -98,7 +98,7 @@ async fn run(
     if let Some(tenant) = tenants.iter().next() {
         api.limiter.count_read(&tenant.id, samples.read());
     }
-    check_partial_response(params, &missing)?;
+    PartialResponse::of(tenants, params).check(&missing)?;
     warnings.extend(clock_warning);
     if limit.is_some_and(|limit| truncate(&mut value, limit)) {
         warnings.push(TRUNCATED.into());
@@ -262,8 +262,8 @@ pub(crate) fn select_in_tenants(
 }
 
 /// Collects the items that several selections return, and what the result does not cover.
-struct Listing<'a, T> {
-    params: &'a Params,
+struct Listing<T> {
+    partial: PartialResponse,
     items: BTreeSet<T>,
     missing: BTreeSet<String>,
     /// Maximum number of items. No selection or shard is asked for more.
@@ -273,11 +273,18 @@ struct Listing<'a, T> {
     budget: Arc<SampleBudget>,
 }
 
-impl<'a, T: Ord + Send + 'static> Listing<'a, T> {
-    fn new(params: &'a Params, budget: Arc<SampleBudget>) -> Result<Self, ApiError> {
+impl<T: Ord + Send + 'static> Listing<T> {
+    fn new(tenants: &Tenants, params: &Params, budget: Arc<SampleBudget>) -> Result<Self, ApiError> {
         let limit = params.limit()?.unwrap_or(usize::MAX);
         let (items, missing) = (BTreeSet::new(), BTreeSet::new());
-        Ok(Self { params, items, missing, limit, truncated: false, budget })
+        Ok(Self {
+            partial: PartialResponse::of(tenants, params),
+            items,
+            missing,
+            limit,
+            truncated: false,
+            budget,
+        })
     }
 
     fn bounds(&self) -> ListBounds<'_> {
@@ -292,7 +299,7 @@ impl<'a, T: Ord + Send + 'static> Listing<'a, T> {
         shown: impl Fn(T) -> T,
     ) -> Result<(), ApiError> {
         let ReadResult { value, completeness } = response.map_err(ApiError::from)?;
-        self.missing.extend(missing(self.params, &completeness, shards)?);
+        self.missing.extend(self.partial.missing(&completeness, shards)?);
         // The items are sorted, so this is faster than inserting each.
         self.items.append(&mut value.items.into_iter().map(shown).collect());
         self.truncated |= value.truncated;
@@ -311,21 +318,6 @@ impl<'a, T: Ord + Send + 'static> Listing<'a, T> {
             Warnings { warnings, missing: self.missing.into_iter().collect(), ..Warnings::default() };
         success_streamed(items, write, ListFrame::default(), &extras, self.budget)
     }
-}
-
-/// The warnings about what a response does not cover. Returns an error if no shard responded, or if the
-/// client accepts only complete results.
-pub(crate) fn missing(
-    params: &Params,
-    completeness: &Completeness,
-    shards: usize,
-) -> Result<Vec<String>, ApiError> {
-    let missing = describe_missing(completeness);
-    if no_shard_responded(completeness, shards) {
-        return Err(ApiError::unavailable(missing.join("; ")));
-    }
-    check_partial_response(params, &missing)?;
-    Ok(missing)
 }
 
 /// The query of a label endpoint across regions.
@@ -353,10 +345,10 @@ async fn list_regions(
             items: series.into_keys().collect(),
             missing,
             truncated,
-            ..Listing::new(params, budget)?
+            ..Listing::new(tenants, params, budget)?
         }
         .finish(write_labels),
-        _ => Listing { items: strings, missing, truncated, ..Listing::new(params, budget)? }
+        _ => Listing { items: strings, missing, truncated, ..Listing::new(tenants, params, budget)? }
             .finish(write_string),
     }))
 }
@@ -374,7 +366,7 @@ pub(crate) async fn series(
         (selections(&tenants, &params, WithoutMatch::Reject)?, QueryContext::of_request(&tenants));
     let Serving { coordinator, .. } = &*api.state.serving()?;
     let _permit = api.frontend.admit(&context).await?;
-    let mut listing = Listing::new(&params, api.frontend.budget(&context.limits))?;
+    let mut listing = Listing::new(&tenants, &params, api.frontend.budget(&context.limits))?;
     for selection in &selections {
         let response = coordinator.series(selection, listing.bounds()).await;
         let marked = |labels: Labels| {
@@ -402,7 +394,7 @@ pub(crate) async fn labels(
         (selections(&tenants, &params, WithoutMatch::MatchAll)?, QueryContext::of_request(&tenants));
     let Serving { coordinator, .. } = &*api.state.serving()?;
     let _permit = api.frontend.admit(&context).await?;
-    let mut listing = Listing::new(&params, api.frontend.budget(&context.limits))?;
+    let mut listing = Listing::new(&tenants, &params, api.frontend.budget(&context.limits))?;
     for selection in &selections {
         let response = coordinator.label_names(selection, listing.bounds()).await;
         let shown = |name: String| match name.as_str() {
@@ -436,7 +428,7 @@ pub(crate) async fn label_values(
         (selections(&tenants, &params, WithoutMatch::MatchAll)?, QueryContext::of_request(&tenants));
     let Serving { coordinator, .. } = &*api.state.serving()?;
     let _permit = api.frontend.admit(&context).await?;
-    let mut listing = Listing::new(&params, api.frontend.budget(&context.limits))?;
+    let mut listing = Listing::new(&tenants, &params, api.frontend.budget(&context.limits))?;
     if tenants.is_federated() && name == TENANT_LABEL {
         listing.items.extend(selections.iter().map(|selection| selection.tenant.to_string()));
         return Ok(listing.finish(write_string));

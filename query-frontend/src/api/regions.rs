@@ -11,6 +11,7 @@ use saturn_api::{
 use saturn_model::work;
 
 use super::QueryApi;
+use super::partial::PartialResponse;
 use crate::admission::QueryContext;
 use crate::global::lists::{ListQuery, Lists, list_locally, list_regions};
 use crate::global::parts::{LocalRead, evaluate_parts};
@@ -47,16 +48,8 @@ pub(crate) async fn list(
     let serving = api.state.serving()?;
     let local = (&*serving, &*api.frontend, &*api.view.regions);
     let lists = list_regions(local, (&context, &homes), query()?).await?;
-    check_partial_response(params, &lists.missing)?;
+    PartialResponse::of(tenants, params).check(&lists.missing)?;
     Ok(Some(lists))
-}
-
-/// With `partial_response=false`, an incomplete result is an error, as in Thanos.
-pub(crate) fn check_partial_response(params: &Params, missing: &[String]) -> Result<(), ApiError> {
-    if missing.is_empty() || params.get("partial_response") != Some("false") {
-        return Ok(());
-    }
-    Err(ApiError::unavailable(missing.join("; ")))
 }
 
 fn local_read(

@@ -15,6 +15,7 @@ fn always(data: fn() -> Value) -> MethodRouter {
 pub(crate) fn routes() -> Router {
     let targets = || json!({"activeTargets": [], "droppedTargets": [], "droppedTargetCounts": {}});
     Router::new()
+        .route("/api/v1/export/native", get(no_native_export).post(no_native_export))
         .route("/api/v1/targets", always(targets))
         .route("/api/v1/targets/metadata", always(|| json!([])))
         .route("/api/v1/targets/relabel_steps", get(no_pool))
@@ -50,6 +51,12 @@ async fn no_pool(params: Params) -> Result<Response, ApiError> {
     Err(ApiError::not_found(format!(
         "scrape pool {pool:?} not found: the Saturn server does not scrape targets"
     )))
+}
+
+async fn no_native_export() -> ApiError {
+    ApiError::bad_data(
+        "the native format of VictoriaMetrics is not supported: use /api/v1/export or `saturnctl export`",
+    )
 }
 
 async fn no_snapshot() -> ApiError {

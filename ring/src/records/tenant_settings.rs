@@ -28,6 +28,11 @@ pub const SUSPENDED: &str = "suspended";
 pub const DELAY_WRITES: &str = "delay_writes";
 /// Name of the setting that enables the Parquet export of the tenant's samples to the archive.
 pub const PARQUET_EXPORT: &str = "open_table";
+/// Name of the setting that says whose conventions the names of ingested series follow.
+pub const NAMING: &str = "naming";
+/// The settings that change results, and that nodes before metadata version 12 would ignore.
+pub const SETTINGS_OF_VERSION_12: [&str; 4] =
+    [NAMING, "dedup_interval", "query_lookback", "partial_response"];
 /// The value of a [`SettingUnit::Count`] or [`SettingUnit::Bytes`] setting that means no limit, where the
 /// setting allows it.
 pub const UNLIMITED: u64 = u64::MAX;
@@ -48,6 +53,8 @@ pub enum SettingUnit {
     Durability,
     /// 0: no; 1: yes.
     Boolean,
+    /// 0: the names of Prometheus; 1: those of VictoriaMetrics.
+    Naming,
 }
 
 /// The definition of a setting of tenants or API keys.
@@ -123,6 +130,36 @@ pub const TENANT_SETTINGS: &[TenantSetting] = &[
         min: 0,
         max: 1,
         help: "Also export samples to the archive as hourly, unencrypted Parquet files.",
+    },
+    TenantSetting {
+        name: NAMING,
+        unit: SettingUnit::Naming,
+        min: 0,
+        max: 1,
+        help: "The system whose metric and label names the ingestion protocols produce: prometheus or \
+               victoriametrics.",
+    },
+    TenantSetting {
+        name: "dedup_interval",
+        unit: SettingUnit::Duration,
+        min: 0,
+        max: 4 * 60_000,
+        help: "Round timestamps up to a multiple of this interval and keep the largest value, for HA pairs \
+               without a replica label. 0s: disabled.",
+    },
+    TenantSetting {
+        name: "query_lookback",
+        unit: SettingUnit::Duration,
+        min: 1000,
+        max: 7 * DAY_MS,
+        help: "How far queries and rules look back for the latest sample of a series.",
+    },
+    TenantSetting {
+        name: "partial_response",
+        unit: SettingUnit::Boolean,
+        min: 0,
+        max: 1,
+        help: "Response to a query while some data is unavailable. yes: the rest, with a warning. no: 503.",
     },
     WRITE_RATE,
     WRITE_BURST,
@@ -455,10 +492,13 @@ impl SettingUnit {
             (Self::Retention, "forever") => Ok(FOREVER),
             (Self::Retention, _) => duration().ok_or("a duration such as 30d, or forever"),
             (Self::Duration, _) => duration().ok_or("a duration such as 10m"),
-            (Self::Durability, "fsync") | (Self::Boolean, "no") => Ok(0),
-            (Self::Durability, "interval") | (Self::Boolean, "yes") => Ok(1),
+            (Self::Durability, "fsync") | (Self::Boolean, "no") | (Self::Naming, "prometheus") => Ok(0),
+            (Self::Durability, "interval") | (Self::Boolean, "yes") | (Self::Naming, "victoriametrics") => {
+                Ok(1)
+            }
             (Self::Durability, _) => Err("fsync or interval"),
             (Self::Boolean, _) => Err("yes or no"),
+            (Self::Naming, _) => Err("prometheus or victoriametrics"),
         }
     }
 }
@@ -494,6 +534,8 @@ impl TenantSetting {
             (SettingUnit::Retention | SettingUnit::Duration, _) => format_duration(value),
             (SettingUnit::Durability, 0) => "fsync".to_owned(),
             (SettingUnit::Durability, _) => "interval".to_owned(),
+            (SettingUnit::Naming, 0) => "prometheus".to_owned(),
+            (SettingUnit::Naming, _) => "victoriametrics".to_owned(),
             (SettingUnit::Boolean, _) => if value == 0 { "no" } else { "yes" }.to_owned(),
             (SettingUnit::Count | SettingUnit::Bytes, UNLIMITED) => "unlimited".to_owned(),
             (SettingUnit::Count | SettingUnit::Bytes, _) => value.to_string(),

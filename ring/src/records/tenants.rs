@@ -243,7 +243,7 @@ impl TenantConfigs {
         limits
     }
 
-    /// Returns whether a [`SettingUnit::Boolean`] setting is enabled for a tenant.
+    /// Returns whether a setting with the values 0 and 1, such as a [`SettingUnit::Boolean`], is 1 for a tenant.
     pub fn is_enabled(&self, tenant: &TenantId, name: &str) -> bool {
         let setting = TenantSetting::by_name(name).expect("it is in the table");
         self.value(Some(tenant), setting) != 0

@@ -112,7 +112,14 @@ pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError
     points.notes.warnings.append(body.warnings);
 
     let mut tags = Tags::default();
-    each_item(("series", body.value.series.get().as_bytes()), points, |series: Series, points| {
+    each_item(("series", body.value.series.get().as_bytes()), points, |mut series: Series, points| {
+        // VictoriaMetrics reads this field only in version 2, whose types are numbers.
+        if points.settings.has_victoriametrics_names
+            && !series.r#type.is_number()
+            && series.resources.is_none()
+        {
+            series.source_type_name = None;
+        }
         series.store(&mut tags, points)
     })
 }
@@ -125,6 +132,23 @@ pub(super) fn decode_protobuf(body: &[u8], points: &mut Points) -> Result<(), De
             Series::from_protobuf(series.bytes()).and_then(|series| series.store(&mut tags, points));
         points.record_outcome(outcome, || format!("series[{}]", count - 1))
     })
+}
+
+/// Datadog's rules for names, which VictoriaMetrics applies: other characters than letters, digits and dots become one
+/// underscore, or none next to a dot.
+fn sanitize(metric: &str) -> String {
+    let mut name = String::with_capacity(metric.len());
+    for next in metric.chars() {
+        if next == '.' && name.ends_with('_') {
+            name.pop();
+        }
+        if next == '.' || next.is_ascii_alphanumeric() {
+            name.push(next);
+        } else if !name.ends_with(['_', '.']) {
+            name.push('_');
+        }
+    }
+    name
 }
 
 impl Series {
@@ -158,7 +182,7 @@ impl Series {
         let settings = &points.settings;
         tags.truncate(0);
         let is_count = self.r#type == COUNT || self.r#type == "count";
-        let (kind, metric_type) = match settings.deltas {
+        let (kind, metric_type) = match settings.delta_mode() {
             _ if self.metric.is_empty() => return Err("metric name is empty".into()),
             DeltaMode::Refuse if is_count => {
                 return Err(
@@ -169,7 +193,9 @@ impl Series {
             DeltaMode::Accumulate if is_count => (Temporality::Delta(0), MetricType::Counter),
             _ => (Temporality::Unspecified, MetricType::Gauge),
         };
-        let name = tags.push_name(settings, &self.metric);
+        let is_victoriametrics = settings.has_victoriametrics_names;
+        let metric = if is_victoriametrics { sanitize(&self.metric) } else { self.metric };
+        let name = tags.push_name(settings, &metric);
         let fields =
             [("host", &self.host), ("device", &self.device), ("source_type_name", &self.source_type_name)];
         let fields = fields.into_iter().filter_map(|(key, value)| Some((key, value.as_ref()?)));
@@ -180,7 +206,7 @@ impl Series {
             tags.push_tag(settings, key, value);
         }
         for tag in self.tags.iter().flatten() {
-            match tag.strip_prefix("host:").filter(|_| has_host) {
+            match tag.strip_prefix("host:").filter(|_| has_host || is_victoriametrics) {
                 Some(host) => tags.push_tag(settings, "exported_host", host),
                 None => tags.push_datadog_tag(settings, tag),
             }

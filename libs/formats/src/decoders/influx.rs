@@ -1,10 +1,11 @@
 //! Decoder for the Influx line protocol:
 //! `measurement[,tag=value...] field=value[,field=value...] [timestamp]`. It accepts and rejects the same
-//! lines as InfluxDB.
+//! lines as InfluxDB. With the names of VictoriaMetrics, it also accepts empty measurements and tags, as that does.
 
 use std::borrow::Cow;
 
 use super::points::{DecodeError, ItemError, Point, Points, skip_blanks, unparsed, utf8, with_plain_spaces};
+use super::settings::IngestSettings;
 use super::tags::{Rank, Tags};
 use super::timestamps::{WrongUnit, infer_ms};
 
@@ -12,6 +13,27 @@ use super::timestamps::{WrongUnit, infer_ms};
 const PARTS_MAX: usize = 10_000;
 /// InfluxDB's limit for strings. An unclosed quote consumes at most this many bytes.
 const STRING_BYTES_MAX: usize = 64 << 10;
+
+/// The destination that the URL of a write names.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct InfluxDatabase {
+    /// The parameter of versions 1 and 3.
+    pub db: Option<String>,
+    /// The parameter of version 2.
+    pub bucket: Option<String>,
+}
+
+impl InfluxDatabase {
+    fn push_label(&self, settings: &IngestSettings, tags: &mut Tags) {
+        let label = &settings.influx.db_label;
+        let db = self.db.as_deref();
+        if label.is_empty() && settings.has_victoriametrics_names {
+            tags.push(Rank::Inherited, "db", db.unwrap_or_default());
+        } else {
+            tags.push(Rank::Inherited, label, db.or(self.bucket.as_deref()).unwrap_or_default());
+        }
+    }
+}
 
 /// One line. A field without a number is a string.
 #[derive(Default)]
@@ -28,15 +50,17 @@ struct LineParser<'a> {
     rest: &'a [u8],
     /// The whole body if it is valid UTF-8, which saves checking each word. Otherwise empty.
     text: &'a str,
+    is_victoriametrics: bool,
 }
 
 pub(super) fn decode(
     mut body: &[u8],
-    (precision_ns, database): (Option<i64>, &str),
+    (precision_ns, database): (Option<i64>, &InfluxDatabase),
     points: &mut Points,
 ) -> Result<(), DecodeError> {
     let (mut line, mut tags) = (Line::default(), Tags::default());
-    tags.push(Rank::Inherited, &points.settings.influx.db_label, database);
+    database.push_label(&points.settings, &mut tags);
+    let is_victoriametrics = points.settings.has_victoriametrics_names;
     let (shared, text) = (tags.len(), std::str::from_utf8(body).unwrap_or_default());
     loop {
         body = skip_blanks(body);
@@ -45,7 +69,7 @@ pub(super) fn decode(
             None => return Ok(()),
             Some(b'#') => body = &body[first_line().len()..],
             Some(_) => {
-                let mut parser = LineParser { rest: body, text };
+                let mut parser = LineParser { rest: body, text, is_victoriametrics };
                 tags.truncate(shared);
                 let mut outcome =
                     parser.line(&mut line).and_then(|()| line.store(precision_ns, &mut tags, points));
@@ -55,7 +79,8 @@ pub(super) fn decode(
                 {
                     let mut line = Line::default();
                     tags.truncate(shared);
-                    let parsed = LineParser { rest: text.as_bytes(), text: &text }.line(&mut line);
+                    let parsed =
+                        LineParser { rest: text.as_bytes(), text: &text, is_victoriametrics }.line(&mut line);
                     outcome = parsed.and_then(|()| line.store(precision_ns, &mut tags, points));
                 }
                 points.record_outcome(outcome, || unparsed(first_line()))?;
@@ -97,7 +122,10 @@ impl Line<'_> {
             };
             tags.truncate(shared);
             match &**field {
-                "value" => tags.push_name(&points.settings, &self.measurement),
+                field if self.measurement.is_empty() => tags.push_name(&points.settings, field),
+                "value" if !points.settings.has_victoriametrics_names => {
+                    tags.push_name(&points.settings, &self.measurement)
+                }
                 field => tags.push_name(&points.settings, &[&self.measurement, field].join("_")),
             };
             points.push(tags, Point::float(time_ms, *value))?;
@@ -117,12 +145,19 @@ impl<'a> LineParser<'a> {
         matches!(self.rest.first(), None | Some(b'\n'))
     }
 
+    /// Parses a measurement or one side of a tag, which VictoriaMetrics allows to be empty.
+    fn name(&mut self, end: u8, missing: &str) -> Result<Cow<'a, str>, ItemError> {
+        let is_empty = self.rest.first().is_some_and(|next| [b',', b' ', end].contains(next));
+        if self.is_victoriametrics && is_empty { Ok("".into()) } else { self.word(end, missing) }
+    }
+
     /// Parses and unescapes a token up to a comma, a blank or `end`. `missing` is the error if it is empty.
     fn word(&mut self, end: u8, missing: &str) -> Result<Cow<'a, str>, ItemError> {
         let (mut len, mut is_escaped) = (0, false);
         loop {
             match self.rest[len..] {
                 [b'\\', b',' | b' ' | b'=', ..] => (len, is_escaped) = (len + 2, true),
+                [b'\\', b'\\', ..] if self.is_victoriametrics => (len, is_escaped) = (len + 2, true),
                 [] | [b',' | b' ' | b'\n' | b'\r', ..] => break,
                 [next, ..] if next == end => break,
                 _ => len += 1,
@@ -134,13 +169,16 @@ impl<'a> LineParser<'a> {
         self.rest = &self.rest[len..];
         match word {
             "" => Err(missing.into()),
-            _ if is_escaped => Ok(word.replace("\\,", ",").replace("\\ ", " ").replace("\\=", "=").into()),
+            _ if is_escaped && self.is_victoriametrics => {
+                Ok(word.split("\\\\").map(unescape).collect::<Vec<_>>().join("\\").into())
+            }
+            _ if is_escaped => Ok(unescape(word).into()),
             _ => Ok(word.into()),
         }
     }
 
-    /// Skips a string, including its closing quote.
-    fn skip_string(&mut self) -> Result<(), ItemError> {
+    /// Parses a string up to its closing quote. Only VictoriaMetrics gives it a value: the number in it, or 0.
+    fn string(&mut self) -> Result<Option<f64>, ItemError> {
         let mut len = 0;
         loop {
             match self.rest.get(len).filter(|_| len <= STRING_BYTES_MAX).ok_or("unbalanced quotes")? {
@@ -149,9 +187,10 @@ impl<'a> LineParser<'a> {
                 _ => len += 1,
             }
         }
+        let content = &self.rest[..len];
         self.rest = &self.rest[len + 1..];
         if matches!(self.rest.first(), None | Some(b',' | b' ' | b'\n' | b'\r')) {
-            Ok(())
+            Ok(self.is_victoriametrics.then(|| String::from_utf8_lossy(content).parse().unwrap_or(0.0)))
         } else {
             Err("unbalanced quotes".into())
         }
@@ -160,14 +199,19 @@ impl<'a> LineParser<'a> {
     fn line(&mut self, line: &mut Line<'a>) -> Result<(), ItemError> {
         line.tags.clear();
         line.fields.clear();
-        line.measurement = self.word(b',', "missing measurement")?;
+        line.measurement = self.name(b',', "missing measurement")?;
         while self.skip(b',') {
             if line.tags.len() == PARTS_MAX {
                 return Err("too many tags".into());
             }
-            let key = self.word(b'=', "missing tag key")?;
-            self.skip(b'=');
-            line.tags.push((key, self.word(b',', "missing tag value")?));
+            let key = self.name(b'=', "missing tag key")?;
+            if !self.skip(b'=') {
+                return Err("missing tag value".into());
+            }
+            let value = self.name(b',', "missing tag value")?;
+            if !key.is_empty() && !value.is_empty() {
+                line.tags.push((key, value));
+            }
         }
         if self.is_at_end() {
             return Err("missing fields".into());
@@ -179,7 +223,7 @@ impl<'a> LineParser<'a> {
             let key = self.word(b'=', "missing field key")?;
             self.skip(b'=');
             let value = if self.skip(b'"') {
-                self.skip_string().map(|()| None)?
+                self.string()?
             } else {
                 Some(number(&self.word(b',', "missing field value")?)?)
             };
@@ -191,6 +235,10 @@ impl<'a> LineParser<'a> {
         }
         if self.is_at_end() { Ok(()) } else { Err("unexpected text after the timestamp".into()) }
     }
+}
+
+fn unescape(word: &str) -> String {
+    word.replace("\\,", ",").replace("\\ ", " ").replace("\\=", "=")
 }
 
 fn number(text: &str) -> Result<f64, &'static str> {

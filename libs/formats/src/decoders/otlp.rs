@@ -104,6 +104,12 @@ impl OtlpDecoder<'_> {
         resource.each(1, |attribute| {
             // The order of attributes has no meaning.
             self.origin = self.origin.wrapping_add(xxh3_64(attribute.bytes()));
+            // VictoriaMetrics has no `target_info`, and derives neither `job` nor `instance`.
+            if self.points.settings.has_victoriametrics_names {
+                return ignore_rejection(attributes::flatten(attribute, &[], &mut |key, value| {
+                    if self.settings.promotes(key) { self.inherit(key, value) } else { Ok(()) }
+                }));
+            }
             ignore_rejection(attributes::read(attribute).and_then(|(key, value)| {
                 let identifying = IDENTIFYING.iter().position(|known| *known == key);
                 match identifying {
@@ -164,6 +170,9 @@ impl OtlpDecoder<'_> {
         let [scope, schema_url] = scope_metrics.get([1, 3])?;
         let [name, version] = scope.get([1, 2])?;
         self.origin = xxh3_64_with_seed(name.bytes(), self.origin) & !Point::RELABELED;
+        if self.points.settings.has_victoriametrics_names && scope.is_present() {
+            self.victoriametrics_scope(scope)?;
+        }
         if self.settings.promote_scope_metadata && !name.bytes().is_empty() {
             let own = [("name", name), ("version", version), ("schema_url", schema_url)];
             let mut push = |key: &str, value: &str| {
@@ -190,6 +199,23 @@ impl OtlpDecoder<'_> {
         })
     }
 
+    /// Sets the labels that VictoriaMetrics gives to all series of a scope.
+    fn victoriametrics_scope(&mut self, scope: FieldValue<'_>) -> Result<(), DecodeError> {
+        for (key, field) in ["scope.name", "scope.version"].into_iter().zip(scope.get([1, 2])?) {
+            let value = if field.is_present() { utf8(field.bytes()) } else { Ok("unknown") };
+            ignore_rejection(value.and_then(|value| self.inherit(key, value)))?;
+        }
+
+        let mut inherit = |key: &str, value: &str| self.inherit(key, value);
+        scope.each(3, |attribute| {
+            ignore_rejection(attributes::flatten(attribute, &["scope.attributes"], &mut inherit))
+        })
+    }
+
+    fn inherit(&mut self, key: &str, value: &str) -> Result<(), ItemError> {
+        names::push_label(&mut self.tags, self.settings, Rank::Inherited, (key, value))
+    }
+
     fn metric(&mut self, metric: FieldValue<'_>) -> Result<(), DecodeError> {
         let [name, help, unit, data @ ..] = metric.get([1, 2, 3, 5, 7, 9, 10, 11])?;
         let Some((shape, data)) = MetricShape::ALL.into_iter().zip(data).find(|(_, data)| data.is_present())
@@ -212,10 +238,11 @@ impl OtlpDecoder<'_> {
             _ if described == MetricType::Counter => "total",
             _ => "",
         };
-        let name = names::metric(self.settings.translation_strategy, (&original, &unit), suffix);
+        let name =
+            names::metric(self.settings.translation_strategy.unwrap_or_default(), (&original, &unit), suffix);
         let temporality =
             if matches!(shape, MetricShape::Gauge | MetricShape::Summary) { CUMULATIVE } else { temporality };
-        let kind = match (temporality, self.points.settings.deltas) {
+        let kind = match (temporality, self.points.settings.delta_mode()) {
             _ if name.is_empty() => Err("metric name has no valid characters"),
             (CUMULATIVE, _) if described == MetricType::Gauge => Ok(Temporality::Unspecified),
             (CUMULATIVE, _) => Ok(Temporality::Cumulative),

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use saturn_model::METRIC_NAME;
 use serde::{Deserialize, Deserializer};
 
 use crate::prometheus::relabel::RelabelRule;
@@ -29,6 +30,9 @@ const RECOMMENDED: [&str; 19] = [
     "k8s.statefulset.name",
 ];
 
+/// Maximum length of `replica_labels`. Each request is searched for all of them.
+const REPLICA_LABELS_MAX: usize = 8;
+
 /// The relabeling, HA deduplication and translation settings of a tenant. See `docs/ingest/relabeling.md`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -43,10 +47,31 @@ pub struct IngestSettings {
     /// The aggregation rules need a PromQL parser, so the ruler reads them.
     #[serde(rename = "aggregation")]
     _aggregation: serde::de::IgnoredAny,
-    pub(super) deltas: DeltaMode,
+    pub(super) deltas: Option<DeltaMode>,
     pub(super) names: NameEscaping,
     pub(super) influx: InfluxSettings,
     pub(super) otlp: OtlpSettings,
+    /// It comes from the tenant setting `naming`.
+    #[serde(skip)]
+    pub(super) has_victoriametrics_names: bool,
+}
+
+impl IngestSettings {
+    /// Makes the decoders produce the series that VictoriaMetrics produces with its default flags.
+    pub fn use_victoriametrics_names(&mut self) {
+        self.has_victoriametrics_names = true;
+        self.names = NameEscaping::Utf8;
+        self.otlp.translation_strategy.get_or_insert(TranslationStrategy::None);
+        self.otlp.promote_all_resource_attributes |= self.otlp.promote_resource_attributes.is_empty();
+        self.otlp.flattens_maps = true;
+    }
+
+    /// How the deltas of OTLP and Datadog are handled. VictoriaMetrics stores them unchanged, so totals would not continue
+    /// its series.
+    pub(super) fn delta_mode(&self) -> DeltaMode {
+        let default = if self.has_victoriametrics_names { DeltaMode::Store } else { DeltaMode::Accumulate };
+        self.deltas.unwrap_or(default)
+    }
 }
 
 /// The settings for deduplicating the samples of an HA pair of Prometheus servers.
@@ -59,6 +84,11 @@ pub struct HaPairs {
     pub cluster_label: String,
     /// The label that identifies one server of the pair.
     pub replica_label: String,
+    /// Further such labels. A series may have any of them.
+    #[serde(deserialize_with = "replica_labels")]
+    pub replica_labels: Vec<String>,
+    /// If false, all series with a replica label but no cluster label belong to one pair.
+    pub require_cluster_label: bool,
     /// How far another replica must be ahead to take over.
     #[serde(deserialize_with = "duration")]
     pub failover_timeout: Duration,
@@ -66,8 +96,41 @@ pub struct HaPairs {
 
 impl Default for HaPairs {
     fn default() -> Self {
-        let (cluster_label, replica_label) = ("cluster".into(), "__replica__".into());
-        Self { enabled: true, cluster_label, replica_label, failover_timeout: Duration::from_secs(30) }
+        Self {
+            enabled: true,
+            cluster_label: "cluster".into(),
+            replica_label: "__replica__".into(),
+            replica_labels: Vec::new(),
+            require_cluster_label: true,
+            failover_timeout: Duration::from_secs(30),
+        }
+    }
+}
+
+impl HaPairs {
+    /// The names of all labels that identify a server.
+    pub fn all_replica_labels(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(&self.replica_label).chain(&self.replica_labels).map(String::as_str)
+    }
+
+    /// Whether this label identifies a server.
+    pub fn is_replica_label(&self, name: &str) -> bool {
+        self.all_replica_labels().any(|label| label == name)
+    }
+}
+
+fn replica_labels<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+    let names = Vec::<String>::deserialize(from)?;
+    if names.len() > REPLICA_LABELS_MAX {
+        return Err(serde::de::Error::custom(format!("more than {REPLICA_LABELS_MAX} replica labels")));
+    }
+
+    let is_invalid = |name: &&String| name.is_empty() || *name == METRIC_NAME || name.contains([',', ' ']);
+    match names.iter().find(is_invalid) {
+        None => Ok(names),
+        Some(name) => Err(serde::de::Error::custom(format!(
+            "invalid replica label {name:?}: expected a list such as [replica, prometheus_replica]"
+        ))),
     }
 }
 
@@ -85,11 +148,10 @@ pub fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error
 }
 
 /// How delta values are handled.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 #[serde(rename = "Deltas")]
 pub(super) enum DeltaMode {
-    #[default]
     Accumulate,
     Store,
     Refuse,
@@ -116,7 +178,7 @@ pub(super) struct InfluxSettings {
 #[serde(default, deny_unknown_fields)]
 #[serde(rename = "Otlp")]
 pub(super) struct OtlpSettings {
-    pub(super) translation_strategy: TranslationStrategy,
+    pub(super) translation_strategy: Option<TranslationStrategy>,
     promote_resource_attributes: Vec<String>,
     pub(super) promote_all_resource_attributes: bool,
     ignore_resource_attributes: Vec<String>,
@@ -127,6 +189,9 @@ pub(super) struct OtlpSettings {
     /// This setting and the next one default to true.
     pub(super) label_name_underscore_sanitization: Option<bool>,
     pub(super) label_name_preserve_multiple_underscores: Option<bool>,
+    /// Whether each member of an attribute that is a map becomes a label.
+    #[serde(skip)]
+    pub(super) flattens_maps: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]

@@ -143,7 +143,7 @@ impl Statsd {
     pub fn flush(&mut self, points: &mut Points) -> Result<(), DecodeError> {
         for (labels, Series { name, state, .. }) in &mut self.series {
             let (mut value, mut metric_type) = state.take();
-            if points.settings.deltas == DeltaMode::Store {
+            if points.settings.deltas == Some(DeltaMode::Store) {
                 metric_type = MetricType::Gauge;
                 if let PointValue::Histogram(histogram) = &mut value {
                     Arc::make_mut(histogram).hint = CounterResetHint::Gauge;

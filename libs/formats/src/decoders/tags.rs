@@ -132,7 +132,8 @@ impl Tags {
 
     /// Adds a tag as Datadog writes it: `name:value`, or a name alone.
     pub(super) fn push_datadog_tag(&mut self, settings: &IngestSettings, tag: &str) {
-        let (key, value) = tag.split_once(':').unwrap_or((tag, "true"));
+        let absent = if settings.has_victoriametrics_names { "no_label_value" } else { "true" };
+        let (key, value) = tag.split_once(':').unwrap_or((tag, absent));
         self.push_tag(settings, key, value);
     }
 

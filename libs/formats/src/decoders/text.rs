@@ -8,7 +8,7 @@ use super::points::{DecodeError, ItemError, Point, Points, Temporality, utf8};
 use super::tags::{Rank, Tags};
 use super::timestamps::{WrongUnit, infer_float_ms, seconds_to_ms};
 use crate::fields::FieldReader;
-use crate::prometheus::exposition::{SampleLine, format_bound, parse_quoted};
+use crate::prometheus::exposition::{BareNames, SampleLine, format_bound, parse_quoted};
 
 /// The exposition format of a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,9 +91,11 @@ impl ExpositionDecoder {
         if self.syntax == ExpositionFormat::Protobuf {
             return self.families(body, points);
         }
+        let names =
+            if points.settings.has_victoriametrics_names { BareNames::Any } else { BareNames::Legacy };
         points.each_line(body, |line, points| match line.strip_prefix('#') {
             Some(comment) => self.comment(comment.trim_start(), points),
-            None => self.sample(SampleLine::parse_with_exemplar(line)?, points),
+            None => self.sample(SampleLine::parse_with_exemplar(line, names)?, points),
         })
     }
 
@@ -152,6 +154,8 @@ impl ExpositionDecoder {
             .name
             .strip_prefix(&self.family.0)
             .filter(|suffix| ["", "_total", "_bucket", "_sum", "_count", "_created"].contains(suffix));
+        // VictoriaMetrics ignores the type, so it keeps bounds as they are written, and `_created` as a series.
+        let suffix = suffix.filter(|_| !points.settings.has_victoriametrics_names);
         let kind = suffix.map_or(MetricType::Unknown, |_| self.family.1);
         let is_bound = |name: &str| {
             matches!((kind, name), (MetricType::Histogram, "le") | (MetricType::Summary, "quantile"))

@@ -5,6 +5,25 @@ use saturn_model::{InvalidLabels, Labels, METRIC_NAME};
 /// Maximum number of labels of a series. No tenant's limit can be higher.
 const LABELS_MAX: usize = 1000;
 
+/// The names that a line may have without quotes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BareNames {
+    /// Letters, digits and underscores, as in Prometheus.
+    Legacy,
+    /// Also dots and other characters that have no meaning in the syntax, as in VictoriaMetrics.
+    Any,
+}
+
+impl BareNames {
+    fn accepts(self, name: &str, allowed: char) -> bool {
+        let is_syntax = |next: char| next.is_whitespace() || next.is_control() || "{}\",=".contains(next);
+        match self {
+            Self::Legacy => is_legacy_name(name, allowed),
+            Self::Any => !name.is_empty() && !name.contains(is_syntax),
+        }
+    }
+}
+
 /// One sample line.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SampleLine {
@@ -25,28 +44,31 @@ impl SampleLine {
     ///
     /// If the line is malformed, with the reason.
     pub fn parse(line: &str) -> Result<Self, &'static str> {
-        Self::parse_with_exemplar(line).map(|(line, _)| line)
+        Self::parse_with_exemplar(line, BareNames::Legacy).map(|(line, _)| line)
     }
 
     /// Parses a line and the exemplar that may follow it. An invalid exemplar is ignored. The exemplar has no
     /// name.
-    pub(crate) fn parse_with_exemplar(line: &str) -> Result<(Self, Option<Self>), &'static str> {
-        let (line, rest) = Self::parse_up_to_comment(line)?;
+    pub(crate) fn parse_with_exemplar(
+        line: &str,
+        names: BareNames,
+    ) -> Result<(Self, Option<Self>), &'static str> {
+        let (line, rest) = Self::parse_up_to_comment(line, names)?;
         if line.name.is_empty() {
             return Err("missing metric name");
         }
-        Ok((line, Self::parse_up_to_comment(rest.trim_start()).ok().map(|(exemplar, _)| exemplar)))
+        Ok((line, Self::parse_up_to_comment(rest.trim_start(), names).ok().map(|(exemplar, _)| exemplar)))
     }
 
-    fn parse_up_to_comment(line: &str) -> Result<(Self, &str), &'static str> {
+    fn parse_up_to_comment(line: &str, names: BareNames) -> Result<(Self, &str), &'static str> {
         let name_end = line.find(['{', ' ', '\t']).ok_or("missing value")?;
         let (name, rest) = line.split_at(name_end);
-        if !name.is_empty() && !is_legacy_name(name, ':') {
+        if !name.is_empty() && !names.accepts(name, ':') {
             return Err("invalid metric name");
         }
         let (mut name, mut labels) = (name.to_owned(), Vec::new());
         let rest = match rest.trim_start().strip_prefix('{') {
-            Some(rest) => parse_labels(rest, &mut name, &mut labels)?,
+            Some(rest) => parse_labels(rest, names, &mut name, &mut labels)?,
             None => rest,
         };
         let (numbers, comment) = rest.split_once('#').unwrap_or((rest, ""));
@@ -83,6 +105,7 @@ pub fn is_legacy_name(name: &str, allowed: char) -> bool {
 /// a value is the metric name.
 fn parse_labels<'a>(
     mut text: &'a str,
+    names: BareNames,
     metric: &mut String,
     labels: &mut Vec<(String, String)>,
 ) -> Result<&'a str, &'static str> {
@@ -95,7 +118,7 @@ fn parse_labels<'a>(
             Some(quoted) => parse_quoted(quoted)?,
             None => {
                 let (name, rest) = text.split_at(text.find('=').ok_or("missing label value")?);
-                if !is_legacy_name(name.trim_end(), '_') {
+                if !names.accepts(name.trim_end(), '_') {
                     return Err("invalid label name");
                 }
                 (name.trim_end().to_owned(), rest)

@@ -67,7 +67,7 @@ fn check(points: &Points, wanted: &Value, rejected: usize) -> Result<()> {
 
 #[test]
 fn lines_of_influx_and_graphite() -> Result<()> {
-    let influx = IngestFormat::Influx { precision_ns: Some(1_000_000_000), database: String::new() };
+    let influx = IngestFormat::Influx { precision_ns: Some(1_000_000_000), database: Default::default() };
     for (file, expected, format) in
         [("influx-cases.json", 52, influx), ("graphite-cases.json", 26, IngestFormat::Graphite)]
     {

@@ -5,3 +5,4 @@ mod expected;
 mod otlp;
 mod saved_text;
 mod unrecognized;
+mod victoriametrics;

@@ -7,7 +7,7 @@ use saturn_model::MemoryPool;
 
 /// The format of each body, where `None` is StatsD. Each has `Köln` in its second line.
 fn bodies() -> Vec<(Option<IngestFormat>, &'static str)> {
-    let influx = IngestFormat::Influx { precision_ns: None, database: String::new() };
+    let influx = IngestFormat::Influx { precision_ns: None, database: Default::default() };
     vec![
         (Some(influx), "kettle,room=hall degrees=90 1700000000\n kettle,town=Köln degrees=80\n"),
         (Some(IngestFormat::Text(ExpositionFormat::Classic)), "orders 5\norders{town=\"Köln\"} 6\n"),

@@ -47,7 +47,7 @@ fn no_decoder_silently_discards_the_body_of_another_format() {
         IngestFormat::Compact,
         IngestFormat::Otlp,
         IngestFormat::OtlpJson,
-        IngestFormat::Influx { precision_ns: None, database: String::new() },
+        IngestFormat::Influx { precision_ns: None, database: Default::default() },
         IngestFormat::Text(ExpositionFormat::Classic),
         IngestFormat::Text(ExpositionFormat::Protobuf),
         IngestFormat::Graphite,

@@ -32,7 +32,7 @@ fn row_of_tenants(setting: &TenantSetting) -> String {
             _ => setting.format_value(value),
         });
     let values = match setting.unit {
-        SettingUnit::Boolean | SettingUnit::Durability => format!("{min} or {max}"),
+        SettingUnit::Boolean | SettingUnit::Durability | SettingUnit::Naming => format!("{min} or {max}"),
         _ => format!("{min} to {max}"),
     };
     let alias = TENANT_SETTING_ALIASES.iter().find(|(_, name)| *name == setting.name);

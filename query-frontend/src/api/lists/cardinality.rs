@@ -20,8 +20,9 @@ use serde::Serialize;
 use serde_json::json;
 
 use crate::admission::QueryContext;
-use crate::api::query::missing;
+use crate::api::partial::PartialResponse;
 use crate::api::{QueryApi, regions};
+use crate::fanout::describe_missing;
 
 /// The default and the maximum of `limit`, as in Prometheus.
 const ENTRIES_DEFAULT: usize = 10;
@@ -83,7 +84,8 @@ pub(crate) async fn tsdb(
     let _permit = api.frontend.admit(&QueryContext::of_tenant(&tenant)).await?;
     let counted = CardinalityFilter { matchers: filtered(&params, &[])?, ..CardinalityFilter::default() };
     let response = coordinator.cardinality(&tenant.id, &counted, limit.max(NODE_ENTRIES_MIN)).await?;
-    let missing = missing(&params, &response.completeness, tenant.read_shards.len())?;
+    let partial = PartialResponse::of_tenant(&tenant, &params);
+    let missing = partial.missing(&response.completeness, tenant.read_shards.len())?;
     Ok(success_of(&status(response.value, limit), &Warnings { missing, ..Warnings::default() }))
 }
 
@@ -209,7 +211,7 @@ async fn count(
     let Serving { coordinator, .. } = &*api.state.serving()?;
     let _permit = api.frontend.admit(&QueryContext::of_tenant(tenant)).await?;
     let response = coordinator.cardinality(&tenant.id, counted, top).await?;
-    match missing(params, &response.completeness, tenant.read_shards.len())?.first() {
+    match describe_missing(&response.completeness).first() {
         None => Ok(response.value),
         Some(missing) => Err(ApiError::unavailable(missing)),
     }

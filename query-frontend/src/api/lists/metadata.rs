@@ -12,7 +12,8 @@ use saturn_replication::ListBounds;
 use serde::Serialize;
 
 use crate::admission::QueryContext;
-use crate::api::query::{missing, select_in_tenants};
+use crate::api::partial::PartialResponse;
+use crate::api::query::select_in_tenants;
 use crate::api::{QueryApi, regions};
 use crate::global::lists::ListQuery;
 
@@ -69,6 +70,7 @@ pub(super) async fn visible_metadata(
     let budget = api.frontend.budget(&QueryContext::of_request(tenants).limits);
     let (filters, all_times) = (params.filters()?, (TimestampMs(0), TimestampMs(i64::MAX)));
     let selections = select_in_tenants(tenants, &filters.apply(&[]).collect::<Vec<_>>(), all_times)?;
+    let partial = PartialResponse::of(tenants, params);
     let (mut all, mut incomplete) = (Vec::new(), BTreeSet::new());
     for tenant in tenants.iter() {
         let own: Vec<&Selection> =
@@ -79,11 +81,11 @@ pub(super) async fn visible_metadata(
         let response = coordinator
             .metadata(&tenant.id, metric, bounds(if is_unrestricted { limit } else { usize::MAX }))
             .await?;
-        incomplete.extend(missing(params, &response.completeness, tenant.read_shards.len())?);
+        incomplete.extend(partial.missing(&response.completeness, tenant.read_shards.len())?);
         let mut visible = HashSet::new();
         for selection in if is_unrestricted { Vec::new() } else { own } {
             let names = coordinator.label_values(selection, METRIC_NAME, bounds(usize::MAX)).await?;
-            incomplete.extend(missing(params, &names.completeness, tenant.read_shards.len())?);
+            incomplete.extend(partial.missing(&names.completeness, tenant.read_shards.len())?);
             visible.extend(names.value.items);
         }
         let has_series = |family: &MetricMetadata| {

@@ -15,7 +15,8 @@ use serde_json::{Map, Value, json};
 
 use super::metadata::visible_metadata;
 use crate::admission::QueryContext;
-use crate::api::query::{WithoutMatch, missing, selections};
+use crate::api::partial::PartialResponse;
+use crate::api::query::{WithoutMatch, selections};
 use crate::api::{QueryApi, regions};
 
 /// The default number of results, and of results per line.
@@ -237,7 +238,8 @@ async fn search(
             None => coordinator.label_names(selection, bounds).await,
         };
         let ReadResult { value, completeness } = response.map_err(ApiError::from)?;
-        warnings.extend(missing(params, &completeness, tenants.get(&selection.tenant).read_shards.len())?);
+        let shards = tenants.get(&selection.tenant).read_shards.len();
+        warnings.extend(PartialResponse::of(tenants, params).missing(&completeness, shards)?);
         texts.extend(value.items);
     }
     // The similarity of two strings takes time in proportion to the product of their lengths.

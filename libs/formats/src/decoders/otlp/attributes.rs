@@ -13,11 +13,37 @@ use crate::decoders::points::{ItemError, utf8};
 const DEPTH_MAX: usize = 16;
 /// Maximum size of a value that is not a string. No label may be this long.
 const BYTES_MAX: usize = 256 << 10;
+/// Maximum length of the name of a flattened map, which each of its members repeats.
+const MAP_NAME_BYTES_MAX: usize = 256;
 
 /// The key and the value of a `KeyValue`.
 #[inline]
 pub(super) fn read(attribute: FieldValue<'_>) -> Result<(&str, Cow<'_, str>), ItemError> {
     short_strings(attribute.bytes()).map_or_else(|| read_any(attribute), |(key, text)| Ok((key, text.into())))
+}
+
+/// Calls `visit` with a `KeyValue` as VictoriaMetrics reads it: each member of a map is an attribute `KEY.MEMBER`, and
+/// numbers have no exponent. `parents` are the keys of the enclosing maps.
+pub(super) fn flatten(
+    attribute: FieldValue<'_>,
+    parents: &[&str],
+    visit: &mut dyn FnMut(&str, &str) -> Result<(), ItemError>,
+) -> Result<(), ItemError> {
+    let [key, value] = attribute.get([1, 2])?;
+    let [number, map] = value.get([4, 6])?;
+    let path = [parents, &[utf8(key.bytes())?]].concat();
+    let name = path.join(".");
+
+    if number.is_present() {
+        return visit(&name, &number.double().to_string());
+    }
+    if !map.is_present() {
+        return visit(&name, &read(attribute)?.1);
+    }
+    if path.len() > DEPTH_MAX || name.len() > MAP_NAME_BYTES_MAX || map.bytes().len() > BYTES_MAX {
+        return Err("attribute is too large or nested too deeply".into());
+    }
+    map.each(1, |member| flatten(member, &path, visit))
 }
 
 /// The fast path for a short key followed by a short string value, as nearly all attributes are. Their tags

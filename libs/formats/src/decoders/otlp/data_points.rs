@@ -84,7 +84,11 @@ impl MetricConverter<'_> {
         let [of_attributes, of_flags, of_exemplars] = self.shape.fields();
         let (mut fields, mut exemplars, mut is_stale) = ([FieldValue::Absent; 7], Vec::new(), false);
         point.walk(|number, item| {
-            if number == of_attributes {
+            if number == of_attributes && self.settings.flattens_maps {
+                attributes::flatten(item, &[], &mut |key, value| {
+                    names::push_label(self.tags, self.settings, Rank::Own, (key, value))
+                })?;
+            } else if number == of_attributes {
                 let (key, value) = attributes::read(item)?;
                 names::push_label(self.tags, self.settings, Rank::Own, (key, &value))?;
             } else if number == of_flags {

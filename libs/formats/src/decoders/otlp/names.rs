@@ -131,7 +131,7 @@ pub(super) fn push_label(
     (key, value): (&str, &str),
 ) -> Result<(), ItemError> {
     let is_kept = matches!(
-        settings.translation_strategy,
+        settings.translation_strategy.unwrap_or_default(),
         TranslationStrategy::None | TranslationStrategy::NoUTF8EscapingWithSuffixes
     );
     if !key.bytes().any(|byte| if is_kept { byte != b'_' } else { byte.is_ascii_alphanumeric() }) {
