@@ -11,13 +11,15 @@ pub(crate) mod pruning;
 mod settings;
 mod tenant_folders;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
 
 use anyhow::{bail, ensure};
 use clap::Args;
+use saturn_ruler::rules::{RuleGroup, parse_group};
 
+use crate::alerting::rules::{options::GroupOptions, other_writers};
 use crate::api::{ApiClient, TenantArg};
 use crate::documents::{self, InputFile};
 use crate::tenant::confirm_deletion;
@@ -25,6 +27,7 @@ use crate::terminal::exit::Exit;
 use crate::terminal::output::{self, Output, print_stderr};
 use crate::terminal::table::pluralize;
 use declared::{Declared, ReadOptions};
+use inventory::Object;
 use plan::{Plan, PlanOptions};
 use pruning::Prune;
 
@@ -61,6 +64,8 @@ pub(crate) struct ApplyArgs {
     /// Do not ask for confirmation before shortening retention, which deletes samples.
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    groups: GroupOptions,
     #[command(flatten)]
     tenant: TenantArg,
 }
@@ -108,6 +113,18 @@ async fn check_no_move(api: &ApiClient, files: &[InputFile], plan: &Plan) -> any
     Ok(())
 }
 
+async fn warn_of_other_writers(api: &ApiClient, declared: &Declared) {
+    let mut tenants = BTreeMap::<&str, Vec<RuleGroup>>::new();
+    for (object, declaration) in &declared.objects {
+        if let Object::RuleGroup(tenant, ..) = object {
+            tenants.entry(tenant).or_default().extend(parse_group(&declaration.text));
+        }
+    }
+    for (tenant, groups) in tenants {
+        other_writers::warn(api, Some(tenant), &Vec::from_iter(&groups)).await;
+    }
+}
+
 pub(crate) async fn run(
     api: anyhow::Result<ApiClient>,
     args: &ApplyArgs,
@@ -122,12 +139,13 @@ pub(crate) async fn run(
     );
     let profile_tenant = api.as_ref().ok().and_then(ApiClient::profile_tenant).map(str::to_owned);
     let tenant = args.tenant.name().or(profile_tenant.as_deref());
-    let options = ReadOptions { tenant, skips_unreadable: args.skip_unreadable };
+    let options = ReadOptions { tenant, skips_unreadable: args.skip_unreadable, groups: Some(&args.groups) };
     let mut declared = Declared::read_with(&input, options)?;
     declared.skipped.iter().for_each(|what| print_stderr(&format!("skipped {what}\n")));
     for problem in &declared.unreadable {
         print_stderr(&format!("warning: cannot read {problem}\n"));
     }
+    print_stderr(&declared.rule_warnings);
     if args.check {
         print_stderr(&format!(
             "{} valid\n",
@@ -159,6 +177,7 @@ pub(crate) async fn run(
         check_no_move(&api, files, &plan).await?;
     }
     plan.warnings.iter().for_each(|warning| print_stderr(&format!("warning: {warning}\n")));
+    warn_of_other_writers(&api, &declared).await;
     if args.dry_run {
         output.print(&plan.changes, |changes| {
             let diffs: String = changes.iter().map(|change| format!("{change}\n{}", change.diff)).collect();

@@ -34,6 +34,9 @@ pub(crate) enum DashboardCommand {
         /// Print this version instead of the current one.
         #[arg(long, value_name = "NUMBER")]
         version: Option<u64>,
+        /// Print it as the web UI renders it: in the current schema, and with MetricsQL converted to PromQL.
+        #[arg(long)]
+        converted: bool,
         #[command(flatten)]
         tenant: TenantArg,
     },
@@ -200,9 +203,13 @@ pub(crate) async fn run(api: &ApiClient, command: &DashboardCommand, output: Out
             })?;
             return Ok(report_warnings(&response.warnings));
         }
-        DashboardCommand::Get { uid, version, tenant } => {
-            let version: Vec<_> = version.iter().map(|version| ("version", version.to_string())).collect();
-            let response = api.get(&path_of(uid), tenant.name(), &version).await?;
+        DashboardCommand::Get { uid, version, converted, tenant } => {
+            let mut parameters: Vec<_> =
+                version.iter().map(|version| ("version", version.to_string())).collect();
+            if *converted {
+                parameters.push(("convert", "true".into()));
+            }
+            let response = api.get(&path_of(uid), tenant.name(), &parameters).await?;
             output::print(&(serde_json::to_string_pretty(&response.data["dashboard"])? + "\n"))?;
             return Ok(report_warnings(&response.warnings));
         }

@@ -6,6 +6,7 @@
 mod manifests;
 mod unreadable;
 
+use std::fmt;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
@@ -16,10 +17,12 @@ use saturn_formats::yaml::tree::{Node, Value};
 use saturn_model::text::{self, TextError};
 use saturn_ruler::slo::is_slo_document;
 
+use crate::terminal::output::print_stderr;
 pub(crate) use unreadable::{DocumentKind, Unreadable};
 
 /// The extensions of the files that are read from a folder.
 const EXTENSIONS: [&str; 4] = ["yml", "yaml", "json", "rules"];
+const OTHER_EXTENSION: &str = "not a .yml, .yaml, .json or .rules file";
 /// Deeper folders probably come from a loop of symbolic links.
 const DEPTH_MAX: usize = 32;
 /// The top-level keys of the cluster settings.
@@ -31,6 +34,19 @@ pub(crate) struct Input {
     pub(crate) files: Vec<InputFile>,
     /// The errors of the entries that may be folders, such as broken links.
     pub(crate) inaccessible: Vec<String>,
+    /// The entries of folders that were not read, because of their names.
+    pub(crate) skipped: Vec<SkippedFile>,
+}
+
+pub(crate) struct SkippedFile {
+    pub(crate) path: PathBuf,
+    reason: &'static str,
+}
+
+impl fmt::Display for SkippedFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.path.display(), self.reason)
+    }
 }
 
 /// A file and its content.
@@ -51,6 +67,11 @@ pub(crate) struct Document {
 }
 
 impl Document {
+    /// Tells the user that the command does not use this document.
+    pub(crate) fn report_skipped(&self) {
+        print_stderr(&format!("skipped {}: {}\n", self.origin, self.content.describe()));
+    }
+
     /// Fails if this is an unreadable document of a kind that the command reads.
     pub(crate) fn check_readable(&self, wanted: DocumentKind) -> anyhow::Result<()> {
         match &self.content {
@@ -84,6 +105,20 @@ pub(crate) enum Content {
 }
 
 impl Content {
+    fn describe(&self) -> &str {
+        match self {
+            Self::Rules(..) => "rule groups",
+            Self::Dashboard(_) => "a dashboard",
+            Self::Slo(_) => "an SLO",
+            Self::Links(_) => "link templates",
+            Self::Alertmanager(..) => "an Alertmanager configuration",
+            Self::Settings(_) => "cluster settings",
+            Self::Foreign(what) => what,
+            Self::Unknown(_) => "a document of no known kind",
+            Self::Unreadable(unreadable) => &unreadable.problem,
+        }
+    }
+
     /// The YAML text, for the kinds that keep it.
     pub(crate) fn text(&self) -> Option<&DocumentText> {
         match self {
@@ -97,9 +132,13 @@ impl Content {
     }
 }
 
-/// Reads files, all files below folders, and standard input for `-`.
+/// Reads files, all files below folders, and standard input for `-`. Prints the names of skipped files.
 pub(crate) fn read(paths: &[PathBuf]) -> anyhow::Result<Vec<InputFile>> {
-    Ok(read_input(paths)?.files)
+    let input = read_input(paths)?;
+    for what in input.skipped.iter().map(ToString::to_string).chain(input.inaccessible) {
+        print_stderr(&format!("skipped {what}\n"));
+    }
+    Ok(input.files)
 }
 
 /// Like [`read`], for commands that must know whether they have seen all files.
@@ -119,7 +158,6 @@ pub(crate) fn read_input(paths: &[PathBuf]) -> anyhow::Result<Input> {
     Ok(input)
 }
 
-/// Hidden entries are skipped. Those include the versions of a mounted ConfigMap.
 fn read_folder(root: &Path, below: &Path, input: &mut Input) -> anyhow::Result<()> {
     let folder = root.join(below);
     ensure!(
@@ -130,16 +168,21 @@ fn read_folder(root: &Path, below: &Path, input: &mut Input) -> anyhow::Result<(
     let entries =
         std::fs::read_dir(&folder).and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
     let mut names: Vec<_> = entries.with_context(|| format!("cannot read {}", folder.display()))?;
-    names.retain(|name| !name.as_encoded_bytes().starts_with(b"."));
+    // The versions of a mounted ConfigMap are read through the links beside them.
+    names.retain(|name| !name.as_encoded_bytes().starts_with(b".."));
     names.sort();
     for name in names {
-        let (path, below) = (folder.join(&name), below.join(name));
-        if path.is_dir() {
+        let (path, below) = (folder.join(&name), below.join(&name));
+        if name.as_encoded_bytes().starts_with(b".") {
+            input.skipped.push(SkippedFile { path, reason: "hidden" });
+        } else if path.is_dir() {
             read_folder(root, &below, input)?;
         } else if has_known_extension(&path) {
             input.files.push(InputFile::read(path, Some(below))?);
         } else if let Err(error) = path.metadata() {
             input.inaccessible.push(format!("{}: {error}", path.display()));
+        } else {
+            input.skipped.push(SkippedFile { path, reason: OTHER_EXTENSION });
         }
     }
     Ok(())
@@ -297,6 +340,7 @@ apiVersion: v1
 kind: List
 items:
   - {apiVersion: monitoring.coreos.com/v1, kind: PrometheusRule, metadata: {name: a, namespace: shop}, spec: {groups: []}}
+  - {apiVersion: operator.victoriametrics.com/v1beta1, kind: VMRule, metadata: {name: v}, spec: {groups: []}}
   - {apiVersion: apps/v1, kind: Deployment, metadata: {name: b}}
   - apiVersion: v1
     kind: ConfigMap
@@ -306,9 +350,12 @@ items:
 "#;
         let expected = [
             "f shop/a rules",
+            "f v rules",
             "f b Deployment b",
             "f[c:d.json] c/d dashboard",
             "f[c:e.yaml] c/e rules",
+            "f[c:other.yaml] c/other not rules, SLOs, a dashboard or alertmanager.yml",
+            "f[c:notes.txt] c not a .yml, .yaml, .json or .rules file",
             "f[g:alertmanager.yaml] g/alertmanager alertmanager 1",
         ];
         assert_eq!(kinds(text), expected);
@@ -330,6 +377,8 @@ items:
             ("ConfigMap", "data: {a.yml: '', groups: RULES}", "unreadable Some(Rules)"),
             ("ＣｏｎｆｉｇＭａｐ", "data: {a.yml: 'groups: RULES'}", "unreadable Some(Rules)"),
             ("Configmap", "data: {a.yml: 'groups: RULES'}", "unreadable Some(Rules)"),
+            ("VMRule", "sepc: {groups: RULES}", "unreadable Some(Rules)"),
+            ("VmRule", "spec: {groups: RULES}", "unreadable Some(Rules)"),
             ("PrometheusRules", "spec: {groups: RULES}", "unreadable Some(Rules)"),
             ("PrometheusRule", "sepc: {groups: RULES}", "unreadable Some(Rules)"),
             ("PrometheusRule", "spec:\ngroups: RULES", "unreadable Some(Rules)"),
@@ -343,7 +392,7 @@ items:
             ("Secret", "data: {a.yml: 'ENC[a]'}", "unreadable None"),
             // These do.
             ("ConfigMap", "data: {a.yml: 'group: a', b.txt: 'a: b: c'}", "ConfigMap m"),
-            ("VMRule", "spec: {groups: RULES}", "VMRule m"),
+            ("Rule", "spec: {groups: RULES}", "Rule m"),
         ] {
             let text = format!("apiVersion: v1\nkind: {kind}\nmetadata: {{name: m}}\n{rest}")
                 .replace("RULES", rules);
@@ -371,6 +420,10 @@ items:
         let found: Vec<_> =
             read(&[folder.path().into()])?.into_iter().filter_map(|file| file.below).collect();
         assert_eq!(found, ["a/c.JSON", "b.yml"].map(PathBuf::from));
+
+        let skipped = read_input(&[folder.path().into()])?.skipped;
+        let names: Vec<_> = skipped.iter().filter_map(|file| file.path.file_name()).collect();
+        assert_eq!(names, [".e.yml", "README.md"]);
         Ok(())
     }
 }

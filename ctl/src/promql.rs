@@ -5,38 +5,45 @@
 //! both sides.
 
 mod expand;
+mod sources;
 mod test;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use reqwest::header::{HeaderName, HeaderValue};
-use serde::{Deserialize, Serialize};
+use saturn_dashboards::QueryWindow;
+use serde::Serialize;
 use serde_json::Value;
 
 use crate::api::{ApiClient, TenantArg, parse_header};
+use crate::terminal::escape;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::{Output, print_error};
 use crate::time::{self, DefaultRange, RangeArgs};
 use expand::ExpandArgs;
+use sources::QuerySources;
 use test::TestArgs;
 
 /// Largest relative difference of two values that count as equal.
 const TOLERANCE: f64 = 0.00001;
+const DEFAULT_STEP: Duration = Duration::from_secs(10);
+/// The most steps that Prometheus accepts.
+const STEPS_MAX: i64 = 11_000;
 /// The default range ends two minutes ago, because the newest samples may not have reached both servers.
 const DEFAULT_RANGE: DefaultRange =
     DefaultRange { length: Duration::from_secs(600), age: Duration::from_secs(120) };
 
 #[derive(Subcommand)]
 pub(crate) enum PromqlCommand {
-    /// Run a list of queries on two servers and compare the results. By default, covers the 10 minutes that
+    /// Run queries on two servers and compare the results. By default, covers the 10 minutes that
     /// ended 2 minutes ago.
     #[command(after_help = "\
 Labels and timestamps must be equal. Values may differ by a relative error of 0.00001.
+Without --queries, --rules or --dashboards, the queries of the tenant's rules and dashboards are compared.
 
-Example:
+Examples:
+  saturnctl promql diff --reference http://prometheus:9090 --last 1y
   saturnctl promql diff --reference http://prometheus:9090 \\
     --queries queries.json --ignore-label replica --last 1h")]
     Diff(DiffArgs),
@@ -60,28 +67,18 @@ pub(crate) struct DiffArgs {
     /// HTTP address of the server to test. Defaults to the node at --address, with your credentials.
     #[arg(long, value_name = "URL")]
     test: Option<String>,
-    /// JSON file with a list of queries: [{"expr": "up"}, {"expr": "sum(", "fail": true}].
-    #[arg(long, value_name = "FILE")]
-    queries: PathBuf,
+    #[command(flatten)]
+    sources: QuerySources,
     /// Label to ignore in both results, such as replica. Repeatable.
     #[arg(long = "ignore-label", value_name = "NAME")]
     ignored_labels: Vec<String>,
     #[command(flatten)]
     range: RangeArgs,
-    /// Query resolution step: 15s, 1m, or a number of seconds.
-    #[arg(long, value_name = "DURATION", value_parser = time::step, default_value = "10s")]
-    step: Duration,
+    /// Query resolution step: 15s, 1m, or a number of seconds. Defaults to 10s, or more for a long range.
+    #[arg(long, value_name = "DURATION", value_parser = time::step)]
+    step: Option<Duration>,
     #[command(flatten)]
     tenant: TenantArg,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename = "Query")]
-struct DiffQuery {
-    expr: String,
-    /// Whether the query is invalid and must be rejected.
-    #[serde(default)]
-    fail: bool,
 }
 
 /// The comparison of the two results of one query.
@@ -89,6 +86,9 @@ struct DiffQuery {
 #[serde(rename = "Verdict")]
 struct Comparison {
     expr: String,
+    /// The rule or dashboard that has the query.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    source: Option<String>,
     /// The first difference, or `None` if the results agree.
     difference: Option<String>,
     /// Whether both results are empty, which proves little.
@@ -104,25 +104,32 @@ pub(crate) async fn run(api: &ApiClient, command: &PromqlCommand, output: Output
 }
 
 async fn diff(api: &ApiClient, args: &DiffArgs, output: Output) -> anyhow::Result<Exit> {
-    let queries: Vec<DiffQuery> = saturn_formats::json::from_str(&crate::read(&args.queries)?)
-        .with_context(|| format!("{} is not a JSON list of queries", args.queries.display()))?;
     let reference = ApiClient::foreign(&args.reference, &args.reference_header)?;
     let other = args.test.as_ref().map(|address| ApiClient::foreign(address, &[])).transpose()?;
     let test = other.as_ref().unwrap_or(api);
     let (start, end) = args.range.bounds_ms(&DEFAULT_RANGE)?;
+    let step = args.step.unwrap_or_else(|| default_step(start, end));
     // Align the range, because VictoriaMetrics and Mimir move result timestamps to multiples of the step.
-    let past_step = if args.range.is_relative() { start.rem_euclid(time::millis(args.step)) } else { 0 };
+    let past_step = if args.range.is_relative() { start.rem_euclid(time::millis(step)) } else { 0 };
     let (start, end) = (start - past_step, end - past_step);
+
+    let window = QueryWindow { range_ms: end - start, step_ms: time::millis(step) };
+    let queries = args.sources.read(api, args.tenant.name(), window).await?;
     let mut comparisons = Vec::new();
     for query in queries {
-        let form = [
-            ("query", query.expr.clone()),
-            ("start", time::unix_seconds(start)),
-            ("end", time::unix_seconds(end)),
-            ("step", args.step.as_secs_f64().to_string()),
-        ];
-        let expected = reference.query("/api/v1/query_range", None, &form).await;
-        let got = test.query("/api/v1/query_range", args.tenant.name(), &form).await;
+        let form = |expr: &str| {
+            [
+                ("query", expr.to_owned()),
+                ("start", time::unix_seconds(start)),
+                ("end", time::unix_seconds(end)),
+                ("step", step.as_secs_f64().to_string()),
+            ]
+        };
+        let reference_expr = query.reference_expr.as_ref().unwrap_or(&query.expr);
+        let expected = reference.query("/api/v1/query_range", None, &form(reference_expr)).await;
+        let got = test.query("/api/v1/query_range", args.tenant.name(), &form(&query.expr)).await;
+
+        let ignored_labels = [&args.ignored_labels[..], &query.ignored_labels].concat();
         let empty = [&expected, &got]
             .iter()
             .all(|response| response.as_ref().is_ok_and(|response| response.data["result"][0].is_null()));
@@ -131,14 +138,14 @@ async fn diff(api: &ApiClient, args: &DiffArgs, output: Output) -> anyhow::Resul
                 Some("the query succeeds on both servers, but is expected to fail".to_owned())
             }
             (Ok(expected), Ok(got)) => {
-                compare(&expected.data["result"], &got.data["result"], &args.ignored_labels)
+                compare(&expected.data["result"], &got.data["result"], &ignored_labels)
             }
             (Err(_), Err(_)) if query.fail => None,
             (Err(e), Err(_)) => Some(format!("the query fails on both servers: {e:#}")),
             (Err(e), Ok(_)) => Some(format!("the query fails only on the reference: {e:#}")),
             (Ok(_), Err(e)) => Some(format!("the query fails only on the tested server: {e:#}")),
         };
-        comparisons.push(Comparison { expr: query.expr, difference, empty });
+        comparisons.push(Comparison { expr: query.expr, source: query.source, difference, empty });
     }
     output.print(&comparisons, |comparisons| describe(comparisons))?;
     if comparisons.iter().any(|comparison| comparison.difference.is_some()) {
@@ -153,13 +160,30 @@ async fn diff(api: &ApiClient, args: &DiffArgs, output: Output) -> anyhow::Resul
     Ok(Exit::Success)
 }
 
+fn default_step(start_ms: i64, end_ms: i64) -> Duration {
+    if (end_ms - start_ms) / time::millis(DEFAULT_STEP) <= STEPS_MAX {
+        return DEFAULT_STEP;
+    }
+    time::default_step((start_ms, end_ms))
+}
+
+impl Comparison {
+    fn title(&self) -> String {
+        match &self.source {
+            Some(source) => escape::line(&format!("{source}: {}", self.expr)),
+            None => self.expr.clone(),
+        }
+    }
+}
+
 fn describe(comparisons: &[Comparison]) -> String {
-    let differing =
-        comparisons.iter().filter_map(|comparison| Some((&comparison.expr, comparison.difference.as_ref()?)));
+    let differing = comparisons
+        .iter()
+        .filter_map(|comparison| Some((comparison.title(), comparison.difference.as_ref()?)));
     let lines: Vec<String> =
         differing.map(|(expr, difference)| format!("DIFFERS  {expr}\n         {difference}\n")).collect();
     let empty = comparisons.iter().filter(|comparison| comparison.empty && comparison.difference.is_none());
-    let empty: Vec<String> = empty.map(|comparison| format!("EMPTY    {}\n", comparison.expr)).collect();
+    let empty: Vec<String> = empty.map(|comparison| format!("EMPTY    {}\n", comparison.title())).collect();
     let agreeing = comparisons.len() - lines.len() - empty.len();
     let rest =
         if empty.is_empty() { String::new() } else { format!(", and {} returned no data", empty.len()) };
@@ -248,6 +272,15 @@ fn same_value(expected: f64, got: f64) -> bool {
 mod tests {
     use super::*;
     use serde_json::json;
+
+    #[test]
+    fn the_default_step_grows_only_where_servers_would_reject_it() {
+        const DAY_MS: i64 = 86_400_000;
+        assert_eq!(default_step(0, DAY_MS), DEFAULT_STEP);
+        for days in [2, 365, 3650] {
+            assert!(days * DAY_MS / time::millis(default_step(0, days * DAY_MS)) <= STEPS_MAX);
+        }
+    }
 
     #[test]
     fn differences_are_reported() {

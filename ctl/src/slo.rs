@@ -108,7 +108,7 @@ fn read(paths: &[PathBuf]) -> anyhow::Result<Vec<Slo>> {
                     let root = text.read().with_context(|| document.origin.clone())?;
                     roots.push((document.origin, root));
                 }
-                _ => {}
+                _ => document.report_skipped(),
             }
         }
     }

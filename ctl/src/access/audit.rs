@@ -9,7 +9,7 @@ use saturn_proto::audit::{AuditChain, FILES_MAX};
 use serde::Serialize;
 
 use crate::terminal::exit::Exit;
-use crate::terminal::output::Output;
+use crate::terminal::output::{Output, print_stderr};
 use crate::terminal::table::pluralize;
 
 #[derive(Subcommand)]
@@ -56,8 +56,12 @@ fn verify(dir: &Path, mut expected: Option<&str>) -> anyhow::Result<AuditReport>
     let log_dir = if inner.is_dir() { &inner } else { dir };
     let entries = fs::read_dir(log_dir).with_context(|| format!("cannot read {}", log_dir.display()))?;
     let files: std::io::Result<Vec<PathBuf>> = entries.map(|entry| Ok(entry?.path())).collect();
-    let mut files = files?;
-    files.retain(|file| file.extension().is_some_and(|end| end == "jsonl"));
+    let is_log = |file: &PathBuf| file.extension().is_some_and(|end| end == "jsonl");
+    let (mut files, others): (Vec<_>, Vec<_>) = files?.into_iter().partition(is_log);
+    for other in others {
+        print_stderr(&format!("skipped {}: not a .jsonl file\n", other.display()));
+    }
+
     // The files are named by month, so this sorts them by time.
     files.sort();
     ensure!(

@@ -7,13 +7,15 @@
 mod backfill;
 pub(crate) mod files;
 pub(crate) mod live;
+pub(crate) mod options;
+pub(crate) mod other_writers;
 mod test;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use saturn_ruler::rules::{LintWarning, RuleGroup, RuleLinter};
+use saturn_ruler::rules::{LintWarning, RuleGroup, RuleLinter, unset_external_labels};
 use serde::Serialize;
 
 use crate::api::ApiClient;
@@ -22,6 +24,7 @@ use crate::terminal::output::{self, Output};
 use crate::terminal::table::pluralize;
 use crate::time;
 use files::{CheckedRuleFile, load};
+use options::GroupOptions;
 use test::TestArgs;
 
 #[derive(Subcommand)]
@@ -44,6 +47,7 @@ Warns about:
   - a metric name with colons that is nearly the name of a recording rule
   - rate() and similar functions over less than two scrape intervals
   - predict_linear() over a range shorter than half of the prediction time
+  - a template that reads an external label which is not set
 
 Pass all rule files at once, so that all recording rule names are known.
 Exits with code 3 if there are warnings.")]
@@ -61,9 +65,19 @@ Example:
 
 #[derive(Args)]
 pub(crate) struct RuleFiles {
-    /// Rule file, PrometheusRule manifest, folder, or - for standard input.
+    /// Rule file, PrometheusRule or VMRule manifest, folder, or - for standard input.
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
+    #[command(flatten)]
+    options: GroupOptions,
+}
+
+impl RuleFiles {
+    fn load(&self) -> anyhow::Result<Vec<CheckedRuleFile>> {
+        let mut files = load(&self.files)?;
+        self.options.apply(&mut files);
+        Ok(files)
+    }
 }
 
 #[derive(Args)]
@@ -86,7 +100,11 @@ pub(crate) async fn run(api: &ApiClient, command: &RulesCommand, output: Output)
 }
 
 fn check(args: &RuleFiles, output: Output) -> anyhow::Result<Exit> {
-    let files = load(&args.files)?;
+    let files = args.load()?;
+    for warning in files.iter().flat_map(external_label_warnings) {
+        output::print_stderr(&warning);
+    }
+
     output.print(&files, |files| files.iter().map(describe).collect())?;
     Ok(report_errors(&files))
 }
@@ -104,17 +122,33 @@ fn report_errors(files: &[CheckedRuleFile]) -> Exit {
 
 /// Formats errors as `FILE:LINE:COLUMN: text`, which editors and CI understand.
 pub(crate) fn describe(checked: &CheckedRuleFile) -> String {
-    let CheckedRuleFile { file, groups, rules, mistakes, ignored_from_line, .. } = checked;
+    let CheckedRuleFile { file, groups, rules, mistakes, .. } = checked;
     if !mistakes.is_empty() {
         return mistakes.iter().map(|error| format!("{file}:{}: {}\n", error.at, error.text)).collect();
     }
-    let ignored = ignored_from_line.map(|line| {
-        format!(
-            "{file}:{line}: warning: the YAML document that starts here is not a rule file, and is ignored\n"
-        )
-    });
     let summary = format!("{file}: {} in {}\n", pluralize(rules, "rule"), pluralize(groups.len(), "group"));
-    ignored.into_iter().chain([summary]).collect()
+    ignored_documents(checked).into_iter().chain([summary]).collect()
+}
+
+fn ignored_documents(checked: &CheckedRuleFile) -> Option<String> {
+    let line = checked.ignored_from_line?;
+    let file = &checked.file;
+    Some(format!(
+        "{file}:{line}: warning: the YAML document that starts here is not a rule file, and is ignored\n"
+    ))
+}
+
+fn external_label_warnings(checked: &CheckedRuleFile) -> impl Iterator<Item = String> {
+    let warnings = groups_of(checked).flat_map(unset_external_labels);
+    warnings.map(|warning| format!("{}:{}: warning: {}\n", checked.file, warning.at, warning.text))
+}
+
+/// The lines to print about a file whose groups are stored.
+pub(crate) fn load_warnings(checked: &CheckedRuleFile) -> String {
+    let empty = groups_of(checked).filter(|group| group.rules.is_empty());
+    let empty =
+        empty.map(|group| format!("skipped {}: the group {:?} has no rules\n", checked.file, group.name));
+    ignored_documents(checked).into_iter().chain(empty).chain(external_label_warnings(checked)).collect()
 }
 
 fn groups_of(file: &CheckedRuleFile) -> impl Iterator<Item = &RuleGroup> + Clone {
@@ -122,12 +156,14 @@ fn groups_of(file: &CheckedRuleFile) -> impl Iterator<Item = &RuleGroup> + Clone
 }
 
 fn lint(args: &LintArgs, output: Output) -> anyhow::Result<Exit> {
-    let files = load(&args.files.files)?;
+    let files = args.files.load()?;
     if files.iter().any(|file| !file.mistakes.is_empty()) {
         let invalid = files.iter().filter(|file| !file.mistakes.is_empty());
         output::print_stderr(&invalid.map(describe).collect::<String>());
         return Ok(report_errors(&files));
     }
+    output::print_stderr(&files.iter().filter_map(ignored_documents).collect::<String>());
+
     let interval_ms = i64::try_from(args.interval.as_millis()).unwrap_or(i64::MAX / 8);
     let linter = RuleLinter::new(files.iter().flat_map(groups_of), interval_ms);
     let found: Vec<LintReport<'_>> = files

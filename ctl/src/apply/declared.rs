@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 use saturn_aggregation::read_aggregation_rules;
@@ -15,7 +16,7 @@ use super::inventory::Object;
 use super::settings::{ClusterSettings, KeySettings, TenantSettings, check_setting};
 use super::tenant_folders;
 use crate::alerting::alerts::files::ConfigBundle;
-use crate::alerting::rules::{self, files::CheckedRuleFile};
+use crate::alerting::rules::{self, files::CheckedRuleFile, options::GroupOptions};
 use crate::dashboard::files::DashboardFile;
 use crate::documents::{self, Content, Document, Input, InputFile, Unreadable};
 use crate::slo;
@@ -37,10 +38,14 @@ pub(crate) struct Declared {
     pub(super) objects: BTreeMap<Object, Declaration>,
     /// The keys by name. Their files are read later, so that they need not exist for a check.
     pub(super) keys: BTreeMap<String, KeySettings>,
-    /// Descriptions of the documents for other programs.
+    /// Descriptions of the files and documents for other programs.
     pub(crate) skipped: Vec<String>,
     /// The errors of the input that may be for other programs. It may also declare objects, so nothing is pruned.
     pub(super) unreadable: Vec<String>,
+    /// Lines to print about the rule groups.
+    pub(super) rule_warnings: String,
+    /// The names of the template files that Alertmanager configurations refer to.
+    templates: Vec<String>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -48,6 +53,7 @@ pub(super) struct ReadOptions<'a> {
     /// The tenant that the command names. It overrides a tenant's folder that an argument leads into.
     pub(super) tenant: Option<&'a str>,
     pub(super) skips_unreadable: bool,
+    pub(super) groups: Option<&'a GroupOptions>,
 }
 
 /// The documents of one tenant whose names depend on each other.
@@ -103,12 +109,27 @@ impl Declared {
             }
         }
 
-        errors.extend(
-            tenants.into_iter().filter_map(|(tenant, files)| declared.add_tenant(&tenant, files).err()),
-        );
+        for (tenant, mut files) in tenants {
+            if let Some(groups) = options.groups {
+                groups.apply(&mut files.rules);
+            }
+            errors.extend(declared.add_tenant(&tenant, files).err());
+        }
+        for file in &input.skipped {
+            if !declared.refers_to(&file.path) {
+                declared.skipped.push(file.to_string());
+            }
+        }
+
         let errors: Vec<String> = errors.iter().map(|error| format!("{error:#}")).collect();
         ensure!(errors.is_empty(), "nothing was changed, because of these errors:\n{}", errors.join("\n"));
         Ok(declared)
+    }
+
+    /// Whether a file is a template or holds a key.
+    fn refers_to(&self, path: &Path) -> bool {
+        self.templates.iter().any(|name| path.ends_with(name))
+            || self.keys.values().any(|key| key.file.canonicalize().ok() == path.canonicalize().ok())
     }
 
     fn add(
@@ -132,6 +153,7 @@ impl Declared {
             Content::Slo(root) => files.slos.push((origin, root)),
             Content::Alertmanager(text, templates) => {
                 let (_, mut bundle) = ConfigBundle::new((&origin, &file.path), text.padded(), templates)?;
+                self.templates.extend(bundle.template_files.keys().cloned());
                 // Its position in the file is no change.
                 bundle.alertmanager_config = bundle.alertmanager_config.trim_start_matches('\n').to_owned();
                 let text = serde_saphyr::to_string(&bundle)?;
@@ -182,6 +204,7 @@ impl Declared {
         ensure!(errors.is_empty(), "{}", errors.trim_end());
         rules::files::resolve_collisions(&mut rules)?;
         for file in rules {
+            self.rule_warnings += &rules::load_warnings(&file);
             for named in file.groups.into_iter().filter(|named| !named.group.rules.is_empty()) {
                 let declaration = Declaration { origin: file.file.clone(), text: named.group.to_yaml() };
                 self.insert(

@@ -64,7 +64,7 @@ pub(super) fn load(paths: &[PathBuf]) -> anyhow::Result<Vec<DashboardFile>> {
                 }
                 Content::Unknown(_) if is_json => bail!(not_a_dashboard(&file)),
                 _ if file.below.is_none() && document.manifest.is_none() => bail!(not_a_dashboard(&file)),
-                _ => {}
+                _ => document.report_skipped(),
             }
         }
     }

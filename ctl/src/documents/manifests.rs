@@ -1,5 +1,5 @@
-//! Finds the documents in Kubernetes manifests: PrometheusRule objects, SLOs, the entries of ConfigMaps and Secrets,
-//! and lists of those.
+//! Finds the documents in Kubernetes manifests: PrometheusRule and VMRule objects, SLOs, the entries of ConfigMaps
+//! and Secrets, and lists of those.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use saturn_ruler::slo::is_slo_document;
 
 use super::unreadable::Unreadable;
 use super::yaml::{entries, get, items, text_at};
-use super::{Content, Document, has_known_extension, parse};
+use super::{Content, Document, OTHER_EXTENSION, has_known_extension, parse};
 
 pub(super) fn is_manifest(root: &Node) -> bool {
     get(root, "apiVersion").is_some() && get(root, "kind").is_some()
@@ -45,10 +45,10 @@ fn unwrap_content(origin: &str, kind: &str, name: String, manifest: &Node) -> Ve
         "ConfigMap" | "Secret" => unwrap_entries(origin, &name, files(kind, manifest)),
         _ => Vec::new(),
     };
-    if !found.is_empty() {
+    if found.iter().any(|document| !matches!(document.content, Content::Foreign(_))) {
         return found;
     }
-    let content = match get(manifest, "spec").filter(|_| kind == "PrometheusRule") {
+    let content = match get(manifest, "spec").filter(|_| matches!(kind, "PrometheusRule" | "VMRule")) {
         Some(spec) => Content::Rules(spec.clone(), None),
         None if is_slo_document(manifest) => Content::Slo(manifest.clone()),
         None => match Unreadable::of_resource(kind, manifest) {
@@ -132,7 +132,9 @@ fn unwrap_entries(origin: &str, manifest: &str, files: Vec<Entry>) -> Vec<Docume
         }
     }
 
-    for Entry { name, text } in files.into_iter().filter(Entry::may_hold_documents) {
+    let (files, others): (Vec<_>, Vec<_>) = files.into_iter().partition(Entry::may_hold_documents);
+    let foreign = || Content::Foreign("not rules, SLOs, a dashboard or alertmanager.yml".into());
+    for Entry { name, text } in files {
         let stem = name.rsplit_once('.').map_or(&name[..], |(stem, _)| stem);
         let origin = format!("{origin}[{manifest}:{name}]");
         let found = match text {
@@ -151,11 +153,22 @@ fn unwrap_entries(origin: &str, manifest: &str, files: Vec<Entry>) -> Vec<Docume
                 | Content::Unreadable(_)) => content,
                 Content::Unknown(text) => match Unreadable::of_entry(&name, &text) {
                     Some(mistake) => Content::Unreadable(mistake),
-                    None => continue,
+                    None => foreign(),
                 },
-                _ => continue,
+                _ => foreign(),
             };
             documents.push(Document { manifest: Some(format!("{manifest}/{stem}")), content, ..document });
+        }
+    }
+
+    let uses_templates = documents.iter().any(|one| matches!(one.content, Content::Alertmanager(..)));
+    for Entry { name, .. } in others {
+        if !uses_templates || templates.iter().all(|(template, _)| *template != name) {
+            documents.push(Document {
+                origin: format!("{origin}[{manifest}:{name}]"),
+                manifest: Some(manifest.to_owned()),
+                content: Content::Foreign(OTHER_EXTENSION.into()),
+            });
         }
     }
     documents

@@ -7,8 +7,9 @@ use saturn_formats::yaml::documents::{DocumentText, entries, format, get, text_a
 use saturn_formats::yaml::tree::{Node, Value};
 
 /// The kinds of manifests that are read, and the keys of their content.
-const MANIFESTS: [(&str, &[&str]); 4] = [
+const MANIFESTS: [(&str, &[&str]); 5] = [
     ("PrometheusRule", &["spec"]),
+    ("VMRule", &["spec"]),
     ("ConfigMap", &["data", "stringData"]),
     ("Secret", &["data", "stringData"]),
     ("List", &["items"]),
@@ -153,6 +154,11 @@ impl Unreadable {
         }
 
         let (known, keys) = MANIFESTS.into_iter().find(|(known, _)| resembles(kind, known))?;
+        // Other programs have kinds such as Rule.
+        if known == "VMRule" && !kind.to_lowercase().starts_with("vm") {
+            return None;
+        }
+
         let is_collection = |node: &Node| !matches!(node.value, Value::Scalar { .. });
         let has_content = keys.iter().any(|key| get(manifest, key).is_some_and(is_collection));
         // Entries have an extension, unlike the keys that hold anchors.

@@ -98,7 +98,12 @@ async fn apply_declarations(
         let prune = if release.prune { Prune::All } else { Prune::Nothing };
         let api = connect()?;
         allow_rule_sources(&api, release).await?;
-        let rejections = apply(&api, &Declared::read(&input)?, &release.inventory("values"), prune).await?;
+
+        let declared = Declared::read(&input)?;
+        for what in &declared.skipped {
+            print_stderr(&format!("skipped {what}\n"));
+        }
+        let rejections = apply(&api, &declared, &release.inventory("values"), prune).await?;
         ensure!(rejections.is_empty(), "{}", rejections.join("; "));
         *applied = Some(hasher.finish());
     }

@@ -75,6 +75,9 @@ pub(super) struct RuleSync {
     pub(super) tenant: String,
     /// Other tenants by Kubernetes namespace.
     pub(super) namespace_tenants: BTreeMap<String, String>,
+    /// Keys for all rule groups that do not set them. Kubernetes removes Saturn's keys from a PrometheusRule.
+    #[serde(default)]
+    pub(super) group_defaults: BTreeMap<String, serde_json::Value>,
 }
 
 #[derive(Deserialize)]

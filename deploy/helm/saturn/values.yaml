@@ -198,6 +198,8 @@ monitoring:
     selector: ""
     # -- Other tenants by Kubernetes namespace: {shop: payments}.
     namespaceTenants: {}
+    # -- Keys for all rule groups that do not set them: {shadow: true, external_labels: {site: eu}}.
+    groupDefaults: {}
   dashboards:
     # -- Syncs the Grafana dashboards in ConfigMaps into the same tenants as the rules of their namespaces.
     enabled: false

@@ -51,6 +51,7 @@ impl Alerting {
 /// The routes that list rules, alerts and silences.
 fn read_routes() -> Router<Arc<Alerting>> {
     let mut routes = Router::new()
+        .route("/am/api/v1/status/buildinfo", get(alertmanager::build_info))
         .route("/api/v1/rules", get(rules::rules))
         .route("/api/v1/alerts", get(rules::alerts))
         .route("/api/v1/alerts/history", get(history::history))

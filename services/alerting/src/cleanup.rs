@@ -167,15 +167,19 @@ impl Cleanup {
         let state = Arc::clone(&self.group.progress.lock().state);
         for (rule, state) in self.group.rules.rules.iter().zip(&state.rules) {
             let ended = state.all_alerts().filter(|alert| !continued.contains(&alert.labels));
-            alerts.extend(
-                ended.filter_map(|alert| OutgoingAlert::of(rule, alert, ended_at, self.context.server())),
-            );
+            alerts.extend(ended.filter_map(|alert| {
+                OutgoingAlert::of(&self.group.rules, rule, alert, ended_at, self.context.server())
+            }));
         }
         self.context.notifier.send(&self.group.name, &alerts, false).await
     }
 
     async fn end_series(&self, related: &[FoundRule]) -> Result<(), AlertingError> {
-        let offset_ms = self.group.rules.query_offset_ms.unwrap_or(0);
+        if self.group.rules.is_shadow {
+            return Ok(());
+        }
+
+        let offset_ms = self.group.rules.offset_ms().unwrap_or(0);
         let GroupProgress { state, cursor, .. } = self.group.progress.lock().clone();
         let mut markers = state.stale_markers(TimestampMs(self.ended_at().0 - offset_ms));
         let continued: BTreeSet<Labels> =

@@ -302,6 +302,7 @@ impl Evaluator {
         let end = |change: &AlertChange| {
             let alert = before.rules[change.rule].alerts.get(&change.labels)?;
             OutgoingAlert::of(
+                &self.group.rules,
                 &self.group.rules.rules[change.rule],
                 alert,
                 changes.eval_time,
@@ -365,7 +366,9 @@ impl Evaluator {
                     }
                 }
                 EvaluationStep::Write(samples) => {
-                    unwritten.push((rule, samples.to_vec()));
+                    if !self.group.rules.is_shadow {
+                        unwritten.push((rule, samples.to_vec()));
+                    }
                     evaluation.complete_write(Ok(()));
                 }
                 EvaluationStep::Done => break,
@@ -417,7 +420,7 @@ impl Evaluator {
         if changes.is_empty() && !is_due {
             return Ok(stored);
         }
-        let events = changes.alerts.iter().filter_map(|change| event(change, at));
+        let events = changes.alerts.iter().filter_map(|change| event(&self.group.rules, change, at));
         let events: Vec<StoreEntry> = events.map(|event| event_entry(self.tenant(), &event)).collect();
         let has_events = !events.is_empty();
         if has_events {
@@ -447,6 +450,11 @@ impl Evaluator {
         is_late: bool,
         is_down: bool,
     ) -> Result<(), AlertingError> {
+        if self.group.rules.is_shadow {
+            self.group.progress.lock().is_sent = true;
+            return Ok(());
+        }
+
         let (context, state) = (&self.context, self.state());
         let (mut alerts, unhealthy) = {
             let status = self.status.lock();
@@ -500,7 +508,7 @@ fn is_incomplete(state: &GroupState) -> bool {
 }
 
 /// The history event for a change of an alert.
-fn event(change: &AlertChange, at: TimestampMs) -> Option<Event> {
+fn event(group: &RuleGroup, change: &AlertChange, at: TimestampMs) -> Option<Event> {
     let kind = match (change.before, change.after.as_ref().map(|alert| alert.state)) {
         (Some(AlertState::Firing { .. }), Some(AlertState::Firing { .. }))
         | (Some(AlertState::Resolved { .. }), None) => {
@@ -512,7 +520,8 @@ fn event(change: &AlertChange, at: TimestampMs) -> Option<Event> {
         (_, None) => EventKind::Cleared,
     };
     let pairs = change.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let detail = change.after.as_ref().map(|alert| format!("value {}", format_value(alert.value)));
+    let mode = if group.is_shadow { ", in shadow mode" } else { "" };
+    let detail = change.after.as_ref().map(|alert| format!("value {}{mode}", format_value(alert.value)));
     let (labels, by) = (pairs.collect::<BTreeMap<_, _>>(), String::new());
     Some(Event { at, kind, labels, by, detail: detail.unwrap_or_default() })
 }

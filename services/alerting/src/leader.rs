@@ -450,6 +450,11 @@ impl ShardLeader {
         let state: StateEntries =
             state.into_iter().filter_map(|(key, text)| Some((key, text?.into_bytes()))).collect();
         self.start_group(stored, &state);
+
+        if let Some((old, group)) = old.zip(group) {
+            let tenant = old.tenant().clone();
+            self.evaluation.pool.run(&tenant, async move { old.end_relabeled_alerts(&group).await }).await;
+        }
         Ok(())
     }
 

@@ -36,6 +36,7 @@ pub(crate) struct AlertingMetrics {
     busy: Gauge<f64, AtomicU64>,
     quarantined: Family<TenantLabel, Gauge>,
     recovering: Family<TenantLabel, Gauge>,
+    shadow: Family<TenantLabel, Gauge>,
     failing_backfills: Family<TenantLabel, Gauge>,
 }
 
@@ -71,6 +72,7 @@ impl AlertingMetrics {
             busy: Gauge::default(),
             quarantined: Family::default(),
             recovering: Family::default(),
+            shadow: Family::default(),
             failing_backfills: Family::default(),
         };
         let mut register = |name: &str, help: &str, counter: &Family<TenantLabel, Counter>| {
@@ -105,6 +107,8 @@ impl AlertingMetrics {
         let help =
             "Rule groups that wait for an outage to end, or for the samples that clients buffered during it";
         registry.register("saturn_rule_groups_recovering", help, metrics.recovering.clone());
+        let help = "Rule groups in shadow mode, which record no series and send no alerts";
+        registry.register("saturn_rule_groups_shadow", help, metrics.shadow.clone());
         let help = "SLOs whose history cannot be backfilled";
         registry.register("saturn_slo_backfills_failing", help, metrics.failing_backfills.clone());
         metrics
@@ -140,6 +144,10 @@ impl AlertingMetrics {
     ) {
         set_counts(&self.quarantined, quarantined);
         set_counts(&self.recovering, recovering);
+    }
+
+    pub(crate) fn set_shadow_groups(&self, counts: &BTreeMap<TenantId, i64>) {
+        set_counts(&self.shadow, counts);
     }
 
     pub(crate) fn set_failing_backfills(&self, counts: &BTreeMap<TenantId, i64>) {

@@ -91,7 +91,7 @@ impl RuleIndex {
         let (group, number) = (Arc::new(group), self.registrations.fetch_add(1, Ordering::Relaxed));
         let mut keys = Vec::new();
         for (index, rule) in group.rules.rules.iter().enumerate() {
-            let own = group.rules.related_keys(rule).into_iter().chain(rule.output_keys());
+            let own = group.rules.related_keys(rule).into_iter().chain(group.rules.output_keys(rule));
             keys.extend(own.map(|key| (key, number, index)));
         }
         let entries = keys.iter().map(|key| (*key, Arc::clone(&group)));
@@ -143,6 +143,7 @@ impl IndexedGroup {
                 name: rule.name.clone(),
                 query: rule.query.clone(),
                 labels: labels.collect(),
+                external_labels: self.rules.external_labels.clone(),
                 interval_ms,
             }
         });

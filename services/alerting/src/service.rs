@@ -263,6 +263,9 @@ impl Alerting {
             metrics.set_lags(&self.led_shards.lags_ms(self.now()));
             let quarantined = self.led_shards.count_groups(|group| group.quarantine_reason().is_some());
             metrics.set_group_counts(&quarantined, &self.led_shards.count_groups(Evaluator::is_recovering));
+            metrics.set_shadow_groups(
+                &self.led_shards.count_groups(|evaluator| evaluator.group.rules.is_shadow),
+            );
             metrics.set_failing_backfills(&self.led_shards.count_groups(Evaluator::is_backfill_failing));
             self.led_shards.all().iter().for_each(|leader| leader.unload_empty_tenant_stores());
         }

@@ -3,6 +3,7 @@
 //! 1. [`unwrap`] takes the dashboard out of a file and validates it. The server stores the result.
 //! 2. [`convert`] turns any schema version into the current classic one, which the web UI renders. The server does
 //!    this on each read, so stored dashboards stay as they were written and benefit from later improvements.
+//!    It also converts MetricsQL to PromQL.
 //! 3. [`report`] lists the options of the converted dashboard that `supported-options.txt` lacks.
 //!
 //! [`queries_of`] lists the queries of a dashboard, and [`LinkTemplates`] builds the links from graphs to traces and logs.
@@ -13,6 +14,8 @@ mod envelope;
 mod json;
 mod legacy;
 mod links;
+mod metricsql;
+mod panel_queries;
 mod queries;
 mod readers;
 mod report;
@@ -27,6 +30,7 @@ use serde_json::Value;
 
 pub use envelope::{is_resource, unwrap};
 pub use links::{LINKS_BYTES_MAX, Link, LinkTemplates};
+pub use panel_queries::{PanelQuery, QueryWindow, panel_queries};
 pub use readers::{DashboardQuery, VARIABLE, queries_of};
 pub use report::{Issue, Report, report};
 
@@ -53,6 +57,7 @@ pub fn convert(mut dashboard: Value) -> Result<Value, InvalidDashboard> {
     rows::remove_repeated_copies(&mut dashboard);
     shared_export::resolve(&mut dashboard, &mut allowance)?;
     legacy::migrate(&mut dashboard, &mut allowance)?;
+    metricsql::convert_queries(&mut dashboard, &mut allowance)?;
     assign_panel_ids(&mut dashboard);
     Ok(dashboard)
 }

@@ -3,6 +3,8 @@
 use saturn_model::work;
 use serde_json::Value;
 
+use crate::json::is_empty;
+
 /// Words in the names of other data sources. Old dashboards have only a name, and no type.
 const OTHER_SOURCES: [&str; 9] =
     ["loki", "influx", "elastic", "graphite", "postgres", "mysql", "tempo", "cloudwatch", "zabbix"];
@@ -19,6 +21,32 @@ pub(crate) fn other_source(source: &Value) -> Option<&str> {
     let kind = source["type"].as_str()?;
     let is_promql = PROMQL_SOURCES.iter().any(|word| kind.contains(word)) && !kind.contains("logs");
     (!is_promql && !matches!(kind, "" | "datasource" | "grafana") && !kind.starts_with('$')).then_some(kind)
+}
+
+/// The data source of a panel's query.
+pub(crate) fn source_of<'a>(target: &'a Value, of_panel: &'a Value) -> &'a Value {
+    if is_empty(&target["datasource"]) { of_panel } else { &target["datasource"] }
+}
+
+/// A variable at the start of a text.
+pub(crate) struct Reference<'a> {
+    pub(crate) name: &'a str,
+    /// The text after it.
+    pub(crate) rest: &'a str,
+}
+
+/// Reads `$name`, `${name:format}` or `[[name]]`.
+pub(crate) fn variable_at(text: &str) -> Option<Reference<'_>> {
+    let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
+    let (open, close) =
+        [("${", "}"), ("[[", "]]"), ("$", "")].into_iter().find(|(open, _)| text.starts_with(open))?;
+
+    let inner = &text[open.len()..];
+    let (name, mut rest) = inner.split_at(inner.find(|c| !is_word(c)).unwrap_or(inner.len()));
+    if !close.is_empty() {
+        rest = rest.trim_start_matches(|c| is_word(c) || c == ':').strip_prefix(close)?;
+    }
+    (!name.is_empty()).then_some(Reference { name, rest })
 }
 
 /// The parse error of a query that is invalid whatever values its variables have.

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::json::{is_empty, items, text};
-use crate::{queries, supported};
+use crate::{metricsql, queries, supported};
 
 const ISSUES_MAX: usize = 500;
 const LOCATIONS_MAX: usize = 10;
@@ -110,6 +110,17 @@ impl Reporter {
             self.add(format!("Only the first {PARSED_QUERIES_MAX} queries were checked."));
         } else if let Some(error) = queries::syntax_error(query) {
             self.add(format!("The query `{query:.300}` is not valid PromQL: {error:.300}"));
+        } else if let Some(feature) = metricsql::unsupported_feature(query) {
+            self.add(format!("The query `{query:.300}` is not valid PromQL: {feature:.80} is not supported"));
+        } else if query.contains("vmrange") && query.contains("histogram_") {
+            self.add("Histogram functions do not support the vmrange buckets of VictoriaMetrics.".into());
+        }
+    }
+
+    fn check_conversion(&mut self, target: &Value) {
+        if let Some(original) = metricsql::original_of(target) {
+            let query = text(&target["expr"]);
+            self.add(format!("The MetricsQL query `{original:.300}` was converted to `{query:.600}`."));
         }
     }
 
@@ -117,6 +128,13 @@ impl Reporter {
         self.enter(format!("Variable {:.80}", text(&variable["name"])));
         if variable["type"] != "query" || self.check_source(&variable["datasource"]) {
             self.check_options(&["variables"], "variable", variable);
+
+            let query = variable["query"].as_str().unwrap_or_else(|| text(&variable["query"]["query"]));
+            if let Some(query) =
+                query.trim().strip_prefix("query_result(").and_then(|rest| rest.strip_suffix(')'))
+            {
+                self.check_query(query);
+            }
         }
     }
 
@@ -129,6 +147,8 @@ impl Reporter {
             _ if !self.check_source(&annotation["datasource"]) => {}
             Some(query) if !query.is_empty() => {
                 self.check_query(query);
+                self.check_conversion(annotation);
+                self.check_conversion(&annotation["target"]);
                 self.check_options(&["annotations"], "annotation", annotation);
             }
             _ => {
@@ -146,9 +166,7 @@ impl Reporter {
         let has_queries = !matches!(kind, "row" | "text" | "alertlist" | "dashlist");
         let targets = items(&panel["targets"]).iter().filter(|target| has_queries && target["hide"] != true);
         for target in targets.clone() {
-            let source =
-                if is_empty(&target["datasource"]) { &panel["datasource"] } else { &target["datasource"] };
-            if self.check_source(source) {
+            if self.check_source(queries::source_of(target, &panel["datasource"])) {
                 self.check_target(target);
             }
         }
@@ -185,6 +203,7 @@ impl Reporter {
             "" => self.add("A query has no PromQL expression.".into()),
             query => {
                 self.check_query(query);
+                self.check_conversion(target);
                 self.check_options(&["queries"], "query", target);
             }
         }

@@ -200,10 +200,23 @@ fn the_report_names_each_option_that_is_not_in_the_list() {
 #[test]
 fn only_queries_that_are_invalid_for_all_variable_values_are_reported() {
     let errors = |query: &str| messages(&with_panel(json!({"type": "stat", "targets": [{"expr": query}]})));
-    for query in [r#"rate(a{b=~"\"[x]$c"}[$__rate_interval:${step}])"#, "topk($n, a[[[range]]])"] {
+    for query in [r#"rate(a{b=~"\"[x]$c"}[$__rate_interval:${step}])"#, "topk($n, rate(a[[[range]]]))"] {
         assert_eq!(errors(query), [""; 0]);
     }
-    assert!(errors(r#"sum(rate(a{b="$c"}[$d])) default 0"#)[0].contains("is not valid PromQL"));
+    assert!(errors(r#"sum(rate(a{b="$c"}[$d])) default b"#)[0].contains("is not valid PromQL"));
+    assert!(errors("running_sum(a) * $factor")[0].contains("the function running_sum is not supported"));
+}
+
+#[test]
+fn metricsql_is_converted_but_other_languages_are_not() {
+    let logs = json!({"expr": "rate({a='b'})", "datasource": {"type": "loki"}});
+    let dashboard = with_panel(json!({"type": "stat", "targets": [{"expr": "sum(a) or 0"}, logs]}));
+
+    assert_eq!(dashboard["panels"][0]["targets"][1]["expr"], logs["expr"]);
+    assert_eq!(
+        messages(&dashboard)[1..],
+        ["The MetricsQL query `sum(a) or 0` was converted to `sum(a) or vector(0)`."]
+    );
 }
 
 #[test]

@@ -49,14 +49,17 @@ pub use evaluation::{EvaluationStep, GroupEvaluation, RuleQueryResult, ServerCon
 pub use explain::{AlertCondition, Explanation};
 pub use fresh_query::{RecordedMetrics, RecordingDefinition, fresh_query};
 pub(crate) use group::to_yaml;
-pub use group::{AlertingOptions, Rule, RuleGroup, RuleKind, namespaces_to_yaml};
+pub use group::{
+    AlertRelabeling, AlertingOptions, InputFilter, Rule, RuleGroup, RuleKind, namespaces_to_yaml,
+};
 pub use handover::{RemovedRules, RuleKey, RuleSnapshot};
-pub use lint::{LintWarning, RuleLinter};
+pub use lint::{LintWarning, RuleLinter, unset_external_labels};
 pub use load::{RuleFile, parse_group, parse_rule_bytes, parse_rule_file, parse_rule_node};
 pub use provisional::ProvisionalState;
 pub use schedule::{CATCH_UP_MS_MAX, MissedEvaluations, Schedule};
 pub use sending::{
     ALERTS_PER_REQUEST_MAX, OutgoingAlert, SendOptions, alerts_to_send, firing_labels, has_alerts_to_send,
+    relabeled_alerts,
 };
 pub use state::{AlertChange, GroupChanges, GroupState, RuleHealth, RuleState, SeriesChange};
 pub use testing::{Explain, TestFailure, TestFile, TestReport, parse_test_file};

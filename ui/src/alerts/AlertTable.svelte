@@ -58,6 +58,7 @@
       const firingRows = alerts.map((alert) => toAlertRow(alert, data.events));
       // Pending alerts are reported only by the rules API.
       const pending = rules
+        .filter(({ shadow }) => !shadow)
         .flatMap(({ rules }) => rules)
         .flatMap(({ alerts = [] }) => alerts.filter(({ state }) => state === 'pending'));
       const pendingRows = pending.map(({ labels, annotations, activeAt }): AlertRow => {

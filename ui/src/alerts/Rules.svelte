@@ -11,7 +11,7 @@
   import { link } from '../router.svelte';
   import { hasScope } from '../session.svelte';
   import { ago, formatDuration, time } from '../time.svelte';
-  import { fetchRuleGroups, type RuleGroup } from './alerts';
+  import { fetchRuleGroups, type RuleGroup, selectorOf } from './alerts';
   import BackfillDialog from './BackfillDialog.svelte';
   import RuleEditor from './RuleEditor.svelte';
   import ExplainDialog from './ExplainDialog.svelte';
@@ -52,10 +52,19 @@
       </button>{/if}
   </div>
   {#each warnings as warning (warning)}<Notice kind="warn">{warning}</Notice>{/each}
+  {#if data.groups.some(({ shadow }) => shadow)}
+    <Notice kind="warn">
+      Groups in shadow mode record no series and send no alerts. To activate one, edit it and remove
+      <code>shadow: true</code>, or run <code>saturnctl rules activate --all</code>.
+    </Notice>
+  {/if}
   {#each filterGroups(data.groups) as group (`${group.file} ${group.name}`)}
     <section class="card">
       <header class="row spread">
-        <h2>{group.file} / {group.name} <span class="quiet">every {formatDuration(group.interval)}</span></h2>
+        <h2>
+          {group.file} / {group.name} <span class="quiet">every {formatDuration(group.interval)}</span>
+          {#if group.shadow}<span class="tag warn">shadow mode</span>{/if}
+        </h2>
         {#if GENERATED.has(group.file)}
           <a href={link(GENERATED.get(group.file)!)}>Generated</a>
         {:else if hasScope('rules')}
@@ -64,6 +73,17 @@
           </button>
         {/if}
       </header>
+      {#if group.externalLabels || group.inputFilter || group.alertRelabelConfigs}
+        <div class="row quiet options">
+          {#if group.externalLabels}<span>
+              External labels: <code>{selectorOf(group.externalLabels)}</code>
+            </span>{/if}
+          {#if group.inputFilter}<span>Input filter: <code>{group.inputFilter}</code></span>{/if}
+          {#if group.alertRelabelConfigs}<span>
+              Alert relabel rules: {group.alertRelabelConfigs.length}
+            </span>{/if}
+        </div>
+      {/if}
       <ScrollArea label="Rules">
         <table>
           <thead>
@@ -103,7 +123,7 @@
                       onclick={() => (explained = { group, rule: rule.name })}
                     >
                       Explain
-                    </button>{:else if hasScope('rules')}<button
+                    </button>{:else if hasScope('rules') && !group.shadow}<button
                       class="small"
                       onclick={() => (backfilled = group)}
                     >
@@ -132,6 +152,10 @@
 <style>
   header {
     padding: 10px;
+  }
+  .options {
+    padding: 0 10px 10px;
+    overflow-wrap: anywhere;
   }
   .query {
     min-width: 260px;

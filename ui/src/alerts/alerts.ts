@@ -59,6 +59,10 @@ export interface RuleGroup {
   file: string;
   interval: number;
   rules: Rule[];
+  shadow?: boolean;
+  externalLabels?: Labels;
+  inputFilter?: string;
+  alertRelabelConfigs?: unknown[];
 }
 
 export interface HistoryEvent {

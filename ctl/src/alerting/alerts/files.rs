@@ -45,12 +45,19 @@ impl ConfigFiles {
             document.check_readable(DocumentKind::Alertmanager)?;
         }
 
-        let in_manifest = documents.into_iter().find_map(|document| match document.content {
-            Content::Alertmanager(text, templates @ Some(_)) => {
-                Some((document.origin, text.padded(), templates))
+        let has_manifest =
+            documents.iter().any(|one| matches!(one.content, Content::Alertmanager(_, Some(_))));
+        let mut in_manifest = None;
+        for (index, document) in documents.into_iter().enumerate() {
+            match document.content {
+                Content::Alertmanager(text, templates @ Some(_)) if in_manifest.is_none() => {
+                    in_manifest = Some((document.origin, text.padded(), templates));
+                }
+                _ if index == 0 && !has_manifest => {}
+                _ => document.report_skipped(),
             }
-            _ => None,
-        });
+        }
+
         let (origin, text, templates) = match in_manifest {
             Some(found) => found,
             None => (file.name(), saturn_model::text::decode(&file.bytes)?.into_owned(), None),

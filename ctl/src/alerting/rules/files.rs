@@ -4,11 +4,16 @@ use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
 
 use anyhow::{bail, ensure};
+use reqwest::Method;
 use saturn_ruler::rules::{RuleFileError, RuleGroup, parse_rule_bytes, parse_rule_file, parse_rule_node};
 use serde::Serialize;
 
+use crate::api::ApiClient;
 use crate::documents::{self, Content, Document, DocumentKind, InputFile};
 use crate::terminal::output::print_stderr;
+
+/// The path of all groups of a tenant.
+pub(crate) const ALL_RULES: &str = "/config/v1/rules";
 
 /// The groups and errors of a rule file.
 #[derive(Debug, Serialize)]
@@ -106,20 +111,25 @@ pub(crate) fn load(paths: &[PathBuf]) -> anyhow::Result<Vec<CheckedRuleFile>> {
             let is_expected = file.below.is_none() && document.manifest.is_none();
             let ignored = document.content.text().zip(checked.last_mut().filter(|_| is_plain));
             if let Some((text, CheckedRuleFile { ignored_from_line, .. })) = ignored {
+                if ignored_from_line.is_some() {
+                    document.report_skipped();
+                }
                 ignored_from_line.get_or_insert(text.lines_before + 1);
             } else if is_expected || matches!(document.content, Content::Rules(..) | Content::Unknown(_)) {
                 add_document(&mut checked, &file, document);
+            } else {
+                document.report_skipped();
             }
         }
         if checked.is_empty() && file.below.is_none() {
             print_stderr(&format!(
-                "warning: {} has no PrometheusRule and no ConfigMap with rules\n",
+                "warning: {} has no PrometheusRule, VMRule or ConfigMap with rules\n",
                 file.name()
             ));
         }
         all.append(&mut checked);
     }
-    ensure!(!all.is_empty(), "no rules found: expected rule files or PrometheusRule manifests");
+    ensure!(!all.is_empty(), "no rules found: expected rule files, or PrometheusRule or VMRule manifests");
     Ok(all)
 }
 
@@ -161,6 +171,14 @@ pub(crate) fn resolve_collisions(files: &mut [CheckedRuleFile]) -> anyhow::Resul
         }
     }
     Ok(())
+}
+
+/// Fetches the groups of a tenant with their namespaces, except the generated ones.
+pub(crate) async fn stored_groups(
+    api: &ApiClient,
+    tenant: Option<&str>,
+) -> anyhow::Result<Vec<(String, RuleGroup)>> {
+    parse_listing(&api.request_plain((Method::GET, ALL_RULES), tenant, String::new()).await?)
 }
 
 /// Parses the groups by namespace that the API lists.

@@ -1,24 +1,19 @@
 //! Commands for the rules of a running cluster: listing, reading, loading, deleting, history and restore.
 
-use std::path::PathBuf;
-
-use anyhow::Context as _;
-use clap::{Args, Subcommand};
+use anyhow::{Context as _, ensure};
+use clap::{ArgGroup, Args, Subcommand};
 use reqwest::{Method, Url};
 use saturn_ruler::rules::RuleGroup;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use similar::TextDiff;
 
-use super::files::{self, CheckedRuleFile, NamedGroup};
-use super::report_errors;
+use super::files::{self, ALL_RULES, CheckedRuleFile, NamedGroup};
+use super::{RuleFiles, load_warnings, other_writers, report_errors};
 use crate::api::{ApiClient, TenantArg, parse_label};
 use crate::terminal::exit::{Exit, UsageError, report_warnings};
 use crate::terminal::output::{self, Output};
 use crate::terminal::table::{format_table, pluralize};
-
-/// The path of all groups of a tenant.
-pub(crate) const ALL_RULES: &str = "/config/v1/rules";
 
 #[derive(Subcommand)]
 pub(crate) enum LiveCommand {
@@ -30,9 +25,19 @@ pub(crate) enum LiveCommand {
     #[command(after_help = "\
 Groups that the files no longer have are kept. `saturnctl apply --prune` deletes them.
 
-Example:
-  saturnctl rules load alerts.yml --namespace web")]
+Examples:
+  saturnctl rules load alerts.yml --namespace web
+  saturnctl rules load rules/ --external-label site=eu --shadow")]
     Load(LoadArgs),
+    /// End shadow mode, so that rule groups record series and send alerts.
+    #[command(after_help = "\
+Stop the other system's rules first. Alerts keep their state, and those that fire are sent.
+
+Example:
+  saturnctl rules activate --all")]
+    Activate(ModeArgs),
+    /// Put rule groups into shadow mode: they are evaluated, but record no series and send no alerts.
+    Shadow(ModeArgs),
     /// Delete a rule group, or all groups in a namespace.
     Delete(GroupArgs),
     /// Show the versions of a rule group with author, time and diff.
@@ -49,6 +54,20 @@ pub(crate) struct GetArgs {
     group: Option<String>,
     #[command(flatten)]
     source: ReadSource,
+}
+
+#[derive(Args)]
+#[command(group = ArgGroup::new("groups").args(["namespace", "all"]).required(true))]
+pub(crate) struct ModeArgs {
+    /// Rule namespace, as shown by `saturnctl rules ls`.
+    namespace: Option<String>,
+    /// Name of the rule group. Defaults to all groups of the namespace.
+    group: Option<String>,
+    /// Change all groups of the tenant, except those of SLOs and aggregation rules.
+    #[arg(long)]
+    all: bool,
+    #[command(flatten)]
+    tenant: TenantArg,
 }
 
 /// The tenant to read, and whether a quorum is required.
@@ -82,14 +101,13 @@ pub(crate) struct GroupArgs {
 
 #[derive(Args)]
 pub(crate) struct LoadArgs {
-    /// Rule file, PrometheusRule manifest, folder, or - for standard input.
-    #[arg(required = true, value_name = "FILE")]
-    files: Vec<PathBuf>,
+    #[command(flatten)]
+    files: RuleFiles,
     /// Namespace for the groups. Defaults to each file's `namespace` key, NAMESPACE/NAME of a manifest, or else
     /// the file's name without the extension.
     #[arg(long, value_name = "NAME")]
     namespace: Option<String>,
-    /// Add this label to all groups, such as the external label site=eu. Repeatable.
+    /// Set this label on all results, replacing their own value. See also --external-label. Repeatable.
     #[arg(long, value_name = "NAME=VALUE", value_parser = parse_label)]
     label: Vec<(String, String)>,
     #[command(flatten)]
@@ -152,6 +170,8 @@ pub(crate) async fn run(api: &ApiClient, command: &LiveCommand, output: Output) 
             Ok(Exit::Success)
         }
         LiveCommand::Load(args) => store(api, args, output).await,
+        LiveCommand::Activate(args) => set_shadow(api, args, false, output).await,
+        LiveCommand::Shadow(args) => set_shadow(api, args, true, output).await,
         LiveCommand::Delete(GroupArgs { namespace, group, tenant }) => {
             let path = path(namespace, group.as_deref())?;
             api.request_plain((Method::DELETE, &path), tenant.name(), String::new()).await?;
@@ -233,6 +253,7 @@ async fn list(api: &ApiClient, tenant: &TenantArg, output: Output) -> anyhow::Re
 fn row(group: &Value, rule: &Value) -> Vec<String> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let state = if rule["type"] == "recording" { "recording".into() } else { text(&rule["state"]) };
+    let state = if group["shadow"] == true { format!("{state} (shadow)") } else { state };
     let (namespace, group) = (text(&group["file"]), text(&group["name"]));
     vec![namespace, group, text(&rule["name"]), state, text(&rule["health"]), text(&rule["lastError"])]
 }
@@ -244,10 +265,11 @@ struct StoredGroup {
     namespace: String,
     group: String,
     rules: usize,
+    shadow: bool,
 }
 
 async fn store(api: &ApiClient, args: &LoadArgs, output: Output) -> anyhow::Result<Exit> {
-    let mut files = files::load(&args.files)?;
+    let mut files = args.files.load()?;
     if files.iter().any(|file| !file.mistakes.is_empty()) {
         output::print_stderr(&files.iter().map(super::describe).collect::<String>());
         return Ok(report_errors(&files));
@@ -257,21 +279,23 @@ async fn store(api: &ApiClient, args: &LoadArgs, output: Output) -> anyhow::Resu
     }
     files::resolve_collisions(&mut files)?;
     let namespaces: Vec<String> = files.iter().flat_map(CheckedRuleFile::namespaces).collect();
-    let groups: Vec<NamedGroup> = files.into_iter().flat_map(|file| file.groups).collect();
-    let mut stored = Vec::new();
-    for NamedGroup { namespace, group, .. } in groups.iter().filter(|named| !named.group.rules.is_empty()) {
-        let labels = args.label.iter().cloned().chain(group.labels.clone()).collect();
-        let text = RuleGroup { labels, ..group.clone() }.to_yaml();
-        api.request_plain((Method::POST, &path(namespace, None)?), args.tenant.name(), text).await?;
-        stored.push(StoredGroup {
-            namespace: namespace.clone(),
-            rules: group.rules.len(),
-            group: group.name.clone(),
-        });
+    output::print_stderr(&files.iter().map(load_warnings).collect::<String>());
+
+    let mut groups: Vec<NamedGroup> = files.into_iter().flat_map(|file| file.groups).collect();
+    groups.retain(|named| !named.group.rules.is_empty());
+    for NamedGroup { group, .. } in &mut groups {
+        group.labels = args.label.iter().cloned().chain(group.labels.clone()).collect();
     }
+    other_writers::warn(api, args.tenant.name(), &Vec::from_iter(groups.iter().map(|named| &named.group)))
+        .await;
+
+    let mut stored = Vec::new();
+    for NamedGroup { namespace, group, .. } in &groups {
+        stored.push(store_group(api, &args.tenant, namespace, group).await?);
+    }
+
     // The credentials may allow changing rules, but not reading them.
-    let listing = api.request_plain((Method::GET, ALL_RULES), args.tenant.name(), String::new()).await;
-    for (namespace, group) in listing.and_then(|text| files::parse_listing(&text)).unwrap_or_default() {
+    for (namespace, group) in files::stored_groups(api, args.tenant.name()).await.unwrap_or_default() {
         let is_loaded = stored.iter().any(|one| one.namespace == namespace && one.group == group.name);
         if !is_loaded && namespaces.contains(&namespace) {
             output::print_stderr(&format!(
@@ -281,11 +305,61 @@ async fn store(api: &ApiClient, args: &LoadArgs, output: Output) -> anyhow::Resu
             ));
         }
     }
-    output.print(&stored, |stored| {
-        let line = |one: &StoredGroup| {
-            format!("{}/{}: {}\n", one.namespace, one.group, pluralize(one.rules, "rule"))
-        };
-        stored.iter().map(line).collect()
+    output.print(&stored[..], describe_stored)?;
+    Ok(Exit::Success)
+}
+
+async fn store_group(
+    api: &ApiClient,
+    tenant: &TenantArg,
+    namespace: &str,
+    group: &RuleGroup,
+) -> anyhow::Result<StoredGroup> {
+    api.request_plain((Method::POST, &path(namespace, None)?), tenant.name(), group.to_yaml()).await?;
+    Ok(StoredGroup {
+        namespace: namespace.to_owned(),
+        group: group.name.clone(),
+        rules: group.rules.len(),
+        shadow: group.is_shadow,
+    })
+}
+
+fn describe_stored(stored: &[StoredGroup]) -> String {
+    let line = |one: &StoredGroup| {
+        let mode = if one.shadow { " in shadow mode" } else { "" };
+        format!("{}/{}: {}{mode}\n", one.namespace, one.group, pluralize(one.rules, "rule"))
+    };
+    stored.iter().map(line).collect()
+}
+
+async fn set_shadow(
+    api: &ApiClient,
+    args: &ModeArgs,
+    is_shadow: bool,
+    output: Output,
+) -> anyhow::Result<Exit> {
+    let mut groups = files::stored_groups(api, args.tenant.name()).await?;
+    groups.retain(|(namespace, group)| {
+        args.namespace.as_ref().is_none_or(|wanted| wanted == namespace)
+            && args.group.as_ref().is_none_or(|wanted| *wanted == group.name)
+    });
+    ensure!(!groups.is_empty(), "no rule group found: check the tenant and names with `saturnctl rules ls`");
+
+    let selected = groups.len();
+    groups.retain(|(_, group)| group.is_shadow != is_shadow);
+    for (_, group) in &mut groups {
+        group.is_shadow = is_shadow;
+    }
+    other_writers::warn(api, args.tenant.name(), &Vec::from_iter(groups.iter().map(|(_, group)| group)))
+        .await;
+
+    let mut stored = Vec::new();
+    for (namespace, group) in &groups {
+        stored.push(store_group(api, &args.tenant, namespace, group).await?);
+    }
+    output.print(&stored[..], |stored| {
+        let changed = pluralize(stored.len(), "group");
+        format!("{}{changed} changed, {} unchanged\n", describe_stored(stored), selected - stored.len())
     })?;
     Ok(Exit::Success)
 }

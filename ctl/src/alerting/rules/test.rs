@@ -9,7 +9,7 @@ use saturn_promql::format_duration;
 use saturn_ruler::rules::{Explain, Explanation, RuleGroup, TestFailure, TestReport, parse_test_file};
 use serde::Serialize;
 
-use super::{describe as describe_rules, load};
+use super::{describe as describe_rules, ignored_documents, load};
 use crate::read;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::{self, Output};
@@ -78,6 +78,7 @@ fn run_file(path: &Path, explain: Explain) -> anyhow::Result<Vec<TestReport>> {
             if !checked.mistakes.is_empty() {
                 bail!("a rule file has errors:\n{}", describe_rules(&checked).trim_end());
             }
+            output::print_stderr(&ignored_documents(&checked).unwrap_or_default());
             groups.extend(checked.groups.into_iter().map(|named| named.group));
         }
     }

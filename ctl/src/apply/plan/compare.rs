@@ -225,7 +225,7 @@ impl Plan {
                 }
                 Object::RuleGroup(tenant, namespace, name) => {
                     if listed.insert(tenant) {
-                        let listing = get(rules::live::ALL_RULES, tenant).await?.unwrap_or_default();
+                        let listing = get(rules::files::ALL_RULES, tenant).await?.unwrap_or_default();
                         for (namespace, group) in rules::files::parse_listing(&listing)? {
                             groups.insert(
                                 Object::RuleGroup(tenant.clone(), namespace, group.name.clone()),

@@ -172,6 +172,11 @@ impl<'a> Syncer<'a> {
         }
 
         let mut groups = groups_of(object);
+        for group in groups.as_array_mut().into_iter().flatten().filter_map(Value::as_object_mut) {
+            for (key, value) in &self.settings.group_defaults {
+                group.entry(key).or_insert_with(|| value.clone());
+            }
+        }
         if let Some(own) = self.per_namespace.filter(|_| tenant == self.settings.tenant) {
             for group in groups.as_array_mut().into_iter().flatten().filter(|group| group.is_object()) {
                 group["source_tenants"] = json!([tenant, own.pattern()]);
@@ -230,7 +235,12 @@ mod tests {
     /// The valid and the invalid contents, and the errors.
     fn read(kind: Kind, per_namespace: Option<&TenantPerNamespace>, objects: &[Value]) -> [Vec<String>; 3] {
         let namespace_tenants = [("mail".into(), "b".into())].into();
-        let settings = RuleSync { selector: String::new(), tenant: "a".into(), namespace_tenants };
+        let settings = RuleSync {
+            selector: String::new(),
+            tenant: "a".into(),
+            namespace_tenants,
+            group_defaults: [].into(),
+        };
         let mut syncer = Syncer::new(kind, &settings, per_namespace);
         let (declared, invalid) = syncer.read(objects);
         [
@@ -247,6 +257,18 @@ mod tests {
 
     fn per_namespace() -> TenantPerNamespace {
         TenantPerNamespace { prefix: "ns-".into(), trusted_namespaces: vec!["monitoring".into()] }
+    }
+
+    #[test]
+    fn groups_get_the_defaults_that_they_do_not_set() {
+        let defaults = json!({"shadow": true, "name": "other"});
+        let settings =
+            json!({"selector": "", "tenant": "a", "namespaceTenants": {}, "groupDefaults": defaults});
+        let settings: RuleSync = serde_json::from_value(settings).unwrap();
+
+        let files = Syncer::new(Kind::Rules, &settings, None).files(&rule("shop", "r", "up"), "a");
+        let group = saturn_ruler::rules::parse_rule_bytes(&files[0].bytes).unwrap().groups.remove(0);
+        assert!(group.is_shadow && group.name == "g");
     }
 
     #[test]

@@ -47,6 +47,7 @@ monitoring:
     enabled: true
     selector: ''
     namespaceTenants: {}
+    groupDefaults: {}
 cors: {origin: ''}
 alerting:
   externalUrl: ''

@@ -81,6 +81,7 @@
 {{- end -}}
 {{- end -}}
 {{- if and .enabled .rules.enabled }}{{ $_ := set $release "ruleSync" (dict "selector" .rules.selector "tenant" $agentTenant "namespaceTenants" .rules.namespaceTenants) }}{{ end -}}
+{{- if and .enabled .rules.enabled .rules.groupDefaults }}{{ $_ := set $release.ruleSync "groupDefaults" .rules.groupDefaults }}{{ end -}}
 {{- if and .enabled .dashboards.enabled }}{{ $_ := set $release "dashboardSync" (dict "selector" .dashboards.selector "tenant" $agentTenant "namespaceTenants" .rules.namespaceTenants) }}{{ end -}}
 {{- range $namespace, $tenant := .rules.namespaceTenants -}}
 {{- if and $prefix (not (has $tenant (list $agentTenant (print $prefix $namespace)))) -}}

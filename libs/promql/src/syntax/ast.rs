@@ -389,7 +389,7 @@ impl Expr {
     }
 
     /// The mutable version of [`Self::children`].
-    pub(crate) fn children_mut(&mut self) -> Vec<&mut Expr> {
+    pub fn children_mut(&mut self) -> Vec<&mut Expr> {
         match &mut self.kind {
             ExprKind::Number(_)
             | ExprKind::String(_)

@@ -30,7 +30,6 @@ const FUNCTIONS: &[(&str, &str)] = &[
     ("drop_empty_series(q)", "q"),
     ("geomean(q)", "exp(avg(ln(q)))"),
     ("histogram_share(0.5, q)", "histogram_fraction(-Inf, 0.5, q)"),
-    ("holt_winters(m[5m], 0.5, 0.5)", "double_exponential_smoothing(m[5m], 0.5, 0.5)"),
     ("increase_prometheus(m[5m])", "increase(m[5m])"),
     ("increase_pure(m[5m])", "increase(m[5m])"),
     ("keep_last_value(m)", "last_over_time(m[1h])"),
@@ -182,6 +181,9 @@ fn function_hint(name: &str) -> Option<String> {
     if name.eq_ignore_ascii_case("with") {
         return Some(equivalent("WITH (f = a + b) f * 2", "(a + b) * 2, or a recording rule"));
     }
+    if name == "holt_winters" {
+        return Some("Prometheus 3 renamed holt_winters: use double_exponential_smoothing".into());
+    }
     if function_named(name).is_some() {
         return None;
     }
@@ -253,6 +255,7 @@ mod tests {
             ("rate(sum(m)[5m])", "as in (a + b)[5m:]"),
             ("WITH (f(x) = x * 2, s = {a=\"b\"}) f(m)", "or a recording rule"),
             ("median by (job) (m)", "quantile(0.5, q)"),
+            ("holt_winters(m[5m], 0.5, 0.5)", "renamed holt_winters: use double_exponential_smoothing"),
             ("m DEFAULT 0", "q or vector(0)"),
             ("max(a, b)", "use max(a or b)"),
             ("rate(m[5i])", "use 5 * step()"),

@@ -7,7 +7,7 @@ use axum::http::header::CACHE_CONTROL;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodRouter, get};
-use saturn_api::{ApiError, Caller, Params, Tenant, TextBody, parse_json};
+use saturn_api::{ApiError, Caller, Params, Tenant, TextBody, Warnings, parse_json, success_of};
 use saturn_cluster::documents::Document;
 use saturn_model::work;
 use saturn_ruler::alertmanager::notifier::AlertSource;
@@ -100,6 +100,18 @@ pub(crate) async fn delete_silence(
 ) -> Result<Response, ApiError> {
     let request = TenantRequest::EndSilence { id, by: caller.name };
     Ok(respond(alerting.client.call_alertmanager(&tenant.id, request).await?))
+}
+
+/// `GET /am/api/v1/status/buildinfo`. Grafana treats the 404 of a tenant without a configuration as an empty
+/// configuration only if the application has Mimir's name. Other clients depend on that 404.
+pub(super) async fn build_info() -> Response {
+    let info = serde_json::json!({
+        "application": "Grafana Mimir",
+        "implementation": "Saturn",
+        "version": env!("CARGO_PKG_VERSION"),
+        "features": {"alertmanager_config_api": "true"},
+    });
+    success_of(&info, &Warnings::default())
 }
 
 /// The routes that get, set and delete the Alertmanager configuration.

@@ -38,6 +38,11 @@ pub(super) async fn backfill(
     if group.recording_rules().next().is_none() {
         return Err(ApiError::bad_data(format!("group {name} has no recording rules")));
     }
+    if group.is_shadow {
+        return Err(ApiError::bad_data(format!(
+            "group {name} is in shadow mode, and records nothing: run `saturnctl rules activate` first"
+        )));
+    }
     // A value from incomplete input could not be corrected later.
     let (context, now) = (&alerting.evaluation, alerting.now());
     let end = end.min(TimestampMs(now.0 - context.wait_ms(&tenant.id, &group)));

@@ -38,7 +38,7 @@ impl Backfill<'_> {
     /// Evaluates the rules in order for a range of evaluation times. Returns the number of samples of each.
     pub(crate) async fn evaluate(&self, times: RangeInclusive<TimestampMs>) -> Result<Vec<usize>, ApiError> {
         let [start, end] = [times.start(), times.end()]
-            .map(|time| TimestampMs(time.0 - self.group.query_offset_ms.unwrap_or(0)));
+            .map(|time| TimestampMs(time.0 - self.group.offset_ms().unwrap_or(0)));
         let (before, mut counts) = (TimestampMs(start.0 - self.step_ms), Vec::new());
         for rule in self.group.recording_rules().collect::<Vec<_>>() {
             let failed = |reason: String| ApiError::execution(format!("rule {}: {reason}", rule.name));
@@ -71,11 +71,8 @@ impl Backfill<'_> {
             is_background: self.caller.is_none(),
             ..RuleQuery::new(&rule.query, time).of_group(&self.group)
         };
-        let labels: usize =
-            self.group.labels_of(rule).iter().map(|(name, value)| name.len() + value.len()).sum();
-        let bytes = |series: &SeriesColumns| {
-            series.weight() * size_of::<VectorSample>() + 3 * (rule.name.len() + labels)
-        };
+        let added_bytes = self.group.added_bytes(rule);
+        let bytes = |series: &SeriesColumns| series.weight() * size_of::<VectorSample>() + 3 * added_bytes;
         let reason = match self.context.querier.query(self.tenant, query).await {
             RuleQueryResult::Complete(Value::Matrix(series))
                 if series.iter().map(bytes).sum::<usize>() <= self.bytes_max =>

@@ -39,7 +39,7 @@ impl PrefetchedResults {
     ) {
         let times = std::mem::take(&mut self.times);
         let [first, second, ..] = times[..] else { return };
-        let offset_ms = group.query_offset_ms.unwrap_or(0);
+        let offset_ms = group.offset_ms().unwrap_or(0);
         let time = QueryTime::Range {
             start: TimestampMs(first.0 - offset_ms),
             end: TimestampMs(times[times.len() - 1].0 - offset_ms),

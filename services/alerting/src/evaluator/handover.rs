@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use saturn_ruler::rules::{GroupState, RemovedRules, RuleGroup};
+use saturn_ruler::rules::{GroupState, RemovedRules, RuleGroup, relabeled_alerts};
 
 use super::Evaluator;
 use crate::error::AlertingError;
@@ -25,6 +25,19 @@ impl Evaluator {
             next.last_evaluation = None;
         }
         (next, removed)
+    }
+
+    /// Ends the alerts that the next version of the group relabels differently. If that fails, they expire.
+    pub(crate) async fn end_relabeled_alerts(&self, next: &RuleGroup) {
+        let group = &self.group.rules;
+        if group.alert_relabeling == next.alert_relabeling || self.is_standby() {
+            return;
+        }
+
+        let ended = relabeled_alerts(group, next, &self.state(), self.cursor(), self.context.server());
+        if let Err(error) = self.context.notifier.send(&self.stored.name, &ended, false).await {
+            tracing::warn!(group = group.name, %error, "cannot end the alerts whose relabeling has changed");
+        }
     }
 
     pub(super) async fn inherit_state(&self) -> Result<(), AlertingError> {

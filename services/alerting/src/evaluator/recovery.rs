@@ -18,7 +18,6 @@ use crate::rule_index::FoundRule;
 
 /// Samples from this long before the observed end of an outage count as fresh, because it is observed late.
 const FRESH_MARGIN_MS: i64 = 3_000;
-const LOOKBACK_MS_MAX: i64 = 300_000;
 /// Maximum length of a chain of recording rules that provisional evaluations recompute.
 const RECORDING_DEPTH_MAX: usize = 5;
 /// How long a catch-up waits for shards without a leader, whose groups it may depend on.
@@ -126,7 +125,7 @@ impl Evaluator {
                 }
                 EvaluationStep::Query { time, .. } => {
                     (current, budget) = (Some(rule), context.pool.budget(self.tenant(), limits.work()));
-                    let lookback_ms = Some((time.0 - fresh_after).clamp(1, LOOKBACK_MS_MAX));
+                    let lookback_ms = Some((time.0 - fresh_after).clamp(1, limits.lookback_ms()));
                     queries[rule].as_deref().map(|text| RuleQuery {
                         lookback_ms,
                         age_max: AGE_MAX,

@@ -52,32 +52,7 @@ impl TenantStore {
             );
             RequestError::rejected(400, texts.join(", "))
         })?;
-        // Nodes of earlier releases would query the wrong data.
-        let reads_others = !group.source_regions.is_empty()
-            || group.source_tenants.iter().any(|tenant| *tenant != self.tenant.as_str());
-        if reads_others && !self.context.client.state.cluster().is_ok_and(|cluster| cluster.has_regions()) {
-            let text = "source_tenants and source_regions require that all nodes are upgraded (err-saturn-upgrade-incomplete)";
-            return Err(RequestError::rejected(400, text));
-        }
-        // Nodes of earlier releases could not parse the stored group.
-        let is_upgraded =
-            || self.context.client.state.cluster().is_ok_and(|cluster| cluster.has_ingest_state());
-        if group.partial_response_strategy.is_some() && !is_upgraded() {
-            let text = "partial_response_strategy requires that all nodes are upgraded: retry afterwards, or \
-                        remove the key";
-            return Err(RequestError::rejected(400, text.to_owned()));
-        }
-        let can_merge = || {
-            self.context
-                .client
-                .state
-                .cluster()
-                .is_ok_and(|cluster| cluster.require_tenant_directory("").is_ok())
-        };
-        if group.merge_tenants && !can_merge() {
-            let text = "merge_tenants requires that all nodes are upgraded (err-saturn-upgrade-incomplete)";
-            return Err(RequestError::rejected(400, text));
-        }
+        self.check_upgraded(&group)?;
 
         let group_key = (namespace.to_owned(), group.name);
         let old = state.rules.get(&group_key).and_then(|document| document.text.as_deref());
@@ -117,6 +92,35 @@ impl TenantStore {
             Document { version, at, by: by.to_owned(), text: Some(text.to_owned()) },
         )
         .await
+    }
+
+    /// Rejects a group with keys that some nodes do not support yet.
+    fn check_upgraded(&self, group: &RuleGroup) -> Result<(), RequestError> {
+        // Nodes of earlier releases would query the wrong data.
+        let reads_others = !group.source_regions.is_empty()
+            || group.source_tenants.iter().any(|tenant| *tenant != self.tenant.as_str());
+        if reads_others && !self.context.client.state.cluster().is_ok_and(|cluster| cluster.has_regions()) {
+            let text = "source_tenants and source_regions require that all nodes are upgraded (err-saturn-upgrade-incomplete)";
+            return Err(RequestError::rejected(400, text));
+        }
+        // Nodes of earlier releases could not parse the stored group.
+        let is_upgraded =
+            || self.context.client.state.cluster().is_ok_and(|cluster| cluster.has_ingest_state());
+        if group.partial_response_strategy.is_some() && !is_upgraded() {
+            let text = "partial_response_strategy requires that all nodes are upgraded: retry afterwards, or \
+                        remove the key";
+            return Err(RequestError::rejected(400, text.to_owned()));
+        }
+
+        // These keys came with the same metadata level as the tenant directory.
+        let cluster = self.context.client.state.cluster();
+        if let Some(key) = group.recent_key.or(group.merge_tenants.then_some("merge_tenants"))
+            && !cluster.is_ok_and(|cluster| cluster.require_tenant_directory(key).is_ok())
+        {
+            let text = format!("{key} requires that all nodes are upgraded (err-saturn-upgrade-incomplete)");
+            return Err(RequestError::rejected(400, text));
+        }
+        Ok(())
     }
 
     /// Deletes one group or all groups of a namespace, and returns their number.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use sha2::{Digest as _, Sha256};
 
 use super::alert::{AlertState, RuleAlert};
-use super::group::{Rule, RuleGroup, RuleKind};
+use super::group::{AlertRelabeling, InputFilter, Rule, RuleGroup, RuleKind};
 use super::state::{GroupState, RuleHealth, RuleState};
 
 /// A rule group with its state and timings.
@@ -183,6 +183,15 @@ pub struct ApiRuleGroup {
     pub limit: usize,
     pub evaluation_time: f64,
     pub last_evaluation: String,
+    /// This field and the following ones are Saturn's, and are omitted unless the group sets them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub shadow: bool,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub external_labels: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "InputFilter::is_empty")]
+    pub input_filter: InputFilter,
+    #[serde(skip_serializing_if = "AlertRelabeling::is_empty")]
+    pub alert_relabel_configs: AlertRelabeling,
 }
 
 /// A rule in an API response.
@@ -286,7 +295,8 @@ pub fn rules_response(
 
 /// Builds the response to `GET /api/v1/alerts`.
 pub fn alerts_response(groups: &[GroupView<'_>]) -> AlertsResponse {
-    let rules = groups.iter().flat_map(|view| &view.state.rules);
+    // Programs act on this list, so it counts as a notification.
+    let rules = groups.iter().filter(|view| !view.group.is_shadow).flat_map(|view| &view.state.rules);
     AlertsResponse { alerts: rules.flat_map(active_alerts).collect() }
 }
 
@@ -318,6 +328,10 @@ fn api_group(view: &GroupView<'_>, filter: &RulesFilter) -> ApiRuleGroup {
             .collect(),
         interval: Seconds(view.interval_ms),
         limit: group.limit,
+        shadow: group.is_shadow,
+        external_labels: group.external_labels.clone(),
+        input_filter: group.input_filter.clone(),
+        alert_relabel_configs: group.alert_relabeling.clone(),
         evaluation_time: view.timings.iter().map(|timing| timing.seconds).sum(),
         last_evaluation: time_or_zero(state.last_evaluation, timing(0).at),
     }

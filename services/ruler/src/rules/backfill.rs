@@ -44,7 +44,7 @@ impl RuleGroup {
             let mut samples = results.remove(&time).unwrap_or_default();
             samples
                 .iter_mut()
-                .for_each(|sample| sample.labels = rule.recorded_labels(&sample.labels, &added));
+                .for_each(|sample| sample.labels = self.recorded_labels(rule, &sample.labels, &added));
             let current: BTreeSet<Labels> = samples.iter().map(|sample| sample.labels.clone()).collect();
             if current.len() < samples.len() {
                 return Err(DUPLICATE_SERIES.to_owned());

@@ -155,7 +155,7 @@ impl<'a> GroupEvaluation<'a> {
         default_offset_ms: i64,
         server: ServerContext<'a>,
     ) -> Self {
-        let time = TimestampMs(eval_time.0 - group.query_offset_ms.unwrap_or(default_offset_ms));
+        let time = TimestampMs(eval_time.0 - group.offset_ms().unwrap_or(default_offset_ms));
         let mut after = state.clone();
         after.rules.resize(group.rules.len(), RuleState::default());
         let (rule, stage, template_results) = (0, Stage::Query, BTreeMap::new());
@@ -332,13 +332,12 @@ impl<'a> GroupEvaluation<'a> {
     /// Builds the samples of a recording rule.
     fn record(&self, rule: &Rule, result: Vec<VectorSample>) -> Result<Vec<VectorSample>, String> {
         let added = self.group.labels_of(rule);
-        let added_bytes =
-            rule.name.len() + added.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>();
+        let added_bytes = self.group.added_bytes(rule);
         self.grow_state_to(result.iter().map(|sample| series_bytes(&sample.labels) + added_bytes).sum())?;
         let mut seen = BTreeSet::new();
         let mut samples = Vec::with_capacity(result.len());
         for VectorSample { labels, value, .. } in result {
-            let labels = rule.recorded_labels(&labels, &added);
+            let labels = self.group.recorded_labels(rule, &labels, &added);
             if !seen.insert(labels.clone()) {
                 return Err(DUPLICATE_SERIES.into());
             }
@@ -407,14 +406,23 @@ format_bytes(error.bytes_max as u64)))
         mut expanded: Vec<(Labels, AlertSample)>,
     ) -> Result<ExpansionProgress, OverWork> {
         let needed = RefCell::new(None);
-        let query = |text: &str| match self.template_results.get(text) {
-            Some(query_result) => query_result.clone(),
-            None => {
-                needed.borrow_mut().get_or_insert_with(|| text.to_owned());
-                Err("the query has not run yet".into())
+        let query = |text: &str| {
+            let is_filtered = !self.group.input_filter.is_empty();
+            let text =
+                if is_filtered { work::temporarily(|| self.group.query_for(text))? } else { text.to_owned() };
+            if let Some(query_result) = self.template_results.get(&text) {
+                return query_result.clone();
             }
+            needed.borrow_mut().get_or_insert(text);
+            Err("the query has not run yet".into())
         };
-        let ServerContext { external_labels, external_url } = self.server;
+
+        let mut external_labels = self.server.external_labels.to_builder();
+        for (name, value) in &self.group.external_labels {
+            external_labels.set(name, value);
+        }
+        let external_labels = &external_labels.build();
+        let external_url = self.server.external_url;
         let templates = RuleTemplates { external_labels, external_url, now: self.eval_time, query: &query };
         let added = self.group.labels_of(rule);
         for sample in &result[expanded.len()..] {
@@ -431,6 +439,7 @@ format_bytes(error.bytes_max as u64)))
                 labels.set(name, &expand(text)?);
             }
             labels.set("alertname", &rule.name);
+            self.group.add_external_labels(&mut labels);
             let texts = alerting.annotations.iter();
             let annotations = texts
                 .map(|(name, text)| Ok((name.clone(), expand(text)?)))

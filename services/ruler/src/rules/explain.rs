@@ -39,7 +39,7 @@ impl AlertCondition {
     /// Extracts the condition of a rule.
     pub fn of(rule: &Rule) -> Self {
         let whole = || Self { operand: rule.query.clone(), comparison: None };
-        let Ok(expr) = parse(&rule.expr) else { return whole() };
+        let Ok(expr) = parse(&rule.query) else { return whole() };
         match &expr.without_parens().kind {
             ExprKind::Binary(binary) if binary.op.is_comparison() && !binary.return_bool => {
                 let comparison = Some(format!("{} {}", binary.op.symbol(), binary.right));

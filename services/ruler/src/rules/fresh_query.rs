@@ -36,6 +36,9 @@ pub struct RecordingDefinition {
     pub query: String,
     /// The labels that it sets.
     pub labels: BTreeMap<String, String>,
+    /// The labels that it adds to the series that lack them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub external_labels: BTreeMap<String, String>,
     /// The evaluation interval of its group.
     pub interval_ms: i64,
 }
@@ -202,11 +205,11 @@ impl Rewriter<'_> {
         matchers: &[Matcher],
     ) -> Option<Rewritten> {
         let mut all = Rewritten::default();
-        for RecordingDefinition { name, query, labels, .. } in definitions {
+        for RecordingDefinition { name, query, labels, external_labels, .. } in definitions {
             let mut open = Vec::new();
             let is_selected =
                 matchers.iter().filter(|matcher| matcher.name() != METRIC_NAME).all(|matcher| {
-                    let value = labels.get(matcher.name());
+                    let value = labels.get(matcher.name()).filter(|value| !value.is_empty());
                     open.extend(value.is_none().then_some(matcher));
                     value.is_none_or(|value| matcher.matches_within_budget(value))
                 });
@@ -220,6 +223,9 @@ impl Rewriter<'_> {
             }
             part.text = with_label(&part.text, METRIC_NAME, name);
             part.text = labels.iter().fold(part.text, |text, (name, value)| with_label(&text, name, value));
+            for (name, value) in external_labels {
+                part.text = with_default_label(&part.text, name, value);
+            }
             part.text = open.into_iter().fold(part.text, |text, matcher| filtered(&text, matcher));
             all.text += if all.text.is_empty() { "(" } else { " or " };
             all.push(&part);
@@ -234,6 +240,10 @@ fn ends_now(time: &TimeModifiers) -> bool {
 
 fn with_label(text: &str, name: &str, value: &str) -> String {
     format!(r#"label_replace({text}, {}, {}, "", "")"#, quote(name), quote(value.replace('$', "$$")))
+}
+
+fn with_default_label(text: &str, name: &str, value: &str) -> String {
+    format!(r#"label_replace({text}, {0}, {1}, {0}, "")"#, quote(name), quote(value.replace('$', "$$")))
 }
 
 /// Applies a label matcher to any expression, by marking the matching series with a temporary label.

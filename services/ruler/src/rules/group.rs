@@ -1,12 +1,18 @@
 //! Definitions of rules and rule groups, as in rule files and the configuration API, and their YAML
 //! serialization.
 
+mod input_filter;
+mod relabeling;
+
 use std::collections::BTreeMap;
 
 use saturn_formats::yaml::tree::Position;
-use saturn_model::{Labels, METRIC_NAME};
-use saturn_promql::format_duration;
+use saturn_model::{Labels, LabelsBuilder, METRIC_NAME};
+use saturn_promql::{format_duration, parse};
 use serde::{Serialize, Serializer};
+
+pub use input_filter::InputFilter;
+pub use relabeling::AlertRelabeling;
 
 /// A group of rules that are evaluated sequentially on the same schedule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -19,6 +25,16 @@ pub struct RuleGroup {
     /// The offset that is subtracted from the evaluation time for queries and samples, if the group sets one.
     #[serde(rename = "query_offset", serialize_with = "duration", skip_serializing_if = "Option::is_none")]
     pub query_offset_ms: Option<i64>,
+    /// Mimir's former name for the query offset. Tools that compare groups expect to read it back.
+    #[serde(
+        rename = "evaluation_delay",
+        serialize_with = "duration",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub evaluation_delay_ms: Option<i64>,
+    /// The time within each interval at which the group is evaluated (a vmalert option).
+    #[serde(rename = "eval_offset", serialize_with = "duration", skip_serializing_if = "Option::is_none")]
+    pub phase_ms: Option<i64>,
     /// Maximum number of series or active alerts per rule; 0 for no limit.
     #[serde(skip_serializing_if = "is_zero")]
     pub limit: usize,
@@ -42,6 +58,21 @@ pub struct RuleGroup {
     /// A Thanos option, which is kept as written and has no effect: rules never use partial results.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partial_response_strategy: Option<String>,
+    /// Labels added to the recorded series and alerts that lack them.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub external_labels: BTreeMap<String, String>,
+    /// Restricts the series that the rules read.
+    #[serde(skip_serializing_if = "InputFilter::is_empty")]
+    pub input_filter: InputFilter,
+    /// Changes or drops alerts when they are sent.
+    #[serde(rename = "alert_relabel_configs", skip_serializing_if = "AlertRelabeling::is_empty")]
+    pub alert_relabeling: AlertRelabeling,
+    /// Whether the rules are evaluated without writing series or sending alerts.
+    #[serde(rename = "shadow", skip_serializing_if = "is_false")]
+    pub is_shadow: bool,
+    /// A key in the group's text that release 0.3.0 cannot parse.
+    #[serde(skip)]
+    pub recent_key: Option<&'static str>,
 }
 
 /// A recording or alerting rule.
@@ -51,7 +82,7 @@ pub struct Rule {
     pub name: String,
     /// The PromQL expression as written.
     pub expr: String,
-    /// The expression in Prometheus's canonical formatting.
+    /// The expression in Prometheus's canonical formatting, with the group's input filter.
     pub query: String,
     /// Labels to set on the result. An empty value removes the label. In alerting rules, the values are
     /// templates.
@@ -87,15 +118,6 @@ impl Rule {
     pub(crate) fn new(name: &str, expr: String, labels: BTreeMap<String, String>, kind: RuleKind) -> Self {
         Self { name: name.to_owned(), query: expr.clone(), expr, labels, kind, at: Position::default() }
     }
-
-    /// The labels of the series that a recording rule writes for a result. `added` is
-    /// [`RuleGroup::labels_of`] the rule.
-    pub(super) fn recorded_labels(&self, result: &Labels, added: &BTreeMap<&str, &str>) -> Labels {
-        let mut labels = result.to_builder();
-        labels.set(METRIC_NAME, &self.name);
-        added.iter().for_each(|(name, value)| _ = labels.set(name, value));
-        labels.build()
-    }
 }
 
 impl RuleGroup {
@@ -113,6 +135,49 @@ impl RuleGroup {
     pub fn labels_of<'a>(&'a self, rule: &'a Rule) -> BTreeMap<&'a str, &'a str> {
         let pairs = self.labels.iter().chain(&rule.labels);
         pairs.map(|(name, value)| (name.as_str(), value.as_str())).collect()
+    }
+
+    /// The labels of the series that a recording rule writes for a result. `added` is
+    /// [`RuleGroup::labels_of`] the rule.
+    pub(super) fn recorded_labels(
+        &self,
+        rule: &Rule,
+        result: &Labels,
+        added: &BTreeMap<&str, &str>,
+    ) -> Labels {
+        let mut labels = result.to_builder();
+        labels.set(METRIC_NAME, &rule.name);
+        for (name, value) in added {
+            labels.set(name, value);
+        }
+        self.add_external_labels(&mut labels);
+        labels.build()
+    }
+
+    pub(super) fn add_external_labels(&self, labels: &mut LabelsBuilder) {
+        for (name, value) in &self.external_labels {
+            if labels.get(name).is_none() {
+                labels.set(name, value);
+            }
+        }
+    }
+
+    /// The most bytes that a recording rule adds to the labels of a result.
+    pub fn added_bytes(&self, rule: &Rule) -> usize {
+        let labels = self.labels.iter().chain(&rule.labels).chain(&self.external_labels);
+        rule.name.len() + labels.map(|(name, value)| name.len() + value.len()).sum::<usize>()
+    }
+
+    /// The query offset under either of its names, if the group sets one.
+    pub fn offset_ms(&self) -> Option<i64> {
+        self.query_offset_ms.or(self.evaluation_delay_ms)
+    }
+
+    /// Returns an expression in canonical formatting, with the input filter.
+    pub fn query_for(&self, expr: &str) -> Result<String, String> {
+        let mut parsed = parse(expr).map_err(|error| error.to_string())?;
+        self.input_filter.apply(&mut parsed, &self.external_labels).map_err(|error| error.to_string())?;
+        Ok(parsed.to_string())
     }
 
     /// Serializes the group as YAML.

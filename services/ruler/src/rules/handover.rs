@@ -43,24 +43,32 @@ fn name_of(rule: &Rule) -> (&str, bool) {
 impl RuleGroup {
     /// The key that a rule keeps when it moves to another group.
     pub fn identity_of(&self, rule: &Rule) -> RuleKey {
-        RuleKey::Identity(hash(&(name_of(rule), self.labels_of(rule), &rule.query)))
+        let mut identity = self.hash_in_mode(&(name_of(rule), self.labels_of(rule), &rule.query));
+        if !self.external_labels.is_empty() {
+            identity = hash(&(identity, &self.external_labels));
+        }
+        RuleKey::Identity(identity)
     }
 
     /// The keys that a rule shares with its possible predecessors and successors.
     pub fn related_keys(&self, rule: &Rule) -> Vec<RuleKey> {
-        let mut keys = vec![self.identity_of(rule), RuleKey::Name(hash(&name_of(rule)))];
+        let mut keys = vec![self.identity_of(rule), RuleKey::Name(self.hash_in_mode(&name_of(rule)))];
         if rule.kind != RuleKind::Recording {
-            keys.push(RuleKey::Condition(hash(&(self.labels_of(rule), &rule.query))));
+            keys.push(RuleKey::Condition(self.hash_in_mode(&(self.labels_of(rule), &rule.query))));
         }
         keys
     }
-}
 
-impl Rule {
-    /// The keys of the metrics that the rule writes.
-    pub fn output_keys(&self) -> Vec<RuleKey> {
-        match self.kind {
-            RuleKind::Recording => vec![RuleKey::output(&self.name)],
+    /// Rules in shadow mode have other keys, because they do not continue the alerts and series of active ones.
+    fn hash_in_mode(&self, parts: &impl Serialize) -> u64 {
+        if self.is_shadow { hash(&("shadow", parts)) } else { hash(parts) }
+    }
+
+    /// The keys of the metrics that a rule writes.
+    pub fn output_keys(&self, rule: &Rule) -> Vec<RuleKey> {
+        match rule.kind {
+            _ if self.is_shadow => Vec::new(),
+            RuleKind::Recording => vec![RuleKey::output(&rule.name)],
             RuleKind::Alerting(_) => ALERT_METRICS.map(RuleKey::output).into(),
         }
     }
@@ -116,7 +124,23 @@ pub struct RemovedRules {
 impl GroupState {
     /// Carries the state over to a changed group. Rules with the same name and labels keep their state. Among
     /// duplicates, those with the same query are paired first.
+    ///
+    /// The rules of a group that enters shadow mode count as removed, so that their alerts and series end.
     pub fn migrate(mut self, from: &RuleGroup, to: &RuleGroup) -> (Self, Option<RemovedRules>) {
+        if to.is_shadow && !from.is_shadow {
+            let next = Self { last_evaluation: self.last_evaluation, ..Self::new(to) };
+            return (next, Some(RemovedRules { group: from.clone(), state: self }));
+        }
+
+        // Alerts are sent with their new labels at once.
+        if from.alert_relabeling != to.alert_relabeling {
+            for state in &mut self.rules {
+                for alert in state.alerts.values_mut().chain(state.provisional.values_mut()) {
+                    alert.sent_at = None;
+                }
+            }
+        }
+
         let mut old: Vec<Option<RuleState>> = self.rules.drain(..).map(Some).collect();
         let mut new = vec![None; to.rules.len()];
         for compares_query in [true, false] {
@@ -139,7 +163,7 @@ impl GroupState {
         };
         for (rule, state) in from.rules.iter().zip(old) {
             let Some(state) = state else { continue };
-            if rule.kind == RuleKind::Recording && added.contains(&name_of(rule)) {
+            if rule.kind == RuleKind::Recording && added.contains(&name_of(rule)) && !from.is_shadow {
                 // Only its labels have changed. Sums would count both versions until the old series end.
                 self.orphaned_series.extend(state.series);
             } else {

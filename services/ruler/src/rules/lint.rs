@@ -44,13 +44,14 @@ impl<'a> RuleLinter<'a> {
 
     /// Returns the warnings for the rules of a group.
     pub fn lint(&self, group: &RuleGroup) -> Vec<LintWarning> {
-        let mut warnings = Vec::new();
+        let mut warnings = unset_external_labels(group);
         for (number, rule) in (1..).zip(&group.rules) {
             let head = format!("group {:?}, rule {number}, {:?}", group.name, rule.name);
             let found = check_alert(group, rule, group.interval_ms.unwrap_or(self.interval_ms)).into_iter();
             let texts = found.chain(parse(&rule.expr).map(|expr| self.check_expr(&expr)).unwrap_or_default());
             warnings.extend(texts.map(|text| LintWarning { at: rule.at, text: format!("{head}: {text}") }));
         }
+        warnings.sort_by_key(|warning| warning.at);
         warnings
     }
 
@@ -99,6 +100,52 @@ impl<'a> RuleLinter<'a> {
     }
 }
 
+/// Warns about templates that read external labels which their group does not have.
+pub fn unset_external_labels(group: &RuleGroup) -> Vec<LintWarning> {
+    let mut warnings = Vec::new();
+    for (number, rule) in (1..).zip(&group.rules) {
+        let RuleKind::Alerting(alerting) = &rule.kind else { continue };
+        let templates =
+            group.labels_of(rule).into_values().chain(alerting.annotations.values().map(String::as_str));
+
+        for name in BTreeSet::from_iter(templates.flat_map(external_labels_in)) {
+            let variable = match name {
+                None if group.external_labels.is_empty() => "$externalLabels".to_owned(),
+                Some(name) if !group.external_labels.contains_key(name) => format!("$externalLabels.{name}"),
+                _ => continue,
+            };
+            let text = format!(
+                "group {:?}, rule {number}, {:?}: {variable} is empty, unless the nodes set it with \
+                 --alerting.external-labels; pass --external-label {}=VALUE",
+                group.name,
+                rule.name,
+                name.unwrap_or("NAME")
+            );
+            warnings.push(LintWarning { at: rule.at, text });
+        }
+    }
+    warnings
+}
+
+/// The external labels that a template reads. `None` stands for a use of all of them.
+fn external_labels_in(template: &str) -> Vec<Option<&str>> {
+    let mut names = Vec::new();
+    for variable in ["$externalLabels", ".ExternalLabels"] {
+        for rest in actions_of(template).flat_map(|action| action.split(variable).skip(1)) {
+            names.push(match rest.strip_prefix('.') {
+                Some(field) => field.split(|c: char| !c.is_alphanumeric() && c != '_').next(),
+                // The argument of `index`.
+                None => rest.trim_start().strip_prefix('"').and_then(|key| key.split('"').next()),
+            });
+        }
+    }
+    names
+}
+
+fn actions_of(template: &str) -> impl Iterator<Item = &str> {
+    template.split("{{").skip(1).filter_map(|rest| Some(rest.split_once("}}")?.0))
+}
+
 fn check_alert(group: &RuleGroup, rule: &Rule, interval_ms: i64) -> Vec<String> {
     let RuleKind::Alerting(alerting) = &rule.kind else { return Vec::new() };
     let mut found = Vec::new();
@@ -121,8 +168,7 @@ fn check_alert(group: &RuleGroup, rule: &Rule, interval_ms: i64) -> Vec<String> 
 /// Whether a template prints the sample's value. Conditions on the value are harmless, because they rarely
 /// change the label.
 fn prints_value(template: &str) -> bool {
-    let actions = template.split("{{").skip(1).filter_map(|rest| Some(rest.split_once("}}")?.0));
-    let mut printing = actions.filter(|action| {
+    let mut printing = actions_of(template).filter(|action| {
         let first = action.trim_start_matches('-').split_whitespace().next().unwrap_or_default();
         !["if", "else", "with", "end"].contains(&first)
     });
@@ -204,6 +250,20 @@ mod tests {
         );
         let harmless = "alert: A, expr: up, labels: {v: '{{ if gt $value 5.0 }}page{{ end }}', w: $value}";
         assert_eq!(warnings(harmless), [""; 0]);
+    }
+
+    #[test]
+    fn warns_about_unset_external_labels() {
+        for action in
+            ["$externalLabels.site", ".ExternalLabels.site | title", r#"index $externalLabels "site""#]
+        {
+            let rule = format!("alert: A, expr: up, annotations: {{a: '{{{{ {action} }}}}'}}");
+            assert_warns(&rule, "$externalLabels.site is empty");
+
+            let text = format!("groups: [{{name: g, external_labels: {{site: eu}}, rules: [{{{rule}}}]}}]");
+            assert_eq!(unset_external_labels(&parse_rule_file(&text).expect("valid").groups[0]), []);
+        }
+        assert_warns("alert: A, expr: up, labels: {a: '{{ $externalLabels }}'}", "$externalLabels is empty");
     }
 
     #[test]

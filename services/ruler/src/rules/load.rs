@@ -3,6 +3,8 @@
 //! Structural errors (unknown keys, invalid durations) are checked first. Only a file without them is checked
 //! for semantic errors (expressions, names, templates).
 
+mod extensions;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use saturn_formats::yaml::tree::{self, Document, Node, Position, Value};
@@ -36,6 +38,26 @@ const GROUP_KEYS: [&str; 12] = [
     "partial_response_strategy",
 ];
 const RULE_KEYS: [&str; 7] = ["record", "alert", "expr", "for", "keep_firing_for", "labels", "annotations"];
+/// Group keys that release 0.3.0 rejects: first Saturn's, and then vmalert's.
+const EXTENSION_KEYS: [&str; 15] = [
+    "external_labels",
+    "input_filter",
+    "alert_relabel_configs",
+    "shadow",
+    "type",
+    "concurrency",
+    "debug",
+    "params",
+    "extra_filter_labels",
+    "headers",
+    "notifier_headers",
+    "tenant",
+    "eval_delay",
+    "eval_offset",
+    "eval_alignment",
+];
+/// The rule keys of vmalert. They only control its diagnostics, and have no effect.
+const RULE_EXTENSION_KEYS: [&str; 2] = ["debug", "update_entries_limit"];
 
 /// A parsed rule file.
 #[derive(Clone, Debug, Default)]
@@ -288,14 +310,17 @@ impl Decoder {
     fn group(&mut self, node: &Node) -> GroupNode {
         let mut read = GroupNode { at: node.at, ..GroupNode::default() };
         let group = &mut read.group;
-        let mut old_offset = None;
-        for Entry { key, value, .. } in self.mapping(node, &GROUP_KEYS) {
+        for Entry { key, value, .. } in self.mapping(node, &[&GROUP_KEYS[..], &EXTENSION_KEYS].concat()) {
+            if let Some(key) = EXTENSION_KEYS.into_iter().find(|known| *known == key) {
+                group.recent_key = Some(key);
+                self.extension(key, value, group);
+                continue;
+            }
             match key {
                 "name" => group.name = self.string(value),
                 "interval" => group.interval_ms = self.duration(value).filter(|interval| *interval > 0),
                 "query_offset" => group.query_offset_ms = self.duration(value),
-                // Mimir's former name for `query_offset`.
-                "evaluation_delay" => old_offset = self.duration(value),
+                "evaluation_delay" => group.evaluation_delay_ms = self.duration(value),
                 "limit" => group.limit = self.limit(value),
                 "labels" => group.labels = self.string_map(value),
                 "source_tenants" => {
@@ -314,23 +339,32 @@ impl Decoder {
                 _ => {
                     let rules =
                         self.list(value).iter().take_while(|_| work::charge_bytes(RULE_BYTES).is_ok());
-                    read.rules = rules.map(|rule| self.rule(rule)).collect();
+                    read.rules = rules.map(|rule| self.rule(rule, group)).collect();
                 }
             }
         }
-        group.query_offset_ms = group.query_offset_ms.or(old_offset);
-        group.rules = read.rules.iter().map(RuleNode::rule).collect();
+        if group.phase_ms.is_some() && group.phase_ms >= group.interval_ms {
+            self.add_error(node.at, "eval_offset requires an interval that is longer than the offset");
+        }
+
+        group.rules = read.rules.iter().map(|rule| rule.rule(group)).collect();
         // Each rule gets a copy of the group's labels.
-        let labels: usize = group.labels.iter().map(|(name, value)| name.len() + value.len() + 64).sum();
+        let labels = group.labels.iter().chain(&group.external_labels);
+        let labels: usize = labels.map(|(name, value)| name.len() + value.len() + 64).sum();
         if let Err(error) = work::charge_bytes(labels * group.rules.len()) {
             self.add_error(node.at, error.to_string());
         }
         read
     }
 
-    fn rule(&mut self, node: &Node) -> RuleNode {
+    fn rule(&mut self, node: &Node, group: &mut RuleGroup) -> RuleNode {
         let mut rule = RuleNode { at: node.at, ..RuleNode::default() };
-        for Entry { key, value, .. } in self.mapping(node, &RULE_KEYS) {
+        for Entry { key, value, .. } in self.mapping(node, &[&RULE_KEYS[..], &RULE_EXTENSION_KEYS].concat()) {
+            if let Some(key) = RULE_EXTENSION_KEYS.into_iter().find(|known| *known == key) {
+                group.recent_key = Some(key);
+                self.extension(key, value, group);
+                continue;
+            }
             let at = value.at;
             if let ("labels" | "annotations", Value::Map(entries)) = (key, &value.value) {
                 let positions =
@@ -356,7 +390,7 @@ impl RuleNode {
         if self.alert.1.is_empty() { &self.record.1 } else { &self.alert.1 }
     }
 
-    fn rule(&self) -> Rule {
+    fn rule(&self, group: &RuleGroup) -> Rule {
         let kind = if self.alert.1.is_empty() {
             RuleKind::Recording
         } else {
@@ -369,7 +403,7 @@ impl RuleNode {
         let expr = self.expr.1.clone();
         Rule {
             name: self.name().into(),
-            query: parse(&expr).map_or_else(|_| expr.clone(), |parsed| parsed.to_string()),
+            query: group.query_for(&expr).unwrap_or_else(|_| expr.clone()),
             expr,
             labels: self.labels.clone(),
             kind,
@@ -473,7 +507,9 @@ fn check_groups(groups: &[GroupNode], errors: &mut Vec<RuleFileError>) {
             let text = format!("groupname: \"{name}\" is repeated in the same file");
             errors.push(RuleFileError::with_printed_positions(*at, text, &nowhere));
         }
-        for label in group.labels.keys().filter(|label| !is_label_name(label)) {
+        for label in
+            group.labels.keys().chain(group.external_labels.keys()).filter(|label| !is_label_name(label))
+        {
             errors.push(RuleFileError::with_printed_positions(
                 *at,
                 format!("invalid label name: {label}"),

@@ -32,6 +32,9 @@ impl Schedule {
     /// Returns the schedule of a group. `default_interval_ms` applies to groups that set no interval.
     pub fn of(tenant: &TenantId, namespace: &str, group: &RuleGroup, default_interval_ms: i64) -> Self {
         let interval_ms = group.interval_ms.unwrap_or(default_interval_ms).max(1);
+        if let Some(phase_ms) = group.phase_ms {
+            return Self { interval_ms, phase_ms };
+        }
         if group.is_aligned {
             return Self { interval_ms, phase_ms: 0 };
         }

@@ -4,6 +4,7 @@
 //! expire there, and when it resolves. Resending continues while the rule fails or its data is incomplete,
 //! because an error never resolves an alert.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
@@ -33,7 +34,7 @@ pub struct SendOptions<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OutgoingAlert {
-    /// The alert's labels, plus the external labels.
+    /// The alert's labels, plus the external labels, after relabeling.
     pub labels: BTreeMap<String, String>,
     /// The alert's annotations.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -69,8 +70,10 @@ impl OutgoingAlert {
         }
     }
 
-    /// Converts the alert of a rule, unless it is pending. If it is firing, it lasts until `ends_at`.
+    /// Converts the alert of a rule, unless it is pending or its group does not send it. If it is firing, it
+    /// lasts until `ends_at`.
     pub fn of(
+        group: &RuleGroup,
         rule: &Rule,
         alert: &RuleAlert,
         ends_at: TimestampMs,
@@ -82,7 +85,7 @@ impl OutgoingAlert {
             AlertState::Resolved { fired_at, at } => (fired_at, at),
         };
         Some(Self {
-            labels: with_external(&alert.labels, server.external_labels),
+            labels: sent_labels(group, &alert.labels, server)?,
             annotations: alert.annotations.clone(),
             starts_at: rfc3339_millis(starts_at),
             ends_at: rfc3339_millis(ends_at.max(starts_at)),
@@ -104,6 +107,11 @@ pub fn alerts_to_send(
 ) -> Vec<OutgoingAlert> {
     let expires_at = TimestampMs(eval_time.0.saturating_add(options.lifetime_ms));
     let firing = firing_labels(&state.rules);
+    // Relabeling can give several alerts the same labels.
+    let firing = LazyCell::new(|| {
+        BTreeSet::from_iter(firing.iter().filter_map(|labels| sent_labels(group, labels, options.server)))
+    });
+
     let mut posted = Vec::new();
     for (rule, state) in group.rules.iter().zip(&mut state.rules) {
         for alert in state.alerts.values_mut().chain(state.provisional.values_mut()) {
@@ -111,12 +119,32 @@ pub fn alerts_to_send(
                 continue;
             }
             alert.sent_at = Some(eval_time);
-            if alert.state.is_firing() || !firing.contains(&alert.labels) {
-                posted.extend(OutgoingAlert::of(rule, alert, expires_at, options.server));
-            }
+            let outgoing = OutgoingAlert::of(group, rule, alert, expires_at, options.server);
+            posted.extend(outgoing.filter(|sent| alert.state.is_firing() || !firing.contains(&sent.labels)));
         }
     }
     posted
+}
+
+/// The ends of the firing alerts that the `next` version of a group drops, or sends with other labels.
+pub fn relabeled_alerts(
+    group: &RuleGroup,
+    next: &RuleGroup,
+    state: &GroupState,
+    now: TimestampMs,
+    server: ServerContext<'_>,
+) -> Vec<OutgoingAlert> {
+    let firing = firing_labels(&state.rules);
+    let continued: BTreeSet<_> =
+        firing.iter().filter_map(|labels| sent_labels(next, labels, server)).collect();
+
+    let mut ended = Vec::new();
+    for (rule, state) in group.rules.iter().zip(&state.rules) {
+        let alerts = state.all_alerts().filter(|alert| alert.state.is_firing());
+        ended.extend(alerts.filter_map(|alert| OutgoingAlert::of(group, rule, alert, now, server)));
+    }
+    ended.retain(|alert| !continued.contains(&alert.labels));
+    ended
 }
 
 /// Whether [`alerts_to_send`] has anything to do.
@@ -140,9 +168,17 @@ fn is_due(alert: &RuleAlert, eval_time: TimestampMs, resend_delay_ms: i64) -> bo
     newly_resolved || sent_at.0 + resend_delay_ms < eval_time.0
 }
 
-fn with_external(labels: &Labels, external: &Labels) -> BTreeMap<String, String> {
-    let pairs = external.iter().chain(labels.iter());
-    pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+/// The labels with which a group sends an alert, or `None` if it does not send it.
+fn sent_labels(
+    group: &RuleGroup,
+    labels: &Labels,
+    server: ServerContext<'_>,
+) -> Option<BTreeMap<String, String>> {
+    if group.is_shadow {
+        return None;
+    }
+    let pairs = server.external_labels.iter().chain(labels.iter());
+    group.alert_relabeling.apply(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
 }
 
 /// The URL of a graph of `query`.

@@ -10,5 +10,6 @@ mod provisional;
 mod recorded;
 mod rule_files;
 mod rule_tests;
+mod side_by_side;
 mod slos;
 mod templates;

@@ -16,8 +16,14 @@ fn recorded() -> RecordedMetrics {
         let labels = [("unit".to_owned(), "$1".to_owned())].into();
         (
             name.to_owned(),
-            [RecordingDefinition { name: name.into(), query: query.into(), labels, interval_ms: 1000 }]
-                .into(),
+            [RecordingDefinition {
+                name: name.into(),
+                query: query.into(),
+                labels,
+                external_labels: [].into(),
+                interval_ms: 1000,
+            }]
+            .into(),
         )
     };
     rules.map(define).into()

@@ -235,7 +235,7 @@ impl<'a> Runner<'a> {
                 continue;
             }
             let condition = AlertCondition::of(rule);
-            let time = TimestampMs(self.now.0 - group.query_offset_ms.unwrap_or(0));
+            let time = TimestampMs(self.now.0 - group.offset_ms().unwrap_or(0));
             let operand = self.query(&condition.operand, time).and_then(samples).unwrap_or_default();
             let explained = condition.explain(group, rule, &operand, state, self.now);
             self.history.entry(rule.name.clone()).or_default().extend(explained);

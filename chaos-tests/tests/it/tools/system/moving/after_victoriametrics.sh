@@ -5,5 +5,5 @@ until saturnctl query instant 'up{job="gone"}' --tenant vm | grep ' => 0 '; do s
 until amtool --alertmanager.url http://127.0.0.1:9090/t/vm alert | grep OnlyThere; do sleep 1; done
 saturnctl rules ls --tenant vm | grep web
 saturnctl dashboard ls --tenant vm | grep Web
-sed 's/"up"/"up default 0"/' dashboards/web.json > metricsql.json
+sed 's/"up"/"running_sum(up)"/' dashboards/web.json > metricsql.json
 saturnctl dashboard load metricsql.json --tenant vm | grep 'is not valid PromQL: .* (Up)$'
