@@ -375,14 +375,15 @@ impl Engine {
         maintenance::maintain(&self.inner.store, now.0)
     }
 
-    /// Runs one round of maintenance now, by the engine's own clock: retention, then all compactions that are due. Blocks.
+    /// Runs one round of maintenance now, by the engine's own clock: retention, then all compactions that are due,
+    /// including those of days that are still being filled. Blocks.
     ///
     /// # Errors
     /// As [`Engine::maintain`], and `Closed` if the engine closes before the round ends.
     pub fn compact(&self) -> Result<(), StorageError> {
         let store = &self.inner.store;
         store.sweep();
-        maintenance::run_round(store)?;
+        maintenance::run_round(store, maintenance::Backfills::Compact)?;
         if store.maintenance_stop.is_stopping() { Err(StorageError::Closed) } else { Ok(()) }
     }
 

@@ -19,3 +19,4 @@ pub(crate) mod tier_compaction;
 pub(crate) mod tiers;
 pub(crate) mod tombstones;
 pub(crate) mod writer;
+pub(crate) mod written_windows;

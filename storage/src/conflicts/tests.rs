@@ -4,7 +4,6 @@ use prometheus_client::encoding::text::encode;
 use saturn_model::{Fingerprint, STALE_NAN_BITS, Sample, ShardBatch, ShardId, TimestampMs};
 
 use super::*;
-use crate::segments::compaction::compact_due;
 use crate::{Engine, EngineOptions};
 
 /// A float, or the count of a histogram.
@@ -72,6 +71,6 @@ async fn compaction_finds_conflicts_with_flushed_samples() {
         append(&engine, 30, Value::Histogram(value)).await;
         engine.flush().unwrap();
     }
-    compact_due(engine.store(), 7 * 24 * 3_600_000).unwrap();
+    engine.maintain(TimestampMs(7 * 24 * 3_600_000)).unwrap();
     assert_eq!(counted(&registry), 2);
 }

@@ -11,17 +11,26 @@ use std::time::{Duration, Instant};
 
 use crate::engine::store::Store;
 use crate::error::StorageError;
+use crate::segments::compaction::plan::{CompactionTrigger, plan};
 use crate::segments::compaction::{self, CompactionOutcome};
+use crate::segments::written_windows::BusyWindows;
 use crate::segments::{expiry, label_lists, live, tier_compaction};
 
 /// How long a round waits for a requested flush before it checks again.
 const FLUSH_YIELD: Duration = Duration::from_millis(100);
 
+/// What a round does with past days that are still being filled.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Backfills {
+    Wait,
+    Compact,
+}
+
 /// The maintenance thread: runs a round at every interval until it is stopped.
 pub(crate) fn run_guarded(store: &Store) {
     let run = || {
         while !store.maintenance_stop.wait(store.options.maintenance_interval) {
-            match run_round(store) {
+            match run_round(store, Backfills::Wait) {
                 Ok(()) => {}
                 // The WAL has already logged the reason.
                 Err(StorageError::Failed { .. } | StorageError::Closed) => return,
@@ -51,10 +60,10 @@ pub(crate) fn run_sweeps_guarded(store: &Store) {
 
 /// Runs one round and records its metrics, for the thread or for `Engine::compact`. Rounds do not overlap: a
 /// second one waits.
-pub(crate) fn run_round(store: &Store) -> Result<(), StorageError> {
+pub(crate) fn run_round(store: &Store, backfills: Backfills) -> Result<(), StorageError> {
     let _only_one = store.maintaining.lock();
     let started = Instant::now();
-    let outcome = round(store);
+    let outcome = round(store, backfills);
     match &outcome {
         Err(StorageError::Failed { .. } | StorageError::Closed) => return outcome,
         Err(_) => _ = store.metrics.compaction_failures.inc(),
@@ -65,58 +74,94 @@ pub(crate) fn run_round(store: &Store) -> Result<(), StorageError> {
     outcome
 }
 
-fn round(store: &Store) -> Result<(), StorageError> {
+fn round(store: &Store, backfills: Backfills) -> Result<(), StorageError> {
     let expire = || expiry::expire(store, store.options.clock.now_ms());
     // Compactions use the time at the start, so that windows that close later do not prolong the round.
     let started_ms = store.options.clock.now_ms();
     expire()?;
-    let mut last_expiry = Instant::now();
+
     // Days in memory have no downsampled data, so long queries read all their samples until they are flushed
     // and compacted.
     if store.holds_backfill() {
         store.flush_signal.request();
     }
-    loop {
-        while store.flush_signal.is_requested() {
-            if store.maintenance_stop.wait(FLUSH_YIELD) {
-                return Ok(());
-            }
-        }
-        if store.maintenance_stop.wait(Duration::ZERO) {
-            return Ok(());
-        }
-        if compact_next(store, started_ms)? == CompactionOutcome::Idle {
+
+    let mut last_expiry = Instant::now();
+    while yield_to_flush(store) {
+        store.written_windows.remove_quiet();
+        let busy = match backfills {
+            Backfills::Wait => store.written_windows.busy(),
+            Backfills::Compact => BusyWindows::default(),
+        };
+
+        // A backlog must suspend neither retention nor the compaction of new segments.
+        let is_interval_over = || last_expiry.elapsed() >= store.options.maintenance_interval;
+        if !run_due(store, started_ms, &busy, &|| !is_interval_over() && yield_to_flush(store))? {
             // Compactions may have separated expired series from the others.
             return expire();
         }
-        // A backlog of compactions must not suspend retention.
-        if last_expiry.elapsed() >= store.options.maintenance_interval {
+        if is_interval_over() {
             expire()?;
             last_expiry = Instant::now();
         }
     }
+    Ok(())
+}
+
+/// Waits while a flush is requested. Returns `false` if the engine is closing.
+fn yield_to_flush(store: &Store) -> bool {
+    while store.flush_signal.is_requested() {
+        if store.maintenance_stop.wait(FLUSH_YIELD) {
+            return false;
+        }
+    }
+    !store.maintenance_stop.is_stopping()
 }
 
 /// Does all work that is due at `now_ms`: retention, then compactions.
 pub(crate) fn maintain(store: &Store, now_ms: i64) -> Result<(), StorageError> {
     store.sweep();
     expiry::expire(store, now_ms)?;
-    while compact_next(store, now_ms)? == CompactionOutcome::Done {}
+    while run_due(store, now_ms, &BusyWindows::default(), &|| true)? {}
     expiry::expire(store, now_ms)
 }
 
 /// See `Engine::clean_tombstones`.
 pub(crate) fn clean(store: &Store) -> Result<(), StorageError> {
-    while compaction::compact_tombstones(store)? == CompactionOutcome::Done
-        || tier_compaction::compact_next_span(store, None)? == CompactionOutcome::Done
+    while compact(store, CompactionTrigger::Tombstones, &|| true)?
+        || tier_compaction::compact_next_span(store, CompactionTrigger::Tombstones)?
+            == CompactionOutcome::Done
     {}
     live::remove_obsolete_files(store)
 }
 
-/// Runs one step: compacts raw segments if any are due, otherwise tier segments, and otherwise updates label lists.
-fn compact_next(store: &Store, now_ms: i64) -> Result<CompactionOutcome, StorageError> {
-    let has_worked = compaction::compact_due(store, now_ms)? == CompactionOutcome::Done
-        || tier_compaction::compact_next_span(store, Some(now_ms))? == CompactionOutcome::Done
-        || label_lists::update_next(store)?;
-    Ok(if has_worked { CompactionOutcome::Done } else { CompactionOutcome::Idle })
+/// Compacts raw segments if any are due, otherwise tier segments, and otherwise updates label lists. Asks
+/// `may_continue` after each step. Returns whether there was any work.
+fn run_due(
+    store: &Store,
+    now_ms: i64,
+    busy: &BusyWindows,
+    may_continue: &dyn Fn() -> bool,
+) -> Result<bool, StorageError> {
+    let trigger = CompactionTrigger::Due { now_ms, busy };
+    Ok(compact(store, trigger, may_continue)?
+        || tier_compaction::compact_next_span(store, trigger)? == CompactionOutcome::Done
+        || label_lists::update_days(store, busy, may_continue)?)
+}
+
+/// Plans the compactions of raw segments, and runs them. Returns whether there were any.
+fn compact(
+    store: &Store,
+    trigger: CompactionTrigger<'_>,
+    may_continue: &dyn Fn() -> bool,
+) -> Result<bool, StorageError> {
+    store.wal().check()?;
+    let mut has_worked = false;
+    for planned in plan(store, trigger) {
+        has_worked |= compaction::compact_planned(store, &planned)? == CompactionOutcome::Done;
+        if store.maintenance_stop.is_stopping() || has_worked && !may_continue() {
+            break;
+        }
+    }
+    Ok(has_worked)
 }

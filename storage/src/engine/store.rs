@@ -32,6 +32,7 @@ use crate::segments::day_rows::Day;
 use crate::segments::disk_index::cache::DiskIndexCache;
 use crate::segments::keys::{CompactionScope, Segment, Window};
 use crate::segments::retention::{Retention, RetentionCheckpoint};
+use crate::segments::written_windows::WrittenWindows;
 use crate::wal::{self, Wal};
 
 /// Average head samples per series above which the head holds a backfill. This equals three samples a second
@@ -83,6 +84,7 @@ pub(crate) struct Store {
     pub(crate) unhealed_segments: AtomicU64,
     /// Days to compact again, because some of their series have expired or are damaged.
     pub(crate) needs_recompaction: Mutex<HashSet<(ShardId, CompactionScope)>>,
+    pub(crate) written_windows: WrittenWindows,
     /// The retention of all tenants.
     pub(crate) retention: RwLock<Arc<Retention>>,
     /// The durability level of each tenant.
@@ -121,6 +123,7 @@ impl Store {
             disk_index_cache: DiskIndexCache::new(options.index_cache_bytes),
             retention: RwLock::new(Arc::new(options.retention.clone())),
             durability: RwLock::new(Arc::new(options.durability.clone())),
+            written_windows: WrittenWindows::new(options.maintenance_interval),
             series_limits: RwLock::default(),
             changes: ChangeTracker::new(),
             listed_days: Mutex::default(),

@@ -14,7 +14,7 @@ pub(crate) mod checksums;
 pub(crate) mod freeze;
 mod plan;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -579,10 +579,12 @@ impl Shard {
         head.tombstones = Arc::new(tombstones);
         head.downsampling.observe(&added);
         let live = Arc::make_mut(&mut head.segments);
+        let removed: BTreeSet<&SegmentKey> = removed.iter().collect();
         let gone: Vec<_> = live.extract_if(.., |segment| removed.contains(&segment.key)).collect();
         let is_compacted = !added.is_empty();
-        live.extend(added.iter().cloned());
-        live.sort_unstable_by_key(|segment| segment.key);
+        for new in &added {
+            live.insert(live.partition_point(|other| other.key < new.key), Arc::clone(new));
+        }
         // The checksums of a segment that is only added are simply part of the sum.
         for segment in
             gone.iter().chain(added.iter().filter(|new| !gone.is_empty() || new.checksums.is_none()))

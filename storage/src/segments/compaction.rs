@@ -12,6 +12,8 @@
 //! 4. In memory, the new segments replace the old ones, atomically for readers.
 //! 5. Files are removed once none of their segments is live or in use by a read.
 //!
+//! `compaction/plan.rs` decides which scopes are due.
+//!
 //! Series with different retention policies go into different files, so that retention can remove whole files
 //! (`expiry.rs`). Besides the raw samples of a day, a compaction writes its downsampled data, which is
 //! retained for longer (`downsampling.rs`).
@@ -25,7 +27,9 @@
 //! compaction. Only one compaction runs at a time. If a shard's data in a scope is corrupt, or too dense for
 //! a larger span, it is left unchanged until the next salvage or startup.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+pub(crate) mod plan;
+
+use std::collections::HashSet;
 use std::ops::{Range, RangeInclusive};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -34,19 +38,18 @@ use std::time::Instant;
 use roaring::RoaringBitmap;
 use saturn_model::{SeriesColumns, ShardId};
 
+use self::plan::{PlannedCompaction, awaits_archive, fragments};
 use crate::conflicts::Conflicts;
 use crate::engine::parallel;
 use crate::engine::store::Store;
 use crate::error::StorageError;
-use crate::exchange::{downsampled_days, verification};
+use crate::exchange::downsampled_days;
 use crate::head::shard::Shard;
 use crate::rocks::CacheHint;
 use crate::segments::days;
 use crate::segments::disk_index;
 use crate::segments::downsampling::{DownsampledSamples, Tier};
-use crate::segments::keys::{
-    CompactionScope, Segment, SegmentKey, SeriesKey, Span, TierSegment, Tombstone, WINDOW_MS,
-};
+use crate::segments::keys::{CompactionScope, Segment, SegmentKey, SeriesKey, Span, TierSegment, Tombstone};
 use crate::segments::late_samples::LateSampleMerger;
 use crate::segments::live::{
     Replacement, SegmentChange, apply, commit, prepare_change, remove_obsolete_files,
@@ -58,25 +61,6 @@ use crate::segments::tiers::is_counter_name;
 use crate::segments::tombstones;
 use crate::segments::writer::{LazyTable, SERIES_SAMPLES_MAX, Samples, SegmentWriter};
 
-/// A window with more than this many segments in one shard is compacted even while it is open. A compacted
-/// day or half day with more than this many later segments is compacted again.
-const SEGMENTS_MAX: usize = 4;
-/// How long after its end a window or day still counts as open, in milliseconds. Late samples are common in
-/// this time.
-const GRACE_MS: i64 = WINDOW_MS / 2;
-/// Late samples are compacted into their day once they reach one in this many of the day's samples.
-const LATE_SHARE: u64 = 20;
-/// Late samples are also compacted once this many segment numbers have been used since.
-const LATE_NUMBERS: u64 = 16;
-/// Tables are rewritten without dropped shards once those hold one sample for this many other samples.
-const DROPPED_SHARE: u64 = 4;
-
-/// Whether the scope has ended and its grace period has passed, so that only a few late samples are still
-/// expected.
-fn is_closed(scope: CompactionScope, now_ms: i64) -> bool {
-    scope.end().saturating_add(GRACE_MS) <= now_ms
-}
-
 /// One shard's input to a compaction.
 #[derive(Debug)]
 struct ShardInput {
@@ -85,21 +69,46 @@ struct ShardInput {
     tombstones: Arc<Vec<Arc<Tombstone>>>,
     /// For the compaction of a day: its downsampled segments, into which late samples are merged.
     downsampled: Vec<Arc<Segment>>,
+    /// Those of the downsampled segments that are combined into one.
+    fragments: Vec<Arc<Segment>>,
 }
 
 impl ShardInput {
-    /// Whether all input segments are still live, and no compacted copy of the day has been imported.
+    /// The shard's current data in a scope, unless that is quarantined.
+    fn of(store: &Store, shard: ShardId, scope: CompactionScope) -> Option<Self> {
+        if store.quarantine.lock().contains(&(shard, scope)) {
+            return None;
+        }
+
+        let shard = store.existing_shard(shard)?;
+        let (all, tombstones) = shard.segments_and_tombstones();
+        let own = days::within(&all, scope);
+        let raw = own.iter().filter(|segment| !segment.is_downsampled && scope.contains(segment));
+        let downsampled = downsampled_in(own, scope);
+        let fragments = fragments(store, &shard, &downsampled);
+        Some(Self { shard, segments: raw.cloned().collect(), tombstones, downsampled, fragments })
+    }
+
+    /// Whether all input segments are still live, and no compacted copy of the day has been imported. An imported
+    /// segment without downsampled data does no harm, because it causes another compaction.
     fn is_live(&self, scope: CompactionScope) -> bool {
-        let (live, _) = self.shard.segments_and_tombstones();
-        if downsampled_in(&live, scope) != self.downsampled {
+        let (all, _) = self.shard.segments_and_tombstones();
+        let live = days::within(&all, scope);
+        if downsampled_in(live, scope) != self.downsampled {
             return false;
         }
-        let is_day = |segment: &&Arc<Segment>| segment.span == Span::Day && scope.contains(segment);
-        let is_input =
-            |day: &Arc<Segment>| day.is_downsampled || self.segments.iter().any(|own| own.key == day.key);
-        if !live.iter().filter(is_day).all(is_input) {
+
+        let tier_data = self.shard.tier_segments();
+        let is_compacted_day = |segment: &&Arc<Segment>| {
+            !segment.is_downsampled
+                && scope.contains(segment)
+                && TierSegment::has_standard_tiers(&tier_data, segment)
+        };
+        let is_input = |day: &Arc<Segment>| self.segments.iter().any(|own| own.key == day.key);
+        if !live.iter().filter(is_compacted_day).all(is_input) {
             return false;
         }
+
         let live: HashSet<SegmentKey> =
             live.iter().filter(|segment| !segment.is_downsampled).map(|segment| segment.key).collect();
         self.segments.iter().all(|segment| live.contains(&segment.key))
@@ -172,51 +181,17 @@ pub(crate) enum CompactionOutcome {
     Idle,
 }
 
-/// The criterion that selects scopes for compaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum CompactionTrigger {
-    /// Closed scopes with several segments at this time, and windows with too many segments.
-    At(i64),
-    /// Scopes in which tombstones hide samples.
-    Tombstones,
-}
-
-impl CompactionTrigger {
-    fn includes(self, scope: CompactionScope) -> bool {
-        match self {
-            Self::At(now_ms) => is_closed(scope, now_ms),
-            Self::Tombstones => true,
-        }
-    }
-
-    /// Whether the tables of a scope have so many samples of dropped shards that they are due for a rewrite.
-    fn reclaims_dropped(
-        self,
-        scope: CompactionScope,
-        dropped: u64,
-        live: &HashMap<CompactionScope, u64>,
-    ) -> bool {
-        let live = live.get(&scope).copied().unwrap_or(0);
-        self.includes(scope) && (self == Self::Tombstones || dropped >= live / DROPPED_SHARE)
-    }
-}
-
-/// Compacts one scope in which tombstones hide samples, if there is one.
-pub(crate) fn compact_tombstones(store: &Store) -> Result<CompactionOutcome, StorageError> {
-    compact_next(store, CompactionTrigger::Tombstones)
-}
-
-/// Runs the most urgent compaction, if any is due.
-pub(crate) fn compact_due(store: &Store, now_ms: i64) -> Result<CompactionOutcome, StorageError> {
-    compact_next(store, CompactionTrigger::At(now_ms))
-}
-
-fn compact_next(store: &Store, trigger: CompactionTrigger) -> Result<CompactionOutcome, StorageError> {
-    let _only_one = store.compacting.lock();
-    match begin(store, |next_segment| choose(store, trigger, next_segment))? {
-        Some(job) => run(store, job),
-        None => Ok(CompactionOutcome::Idle),
-    }
+/// Runs a planned compaction with the segments that its shards have now. Returns `Idle` if none is left.
+pub(crate) fn compact_planned(
+    store: &Store,
+    planned: &PlannedCompaction,
+) -> Result<CompactionOutcome, StorageError> {
+    let input = |shard: &ShardId| {
+        let input = ShardInput::of(store, *shard, planned.scope)?;
+        let has_work = !input.segments.is_empty() || !input.fragments.is_empty();
+        (has_work && !awaits_archive(store, &input.shard, planned.scope)).then_some(input)
+    };
+    compact_inputs(store, planned.scope, || planned.shards.iter().filter_map(input).collect())
 }
 
 /// Compacts one scope of one shard now. Returns `Idle` if it is quarantined.
@@ -225,16 +200,16 @@ pub(crate) fn compact_scope(
     shard: ShardId,
     scope: CompactionScope,
 ) -> Result<CompactionOutcome, StorageError> {
+    compact_inputs(store, scope, || Vec::from_iter(ShardInput::of(store, shard, scope)))
+}
+
+fn compact_inputs(
+    store: &Store,
+    scope: CompactionScope,
+    inputs: impl FnOnce() -> Vec<ShardInput>,
+) -> Result<CompactionOutcome, StorageError> {
     let _only_one = store.compacting.lock();
-    let only_input = |_| {
-        let shard =
-            store.existing_shard(shard).filter(|_| !store.quarantine.lock().contains(&(shard, scope)))?;
-        let (all, tombstones) = shard.segments_and_tombstones();
-        let raw = all.iter().filter(|segment| !segment.is_downsampled && scope.contains(segment));
-        let downsampled = downsampled_in(&all, scope);
-        Some((scope, vec![ShardInput { shard, segments: raw.cloned().collect(), tombstones, downsampled }]))
-    };
-    match begin(store, only_input)? {
+    match begin(store, scope, inputs)? {
         Some(job) => run(store, job),
         None => Ok(CompactionOutcome::Idle),
     }
@@ -287,16 +262,19 @@ pub(crate) fn record_dropped(store: &Store, dropped_segments: &[Arc<Segment>]) {
     }
 }
 
-/// Has `choose` pick a compaction, given the next segment number, and permanently reserves its numbers.
+/// Takes the inputs of a compaction, and permanently reserves its numbers.
 fn begin(
     store: &Store,
-    choose: impl FnOnce(u64) -> Option<(CompactionScope, Vec<ShardInput>)>,
+    scope: CompactionScope,
+    inputs: impl FnOnce() -> Vec<ShardInput>,
 ) -> Result<Option<CompactionJob>, StorageError> {
     let mut next_segment = store.next_segment.lock();
     store.wal().check()?;
-    let Some((scope, inputs)) = choose(*next_segment) else {
+    let inputs = inputs();
+    if inputs.is_empty() {
         return Ok(None);
-    };
+    }
+
     let retention = store.retention();
     let is_last = scope.span == retention.longest_span();
     let policies = if is_last { retention.policies() } else { vec![retention.default] };
@@ -305,152 +283,6 @@ fn begin(
     store.rocks.reserve_number(*next_segment)?;
     store.failpoint("merge: number reserved")?;
     Ok(Some(job))
-}
-
-/// Chooses the due scope with the most segments in one shard, and returns it with its inputs.
-fn choose(
-    store: &Store,
-    trigger: CompactionTrigger,
-    next_segment: u64,
-) -> Option<(CompactionScope, Vec<ShardInput>)> {
-    let mut quarantine = store.quarantine.lock().clone();
-    let (mut to_recompact, retention) = (store.needs_recompaction.lock().clone(), store.retention());
-    let mut wanted: HashMap<CompactionScope, Vec<ShardId>> = HashMap::new();
-    let mut hidden: HashSet<CompactionScope> = HashSet::new();
-    let mut inputs = Vec::new();
-    let mut dropped = store.dropped.lock();
-    let mut beside_dropped: HashMap<CompactionScope, u64> = HashMap::new();
-    for shard in store.all_shards() {
-        let (all, tombstones) = shard.segments_and_tombstones();
-        let tier_data = shard.tier_segments();
-        for (scope, day) in days::by_day(&all).filter(|(_, day)| days::has_late_samples(day, &tier_data)) {
-            // The archive gets late samples only as long as they are raw.
-            if !verification::is_archived(store, shard.id, scope, &all) {
-                quarantine.insert((shard.id, scope));
-            } else if days::has_uncompacted_imports(day, &tier_data) {
-                to_recompact.insert((shard.id, scope));
-            }
-        }
-        let segments: Vec<_> = all.iter().filter(|segment| !segment.is_downsampled).cloned().collect();
-        for segment in &segments {
-            let scope = CompactionScope::of(segment.span, segment);
-            if dropped.contains_key(&scope) {
-                *beside_dropped.entry(scope).or_default() += segment.samples;
-            }
-        }
-        if let CompactionTrigger::At(now_ms) = trigger {
-            let (longest, policies) = (retention.longest_span(), retention.policies().len());
-            let is_eligible = |scope: CompactionScope| !quarantine.contains(&(shard.id, scope));
-            let needs_recompaction = |scope: CompactionScope| to_recompact.contains(&(shard.id, scope));
-            let found = (&segments[..], &tier_data[..]);
-            for scope in due_scopes(
-                found,
-                (longest, policies),
-                (now_ms, next_segment),
-                is_eligible,
-                needs_recompaction,
-            ) {
-                wanted.entry(scope).or_default().push(shard.id);
-            }
-        }
-        for segment in segments.iter().filter(|s| tombstones.iter().any(|t| t.affects(s))) {
-            let scope = CompactionScope::of(segment.span, segment);
-            if trigger.includes(scope) && !quarantine.contains(&(shard.id, scope)) {
-                hidden.insert(scope);
-            }
-        }
-        inputs.push((shard, all, segments, tombstones));
-    }
-    // If no shard has other segments in a scope, its tables are removed as a whole or compacted in a larger
-    // scope.
-    dropped.retain(|scope, _| beside_dropped.contains_key(scope));
-    hidden.extend(
-        dropped
-            .iter()
-            .filter(|(scope, samples)| trigger.reclaims_dropped(**scope, **samples, &beside_dropped))
-            .map(|(scope, _)| *scope),
-    );
-    // A table is removed once no shard needs it. So if it has hidden samples, all of its shards are rewritten;
-    // otherwise the space would not be freed.
-    let mut jobs: BTreeMap<CompactionScope, Vec<ShardInput>> = BTreeMap::new();
-    for (shard, all, segments, tombstones) in inputs {
-        let of_shard = wanted.iter().filter(|(_, shards)| shards.binary_search(&shard.id).is_ok());
-        let scopes: HashSet<CompactionScope> =
-            of_shard.map(|(scope, _)| *scope).chain(hidden.iter().copied()).collect();
-        for scope in scopes.into_iter().filter(|scope| !quarantine.contains(&(shard.id, *scope))) {
-            let segments: Vec<_> =
-                segments.iter().filter(|segment| scope.contains(segment)).cloned().collect();
-            if !segments.is_empty() {
-                let (shard, tombstones) = (Arc::clone(&shard), Arc::clone(&tombstones));
-                let input =
-                    ShardInput { shard, segments, tombstones, downsampled: downsampled_in(&all, scope) };
-                jobs.entry(scope).or_default().push(input);
-            }
-        }
-    }
-    let most = |inputs: &Vec<ShardInput>| inputs.iter().map(|input| input.segments.len()).max();
-    jobs.into_iter().max_by_key(|(_, inputs)| most(inputs))
-}
-
-/// The scopes of a shard that need compaction, in window order: the largest scopes that are due, and smaller
-/// ones elsewhere.
-fn due_scopes(
-    (segments, tier_data): (&[Arc<Segment>], &[TierSegment]),
-    (longest, policies): (Span, usize),
-    (now_ms, next_segment): (i64, u64),
-    is_eligible: impl Fn(CompactionScope) -> bool,
-    needs_recompaction: impl Fn(CompactionScope) -> bool,
-) -> Vec<CompactionScope> {
-    let mut wanted: Vec<CompactionScope> = Vec::new();
-    for span in [Span::Day, Span::HalfDay, Span::Window].into_iter().filter(|span| *span <= longest) {
-        let smaller: Vec<&Arc<Segment>> = segments
-            .iter()
-            .filter(|segment| segment.span <= span && !wanted.iter().any(|scope| scope.contains(segment)))
-            .collect();
-        for group in smaller.chunk_by(|a, b| CompactionScope::of(span, a) == CompactionScope::of(span, b)) {
-            let scope = CompactionScope::of(span, group[0]);
-            let is_due = if is_closed(scope, now_ms) {
-                let lacks_tiers = |day: &&Arc<Segment>| {
-                    day.span == span && !TierSegment::has_standard_tiers(tier_data, day)
-                };
-                // A compaction leaves up to this many segments in a scope.
-                let segments_max = if span == longest { policies } else { 1 };
-                is_worth_compacting(group, (span, segments_max), next_segment)
-                    || needs_recompaction(scope)
-                    // Earlier versions of Saturn wrote no downsampled data.
-                    || span == Span::Day && group.iter().any(lacks_tiers)
-            } else {
-                span == Span::Window && group.len() > SEGMENTS_MAX
-            };
-            if is_due && is_eligible(scope) {
-                wanted.push(scope);
-            }
-        }
-    }
-    wanted
-}
-
-/// Whether the segments of a closed scope should be compacted into one, or one per retention policy.
-fn is_worth_compacting(
-    group: &[&Arc<Segment>],
-    (span, segments_max): (Span, usize),
-    next_segment: u64,
-) -> bool {
-    match span {
-        Span::Window => return group.len() > segments_max,
-        // The compaction of the day will follow.
-        Span::HalfDay if group.len() == 1 => return false,
-        Span::HalfDay | Span::Day | Span::Days32 => {}
-    }
-    let (compacted, late): (Vec<_>, Vec<_>) = group.iter().partition(|segment| segment.span == span);
-    if compacted.is_empty() {
-        return true;
-    }
-    let samples = |some: &[&&Arc<Segment>]| some.iter().map(|segment| segment.samples).sum::<u64>();
-    let is_old = |segment: &&&Arc<Segment>| segment.key.segment + LATE_NUMBERS <= next_segment;
-    late.len() > SEGMENTS_MAX
-        || !late.is_empty() && samples(&late) >= samples(&compacted) / LATE_SHARE
-        || late.iter().any(is_old)
 }
 
 /// The segment writers for the series of one shard that share a retention policy.
@@ -534,6 +366,7 @@ fn compact_group(
             LateSampleMerger::new(store, &input.shard, &input.downsampled, &input.tombstones)
                 .map_err(of_shard)?;
         let mut replacement = compact_shard(store, job, input, (writers, &mut late_samples))?;
+        late_samples.absorb(&input.fragments, &input.tombstones).map_err(of_shard)?;
         let (with_late, replaced) =
             late_samples.finish((window, job.late_samples_number(at))).map_err(of_shard)?;
         let (changed, left) = days::without_series(&input.downsampled, &replaced);

@@ -38,6 +38,17 @@ pub(crate) fn by_day(segments: &[Arc<Segment>]) -> impl Iterator<Item = (Compact
     days.map(|day| (CompactionScope::of(Span::Day, &day[0]), day))
 }
 
+/// The segments that begin in a scope. `segments` are in the order of their keys.
+pub(crate) fn within(segments: &[Arc<Segment>], scope: CompactionScope) -> &[Arc<Segment>] {
+    let before = |time: i64| segments.partition_point(|segment| segment.key.window.start() < time);
+    &segments[before(scope.window.start())..before(scope.end())]
+}
+
+/// The segment with a key. `segments` are in the order of their keys.
+pub(crate) fn find(segments: &[Arc<Segment>], key: SegmentKey) -> Option<&Arc<Segment>> {
+    segments.get(segments.binary_search_by_key(&key, |segment| segment.key).ok()?)
+}
+
 pub(crate) fn states(segments: &[Arc<Segment>], tier_data: &[TierSegment]) -> Vec<DayState> {
     let state = |(scope, day): (CompactionScope, &[Arc<Segment>])| {
         let raw: Vec<Arc<Segment>> = day.iter().filter(|segment| !segment.is_downsampled).cloned().collect();
@@ -98,4 +109,19 @@ pub(crate) fn without_series(
 /// The segments of a day that have only downsampled data left.
 pub(crate) fn downsampled_of(segments: &[Arc<Segment>], day: Window) -> Vec<Arc<Segment>> {
     segments.iter().filter(|segment| segment.is_downsampled && segment.key.window == day).cloned().collect()
+}
+
+/// Removes the series of these segments from `series`.
+pub(crate) fn subtract_series<'a>(
+    series: &mut RoaringBitmap,
+    segments: impl Iterator<Item = &'a Arc<Segment>>,
+) {
+    // Subtracting from containers with many short runs takes quadratic time.
+    series.remove_run_compression();
+    for segment in segments {
+        if series.is_empty() {
+            break;
+        }
+        *series -= &segment.ordinals;
+    }
 }

@@ -25,6 +25,7 @@ use crate::head::index::{Index, Projection};
 use crate::head::shard::Shard;
 use crate::rocks::{CacheHint, IndexWrite};
 use crate::segments::day_rows::{self, ALL_SHARDS, Day, DayRows};
+use crate::segments::days;
 use crate::segments::disk_index::cache::{Lookup, touched};
 use crate::segments::keys::{Segment, SegmentKey, SeriesKey, SeriesRow};
 
@@ -371,13 +372,13 @@ pub(crate) fn rows_removed(
     rows: &mut Vec<IndexWrite>,
 ) -> Result<(), StorageError> {
     let (live, _) = shard.segments_and_tombstones();
-    let (mut gone, mut left) = (RoaringBitmap::new(), RoaringBitmap::new());
-    for segment in live.iter() {
-        let is_removed = removed.contains(&segment.key);
-        *if is_removed { &mut gone } else { &mut left } |= &segment.ordinals;
+    let removed: BTreeSet<SegmentKey> = removed.iter().copied().collect();
+    let mut gone = RoaringBitmap::new();
+    for segment in removed.iter().filter_map(|key| days::find(&live, *key)) {
+        gone |= &segment.ordinals;
     }
-    added.iter().for_each(|segment| left |= &segment.ordinals);
-    gone -= left;
+    let left = live.iter().filter(|segment| !removed.contains(&segment.key));
+    days::subtract_series(&mut gone, added.iter().chain(left));
     gone -= shard.needs_rows();
     rows.extend(gone.iter().map(|ordinal| IndexWrite::Delete(SeriesRow::key(shard.id, ordinal))));
     let days: BTreeSet<Day> = removed.iter().map(|key| Day::of(key.window)).collect();

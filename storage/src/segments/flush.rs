@@ -143,6 +143,7 @@ fn flush_group(store: &Store, job: &FlushJob, shards: &[Arc<Shard>]) -> Result<(
         shard.finish_flush(frozen, own);
         store.release_head(frozen.samples(), frozen.bytes());
     }
+    store.written_windows.record(written.segments.iter().map(|segment| segment.key.window));
     store.disk_segments.fetch_add(written.segments.len() as u64, Ordering::Relaxed);
     store.metrics.flushed_samples.inc_by(written.samples);
     store.metrics.flushed_bytes.inc_by(written.bytes);

@@ -416,8 +416,9 @@ impl TierSegment {
     /// Removes some segments from a sorted list, and adds others.
     pub(crate) fn replace(list: &mut Vec<Self>, removed: &[Self], added: Vec<Self>) {
         list.retain(|tier_data| !removed.contains(tier_data));
-        list.extend(added);
-        list.sort_unstable_by_key(Self::order);
+        for new in added {
+            list.insert(list.partition_point(|other| other.order() < new.order()), new);
+        }
     }
 
     /// Whether this segment holds the downsampled data of a day segment: it was written with it, or by a

@@ -18,6 +18,7 @@ use crate::rocks::{IndexWrite, RowSnapshot};
 use crate::segments::day_rows::{self, ALL_SHARDS, Day};
 use crate::segments::days;
 use crate::segments::keys::{Segment, Span, Tombstone};
+use crate::segments::written_windows::BusyWindows;
 
 /// A build writes the rows that it has collected once they take this many bytes.
 const PENDING_BYTES_MAX: usize = if cfg!(test) { 2000 } else { 32 << 20 };
@@ -45,13 +46,17 @@ struct ShardDay {
     segments: Vec<Arc<Segment>>,
 }
 
-/// Updates the lists of the newest day that needs it. Returns whether there was one.
-pub(crate) fn update_next(store: &Store) -> Result<bool, StorageError> {
+/// Updates the lists of the quiet days that need it, newest first. Returns whether there were any.
+pub(crate) fn update_days(
+    store: &Store,
+    busy: &BusyWindows,
+    may_continue: &dyn Fn() -> bool,
+) -> Result<bool, StorageError> {
     let _no_compaction = store.compacting.lock();
     let mut compacted: BTreeMap<Day, Vec<ShardDay>> = BTreeMap::new();
     for shard in store.all_shards() {
         let (segments, tombstones) = shard.segments_and_tombstones();
-        for (scope, day) in days::by_day(&segments) {
+        for (scope, day) in days::by_day(&segments).filter(|(scope, _)| !busy.contains(*scope)) {
             if let Some(version) = version(day, &tombstones) {
                 let of_shard = ShardDay { shard: shard.id, version, segments: day.to_vec() };
                 compacted.entry(Day::of(scope.window)).or_default().push(of_shard);
@@ -59,24 +64,29 @@ pub(crate) fn update_next(store: &Store) -> Result<bool, StorageError> {
         }
     }
     store.listed_days.lock().retain(|day, _| compacted.contains_key(day));
+
+    let mut has_changed = false;
     for (day, shards) in compacted.into_iter().rev() {
         let version = shards.iter().fold(0, |all, shard| mix(all ^ shard.version));
         if store.listed_days.lock().get(&day) == Some(&version) {
             continue;
         }
-        let has_changed = match update(store, day, &shards) {
+        has_changed |= match update(store, day, &shards) {
             // The scrub reports the damage. Listings read the rows of each shard.
             Err(StorageError::Corrupt { .. }) => false,
             updated => updated?,
         };
         store.listed_days.lock().insert(day, version);
-        if has_changed {
-            // This is the last write about the day, so its rows take their final size.
-            store.rocks.compact_rows()?;
-            return Ok(true);
+        if has_changed && !may_continue() {
+            break;
         }
     }
-    Ok(false)
+
+    if has_changed {
+        // These are the last writes about the days, so their rows take their final size.
+        store.rocks.compact_rows()?;
+    }
+    Ok(has_changed)
 }
 
 /// Adds the shards that a day's lists lack. If a listed shard has changed, starts over. Returns whether anything

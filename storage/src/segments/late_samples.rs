@@ -71,6 +71,30 @@ impl<'a> LateSampleMerger<'a> {
         Ok(())
     }
 
+    /// Moves the remaining series of these downsampled segments into the new one.
+    pub(crate) fn absorb(
+        &mut self,
+        fragments: &[Arc<Segment>],
+        tombstones: &[Arc<Tombstone>],
+    ) -> Result<(), StorageError> {
+        let tier_data = self.shard.tier_segments();
+        for fragment in fragments {
+            let remaining = &fragment.ordinals - &self.replaced;
+            let mut series =
+                disk_index::in_key_order(self.store, self.shard, &remaining, CacheHint::ReadOnce)?;
+            series.dedup_by_key(|(key, _)| *key);
+
+            let mut reader = DownsampledDayReader::new(self.store, fragment, (&tier_data, tombstones));
+            for (key, ordinal) in series {
+                self.merged.push(DownsampledSeries { key, ordinal, tier_data: reader.read(&key, ordinal)? });
+                self.replaced.extend(self.ordinals.get(&key).into_iter().flatten());
+            }
+        }
+
+        self.merged.sort_by_key(|series| series.key);
+        Ok(())
+    }
+
     /// Writes the new downsampled data. Returns it, and the series whose earlier data it replaces.
     pub(crate) fn finish(
         self,

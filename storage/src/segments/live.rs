@@ -1,6 +1,7 @@
 //! Changes the live segments of shards: a change is made durable first, then visible to reads, and finally
 //! obsolete files are removed.
 
+use std::cell::LazyCell;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,8 +11,9 @@ use crate::error::StorageError;
 use crate::exchange::verification;
 use crate::head::shard::Shard;
 use crate::rocks::IndexWrite;
-use crate::segments::disk_index;
-use crate::segments::keys::{Segment, SegmentKey, TierSegment, Tombstone, Window};
+use crate::segments::downsampling::Tier;
+use crate::segments::keys::{CompactionScope, Segment, SegmentKey, TierSegment, Tombstone, Window};
+use crate::segments::{days, disk_index};
 
 /// A change to one shard's live segments.
 #[derive(Debug)]
@@ -40,24 +42,34 @@ pub(crate) struct Replacement {
 pub(crate) fn prepare_change(store: &Store, shard: Arc<Shard>, replacement: Replacement) -> SegmentChange {
     let Replacement { removed, added, mut tiers_removed, tiers_added } = replacement;
     let (segments, tombstones) = shard.segments_and_tombstones();
-    let stays = |segment: &&Arc<Segment>| !removed.contains(&segment.key);
-    let left: Vec<&Arc<Segment>> = segments.iter().filter(stays).chain(&added).collect();
+    let removed_keys: HashSet<&SegmentKey> = removed.iter().collect();
+    let stays = |segment: &&Arc<Segment>| !removed_keys.contains(&segment.key);
+
     let retained = shard.tier_segments();
-    let covers_no_day = |retained: &&TierSegment| !left.iter().any(|segment| retained.covers(segment));
-    for retained in retained.iter().filter(covers_no_day) {
-        if !tiers_removed.contains(retained) {
-            tiers_removed.push(retained.clone());
+    for day in removed.iter().filter_map(|key| days::find(&segments, *key)) {
+        for covering in Tier::ALL.into_iter().flat_map(|tier| TierSegment::of_day(&retained, tier, day)) {
+            let scope = CompactionScope::of(covering.segment.span, day);
+            let mut left = days::within(&segments, scope).iter().filter(stays).chain(&added);
+            if !left.any(|segment| covering.covers(segment)) && !tiers_removed.contains(covering) {
+                tiers_removed.push(covering.clone());
+            }
         }
     }
-    let tiers_left: Vec<&TierSegment> =
-        retained.iter().filter(|retained| !tiers_removed.contains(retained)).chain(&tiers_added).collect();
+
+    let left = || segments.iter().filter(stays).chain(&added);
+    let tiers_left = LazyCell::new(|| {
+        Vec::from_iter(
+            retained.iter().filter(|retained| !tiers_removed.contains(retained)).chain(&tiers_added),
+        )
+    });
     let (tombstones, obsolete_tombstones) = tombstones.iter().cloned().partition(|tombstone| {
-        left.iter().filter(|segment| tombstone.affects(segment)).any(|segment| {
+        left().filter(|segment| tombstone.affects(segment)).any(|segment| {
             !segment.is_downsampled
                 || tiers_left.iter().any(|retained| retained.is_hidden_by(tombstone, segment))
                 || verification::lacks_deletions(store, &shard)
         })
     });
+    drop(tiers_left);
     SegmentChange { shard, removed, added, tiers_removed, tiers_added, tombstones, obsolete_tombstones }
 }
 
@@ -106,16 +118,22 @@ pub(crate) fn remove_obsolete_files(store: &Store) -> Result<(), StorageError> {
     if obsolete.is_empty() {
         return Ok(());
     }
+
     let mut needed: HashSet<(Window, u64)> = HashSet::new();
+    let candidates: HashSet<_> =
+        obsolete.iter().map(|segment| (segment.key.window, segment.key.segment)).collect();
     for shard in store.all_shards() {
         let (segments, _) = shard.segments_and_tombstones();
-        let with_file = segments.iter().filter(|segment| !segment.is_downsampled);
-        needed.extend(with_file.map(|segment| (segment.key.window, segment.key.segment)));
         let retained = shard.tier_segments();
-        needed.extend(
-            retained.iter().map(|retained| (retained.segment.key.window, retained.segment.key.segment)),
-        );
+        needed.extend(candidates.iter().filter(|(window, number)| {
+            let key = SegmentKey { window: *window, segment: *number, shard: shard.id };
+            let has_tier =
+                |tier| retained.binary_search_by_key(&(tier, *window, *number), TierSegment::order).is_ok();
+            days::find(&segments, key).is_some_and(|segment| !segment.is_downsampled)
+                || Tier::ALL.into_iter().any(has_tier)
+        }));
     }
+
     // No new reference to a segment can be taken once it is in no list of live segments.
     let read = obsolete.iter().filter(|segment| Arc::strong_count(segment) > 1);
     needed.extend(read.map(|segment| (segment.key.window, segment.key.segment)));

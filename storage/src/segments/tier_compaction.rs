@@ -20,6 +20,7 @@ use crate::exchange::downsampled_days::{self, DownsampledDayReader};
 use crate::head::shard::Shard;
 use crate::rocks::CacheHint;
 use crate::segments::compaction::CompactionOutcome;
+use crate::segments::compaction::plan::CompactionTrigger;
 use crate::segments::days;
 use crate::segments::disk_index;
 use crate::segments::downsampling::{DownsampledSamples, Tier};
@@ -104,17 +105,19 @@ impl ShardInput {
     }
 }
 
-/// Compacts one tier of one span, if any is due. Without `now_ms`, only spans with deleted samples are due.
+/// Compacts one tier of one span, if any is due.
 pub(crate) fn compact_next_span(
     store: &Store,
-    now_ms: Option<i64>,
+    trigger: CompactionTrigger<'_>,
 ) -> Result<CompactionOutcome, StorageError> {
     let _only_one = store.compacting.lock();
     // Regular tier compactions can wait until a restore is over.
-    let no_import =
-        if now_ms.is_some() { store.day_imports.try_write() } else { Some(store.day_imports.write()) };
+    let no_import = match trigger {
+        CompactionTrigger::Due { .. } => store.day_imports.try_write(),
+        CompactionTrigger::Tombstones => Some(store.day_imports.write()),
+    };
     let Some(_no_import) = no_import else { return Ok(CompactionOutcome::Idle) };
-    let Some(job) = begin(store, now_ms)? else { return Ok(CompactionOutcome::Idle) };
+    let Some(job) = begin(store, trigger)? else { return Ok(CompactionOutcome::Idle) };
     let numbers = job.number..job.number + job.policies.len() as u64;
     let table = |number| LazyTable::new(&store.rocks, store.table_path(job.window, number), job.window);
     let mut tables: Vec<_> = numbers.clone().map(table).collect();
@@ -157,7 +160,7 @@ pub(crate) fn compact_next_span(
     Ok(CompactionOutcome::Done)
 }
 
-fn begin(store: &Store, now_ms: Option<i64>) -> Result<Option<TierCompactionJob>, StorageError> {
+fn begin(store: &Store, trigger: CompactionTrigger<'_>) -> Result<Option<TierCompactionJob>, StorageError> {
     let mut next_segment = store.next_segment.lock();
     store.wal().check()?;
     let (shards, mut quarantine) = (store.all_shards(), store.quarantine.lock().clone());
@@ -192,8 +195,13 @@ fn begin(store: &Store, now_ms: Option<i64>) -> Result<Option<TierCompactionJob>
         }
         let (_, tombstones) = shard.segments_and_tombstones();
         for (span, (days, compacted)) in spans {
-            let end = span.1.start() + Span::Days32.ms();
-            let is_over = now_ms.is_some_and(|now_ms| end + GRACE_MS <= now_ms);
+            let scope = CompactionScope { span: Span::Days32, window: span.1 };
+            let is_over = match trigger {
+                CompactionTrigger::Due { now_ms, busy } => {
+                    scope.end() + GRACE_MS <= now_ms && !busy.contains(scope)
+                }
+                CompactionTrigger::Tombstones => false,
+            };
             let is_worth_it = is_over && days > if compacted == 0 { 1 } else { RECOMPACT_DAYS };
             *due.entry(span).or_default() |=
                 is_worth_it || !tombstones.is_empty() && ShardInput::of(shard, span).has_deleted();

@@ -2,6 +2,7 @@
 
 mod backlog;
 mod downsampling;
+mod quiet;
 mod retention;
 
 use std::fs;
@@ -17,10 +18,12 @@ use saturn_model::{
     Selection, ShardBatch, ShardId, TenantId, TimestampMs,
 };
 
+use super::plan::*;
 use super::*;
 use crate::copy::copy_dir;
 use crate::segments::keys::WINDOW_MS;
 use crate::segments::keys::Window;
+use crate::segments::written_windows::BusyWindows;
 use crate::{Engine, EngineOptions, PerTenant, Retention, RetentionPolicy};
 
 const HOUR: i64 = 3_600_000;
@@ -531,7 +534,9 @@ fn a_deletion_during_a_compaction_covers_all_ordinals_of_a_series() {
         assert_eq!(engine.delete_series(&Selection { start, end, ..everything() }).expect("deleted"), 1);
     });
     let engine = held.get().expect("open");
-    compact_due(engine.store(), FAR).expect("compacted");
+    let due =
+        plan::plan(engine.store(), CompactionTrigger::Due { now_ms: FAR, busy: &BusyWindows::default() });
+    compact_planned(engine.store(), &due[0]).expect("compacted");
     assert_eq!((segments(engine).len(), times(engine)), (1, vec![0, 2]));
     copy_dir(&node, &copy);
     assert_eq!(times(&open(&copy, None)), [0, 2], "after a crash");
