@@ -58,7 +58,7 @@ impl Engine {
 
         let permit = store.wal().acquire_permit(bytes).await?;
         let shard = store.shard(shard);
-        let room = (store.is_full_of_series(), SeriesLimits::default());
+        let room = store.series_room(SeriesLimits::default(), store.options.clock.now_ms());
         let appended = shard.append((&batch, None), store.wal(), store.auxiliary_limits(), room)?;
         shard.mark_active(&batch.fingerprints, admitted.active_ms, store.idle_threshold());
 

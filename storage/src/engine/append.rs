@@ -64,6 +64,7 @@ struct Append<'a> {
     store: &'a Arc<Store>,
     durability: Arc<PerTenant<Durability>>,
     series_limits: Arc<PerTenant<SeriesLimits>>,
+    now_ms: i64,
     /// The level that the records so far must reach.
     wait_for: Option<AckLevel>,
     /// The earliest timestamp of each tenant's stored samples that the change tracker does not have yet.
@@ -74,7 +75,15 @@ impl<'a> Append<'a> {
     fn new(store: &'a Arc<Store>) -> Self {
         let durability = Arc::clone(&store.durability.read());
         let series_limits = Arc::clone(&store.series_limits.read());
-        Self { store, durability, series_limits, wait_for: None, changes: foldhash::HashMap::default() }
+        let now_ms = store.options.clock.now_ms();
+        Self {
+            store,
+            durability,
+            series_limits,
+            now_ms,
+            wait_for: None,
+            changes: foldhash::HashMap::default(),
+        }
     }
 
     async fn store_by_tenant(&mut self, batch: &ShardBatch) -> Result<AppendOutcome, StorageError> {
@@ -107,7 +116,7 @@ impl<'a> Append<'a> {
         let shard = store.shard(batch.shard);
         let mut screened: Option<ScreenedBatch> = None;
         let appended = loop {
-            let room = (store.is_full_of_series(), self.series_limits.of(&batch.tenant));
+            let room = store.series_room(self.series_limits.of(&batch.tenant), self.now_ms);
             let storable = screened
                 .as_ref()
                 .map_or((&**batch, None), |screened| (&*screened.batch, Some(screened.as_of)));
@@ -119,7 +128,9 @@ impl<'a> Append<'a> {
             // Earlier batches stay stored after an error or a cancellation.
             self.record_changes();
             appended?;
-            let (store, shard, batch) = (Arc::clone(store), Arc::clone(&shard), Arc::clone(batch));
+            let store = Arc::clone(store);
+            let shard = Arc::clone(&shard);
+            let batch = Arc::clone(batch);
             let screening = tokio::task::spawn_blocking(move || late_writes::screen(&store, &shard, batch));
             screened = Some(screening.await.map_err(|_| StorageError::Closed)??);
         };

@@ -25,7 +25,7 @@ use crate::conflicts::Conflicts;
 use crate::head::activity::IdleThreshold;
 use crate::head::index::Dictionary;
 use crate::head::rejected_series::RejectionTracker;
-use crate::head::series_quota::{SeriesLimit, SeriesLimits};
+use crate::head::series_quota::{BACKFILL_AGE_MS, SeriesLimit, SeriesLimits, SeriesRoom};
 use crate::head::shard::{Shard, ShardAppendResult};
 use crate::rocks::{Meta, Rocks};
 use crate::segments::day_rows::Day;
@@ -237,9 +237,14 @@ impl Store {
         self.metrics.head_samples.get() > self.metrics.series.get() * LIVE_SAMPLES_PER_SERIES_MAX
     }
 
-    /// Whether memory holds the maximum number of series. WAL replay ignores this limit.
-    pub(crate) fn is_full_of_series(&self) -> bool {
-        self.metrics.series.get() >= gauge(self.options.series_max)
+    /// What limits the new series of a tenant with these limits. WAL replay ignores this.
+    pub(crate) fn series_room(&self, limits: SeriesLimits, now_ms: i64) -> SeriesRoom {
+        SeriesRoom {
+            node_series: self.series(),
+            node_series_max: self.options.series_max,
+            limits,
+            live_from_ms: now_ms.saturating_sub(BACKFILL_AGE_MS),
+        }
     }
 
     /// Fails if the head has reached the size at which appends are rejected.

@@ -1,10 +1,19 @@
 //! Per-tenant series limits. New series beyond a limit are rejected; existing series still accept samples.
+//!
+//! A backfill must not crowd out live series. So its series do not count against live ones in the tenant's series limits,
+//! and it leaves a reserve in the limits of the node and of hosts.
 
 use std::collections::{HashMap, HashSet};
 
+use roaring::RoaringBitmap;
 use saturn_model::{Labels, METRIC_NAME};
 
 use crate::head::index::{INSTANCE, TenantIndex, host_of};
+
+/// A series is a backfill while all of its samples are older than this.
+pub(crate) const BACKFILL_AGE_MS: i64 = 3_600_000;
+/// A backfill leaves one in this many parts of a limit to live series.
+const RESERVE_SHARE: u64 = 10;
 
 /// Limits on a tenant's in-memory series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,50 +57,106 @@ pub(crate) struct UnstoredSeries {
     pub(crate) rejected: Vec<(u32, SeriesLimit)>,
 }
 
+/// What limits the new series of an append.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SeriesRoom {
+    /// The number of series in this node's memory, and its maximum.
+    pub(crate) node_series: u64,
+    pub(crate) node_series_max: u64,
+    pub(crate) limits: SeriesLimits,
+    /// A series is a backfill while all of its samples are older than this.
+    pub(crate) live_from_ms: i64,
+}
+
 /// The remaining quota of a shard for the new series of one batch.
 pub(crate) struct SeriesQuota<'index, 'batch> {
-    /// Whether the node accepts no new series at all.
-    is_full: bool,
-    limits: SeriesLimits,
+    room: SeriesRoom,
     /// The tenant's existing series in the shard.
     existing: Option<&'index TenantIndex>,
-    /// New series of this batch.
-    new: u64,
-    /// Series by metric, with those of this batch.
-    by_metric: HashMap<&'batch str, u64>,
+    /// The shard's backfilled series.
+    backfill: &'index RoaringBitmap,
+    /// The tenant's series, with those of this batch. They are counted for the first new series.
+    all: Option<Usage>,
+    by_metric: HashMap<&'batch str, Usage>,
     /// New hosts of this batch.
     hosts: HashSet<&'batch str>,
 }
 
-impl<'index, 'batch> SeriesQuota<'index, 'batch> {
-    pub(crate) fn new(is_full: bool, limits: SeriesLimits, existing: Option<&'index TenantIndex>) -> Self {
-        Self { is_full, limits, existing, new: 0, by_metric: HashMap::new(), hosts: HashSet::new() }
+/// A number of series, and how many of them are backfilled.
+#[derive(Clone, Copy, Default)]
+struct Usage {
+    series: u64,
+    backfilled: u64,
+}
+
+impl Usage {
+    /// The number that counts against a new series.
+    fn against(self, is_backfill: bool) -> u64 {
+        if is_backfill { self.series } else { self.series - self.backfilled }
     }
 
-    /// Admits a new series, or returns the limit that rejects it.
-    pub(crate) fn admit(&mut self, labels: &'batch Labels) -> Result<(), SeriesLimit> {
-        if self.is_full {
+    fn add(&mut self, is_backfill: bool) {
+        self.series += 1;
+        self.backfilled += u64::from(is_backfill);
+    }
+}
+
+impl<'index, 'batch> SeriesQuota<'index, 'batch> {
+    pub(crate) fn new(
+        room: SeriesRoom,
+        existing: Option<&'index TenantIndex>,
+        backfill: &'index RoaringBitmap,
+    ) -> Self {
+        Self { room, existing, backfill, all: None, by_metric: HashMap::new(), hosts: HashSet::new() }
+    }
+
+    /// Admits a new series, or returns the limit that rejects it. `newest_ms` is the time of its latest sample.
+    pub(crate) fn admit(
+        &mut self,
+        labels: &'batch Labels,
+        newest_ms: Option<i64>,
+    ) -> Result<(), SeriesLimit> {
+        let Self { room, existing, backfill, .. } = *self;
+        let is_backfill = newest_ms.is_some_and(|newest_ms| newest_ms < room.live_from_ms);
+        let all = self.all.get_or_insert_with(|| {
+            let usage = |own: &TenantIndex| Usage {
+                series: own.all().len(),
+                backfilled: own.all().intersection_len(backfill),
+            };
+            existing.map(usage).unwrap_or_default()
+        });
+
+        // A client that is merely late adds few such series, and may use the reserve.
+        let is_large_backfill = is_backfill && all.backfilled * RESERVE_SHARE > all.series;
+        let usable = |max: u64| if is_large_backfill { max - max / RESERVE_SHARE } else { max };
+        if room.node_series >= usable(room.node_series_max) {
             return Err(SeriesLimit::Node);
         }
-        let (limits, existing) = (self.limits, self.existing);
-        if existing.map_or(0, |existing| existing.all().len()) + self.new >= limits.series {
+        if all.against(is_backfill) >= room.limits.series {
             return Err(SeriesLimit::Tenant);
         }
+
         let host = labels.get(INSTANCE).map(host_of).filter(|host| !self.hosts.contains(host));
         let others =
             host.and_then(|host| existing.map_or(Some(0), |existing| existing.symbols.hosts_without(host)));
-        if others.is_some_and(|others| others + self.hosts.len() as u64 >= limits.hosts) {
+        if others.is_some_and(|others| others + self.hosts.len() as u64 >= usable(room.limits.hosts)) {
             return Err(SeriesLimit::Hosts);
         }
+
         let metric = labels.metric_name();
-        let before = || existing.map_or(0, |existing| existing.count(METRIC_NAME, metric));
-        let of_metric = self.by_metric.entry(metric).or_insert_with(before);
-        if *of_metric >= limits.per_metric {
+        let usage = |own: &TenantIndex| Usage {
+            series: own.count(METRIC_NAME, metric),
+            backfilled: own.count_in(METRIC_NAME, metric, backfill),
+        };
+        let of_metric =
+            self.by_metric.entry(metric).or_insert_with(|| existing.map(usage).unwrap_or_default());
+        if of_metric.against(is_backfill) >= room.limits.per_metric {
             return Err(SeriesLimit::Metric);
         }
-        *of_metric += 1;
+
+        all.add(is_backfill);
+        of_metric.add(is_backfill);
         self.hosts.extend(host.filter(|_| others.is_some()));
-        self.new += 1;
         Ok(())
     }
 }
@@ -110,6 +175,10 @@ mod tests {
         Labels::from_pairs([("__name__", metric), ("instance", instance), ("n", &n)]).expect("valid")
     }
 
+    fn room(node_series: u64, limits: SeriesLimits) -> SeriesRoom {
+        SeriesRoom { node_series, node_series_max: 100, limits, live_from_ms: 1000 }
+    }
+
     #[test]
     fn existing_and_new_series_count_together() {
         let tenant = TenantId::new("t").expect("valid");
@@ -118,7 +187,8 @@ mod tests {
         for n in 0..3 {
             index.add(position, n, Fingerprint(u128::from(n)), &labels("a", "one:1", n));
         }
-        let quota = |limits| SeriesQuota::new(false, limits, index.tenant(&tenant));
+        let backfill = RoaringBitmap::new();
+        let quota = |limits| SeriesQuota::new(room(0, limits), index.tenant(&tenant), &backfill);
         let new = [
             labels("a", "one:2", 5),
             labels("a", "two:1", 6),
@@ -127,7 +197,7 @@ mod tests {
         ];
         let taken = |limits: SeriesLimits| {
             let mut quota = quota(limits);
-            new.each_ref().map(|labels| quota.admit(labels).err())
+            new.each_ref().map(|labels| quota.admit(labels, None).err())
         };
         let none = SeriesLimits::default();
         assert_eq!(taken(none), [None; 4]);
@@ -138,7 +208,18 @@ mod tests {
         let over = Some(SeriesLimit::Hosts);
         assert_eq!(taken(SeriesLimits { hosts: 2, ..none }), [None, None, None, over]);
         assert_eq!(taken(SeriesLimits { hosts: 1, ..none }), [None, over, over, over]);
-        let mut full = SeriesQuota::new(true, none, None);
-        assert_eq!(full.admit(&new[0]), Err(SeriesLimit::Node));
+        let mut full = SeriesQuota::new(room(100, none), None, &backfill);
+        assert_eq!(full.admit(&new[0], None), Err(SeriesLimit::Node));
+    }
+
+    #[test]
+    fn a_backfill_leaves_a_reserve_of_the_node() {
+        let series = labels("a", "one:1", 0);
+        let backfill = RoaringBitmap::new();
+        let mut quota = SeriesQuota::new(room(90, SeriesLimits::default()), None, &backfill);
+
+        assert_eq!(quota.admit(&series, Some(999)), Ok(()));
+        assert_eq!(quota.admit(&series, Some(999)), Err(SeriesLimit::Node));
+        assert_eq!(quota.admit(&series, Some(1000)), Ok(()));
     }
 }

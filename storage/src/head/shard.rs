@@ -36,7 +36,7 @@ use crate::head::ordinal_history::OrdinalHistory;
 use crate::head::recent_writes::RecentWrites;
 use crate::head::samples::HeadSamples;
 use crate::head::series_buffer::SeriesBuffer;
-use crate::head::series_quota::{SeriesLimit, SeriesLimits, SeriesQuota, UnstoredSeries};
+use crate::head::series_quota::{BACKFILL_AGE_MS, SeriesLimit, SeriesQuota, SeriesRoom, UnstoredSeries};
 use crate::segments::keys::{Segment, SegmentKey, SeriesRow, TierSegment, Tombstone};
 use crate::segments::mask::visible_ordinals;
 use crate::wal::{AppendPlan, AppendRecord, Wal};
@@ -73,6 +73,8 @@ pub(crate) struct Head {
     /// Ordinals below this one are never assigned again, regardless of the WAL's content.
     reserved: u32,
     activity: Activity,
+    /// The series in memory that have only old samples (`series_quota.rs`).
+    backfill: RoaringBitmap,
     /// Series that were evicted since the last successful flush.
     evicted: RoaringBitmap,
     /// The ordinal of the next series.
@@ -148,14 +150,14 @@ impl Shard {
     }
 
     /// Appends a validated batch: enqueues its WAL record and inserts its samples under one acquisition of
-    /// the `head` lock. New series are admitted within the limits, or not at all if `is_full`. Returns `None`
+    /// the `head` lock. New series are admitted within the limits. Returns `None`
     /// if the batch must be screened first (`late_writes.rs`). A shared batch must have no labels or exemplars.
     pub(crate) fn append(
         &self,
         (batch, screened): (&ShardBatch, Option<DownsamplingWatermark>),
         wal: &Wal,
         limits: AuxiliaryLimits,
-        (is_full, series): (bool, SeriesLimits),
+        room: SeriesRoom,
     ) -> Result<Option<ShardAppendResult>, StorageError> {
         let mut head = self.head.lock();
         if head.downsampling.affects(batch) && screened != Some(head.downsampling) {
@@ -163,7 +165,7 @@ impl Shard {
         }
         let (mut plan, unstored, sums) = {
             let index = self.index.read();
-            let mut quota = SeriesQuota::new(is_full, series, index.tenant(&batch.tenant));
+            let mut quota = SeriesQuota::new(room, index.tenant(&batch.tenant), &head.backfill);
             head.plan(batch, &index, &mut quota)?
         };
         let UnstoredSeries { unknown, rejected } = unstored;
@@ -184,6 +186,7 @@ impl Shard {
             let new = plan.new_series.iter().map(|(fingerprint, labels)| (*fingerprint, (*labels).clone()));
             appended.new_series = self.add_series(&mut head, &batch.tenant, new);
         }
+        head.track_backfill(&plan, room.live_from_ms);
         head.samples.prefetch(plan.series.iter().map(|(ordinal, _)| *ordinal));
         for (ordinal, range) in &plan.series {
             let (timestamps, values) = (&batch.timestamps[range.clone()], &batch.values[range.clone()]);
@@ -361,6 +364,8 @@ impl Shard {
         head.activity.record(index.ordinals().iter().map(|ordinal| (ordinal, idle.now_ms)), idle);
         let next = head.next_ordinal;
         head.ordinal_history.add(idle.now_ms, next);
+        let live_from_ms = idle.now_ms.saturating_sub(BACKFILL_AGE_MS);
+        head.backfill = index.ordinals() - head.present(index.ordinals(), live_from_ms, i64::MAX);
         let on_disk = head.segments.iter().map(|segment| segment.last_ms).max();
         if let Some(newest) = head.latest().map(|(_, at)| at).max().max(on_disk) {
             head.recent_writes.invalidate(newest);
@@ -681,6 +686,7 @@ impl Head {
             index.remove(&gone);
             self.series_refs.retain(|known| !gone.contains(known.ordinal));
         }
+        self.backfill -= &gone;
         self.evicted |= gone;
     }
 

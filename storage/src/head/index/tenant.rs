@@ -190,6 +190,15 @@ impl TenantIndex {
         posting.map_or(0, Posting::len)
     }
 
+    /// The number of `series` that have a label.
+    pub(crate) fn count_in(&self, name: &str, value: &str, series: &RoaringBitmap) -> u64 {
+        if series.is_empty() {
+            return 0;
+        }
+        let posting = self.symbols.find(name, value).and_then(|pair| self.postings.get(&pair));
+        posting.map_or(0, |posting| posting.count_in(series))
+    }
+
     /// Calls `each` with every pair and its series count, counting only `series` if given.
     pub(crate) fn counts(&self, series: Option<&RoaringBitmap>, mut each: impl FnMut(&str, &str, u64)) {
         let pairs: Vec<PairId> = self.postings.keys().copied().collect();

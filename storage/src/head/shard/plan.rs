@@ -68,7 +68,10 @@ impl Head {
                 None => match (new_ordinals.get(fingerprint), own_labels) {
                     (Some(ordinal), _) => *ordinal,
                     (None, Some(labels)) => {
-                        if let Err(limit) = quota.admit(labels) {
+                        let times = batch.timestamps[range.clone()].iter();
+                        let newest_ms =
+                            times.chain(&batch.histograms.timestamps[histogram_range.clone()]).max();
+                        if let Err(limit) = quota.admit(labels, newest_ms.copied()) {
                             unstored.rejected.push((index, limit));
                             continue;
                         }
@@ -97,6 +100,25 @@ impl Head {
             }
         }
         Ok((plan, unstored, sums))
+    }
+
+    /// Marks the plan's new series as backfilled if they have only old samples, and series with recent ones as live.
+    pub(super) fn track_backfill(&mut self, plan: &AppendPlan<'_>, live_from_ms: i64) {
+        if self.backfill.is_empty() && plan.new_series.is_empty() {
+            return;
+        }
+
+        for (series, timestamps) in
+            [(&plan.series, plan.timestamps), (&plan.histograms, &plan.histogram_columns.timestamps[..])]
+        {
+            for (ordinal, range) in series {
+                if timestamps[range.clone()].iter().any(|time| *time >= live_from_ms) {
+                    self.backfill.remove(*ordinal);
+                } else if *ordinal >= plan.first_new {
+                    self.backfill.insert(*ordinal);
+                }
+            }
+        }
     }
 }
 
