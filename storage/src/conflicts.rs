@@ -8,11 +8,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 use saturn_model::{Histogram, Labels, SeriesColumns, TenantId, is_stale_nan};
+
+use crate::engine::options::PerTenant;
 
 /// Minimum time between two log lines about one tenant.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -90,6 +92,8 @@ fn shared<'a>(known: &'a [i64], new: &'a [i64]) -> impl Iterator<Item = (usize, 
 pub(crate) struct ConflictReporter {
     samples: Family<[(&'static str, String); 1], Counter>,
     logged: Mutex<HashMap<TenantId, Instant>>,
+    /// The tenants that rely on conflicts for deduplication. Theirs are not reported.
+    pub(crate) expected: RwLock<PerTenant<bool>>,
 }
 
 impl ConflictReporter {
@@ -100,11 +104,15 @@ impl ConflictReporter {
             "Samples discarded because their series has another value for the same timestamp, by tenant",
             samples.clone(),
         );
-        Self { samples, logged: Mutex::default() }
+        Self { samples, logged: Mutex::default(), expected: RwLock::default() }
     }
 
     /// Reports the conflicts of a series. `labels` is called only for a log line.
     pub(crate) fn report(&self, tenant: &TenantId, conflicts: Conflicts, labels: impl FnOnce() -> Labels) {
+        if self.expected.read().of(tenant) {
+            return;
+        }
+
         let counter_of = |tenant: &TenantId| [("tenant", tenant.to_string())];
         self.samples.get_or_create(&counter_of(tenant)).inc_by(conflicts.count);
         {

@@ -14,6 +14,7 @@ pub(crate) mod disk;
 pub(crate) mod durability;
 pub(crate) mod failpoints;
 mod healing;
+mod history;
 pub(crate) mod maintenance;
 pub(crate) mod metrics;
 pub(crate) mod options;
@@ -348,6 +349,11 @@ impl Engine {
     /// `Unavailable` on IO errors; a retry may succeed. Corrupt windows are reported and skipped.
     pub fn clean_tombstones(&self) -> Result<(), StorageError> {
         maintenance::clean(&self.inner.store)
+    }
+
+    /// Sets the tenants whose conflicting samples are intended, and therefore neither counted nor logged.
+    pub fn set_expected_conflicts(&self, expected: PerTenant<bool>) {
+        *self.inner.store.metrics.conflicts.expected.write() = expected;
     }
 
     /// Sets the retention, durability and series limits of all tenants.

@@ -17,6 +17,7 @@
 //! - `read.rs`: reads and merges the samples of series; `labels.rs`: lists series and labels; `cardinality.rs`:
 //!   counts them; `auxiliary.rs`: exemplars and metadata.
 //! - `exchange/`: checksums, digests, snapshots and imports for replicas and the archive, and dropping shards.
+//! - `history/`: the formats and lookups of bulk imports.
 //! - `check.rs`: verifies all data on disk, in a running engine (`check/scrub.rs`) or in a directory that no
 //!   process has open (`check/offline.rs`).
 //! - `salvage.rs`: removes damaged data, and reports what was lost.
@@ -47,6 +48,7 @@ mod error;
 mod exchange;
 mod group_log;
 mod head;
+mod history;
 mod labels;
 #[cfg(test)]
 mod model_tests;
@@ -80,12 +82,17 @@ pub use exchange::checksums::WindowChecksums;
 pub use exchange::day_cache::DayDigest;
 pub use exchange::export_format::{EXPORT_BYTES_MAX, EXPORT_CHUNK_BYTES_MAX};
 pub use exchange::hash::sample_hashes;
+pub use exchange::import::history::ShardHistory;
 pub use exchange::import::{ImportStats, Importer};
 pub use exchange::snapshot::{
     ExportChunk, ExportCursor, ExportScope, ExportedSeries, LogPosition, ShardExport, ShardSnapshot,
 };
 pub use group_log::{GroupLog, GroupLogChange, KeyValue, SyncMode};
 pub use head::series_quota::{SeriesLimit, SeriesLimits};
+pub use history::batch::{HISTORY_SERIES_WEIGHT_MAX, HistoryRecord, SourceResolution};
+pub use history::columns::ColumnCodec;
+pub use history::lookup::{HistoryKey, HistoryLookup, StoredHistory, StoredSeries};
+pub use history::segments::HistoryEncoder;
 pub use read::SeriesStream;
 pub use rocks::ChunkInfo;
 pub use salvage::loss::{Loss, Salvage, SegmentLoss};

@@ -351,16 +351,17 @@ impl Rocks {
         self.for_each_row(AUXILIARY, |key, value| each(&RowKey::read(key)?, value))
     }
 
-    /// Permanently reserves a shard's ordinals and a segment number.
+    /// Permanently reserves the ordinals of shards, and a segment number.
     pub(crate) fn reserve_ordinals(
         &self,
-        shard: ShardId,
-        ordinals: u32,
+        ordinals: &[(ShardId, u32)],
         next_segment: u64,
     ) -> Result<(), StorageError> {
         let mut batch = WriteBatch::default();
         batch.put_cf(self.family(META), META_NEXT_SEGMENT, next_segment.to_le_bytes());
-        batch.put_cf(self.family(META), shard_key(META_ORDINALS, shard), ordinals.to_le_bytes());
+        for (shard, ordinals) in ordinals {
+            batch.put_cf(self.family(META), shard_key(META_ORDINALS, *shard), ordinals.to_le_bytes());
+        }
         self.write_durably(batch)
     }
 

@@ -72,10 +72,15 @@ impl<'a> Reader<'a> {
         (count <= self.rest.len()).then_some(count)
     }
 
+    /// Reads length-prefixed bytes.
+    pub(crate) fn bytes(&mut self) -> Option<&'a [u8]> {
+        let len = self.count()?;
+        self.take(len)
+    }
+
     /// Reads a length-prefixed string.
     pub(crate) fn string(&mut self) -> Option<&'a str> {
-        let len = self.count()?;
-        std::str::from_utf8(self.take(len)?).ok()
+        std::str::from_utf8(self.bytes()?).ok()
     }
 }
 

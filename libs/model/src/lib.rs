@@ -67,9 +67,9 @@ pub use metadata::{MetricMetadata, MetricType};
 pub use sample::stale::{STALE_NAN_BITS, is_stale_nan};
 pub use sample::{Sample, TimestampMs, WINDOW_MS, float_beats_histogram, resolve, resolve_histograms};
 pub use series::{
-    GapAggregate, HistogramColumns, OmittedSamples, QueryWindows, Resolution, Resolutions, SampleTimes,
-    Selection, SelectionEstimate, SeriesColumns, ShardHashes, UnreadRange, merge_columns, merge_histograms,
-    union_pieces,
+    GapAggregate, HistogramColumns, OmittedSamples, Overlap, OverlapRule, QueryWindows, Resolution,
+    Resolutions, SampleTimes, Selection, SelectionEstimate, SeriesColumns, ShardHashes, UnreadRange,
+    merge_columns, merge_histograms, union_pieces,
 };
 pub use tenant::{InvalidTenant, TenantId};
 pub use tenant_selector::TenantSelector;

@@ -12,9 +12,11 @@ use crate::{
 };
 
 mod omitted;
+mod overlap;
 mod union;
 
 pub use omitted::{GapAggregate, OmittedSamples, QueryWindows, Resolution, Resolutions, UnreadRange};
+pub use overlap::{Overlap, OverlapRule};
 pub use union::{SampleTimes, union_pieces};
 
 /// Memory per sample: its time, its value, and half as much again for spare capacity of the columns.

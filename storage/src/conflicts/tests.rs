@@ -59,6 +59,11 @@ async fn only_different_values_are_conflicts() {
     append(&engine, 40, Value::Float(1.0)).await;
     engine.flush().unwrap();
     assert_eq!(counted(&registry), 8);
+
+    engine.set_expected_conflicts(PerTenant { default: true, ..PerTenant::default() });
+    append(&engine, 50, Value::Float(1.0)).await;
+    append(&engine, 50, Value::Float(2.0)).await;
+    assert_eq!(counted(&registry), 8);
 }
 
 #[tokio::test]

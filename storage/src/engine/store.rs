@@ -27,6 +27,7 @@ use crate::head::index::Dictionary;
 use crate::head::rejected_series::RejectionTracker;
 use crate::head::series_quota::{BACKFILL_AGE_MS, SeriesLimit, SeriesLimits, SeriesRoom};
 use crate::head::shard::{Shard, ShardAppendResult};
+use crate::history::known_series::KnownSeriesCache;
 use crate::rocks::{Meta, Rocks};
 use crate::segments::day_rows::Day;
 use crate::segments::disk_index::cache::DiskIndexCache;
@@ -84,6 +85,9 @@ pub(crate) struct Store {
     pub(crate) unhealed_segments: AtomicU64,
     /// Days to compact again, because some of their series have expired or are damaged.
     pub(crate) needs_recompaction: Mutex<HashSet<(ShardId, CompactionScope)>>,
+    pub(crate) known_series: KnownSeriesCache,
+    /// The days into which downsampled data was imported since the engine was opened.
+    pub(crate) imported_tiers: Mutex<HashSet<Window>>,
     pub(crate) written_windows: WrittenWindows,
     /// The retention of all tenants.
     pub(crate) retention: RwLock<Arc<Retention>>,
@@ -123,6 +127,8 @@ impl Store {
             disk_index_cache: DiskIndexCache::new(options.index_cache_bytes),
             retention: RwLock::new(Arc::new(options.retention.clone())),
             durability: RwLock::new(Arc::new(options.durability.clone())),
+            known_series: KnownSeriesCache::default(),
+            imported_tiers: Mutex::default(),
             written_windows: WrittenWindows::new(options.maintenance_interval),
             series_limits: RwLock::default(),
             changes: ChangeTracker::new(),
@@ -299,6 +305,7 @@ impl Store {
         let live = self.all_shards().iter().map(|shard| shard.sweep(idle)).sum();
         self.metrics.live_series.set(gauge(live));
         self.changes.sweep();
+        self.known_series.remove_idle();
         self.metrics.block_cache_bytes.set(gauge(self.rocks.cache_bytes()));
         self.disk.free(&self.metrics);
         self.metrics.disk_bytes.set(gauge(self.rocks.disk_bytes()));

@@ -126,35 +126,79 @@ pub(crate) fn write(
     (day, number): (Window, u64),
     series: &[DownsampledSeries],
 ) -> Result<WrittenSegments, StorageError> {
-    let mut written = WrittenSegments::default();
-    let key = |segment| SegmentKey { window: day, segment, shard: shard.id };
-    let (mut first_ms, mut last_ms, mut ordinals) = (i64::MAX, i64::MIN, RoaringBitmap::new());
-    let is_present = |tier: &Tier| series.iter().any(|series| series.tier_data.has(*tier));
-    for tier in Tier::ALL.into_iter().filter(|tier| Tier::STANDARD.contains(tier) || is_present(tier)) {
-        let number = tier.number(number);
-        let mut table = LazyTable::new(&store.rocks, store.table_path(day, number), day);
-        let mut writer = SegmentWriter::new(&mut table, key(number), Span::Day);
-        for series in series {
-            push_series(store, shard.id, (tier, &mut writer), series)?;
-        }
-        let segment = writer.finish_even_if_empty()?;
-        if !segment.ordinals.is_empty() {
-            (first_ms, last_ms) = (first_ms.min(segment.first_ms), last_ms.max(segment.last_ms));
-            ordinals |= &segment.ordinals;
-        }
-        written.tier_data.push(TierSegment { tier, segment: Arc::new(segment) });
-        if let Some((path, bytes)) = table.finish()? {
-            store.metrics.imported_bytes.inc_by(bytes);
-            written.paths.push(path);
-        }
+    let mut tables = TierTables::new(store, day, number);
+    let written = tables.add(shard.id, series)?;
+    Ok(WrittenSegments { paths: tables.finish()?, ..written })
+}
+
+/// The table files for the downsampled data of a day, which several shards can share.
+pub(crate) struct TierTables<'a> {
+    store: &'a Store,
+    day: Window,
+    number: u64,
+    tables: [LazyTable<'a>; Tier::ALL.len()],
+}
+
+impl<'a> TierTables<'a> {
+    pub(crate) fn new(store: &'a Store, day: Window, number: u64) -> Self {
+        let table =
+            |tier: Tier| LazyTable::new(&store.rocks, store.table_path(day, tier.number(number)), day);
+        Self { store, day, number, tables: Tier::ALL.map(table) }
     }
-    if ordinals.is_empty() {
-        return Ok(WrittenSegments::default());
+
+    /// Writes the series of a shard. Shards must ascend. The result has no paths.
+    pub(crate) fn add(
+        &mut self,
+        shard: ShardId,
+        series: &[DownsampledSeries],
+    ) -> Result<WrittenSegments, StorageError> {
+        let key = SegmentKey { window: self.day, segment: self.number, shard };
+        let mut day = Segment {
+            key,
+            span: Span::Day,
+            samples: 0,
+            first_ms: i64::MAX,
+            last_ms: i64::MIN,
+            ordinals: RoaringBitmap::new(),
+            is_downsampled: true,
+            checksums: None,
+        };
+
+        let mut tier_data = Vec::new();
+        for (tier, table) in Tier::ALL.into_iter().zip(&mut self.tables) {
+            if !Tier::STANDARD.contains(&tier) && !series.iter().any(|series| series.tier_data.has(tier)) {
+                continue;
+            }
+
+            let mut writer =
+                SegmentWriter::new(table, SegmentKey { segment: tier.number(self.number), ..key }, Span::Day);
+            for series in series {
+                push_series(self.store, shard, (tier, &mut writer), series)?;
+            }
+            let segment = writer.finish_even_if_empty()?;
+
+            day.first_ms = day.first_ms.min(segment.first_ms);
+            day.last_ms = day.last_ms.max(segment.last_ms);
+            day.ordinals |= &segment.ordinals;
+            tier_data.push(TierSegment { tier, segment: Arc::new(segment) });
+        }
+        if day.ordinals.is_empty() {
+            return Ok(WrittenSegments::default());
+        }
+
+        day.ordinals.optimize();
+        Ok(WrittenSegments { segments: vec![Arc::new(day)], tier_data, paths: Vec::new() })
     }
-    ordinals.optimize();
-    let (key, span) = (key(number), Span::Day);
-    let day_segment =
-        Segment { key, span, samples: 0, first_ms, last_ms, ordinals, is_downsampled: true, checksums: None };
-    written.segments.push(Arc::new(day_segment));
-    Ok(written)
+
+    /// Completes the files, and returns their paths.
+    pub(crate) fn finish(self) -> Result<Vec<PathBuf>, StorageError> {
+        let mut paths = Vec::new();
+        for table in self.tables {
+            if let Some((path, bytes)) = table.finish()? {
+                self.store.metrics.imported_bytes.inc_by(bytes);
+                paths.push(path);
+            }
+        }
+        Ok(paths)
+    }
 }

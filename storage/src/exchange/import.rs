@@ -1,6 +1,6 @@
 //! Imports samples from other replicas into new segments, bypassing the WAL and the head.
 //!
-//! Exports of another replica (`snapshot.rs`), or a backfill, become segments directly. The order of steps
+//! Exports of another replica (`snapshot.rs`), archived objects and bulk imports (`import/history.rs`) become segments directly. The order of steps
 //! makes this safe, as in a flush:
 //! 1. One synced write permanently reserves the segment number and the ordinals of new series.
 //! 2. One table file per window is written and ingested. The files are durable, but no read sees them yet.
@@ -14,6 +14,8 @@
 //! An import is therefore rejected unless both sides have applied the same deletions.
 
 mod compacted;
+pub(crate) mod history;
+mod pages;
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -35,7 +37,7 @@ use crate::rocks::{CacheHint, IndexWrite};
 use crate::segments::day_rows::{Day, DayRows};
 use crate::segments::days;
 use crate::segments::disk_index;
-use crate::segments::keys::{Segment, SegmentKey, SeriesKey, SeriesRow, Span, Window};
+use crate::segments::keys::{CompactionScope, Segment, SegmentKey, SeriesKey, SeriesRow, Span, Window};
 use crate::segments::live::{self, Replacement};
 use crate::segments::tiers::{DownsampledChunk, DownsampledDay};
 use crate::segments::writer::{LazyTable, Samples, SegmentWriter};
@@ -161,6 +163,7 @@ impl Importer<'_> {
                 store.changes.record(&same[0].row.tenant, window.start());
             }
         }
+        store.written_windows.record(windows.iter().map(|(window, _)| *window));
         store.metrics.imported_samples.inc_by(samples);
         Ok(ImportStats { samples, segments, new_series: (self.ordinals.len() - known_before) as u64 })
     }
@@ -341,8 +344,7 @@ impl Importer<'_> {
         Ok(windows)
     }
 
-    /// Assigns each series its ordinal: the one that it has in memory or had before, or a new one. New
-    /// ordinals are reserved durably before anything uses them, because they must never be reused.
+    /// Assigns each series its ordinal: the one that it has in memory or had before, or a new one.
     #[expect(clippy::type_complexity, reason = "the series by window, and the new ones")]
     fn with_ordinals(
         &self,
@@ -358,16 +360,7 @@ impl Importer<'_> {
                 assigned.insert(fingerprint, 0);
             }
         }
-        let count = u32::try_from(assigned.len()).map_err(|_| too_many(&self.shard))?;
-        let first = loop {
-            let taken =
-                self.shard.next_ordinal().checked_add(count).and_then(|n| n.checked_add(ORDINALS_SPARE));
-            let taken = taken.ok_or_else(|| too_many(&self.shard))?;
-            self.store.rocks.reserve_ordinals(self.shard.id, taken, next_segment)?;
-            if let Some(first) = self.shard.take_ordinals(count, taken) {
-                break first;
-            }
-        };
+        let first = take_ordinals(self.store, &[(&self.shard, assigned.len())], next_segment)?[0];
         for (ordinal, new) in (first..).zip(assigned.values_mut()) {
             *new = ordinal;
         }
@@ -431,8 +424,10 @@ impl Importer<'_> {
         let ((segments, tombstones), tier_data) =
             (self.shard.segments_and_tombstones(), self.shard.tier_segments());
         let own = days::downsampled_of(&segments, day);
+        let received: RoaringBitmap = series.iter().flat_map(|series| self.all_ordinals(series)).collect();
         let mut own: Vec<_> = own
             .iter()
+            .filter(|day| !day.ordinals.is_disjoint(&received))
             .map(|day| DownsampledDayReader::new(self.store, day, (&tier_data, &tombstones)))
             .collect();
         for series in series.iter().filter(|series| !series.tier_data.is_empty()) {
@@ -453,6 +448,30 @@ impl Importer<'_> {
         }
         Ok((new, replaced))
     }
+}
+
+/// Takes a number of new ordinals from each shard, and returns the first ones. They are reserved durably before anything
+/// uses them, because they must never be reused.
+fn take_ordinals(
+    store: &Store,
+    wanted: &[(&Shard, usize)],
+    next_segment: u64,
+) -> Result<Vec<u32>, StorageError> {
+    let mut firsts: Vec<Option<u32>> = vec![None; wanted.len()];
+    while firsts.contains(&None) {
+        let mut ends = Vec::with_capacity(wanted.len());
+        for (shard, count) in wanted {
+            let end = u64::from(shard.next_ordinal()) + *count as u64 + u64::from(ORDINALS_SPARE);
+            ends.push((shard.id, u32::try_from(end).map_err(|_| too_many(shard))?));
+        }
+        store.rocks.reserve_ordinals(&ends, next_segment)?;
+
+        for (at, (shard, count)) in wanted.iter().enumerate() {
+            let count = u32::try_from(*count).expect("it is less than the end");
+            firsts[at] = firsts[at].or_else(|| shard.take_ordinals(count, ends[at].1));
+        }
+    }
+    Ok(firsts.into_iter().flatten().collect())
 }
 
 fn too_many(shard: &Shard) -> StorageError {
@@ -501,23 +520,25 @@ fn write(
 /// The additions to the index: rows of series that no segment has yet, and the days on which series are new.
 fn rows(shard: &Shard, windows: &[(Window, Vec<IncomingSeries>)]) -> Vec<IndexWrite> {
     let (live, _) = shard.segments_and_tombstones();
-    let union = |segments: &mut dyn Iterator<Item = &Arc<Segment>>| {
-        let mut ordinals = RoaringBitmap::new();
-        segments.for_each(|segment| ordinals |= &segment.ordinals);
-        ordinals
-    };
-    let with_row = union(&mut live.iter());
+    let ordinals =
+        |series: &[IncomingSeries]| RoaringBitmap::from_iter(series.iter().map(|series| series.ordinal));
+    let mut without_row =
+        windows.iter().fold(RoaringBitmap::new(), |all, (_, series)| all | ordinals(series));
+    days::subtract_series(&mut without_row, live.iter());
+
     let mut rows = Vec::new();
     let mut named: BTreeMap<Vec<u8>, RoaringBitmap> = BTreeMap::new();
     for (window, series) in windows {
         let day = Day::of(*window);
-        let of_day = union(&mut live.iter().filter(|segment| Day::of(segment.key.window) == day));
+        let mut new_on_day = ordinals(series);
+        days::subtract_series(&mut new_on_day, days::within(&live, CompactionScope::day_of(*window)).iter());
+
         for IncomingSeries { ordinal, row, .. } in series {
-            if !with_row.contains(*ordinal) {
+            if without_row.remove(*ordinal) {
                 let (key, value) = row.to_row();
                 rows.push(IndexWrite::Put(key, value));
             }
-            if !of_day.contains(*ordinal) {
+            if new_on_day.contains(*ordinal) {
                 let keys = DayRows::new(day, shard.id, &row.tenant);
                 let pairs = row.labels.iter().map(|(name, value)| keys.pair(name, value));
                 for key in pairs.chain([keys.all()]) {

@@ -3,7 +3,7 @@
 //!
 //! The rows of a day are intersected with the series in that day's live segments. So the rows may list too
 //! much (after a crash between write and commit, or after a series lost its last samples of the day), but
-//! never too little. Results are cached under the number of the day's newest segment, because a segment's
+//! never too little. Results are cached under the numbers of the day's segments, because a segment's
 //! rows are written before it becomes live.
 
 pub(crate) mod cache;
@@ -21,6 +21,7 @@ use saturn_model::{Labels, MatchOp, Matcher, Selection, ShardId, TenantId, work}
 use crate::conflicts::Conflicts;
 use crate::engine::store::Store;
 use crate::error::{StorageError, check_cancelled};
+use crate::exchange::hash::mix;
 use crate::head::index::{Index, Projection};
 use crate::head::shard::Shard;
 use crate::rocks::{CacheHint, IndexWrite};
@@ -101,7 +102,8 @@ fn group_by_day(segments: &[Arc<Segment>], known: &RoaringBitmap, start: i64, en
     }
     for segment in segments {
         if let Some(on_disk) = days.get_mut(&Day::of(segment.key.window)) {
-            on_disk.version = on_disk.version.max(segment.key.segment);
+            // An import can commit after a segment with a higher number.
+            on_disk.version = mix(on_disk.version ^ segment.key.segment);
         }
     }
     days.into_values().collect()

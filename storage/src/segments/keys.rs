@@ -147,7 +147,7 @@ impl Span {
         Window::numbered(window.number().div_euclid(self.windows()) * self.windows())
     }
 
-    fn to_byte(self) -> u8 {
+    pub(crate) fn to_byte(self) -> u8 {
         match self {
             Self::Window => 0,
             Self::HalfDay => 1,
@@ -156,7 +156,7 @@ impl Span {
         }
     }
 
-    fn from_bytes(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         match bytes {
             [] | [0] => Some(Self::Window),
             [1] => Some(Self::HalfDay),
@@ -521,6 +521,11 @@ pub(crate) struct CompactionScope {
 impl CompactionScope {
     pub(crate) fn of(span: Span, segment: &Segment) -> Self {
         Self { span, window: span.first_window(segment.key.window) }
+    }
+
+    /// The day that contains a window.
+    pub(crate) fn day_of(window: Window) -> Self {
+        Self { span: Span::Day, window: Span::Day.first_window(window) }
     }
 
     /// The first millisecond after the scope.

@@ -104,12 +104,56 @@ pub(crate) fn push_samples(
     Ok(())
 }
 
+/// Sums the hashes of a segment's samples for each period of its span.
+pub(crate) struct PeriodChecksums {
+    start: i64,
+    span: Span,
+    /// `None` for a period without samples.
+    sums: Vec<Option<u64>>,
+}
+
+impl PeriodChecksums {
+    pub(crate) fn new(window: Window, span: Span) -> Self {
+        Self { start: window.start(), span, sums: Vec::new() }
+    }
+
+    pub(crate) fn add(&mut self, series: SeriesKey, samples: Samples<'_>) {
+        let hash = SeriesHash::of(series.fingerprint());
+        self.add_hashes(hash.floats(samples.floats));
+        self.add_hashes(hash.histograms(samples.histograms));
+    }
+
+    /// The hashes must ascend by timestamp.
+    fn add_hashes(&mut self, hashes: impl Iterator<Item = (i64, u64)>) {
+        let length = self.span.checksum_ms();
+        let period_of = |offset: i64| usize::try_from(offset / length).expect("samples lie in the span");
+        self.sums.resize(period_of(self.span.ms()), None);
+
+        let mut period = 0;
+        let mut end = i64::MIN;
+        for (timestamp, hash) in hashes {
+            if timestamp >= end {
+                period = period_of(timestamp - self.start);
+                end = timestamp - (timestamp - self.start) % length + length;
+            }
+            let sum = self.sums[period].get_or_insert(0);
+            *sum = sum.wrapping_add(hash);
+        }
+    }
+
+    /// The sums from the period of the first sample to that of the last, if there are any samples.
+    pub(crate) fn finish<T: FromIterator<u64>>(self) -> Option<T> {
+        let first = self.sums.iter().position(Option::is_some)?;
+        let last = self.sums.iter().rposition(Option::is_some)?;
+        Some(self.sums[first..=last].iter().map(|sum| sum.unwrap_or(0)).collect())
+    }
+}
+
 /// Writes one segment into a table.
 pub(crate) struct SegmentWriter<'t, 'a> {
     table: &'t mut LazyTable<'a>,
     written: Segment,
-    /// The checksum of each period of the span. Empty until raw samples are added.
-    checksums: Vec<u64>,
+    checksums: PeriodChecksums,
 }
 
 impl<'t, 'a> SegmentWriter<'t, 'a> {
@@ -124,7 +168,7 @@ impl<'t, 'a> SegmentWriter<'t, 'a> {
             is_downsampled: false,
             checksums: None,
         };
-        Self { table, written, checksums: Vec::new() }
+        Self { table, written, checksums: PeriodChecksums::new(key.window, span) }
     }
 
     /// Adds all samples of a series in the span, at least one and at most [`SERIES_SAMPLES_MAX`]. Series must
@@ -139,30 +183,8 @@ impl<'t, 'a> SegmentWriter<'t, 'a> {
         push_samples(pages, series, samples, |page| file.put(self.written.key, &page))?;
         self.add(ordinal, samples.floats.0);
         self.add(ordinal, samples.histograms.0);
-        let hash = SeriesHash::of(series.fingerprint());
-        self.add_hashes(hash.floats(samples.floats));
-        self.add_hashes(hash.histograms(samples.histograms));
+        self.checksums.add(series, samples);
         Ok(())
-    }
-
-    /// Adds the hashes of samples, which must ascend by timestamp, to the checksums.
-    fn add_hashes(&mut self, hashes: impl Iterator<Item = (i64, u64)>) {
-        let (span, start) = (self.written.span, self.written.key.window.start());
-        self.checksums.resize(self.period_of(start + span.ms()), 0);
-        let (mut period, mut end) = (0, i64::MIN);
-        for (timestamp, hash) in hashes {
-            if timestamp >= end {
-                period = self.period_of(timestamp);
-                end = timestamp - (timestamp - start) % span.checksum_ms() + span.checksum_ms();
-            }
-            self.checksums[period] = self.checksums[period].wrapping_add(hash);
-        }
-    }
-
-    /// The position of a timestamp's checksum.
-    fn period_of(&self, timestamp: i64) -> usize {
-        let period = (timestamp - self.written.key.window.start()) / self.written.span.checksum_ms();
-        usize::try_from(period).expect("samples lie in the span")
     }
 
     /// Adds the downsampled data of a series in the span, starting at `part`. Series must come in ascending
@@ -215,10 +237,7 @@ impl<'t, 'a> SegmentWriter<'t, 'a> {
             self.table.file.put(self.written.key, &page)?;
         }
         self.written.ordinals.optimize();
-        if !self.checksums.is_empty() && self.written.samples > 0 {
-            let periods = self.period_of(self.written.first_ms)..=self.period_of(self.written.last_ms);
-            self.written.checksums = Some(self.checksums[periods].into());
-        }
+        self.written.checksums = self.checksums.finish();
         Ok(self.written)
     }
 }

@@ -8,6 +8,7 @@ mod copy;
 mod deletions;
 mod drop_shard;
 mod engine_api;
+mod history;
 mod label_lists;
 mod many_series;
 mod shard_hashes;

@@ -4,14 +4,14 @@
 //! segments that have arrived. Values are not decoded: the source's block checksums and the checksums of the
 //! frames protect them.
 
-use std::cmp::Ordering;
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use saturn_model::{Fingerprint, TimestampMs};
 
-use super::{ImportStats, Importer, IncomingSeries, invalid, rows};
+use super::pages::{PageReceiver, damaged};
+use super::{ImportStats, Importer, IncomingSeries, rows};
 use crate::error::StorageError;
 use crate::exchange::archived::span_of;
 use crate::exchange::compacted_days::{END, PAGE, RecordReader, SERIES};
@@ -20,7 +20,6 @@ use crate::exchange::snapshot::{ExportChunk, ExportedSeries};
 use crate::segments::downsampling::Tier;
 use crate::segments::keys::{Segment, SegmentKey, SeriesKey, Span, TierSegment, Window};
 use crate::segments::live::{self, Replacement};
-use crate::segments::page::{FinishedPage, Page};
 use crate::segments::tiers::DownsampledDay;
 use crate::segments::writer::{LazyTable, SegmentWriter};
 
@@ -33,10 +32,6 @@ struct ReceivedSeries {
     assigned: HashMap<Fingerprint, u32>,
     tiers: Vec<TierSegment>,
     paths: Vec<PathBuf>,
-}
-
-fn damaged(what: &str) -> StorageError {
-    invalid(format!("a compacted day from another node is damaged: {what}"))
 }
 
 impl Importer<'_> {
@@ -167,45 +162,12 @@ impl Importer<'_> {
     ) -> Result<(Segment, PathBuf), StorageError> {
         let (store, day) = (self.store, key.window);
         let mut table = LazyTable::new(&store.rocks, store.table_path(day, key.segment), day);
-        let mut segment = Segment {
-            key,
-            span: Span::Day,
-            samples: 0,
-            first_ms: i64::MAX,
-            last_ms: i64::MIN,
-            ordinals: series.iter().map(|series| series.ordinal).collect(),
-            is_downsampled: false,
-            checksums: None,
-        };
-        segment.ordinals.optimize();
-        let mut keys = series.iter().map(|series| series.row.key_in_segments());
-        let (mut page, mut last, mut continues) = (Page::new(day.start()), None::<(SeriesKey, u16)>, false);
+        let mut pages = PageReceiver::new(key, Span::Day, series);
         while let Some(bytes) = records.next_of(PAGE)? {
-            page.parse(bytes).ok_or_else(|| damaged("invalid page"))?;
-            for at in 0..page.len() {
-                last = match page.continues(at) || at == 0 && continues {
-                    true => last.and_then(|(key, part)| Some((key, part.checked_add(1)?))),
-                    false => keys.next().map(|key| (key, 0)),
-                };
-                last.filter(|(key, _)| page.compare(at, key) == Ordering::Equal)
-                    .ok_or_else(|| damaged("a page has an unexpected series"))?;
-                let times =
-                    page.summary(at).filter(|times| day.start() <= times.first && times.last < segment.end());
-                let times = times.ok_or_else(|| damaged("invalid timestamps"))?;
-                segment.samples += times.count as u64;
-                (segment.first_ms, segment.last_ms) =
-                    (segment.first_ms.min(times.first), segment.last_ms.max(times.last));
-            }
-            continues = page.continues_in_next();
-            let (series, part) = last.expect("a page has a chunk");
-            table.put(key, &FinishedPage { series, part, bytes: bytes.to_vec() })?;
+            pages.add(bytes, &mut table)?;
         }
-        let checksums =
-            records.next_of(END)?.filter(|_| keys.next().is_none() && !continues && last.is_some());
-        let checksums = checksums.ok_or_else(|| damaged("pages are missing"))?;
-        if !checksums.is_empty() {
-            segment.decode_checksums(checksums).ok_or_else(|| damaged("invalid checksums"))?;
-        }
+        let segment = pages.finish(records.next_of(END)?.ok_or_else(|| damaged("pages are missing"))?)?;
+
         let (path, bytes) = table.finish()?.expect("there is a page");
         store.metrics.imported_bytes.inc_by(bytes);
         Ok((segment, path))

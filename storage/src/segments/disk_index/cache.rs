@@ -25,7 +25,7 @@ pub(crate) struct DiskIndexCache {
 /// Everything that the result of a lookup depends on.
 #[derive(Hash)]
 pub(super) enum Lookup<'a> {
-    /// One matcher on one day, whose newest segment has the number `version`.
+    /// One matcher on one day, and a hash of the numbers of its segments.
     Matcher {
         rows: &'a DayRows,
         version: u64,

@@ -1,0 +1,177 @@
+//! Tests bulk imports, and the series limits of backfills.
+
+use std::time::SystemTime;
+
+use saturn_model::{SeriesColumns, ShardId, TimestampMs};
+use saturn_storage::{
+    ColumnCodec, Engine, HistoryKey, HistoryLookup, HistoryRecord, PerTenant, Retention, SeriesLimits,
+    ShardHistory, SourceResolution, StorageError, StoredSeries,
+};
+
+use crate::support::{
+    DAY_MS, LabelMode, append, batch, compact_days, everything, labels, open, open_for_history, tenant,
+};
+
+const SHARD: ShardId = ShardId(3);
+const SAMPLES: i64 = 1440;
+
+fn series(number: i64, day: i64) -> SeriesColumns {
+    let times = Vec::from_iter((0..SAMPLES).map(|minute| day * DAY_MS + minute * 60_000 + number));
+    let values = times.iter().map(|time| (time / 60_000) as f64).collect();
+    SeriesColumns::floats(labels(&[("__name__", "load"), ("n", &number.to_string())]), times, values)
+}
+
+fn key(series: &SeriesColumns) -> HistoryKey {
+    HistoryKey::new(&tenant("t"), &series.labels)
+}
+
+fn encode(engine: &Engine, series: &SeriesColumns, resolution: SourceResolution) -> Vec<u8> {
+    let mut encoder =
+        engine.history_encoder(&tenant("t"), TimestampMs(series.timestamps[0])).expect("the engine works");
+    match resolution {
+        SourceResolution::Raw => encoder.push(key(series), series),
+        _ => encoder.push_downsampled(SHARD, series, resolution),
+    }
+    encoder.finish_shard()
+}
+
+fn store(engine: &Engine, time: i64, segments: &[u8], deleted_through: u64) -> Result<(), StorageError> {
+    engine.import_history(
+        &tenant("t"),
+        TimestampMs(time),
+        &[ShardHistory { shard: SHARD, deleted_through, segments }],
+    )
+}
+
+fn import(engine: &Engine, series: &SeriesColumns, resolution: SourceResolution) {
+    store(engine, series.timestamps[0], &encode(engine, series, resolution), 0).expect("the engine works");
+}
+
+fn write(engine: &Engine, series: &SeriesColumns) -> usize {
+    let samples = Vec::from_iter(series.timestamps.iter().copied().zip(series.values.iter().copied()));
+    let batch = batch(&tenant("t"), SHARD, LabelMode::WithLabels, &[(&series.labels, &samples)]);
+    append(engine, vec![batch]).expect("the engine works")[0].rejected.len()
+}
+
+fn count(engine: &Engine) -> i64 {
+    engine
+        .count_samples(SHARD, &everything(&tenant("t")))
+        .expect("the engine works")
+        .values()
+        .sum::<u64>()
+        .cast_signed()
+}
+
+#[test]
+fn imported_days_equal_written_ones_and_share_their_series() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let written = open_for_history(dirs[0].path());
+    for day in [3, 1, 2] {
+        let imported = open_for_history(dirs[1].path());
+        for number in 0..3 {
+            write(&written, &series(number, day));
+            import(&imported, &series(number, day), SourceResolution::Raw);
+        }
+    }
+    compact_days(&written);
+
+    let imported = open_for_history(dirs[1].path());
+    for is_compacted in [false, true] {
+        assert_eq!(imported.change_sums(SHARD), written.change_sums(SHARD));
+        assert_eq!(imported.estimate(SHARD, &everything(&tenant("t"))).unwrap().series, 3);
+        assert!(imported.days(SHARD).iter().all(|day| day.is_compacted == is_compacted));
+        compact_days(&imported);
+    }
+    assert_eq!(imported.tenants_in_memory().len(), 0);
+}
+
+#[test]
+fn a_lookup_finds_the_samples_of_the_day_and_the_nearest_other_values() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open_for_history(dir.path());
+    for day in [1, 2, 5] {
+        import(&engine, &series(1, day), SourceResolution::Raw);
+    }
+    write(&engine, &series(1, 40));
+
+    let lookup =
+        HistoryLookup { tenant: tenant("t"), times: 5 * DAY_MS..=6 * DAY_MS - 1, with_neighbors: true };
+    let stored =
+        engine.stored_history(SHARD, &lookup, &[key(&series(1, 5)), key(&series(2, 5))], u64::MAX).unwrap();
+
+    let [known, unknown] = &stored.series[..] else { panic!("{stored:?}") };
+    assert_eq!(
+        StoredSeries::decode(&mut ColumnCodec::default(), &known.samples).unwrap().values,
+        series(1, 5).values
+    );
+    assert_eq!([known.before, known.after], [series(1, 2).values.pop(), Some(series(1, 40).values[0])]);
+    assert!(unknown.samples.is_empty());
+}
+
+#[test]
+fn downsampled_imports_count_once_and_become_one_segment() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open_for_history(dir.path());
+    for number in (0..12).chain(0..3) {
+        import(&engine, &series(number, 1), SourceResolution::OneHour);
+    }
+    assert_eq!(count(&engine), 12 * SAMPLES);
+
+    compact_days(&engine);
+    assert_eq!(count(&engine), 12 * SAMPLES);
+    assert_eq!(engine.stats().flushed_segments, 1);
+}
+
+#[test]
+fn damaged_or_outdated_segments_store_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open_for_history(dir.path());
+    let mut segments = encode(&engine, &series(1, 1), SourceResolution::Raw);
+
+    assert!(store(&engine, 2 * DAY_MS, &segments, 0).is_err());
+    assert!(store(&engine, DAY_MS, &segments, 7).is_err());
+    segments[30] ^= 1;
+    assert!(store(&engine, DAY_MS, &segments, 0).is_err());
+    assert_eq!(count(&engine), 0);
+}
+
+#[test]
+fn any_record_with_a_valid_checksum_decodes_to_valid_samples_or_fails() {
+    let mut codec = ColumnCodec::default();
+    let sent =
+        SeriesColumns::floats(labels(&[("__name__", "a")]), vec![1, 20, 41, 90], vec![0.5, 7.0, 0.25, 3.0]);
+    let record = HistoryRecord::encode(&mut codec, &sent, SourceResolution::Raw, "");
+    assert_eq!(HistoryRecord::read(&record).unwrap().samples(&mut codec).unwrap().values, sent.values);
+
+    let end = record.len() - 4;
+    for bit in 8..8 * end {
+        let mut changed = record[..end].to_vec();
+        changed[bit / 8] ^= 1 << (bit % 8);
+        changed.extend(crc32c::crc32c(&changed[1..]).to_le_bytes());
+        if let Ok(series) = HistoryRecord::read(&changed).and_then(|record| record.samples(&mut codec)) {
+            assert!(series.timestamps.is_sorted_by(|a, b| a < b) && series.values.len() == 4);
+        }
+    }
+}
+
+#[test]
+fn backfilled_series_do_not_count_against_live_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    let today = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs().cast_signed() / 86_400;
+    let open_with_limit = || {
+        let engine = open(dir.path());
+        let default = SeriesLimits { series: 3, per_metric: 3, ..SeriesLimits::default() };
+        let limits = PerTenant { default, ..PerTenant::default() };
+        engine.set_tenants(Retention::default(), PerTenant::default(), limits);
+        engine
+    };
+
+    let engine = open_with_limit();
+    assert_eq!([0, 1, 2, 3].map(|number| write(&engine, &series(number, today - 5))), [0, 0, 0, 1]);
+    assert_eq!(write(&engine, &series(4, today)), 0);
+    drop(engine);
+
+    // The first series becomes live.
+    let engine = open_with_limit();
+    assert_eq!([0, 5, 6].map(|number| write(&engine, &series(number, today))), [0, 0, 1]);
+}
