@@ -144,10 +144,10 @@ impl Limiter {
             let bucket = bucket.or_insert_with(|| TokenBucket::new(*limit_rate, now));
             let Err(wait_seconds) = bucket.admit(*limit_rate, now) else { continue };
             drop(buckets);
-            let limit = if matches!(subject, Subject::Agent(..)) {
-                "agent_write_rate_max"
-            } else {
-                charge.resource.limit()
+            let limit = match subject {
+                Subject::Tenant(_) => charge.resource.limit(),
+                Subject::Key(_) => charge.resource.key_limit(),
+                Subject::Agent(..) => "agent_write_rate_max",
             };
             self.metrics.count_rejected_request(&charge.tenant, limit);
             let (rate, what) = (limit_rate.per_second, charge.resource.unit());
@@ -247,7 +247,7 @@ impl Limiter {
         }
         *self.agent_counts.lock() = agent_counts;
         self.metrics.retain(|tenant| {
-            [Resource::Samples, Resource::Queries]
+            [Resource::Samples, Resource::Queries, Resource::ImportedSamples]
                 .iter()
                 .any(|resource| buckets.contains_key(&(Subject::Tenant(tenant.clone()), *resource)))
         });

@@ -53,6 +53,7 @@ use crate::shards::healing::filler::Filler;
 use crate::shards::healing::metrics::HealingMetrics;
 use crate::shards::healing::recorder::LossRecorder;
 use crate::shards::healing::state::HealingState;
+use crate::shards::history::HistoryClient;
 use crate::shards::markers::RepairMarkers;
 use crate::shards::moves::Mover;
 use crate::shards::quorum_sync::QuorumChecker;
@@ -558,8 +559,10 @@ impl ClusterInner {
         ));
         drop(registry);
         let mover = Mover::new(leader_client.clone(), Arc::new(transfers), self.node.engine.clone());
+        let history = HistoryClient { peers: Arc::clone(peers), coordinator: coordinator.clone() };
         let handles = ServingHandles { coordinator, replica: peers.replica.clone() };
-        let serving = Arc::new(ServingState { leader_client: leader_client.clone(), handles, mover });
+        let serving =
+            Arc::new(ServingState { leader_client: leader_client.clone(), handles, mover, history });
         self.stage.send_replace(JoinStage::Serving(Arc::clone(&serving)));
         serving
     }

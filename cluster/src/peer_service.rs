@@ -39,6 +39,7 @@ use crate::peers::tls::NodeTls;
 use crate::peers::{clients, listener, placements, spans, wire};
 use crate::runtime::failpoints;
 use crate::services::registry::Services;
+use crate::shards::history;
 use crate::shards::transfer::source;
 
 /// Size at which a frame of a response is sent.
@@ -272,6 +273,17 @@ impl Peer for PeerService {
             durable,
             self.peer_health.backpressure().is_overloaded(),
         )))
+    }
+
+    async fn history(
+        &self,
+        request: Request<peer::HistoryRequest>,
+    ) -> Result<Response<peer::HistoryReply>, Status> {
+        let message = request.into_inner();
+        // The index rows of the series take several times the size of their labels.
+        let held = self.memory.low_priority().reserve(3 * message.encoded_len()).map_err(out_of_memory)?;
+        let replica = self.replica(&message.cluster)?;
+        history::replica::handle(replica, message, held).await.map(Response::new)
     }
 
     async fn find(&self, request: Request<peer::FindRequest>) -> Result<Response<peer::FindReply>, Status> {

@@ -1,9 +1,10 @@
-//! Shard maintenance: moves, repair, healing, deletions, and the transfers of samples between nodes.
+//! Shard maintenance: moves, repair, healing, deletions, bulk imports, and the transfers of samples between nodes.
 
 pub(crate) mod comparison;
 pub(crate) mod deletions;
 pub(crate) mod growth;
 pub(crate) mod healing;
+pub(crate) mod history;
 pub(crate) mod markers;
 pub(crate) mod moves;
 pub(crate) mod quorum_sync;

@@ -125,7 +125,7 @@ pub(crate) struct Rejections {
 
 /// The reason why the labels of a series are invalid.
 #[derive(Debug, thiserror::Error)]
-enum LabelError<'a> {
+pub(crate) enum LabelError<'a> {
     #[error(
         "series has {count} labels, exceeding the limit of {max} (tenant setting labels_per_series_max) \
          (err-saturn-label-count-limit)"
@@ -386,7 +386,7 @@ impl<'a> BatchBuilder<'a> {
         }
         let mut labels = Vec::new();
         series.labels_into(&mut labels)?;
-        if let Err(reason) = self.check_labels(&labels) {
+        if let Err(reason) = check_labels(self.limits, &labels) {
             let mut samples = 0;
             let contents = series.walk_samples(|_| samples += 1)?;
             self.reject(&labels, samples + contents.histograms, &reason.to_string());
@@ -457,27 +457,17 @@ impl<'a> BatchBuilder<'a> {
             let mut labels = Vec::new();
             series.labels_into(&mut labels)?;
             if let Some((timestamp, samples)) = out_of_range {
-                self.reject(&labels, samples, &self.describe_invalid(timestamp));
+                self.reject(
+                    &labels,
+                    samples,
+                    &describe_invalid_time(timestamp.0, &self.timestamps, self.now_ms),
+                );
             }
             if let Some((reason, samples)) = invalid {
                 self.reject(&labels, samples, &reason.to_string());
             }
         }
         Ok(is_started)
-    }
-
-    fn describe_invalid(&self, timestamp: TimestampMs) -> String {
-        WrongUnit::detect_ms(timestamp.0, self.now_ms).map_or_else(
-            || {
-                format!(
-                    "timestamp {timestamp} is out of range: expected {} to {} (tenant settings past_max and \
-                     future_max) (err-saturn-timestamp-out-of-range)",
-                    self.timestamps.start(),
-                    self.timestamps.end()
-                )
-            },
-            |wrong| wrong.to_string(),
-        )
     }
 
     fn fingerprint_of(&mut self, labels: &[(&str, &str)]) -> Result<Fingerprint, WireError> {
@@ -508,35 +498,6 @@ impl<'a> BatchBuilder<'a> {
         self.written.metadata += 1;
     }
 
-    fn check_labels<'l>(&self, labels: &[(&'l str, &'l str)]) -> Result<(), LabelError<'l>> {
-        let limits = self.limits;
-        if labels.len() > limits.labels_per_series_max {
-            return Err(LabelError::TooMany { count: labels.len(), max: limits.labels_per_series_max });
-        }
-        for (i, &(name, value)) in labels.iter().enumerate() {
-            if name.is_empty() {
-                return Err(LabelError::EmptyName { value });
-            }
-            if i > 0 && labels[i - 1].0 == name {
-                return Err(LabelError::Duplicate { name });
-            }
-            if name.len() > limits.label_name_bytes_max {
-                return Err(LabelError::NameTooLong { bytes: name.len(), max: limits.label_name_bytes_max });
-            }
-            if value.len() > limits.label_value_bytes_max {
-                return Err(LabelError::ValueTooLong {
-                    name,
-                    bytes: value.len(),
-                    max: limits.label_value_bytes_max,
-                });
-            }
-        }
-        if !labels.iter().any(|(name, value)| *name == METRIC_NAME && !value.is_empty()) {
-            return Err(LabelError::NoMetricName);
-        }
-        Ok(())
-    }
-
     fn reject(&mut self, labels: &[(&str, &str)], samples: usize, reason: &str) {
         self.written.rejects.add(samples, || format!("{}: {reason}", name_series(labels)));
     }
@@ -554,8 +515,50 @@ pub(crate) fn allowed_times(limits: &Limits, latest_ms: i64) -> RangeInclusive<i
     latest_ms.saturating_sub(past_ms).max(0)..=latest_ms.saturating_add(future_ms)
 }
 
+pub(crate) fn describe_invalid_time(timestamp: i64, allowed: &RangeInclusive<i64>, now_ms: i64) -> String {
+    WrongUnit::detect_ms(timestamp, now_ms).map_or_else(
+        || {
+            format!(
+                "timestamp {timestamp} is out of range: expected {} to {} (tenant settings past_max and \
+                 future_max) (err-saturn-timestamp-out-of-range)",
+                allowed.start(),
+                allowed.end()
+            )
+        },
+        |wrong| wrong.to_string(),
+    )
+}
+
+pub(crate) fn check_labels<'l>(limits: &Limits, labels: &[(&'l str, &'l str)]) -> Result<(), LabelError<'l>> {
+    if labels.len() > limits.labels_per_series_max {
+        return Err(LabelError::TooMany { count: labels.len(), max: limits.labels_per_series_max });
+    }
+    for (i, &(name, value)) in labels.iter().enumerate() {
+        if name.is_empty() {
+            return Err(LabelError::EmptyName { value });
+        }
+        if i > 0 && labels[i - 1].0 == name {
+            return Err(LabelError::Duplicate { name });
+        }
+        if name.len() > limits.label_name_bytes_max {
+            return Err(LabelError::NameTooLong { bytes: name.len(), max: limits.label_name_bytes_max });
+        }
+        if value.len() > limits.label_value_bytes_max {
+            return Err(LabelError::ValueTooLong {
+                name,
+                bytes: value.len(),
+                max: limits.label_value_bytes_max,
+            });
+        }
+    }
+    if !labels.iter().any(|(name, value)| *name == METRIC_NAME && !value.is_empty()) {
+        return Err(LabelError::NoMetricName);
+    }
+    Ok(())
+}
+
 /// Formats the labels of a series, valid or not, for an error message.
-fn name_series(labels: &[(&str, &str)]) -> String {
+pub(crate) fn name_series(labels: &[(&str, &str)]) -> String {
     let pairs: Vec<String> =
         labels.iter().take(20).map(|(name, value)| format!("{name}={value:?}")).collect();
     let mut text = format!("{{{}}}", pairs.join(", "));

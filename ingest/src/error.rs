@@ -7,7 +7,7 @@ use std::fmt::Display;
 
 use axum::http::StatusCode;
 use saturn_api::{ApiError, QueueFull, jittered_retry_after};
-use saturn_cluster::{ClusterError, Rejection, ServiceError};
+use saturn_cluster::{ClusterError, HistoryError, Rejection, ServiceError};
 use saturn_formats::decoders::DecodeError;
 use saturn_model::WireError;
 
@@ -58,6 +58,15 @@ impl From<ClusterError> for IngestError {
             return Self::unavailable(error);
         };
         Self::new(StatusCode::from_u16(status).unwrap_or(StatusCode::SERVICE_UNAVAILABLE), message)
+    }
+}
+
+impl From<HistoryError> for IngestError {
+    fn from(error: HistoryError) -> Self {
+        match error {
+            HistoryError::TooLarge => Self::new(StatusCode::PAYLOAD_TOO_LARGE, error),
+            HistoryError::NoQuorum { .. } => Self::unavailable(error),
+        }
     }
 }
 

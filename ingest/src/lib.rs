@@ -11,7 +11,7 @@
 //!
 //! Delta totals, HA pairs and Pushgateway groups (`pushgateway.rs`) live on shard leaders: `rpc.rs` calls them,
 //! `service.rs` handles the calls, and `leader_state/` has their state.
-//! [`Appender`] writes the samples that a node produces itself.
+//! [`Appender`] writes the samples that a node produces itself. `import/` stores history in bulk, past all of these steps.
 
 mod admission;
 mod aggregate_writer;
@@ -24,6 +24,8 @@ mod deltas;
 mod dictionaries;
 mod error;
 mod ha_tracker;
+mod import;
+mod import_admission;
 mod leader_state;
 mod metrics;
 mod pipeline;

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use saturn_formats::decoders::{Point, Points, Temporality, WrongUnit};
+use saturn_formats::decoders::{HaPairs, Point, Points, Temporality, WrongUnit};
 use saturn_formats::prometheus::relabel::{LabelMap, RelabelRule, relabel};
 use saturn_model::{append_label_pair, decode_label_pairs};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -130,22 +130,8 @@ fn relabeled_by(
     let (mut replicas, mut encoded) = (Replicas::default(), String::new());
     for (own, point) in sent.iter() {
         let replica = Sender::of(pairs, own);
-        let labels =
-            decode_label_pairs(own).filter(|(name, _)| replica.is_none() || !pairs.is_replica_label(name));
-        encoded.clear();
-        if rules.is_empty() {
-            labels.for_each(|(name, value)| append_label_pair(&mut encoded, name, value));
-        } else {
-            let mut labels: LabelMap<'_> = labels.map(|(name, value)| (name.into(), value.into())).collect();
-            if !relabel(rules, &mut labels) {
-                continue;
-            }
-            let kept = labels.iter().filter(|(name, _)| {
-                !name.starts_with("__")
-                    || KEPT_LABELS.contains(&name.as_ref())
-                    || pairs.is_replica_label(name)
-            });
-            kept.for_each(|(name, value)| append_label_pair(&mut encoded, name, value));
+        if !relabel_series(own, pairs, replica.is_some(), rules, &mut encoded) {
+            continue;
         }
         let is_merged = matches!(point.temporality, Temporality::Delta(_)) && encoded != own;
         let origin = if is_merged {
@@ -157,4 +143,31 @@ fn relabeled_by(
         replicas.push(pairs, replica.as_ref().map(Sender::names))?;
     }
     Ok(Some((points, replicas)))
+}
+
+/// Replaces `encoded` with the labels under which a series is stored. Returns `false` if the rules drop it.
+pub(crate) fn relabel_series(
+    own: &str,
+    pairs: &HaPairs,
+    is_of_pair: bool,
+    rules: &[RelabelRule],
+    encoded: &mut String,
+) -> bool {
+    encoded.clear();
+    let labels = decode_label_pairs(own).filter(|(name, _)| !is_of_pair || !pairs.is_replica_label(name));
+    if rules.is_empty() {
+        labels.for_each(|(name, value)| append_label_pair(encoded, name, value));
+        return true;
+    }
+
+    let mut labels: LabelMap<'_> = labels.map(|(name, value)| (name.into(), value.into())).collect();
+    if !relabel(rules, &mut labels) {
+        return false;
+    }
+    let is_kept =
+        |name: &str| !name.starts_with("__") || KEPT_LABELS.contains(&name) || pairs.is_replica_label(name);
+    for (name, value) in labels.iter().filter(|(name, _)| is_kept(name)) {
+        append_label_pair(encoded, name, value);
+    }
+    true
 }

@@ -259,7 +259,7 @@ impl Write<'_> {
 }
 
 /// A body over the size limit is a permanent error. The client should retry after all other errors.
-fn body_error(error: BodyError) -> IngestError {
+pub(crate) fn body_error(error: BodyError) -> IngestError {
     match error {
         BodyError::TooLarge { .. } => IngestError::new(
             StatusCode::PAYLOAD_TOO_LARGE,

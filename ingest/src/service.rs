@@ -9,6 +9,7 @@ use saturn_model::TenantId;
 
 use crate::batch_builder::evict_idle_fingerprints;
 use crate::deltas::journal;
+use crate::import::progress;
 use crate::rpc::{self, LeaderRequest, encode};
 use crate::state::Ingest;
 use crate::writer::TenantWriter;
@@ -24,6 +25,8 @@ impl Ingest {
     /// Lets the write path handle the requests of other nodes.
     pub fn register(&self, services: &Services) {
         services.declare(&ENTRIES);
+        services.declare(&progress::ENTRIES);
+        services.register(progress::SERVICE, self, progress::handle);
         services.register(rpc::SERVICE, self, handle);
         services.register(pushgateway::SERVICE, self, pushgateway::change_group);
         services.register(aggregation::SERVICE, self, aggregate_writer::add);

@@ -13,6 +13,7 @@ use crate::aggregation::Aggregator;
 use crate::appender::Appender;
 use crate::delays::IngestDelays;
 use crate::dictionaries::DictionaryCache;
+use crate::import_admission::ImportAdmission;
 use crate::leader_state::LeaderCache;
 use crate::metrics::WriteMetrics;
 use crate::settings::SettingsCache;
@@ -45,6 +46,7 @@ pub struct Ingest {
     pub(crate) delays: Arc<IngestDelays>,
     pub(crate) limits: Arc<Limiter>,
     pub(crate) admission: Arc<WriteAdmission>,
+    pub(crate) imports: Arc<ImportAdmission>,
     pub(crate) settings: Arc<SettingsCache>,
     pub(crate) dictionaries: Arc<DictionaryCache>,
     pub(crate) leaders: Arc<LeaderCache>,
@@ -68,6 +70,7 @@ impl Ingest {
             metrics: Arc::new(WriteMetrics::new(registry)),
             delays: Arc::new(IngestDelays::new(registry)),
             admission: Arc::new(WriteAdmission::new(registry)),
+            imports: Arc::new(ImportAdmission::new(registry)),
             settings: Arc::default(),
             dictionaries: Arc::new(DictionaryCache::new(config.dictionaries_bytes_max)),
             leaders: Arc::new(LeaderCache::new(&services, config.ha_series_max)),

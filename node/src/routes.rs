@@ -12,6 +12,7 @@ pub(crate) fn groups(services: &NodeServices) -> Vec<RouteGroup> {
         services.ingest.routes(),
         services.queries.routes(),
         services.alerting.routes(),
+        services.ingest.import_routes(),
         admin::routes::routes(&services.admin),
         dashboards::api::routes(&services.dashboards),
         fleet::api::routes(&services.fleet),

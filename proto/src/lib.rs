@@ -4,10 +4,11 @@
 //! - [`meta`]: the metadata of the Raft groups, on disk and between nodes.
 //! - [`region`]: the messages between regions. [`region_report`]: the status of regions, for operators.
 //! - [`report`]: the JSON reports of the status API. [`operator`]: how operators authenticate.
-//! - [`audit`]: the format of the audit log.
+//! - [`audit`]: the format of the audit log. [`import`]: the JSON of the bulk import API.
 
 pub mod audit;
 pub mod convert;
+pub mod import;
 pub mod operator;
 pub mod region_report;
 pub mod report;

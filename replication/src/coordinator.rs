@@ -73,6 +73,11 @@ impl<P: Peers> Coordinator<P> {
         self.core.missed.lock().get(node).copied().unwrap_or(0)
     }
 
+    /// Records that `node` did not store samples that were sent to it other than by [`Self::write`].
+    pub fn count_missed(&self, node: &NodeId) {
+        self.core.count_missed(node);
+    }
+
     /// Returns a tenant with its current settings.
     pub fn tenant(&self, id: &TenantId) -> Arc<Tenant> {
         self.core.tenant(id).0

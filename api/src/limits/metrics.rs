@@ -74,7 +74,7 @@ impl TenantMetrics {
     /// Counts accepted samples or queries.
     pub(crate) fn count(&self, tenant: &TenantId, resource: Resource, amount: u64) {
         self.change(tenant, |counts| match resource {
-            Resource::Samples => {
+            Resource::Samples | Resource::ImportedSamples => {
                 counts.samples += amount;
                 counts.recent.samples += amount;
             }

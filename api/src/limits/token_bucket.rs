@@ -25,6 +25,8 @@ pub enum Resource {
     Samples,
     /// Queries and other read requests.
     Queries,
+    /// Samples of bulk imports.
+    ImportedSamples,
 }
 
 impl Resource {
@@ -33,12 +35,18 @@ impl Resource {
         match self {
             Self::Samples => "write_rate_max",
             Self::Queries => "query_rate_max",
+            Self::ImportedSamples => "import_rate",
         }
+    }
+
+    /// The name of that setting for an API key. Its write rate also limits its imports, but separately.
+    pub(crate) fn key_limit(self) -> &'static str {
+        if self == Self::ImportedSamples { Self::Samples.limit() } else { self.limit() }
     }
 
     pub(crate) fn unit(self) -> &'static str {
         match self {
-            Self::Samples => "samples",
+            Self::Samples | Self::ImportedSamples => "samples",
             Self::Queries => "queries",
         }
     }
@@ -87,6 +95,7 @@ impl Rate {
     pub(crate) fn of_tenant(limits: &Limits, resource: Resource) -> Self {
         let (rate, burst) = match resource {
             Resource::Samples => (limits.write_rate_max, limits.write_burst_max),
+            Resource::ImportedSamples => (limits.import_rate, limits.import_rate),
             Resource::Queries => {
                 (limits.query_rate_max, limits.query_rate_max.saturating_mul(QUERY_BURST_SECONDS))
             }
@@ -102,9 +111,11 @@ impl Rate {
 
     /// The limit of an API key, or `None` if it has none of its own.
     pub(crate) fn of_key(settings: &BTreeMap<String, u64>, resource: Resource) -> Option<Self> {
-        let rate = *settings.get(resource.limit())?;
+        let rate = *settings.get(resource.key_limit())?;
         let burst = match resource {
-            Resource::Samples => settings.get("write_burst_max").copied().unwrap_or(rate.saturating_mul(60)),
+            Resource::Samples | Resource::ImportedSamples => {
+                settings.get("write_burst_max").copied().unwrap_or(rate.saturating_mul(60))
+            }
             Resource::Queries => rate.saturating_mul(QUERY_BURST_SECONDS),
         };
         Some(Self { per_second: rate as f64, burst: burst as f64 })

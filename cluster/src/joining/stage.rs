@@ -21,6 +21,7 @@ use crate::peers::replica::Replica;
 use crate::peers::tls::NodeTls;
 use crate::runtime::clock::Clock;
 use crate::services::registry::Services;
+use crate::shards::history::HistoryClient;
 use crate::shards::moves::Mover;
 use crate::shards::transfer::rate_limit::MovesRate;
 
@@ -116,6 +117,7 @@ pub(crate) struct ServingState {
     pub(crate) leader_client: LeaderClient,
     pub(crate) handles: ServingHandles,
     pub(crate) mover: Mover,
+    pub(crate) history: HistoryClient,
 }
 
 impl JoinStage {

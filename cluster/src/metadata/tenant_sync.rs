@@ -65,7 +65,7 @@ pub(crate) async fn wait_until_initialized(placement: &PlacementHandle) {
 
 /// Returns one shard's share of a series limit, with a margin because hashing gives some shards more series
 /// than others.
-fn per_shard_limit(series: u64, shards: u64) -> u64 {
+pub fn per_shard_limit(series: u64, shards: u64) -> u64 {
     if shards <= 1 || series == UNLIMITED {
         return series;
     }
@@ -81,7 +81,7 @@ fn apply_to_storage(
     selector: fn(&str) -> Result<Vec<Matcher>, String>,
 ) {
     let value = |tenant, name| {
-        let setting = TenantSetting::by_name(name).expect("the table has both");
+        let setting = TenantSetting::by_name(name).expect("it is in the table");
         tenants.value(tenant, setting)
     };
     let synced = |tenant| {
@@ -112,6 +112,10 @@ fn apply_to_storage(
             tenants: tenants.records.keys().map(|tenant| (tenant.clone(), of(tenant))).collect(),
         },
     );
+
+    let deduplicates = |tenant| value(tenant, "dedup_interval") > 0;
+    let own = with_own("dedup_interval").map(|tenant| (tenant.clone(), deduplicates(Some(tenant))));
+    engine.set_expected_conflicts(PerTenant { default: deduplicates(None), tenants: own.collect() });
 }
 
 /// Builds the retention of all tenants and of their per-series overrides.

@@ -136,13 +136,23 @@ impl Replica {
         self.check_members_version(shard, members_version)
     }
 
-    fn check_read(&self, shard: ShardId, epoch: Epoch, times: &Range<i64>) -> Result<(), ShardRejection> {
+    pub(crate) fn check_read(
+        &self,
+        shard: ShardId,
+        epoch: Epoch,
+        times: &Range<i64>,
+    ) -> Result<(), ShardRejection> {
         // In this order, a loss that leaves the pending ones in between has changed the epoch.
         let complete = self.check_complete(shard, times);
         self.check(shard, epoch, AccessKind::Read).and(complete)
     }
 
-    fn check(&self, shard: ShardId, epoch: Epoch, access: AccessKind) -> Result<(), ShardRejection> {
+    pub(crate) fn check(
+        &self,
+        shard: ShardId,
+        epoch: Epoch,
+        access: AccessKind,
+    ) -> Result<(), ShardRejection> {
         let placement = self.placement.load();
         match saturn_ring::fence(placement.record(shard), &self.id, epoch, access) {
             FenceDecision::Current => Ok(()),
@@ -615,7 +625,7 @@ async fn read_in_parallel<T: Send + 'static>(
     done.map_err(|error| PeerError::Failed(format!("read task failed: {error}")))?.map(drop)
 }
 
-fn rejection_of(error: StorageError) -> ShardRejection {
+pub(crate) fn rejection_of(error: StorageError) -> ShardRejection {
     match error {
         StorageError::TooManySeries { .. } => ShardRejection::TooManySeries(format!(
             "{error} (tenant setting query_series_max) (err-saturn-query-series-limit)"

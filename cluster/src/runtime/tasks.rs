@@ -43,6 +43,28 @@ pub async fn read_blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(move || token.run(read)).await
 }
 
+/// Runs bulk work on a thread that yields the CPU to requests. Dropping the future cancels its reads.
+///
+/// # Errors
+///
+/// If the thread cannot start, or panics.
+pub async fn run_low_priority<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> std::io::Result<T> {
+    /// That of compactions. With less CPU time, the thread would hold its locks for too long.
+    const NICENESS: i32 = 10;
+
+    let cancel = CancelOnDrop::default();
+    let token = cancel.token();
+    let (sender, receiver) = tokio::sync::oneshot::channel();
+    // A thread cannot raise its priority again, so it cannot come from a pool.
+    std::thread::Builder::new().name("saturn-bulk".into()).spawn(move || {
+        let _ = rustix::process::setpriority_process(None, NICENESS);
+        let _ = sender.send(token.run(work));
+    })?;
+    receiver.await.map_err(|_| std::io::Error::other("the thread panicked"))
+}
+
 /// Waits for a task whose result may have been taken already.
 pub async fn until_ended<T>(task: JoinHandle<T>) {
     if !task.is_finished() {

@@ -152,7 +152,7 @@ impl Cluster {
     }
 
     /// Returns all listed tenants.
-    async fn add_tenants(
+    pub(super) async fn add_tenants(
         &self,
         wanted: &BTreeSet<TenantId>,
         limit: &TenantLimit,

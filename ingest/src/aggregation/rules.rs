@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 use saturn_aggregation::AggregationRule;
+use saturn_model::{Labels, Matcher};
 
 /// A tenant's rules that drop their input.
 #[derive(Default)]
@@ -20,5 +21,22 @@ impl DroppingRules {
             rules.by_id.insert(rule.id, rule);
         }
         rules
+    }
+
+    /// The rules that take a series as their input.
+    pub(super) fn matching<'a>(
+        &'a self,
+        labels: &'a Labels,
+    ) -> impl Iterator<Item = &'a Arc<AggregationRule>> {
+        let matches = |matcher: &Matcher| matcher.matches(labels.get(matcher.name()).unwrap_or_default());
+        self.by_metric
+            .get(labels.metric_name())
+            .into_iter()
+            .flatten()
+            .filter(move |rule| rule.matchers.iter().all(matches))
+    }
+
+    pub(crate) fn drops(&self, labels: &Labels) -> bool {
+        self.matching(labels).next().is_some()
     }
 }

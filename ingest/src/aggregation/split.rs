@@ -35,14 +35,7 @@ pub(super) fn take_inputs(
             let (histogram_times, histograms) =
                 own.map(|(_, times, values)| (times, values)).unwrap_or_default();
             let labels = source.labels(write.series[at]);
-            for rule in rules.by_metric.get(labels.metric_name()).into_iter().flatten() {
-                if !rule
-                    .matchers
-                    .iter()
-                    .all(|matcher| matcher.matches(labels.get(matcher.name()).unwrap_or_default()))
-                {
-                    continue;
-                }
+            for rule in rules.matching(&labels) {
                 kept_labels.clear();
                 let kept = labels.iter().filter(|(name, _)| rule.keeps_label(name));
                 kept.for_each(|(name, value)| append_label_pair(&mut kept_labels, name, value));

@@ -106,6 +106,13 @@ impl<G: ShardGroup> Archiver<'_, G> {
         }
         for day in days {
             let span = ArchiveSpan::day(day.start.0);
+            // Each round would upload such a day again.
+            if !self.round.includes_open_windows
+                && self.round.engine.is_importing(self.round.shard, day.start)
+            {
+                objects_in(&self.index, span.range()).iter().for_each(|(part, _)| _ = spans.remove(part));
+                continue;
+            }
             if spans.contains_key(&span) || is_over(&span) && (day.is_compacted || day.is_downsampled) {
                 objects_in(&self.index, span.range()).iter().for_each(|(window, _)| _ = spans.remove(window));
                 spans.insert(
@@ -141,7 +148,8 @@ impl<G: ShardGroup> Archiver<'_, G> {
     ) -> Result<bool> {
         let (engine, shard, times) = (self.round.engine.clone(), self.round.shard, (span.start, span.end));
         // Samples are downsampled only once they are archived, so a new leader need not read years of objects.
-        if is_first || !local.is_downsampled {
+        let is_known = is_first && !engine.has_imported_tiers(span.start);
+        if is_known || !local.is_downsampled {
             if !local.has_raw {
                 return Ok(true);
             }

@@ -129,7 +129,7 @@ async fn serving(replica: Replica, dir: &Path) -> JoinStage {
     let (settings, registry) = (saturn_replication::CoordinatorSettings::default(), &mut Registry::default());
     let transfers = Arc::new(Transfers::new(Arc::clone(&peers), MovesRate::default(), registry));
     let coordinator = Coordinator(saturn_replication::Coordinator::new(
-        peers,
+        Arc::clone(&peers),
         me,
         Arc::clone(&replica.placement),
         settings,
@@ -138,6 +138,7 @@ async fn serving(replica: Replica, dir: &Path) -> JoinStage {
     let mover = Mover::new(leader_client.clone(), transfers, replica.engine.clone());
     JoinStage::Serving(Arc::new(ServingState {
         leader_client,
+        history: crate::HistoryClient { peers, coordinator: coordinator.clone() },
         handles: ServingHandles { coordinator, replica },
         mover,
     }))

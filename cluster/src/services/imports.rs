@@ -1,0 +1,31 @@
+//! Gives the services of a node access to bulk imports.
+
+use saturn_model::TenantId;
+use saturn_ring::HEALING_VERSION;
+
+use crate::handle::{Cluster, ClusterError};
+use crate::services::tenant_directory::TenantLimit;
+use crate::shards::history::HistoryClient;
+
+impl Cluster {
+    /// Returns the client for bulk imports.
+    ///
+    /// # Errors
+    ///
+    /// Before this node serves, and during an upgrade.
+    pub fn history_client(&self) -> Result<HistoryClient, ClusterError> {
+        let serving = self.serving()?;
+        self.require_version(HEALING_VERSION, "history cannot be imported")?;
+        Ok(serving.history.clone())
+    }
+
+    /// Adds a tenant to the directory, which would not notice its imported samples.
+    ///
+    /// # Errors
+    ///
+    /// If the directory has no leader.
+    pub async fn list_tenant(&self, tenant: &TenantId) -> Result<(), ClusterError> {
+        let unlimited = TenantLimit { prefix: String::new(), tenants_max: usize::MAX };
+        self.add_tenants(&[tenant.clone()].into(), &unlimited).await.map(drop)
+    }
+}

@@ -1,0 +1,169 @@
+//! `POST /api/v1/imports/samples`: stores one batch.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use axum::extract::{Query, Request, State};
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::Response;
+use prost::Message as _;
+use saturn_api::{Caller, Charge, Resource, Tenant, Warnings, read_body, success_of};
+use saturn_cluster::{HistoryClient, tasks};
+use saturn_formats::decoders::isolation::ExtraLabels;
+use saturn_model::{Selection, ShardId, TenantId, TimestampMs};
+use saturn_proto::import::{BATCH_TYPE, BatchParameters, BatchReport, DAY_MS};
+
+use super::batch::{Batch, BatchRequest};
+use super::reconcile::Reconciler;
+use crate::error::IngestError;
+use crate::import_admission::delayed;
+use crate::push::body_error;
+use crate::state::Ingest;
+use crate::writer::TenantWriter;
+
+pub(super) async fn import(
+    State(ingest): State<Ingest>,
+    Tenant(tenant): Tenant,
+    caller: Caller,
+    request: Request,
+) -> Response {
+    let result = receive(&ingest, &tenant.id, &caller, request).await;
+    ingest.imports.count_batch(result.as_ref().err());
+    match result {
+        Ok(report) => success_of(&report, &Warnings::default()),
+        Err(error) => error.response(format!("{}\n", error.message)),
+    }
+}
+
+async fn receive(
+    ingest: &Ingest,
+    tenant: &TenantId,
+    caller: &Caller,
+    request: Request,
+) -> Result<BatchReport, IngestError> {
+    let parameters = parameters(&request)?;
+    let extra =
+        ExtraLabels::from_query(request.uri().query().unwrap_or_default()).map_err(IngestError::invalid)?;
+    if caller.grant_with_tenant_label().is_some() {
+        return Err(IngestError::invalid(
+            "an import belongs to one tenant: use a key without a tenant label (err-saturn-tenant-label)",
+        ));
+    }
+
+    let writer = TenantWriter::new(ingest, tenant)?;
+    let history = writer.serving.cluster.history_client()?;
+    let charge = Charge::new(&writer.tenant, caller, Resource::ImportedSamples);
+
+    // A client that is still sending may not receive a rejection.
+    let bytes_max = writer.tenant.limits.write_body_bytes_max;
+    let (body, memory) =
+        read_body(request.into_body(), bytes_max, &ingest.memory.low_priority()).await.map_err(body_error)?;
+    let permit = ingest.imports.acquire(tenant, &ingest.admission).await?;
+    if parameters.dry_run {
+        ingest.limits.admit(&charge).map_err(|error| writer.over_limit(&error))?;
+    } else {
+        writer.admit(&charge)?;
+        writer.serving.cluster.list_tenant(tenant).await?;
+    }
+
+    // The task finishes even if the client is gone, so that replicas learn what they have missed.
+    let ingest = ingest.clone();
+    let storing = tokio::spawn(async move {
+        let _permit = permit;
+        let report = store(&history, BatchRequest { writer, parameters, extra, body, memory }).await?;
+
+        let stored = if parameters.dry_run { 0 } else { report.samples.stored };
+        ingest.limits.charge(&charge, stored as usize);
+        ingest.limits.charge_rate(&charge, (report.samples.total() - stored) as usize);
+        if !parameters.dry_run {
+            ingest.imports.count_samples(report.samples);
+        }
+        Ok(report)
+    });
+    storing.await.map_err(IngestError::unavailable)?
+}
+
+fn parameters(request: &Request) -> Result<BatchParameters, IngestError> {
+    if request.headers().get(CONTENT_TYPE).is_none_or(|media_type| media_type != BATCH_TYPE) {
+        return Err(IngestError::unsupported(format!(
+            "expected the content type {BATCH_TYPE}: use `saturnctl import`"
+        )));
+    }
+
+    let Query::<BatchParameters>(parameters) =
+        Query::try_from_uri(request.uri()).map_err(IngestError::invalid)?;
+    if parameters.day % DAY_MS != 0 {
+        return Err(IngestError::invalid(format!(
+            "invalid day {}: expected midnight in UTC, in milliseconds",
+            parameters.day
+        )));
+    }
+    Ok(parameters)
+}
+
+async fn store(history: &HistoryClient, request: BatchRequest) -> Result<BatchReport, IngestError> {
+    let parsed = tasks::run_low_priority(move || Batch::parse(request)).await;
+    let (batch, mut report) = parsed.map_err(IngestError::unavailable)??;
+    let batch = Arc::new(batch);
+
+    // The shards of a tenant can change within a day.
+    let mut from_ms = batch.request.parameters.day;
+    while !batch.series.is_empty() && batch.day().contains(&from_ms) {
+        let (generation, _) = batch.request.writer.tenant.write_shards.generation_at(from_ms);
+        let last_ms = *generation.end().min(batch.day().end());
+        report = store_times(history, &batch, from_ms..=last_ms, report).await?;
+        from_ms = last_ms + 1;
+    }
+    Ok(report)
+}
+
+/// Stores the samples of a time range in which each series has one shard.
+async fn store_times(
+    history: &HistoryClient,
+    batch: &Arc<Batch>,
+    times: RangeInclusive<i64>,
+    report: BatchReport,
+) -> Result<BatchReport, IngestError> {
+    let BatchRequest { writer, parameters, .. } = &batch.request;
+    let selection = Selection {
+        start: TimestampMs(*times.start()),
+        end: TimestampMs(*times.end()),
+        ..Selection::whole_tenant(writer.tenant.id.clone())
+    };
+
+    let shards = writer.tenant.write_shards.at(*times.start());
+    let mut keys: BTreeMap<ShardId, Vec<_>> = BTreeMap::new();
+    for key in batch.series.keys() {
+        keys.entry(shards.shard_of(key.fingerprint())).or_default().push(*key);
+    }
+
+    let copies = history.look_up(&selection, keys.clone(), parameters.rounded).await?;
+    if !parameters.dry_run && copies.values().flatten().any(|copy| copy.is_backlogged) {
+        return Err(delayed("compaction is behind"));
+    }
+    batch.request.reserve(copies.values().flatten().map(|copy| copy.encoded_len()).sum())?;
+
+    let shared = Arc::clone(batch);
+    let reconciled = tasks::run_low_priority(move || {
+        let mut reconciler = Reconciler::new(&shared, times, report)?;
+        for (shard, copies) in copies {
+            reconciler.add_shard(shard, &keys[&shard], &copies)?;
+        }
+        Ok::<_, IngestError>((reconciler.segments, reconciler.report))
+    });
+    let (segments, report) = reconciled.await.map_err(IngestError::unavailable)??;
+
+    if !segments.is_empty() {
+        // The request may have waited for a long time.
+        if TenantWriter::new(&writer.ingest, &writer.tenant.id)?.is_closed() {
+            return Err(IngestError::new(
+                StatusCode::FORBIDDEN,
+                format!("tenant {} no longer accepts samples", writer.tenant.id),
+            ));
+        }
+        history.store(&selection, segments).await?;
+    }
+    Ok(report)
+}

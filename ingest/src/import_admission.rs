@@ -1,0 +1,84 @@
+//! Admission control and metrics for bulk imports, which yield to live traffic.
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use saturn_api::{FairQueue, Permit, QueueLimits, Requester};
+use saturn_cluster::tasks;
+use saturn_model::TenantId;
+use saturn_proto::import::SampleCounts;
+
+use crate::admission::WriteAdmission;
+use crate::error::IngestError;
+
+/// Maximum number of waiting requests per core.
+const QUEUE_MAX: usize = 8;
+
+type ByOutcome = Family<[(&'static str, &'static str); 1], Counter>;
+
+/// Limits the number of running import requests. Tenants take turns.
+pub(crate) struct ImportAdmission {
+    queue: FairQueue,
+    batches: ByOutcome,
+    samples: ByOutcome,
+}
+
+impl ImportAdmission {
+    pub(crate) fn new(registry: &mut Registry) -> Self {
+        let running = Gauge::default();
+        let limits = QueueLimits {
+            running_max: tasks::cores().div_ceil(2),
+            spare: 0,
+            queue_max: tasks::cores() * QUEUE_MAX,
+        };
+        let own = Self {
+            queue: FairQueue::new(limits, running.clone()),
+            batches: Family::default(),
+            samples: Family::default(),
+        };
+
+        let registry = registry.sub_registry_with_prefix("saturn_import");
+        registry.register("requests_running", "Bulk import requests currently being processed", running);
+        registry.register("batches", "Batches of bulk imports, by outcome", own.batches.clone());
+        registry.register("samples", "Samples of bulk imports, by outcome", own.samples.clone());
+
+        own.count_samples(SampleCounts::default());
+        for outcome in ["accepted", "delayed", "invalid"] {
+            own.batches.get_or_create(&[("outcome", outcome)]).inc_by(0);
+        }
+        own
+    }
+
+    /// Waits for the tenant's turn. Fails while live writes have to wait.
+    pub(crate) async fn acquire(
+        &self,
+        tenant: &TenantId,
+        live: &WriteAdmission,
+    ) -> Result<Permit, IngestError> {
+        let requester = Requester { tenant: tenant.clone(), is_critical: false, running_max: usize::MAX };
+        let permit =
+            self.queue.acquire(requester).await.map_err(|_| delayed("too many imports are waiting"))?;
+        if live.is_busy() {
+            return Err(delayed("the node is busy with live samples"));
+        }
+        Ok(permit)
+    }
+
+    pub(crate) fn count_batch(&self, error: Option<&IngestError>) {
+        let outcome = error
+            .map_or("accepted", |error| if error.wait_seconds.is_some() { "delayed" } else { "invalid" });
+        self.batches.get_or_create(&[("outcome", outcome)]).inc();
+    }
+
+    pub(crate) fn count_samples(&self, counts: SampleCounts) {
+        for (outcome, count) in counts.by_outcome() {
+            self.samples.get_or_create(&[("outcome", outcome)]).inc_by(count);
+        }
+    }
+}
+
+/// The error for an import that must wait.
+pub(crate) fn delayed(reason: &str) -> IngestError {
+    IngestError::unavailable(format!("{reason}; retry later (err-saturn-import-unavailable)"))
+}
