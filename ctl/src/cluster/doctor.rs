@@ -177,13 +177,23 @@ fn archive_findings(node: &ArchiveNodeReport) -> Vec<Finding> {
     upload.chain(cleanup).chain(restore).chain(partial).collect()
 }
 
+/// A drained node is meant to be stopped, and stays in the member list of each node for a moment after that.
+fn unreachable_finding(member: &MemberReport, detail: String) -> Finding {
+    let has_shards = member.shards_owned + member.shards_leaving + member.shards_coming > 0;
+    if member.standing == "draining" && !has_shards {
+        let detail = format!("{detail}; it is drained, so remove it with `saturnctl ring forget`");
+        return finding(Severity::Warn, &member.id, "reachable", detail);
+    }
+    finding(Severity::Fail, &member.id, "reachable", detail)
+}
+
 /// Returns the findings about a member, and its report if it responded.
 async fn check_member(
     api: &ApiClient,
     member: &MemberReport,
     members: &[MemberReport],
 ) -> (Vec<Finding>, Option<NodeReport>) {
-    let unreachable = |detail: String| (vec![finding(Severity::Fail, &member.id, "reachable", detail)], None);
+    let unreachable = |detail: String| (vec![unreachable_finding(member, detail)], None);
     let Some(address) = &member.http_address else {
         return unreachable("not seen since the node at --address started".into());
     };
