@@ -52,7 +52,7 @@ pub use load::history::{Discrepancies, History, WriteOutcome};
 pub use load::reader::Reader;
 pub use load::writer::{Writer, WriterOptions};
 pub use measure::tables::write_table;
-pub use measure::{abuse, excess, latency, scenarios};
+pub use measure::{abuse, excess, latency, migration, scenarios};
 pub use servers::agent::Agent;
 pub use servers::binaries::SaturnBinaries;
 pub use servers::cluster::{Cluster, ClusterOptions, NO_USAGE_SAMPLES, Node, short_intervals};
@@ -61,7 +61,7 @@ pub use servers::logs::LogTolerance;
 pub use servers::object_store::ObjectStore;
 pub use servers::process::{Process, Signal, cpu_time, peak_bytes, reset_peak, resident_bytes};
 pub use servers::reference::{
-    Alertmanager, NodeExporter, Prometheus, PrometheusOptions, external_binary, search_path,
+    Alertmanager, NodeExporter, Prometheus, PrometheusOptions, VictoriaMetrics, external_binary, search_path,
 };
 pub use servers::regions::{REGION_NAMES, TwoRegions};
 pub use wait::{eventually, now_ms};

@@ -3,5 +3,6 @@
 pub mod abuse;
 pub mod excess;
 pub mod latency;
+pub mod migration;
 pub mod scenarios;
 pub(crate) mod tables;

@@ -4,6 +4,7 @@
 //! 2,000 pods, and 40,000 job pods run for five minutes. A value depends only on its series and time, so any part of
 //! the workload can be generated alone, and again.
 
+mod blocks;
 mod deployment;
 mod metrics;
 mod requests;
@@ -12,6 +13,7 @@ mod topology;
 
 use std::ops::Range;
 
+pub use blocks::write_blocks;
 pub use deployment::{ReferenceDeployment, TENANTS};
 pub use requests::{deliver, otlp_deltas, write_requests};
 pub use series::WorkloadSeries;

@@ -6,11 +6,8 @@ use anyhow::Context as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::Args;
-use reqwest::header::{
-    AUTHORIZATION, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue,
-};
+use reqwest::header::{AUTHORIZATION, CACHE_CONTROL, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Method, StatusCode};
-use saturn_formats::snappy;
 use saturn_proto::operator;
 use saturn_proto::report::MemberReport;
 use saturn_tls::{ClientOptions, Trust};
@@ -305,37 +302,14 @@ impl ApiClient {
             .into())
     }
 
-    /// Posts a form to a server of another system. Returns the body of a successful response.
-    pub(crate) async fn post_form(&self, path: &str, form: &[(&str, String)]) -> anyhow::Result<String> {
-        let (status, _, text) = self.send(self.http.post(self.url(path)).form(form)).await?;
-        match status.is_success() {
-            true => Ok(text),
-            false => Err(ApiError { status, text: with_hint(status, text.trim().to_owned()) }.into()),
-        }
-    }
-
-    /// Posts a remote-write or remote-read message. Returns the response regardless of its status.
-    pub(crate) async fn post_protobuf(
+    /// Begins a request whose response the caller handles.
+    pub(crate) fn request(
         &self,
+        method: Method,
         path: &str,
         tenant: Option<&str>,
-        message: &[u8],
-    ) -> anyhow::Result<(StatusCode, HeaderMap, Vec<u8>)> {
-        let request = self
-            .http
-            .post(self.url(path))
-            .header(CONTENT_TYPE, "application/x-protobuf")
-            .header(CONTENT_ENCODING, "snappy")
-            .header("x-prometheus-remote-write-version", "0.1.0")
-            .header("x-prometheus-remote-read-version", "0.1.0")
-            .body(snappy::compress(message));
-        let response = self.with_tenant(request, tenant).send().await.map_err(|e| self.unreachable(e))?;
-        let (status, headers) = (response.status(), response.headers().clone());
-        let body = response
-            .bytes()
-            .await
-            .with_context(|| format!("the response from {} was interrupted", self.address))?;
-        Ok((status, headers, body.to_vec()))
+    ) -> reqwest::RequestBuilder {
+        self.with_tenant(self.http.request(method, self.url(path)), tenant)
     }
 
     /// Fetches a report.
@@ -404,7 +378,7 @@ impl ApiClient {
         serde_json::from_value(envelope.data).with_context(unexpected)
     }
 
-    fn unreachable(&self, error: reqwest::Error) -> anyhow::Error {
+    pub(crate) fn unreachable(&self, error: reqwest::Error) -> anyhow::Error {
         // Show only the root cause; the layers between "cannot reach" and "connection refused" add nothing.
         let mut cause = anyhow::Error::new(error).root_cause().to_string();
         if cause.contains("UnknownIssuer") {

@@ -172,12 +172,12 @@ enum Command {
     /// Show, verify and restore the archive (the backup in object storage).
     #[command(subcommand)]
     Archive(archive::ArchiveCommand),
-    /// Export samples to an OpenMetrics or Parquet file.
+    /// Export samples to an OpenMetrics or Parquet file, or to Prometheus blocks.
     #[command(subcommand)]
-    Export(transfer::ExportCommand),
+    Export(transfer::export::ExportCommand),
     /// Import historical samples from another system.
     #[command(subcommand)]
-    Import(transfer::ImportCommand),
+    Import(transfer::import::ImportCommand),
     /// Compare query results between two servers, run PromQL test scripts, or expand a query.
     #[command(subcommand)]
     Promql(promql::PromqlCommand),
@@ -334,8 +334,8 @@ async fn run(matches: &ArgMatches) -> anyhow::Result<Exit> {
         Command::Rules(command) => rules::run(&api?, &command, cli.output).await,
         Command::Slo(command) => slo::run(api, &command, cli.output).await,
         Command::Archive(command) => archive::run(&api?, &command, cli.output).await,
-        Command::Export(command) => transfer::export(&api?, &command).await,
-        Command::Import(command) => transfer::import(&api?, &command, cli.output).await,
+        Command::Export(command) => transfer::export::run(api?, command).await,
+        Command::Import(command) => transfer::import::run(api?, command, cli.output).await,
         Command::Promql(command) => promql::run(&api?, &command, cli.output).await,
     }
 }
@@ -448,7 +448,8 @@ mod tests {
     /// A value's name says what to type, and the same name has the same meaning everywhere.
     #[test]
     fn flag_values_use_known_names() {
-        const KNOWN: [&str; 14] = [
+        const KNOWN: [&str; 15] = [
+            "DIR",
             "DURATION",
             "FILE",
             "FORMAT",

@@ -80,7 +80,7 @@ pub(crate) fn step(text: &str) -> Result<Duration, String> {
 }
 
 /// A time range.
-#[derive(Args)]
+#[derive(Args, Debug)]
 pub(crate) struct RangeArgs {
     /// Length of the range, such as 30m, 1h or 7d. The range ends at --end, or now.
     #[arg(long, value_name = "DURATION", value_parser = duration, conflicts_with = "start")]

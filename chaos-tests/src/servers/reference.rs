@@ -57,6 +57,37 @@ pub struct Prometheus {
     address: String,
 }
 
+/// A single-node VictoriaMetrics with a year of retention.
+#[derive(Debug)]
+pub struct VictoriaMetrics {
+    process: Process,
+    address: String,
+}
+
+impl VictoriaMetrics {
+    /// Starts it with its files in `dir`.
+    pub async fn start(dir: &Path) -> Result<Self> {
+        let address = format!("127.0.0.1:{}", free_ports(1)[0]);
+        let mut command = Command::new(external_binary("victoria-metrics", "victoria-metrics")?);
+        command.arg(format!("-httpListenAddr={address}")).arg("-retentionPeriod=12");
+        command.arg(format!("-storageDataPath={}", dir.join("victoria").display()));
+
+        let mut process = Process::spawn("victoria-metrics", &mut command, &dir.join("victoria.log"))?;
+        wait_ready(&mut process, &address, "/health").await?;
+        Ok(Self { process, address })
+    }
+
+    /// Its process ID.
+    pub fn pid(&self) -> u32 {
+        self.process.pid()
+    }
+
+    /// Its HTTP API.
+    pub fn endpoint(&self) -> Endpoint {
+        Endpoint::plain(&format!("http://{}", self.address))
+    }
+}
+
 impl Prometheus {
     /// Starts Prometheus and waits until it is ready. Its files go to `dir`.
     pub async fn start(dir: &Path, options: &PrometheusOptions) -> Result<Self> {
@@ -81,6 +112,11 @@ impl Prometheus {
         let mut process = Process::spawn("prometheus", &mut command, &dir.join("prometheus.log"))?;
         wait_ready(&mut process, &address, "/-/ready").await?;
         Ok(Self { process, address })
+    }
+
+    /// Its process ID.
+    pub fn pid(&self) -> u32 {
+        self.process.pid()
     }
 
     /// Its HTTP API.

@@ -1,6 +1,7 @@
 //! Tests the tools around the server: the command lines, the demo, the web UI and the README.
 
 mod apply;
+mod bulk_import;
 pub(crate) mod command_line;
 mod dashboards;
 pub(crate) mod demo;

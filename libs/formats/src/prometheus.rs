@@ -5,10 +5,11 @@
 //! - [`histogram`]: the native histogram message of all three. [`auxiliary`]: the messages of exemplars and
 //!   metadata.
 //! - [`exposition`]: the text format that targets expose. [`relabel`]: relabel rules.
-//! - [`blocks`]: TSDB blocks, for imports.
+//! - [`blocks`]: TSDB blocks, for imports and exports. [`columns`]: conversions of their series.
 
 pub mod auxiliary;
 pub mod blocks;
+pub mod columns;
 pub mod exposition;
 pub mod histogram;
 pub mod histogram_chunks;

@@ -1,5 +1,6 @@
 //! `POST /api/v1/read`: Prometheus remote-read, sampled and streamed.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
@@ -10,16 +11,17 @@ use axum::response::{IntoResponse as _, Response};
 use prost::Message as _;
 use saturn_api::{ApiError, Tenant, UrlParams};
 use saturn_cluster::Serving;
+use saturn_formats::prometheus::columns::chunks_of;
 use saturn_formats::prometheus::histogram::PbHistogram;
-use saturn_formats::prometheus::histogram_chunks::histogram_chunks;
 use saturn_formats::prometheus::remote_read::{
-    Chunk, ChunkedReadResponse, ChunkedSeries, PbSample, Query, QueryResult, ReadRequest, ReadResponse,
-    TimeSeries, frame, labels_to_messages, xor_chunks,
+    ChunkedReadResponse, ChunkedSeries, DOWNSAMPLED_HEADER, PbSample, Query, QueryResult, ReadRequest,
+    ReadResponse, TimeSeries, frame, labels_to_messages,
 };
 use saturn_formats::snappy;
 use saturn_model::{
     Matcher, OverBudget, QueryWindows, SampleBudget, Selection, SeriesColumns, TimestampMs, work,
 };
+use saturn_proto::import::DAY_MS;
 use saturn_replication::{Freshness, ReadError};
 
 use super::{QueryApi, regions};
@@ -62,6 +64,7 @@ pub(crate) async fn read(
 
     let (filters, allows_partial) = (params.filters()?, params.get("partial_response") == Some("true"));
     let mut results = Vec::with_capacity(request.queries.len());
+    let mut downsampled = DownsampledDays::default();
     let (_permit, budget) =
         (api.frontend.admit(&QueryContext::of_tenant(&tenant)).await?, api.frontend.budget(&tenant.limits));
     for query in &request.queries {
@@ -70,7 +73,8 @@ pub(crate) async fn read(
         filters.charge_reads(&matchers, 1)?;
         let mut all = Vec::new();
         for matchers in filters.apply(&matchers).collect::<Vec<_>>() {
-            let (series, missing) = select(&serving, &tenant, query, matchers, &budget).await?;
+            let (series, missing) =
+                select(&serving, &tenant, query, matchers, &budget, &mut downsampled).await?;
             api.observe_copy(&tenant.id, &series);
             // The protocol has no place for warnings, so an incomplete result is an error unless the client
             // asks for a partial response.
@@ -84,10 +88,45 @@ pub(crate) async fn read(
         results.push(all);
     }
     if form == STREAMED_XOR_CHUNKS {
-        return Ok(streamed(results, budget));
+        return Ok((downsampled.header(), streamed(results, budget)).into_response());
     }
     work::reserve_bytes(results.iter().flatten().map(|series| series.footprint().bytes).sum())?;
-    Ok(sampled(&results))
+    Ok((downsampled.header(), sampled(&results)).into_response())
+}
+
+/// The days of which a response has only the samples that downsampling has kept.
+#[derive(Default)]
+struct DownsampledDays(BTreeSet<i64>);
+
+impl DownsampledDays {
+    const RANGES_MAX: usize = 100;
+
+    fn add(&mut self, series: &SeriesColumns, query: &Query) {
+        let floats = series.timestamps.iter().zip(&series.omitted.counts);
+        let histograms = series.histograms.timestamps.iter().zip(&series.histograms.omitted.counts);
+        let gaps = floats.chain(histograms).filter(|(_, omitted)| **omitted > 0).map(|(time, _)| *time);
+
+        // A short query can lie within one gap.
+        let times = gaps.chain(series.resolutions().iter().map(|resolution| resolution.until_ms));
+        let queried = query.start_timestamp_ms.div_euclid(DAY_MS)..=query.end_timestamp_ms.div_euclid(DAY_MS);
+        self.0.extend(times.map(|time| time.div_euclid(DAY_MS)).filter(|day| queried.contains(day)));
+    }
+
+    /// Consecutive days form one range. The last range also covers those beyond the limit.
+    fn header(self) -> Option<[(&'static str, String); 1]> {
+        let mut ranges: Vec<(i64, i64)> = Vec::new();
+        for day in self.0 {
+            let is_full = ranges.len() == Self::RANGES_MAX;
+            match ranges.last_mut() {
+                Some((_, end)) if *end == day || is_full => *end = day + 1,
+                _ => ranges.push((day, day + 1)),
+            }
+        }
+
+        let ranges =
+            Vec::from_iter(ranges.iter().map(|(start, end)| format!("{}-{}", start * DAY_MS, end * DAY_MS)));
+        (!ranges.is_empty()).then(|| [(DOWNSAMPLED_HEADER, ranges.join(","))])
+    }
 }
 
 /// The series of one query, and a message if they are incomplete.
@@ -97,6 +136,7 @@ async fn select(
     query: &Query,
     matchers: Vec<Matcher>,
     budget: &Arc<SampleBudget>,
+    downsampled: &mut DownsampledDays,
 ) -> Result<(Vec<SeriesColumns>, Option<String>), ApiError> {
     let (first_ms, last_ms) = (query.start_timestamp_ms, query.end_timestamp_ms);
     let selection = Selection {
@@ -118,6 +158,8 @@ async fn select(
         .into_iter()
         .next()
         .or_else(|| describe_unread(&response.value));
+    response.value.iter().for_each(|series| downsampled.add(series, query));
+
     // Downsampled data is read in whole periods, so trim it to the range.
     let within = |series: SeriesColumns| {
         let is_whole = series.omitted.is_empty() && series.histograms.omitted.is_empty();
@@ -158,27 +200,6 @@ fn streamed(results: Vec<Vec<SeriesColumns>>, budget: Arc<SampleBudget>) -> Resp
     let frames = frames.inspect(move |_| _ = &budget);
     let stream = futures::stream::iter(frames.map(Ok::<_, std::convert::Infallible>));
     (StatusCode::OK, [(CONTENT_TYPE, STREAM_TYPE)], Body::from_stream(stream)).into_response()
-}
-
-/// Floats and native histograms go into separate chunks that do not overlap in time.
-fn chunks_of(series: &SeriesColumns) -> Vec<Chunk> {
-    let (mut float_times, mut floats) = (series.timestamps.as_slice(), series.values.as_slice());
-    let columns = &series.histograms;
-    let (mut times, mut histograms) = (columns.timestamps.as_slice(), columns.values.as_slice());
-    let before = |times: &[i64], other: &[i64]| match other.first() {
-        Some(first) => times.partition_point(|time| time < first),
-        None => times.len(),
-    };
-    let mut chunks = Vec::new();
-    while !float_times.is_empty() || !times.is_empty() {
-        let len = before(float_times, times);
-        chunks.extend(xor_chunks(&float_times[..len], &floats[..len]));
-        (float_times, floats) = (&float_times[len..], &floats[len..]);
-        let len = before(times, float_times);
-        chunks.extend(histogram_chunks(&times[..len], &histograms[..len]));
-        (times, histograms) = (&times[len..], &histograms[len..]);
-    }
-    chunks
 }
 
 fn frames_of(series: &SeriesColumns, query_index: i64) -> Vec<Vec<u8>> {

@@ -147,6 +147,11 @@ impl Bucket {
         }
     }
 
+    /// The client itself, to read the objects of other systems.
+    pub fn into_store(self) -> Arc<dyn ObjectStore> {
+        self.store
+    }
+
     /// The cipher that encrypts objects.
     pub fn cipher(&self) -> &Cipher {
         &self.cipher

@@ -35,6 +35,9 @@ struct RowGroupBuffer {
     defined: Vec<i16>,
     repeated: Vec<i16>,
     numbers: Vec<Vec<f64>>,
+    /// The values of the text column, and for each row 1 if it has one.
+    texts: Vec<ByteArray>,
+    has_text: Vec<i16>,
 }
 
 fn failed(error: ParquetError) -> ArchiveError {
@@ -47,7 +50,16 @@ impl<W: Write + Send> ParquetWriter<W> {
     /// # Errors
     /// If writing fails.
     pub fn new(out: W, numbers: &[&str]) -> Result<Self, ArchiveError> {
-        let columns: String = numbers.iter().map(|name| format!("required double {name};\n")).collect();
+        Self::with_text(out, numbers, None)
+    }
+
+    /// Like [`Self::new`]. `text` is the name of a last column, whose values are optional.
+    ///
+    /// # Errors
+    /// If writing fails.
+    pub fn with_text(out: W, numbers: &[&str], text: Option<&str>) -> Result<Self, ArchiveError> {
+        let mut columns: String = numbers.iter().map(|name| format!("required double {name};\n")).collect();
+        columns.extend(text.map(|name| format!("optional binary {name} (STRING);")));
         let schema = format!(
             "message table {{
                 required int64 time (TIMESTAMP(MILLIS, true));
@@ -68,6 +80,12 @@ impl<W: Write + Send> ParquetWriter<W> {
         })
     }
 
+    /// Sets the text column of the next row.
+    pub fn set_text(&mut self, text: &str) {
+        self.rows.texts.push(text.into());
+        self.rows.has_text.push(1);
+    }
+
     /// Adds a row. `labels` excludes the metric name, and `numbers` has one value per numeric column.
     ///
     /// # Errors
@@ -81,6 +99,7 @@ impl<W: Write + Send> ParquetWriter<W> {
     ) -> Result<(), ArchiveError> {
         let rows = &mut self.rows;
         rows.times.push(time_ms);
+        rows.has_text.resize(rows.times.len(), 0);
         rows.metrics.push(metric.into());
         let first = rows.defined.len();
         for (name, value) in labels {
@@ -110,6 +129,9 @@ impl<W: Write + Send> ParquetWriter<W> {
                 1 => writer.typed::<ByteArrayType>().write_batch(&rows.metrics, None, None),
                 2 => writer.typed::<ByteArrayType>().write_batch(&rows.label_names, levels.0, levels.1),
                 3 => writer.typed::<ByteArrayType>().write_batch(&rows.label_values, levels.0, levels.1),
+                last if last == 4 + rows.numbers.len() => {
+                    writer.typed::<ByteArrayType>().write_batch(&rows.texts, Some(&rows.has_text), None)
+                }
                 number => writer.typed::<DoubleType>().write_batch(&rows.numbers[number - 4], None, None),
             };
             written.map_err(failed)?;

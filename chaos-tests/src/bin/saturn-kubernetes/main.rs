@@ -14,6 +14,7 @@ use anyhow::{Result, ensure};
 use clap::{Parser, ValueEnum};
 use load::Load;
 use release::{CHART, Release, shell, step, until};
+use saturn_proto::import::ImportStatus;
 
 #[derive(Parser)]
 struct Options {
@@ -104,6 +105,9 @@ async fn lifecycle(release: &Release) -> Result<()> {
     step("give each namespace its own tenant");
     monitoring::check_namespace_tenants(release).await?;
 
+    step("import history");
+    check_import(release)?;
+
     step("crash a host");
     shell("$CLUSTER_NODE crash 3; kubectl wait node/node-3 --for=condition=Ready=Unknown --timeout=3m")?;
     load.check_all_succeed(Duration::from_secs(5)).await?;
@@ -168,4 +172,30 @@ async fn growth(release: &Release) -> Result<()> {
     until("plain HTTP is rejected", async || Ok(load.is_plain_http_retried().await?.then_some(()))).await?;
     load.finish().await?;
     release.helm("uninstall saturn").map(drop)
+}
+
+/// Copies the samples of the canary to another tenant, with a Job of two parts.
+fn check_import(release: &Release) -> Result<()> {
+    let key = release.saturnctl("key create importer --scope=read --tenant=canary")?;
+    let imports = serde_json::json!({"copy": {
+        "args": [
+            "prometheus",
+            "$(SATURN_ADDRESS)",
+            format!("--source-header=Authorization: Bearer {}", key.trim()),
+            "--last=1d",
+            "--tenant=copy",
+        ],
+        "parts": 2,
+        "env": [{"name": "SSL_CERT_FILE", "value": "/etc/saturn/credentials/ca.crt"}],
+        "resources": {"requests": {"cpu": "10m"}},
+    }});
+    release.upgrade(&format!("--set-json='imports={imports}'"))?;
+    release.kubectl(
+        "wait jobs --selector=app.kubernetes.io/component=import --for=condition=Complete --timeout=2m",
+    )?;
+
+    let parts: Vec<ImportStatus> =
+        serde_json::from_str(&release.saturnctl("import status --tenant=copy -o=json")?)?;
+    ensure!(parts.len() == 2 && parts.iter().any(|part| part.samples > 0), "{parts:?}");
+    release.upgrade("--set=imports.copy=null")
 }

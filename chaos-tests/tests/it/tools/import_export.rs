@@ -5,10 +5,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use saturn_chaos_tests::migration::{MigrationOptions, migrate};
 use saturn_chaos_tests::remote_write::{self, NativeHistogram};
 use saturn_chaos_tests::{
-    Cluster, Endpoint, Process, Prometheus, PrometheusOptions, eventually, external_binary, free_ports,
-    now_ms,
+    Cluster, Endpoint, Prometheus, PrometheusOptions, VictoriaMetrics, eventually, external_binary, now_ms,
 };
 
 const LIMIT: Duration = Duration::from_secs(30);
@@ -85,8 +85,44 @@ fn mixed_request(start: i64) -> Vec<u8> {
     remote_write::compress(&request)
 }
 
+#[tokio::test]
+async fn exports_include_native_histograms() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let sent = cluster.endpoint(0, "sent");
+    sent.write_body(mixed_request(now_ms() - 1_000_000)).await?.check(204, "")?;
+
+    let blocks = cluster.dir().join("blocks").display().to_string();
+    cluster.saturnctl(0, &["export", "prometheus-blocks", "--dir", &blocks, "--last=1h", "--tenant=sent"])?;
+    cluster.saturnctl(0, &["import", "prometheus-blocks", &blocks, "--tenant=copy"])?;
+    let queries = ["f[1h]", "h[1h]"];
+    let expected = query_results(&sent, &queries, now_ms()).await?;
+    ensure!(query_results(&cluster.endpoint(0, "copy"), &queries, now_ms()).await? == expected);
+
+    let file = cluster.dir().join("table.parquet").display().to_string();
+    let args = ["export", "parquet", "--file", &file, "--last=1h", "--tenant=sent", "--histograms"];
+    let output = cluster.saturnctl_command(0, &args).output()?;
+    ensure!(output.status.success() && output.stderr == b"exported 1200 samples\n", "{output:?}");
+    cluster.finish().await
+}
+
 mod system {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn four_weeks_move_in_although_the_client_and_a_node_are_killed() -> Result<()> {
+        let options = MigrationOptions {
+            scale: 0.002,
+            interval_factor: 16,
+            parallel: 1,
+            with_default_shards: false,
+            baseline: Duration::ZERO,
+        };
+        for result in migrate(options).await? {
+            // At this size, a batch is most of a day.
+            ensure!(result.samples > 100_000 && result.repeated < 3.0 / 28.0, "{result:?}");
+        }
+        Ok(())
+    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn history_is_imported_from_and_exported_to_other_systems() -> Result<()> {
@@ -148,16 +184,8 @@ mod system {
         );
 
         // The same round trip through VictoriaMetrics.
-        let address = format!("127.0.0.1:{}", free_ports(1)[0]);
-        let mut command = Command::new(external_binary("victoria-metrics", "victoria-metrics")?);
-        command.arg(format!("-httpListenAddr={address}"));
-        command.arg(format!("-storageDataPath={}", dir.join("victoria").display()));
-        let _victoria = Process::spawn("victoria-metrics", &mut command, &dir.join("victoria.log"))?;
-        let victoria = Endpoint::plain(&format!("http://{address}"));
-        eventually("VictoriaMetrics answers", LIMIT, async || {
-            Ok(victoria.get("/health", &[]).await.is_ok_and(|reply| reply.status == 200).then_some(()))
-        })
-        .await?;
+        let server = VictoriaMetrics::start(&dir).await?;
+        let victoria = server.endpoint();
         // The text format of VictoriaMetrics has timestamps in milliseconds.
         let in_ms = |line: &str| {
             let (rest, time) = line.rsplit_once(' ')?;

@@ -21,8 +21,9 @@ pub fn histogram_chunks(timestamps: &[i64], histograms: &[Arc<Histogram>]) -> Ve
     let mut chunks = Vec::new();
     let mut at = 0;
     while at < histograms.len() {
-        let same = |other: &&Arc<Histogram>| have_same_layout(&histograms[at], other);
-        let len = histograms[at..].iter().take(CHUNK_SAMPLES_MAX).take_while(same).count();
+        let continues =
+            |pair: &&[Arc<Histogram>]| have_same_layout(&pair[0], &pair[1]) && !is_reset(&pair[0], &pair[1]);
+        let len = 1 + histograms[at..].windows(2).take(CHUNK_SAMPLES_MAX - 1).take_while(continues).count();
         let (timestamps, histograms) = (&timestamps[at..at + len], &histograms[at..at + len]);
         chunks.push(Chunk {
             min_time_ms: timestamps[0],
@@ -35,13 +36,23 @@ pub fn histogram_chunks(timestamps: &[i64], histograms: &[Arc<Histogram>]) -> Ve
     chunks
 }
 
+/// Readers assume that a counter is not reset within a chunk.
+fn is_reset(before: &Histogram, after: &Histogram) -> bool {
+    let decreases =
+        |before: &[f64], after: &[f64]| before.iter().zip(after).any(|(before, after)| after < before);
+    after.hint != CounterResetHint::Gauge
+        && (decreases(&[before.count, before.zero_count], &[after.count, after.zero_count])
+            || decreases(before.positive.counts(), after.positive.counts())
+            || decreases(before.negative.counts(), after.negative.counts()))
+}
+
 fn have_same_layout(a: &Histogram, b: &Histogram) -> bool {
     let bits = |values: &[f64]| values.iter().map(|value| value.to_bits()).collect::<Vec<_>>();
     // A chunk's statement about counter resets applies to all its histograms.
     let explicit = |h: &Histogram| h.hint == CounterResetHint::Reset;
     a.is_stale() == b.is_stale()
         && a.hint == b.hint
-        && (std::ptr::eq(a, b) || !explicit(b))
+        && !explicit(b)
         && a.schema == b.schema
         && a.zero_threshold.to_bits() == b.zero_threshold.to_bits()
         && a.positive.spans() == b.positive.spans()

@@ -3,11 +3,17 @@
 //! Sources: `prompb/remote.proto` and `prompb/types.proto` of Prometheus; chunks: `tsdb/docs/format/chunks.md`
 //! and `tsdb/chunkenc/xor.go`.
 
+use std::io::{self, BufRead, Read as _};
+
 use prost::Message;
 use saturn_model::{Labels, MatchOp, Matcher, MatcherError};
 
 use super::histogram::PbHistogram;
 
+/// Lists the time ranges of which a response of Saturn has only downsampled data, as `START-END` in milliseconds.
+pub const DOWNSAMPLED_HEADER: &str = "x-saturn-downsampled";
+/// Maximum size of a frame. Servers end a frame at about 1 MiB.
+const FRAME_BYTES_MAX: usize = 50 << 20;
 /// Samples of one XOR chunk, as in Prometheus's blocks.
 const CHUNK_SAMPLES_MAX: usize = 120;
 /// `Chunk.Encoding.XOR`.
@@ -177,6 +183,35 @@ pub fn frame(message: &ChunkedReadResponse) -> Vec<u8> {
     frame.extend_from_slice(&crc32c::crc32c(&payload).to_be_bytes());
     frame.extend_from_slice(&payload);
     frame
+}
+
+/// Reads the next frame of a streamed response, or returns `None` at its end.
+///
+/// # Errors
+/// If the stream is interrupted or invalid. A server that fails in the middle of a response appends its error as text.
+pub fn read_frame(stream: &mut dyn BufRead) -> io::Result<Option<ChunkedReadResponse>> {
+    let mut bytes = Vec::new();
+    while bytes.len() < 5
+        && bytes.last().is_none_or(|byte| *byte >= 0x80)
+        && stream.take(1).read_to_end(&mut bytes)? == 1
+    {}
+    if bytes.is_empty() {
+        return Ok(None);
+    }
+
+    let start = bytes.len();
+    let len = saturn_model::varint::take_varint(&bytes, &mut 0).unwrap_or(0);
+    stream.take(len.min(FRAME_BYTES_MAX as u64) + 4).read_to_end(&mut bytes)?;
+    match bytes[start..].split_first_chunk() {
+        Some((checksum, payload)) if u32::from_be_bytes(*checksum) == crc32c::crc32c(payload) => {
+            Ok(Some(ChunkedReadResponse::decode(payload)?))
+        }
+        _ => {
+            stream.take(200).read_to_end(&mut bytes)?;
+            let text = std::str::from_utf8(&bytes).unwrap_or("a damaged frame").trim();
+            Err(io::Error::other(format!("the response ends with: {text:.300}")))
+        }
+    }
 }
 
 /// The samples as XOR chunks of up to 120.

@@ -9,7 +9,6 @@ saturnctl --address http://127.0.0.1:8080 import openmetrics history.txt --tenan
 { awk -v end=$((now - 3600)) '/^up/ && $3 < end' history.txt; echo "older 1 $((now - 90000))"; echo '# EOF'; } > uploaded.txt
 promtool tsdb create-blocks-from openmetrics uploaded.txt bucket/payments > /dev/null
 echo '{namespace: shop, groups: [{name: web, evaluation_delay: 1m, rules: [{alert: Down, expr: up == 0}]}]}' > rules/web.yml
-echo '[{"expr": "up"}, {"expr": "rate(http_requests_total[5m])"}]' > queries.json
 cat > am.yml <<'Y'
 template_files:
   team.tmpl: '{{ define "team.text" }}{{ .CommonAnnotations.summary }}{{ end }}'
