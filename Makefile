@@ -351,6 +351,14 @@ bench-tenants: build ### check three nodes with 10,000 tenants, 100,000 API keys
 bench-namespaces: build-server peers ### compare a tenant for each of 100 namespaces with one tenant, fed by Prometheus
 	ulimit -n hard; $(BENCH) namespaces $(BENCH_FLAGS)
 
+.PHONY: bench-import
+bench-import: build-server ### measure the CPU time and memory of a block import (OLD=directory with the binaries of another build)
+	$(BENCH) import $(OLD) $(BENCH_FLAGS)
+
+.PHONY: bench-migration
+bench-migration: build-server peers ### move 28 days from Prometheus and VictoriaMetrics, with live writes and faults
+	$(BENCH) migration $(BENCH_FLAGS)
+
 .PHONY: bench-regions
 bench-regions: build ### measure a standby region and queries across regions, over a slow link (needs root)
 	$(BENCH) regions $(BENCH_FLAGS)

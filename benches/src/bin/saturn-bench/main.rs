@@ -9,10 +9,12 @@ mod alerts;
 mod churn;
 mod compare;
 mod credentials;
+mod import;
 mod ingest;
 mod kubernetes;
 mod labels;
 mod latency;
+mod migration;
 mod namespaces;
 mod node;
 mod promql;
@@ -55,6 +57,10 @@ enum Benchmark {
     Labels(labels::Options),
     /// The limits of the latencies that black-box tests measure.
     Latency,
+    /// CPU time and memory of a block import, compared with another build.
+    Import(import::Options),
+    /// A migration from Prometheus and VictoriaMetrics with faults, and its effect on live writes.
+    Migration(migration::Options),
     /// CPU time of a tenant for each of 100 namespaces, compared with one tenant.
     Namespaces(namespaces::Options),
     /// One node with ten million series, compared with one million.
@@ -99,6 +105,8 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Kubernetes(options) => kubernetes::execute(options),
         Benchmark::Labels(options) => labels::execute(options),
         Benchmark::Latency => latency::execute(),
+        Benchmark::Import(options) => import::execute(options),
+        Benchmark::Migration(options) => migration::execute(options),
         Benchmark::Namespaces(options) => namespaces::execute(options),
         Benchmark::Node(options) => node::execute(options),
         Benchmark::Promql(options) => promql::execute(options),
