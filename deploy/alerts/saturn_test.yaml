@@ -279,6 +279,18 @@ tests:
           - {labels: 'ALERTS{alertname="SaturnHaGapsUnchecked", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
           - {labels: 'ALERTS{alertname="SaturnKafkaRecordsSkipped", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
+  - name: an import is stalled only if none of its batches is accepted
+    interval: 1m
+    input_series:
+      - {series: 'saturn_import_batches_total{job="s", instance="a", outcome="delayed"}', values: '0+5x30'}
+      - {series: 'saturn_import_batches_total{job="t", instance="a", outcome="delayed"}', values: '0+5x30'}
+      - {series: 'saturn_import_batches_total{job="t", instance="b", outcome="accepted"}', values: '0+1x30'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 20m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnImportStalled", alertstate="firing", severity="ticket", job="s"}', value: 1}
+
   - name: alerts on unrecognized data and unverified credentials ignore a single write
     interval: 1m
     input_series:

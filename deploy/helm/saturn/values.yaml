@@ -300,6 +300,9 @@ serviceAccount:
 # -- Tenant for the canary samples with which nodes check each other. If empty, the canary is disabled.
 canaryTenant: canary
 
+# -- Jobs that run `saturnctl import`, by name. Each has `args`, and optionally `parts`, `env`, `resources`, `serviceAccountName`, `volumes` and `volumeMounts`.
+imports: {}
+
 # -- Seconds for which a stopping node keeps serving requests, so that load balancers can remove it first.
 shutdownDelaySeconds: 10
 

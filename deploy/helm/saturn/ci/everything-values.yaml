@@ -72,3 +72,12 @@ extraObjects:
     metadata: {name: "{{ .Release.Name }}-more"}
     data: {a: b}
 controller: {managePods: true}
+imports:
+  thanos:
+    args: [prometheus-blocks, /blocks, --tenant=platform]
+    parts: 2
+    env: [{name: AWS_REGION, value: eu-west-1}]
+    resources: {limits: {memory: 2Gi}}
+    serviceAccountName: thanos
+    volumes: [{name: blocks, emptyDir: {}}]
+    volumeMounts: [{name: blocks, mountPath: /blocks}]

@@ -8,6 +8,7 @@ webConfigSecret: ''
 tenantDefaults: {}
 tenants: {}
 keys: {}
+imports: {}
 controller:
   enabled: true
   managePods: false

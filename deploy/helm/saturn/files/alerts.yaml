@@ -290,6 +290,17 @@ groups:
           description: For 15 minutes, series of tenant {{ $labels.tenant }} have received different values for the same timestamp. Only the larger value is kept.
           runbook_url: docs/alerts.md#saturnsamplesconflict
 
+      - alert: SaturnImportStalled
+        expr: |
+          sum by (cluster, namespace, job) (rate(saturn_import_batches_total{outcome="delayed"}[5m])) > 0
+          unless sum by (cluster, namespace, job) (rate(saturn_import_batches_total{outcome="accepted"}[5m])) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: An import of history makes no progress
+          description: For 10 minutes, the cluster has delayed all batches of imports. By default, an import gives up after 30 minutes.
+          runbook_url: docs/alerts.md#saturnimportstalled
+
       - alert: SaturnHaGapsUnchecked
         expr: rate(saturn_node_ha_unchecked_samples_total[5m]) > 0
         for: 15m
