@@ -22,6 +22,7 @@ const PAGES: [string, string][] = [
   ['map', 'services/map'],
   ['links', 'services/links'],
   ['recommendations', 'tenants/cost'],
+  ['imports', 'tenants/imports'],
   ['dashboards', 'dashboards'],
   ['import', 'dashboards/import'],
   ['cluster', 'cluster'],

@@ -1,4 +1,4 @@
-<!-- Tenants page, with tabs for usage, cardinality, cost, queries, retention, limits and API keys. -->
+<!-- Tenants page, with tabs for usage, cardinality, cost, imports, queries, retention, limits and API keys. -->
 <script lang="ts">
   import Tabs, { currentTab } from '../components/Tabs.svelte';
   import TimePicker from '../components/TimePicker.svelte';
@@ -6,6 +6,7 @@
   import AllTenants from './AllTenants.svelte';
   import Cardinality from './Cardinality.svelte';
   import Cost from './Cost.svelte';
+  import Imports from './Imports.svelte';
   import Keys from './Keys.svelte';
   import Limits from './Limits.svelte';
   import Queries from './Queries.svelte';
@@ -16,6 +17,7 @@
     { path: '', name: 'Usage', content: Usage },
     { path: 'series', name: 'Cardinality', content: Cardinality },
     { path: 'cost', name: 'Cost', content: Cost },
+    { path: 'imports', name: 'Imports', content: Imports },
     ...(canViewCluster()
       ? [
           { path: 'queries', name: 'Queries', content: Queries },
