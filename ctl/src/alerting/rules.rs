@@ -47,7 +47,6 @@ Warns about:
   - a metric name with colons that is nearly the name of a recording rule
   - rate() and similar functions over less than two scrape intervals
   - predict_linear() over a range shorter than half of the prediction time
-  - a template that reads an external label which is not set
 
 Pass all rule files at once, so that all recording rule names are known.
 Exits with code 3 if there are warnings.")]
@@ -163,6 +162,8 @@ fn lint(args: &LintArgs, output: Output) -> anyhow::Result<Exit> {
         return Ok(report_errors(&files));
     }
     output::print_stderr(&files.iter().filter_map(ignored_documents).collect::<String>());
+    // The nodes may set these labels, so they do not affect the exit code.
+    output::print_stderr(&files.iter().flat_map(external_label_warnings).collect::<String>());
 
     let interval_ms = i64::try_from(args.interval.as_millis()).unwrap_or(i64::MAX / 8);
     let linter = RuleLinter::new(files.iter().flat_map(groups_of), interval_ms);

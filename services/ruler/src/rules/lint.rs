@@ -44,14 +44,13 @@ impl<'a> RuleLinter<'a> {
 
     /// Returns the warnings for the rules of a group.
     pub fn lint(&self, group: &RuleGroup) -> Vec<LintWarning> {
-        let mut warnings = unset_external_labels(group);
+        let mut warnings = Vec::new();
         for (number, rule) in (1..).zip(&group.rules) {
             let head = format!("group {:?}, rule {number}, {:?}", group.name, rule.name);
             let found = check_alert(group, rule, group.interval_ms.unwrap_or(self.interval_ms)).into_iter();
             let texts = found.chain(parse(&rule.expr).map(|expr| self.check_expr(&expr)).unwrap_or_default());
             warnings.extend(texts.map(|text| LintWarning { at: rule.at, text: format!("{head}: {text}") }));
         }
-        warnings.sort_by_key(|warning| warning.at);
         warnings
     }
 
@@ -254,16 +253,19 @@ mod tests {
 
     #[test]
     fn warns_about_unset_external_labels() {
+        let unset = |labels: &str, action: &str| {
+            let rule = format!("alert: A, expr: up, annotations: {{a: '{{{{ {action} }}}}'}}");
+            let text = format!("groups: [{{name: g, external_labels: {{{labels}}}, rules: [{{{rule}}}]}}]");
+            unset_external_labels(&parse_rule_file(&text).expect("valid").groups[0])
+        };
+
         for action in
             ["$externalLabels.site", ".ExternalLabels.site | title", r#"index $externalLabels "site""#]
         {
-            let rule = format!("alert: A, expr: up, annotations: {{a: '{{{{ {action} }}}}'}}");
-            assert_warns(&rule, "$externalLabels.site is empty");
-
-            let text = format!("groups: [{{name: g, external_labels: {{site: eu}}, rules: [{{{rule}}}]}}]");
-            assert_eq!(unset_external_labels(&parse_rule_file(&text).expect("valid").groups[0]), []);
+            assert!(unset("", action)[0].text.contains("$externalLabels.site is empty"));
+            assert_eq!(unset("site: eu", action), []);
         }
-        assert_warns("alert: A, expr: up, labels: {a: '{{ $externalLabels }}'}", "$externalLabels is empty");
+        assert!(unset("", "$externalLabels")[0].text.contains("$externalLabels is empty"));
     }
 
     #[test]
