@@ -142,6 +142,10 @@ async fn scripts_can_rely_on_the_command_line() -> Result<()> {
     ensure!(partial.err.starts_with("warning: incomplete result"), "{partial:?}");
     let sick = run(&cluster, &["doctor"])?;
     ensure!(sick.code == Some(3), "{sick:?}");
+
+    cluster.kill9(3)?;
+    let report = run(&cluster, &["doctor"])?.out;
+    ensure!(report.contains("FAIL  node-3") && !report.contains("FAIL  node-4"), "{report}");
     cluster.finish().await
 }
 

@@ -162,6 +162,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_counter_reset_starts_a_chunk() {
+        let starts = |hint| {
+            let histograms = [1.0, 5.0, 2.0, 3.0]
+                .map(|count| Arc::new(Histogram { count, zero_count: count, hint, ..Histogram::default() }));
+            Vec::from_iter(histogram_chunks(&[1, 2, 3, 4], &histograms).iter().map(|chunk| chunk.min_time_ms))
+        };
+
+        assert_eq!(starts(CounterResetHint::default()), [1, 3]);
+        assert_eq!(starts(CounterResetHint::Gauge), [1]);
+    }
+
+    #[test]
     fn numbers_have_the_bits_of_prometheus() {
         let bits = |put: &dyn Fn(&mut BitStream)| {
             let mut stream = BitStream::default();
