@@ -14,7 +14,7 @@ use crate::engine::archive::ArchiveRows as ArchivedRows;
 use crate::error::StorageError;
 use crate::segments::keys::{Segment, SegmentKey, SeriesKey, Span};
 use crate::segments::mask::TombstoneMask;
-use crate::segments::page::Page;
+use crate::segments::page::{EncodedValues, Page};
 
 /// Maximum number of pages to step over before seeking. A step costs a fraction of a seek.
 const STEPS_MAX: usize = 2;
@@ -183,6 +183,22 @@ impl SegmentReader<'_> {
     ) -> Result<(), StorageError> {
         let masked = mask.hides_some_of(ordinal).then_some((mask, ordinal));
         self.each_chunk(series, |reader, at| reader.add(at, range, masked, columns))
+    }
+
+    /// Like [`SegmentReader::read`], for all samples of a series. Also returns the values of its chunks as they are stored.
+    pub(crate) fn read_encoded(
+        &mut self,
+        series: &SeriesKey,
+        columns: &mut SeriesColumns,
+    ) -> Result<Vec<EncodedValues>, StorageError> {
+        let mut chunks = Vec::new();
+        self.each_chunk(series, |reader, at| {
+            reader.add(at, &(i64::MIN..=i64::MAX), None, columns)?;
+            let len = reader.page.times(at).map_or(0, <[i64]>::len);
+            chunks.push(EncodedValues { len, bytes: reader.page.value_bytes(at).to_vec() });
+            Ok(())
+        })?;
+        Ok(chunks)
     }
 
     /// Whether a page has `series`, or one with the same shortened key. Series must be looked up in ascending

@@ -30,7 +30,7 @@
 pub(crate) mod plan;
 
 use std::collections::HashSet;
-use std::ops::{Range, RangeInclusive};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
@@ -45,7 +45,7 @@ use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::exchange::downsampled_days;
 use crate::head::shard::Shard;
-use crate::rocks::CacheHint;
+use crate::rocks::{CacheHint, SegmentReader};
 use crate::segments::days;
 use crate::segments::disk_index;
 use crate::segments::downsampling::{DownsampledSamples, Tier};
@@ -55,6 +55,7 @@ use crate::segments::live::{
     Replacement, SegmentChange, apply, commit, prepare_change, remove_obsolete_files,
 };
 use crate::segments::mask::TombstoneMask;
+use crate::segments::page::EncodedValues;
 use crate::segments::retention::{Retention, RetentionPolicy};
 use crate::segments::retention_classes::RetentionClasses;
 use crate::segments::tiers::is_counter_name;
@@ -434,6 +435,46 @@ impl CounterNameCache {
     }
 }
 
+struct SegmentInput<'a> {
+    segment: &'a Segment,
+    mask: TombstoneMask,
+    reader: SegmentReader<'a>,
+}
+
+/// Merges the samples of a series, given all of its ordinals. If they are exactly those of one day segment, as after an import,
+/// also returns their encoded values.
+fn read_series(
+    store: &Store,
+    input: &ShardInput,
+    sources: &mut [SegmentInput<'_>],
+    same: &[(SeriesKey, u32)],
+    columns: &mut SeriesColumns,
+) -> Result<Option<Vec<EncodedValues>>, CompactionError> {
+    let of_shard = |error| CompactionError::InShard(input.shard.id, error);
+    let mut unchanged = None;
+    for SegmentInput { segment, mask, reader } in sources {
+        let Some((key, ordinal)) = same.iter().find(|(_, ordinal)| segment.ordinals.contains(*ordinal))
+        else {
+            continue;
+        };
+        reader.conflicts = Some(Conflicts::default());
+        if columns.is_empty() && segment.span == Span::Day && !mask.hides_some_of(*ordinal) {
+            unchanged = Some(reader.read_encoded(key, columns).map_err(of_shard)?);
+        } else {
+            reader.read(key, *ordinal, &(i64::MIN..=i64::MAX), mask, columns).map_err(of_shard)?;
+            unchanged = None;
+        }
+
+        if let Some(conflicts) = reader.conflicts.filter(|conflicts| conflicts.count > 0) {
+            disk_index::report_conflicts(store, &input.shard, *ordinal, conflicts).map_err(of_shard)?;
+        }
+        if columns.len() > SERIES_SAMPLES_MAX {
+            return Err(CompactionError::TooDense(input.shard.id));
+        }
+    }
+    Ok(unchanged.filter(|chunks| chunks.iter().map(|chunk| chunk.len).sum::<usize>() == columns.len()))
+}
+
 /// Writes the compacted samples of one shard.
 fn compact_shard(
     store: &Store,
@@ -442,7 +483,6 @@ fn compact_shard(
     (mut writers, late_samples): (Vec<PolicyWriters<'_, '_>>, &mut LateSampleMerger<'_>),
 ) -> Result<Replacement, CompactionError> {
     let of_shard = |error| CompactionError::InShard(input.shard.id, error);
-    let everything: RangeInclusive<i64> = i64::MIN..=i64::MAX;
     let mut ordinals = RoaringBitmap::new();
     for segment in &input.segments {
         ordinals |= &segment.ordinals;
@@ -455,13 +495,11 @@ fn compact_shard(
     };
     let series =
         disk_index::in_key_order(store, &input.shard, &ordinals, CacheHint::ReadOnce).map_err(of_shard)?;
-    let mut sources: Vec<_> = input
-        .segments
-        .iter()
-        .map(|s| {
-            (s, TombstoneMask::new(&input.tombstones, s), store.rocks.segment_reader(s, CacheHint::ReadOnce))
-        })
-        .collect();
+    let mut sources = Vec::from_iter(input.segments.iter().map(|segment| SegmentInput {
+        segment,
+        mask: TombstoneMask::new(&input.tombstones, segment),
+        reader: store.rocks.segment_reader(segment, CacheHint::ReadOnce),
+    }));
     let (mut columns, mut tier_data) = (SeriesColumns::default(), DownsampledSamples::default());
     let mut metric = CounterNameCache::default();
     // A series that was evicted and came back has several ordinals. It keeps all of them, so that it can be
@@ -472,23 +510,14 @@ fn compact_shard(
         }
         columns.clear_samples();
         let key = same[0].0;
-        for (segment, mask, reader) in &mut sources {
-            if let Some((_, ordinal)) = same.iter().find(|(_, ordinal)| segment.ordinals.contains(*ordinal)) {
-                reader.conflicts = Some(Conflicts::default());
-                reader.read(&key, *ordinal, &everything, mask, &mut columns).map_err(of_shard)?;
-                if let Some(conflicts) = reader.conflicts.filter(|conflicts| conflicts.count > 0) {
-                    disk_index::report_conflicts(store, &input.shard, *ordinal, conflicts)
-                        .map_err(of_shard)?;
-                }
-            }
-            if columns.timestamps.len() + columns.histograms.timestamps.len() > SERIES_SAMPLES_MAX {
-                return Err(CompactionError::TooDense(input.shard.id));
-            }
-        }
+        let unchanged = read_series(store, input, &mut sources, same, &mut columns)?;
         late_samples.apply(key, &mut columns).map_err(of_shard)?;
         let writers = &mut writers[policy_index(same[0].1)];
         if !columns.is_empty() {
-            writers.raw.push(key, same[0].1, Samples::of(&columns))?;
+            match unchanged.filter(|_| input.downsampled.is_empty()) {
+                Some(chunks) => writers.raw.push_encoded(key, same[0].1, Samples::of(&columns), &chunks)?,
+                None => writers.raw.push(key, same[0].1, Samples::of(&columns))?,
+            }
             same[1..].iter().for_each(|(_, ordinal)| writers.raw.add_ordinal(*ordinal));
         }
         let histograms = &columns.histograms;

@@ -125,6 +125,13 @@ struct ChunkEntry {
     value_bytes: usize,
 }
 
+/// The values of a stored chunk.
+#[derive(Debug)]
+pub(crate) struct EncodedValues {
+    pub(crate) len: usize,
+    pub(crate) bytes: Vec<u8>,
+}
+
 /// A page ready to be stored: series and part of its last chunk, which are its key, and its bytes.
 #[derive(Debug)]
 pub(crate) struct FinishedPage {
@@ -171,6 +178,21 @@ impl PageWriter {
         let finished = self.begin(series, part, timestamps);
         codec::encode_histograms(histograms, EFFORT, &mut self.scratch, &mut self.values);
         self.end(numbers);
+        finished
+    }
+
+    /// Adds a chunk whose values are already encoded. `size` is the number of its floats, or of the numbers of its histograms.
+    pub(crate) fn push_encoded(
+        &mut self,
+        series: SeriesKey,
+        part: u16,
+        timestamps: &[i64],
+        values: &[u8],
+        size: usize,
+    ) -> Option<FinishedPage> {
+        let finished = self.begin(series, part, timestamps);
+        self.values.extend_from_slice(values);
+        self.end(size);
         finished
     }
 

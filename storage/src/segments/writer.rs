@@ -15,7 +15,7 @@ use crate::exchange::hash::SeriesHash;
 use crate::rocks::{Rocks, TableWriter};
 use crate::segments::downsampling::DownsampledSamples;
 use crate::segments::keys::{Segment, SegmentKey, SeriesKey, Span, Window};
-use crate::segments::page::{CHUNK_SAMPLES_MAX, FinishedPage, PageWriter};
+use crate::segments::page::{CHUNK_SAMPLES_MAX, EncodedValues, FinishedPage, PageWriter};
 
 /// Maximum number of samples of one series in a segment: one per millisecond of a 2 h window. This lets pages
 /// number its chunks.
@@ -181,10 +181,44 @@ impl<'t, 'a> SegmentWriter<'t, 'a> {
     ) -> Result<(), StorageError> {
         let LazyTable { file, pages } = &mut *self.table;
         push_samples(pages, series, samples, |page| file.put(self.written.key, &page))?;
+        self.add_raw(series, ordinal, samples);
+        Ok(())
+    }
+
+    /// Like [`Self::push`], but copies the values from `chunks`, which must hold exactly these samples.
+    pub(crate) fn push_encoded(
+        &mut self,
+        series: SeriesKey,
+        ordinal: u32,
+        samples: Samples<'_>,
+        chunks: &[EncodedValues],
+    ) -> Result<(), StorageError> {
+        let mut floats = 0..0;
+        let mut histograms = 0..0;
+        for (part, chunk) in (0..).zip(chunks) {
+            let mut size = chunk.len;
+            let timestamps = if codec::is_histograms(&chunk.bytes) {
+                histograms = histograms.end..histograms.end + chunk.len;
+                size = codec::next_chunk(&samples.histograms.1[histograms.clone()]).1;
+                &samples.histograms.0[histograms.clone()]
+            } else {
+                floats = floats.end..floats.end + chunk.len;
+                &samples.floats.0[floats.clone()]
+            };
+
+            if let Some(page) = self.table.pages.push_encoded(series, part, timestamps, &chunk.bytes, size) {
+                self.table.file.put(self.written.key, &page)?;
+            }
+        }
+
+        self.add_raw(series, ordinal, samples);
+        Ok(())
+    }
+
+    fn add_raw(&mut self, series: SeriesKey, ordinal: u32, samples: Samples<'_>) {
         self.add(ordinal, samples.floats.0);
         self.add(ordinal, samples.histograms.0);
         self.checksums.add(series, samples);
-        Ok(())
     }
 
     /// Adds the downsampled data of a series in the span, starting at `part`. Series must come in ascending
