@@ -170,6 +170,12 @@ impl HistogramColumns {
     /// Adds another run of histograms of the same series, by [`merge_histograms`].
     fn merge(&mut self, timestamps: &[i64], values: &[Arc<Histogram>]) {
         debug_assert!(self.start_timestamps.is_empty(), "start timestamps would not be parallel any more");
+        if self.timestamps.last() < timestamps.first() {
+            self.timestamps.extend_from_slice(timestamps);
+            self.values.extend_from_slice(values);
+            return;
+        }
+
         let own = (self.timestamps.as_slice(), self.values.as_slice());
         (self.timestamps, self.values) = merge_histograms(own, (timestamps, values));
     }
