@@ -81,6 +81,8 @@ pub(crate) struct Scan<'a> {
     tiers: Vec<DownsampledSource<'a>>,
     /// The raw samples of a series on days on which it is downsampled.
     late: SeriesColumns,
+    /// Whether the segments that have only downsampled data are ignored.
+    is_raw_only: bool,
 }
 
 struct SegmentSource<'a> {
@@ -128,6 +130,7 @@ impl<'a> Scan<'a> {
             fetched_to: 0,
             tiers: Vec::new(),
             late: SeriesColumns::default(),
+            is_raw_only: false,
         }
     }
 
@@ -258,6 +261,10 @@ impl<'a> Scan<'a> {
         // Segments are in time order, so most merges of columns only append.
         let touched = self.segments.iter().enumerate().filter(|(_, segment)| segment.touches(start, end));
         for (at, segment) in touched {
+            if self.is_raw_only && segment.is_downsampled {
+                continue;
+            }
+
             let mut position = |tiers: &TierSegment| {
                 let known = self.tiers.iter().rposition(|source| source.reads_segment(tiers));
                 known.unwrap_or_else(|| {
@@ -509,6 +516,15 @@ impl Iterator for SeriesStream<'_> {
 }
 
 impl SeriesStream<'_> {
+    /// Limits a new stream to the raw samples on this node.
+    #[must_use]
+    pub fn raw_only(mut self) -> Self {
+        if let Some(scan) = &mut self.scan {
+            scan.is_raw_only = true;
+        }
+        self
+    }
+
     /// Replaces `columns` with the next series. After `None` or an error, the stream is finished.
     fn next_into(&mut self, columns: &mut SeriesColumns) -> Result<Option<Fingerprint>, StorageError> {
         let Some(scan) = &mut self.scan else {

@@ -47,7 +47,7 @@ impl Scan {
         usize::try_from((timestamp - self.range.start) / MINUTE_MS).expect("it lies in the range")
     }
 
-    /// Passes each series to `each`. Blocks.
+    /// Passes the raw samples of each series to `each`. Blocks.
     pub(crate) fn for_each(
         &self,
         mut each: impl FnMut(Fingerprint, &SeriesColumns) -> ControlFlow<()>,
@@ -56,13 +56,15 @@ impl Scan {
         let selection = Selection { start, end, ..Selection::whole_tenant(self.tenant.clone()) };
         let limits = ReadLimits { series_max: usize::MAX, bytes_max: u64::MAX };
         let mut count = 0;
-        self.engine.select_stream(self.shard, &selection, limits)?.for_each(|fingerprint, series| {
-            if count % SERIES_PER_YIELD == 0 {
-                std::thread::yield_now();
-            }
-            count += 1;
-            each(fingerprint, series)
-        })?;
+        self.engine.select_stream(self.shard, &selection, limits)?.raw_only().for_each(
+            |fingerprint, series| {
+                if count % SERIES_PER_YIELD == 0 {
+                    std::thread::yield_now();
+                }
+                count += 1;
+                each(fingerprint, series)
+            },
+        )?;
         Ok(())
     }
 

@@ -4,8 +4,8 @@ use std::time::SystemTime;
 
 use saturn_model::{SeriesColumns, ShardId, TimestampMs};
 use saturn_storage::{
-    ColumnCodec, Engine, HistoryKey, HistoryLookup, HistoryRecord, PerTenant, Retention, SeriesLimits,
-    ShardHistory, SourceResolution, StorageError, StoredSeries,
+    ColumnCodec, Engine, HistoryKey, HistoryLookup, HistoryRecord, PerTenant, ReadLimits, Retention,
+    SeriesLimits, ShardHistory, SourceResolution, StorageError, StoredSeries,
 };
 
 use crate::support::{
@@ -120,6 +120,9 @@ fn downsampled_imports_count_once_and_become_one_segment() {
     compact_days(&engine);
     assert_eq!(count(&engine), 12 * SAMPLES);
     assert_eq!(engine.stats().flushed_segments, 1);
+
+    let limits = ReadLimits { series_max: usize::MAX, bytes_max: u64::MAX };
+    assert_eq!(engine.select_stream(SHARD, &everything(&tenant("t")), limits).unwrap().raw_only().count(), 0);
 }
 
 #[test]
