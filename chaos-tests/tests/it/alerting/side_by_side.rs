@@ -21,6 +21,7 @@ spec:
         - {record: 'new:orders', expr: sum(orders)}
         - {record: 'old:orders', expr: sum(orders)}
         - {alert: Orders, expr: sum(orders) == 1}
+        - {alert: Gone, expr: 'absent(new:orders)'}
 ";
 
 async fn wait_for(what: &str, holds: impl AsyncFn() -> Result<bool>) -> Result<()> {
@@ -71,5 +72,6 @@ async fn rules_in_shadow_mode_have_no_effect_until_they_are_activated() -> Resul
         Ok(!endpoint.query("new:orders{site='eu'} == 1", now_ms()).await?.is_empty())
     })
     .await?;
+    ensure!(webhook.received().iter().all(|alert| alert.labels["alertname"] == "Orders"));
     cluster.finish().await
 }

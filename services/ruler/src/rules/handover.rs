@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use saturn_model::{TimestampMs, work};
+use saturn_model::{METRIC_NAME, TimestampMs, work};
+use saturn_promql::ast::{BinaryOp, Expr, ExprKind};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -64,6 +65,16 @@ impl RuleGroup {
         if self.is_shadow { hash(&("shadow", parts)) } else { hash(parts) }
     }
 
+    /// Whether a rule may fire only because shadow mode records nothing. The metrics of other groups are known by their colons.
+    fn may_miss_recordings(&self, rule: &Rule) -> bool {
+        let Ok(expr) = saturn_promql::parse(&rule.query) else { return false };
+        let is_recorded =
+            |name: &str| name.contains(':') || self.recording_rules().any(|rule| rule.name == name);
+        let mut matchers = expr.selectors().into_iter().flatten();
+        tests_absence(&expr)
+            && matchers.any(|matcher| matcher.name() == METRIC_NAME && is_recorded(matcher.value()))
+    }
+
     /// The keys of the metrics that a rule writes.
     pub fn output_keys(&self, rule: &Rule) -> Vec<RuleKey> {
         match rule.kind {
@@ -71,6 +82,15 @@ impl RuleGroup {
             RuleKind::Recording => vec![RuleKey::output(&rule.name)],
             RuleKind::Alerting(_) => ALERT_METRICS.map(RuleKey::output).into(),
         }
+    }
+}
+
+/// Whether a query can have a result because a series is absent.
+fn tests_absence(expr: &Expr) -> bool {
+    match &expr.kind {
+        ExprKind::Call(call) if call.function.name.starts_with("absent") => true,
+        ExprKind::Binary(binary) if matches!(binary.op, BinaryOp::Or | BinaryOp::Unless) => true,
+        _ => expr.children().into_iter().any(tests_absence),
     }
 }
 
@@ -130,6 +150,15 @@ impl GroupState {
         if to.is_shadow && !from.is_shadow {
             let next = Self { last_evaluation: self.last_evaluation, ..Self::new(to) };
             return (next, Some(RemovedRules { group: from.clone(), state: self }));
+        }
+
+        if from.is_shadow && !to.is_shadow {
+            for (_, state) in
+                from.rules.iter().zip(&mut self.rules).filter(|(rule, _)| from.may_miss_recordings(rule))
+            {
+                state.alerts = Default::default();
+                state.provisional = Default::default();
+            }
         }
 
         // Alerts are sent with their new labels at once.
