@@ -64,7 +64,7 @@ pub use services::queries::{PeerQueryHandler, PeerResponse};
 pub use services::quota::OverQuota;
 pub use services::registry::{DocumentChanges, Services, StandbyDocuments};
 pub use services::requests::{Decode, Json, Protobuf, Service, ServiceCall, ServiceError, ServiceResult};
-pub use services::{documents, families, store, tenant_directory};
+pub use services::{documents, families, imports, store, tenant_directory};
 pub use shards::healing::archive::{ArchiveSource, RestoreStep};
 pub use shards::history::{HistoryClient, HistoryError, ShardCopy};
 pub use shards::transfer::rate_limit::MovesRate;

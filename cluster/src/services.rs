@@ -13,7 +13,7 @@ pub(crate) mod calls;
 pub mod documents;
 pub(crate) mod entries;
 pub mod families;
-pub(crate) mod imports;
+pub mod imports;
 pub(crate) mod leader_map;
 pub(crate) mod leader_tasks;
 pub(crate) mod queries;

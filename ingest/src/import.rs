@@ -8,15 +8,17 @@
 
 mod batch;
 mod counts;
+pub(crate) mod day_lease;
 pub(crate) mod progress;
 mod reconcile;
 mod rounding;
 mod samples;
+pub(crate) mod tier_marks;
 
 use axum::Router;
 use axum::routing::{get, post};
 use saturn_api::{Filtering, Permission, RouteGroup};
-use saturn_proto::import::{COUNTS_PATH, LIST_PATH, PROGRESS_PATH, SAMPLES_PATH};
+use saturn_cluster::imports::protocol::{COUNTS_PATH, LIST_PATH, PROGRESS_PATH, SAMPLES_PATH};
 use saturn_ring::AccessScope;
 
 use crate::state::Ingest;

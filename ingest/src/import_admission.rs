@@ -5,9 +5,9 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use saturn_api::{FairQueue, Permit, QueueLimits, Requester};
+use saturn_cluster::imports::protocol::SampleCounts;
 use saturn_cluster::tasks;
 use saturn_model::TenantId;
-use saturn_proto::import::SampleCounts;
 
 use crate::admission::WriteAdmission;
 use crate::error::IngestError;

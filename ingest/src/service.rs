@@ -9,7 +9,7 @@ use saturn_model::TenantId;
 
 use crate::batch_builder::evict_idle_fingerprints;
 use crate::deltas::journal;
-use crate::import::progress;
+use crate::import::{day_lease, progress, tier_marks};
 use crate::rpc::{self, LeaderRequest, encode};
 use crate::state::Ingest;
 use crate::writer::TenantWriter;
@@ -26,6 +26,9 @@ impl Ingest {
     pub fn register(&self, services: &Services) {
         services.declare(&ENTRIES);
         services.declare(&progress::ENTRIES);
+        services.declare(&tier_marks::ENTRIES);
+        services.register(tier_marks::SERVICE, self, tier_marks::handle);
+        services.register(day_lease::SERVICE, &day_lease::DayLeases::default(), day_lease::handle);
         services.register(progress::SERVICE, self, progress::handle);
         services.register(rpc::SERVICE, self, handle);
         services.register(pushgateway::SERVICE, self, pushgateway::change_group);

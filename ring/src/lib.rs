@@ -55,7 +55,9 @@ pub use reconciler::{
 pub use records::api_keys::{
     AccessScope, ApiKey, ApiKeys, Grant, KeyChange, KeyError, SecretDigest, TenantLabel,
 };
-pub use records::archive_index::{ArchiveCatalogue, ArchiveDeletion, ArchiveIndex, ArchivedObject};
+pub use records::archive_index::{
+    ArchiveCatalogue, ArchiveDeletion, ArchiveIndex, ArchivedObject, IMPORTED_TIERS_PREFIX,
+};
 pub use records::cluster_meta::{
     ClusterChange, ClusterCommand, ClusterMeta, LARGE_CLUSTER_VERSION, MemberChange, MemberError,
     REPLICATION_FACTORS,

@@ -15,8 +15,8 @@ const RESTARTING_SHARE: f64 = 0.2;
 const SCRAPES_PER_RESTART: i64 = 173;
 /// The share of observations in each bucket of a native histogram.
 const BUCKET_SHARES: [f64; 6] = [0.1, 0.3, 0.35, 0.15, 0.07, 0.03];
-/// A native histogram begins with the observations of this time. Near zero, `rate` differs between Prometheus 3.5 and
-/// the later versions that Saturn follows.
+/// A native histogram begins with the observations of this time, or of five scrapes. Near zero, `rate` differs between
+/// Prometheus 3.5 and the later versions that Saturn follows.
 const HEAD_START_SECONDS: f64 = 300.0;
 
 /// The kind of values. The level of a series is between 0.2 and 1.8 times the given number.
@@ -77,9 +77,10 @@ impl WorkloadSeries {
     /// Returns the native histograms in a time range.
     pub fn histograms(&self, times: Range<i64>) -> Vec<NativeHistogram> {
         let Signal::Histogram(rate) = self.signal else { return Vec::new() };
+        let head_start = HEAD_START_SECONDS.max(5.0 * self.interval_ms as f64 / 1000.0);
         let sample = |(scrape, timestamp_ms): (i64, i64)| {
             let buckets = BUCKET_SHARES
-                .map(|share| self.counter(rate * share, scrape) + (rate * share * HEAD_START_SECONDS).ceil());
+                .map(|share| self.counter(rate * share, scrape) + (rate * share * head_start).ceil());
             let count: f64 = buckets.iter().sum();
             NativeHistogram {
                 timestamp_ms,

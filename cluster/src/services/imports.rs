@@ -1,7 +1,12 @@
-//! Gives the services of a node access to bulk imports.
+//! Gives the services of a node access to bulk imports, and to the types of their requests.
 
 use saturn_model::TenantId;
+pub use saturn_proto::import as protocol;
 use saturn_ring::HEALING_VERSION;
+pub use saturn_storage::{
+    ColumnCodec, HISTORY_SERIES_WEIGHT_MAX, HistoryEncoder, HistoryKey, HistoryRecord, SourceResolution,
+    StoredSeries,
+};
 
 use crate::handle::{Cluster, ClusterError};
 use crate::services::tenant_directory::TenantLimit;

@@ -53,7 +53,7 @@ fn import<S: Source>(
     open: impl FnOnce(RetentionCheck) -> anyhow::Result<S>,
 ) -> anyhow::Result<Exit> {
     args.check()?;
-    let retention = super::http::block_on(RetentionCheck::fetch(api, args))?;
+    let retention = super::http::block_on(RetentionCheck::fetch(api, args));
     let source = open(retention.clone())?;
     let target = Target::new(api, args, source.is_rounded(), source.is_file());
     Job { args, source: &source, target: &target, retention: &retention }.run()?.print(args, output)

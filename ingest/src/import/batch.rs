@@ -6,11 +6,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use saturn_cluster::HistoryError;
+use saturn_cluster::imports::protocol::{
+    BATCH_SERIES_MAX, BATCH_WEIGHT_MAX, BatchParameters, BatchReport, DAY_MS,
+};
+use saturn_cluster::imports::{
+    ColumnCodec, HISTORY_SERIES_WEIGHT_MAX, HistoryKey, HistoryRecord, SourceResolution,
+};
 use saturn_formats::decoders::WrongUnit;
 use saturn_formats::decoders::isolation::ExtraLabels;
 use saturn_model::{CountKind, Labels, MemoryReservation, SeriesColumns};
-use saturn_proto::import::{BATCH_SERIES_MAX, BATCH_WEIGHT_MAX, BatchParameters, BatchReport, DAY_MS};
-use saturn_storage::{ColumnCodec, HISTORY_SERIES_WEIGHT_MAX, HistoryKey, HistoryRecord, SourceResolution};
 
 use crate::batch_builder::{allowed_times, check_labels, describe_invalid_time, name_series};
 use crate::error::IngestError;

@@ -6,8 +6,8 @@ use axum::extract::State;
 use axum::response::Response;
 use bytes::Bytes;
 use saturn_api::{ApiError, Tenant, Warnings, success_of};
+use saturn_cluster::imports::protocol::{CountReport, CountRequest, DAY_MS};
 use saturn_model::{MatchOp, Matcher, Selection, TimestampMs};
-use saturn_proto::import::{CountReport, CountRequest, DAY_MS};
 
 use crate::state::Ingest;
 

@@ -7,10 +7,10 @@ use axum::response::Response;
 use bytes::Bytes;
 use saturn_api::{ApiError, Tenant, UrlParams, Warnings, success_of};
 use saturn_cluster::families::{Backup, KeyFamily, Quota, Standby, family};
+use saturn_cluster::imports::protocol::{ImportState, ImportStatus, ProgressUpdate};
 use saturn_cluster::store::{self, ShardStore};
 use saturn_cluster::{Json, Rejection, Service, ServiceCall, ServiceResult, StoreEntry, encode_json};
 use saturn_model::TenantId;
-use saturn_proto::import::{ImportState, ImportStatus, ProgressUpdate};
 use serde::{Deserialize, Serialize};
 
 use crate::state::Ingest;

@@ -1,13 +1,14 @@
 //! Removes from a batch what the replicas already have, and encodes the rest.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use saturn_cluster::imports::protocol::BatchReport;
+use saturn_cluster::imports::{ColumnCodec, HistoryEncoder, HistoryKey, SourceResolution, StoredSeries};
 use saturn_cluster::{HistoryClient, HistoryError, ShardCopy, per_shard_limit};
-use saturn_model::{OverlapRule, SeriesColumns, ShardId, TimestampMs};
-use saturn_proto::import::BatchReport;
-use saturn_storage::{ColumnCodec, HistoryEncoder, HistoryKey, SourceResolution, StoredSeries};
+use saturn_model::{Histogram, OverlapRule, SeriesColumns, ShardId, TimestampMs};
 
 use super::batch::{Batch, BatchSeries, reject};
 use super::rounding::{self, Neighbors};
@@ -18,8 +19,8 @@ use crate::error::IngestError;
 #[derive(Default)]
 struct Stored {
     samples: SeriesColumns,
-    /// Whether they differ. An earlier attempt may have reached only one of them, so the samples are written again.
-    needs_rewrite: bool,
+    /// If they differ, the copy with the fewest samples. An earlier attempt may have reached only one replica.
+    poorest: Option<SeriesColumns>,
     neighbors: Neighbors,
     is_live: bool,
 }
@@ -39,23 +40,36 @@ impl Stored {
         encoded.dedup();
         let versions: Option<Vec<_>> =
             encoded.iter().map(|bytes| StoredSeries::decode(codec, bytes)).collect();
-        let mut versions =
+        let versions =
             versions.ok_or_else(|| IngestError::unavailable("a replica has sent damaged samples"))?;
 
-        if versions.iter().any(SeriesColumns::has_gaps) {
-            // Downsampled data cannot be rewritten from its samples, so the batch must fill the poorest copy.
-            let count = |series: &SeriesColumns| {
-                series.len() + series.omitted.counts.iter().map(|count| *count as usize).sum::<usize>()
-            };
-            stored.samples = versions.into_iter().min_by_key(count).unwrap_or_default();
-        } else {
-            stored.samples = versions.pop().unwrap_or_default();
-            stored.samples.omitted.clear();
-            stored.samples.histograms.omitted.clear();
-            stored.needs_rewrite = !versions.is_empty();
-            versions.iter().for_each(|other| stored.samples.merge_raw(other));
-        }
+        stored.combine(versions);
         Ok(stored)
+    }
+
+    fn combine(&mut self, mut versions: Vec<SeriesColumns>) {
+        let count = |series: &&SeriesColumns| {
+            series.len() + series.omitted.counts.iter().map(|count| *count as usize).sum::<usize>()
+        };
+        if versions.len() > 1 {
+            self.poorest = versions.iter().min_by_key(count).cloned();
+        }
+
+        self.samples = versions.pop().unwrap_or_default();
+        versions.iter().for_each(|other| self.samples.merge_downsampled(other));
+    }
+
+    /// The stored samples at the times of `raw`, if some replicas may lack them.
+    fn to_rewrite(&self, raw: &SeriesColumns) -> SeriesColumns {
+        let mut samples = SeriesColumns::default();
+        if self.poorest.is_some() {
+            samples.merge_raw(&self.samples);
+            samples.retain(|time| {
+                raw.timestamps.binary_search(&time).is_ok()
+                    || raw.histograms.timestamps.binary_search(&time).is_ok()
+            });
+        }
+        samples
     }
 }
 
@@ -65,7 +79,14 @@ pub(super) struct Reconciler<'a> {
     times: RangeInclusive<i64>,
     codec: ColumnCodec,
     encoder: HistoryEncoder,
+    pub(super) result: Reconciled,
+}
+
+#[derive(Default)]
+pub(super) struct Reconciled {
     pub(super) segments: BTreeMap<ShardId, Bytes>,
+    /// The shards that get downsampled data, or may have got it from an earlier attempt.
+    pub(super) with_tiers: BTreeSet<ShardId>,
     pub(super) report: BatchReport,
 }
 
@@ -78,7 +99,13 @@ impl<'a> Reconciler<'a> {
         let writer = &batch.request.writer;
         let encoder = writer.serving.engine.history_encoder(&writer.tenant.id, TimestampMs(*times.start()));
         let encoder = encoder.map_err(IngestError::invalid)?;
-        Ok(Self { batch, times, codec: ColumnCodec::default(), encoder, segments: BTreeMap::new(), report })
+        Ok(Self {
+            batch,
+            times,
+            codec: ColumnCodec::default(),
+            encoder,
+            result: Reconciled { report, ..Reconciled::default() },
+        })
     }
 
     /// `copies` are the results of the lookup of `keys`.
@@ -94,12 +121,12 @@ impl<'a> Reconciler<'a> {
         let series_max = per_shard_limit(limit, tenant.write_shards.at(*self.times.start()).len() as u64);
         let mut series_of_day = copies.iter().map(|copy| copy.series_of_day).max().unwrap_or(0);
 
-        let others: usize = self.segments.values().map(Bytes::len).sum();
+        let others: usize = self.result.segments.values().map(Bytes::len).sum();
         let mut reserved = 0;
         for (at, key) in keys.iter().enumerate() {
             let series = &batch.series[key];
             let stored = Stored::of(copies, at, &mut self.codec)?;
-            let versions = batch.samples(series, &self.times, &mut self.codec, &mut self.report)?;
+            let versions = batch.samples(series, &self.times, &mut self.codec, &mut self.result.report)?;
             let samples: usize = versions.values().map(SeriesColumns::len).sum();
             if samples == 0 {
                 continue;
@@ -109,7 +136,7 @@ impl<'a> Reconciler<'a> {
                 let reason = format!(
                     "the day has reached the limit of {limit} series (tenant setting import_series_per_day_max) (err-saturn-import-series-limit)"
                 );
-                reject(&mut self.report, &series.labels, samples, &reason);
+                reject(&mut self.result.report, &series.labels, samples, &reason);
                 continue;
             }
             series_of_day += u64::from(stored.samples.is_empty());
@@ -124,7 +151,7 @@ impl<'a> Reconciler<'a> {
 
         let encoded = self.encoder.finish_shard();
         if !encoded.is_empty() {
-            self.segments.insert(shard, encoded.into());
+            self.result.segments.insert(shard, encoded.into());
         }
         Ok(())
     }
@@ -141,10 +168,9 @@ impl<'a> Reconciler<'a> {
 
         let mut raw = versions.remove(&SourceResolution::Raw).unwrap_or_default();
         raw.labels = series.labels.clone();
+        let rewritten = stored.to_rewrite(&raw);
         self.keep_new(series, &mut raw, &stored, SourceResolution::Raw);
-        if stored.needs_rewrite {
-            raw.merge_raw(&stored.samples);
-        }
+        raw.merge_raw(&rewritten);
         if is_written {
             self.encoder.push(key, &raw);
         }
@@ -153,16 +179,52 @@ impl<'a> Reconciler<'a> {
         let all: usize = versions.values().map(SeriesColumns::len).sum();
         if !self.encoder.accepts_downsampled() {
             let reason = "downsampled data needs a day that is over, and a retention of at least two days";
-            return reject(&mut self.report, &series.labels, all, reason);
+            return reject(&mut self.result.report, &series.labels, all, reason);
         }
 
         let mut downsampled = SeriesColumns::merge_replicas(versions.into_values().collect());
-        self.report.samples.covered += (all - downsampled.len()) as u64;
+        self.result.report.samples.covered += (all - downsampled.len()) as u64;
+
+        // Downsampled data cannot be rewritten from what is stored, so a repeated batch must fill the poorest copy.
+        if let Some(poorest) = stored.poorest.take().filter(|_| downsampled.is_original_of(&stored.samples)) {
+            stored.samples = poorest;
+        }
         stored.samples.merge_downsampled(&raw);
         self.keep_new(series, &mut downsampled, &stored, coarsest);
-        if is_written && !downsampled.is_empty() {
+        if !is_written {
+            return;
+        }
+
+        self.result.with_tiers.insert(shard);
+        if !downsampled.is_empty() {
             self.encoder.push_downsampled(shard, &downsampled, coarsest);
         }
+    }
+
+    /// If the stored data was downsampled from these samples, returns all of them, so that they replace it. The samples that it
+    /// has kept must be equal, which excludes rounded values between exact ones.
+    fn restore_omitted(&self, raw: &SeriesColumns, stored: &SeriesColumns) -> Option<SeriesColumns> {
+        let is_thinned = !self.batch.request.writer.tenant.limits.dedup_interval.is_zero();
+        if is_thinned || !stored.has_gaps() || !raw.is_original_of(stored) {
+            return None;
+        }
+
+        let is_equal = |(time, kept): (&i64, &f64)| {
+            raw.timestamps
+                .binary_search(time)
+                .ok()
+                .is_none_or(|at| raw.values[at].to_bits() == kept.to_bits())
+        };
+        let is_equal_histogram = |(time, kept): (&i64, &Arc<Histogram>)| {
+            let own = &raw.histograms;
+            own.timestamps
+                .binary_search(time)
+                .ok()
+                .is_none_or(|at| own.values[at].sum.to_bits() == kept.sum.to_bits())
+        };
+        let is_same = stored.timestamps.iter().zip(&stored.values).all(is_equal)
+            && stored.histograms.timestamps.iter().zip(&stored.histograms.values).all(is_equal_histogram);
+        is_same.then(|| raw.clone())
     }
 
     /// Removes the samples that must not be stored, and reports the outcome of all.
@@ -175,7 +237,9 @@ impl<'a> Reconciler<'a> {
     ) {
         let writer = &self.batch.request.writer;
         let parameters = self.batch.request.parameters;
-        let counts = &mut self.report.samples;
+        let is_raw = resolution == SourceResolution::Raw;
+        let restored = is_raw.then(|| self.restore_omitted(new, &stored.samples)).flatten();
+        let counts = &mut self.result.report.samples;
         let rule = match resolution {
             SourceResolution::Raw if series.has_replicas() => OverlapRule::Replica,
             SourceResolution::Raw if parameters.interleave => OverlapRule::Interleave,
@@ -183,12 +247,21 @@ impl<'a> Reconciler<'a> {
             _ => OverlapRule::Downsampled { uncertainty_ms: resolution.ms() },
         };
 
-        if resolution == SourceResolution::Raw {
+        if is_raw {
             counts.dropped +=
                 DedupInterval::of(&writer.tenant.limits).thin_history(new, &stored.samples) as u64;
         }
-        let overlap = new.remove_overlap(&stored.samples, rule);
-        if series.is_of_pair {
+
+        let is_displaced = is_raw && stored.samples.has_gaps() && !new.is_original_of(&stored.samples);
+        let surplus = new.surplus_over(&stored.samples);
+        let mut overlap = new.remove_overlap(&stored.samples, rule);
+
+        // Downsampled data does not represent every sample that lies among its omitted ones.
+        let absent = if is_displaced { overlap.present } else { surplus };
+        let refilled = if restored.is_some() { absent } else { 0 };
+        overlap.present -= absent;
+        overlap.covered += absent - refilled;
+        if series.is_of_pair && !parameters.dry_run {
             counts.dropped += (overlap.present + overlap.covered) as u64;
         } else {
             counts.present += overlap.present as u64;
@@ -203,9 +276,36 @@ impl<'a> Reconciler<'a> {
             rounding::restore_values(new, &stored.samples, &stored.neighbors);
         }
 
-        counts.stored += new.len() as u64;
-        let of_metric = self.report.metrics.entry(series.labels.metric_name().to_owned()).or_default();
-        of_metric.stored += new.len() as u64;
+        let added = (new.len() + refilled) as u64;
+        counts.stored += added;
+        let of_metric = self.result.report.metrics.entry(series.labels.metric_name().to_owned()).or_default();
+        of_metric.stored += added;
         of_metric.present += overlap.present as u64;
+
+        if let Some(restored) = restored {
+            new.merge_raw(&restored);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use saturn_model::Labels;
+
+    use super::*;
+
+    #[test]
+    fn a_sample_beside_downsampled_data_stays_although_a_replica_lacks_it() {
+        let version = |times: &[i64], value| {
+            SeriesColumns::floats(Labels::empty(), times.to_vec(), vec![value; times.len()])
+        };
+        let mut versions = vec![version(&[0, 10, 50], 1.0), version(&[0, 10], 1.0)];
+        versions[0].omitted.counts = vec![0, 9, 0];
+        versions[1].omitted.counts = vec![0, 9];
+
+        let mut stored = Stored::default();
+        stored.combine(versions);
+        assert_eq!(stored.samples.timestamps, [0, 10, 50]);
+        assert_eq!(stored.to_rewrite(&version(&[50, 60], 5.0)).values, [1.0]);
     }
 }

@@ -10,13 +10,14 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::Response;
 use prost::Message as _;
 use saturn_api::{Caller, Charge, Resource, Tenant, Warnings, read_body, success_of};
+use saturn_cluster::imports::protocol::{BATCH_TYPE, BatchParameters, BatchReport, DAY_MS};
 use saturn_cluster::{HistoryClient, tasks};
 use saturn_formats::decoders::isolation::ExtraLabels;
 use saturn_model::{Selection, ShardId, TenantId, TimestampMs};
-use saturn_proto::import::{BATCH_TYPE, BatchParameters, BatchReport, DAY_MS};
 
 use super::batch::{Batch, BatchRequest};
-use super::reconcile::Reconciler;
+use super::reconcile::{Reconciled, Reconciler};
+use super::{day_lease, tier_marks};
 use crate::error::IngestError;
 use crate::import_admission::delayed;
 use crate::push::body_error;
@@ -107,13 +108,20 @@ async fn store(history: &HistoryClient, request: BatchRequest) -> Result<BatchRe
     let parsed = tasks::run_low_priority(move || Batch::parse(request)).await;
     let (batch, mut report) = parsed.map_err(IngestError::unavailable)??;
     let batch = Arc::new(batch);
+    let BatchRequest { writer, parameters, .. } = &batch.request;
 
     // The shards of a tenant can change within a day.
-    let mut from_ms = batch.request.parameters.day;
+    let mut from_ms = parameters.day;
     while !batch.series.is_empty() && batch.day().contains(&from_ms) {
-        let (generation, _) = batch.request.writer.tenant.write_shards.generation_at(from_ms);
+        let (generation, _) = writer.tenant.write_shards.generation_at(from_ms);
         let last_ms = *generation.end().min(batch.day().end());
-        report = store_times(history, &batch, from_ms..=last_ms, report).await?;
+        let storing = store_times(history, &batch, from_ms..=last_ms, report);
+        report = match parameters.dry_run {
+            true => storing.await?,
+            false => {
+                day_lease::with_lease(&writer.serving, &writer.tenant.id, parameters.day, storing).await?
+            }
+        };
         from_ms = last_ms + 1;
     }
     Ok(report)
@@ -151,9 +159,10 @@ async fn store_times(
         for (shard, copies) in copies {
             reconciler.add_shard(shard, &keys[&shard], &copies)?;
         }
-        Ok::<_, IngestError>((reconciler.segments, reconciler.report))
+        Ok::<_, IngestError>(reconciler.result)
     });
-    let (segments, report) = reconciled.await.map_err(IngestError::unavailable)??;
+    let Reconciled { segments, with_tiers, report } =
+        reconciled.await.map_err(IngestError::unavailable)??;
 
     if !segments.is_empty() {
         // The request may have waited for a long time.
@@ -165,5 +174,7 @@ async fn store_times(
         }
         history.store(&selection, segments).await?;
     }
+
+    tier_marks::set(&writer.serving.cluster, with_tiers, parameters.day).await?;
     Ok(report)
 }

@@ -92,6 +92,7 @@ impl LedShard<'_> {
             settings: (lead.shard == ShardId(0)).then(|| serde_json::to_vec(&settings)).transpose()?,
             accepts_loss: plan.accepts_loss,
             includes_open_windows: plan.includes_open_windows,
+            includes_imports: plan.is_requested || plan.includes_open_windows,
             scrubs: plan.scrubs,
             owner,
             shard_count: cluster.supports_missing_ranges().then(|| cluster.shard_count()).transpose()?,

@@ -59,6 +59,10 @@ impl ArchivedObject {
     }
 }
 
+/// With the first millisecond of a day, the key of a shard store entry that changes with each import of downsampled data into it.
+/// Once the day is archived, its value is copied to the same key with the suffix `/archived`.
+pub const IMPORTED_TIERS_PREFIX: &str = "imported-tiers/";
+
 /// A tombstone. It is kept for a while after it has been applied to all objects.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]

@@ -148,7 +148,7 @@ impl Bucket {
     }
 
     /// The client itself, to read the objects of other systems.
-    pub fn into_store(self) -> Arc<dyn ObjectStore> {
+    pub(crate) fn into_store(self) -> Arc<dyn ObjectStore> {
         self.store
     }
 

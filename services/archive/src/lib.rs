@@ -26,6 +26,7 @@ mod catalogue;
 mod cipher;
 mod cleanup;
 mod error;
+mod foreign_bucket;
 mod index;
 pub mod merge;
 mod object;
@@ -43,6 +44,7 @@ pub use bucket::{Bucket, ListedObject, UploadParts};
 pub use catalogue::{Catalogue, Catalogues};
 pub use cipher::Cipher;
 pub use error::ArchiveError;
+pub use foreign_bucket::ForeignBucket;
 pub use index::{
     ArchiveSpan, DAY_MS, PREFIX, ShardDeletions, StoreWrite, listed_write, read_index, sample_objects,
     shard_directory, with_deletions,

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use saturn_model::{Selection, WINDOW_MS};
-use saturn_ring::{ArchiveCatalogue, ArchiveIndex, ArchivedObject};
+use saturn_ring::{ArchiveCatalogue, ArchiveIndex, ArchivedObject, IMPORTED_TIERS_PREFIX};
 use saturn_storage::{ArchiveBackend as _, ArchivedRow, has_selected_series};
 
 use crate::index::{
-    ArchiveSpan, DAY_MS, changed_write, deletion_write, objects_in, pending_deletions, sample_objects,
-    selections_for, with_objects,
+    ArchiveSpan, DAY_MS, StoreWrite, changed_write, deletion_write, objects_in, pending_deletions,
+    sample_objects, selections_for, with_objects,
 };
 use crate::upload::{Archiver, ShardGroup};
 use crate::view::of_kind;
@@ -66,7 +66,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
                     && pending_deletions(&self.index, *span, object).is_empty()
             });
             let is_current = match (self.state.compared.get(&span), self.index.objects.get(&span.key())) {
-                _ if !is_intact => false,
+                _ if !is_intact || self.unarchived_import(span)?.is_some() => false,
                 (Some(compared), _) if *compared == versions => true,
                 (_, None) => false,
                 (compared, Some(object)) => {
@@ -84,6 +84,19 @@ impl<G: ShardGroup> Archiver<'_, G> {
             }
         }
         Ok(due)
+    }
+
+    /// If downsampled data was imported into a day since its last upload, returns the entry to write after the next one.
+    pub(crate) fn unarchived_import(&self, span: ArchiveSpan) -> Result<Option<StoreWrite>> {
+        if !span.is_day() {
+            return Ok(None);
+        }
+
+        let imported_key = format!("{IMPORTED_TIERS_PREFIX}{}", span.start.0);
+        let mut entries = BTreeMap::from_iter(self.group.entries(&imported_key)?);
+        let key = format!("{imported_key}/archived").into_bytes();
+        let value = entries.remove(imported_key.as_bytes());
+        Ok((value != entries.remove(&key)).then_some(StoreWrite { key, value }))
     }
 
     /// The spans that have an object, or should have one.
@@ -107,9 +120,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
         for day in days {
             let span = ArchiveSpan::day(day.start.0);
             // Each round would upload such a day again.
-            if !self.round.includes_open_windows
-                && self.round.engine.is_importing(self.round.shard, day.start)
-            {
+            if !self.round.includes_imports && self.round.engine.is_importing(self.round.shard, day.start) {
                 objects_in(&self.index, span.range()).iter().for_each(|(part, _)| _ = spans.remove(part));
                 continue;
             }
@@ -148,8 +159,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
     ) -> Result<bool> {
         let (engine, shard, times) = (self.round.engine.clone(), self.round.shard, (span.start, span.end));
         // Samples are downsampled only once they are archived, so a new leader need not read years of objects.
-        let is_known = is_first && !engine.has_imported_tiers(span.start);
-        if is_known || !local.is_downsampled {
+        if is_first || !local.is_downsampled {
             if !local.has_raw {
                 return Ok(true);
             }

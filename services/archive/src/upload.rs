@@ -120,6 +120,8 @@ pub struct ArchiveRound<'a> {
     pub accepts_loss: bool,
     /// Whether windows are archived before they are over.
     pub includes_open_windows: bool,
+    /// Whether days are archived although an import may still add to them.
+    pub includes_imports: bool,
     /// Whether one object is read back and verified.
     pub scrubs: bool,
     /// The number of this cluster as an owner of the bucket.
@@ -203,11 +205,15 @@ impl<G: ShardGroup> Archiver<'_, G> {
         let (mut pending, mut failures) = (Vec::new(), 0);
         for (at, (span, version)) in due.iter().enumerate() {
             self.group.report_waiting(due.len() - at + pending.len());
+            let import = self.unarchived_import(*span)?;
             let (reason, is_loss) = match self.archive_samples(*span, *version).await {
                 Ok(None) => {
                     failures = 0;
                     // Write the catalogue now, because a restore only finds catalogued objects.
                     self.write_catalogue().await?;
+                    if let Some(import) = import {
+                        self.group.write_entries(vec![import]).await?;
+                    }
                     continue;
                 }
                 Ok(Some(loss)) => (loss, true),

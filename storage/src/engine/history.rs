@@ -74,9 +74,4 @@ impl Engine {
         days::has_uncompacted_imports(days::within(&segments, day), &shard.tier_segments())
             && store.written_windows.busy().contains(day)
     }
-
-    /// Whether downsampled data was imported into a day since the engine was opened.
-    pub fn has_imported_tiers(&self, day: TimestampMs) -> bool {
-        lookup::day_at(day.0).is_ok_and(|day| self.inner.store.imported_tiers.lock().contains(&day.window))
-    }
 }

@@ -86,8 +86,6 @@ pub(crate) struct Store {
     /// Days to compact again, because some of their series have expired or are damaged.
     pub(crate) needs_recompaction: Mutex<HashSet<(ShardId, CompactionScope)>>,
     pub(crate) known_series: KnownSeriesCache,
-    /// The days into which downsampled data was imported since the engine was opened.
-    pub(crate) imported_tiers: Mutex<HashSet<Window>>,
     pub(crate) written_windows: WrittenWindows,
     /// The retention of all tenants.
     pub(crate) retention: RwLock<Arc<Retention>>,
@@ -128,7 +126,6 @@ impl Store {
             retention: RwLock::new(Arc::new(options.retention.clone())),
             durability: RwLock::new(Arc::new(options.durability.clone())),
             known_series: KnownSeriesCache::default(),
-            imported_tiers: Mutex::default(),
             written_windows: WrittenWindows::new(options.maintenance_interval),
             series_limits: RwLock::default(),
             changes: ChangeTracker::new(),

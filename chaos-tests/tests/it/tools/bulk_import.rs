@@ -1,11 +1,12 @@
 //! Tests `saturnctl import` with the blocks of Thanos, live samples, limits, damage and losses.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::workload::{DAY_MS, HOUR_MS, MINUTE_MS};
-use saturn_chaos_tests::{Cluster, ClusterOptions, LogTolerance, ObjectStore, now_ms};
+use saturn_chaos_tests::{Cluster, ClusterOptions, LogTolerance, ObjectStore, eventually, now_ms};
 use saturn_formats::prometheus::blocks::BlockWriter;
 use saturn_formats::prometheus::remote_read::{Chunk, xor_chunks};
 use saturn_model::Labels;
@@ -23,7 +24,7 @@ struct Fixture {
 
 impl Fixture {
     async fn start(options: ClusterOptions) -> Result<Self> {
-        let extra_args = vec!["--web.enable-admin-api".to_owned()];
+        let extra_args = [&options.extra_args[..], &["--web.enable-admin-api".to_owned()]].concat();
         let cluster = Cluster::start_with(ClusterOptions { extra_args, ..options }).await?;
         Ok(Self { blocks: cluster.dir().join("blocks"), cluster, today: now_ms() / DAY_MS * DAY_MS })
     }
@@ -146,6 +147,75 @@ async fn replicas_are_merged_and_downsampled_blocks_fill_the_tiers() -> Result<(
 }
 
 #[tokio::test]
+async fn imports_reach_the_archive_also_after_a_restart() -> Result<()> {
+    let archive = tempfile::tempdir()?;
+    let options = || ClusterOptions {
+        nodes: 1,
+        extra_args: vec![format!("--archive.url={}", archive.path().display())],
+        ..ClusterOptions::default()
+    };
+    let mut fixture = Fixture::start(options()).await?;
+    fixture.block(
+        20,
+        &[hourly_aggregates(fixture.day(60))],
+        json!({"downsample": {"resolution": HOUR_MS}}),
+    )?;
+    fixture.import(&["--label=site=eu"], 0, &[])?;
+    fixture.cluster.saturnctl(0, &["archive", "save"])?;
+
+    fixture.import(&["--label=site=us"], 0, &[])?;
+    fixture.cluster.terminate(0).await?;
+    fixture.cluster.restart(0).await?;
+    fixture.block(1, &ones(fixture.day(3), 0..100), json!({}))?;
+    fixture.import(&["--last=5d"], 0, &[])?;
+    fixture.cluster.saturnctl(0, &["archive", "save"])?;
+    fixture.cluster.finish().await?;
+
+    let mut restored = Fixture::start(options()).await?;
+    restored.cluster.tolerate(LogTolerance::Warnings);
+    restored.cluster.saturnctl(0, &["archive", "restore", "--yes"])?;
+    restored.check("sum(count_over_time(orders[70d]))", restored.today, "57700").await?;
+    restored.cluster.finish().await
+}
+
+#[tokio::test]
+async fn raw_samples_replace_only_their_own_downsampled_data() -> Result<()> {
+    let intervals = vec![("maintenance", Duration::from_millis(200))];
+    let fixture = Fixture::start(ClusterOptions { nodes: 1, intervals, ..ClusterOptions::default() }).await?;
+    let endpoint = fixture.cluster.endpoint(0, TENANT);
+    let stored = async || {
+        anyhow::Ok(
+            endpoint.query("orders[2d]", fixture.day(39)).await?.series()[0]["values"]
+                .as_array()
+                .unwrap()
+                .len(),
+        )
+    };
+    fixture.block(1, &ones(fixture.day(40), 0..1440), json!({}))?;
+    fixture.import(&["--force"], 0, &[])?;
+    eventually("the day is downsampled", Duration::from_secs(60), async || {
+        Ok((stored().await? < 1440).then_some(()))
+    })
+    .await?;
+
+    let hourly = fixture.block(
+        1,
+        &[hourly_aggregates(fixture.day(900))],
+        json!({"downsample": {"resolution": HOUR_MS}}),
+    )?;
+    fixture.import(&["--end=-100d"], 1, &["keeps downsampled data for 2y"])?;
+    fixture.run(&["tenant", "set", "retention=forever"], 0, &[])?;
+    fixture.import(&[], 0, &["imported 2880 "])?;
+    fixture.cluster.flush_and_compact().await?;
+    ensure!(stored().await? == 1440);
+
+    std::fs::remove_dir_all(hourly)?;
+    fixture.block(1, &ones(fixture.day(900) + 7, 100..200), json!({}))?;
+    fixture.import(&[], 0, &["imported 1440 ", "skipped 100 samples"])?;
+    fixture.cluster.finish().await
+}
+
+#[tokio::test]
 async fn a_damaged_block_and_a_missing_day_are_named() -> Result<()> {
     let fixture = Fixture::single().await?;
     let blocks = [2, 3, 4].map(|ago| fixture.block(3, &ones(fixture.day(ago), 0..100), json!({})).unwrap());
@@ -218,6 +288,25 @@ async fn a_live_sample_stays_although_a_replica_has_missed_it() -> Result<()> {
     ensure!(sums().await?.series()[0]["values"][0][1] == "0.5");
     fixture.import(&[], 0, &["imported 100 "])?;
     ensure!(sums().await?.series()[0]["values"][0][1] == "99.5");
+    fixture.cluster.finish().await
+}
+
+#[tokio::test]
+async fn replicas_that_are_imported_at_once_count_once() -> Result<()> {
+    let fixture = Fixture::start(ClusterOptions { nodes: 3, ..ClusterOptions::default() }).await?;
+    let blocks = [0, 7000]
+        .map(|offset| fixture.block(200, &ones(fixture.day(3) + offset, 0..1440), json!({})).unwrap());
+
+    let imports = [0, 1].map(|node| {
+        fixture.cluster.spawn_saturnctl(
+            node,
+            &["import", "prometheus-blocks", blocks[node].to_str().unwrap(), "--tenant", TENANT],
+        )
+    });
+    for import in imports {
+        import.await??;
+    }
+    fixture.check("sum(count_over_time(orders[5d]))", fixture.today, "288000").await?;
     fixture.cluster.finish().await
 }
 

@@ -3,25 +3,73 @@
 use anyhow::bail;
 use saturn_promql::parse_duration;
 use saturn_proto::import::DAY_MS;
-use saturn_proto::report::TenantReport;
+use saturn_proto::report::{TenantReport, TenantSettingReport};
 
 use super::args::JobArgs;
 use crate::api::ApiClient;
 use crate::terminal::output::print_stderr;
 use crate::time::{now_ms, rfc3339};
 
+const TIER_SETTINGS: [&str; 3] = ["retention_five_minutes", "retention_half_hours", "retention_quarter_days"];
+
 /// The start of a tenant's retention. Older samples would be downsampled or deleted soon after their import.
 #[derive(Clone, Default)]
-pub(super) struct RetentionCheck {
+pub(crate) struct RetentionCheck {
+    raw: Limit,
+    downsampled: Limit,
+    is_forced: bool,
+}
+
+#[derive(Clone, Default)]
+struct Limit {
     /// The earliest accepted timestamp; `None` accepts all samples.
     from_ms: Option<i64>,
-    is_forced: bool,
     advice: String,
 }
 
+/// The earliest timestamp that a setting keeps, unless it keeps all. Retention drops whole days.
+fn start_of(setting: &TenantSettingReport) -> Option<i64> {
+    let period_ms = parse_duration(&setting.value).unwrap_or(0);
+    (setting.value != "forever").then(|| (now_ms() - period_ms).div_euclid(DAY_MS) * DAY_MS)
+}
+
+impl Limit {
+    fn of_raw(tenant: &str, retention: &TenantSettingReport) -> Self {
+        // Restore the setting to its origin: a tenant-level retention would also shorten the downsampling
+        // tiers that the tenant inherits from the defaults.
+        let revert = match retention.origin.as_str() {
+            "tenant" => format!("set --tenant {tenant} retention={}", retention.value),
+            _ => format!("unset --tenant {tenant} retention"),
+        };
+        let advice = format!(
+            "the tenant's retention is {}: run `saturnctl tenant set --tenant {tenant} retention=forever` \
+             before the import and `saturnctl tenant {revert}` after it",
+            retention.value
+        );
+        Self { from_ms: start_of(retention), advice }
+    }
+
+    fn of_tiers(tenant: &str, retention: &TenantSettingReport, settings: &[TenantSettingReport]) -> Self {
+        let applies = |tier: &&TenantSettingReport| {
+            TIER_SETTINGS.contains(&tier.name.as_str())
+                && (retention.origin != "tenant" || tier.origin == "tenant")
+        };
+        let longest = settings
+            .iter()
+            .filter(applies)
+            .chain([retention])
+            .min_by_key(|setting| start_of(setting))
+            .unwrap_or(retention);
+        let advice = format!(
+            "the tenant keeps downsampled data for {}: raise retention_6h with `saturnctl tenant set --tenant {tenant}`",
+            longest.value
+        );
+        Self { from_ms: start_of(longest), advice }
+    }
+}
+
 impl RetentionCheck {
-    pub(super) async fn fetch(api: &ApiClient, args: &JobArgs) -> anyhow::Result<Self> {
-        let is_forced = args.force || args.verify_only;
+    pub(super) async fn fetch(api: &ApiClient, args: &JobArgs) -> Self {
         let lookup = async {
             let name = match args.tenant.name() {
                 Some(name) => name.to_owned(),
@@ -29,42 +77,54 @@ impl RetentionCheck {
             };
             let report: TenantReport =
                 api.admin_report(&format!("/api/v1/admin/tenants/{name}"), &[]).await?;
-            anyhow::Ok((name, report.settings.into_iter().find(|setting| setting.name == "retention")))
+            anyhow::Ok((name, report.settings))
         };
-        let (name, retention) = lookup.await.unwrap_or_else(|error| {
+        let (name, settings) = lookup.await.unwrap_or_else(|error| {
             print_stderr(&format!(
                 "cannot read the tenant's retention ({error:#}): make sure that it covers the imported time \
                  range\n"
             ));
             Default::default()
         });
-        let Some(retention) = retention.filter(|retention| retention.value != "forever") else {
-            return Ok(Self::default());
+        let Some(retention) = settings.iter().find(|setting| setting.name == "retention") else {
+            return Self::default();
         };
-        let retention_ms = parse_duration(&retention.value).map_err(|error| anyhow::anyhow!("{error}"))?;
-        // Restore the setting to its origin: a tenant-level retention would also shorten the downsampling
-        // tiers that the tenant inherits from the defaults.
-        let revert = match retention.origin.as_str() {
-            "tenant" => format!("set --tenant {name} retention={}", retention.value),
-            _ => format!("unset --tenant {name} retention"),
-        };
-        let advice = format!(
-            "the tenant's retention is {}: run `saturnctl tenant set --tenant {name} retention=forever` \
-             before the import and `saturnctl tenant {revert}` after it, or pass --force and lose the \
-             older samples",
-            retention.value
-        );
-        // Retention drops whole days.
-        Ok(Self { from_ms: Some((now_ms() - retention_ms).div_euclid(DAY_MS) * DAY_MS), is_forced, advice })
+
+        for own in settings.iter().filter(|setting| setting.name.starts_with("retention{")) {
+            if start_of(own) > start_of(retention) {
+                print_stderr(&format!(
+                    "warning: {}={} also applies to imported samples\n",
+                    own.name, own.value
+                ));
+            }
+        }
+
+        Self {
+            raw: Limit::of_raw(&name, retention),
+            downsampled: Limit::of_tiers(&name, retention, &settings),
+            is_forced: args.force || args.verify_only,
+        }
     }
 
     pub(super) fn has_expired(&self, time_ms: i64) -> bool {
-        self.from_ms.is_some_and(|from_ms| time_ms < from_ms)
+        Some(time_ms) < self.raw.from_ms
     }
 
     pub(super) fn check(&self, time_ms: i64) -> anyhow::Result<()> {
-        if self.has_expired(time_ms) && !self.is_forced {
-            bail!("the import goes back to {}, but {}", rfc3339(time_ms), self.advice);
+        self.check_limit(&self.raw, time_ms)
+    }
+
+    pub(super) fn check_downsampled(&self, time_ms: i64) -> anyhow::Result<()> {
+        self.check_limit(&self.downsampled, time_ms)
+    }
+
+    fn check_limit(&self, limit: &Limit, time_ms: i64) -> anyhow::Result<()> {
+        if Some(time_ms) < limit.from_ms && !self.is_forced {
+            bail!(
+                "the import goes back to {}, but {}, or pass --force and lose the older samples",
+                rfc3339(time_ms),
+                limit.advice
+            );
         }
         Ok(())
     }

@@ -141,7 +141,7 @@ impl ImportSummary {
             (
                 self.covered_samples,
                 "skipped",
-                "at times for which Saturn has those of another writer of their series",
+                "at times for which Saturn has downsampled data, or those of another writer of their series",
             ),
             (
                 self.awaited_samples,

@@ -7,9 +7,9 @@ use std::cmp::Reverse;
 use crate::{SeriesColumns, is_stale_nan};
 
 /// The interval of a series with too few samples to tell.
-const DEFAULT_INTERVAL_MS: i64 = 15_000;
-/// The longest downsampling period.
-const PERIOD_MS: i64 = 6 * 3_600_000;
+const DEFAULT_INTERVAL_MS: i64 = 60_000;
+/// The period of the finest downsampling tier that all imports write. Coarser tiers are completed from it.
+const PERIOD_MS: i64 = 30 * 60_000;
 
 /// What happens to a sample whose timestamp the kept version lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,11 +70,46 @@ impl SeriesColumns {
     pub fn merge_replicas(mut replicas: Vec<Self>) -> Self {
         replicas.sort_by_key(|replica| Reverse(replica.len()));
         let merged = replicas.into_iter().reduce(|mut merged, mut other| {
+            merged.remove_markers_within(&other.value_times());
+            other.remove_markers_within(&merged.value_times());
             other.remove_overlap(&merged, OverlapRule::Replica);
             merged.merge_raw(&other);
             merged
         });
         merged.unwrap_or_default()
+    }
+
+    /// Removes the stale markers between two consecutive scrapes of another replica, which still had the series.
+    fn remove_markers_within(&mut self, scrapes: &[i64]) {
+        let values = self.value_times();
+        if values.len() == self.len() {
+            return;
+        }
+
+        let interval_ms = median_interval(scrapes).unwrap_or(0);
+        let is_within = |time: i64| {
+            let (before, after) = scrapes.split_at(scrapes.partition_point(|scrape| *scrape <= time));
+            before
+                .last()
+                .zip(after.first())
+                .is_some_and(|(before, after)| 2 * (after - before) <= 3 * interval_ms)
+        };
+        self.retain(|time| values.binary_search(&time).is_ok() || !is_within(time));
+    }
+
+    /// Whether these samples have the timestamps of all that a downsampled version has kept of their time range, as they do if it
+    /// was made from them.
+    pub fn is_original_of(&self, downsampled: &Self) -> bool {
+        let Some((first, last)) = self.time_bounds() else { return false };
+        let kept = downsampled.timestamps.iter().chain(&downsampled.histograms.timestamps);
+        kept.filter(|time| (first..=last).contains(time)).all(|time| self.accounts_for(*time))
+    }
+
+    /// By how many these samples outnumber those that a downsampled version has omitted in their place.
+    pub fn surplus_over(&self, downsampled: &Self) -> usize {
+        let histograms = &downsampled.histograms;
+        surplus(&self.timestamps, &downsampled.timestamps, &downsampled.omitted.counts)
+            + surplus(&self.histograms.timestamps, &histograms.timestamps, &histograms.omitted.counts)
     }
 
     /// Adds all floats and histograms of another version. Neither may have omitted samples.
@@ -180,6 +215,12 @@ impl Coverage {
     }
 }
 
+fn surplus(own: &[i64], kept: &[i64], omitted: &[u32]) -> usize {
+    let before = |end: i64| own.partition_point(|time| *time < end);
+    let gaps = kept.windows(2).zip(omitted.iter().skip(1)).filter(|(_, count)| **count > 0);
+    gaps.map(|(gap, count)| (before(gap[1]) - before(gap[0] + 1)).saturating_sub(*count as usize)).sum()
+}
+
 fn median_interval(times: &[i64]) -> Option<i64> {
     let mut intervals: Vec<i64> = times.windows(2).map(|pair| pair[1] - pair[0]).collect();
     let middle = intervals.len().checked_sub(1)? / 2;
@@ -215,6 +256,26 @@ mod tests {
     }
 
     #[test]
+    fn a_stale_marker_stays_only_if_no_replica_continues() {
+        let mut failing = at((0..=10).chain(15..=100).map(|n| 15 * n));
+        for at in [10, failing.len() - 1] {
+            failing.values[at] = f64::from_bits(crate::STALE_NAN_BITS);
+        }
+
+        let merged = SeriesColumns::merge_replicas(vec![failing, at((5..100).map(|n| 15 * n + 7))]);
+        assert_eq!([merged.value_times().len(), merged.len()], [100, 101]);
+        assert_eq!(SeriesColumns::merge_replicas(vec![at([0]), at([40])]).len(), 1);
+    }
+
+    #[test]
+    fn a_hole_in_downsampled_data_is_found() {
+        let mut kept = at([0, 10, 20]);
+        kept.omitted.counts = vec![0, 9, 4];
+        assert_eq!(at(0..30).surplus_over(&kept), 5);
+        assert!(at(5..30).is_original_of(&kept) && !at([9, 11]).is_original_of(&kept));
+    }
+
+    #[test]
     fn irregular_samples_of_the_same_writer_are_all_added() {
         let own = at([0, 1, 100, 101, 200, 300, 400]);
         assert_eq!(added(own.clone(), &at([0, 100, 401]), OverlapRule::FillGaps), [1, 101, 200, 300, 400]);
@@ -226,5 +287,6 @@ mod tests {
         let rule = OverlapRule::Downsampled { uncertainty_ms: 60_000 };
         let own = at([100, 200, 290, 400, 30_000]);
         assert_eq!(added(own, &at([300]), rule), [100, 200, 30_000]);
+        assert_eq!(added(at([7000]), &at([300, 20_000]), rule), [7000]);
     }
 }

@@ -337,6 +337,7 @@ impl Cluster {
             settings: None,
             accepts_loss,
             includes_open_windows: false,
+            includes_imports: true,
             scrubs: false,
             owner: 1,
             shard_count: None,

@@ -197,11 +197,8 @@ impl HistoryWriter<'_> {
     }
 
     fn commit(self) -> Result<(), StorageError> {
-        let Self { store, tenant, day, raw, tiers, changes, index, .. } = self;
+        let Self { store, tenant, raw, tiers, changes, index, .. } = self;
         let mut paths = tiers.finish()?;
-        if !paths.is_empty() {
-            store.imported_tiers.lock().insert(day.window);
-        }
         for table in raw.into_values() {
             let (path, bytes) = table.finish()?.expect("a segment has a page");
             store.metrics.imported_bytes.inc_by(bytes);

@@ -29,7 +29,7 @@ use crate::transfer::selection::{
 /// Thanos's largest blocks have this many days, counted from the Unix epoch. The parts of an import take turns with them.
 const PERIOD_DAYS: i64 = 14;
 
-pub(in crate::transfer::import) struct Blocks<'a> {
+pub(crate) struct Blocks<'a> {
     args: &'a BlocksImportArgs,
     store: Store,
     catalog: Catalog,
@@ -38,7 +38,7 @@ pub(in crate::transfer::import) struct Blocks<'a> {
 }
 
 impl<'a> Blocks<'a> {
-    pub(in crate::transfer::import) fn open(args: &'a BlocksImportArgs) -> anyhow::Result<Self> {
+    pub(crate) fn open(args: &'a BlocksImportArgs) -> anyhow::Result<Self> {
         let selectors = args.what.matchers()?;
         let times = args.what.times(&ALL_TIME)?;
         let store = Store::open(&args.folder, args.job.retry_for)?;
@@ -201,6 +201,8 @@ impl Source for Blocks<'_> {
             let times = intersection(&block.times, &self.times);
             if block.resolution == SourceResolution::Raw {
                 retention.check(*times.start())?;
+            } else {
+                retention.check_downsampled(*times.start())?;
             }
             days.extend(days_of(&times));
         }

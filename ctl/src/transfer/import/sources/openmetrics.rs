@@ -29,7 +29,7 @@ const SERIES_BYTES: usize = 200;
 /// Timestamps are limited to this, which no tenant accepts.
 const TIME_MAX_MS: i64 = 1 << 60;
 
-pub(in crate::transfer::import) struct OpenMetricsFile<'a> {
+pub(crate) struct OpenMetricsFile<'a> {
     path: &'a Path,
     /// `None` for standard input and other pipes.
     metadata: Option<Metadata>,
@@ -37,10 +37,7 @@ pub(in crate::transfer::import) struct OpenMetricsFile<'a> {
 }
 
 impl<'a> OpenMetricsFile<'a> {
-    pub(in crate::transfer::import) fn open(
-        args: &'a FileImportArgs,
-        retention: RetentionCheck,
-    ) -> anyhow::Result<Self> {
+    pub(crate) fn open(args: &'a FileImportArgs, retention: RetentionCheck) -> anyhow::Result<Self> {
         if args.job.parts.is_some_and(|parts| parts > 1) {
             return Err(UsageError(
                 "a file cannot be split with --parts: import several files instead".into(),

@@ -27,7 +27,7 @@ use crate::transfer::import::retention::RetentionCheck;
 use crate::transfer::import::sink::{Origin, Sink};
 use crate::transfer::remote_read::{RemoteRead, labels_of};
 use crate::transfer::selection::{
-    MONTH, Times, date, day_of, days_of, describe_days, is_selected, within_day,
+    ALL_TIME, MONTH, Times, date, day_of, days_of, describe_days, is_selected, within_day,
 };
 
 /// Maximum number of metrics in one request.
@@ -44,12 +44,12 @@ const LATE_MAX_MS: i64 = 3 * 3_600_000;
 const REMEMBERED_SERIES_MAX: usize = 200_000;
 
 #[derive(Clone, Copy, PartialEq)]
-pub(in crate::transfer::import) enum Protocol {
+pub(crate) enum Protocol {
     RemoteRead,
     VictoriaMetrics,
 }
 
-pub(in crate::transfer::import) struct Server<'a> {
+pub(crate) struct Server<'a> {
     protocol: Protocol,
     args: &'a ServerImportArgs,
     client: ApiClient,
@@ -69,10 +69,7 @@ struct Names {
 type SeriesIter<'a> = Box<dyn Iterator<Item = Result<TimeSeries, HttpError>> + 'a>;
 
 impl<'a> Server<'a> {
-    pub(in crate::transfer::import) fn new(
-        protocol: Protocol,
-        args: &'a ServerImportArgs,
-    ) -> anyhow::Result<Self> {
+    pub(crate) fn new(protocol: Protocol, args: &'a ServerImportArgs) -> anyhow::Result<Self> {
         let client = ApiClient::foreign(&args.url, &args.source_header)?;
         Ok(Self {
             protocol,
@@ -170,6 +167,10 @@ impl Source for Server<'_> {
     fn plan(&self, retention: &RetentionCheck) -> anyhow::Result<Plan> {
         retention.check(*self.times.start())?;
         self.check_access()?;
+        if self.args.what.times(&ALL_TIME)?.start() < self.times.start() {
+            let first = date(day_of(*self.times.start()));
+            print_stderr(&format!("reading from {first} on; pass --start or --last for older samples\n"));
+        }
 
         let days = days_of(&self.times)
             .filter(|day| (0..=day_of(self.started_ms) + 366).contains(day) && self.args.job.owns(*day));
@@ -310,6 +311,13 @@ impl DayReader<'_, '_> {
         for (at, matchers) in server.selectors.iter().enumerate() {
             let Some(matchers) = restrict(matchers, metrics)? else { continue };
             let (stream, downsampled) = server.request(&matchers, times)?;
+            if !downsampled.is_subset(&self.sink.state.downsampled) {
+                print_stderr(&format!(
+                    "warning: the source has only a few samples of {}, so counts and sums over time will be too low; \
+                     to keep downsampled data, use `saturnctl archive restore`\n",
+                    describe_days(&downsampled)
+                ));
+            }
             self.sink.add_downsampled(&downsampled);
 
             for series in stream {

@@ -24,7 +24,7 @@ const NAMED_MAX: usize = 20;
 
 /// The content of a block's `meta.json`.
 #[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[serde(rename = "Block", rename_all = "camelCase")]
 struct Meta {
     min_time: i64,
     max_time: i64,
@@ -167,6 +167,11 @@ impl Catalog {
                     "adding the external label {name}: {}\n",
                     list(&Vec::from_iter(values))
                 ));
+                if name.ends_with("replica") && !args.keep_replicas {
+                    print_stderr(&format!(
+                        "warning: pass --replica-label={name} if you also import other replicas, or they count twice\n"
+                    ));
+                }
             }
         }
 

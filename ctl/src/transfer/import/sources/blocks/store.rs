@@ -6,12 +6,10 @@ use std::io::{self, Read as _};
 use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-use object_store::{ObjectStore, ObjectStoreExt as _};
-use saturn_archive::{Bucket, Cipher};
+use saturn_archive::ForeignBucket;
 use saturn_formats::prometheus::blocks::BlockFile;
 
 use crate::transfer::http::{Backoff, Failure, HttpError, block_on};
@@ -28,7 +26,7 @@ pub(super) type Entries = BTreeMap<String, Option<u64>>;
 /// end with a slash.
 pub(super) enum Store {
     Directory(PathBuf),
-    Bucket { client: Arc<dyn ObjectStore>, retry_for: Duration },
+    Bucket { client: ForeignBucket, retry_for: Duration },
 }
 
 impl Store {
@@ -40,10 +38,9 @@ impl Store {
             return Ok(Self::Directory(path.into()));
         }
 
-        let bucket = Bucket::open(url, Cipher::default())
+        let client = ForeignBucket::open(url)
             .map_err(|error| anyhow!(error.to_string().replace("archive URL", "bucket URL")))?;
-        let client = bucket.into_store();
-        block_on(client.list_with_delimiter(None)).with_context(|| format!("cannot list {url}"))?;
+        block_on(client.list("")).with_context(|| format!("cannot list {url}"))?;
         Ok(Self::Bucket { client, retry_for })
     }
 
@@ -67,16 +64,7 @@ impl Store {
                 }
                 Ok(entries)
             }
-            Self::Bucket { client, retry_for } => {
-                let listed =
-                    request(*retry_for, async || client.list_with_delimiter(Some(&dir.into())).await)?;
-                let dirs = listed.common_prefixes.into_iter().map(|path| (path, None));
-                let files = listed.objects.into_iter().map(|object| (object.location, Some(object.size)));
-                Ok(files
-                    .chain(dirs)
-                    .filter_map(|(path, size)| Some((path.filename()?.to_owned(), size)))
-                    .collect())
-            }
+            Self::Bucket { client, retry_for } => request(*retry_for, async || client.list(dir).await),
         }
     }
 
@@ -92,9 +80,9 @@ impl Store {
                 BlockFile::new(size, BUFFER_BYTES_MIN, Box::new(fetch))
             }
             Self::Bucket { client, retry_for } => {
-                let path = path.into();
+                let path = path.to_owned();
                 let fetch = move |range: Range<u64>| {
-                    request(*retry_for, async || client.get_range(&path, range.clone()).await).map(Vec::from)
+                    request(*retry_for, async || client.read(&path, range.clone()).await)
                 };
                 BlockFile::new(
                     size,
@@ -112,19 +100,19 @@ impl Store {
     }
 }
 
-fn request<T>(retry_for: Duration, send: impl AsyncFn() -> object_store::Result<T>) -> io::Result<T> {
+fn request<T>(retry_for: Duration, send: impl AsyncFn() -> io::Result<T>) -> io::Result<T> {
     let mut backoff = Backoff::new(retry_for);
     loop {
         match block_on(send()) {
             Ok(response) => return Ok(response),
-            Err(error @ object_store::Error::Generic { .. }) => {
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => {
                 let waited = backoff.wait(HttpError::new(Failure::Unreachable, error.to_string()));
                 waited.map_err(|error| io::Error::new(io::ErrorKind::TimedOut, error))?;
             }
-            Err(object_store::Error::NotFound { .. }) => {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return Err(io::Error::other("it has been deleted, perhaps by a compactor"));
             }
-            Err(error) => return Err(io::Error::other(error)),
+            Err(error) => return Err(error),
         }
     }
 }

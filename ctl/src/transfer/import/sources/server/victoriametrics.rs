@@ -7,7 +7,7 @@ use reqwest::Method;
 use saturn_formats::decoders::Warnings;
 use saturn_formats::decoders::json_lines::parse_line;
 use saturn_formats::prometheus::remote_read::TimeSeries;
-use saturn_model::Matcher;
+use saturn_model::{Matcher, STALE_NAN_BITS};
 use serde_json::json;
 
 use crate::api::ApiClient;
@@ -63,8 +63,13 @@ fn next_series(body: &mut Body) -> io::Result<Option<TimeSeries>> {
         for warning in warnings.messages() {
             WARNED.call_once(|| print_stderr(&format!("warning: {}\n", warning.escape_debug())));
         }
-        if series.is_some() {
-            return Ok(series);
+
+        if let Some(mut series) = series {
+            // Older versions export a stale marker as NaN, and store no other NaN.
+            for sample in series.samples.iter_mut().filter(|sample| sample.value.is_nan()) {
+                sample.value = f64::from_bits(STALE_NAN_BITS);
+            }
+            return Ok(Some(series));
         }
     }
 }
