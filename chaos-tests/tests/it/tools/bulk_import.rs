@@ -203,7 +203,7 @@ async fn raw_samples_replace_only_their_own_downsampled_data() -> Result<()> {
         &[hourly_aggregates(fixture.day(900))],
         json!({"downsample": {"resolution": HOUR_MS}}),
     )?;
-    fixture.import(&["--end=-100d"], 1, &["keeps downsampled data for 2y"])?;
+    fixture.import(&["--end=-100d"], 1, &["keeps downsampled data for 730d"])?;
     fixture.run(&["tenant", "set", "retention=forever"], 0, &[])?;
     fixture.import(&[], 0, &["imported 2880 "])?;
     fixture.cluster.flush_and_compact().await?;
