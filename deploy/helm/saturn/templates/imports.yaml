@@ -10,7 +10,7 @@ backoffLimitPerIndex: 6
 podFailurePolicy:
   rules:
     - {action: Ignore, onPodConditions: [{type: DisruptionTarget, status: "True"}]}
-    - {action: FailIndex, onExitCodes: {containerName: import, operator: In, values: [2]}}
+    - {action: FailIndex, onPodConditions: [], onExitCodes: {containerName: import, operator: In, values: [2]}}
 template:
   metadata:
     labels:
