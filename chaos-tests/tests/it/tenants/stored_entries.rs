@@ -13,8 +13,10 @@ use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{
     Cluster, ClusterOptions, Endpoint, HttpResponse, LogTolerance, eventually, free_ports, now_ms,
 };
+use saturn_model::{Labels, SeriesColumns};
+use saturn_proto::import::{BATCH_TYPE, DAY_MS, PROGRESS_PATH, SAMPLES_PATH};
 use saturn_proto::operator::{LOOPBACK_SECRET, authorization};
-use saturn_storage::GroupLog;
+use saturn_storage::{ColumnCodec, GroupLog, HistoryRecord, SourceResolution};
 use serde_json::json;
 
 use super::stored_state::store;
@@ -74,7 +76,22 @@ async fn send(endpoint: &Endpoint, request: &str, version: u64) -> Result<HttpRe
     }
 }
 
+/// Imports downsampled data, and saves a checkpoint.
+async fn import(endpoint: &Endpoint) -> Result<()> {
+    let day = (now_ms() / DAY_MS - 3) * DAY_MS;
+    let series = SeriesColumns::floats(Labels::from_pairs([("__name__", "old")])?, vec![day + 1], vec![1.0]);
+    let record = HistoryRecord::encode(&mut ColumnCodec::default(), &series, SourceResolution::OneHour, "");
+    let request = endpoint.request("POST", &format!("{SAMPLES_PATH}?day={day}"))?;
+    endpoint.send(request.header("content-type", BATCH_TYPE).body(record)).await?.check(200, "")?;
+
+    let progress = json!({"status": {"name": "old"}, "checkpoints": {"1": "{}"}});
+    endpoint.post_json(PROGRESS_PATH, &progress).await?.check(200, "")?;
+    Ok(())
+}
+
 async fn fill(endpoint: &Endpoint) -> Result<()> {
+    import(endpoint).await?;
+
     let requests = REQUESTS.map(|(request, ..)| (request, 1));
     for (request, version) in requests.into_iter().chain([("rules", 2), ("deltas", 1), ("deltas", 2)]) {
         let response = send(endpoint, request, version).await?;
