@@ -37,7 +37,7 @@ pub struct BatchParameters {
     pub dry_run: bool,
 }
 
-/// What became of some samples. Each sample counts once.
+/// Sample counts by outcome. Each sample counts once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SampleCounts {

@@ -15,7 +15,7 @@ use super::rounding::{self, Neighbors};
 use crate::dedup::DedupInterval;
 use crate::error::IngestError;
 
-/// What the replicas have of one series.
+/// The stored samples of one series, from all replicas.
 #[derive(Default)]
 struct Stored {
     samples: SeriesColumns,

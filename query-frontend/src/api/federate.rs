@@ -31,7 +31,8 @@ pub(crate) async fn federate(
     let now = api.clock.now_ms();
     let mut newest: BTreeMap<Labels, (i64, f64)> = BTreeMap::new();
     for matchers in params.selectors()? {
-        let (start, end) = (TimestampMs(now - tenant.limits.lookback_ms() + 1), TimestampMs(now));
+        let start = TimestampMs(now - tenant.limits.lookback_ms() + 1);
+        let end = TimestampMs(now);
         let selection = Selection { tenant: tenant.id.clone(), matchers, start, end, windows: None };
         let response = coordinator
             .select(&selection, tenant.limits.query_series_max, &budget, Freshness::default())

@@ -19,7 +19,7 @@ use crate::segments::{expiry, label_lists, live, tier_compaction};
 /// How long a round waits for a requested flush before it checks again.
 const FLUSH_YIELD: Duration = Duration::from_millis(100);
 
-/// What a round does with past days that are still being filled.
+/// The policy of a round for past days that are still being filled.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Backfills {
     Wait,

@@ -240,7 +240,7 @@ impl Store {
         self.metrics.head_samples.get() > self.metrics.series.get() * LIVE_SAMPLES_PER_SERIES_MAX
     }
 
-    /// What limits the new series of a tenant with these limits. WAL replay ignores this.
+    /// The quota for the new series of a tenant with these limits. WAL replay ignores this.
     pub(crate) fn series_room(&self, limits: SeriesLimits, now_ms: i64) -> SeriesRoom {
         SeriesRoom {
             node_series: self.series(),

@@ -57,7 +57,7 @@ pub(crate) struct UnstoredSeries {
     pub(crate) rejected: Vec<(u32, SeriesLimit)>,
 }
 
-/// What limits the new series of an append.
+/// The quota for the new series of an append.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SeriesRoom {
     /// The number of series in this node's memory, and its maximum.

@@ -46,7 +46,7 @@ pub(super) struct Checkpoint {
     pub(super) days: BTreeMap<i64, DayCounts>,
     /// The days of which the source has only downsampled data.
     pub(super) downsampled: BTreeSet<i64>,
-    /// What could not be read from the source.
+    /// The errors from reading the source.
     pub(super) problems: Vec<String>,
     /// The batches with rejected samples, and the first reason.
     pub(super) rejections: u64,

@@ -25,7 +25,7 @@ const SHARED_MEMORY_BYTES: usize = 1 << 20;
 /// The number of series that a spot check compares.
 const PROBED_SERIES: usize = 50;
 
-/// What a sink does with samples.
+/// Whether a sink imports or compares samples.
 #[derive(Clone, Copy)]
 pub(super) enum Mode<'a> {
     /// Imports them as the task with an index, or with `--verify-only` compares them.

@@ -12,7 +12,7 @@ use super::sink::Sink;
 #[derive(Default)]
 pub(super) struct Plan {
     pub(super) tasks: Vec<Task>,
-    /// What cannot be read at all.
+    /// The errors for unreadable parts of the source.
     pub(super) problems: Vec<String>,
 }
 

@@ -35,7 +35,7 @@ pub(super) struct ImportSummary {
     rejected_samples: u64,
     /// Requests in which the node permanently rejected some samples.
     refused_requests: u64,
-    /// What could not be read from the source.
+    /// The errors from reading the source.
     problems: Vec<String>,
     missing: Vec<MissingDay>,
     #[serde(skip)]

@@ -40,9 +40,10 @@ pub fn take_columns(series: &mut TimeSeries) -> (SeriesColumns, Vec<InvalidHisto
 
 /// Encodes a series. Floats and native histograms go into separate chunks that do not overlap in time.
 pub fn chunks_of(series: &SeriesColumns) -> Vec<Chunk> {
-    let (mut float_times, mut floats) = (series.timestamps.as_slice(), series.values.as_slice());
-    let columns = &series.histograms;
-    let (mut times, mut histograms) = (columns.timestamps.as_slice(), columns.values.as_slice());
+    let mut float_times = series.timestamps.as_slice();
+    let mut floats = series.values.as_slice();
+    let mut times = series.histograms.timestamps.as_slice();
+    let mut histograms = series.histograms.values.as_slice();
     let before = |times: &[i64], other: &[i64]| match other.first() {
         Some(first) => times.partition_point(|time| time < first),
         None => times.len(),

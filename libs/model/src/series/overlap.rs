@@ -11,7 +11,7 @@ const DEFAULT_INTERVAL_MS: i64 = 60_000;
 /// The period of the finest downsampling tier that all imports write. Coarser tiers are completed from it.
 const PERIOD_MS: i64 = 30 * 60_000;
 
-/// What happens to a sample whose timestamp the kept version lacks.
+/// The rule for a sample whose timestamp the kept version lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OverlapRule {
     /// It is added.

@@ -15,7 +15,7 @@ const GROUPINGS: [&str; 2] = ["by", "without"];
 const MATCHING: [&str; 7] =
     ["on", "ignoring", "group_left", "group_right", "fill", "fill_left", "fill_right"];
 
-/// What a conversion depends on besides the query.
+/// The inputs of a conversion besides the query.
 #[derive(Clone, Copy)]
 pub(super) struct Context<'a> {
     pub(super) kind: QueryKind,
