@@ -38,6 +38,7 @@ use crate::peers::rpc_auth::ClusterToken;
 use crate::peers::tls::NodeTls;
 use crate::peers::{clients, listener, placements, spans, wire};
 use crate::runtime::failpoints;
+use crate::runtime::tasks;
 use crate::services::registry::Services;
 use crate::shards::history;
 use crate::shards::transfer::source;
@@ -396,7 +397,7 @@ impl Peer for PeerService {
         let replica = self.replica(&message.cluster)?;
         let catch_up = Arc::clone(self.peer_health.catch_up());
         let reply =
-            tokio::task::spawn_blocking(move || source::checksums_reply(&replica, &catch_up, &message)).await;
+            tasks::spawn_low_priority(move || source::checksums_reply(&replica, &catch_up, &message)).await;
         Ok(Response::new(reply.map_err(|error| Status::internal(error.to_string()))?.map_err(invalid)?))
     }
 

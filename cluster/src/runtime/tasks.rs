@@ -9,6 +9,7 @@ use std::sync::LazyLock;
 
 use futures::FutureExt as _;
 use saturn_model::work::CancelOnDrop;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinHandle};
 
@@ -43,26 +44,37 @@ pub async fn read_blocking<T: Send + 'static>(
     tokio::task::spawn_blocking(move || token.run(read)).await
 }
 
-/// Runs bulk work on a thread that yields the CPU to requests. Dropping the future cancels its reads.
-///
-/// # Errors
-///
-/// If the thread cannot start, or panics.
-pub async fn run_low_priority<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> std::io::Result<T> {
+/// Starts bulk work on a thread that yields the CPU to requests.
+pub fn spawn_low_priority<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
     /// That of compactions. With less CPU time, the thread would hold its locks for too long.
     const NICENESS: i32 = 10;
 
+    let runtime = Handle::current();
+    let lowered = move || {
+        let _ = rustix::process::setpriority_process(None, NICENESS);
+        let _entered = runtime.enter();
+        work()
+    };
+
+    // A thread cannot raise its priority again, so the one from the pool only waits.
+    tokio::task::spawn_blocking(move || {
+        let thread = std::thread::Builder::new().name("saturn-bulk".into()).spawn(lowered);
+        let outcome = thread.expect("the system provides a thread").join();
+        outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
+}
+
+/// Like [`read_blocking`], on a thread of [`spawn_low_priority`].
+///
+/// # Errors
+///
+/// If it panics, or the runtime shuts down.
+pub async fn run_low_priority<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, JoinError> {
     let cancel = CancelOnDrop::default();
     let token = cancel.token();
-    let (sender, receiver) = tokio::sync::oneshot::channel();
-    // A thread cannot raise its priority again, so it cannot come from a pool.
-    std::thread::Builder::new().name("saturn-bulk".into()).spawn(move || {
-        let _ = rustix::process::setpriority_process(None, NICENESS);
-        let _ = sender.send(token.run(work));
-    })?;
-    receiver.await.map_err(|_| std::io::Error::other("the thread panicked"))
+    spawn_low_priority(move || token.run(work)).await
 }
 
 /// Waits for a task whose result may have been taken already.
@@ -123,6 +135,15 @@ mod tests {
         let text = String::from_utf8_lossy(&output.stderr) + String::from_utf8_lossy(&output.stdout);
         assert_eq!(output.status.signal(), Some(SIGABRT), "{text}");
         assert!(text.contains("task=\"sweeper\""), "{text}");
+    }
+
+    #[tokio::test]
+    async fn bulk_work_leaves_the_priority_of_the_pool_unchanged() {
+        let niceness = || rustix::process::getpriority_process(None).expect("it is this thread");
+        let own = niceness();
+
+        assert!(spawn_low_priority(niceness).await.expect("it ends") >= 10);
+        assert_eq!(read_blocking(niceness).await.expect("it ends"), own);
     }
 
     #[tokio::test]

@@ -38,6 +38,7 @@ use tonic::{Code, Status};
 use crate::peers::clients::NodePeers;
 use crate::peers::wire;
 use crate::runtime::failpoints;
+use crate::runtime::tasks;
 use rate_limit::{MovesRate, TransferLimiter};
 
 pub(crate) use checksums::{Checksums, RemoteChecksums, unconfirmed_ranges, unconfirmed_windows};
@@ -316,7 +317,7 @@ impl Transfers {
         let (work, inbox) = mpsc::channel(FRAMES_WAITING_MAX);
         let engine = self.peers.replica.engine.clone();
         let deleted_through = self.deleted_through((shard, epoch))?;
-        let import = tokio::task::spawn_blocking(move || import(&engine, (shard, deleted_through), inbox));
+        let import = tasks::spawn_low_priority(move || import(&engine, (shard, deleted_through), inbox));
         let transfers = self;
         let mut pull = Pull { transfers, shard, epoch, source, progress, work, cursor: None, scope };
         let received = tokio::select! {
@@ -509,7 +510,7 @@ impl Pull<'_> {
 async fn decode<T: Send + 'static>(
     decode: impl FnOnce() -> Result<T, StorageError> + Send + 'static,
 ) -> Result<T, StreamError> {
-    let decoded = tokio::task::spawn_blocking(decode).await;
+    let decoded = tasks::spawn_low_priority(decode).await;
     let decoded = decoded.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()));
     decoded.map_err(|error| StreamError::Retryable(error.to_string()))
 }

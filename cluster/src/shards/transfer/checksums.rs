@@ -12,6 +12,7 @@ use tonic::Code;
 
 use super::{DigestScope, TransferError, Transfers, shard_message, source};
 use crate::peers::wire;
+use crate::runtime::tasks;
 
 /// Minutes that differ are read together unless more than this many milliseconds lie between them.
 const GAP_MAX_MS: i64 = 600_000;
@@ -78,7 +79,7 @@ impl Transfers {
         scope: &DigestScope,
     ) -> Result<Checksums, TransferError> {
         let (replica, scope) = (self.peers.replica.clone(), scope.clone());
-        let checksums = tokio::task::spawn_blocking(move || source::checksums(&replica, shard, &scope)).await;
+        let checksums = tasks::spawn_low_priority(move || source::checksums(&replica, shard, &scope)).await;
         Ok(checksums.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))?)
     }
 }

@@ -18,6 +18,7 @@ use super::{
 };
 use crate::peers::wire;
 use crate::runtime::failpoints;
+use crate::runtime::tasks;
 
 /// Selects the compacted days that are copied.
 #[derive(Clone, Debug)]
@@ -60,7 +61,7 @@ impl Transfers {
             let (frames, mut inbox) = mpsc::channel(FRAMES_WAITING_MAX);
             let engine = self.peers.replica.engine.clone();
             let (samples, reported) = (self.received_samples.clone(), progress.clone());
-            let import = tokio::task::spawn_blocking(move || {
+            let import = tasks::spawn_low_priority(move || {
                 let mut stored = Vec::new();
                 let imported = engine.importer(shard.0, deleted_through).and_then(|mut importer| {
                     importer.ingest_days(

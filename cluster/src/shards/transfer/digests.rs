@@ -9,6 +9,7 @@ use saturn_storage::{DayDigest, Engine};
 
 use super::{StreamError, TransferError, Transfers, shard_message, source};
 use crate::peers::wire;
+use crate::runtime::tasks;
 
 const DAY_MS: i64 = 12 * WINDOW_MS;
 
@@ -204,8 +205,7 @@ impl Transfers {
         windows: &DigestScope,
     ) -> Result<DayDigests, TransferError> {
         let (replica, windows) = (self.peers.replica.clone(), windows.clone());
-        let digests =
-            tokio::task::spawn_blocking(move || source::day_digests(&replica, shard, &windows)).await;
+        let digests = tasks::spawn_low_priority(move || source::day_digests(&replica, shard, &windows)).await;
         Ok(digests.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))?)
     }
 
@@ -253,7 +253,7 @@ impl Transfers {
         windows: &DigestScope,
     ) -> Result<WindowDigests, TransferError> {
         let (replica, windows) = (self.peers.replica.clone(), windows.clone());
-        let digests = tokio::task::spawn_blocking(move || source::digests(&replica, shard, &windows)).await;
+        let digests = tasks::spawn_low_priority(move || source::digests(&replica, shard, &windows)).await;
         Ok(digests.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))?)
     }
 }

@@ -27,6 +27,7 @@ use crate::membership::catch_up::CatchUpState;
 use crate::peers::replica::Replica;
 use crate::peers::wire;
 use crate::runtime::failpoints;
+use crate::runtime::tasks;
 
 /// Number of shards that a node sends or computes digests of at the same time.
 const STREAMS_MAX: usize = 8;
@@ -212,7 +213,7 @@ impl TransferSource {
     pub(crate) fn start(&self, replica: Replica, request: StreamRequest) -> Result<FrameStream, Status> {
         let permit = self.permit()?;
         let (frames, receiver) = mpsc::channel(FRAMES_WAITING_MAX);
-        tokio::task::spawn_blocking(move || run(&replica, &request, &frames, permit));
+        tasks::spawn_low_priority(move || run(&replica, &request, &frames, permit));
         Ok(ReceiverStream::new(receiver))
     }
 
@@ -433,7 +434,7 @@ async fn digest_reply(
             is_lacking(&replica, shard, epoch)?,
         ))
     };
-    let computed = tokio::task::spawn_blocking(compute).await;
+    let computed = tasks::spawn_low_priority(compute).await;
     match computed.unwrap_or_else(|e| Err(ShardRejection::Failed(format!("the digest task failed: {e}")))) {
         Ok((digests, days, lacking)) => {
             let message = |(start, hash): (TimestampMs, [u8; 32])| peer::WindowDigest {
