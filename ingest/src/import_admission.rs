@@ -1,5 +1,9 @@
 //! Admission control and metrics for bulk imports, which yield to live traffic.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Instant;
+
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -8,9 +12,11 @@ use saturn_api::{FairQueue, Permit, QueueLimits, Requester};
 use saturn_cluster::imports::protocol::SampleCounts;
 use saturn_cluster::tasks;
 use saturn_model::TenantId;
+use tokio::runtime::Handle;
 
 use crate::admission::WriteAdmission;
 use crate::error::IngestError;
+use crate::import_pace::{Begun, ImportPace};
 
 /// Maximum number of waiting requests per core.
 const QUEUE_MAX: usize = 8;
@@ -22,6 +28,33 @@ pub(crate) struct ImportAdmission {
     queue: FairQueue,
     batches: ByOutcome,
     samples: ByOutcome,
+    pub(crate) pace: ImportPace,
+    paused_seconds: Counter<f64, AtomicU64>,
+}
+
+/// The turn of a running request. Once it is dropped, the next one waits for the pause that live writes need.
+pub(crate) struct ImportTurn {
+    admission: Arc<ImportAdmission>,
+    permit: Option<Permit>,
+    begun: Begun,
+    started: Instant,
+    runtime: Handle,
+}
+
+impl Drop for ImportTurn {
+    fn drop(&mut self) {
+        let pause = self.admission.pace.end(self.begun, self.started.elapsed());
+        if pause.is_zero() {
+            return;
+        }
+
+        self.admission.paused_seconds.inc_by(pause.as_secs_f64());
+        let permit = self.permit.take();
+        self.runtime.spawn(async move {
+            tokio::time::sleep(pause).await;
+            drop(permit);
+        });
+    }
 }
 
 impl ImportAdmission {
@@ -36,12 +69,16 @@ impl ImportAdmission {
             queue: FairQueue::new(limits, running.clone()),
             batches: Family::default(),
             samples: Family::default(),
+            pace: ImportPace::default(),
+            paused_seconds: Counter::default(),
         };
 
         let registry = registry.sub_registry_with_prefix("saturn_import");
         registry.register("requests_running", "Bulk import requests currently being processed", running);
         registry.register("batches", "Batches of bulk imports, by outcome", own.batches.clone());
         registry.register("samples", "Samples of bulk imports, by outcome", own.samples.clone());
+        let help = "Time that bulk imports have paused because they slowed live writes";
+        registry.register("paused_seconds", help, own.paused_seconds.clone());
 
         own.count_samples(SampleCounts::default());
         for outcome in ["accepted", "delayed", "invalid"] {
@@ -52,17 +89,24 @@ impl ImportAdmission {
 
     /// Waits for the tenant's turn. Fails while live writes have to wait.
     pub(crate) async fn acquire(
-        &self,
+        self: &Arc<Self>,
         tenant: &TenantId,
         live: &WriteAdmission,
-    ) -> Result<Permit, IngestError> {
+    ) -> Result<ImportTurn, IngestError> {
         let requester = Requester { tenant: tenant.clone(), is_critical: false, running_max: usize::MAX };
         let permit =
             self.queue.acquire(requester).await.map_err(|_| delayed("too many imports are waiting"))?;
         if live.is_busy() {
             return Err(delayed("the node is busy with live samples"));
         }
-        Ok(permit)
+
+        Ok(ImportTurn {
+            admission: Arc::clone(self),
+            permit: Some(permit),
+            begun: self.pace.begin(),
+            started: Instant::now(),
+            runtime: Handle::current(),
+        })
     }
 
     pub(crate) fn count_batch(&self, error: Option<&IngestError>) {

@@ -26,6 +26,7 @@ mod error;
 mod ha_tracker;
 mod import;
 mod import_admission;
+mod import_pace;
 mod leader_state;
 mod metrics;
 mod pipeline;

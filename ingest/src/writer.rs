@@ -1,6 +1,7 @@
 //! Writes the samples of one tenant, and charges them to its rate limits.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use axum::http::StatusCode;
 use saturn_api::{ApiError, Charge, LimitExceeded, Resource};
@@ -233,8 +234,12 @@ impl TenantWriter {
         if !batches.is_shared() {
             router.divert(&mut batches, &*labels).await?;
         }
+
+        let started = Instant::now();
         let (written, rejected) =
             batches.write(&self.serving.coordinator, labels).await.map_err(IngestError::unavailable)?;
+        self.ingest.imports.pace.observe_write(started.elapsed());
+
         self.ingest.limits.count_rejected_series(&self.tenant.id, &rejected);
         Ok(written)
     }
