@@ -7,6 +7,7 @@
 //! With the start of the interval, queries would see values that the other replica is still going to replace.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use saturn_model::{Limits, SeriesColumns, TimestampMs, is_stale_nan};
 
@@ -38,42 +39,51 @@ impl DedupInterval {
         TimestampMs(self.round_down(time.0 - 1).saturating_add(intervals * self.ms))
     }
 
-    /// Keeps one imported sample in each interval that has no other stored one, and returns the number of removed samples.
-    /// Their timestamps stay, so that they remain in their day.
-    pub(crate) fn thin_history(self, new: &mut SeriesColumns, stored: &SeriesColumns) -> usize {
+    /// Keeps one imported sample in each interval, moves it like a live one, and returns the number of removed samples.
+    ///
+    /// In an interval with a stored value, the sample takes that timestamp, and so counts as present. No sample moves past
+    /// `last_ms`, because a batch stays within its day.
+    pub(crate) fn align_history(
+        self,
+        new: &mut SeriesColumns,
+        stored: &SeriesColumns,
+        last_ms: i64,
+    ) -> usize {
         if self == Self::OFF {
             return 0;
         }
 
         let interval_of = |time: i64| self.stored_time(TimestampMs(time), false).0;
-        let floats = new.timestamps.iter().copied().zip(new.values.iter().copied());
-        let counts = new
-            .histograms
-            .values
-            .iter()
-            .map(|histogram| if histogram.is_stale() { histogram.sum } else { histogram.count });
-        let mut kept: BTreeMap<i64, (i64, f64)> = BTreeMap::new();
+        let taken =
+            BTreeMap::from_iter(stored.value_times().into_iter().map(|time| (interval_of(time), time)));
+        let mut largest: BTreeMap<i64, (i64, f64)> = BTreeMap::new();
         let mut markers = Vec::new();
-        for (time, value) in floats.chain(new.histograms.timestamps.iter().copied().zip(counts)) {
+        for (time, value) in comparable_values(new) {
             if is_stale_nan(value) {
                 markers.push(time);
-            } else if kept.get(&interval_of(time)).is_none_or(|(_, largest)| value.total_cmp(largest).is_ge())
+            } else if largest.get(&interval_of(time)).is_none_or(|(_, other)| value.total_cmp(other).is_ge())
             {
-                kept.insert(interval_of(time), (time, value));
+                largest.insert(interval_of(time), (time, value));
             }
         }
-        kept.extend(stored.value_times().into_iter().map(|time| (interval_of(time), (time, 0.0))));
 
-        // A series has not ended while the other replica still has it.
-        markers.retain(|time| !kept.contains_key(&(interval_of(*time) + self.ms)));
-        markers.sort_unstable();
+        let mut sources: BTreeMap<i64, i64> = BTreeMap::new();
+        for (&end, &(time, _)) in &largest {
+            let free = if end <= last_ms { end } else { time };
+            sources.insert(taken.get(&end).copied().unwrap_or(free), time);
+        }
+        for time in markers {
+            // A series has not ended while the other replica still has it.
+            let end = self.stored_time(TimestampMs(time), true).0;
+            if !largest.contains_key(&end) && !taken.contains_key(&end) {
+                sources.entry(end.min(last_ms)).or_insert(time);
+            }
+        }
+        sources.retain(|time, _| *time <= last_ms);
 
-        let all = new.len();
-        new.retain(|time| {
-            kept.get(&interval_of(time)).is_some_and(|(kept, _)| *kept == time)
-                || markers.binary_search(&time).is_ok()
-        });
-        all - new.len()
+        let removed = new.len() - sources.len();
+        *new = with_timestamps(new, &sources);
+        removed
     }
 
     /// The last end of an interval at or before this time.
@@ -82,19 +92,61 @@ impl DedupInterval {
     }
 }
 
+/// The timestamp of each sample, with the value that decides a conflict.
+fn comparable_values(series: &SeriesColumns) -> impl Iterator<Item = (i64, f64)> {
+    let floats = series.timestamps.iter().copied().zip(series.values.iter().copied());
+    let histograms = &series.histograms;
+    let counts = histograms
+        .values
+        .iter()
+        .map(|histogram| if histogram.is_stale() { histogram.sum } else { histogram.count });
+    floats.chain(histograms.timestamps.iter().copied().zip(counts))
+}
+
+/// Copies samples to other timestamps. `sources` maps each new timestamp to that of its sample.
+fn with_timestamps(series: &SeriesColumns, sources: &BTreeMap<i64, i64>) -> SeriesColumns {
+    let mut moved = SeriesColumns { labels: series.labels.clone(), ..SeriesColumns::default() };
+    for (time, source) in sources {
+        if let Ok(at) = series.timestamps.binary_search(source) {
+            moved.timestamps.push(*time);
+            moved.values.push(series.values[at]);
+        } else if let Ok(at) = series.histograms.timestamps.binary_search(source) {
+            moved.histograms.push(*time, Arc::clone(&series.histograms.values[at]));
+        }
+    }
+    moved
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const TEN: DedupInterval = DedupInterval { ms: 10 };
+
+    fn series(times: &[i64], values: &[f64]) -> SeriesColumns {
+        SeriesColumns::floats(Default::default(), times.to_vec(), values.to_vec())
+    }
+
     #[test]
-    fn history_keeps_the_largest_value_of_each_free_interval() {
-        let series = |times: &[i64], values: &[f64]| {
-            SeriesColumns::floats(Default::default(), times.to_vec(), values.to_vec())
-        };
+    fn history_keeps_the_largest_value_of_each_interval() {
         let mut new = series(&[2, 7, 12, 17, 22, 27], &[1.0, 2.0, 4.0, 3.0, 5.0, 6.0]);
 
-        assert_eq!(DedupInterval { ms: 10 }.thin_history(&mut new, &series(&[30], &[5.0])), 4);
-        assert_eq!(new.timestamps, [7, 12]);
+        assert_eq!(TEN.align_history(&mut new, &series(&[25], &[5.0]), 99), 3);
+        assert_eq!(new.timestamps, [10, 20, 25]);
+        assert_eq!(new.values, [2.0, 4.0, 6.0]);
+    }
+
+    #[test]
+    fn history_stays_in_its_day() {
+        let stale = f64::from_bits(saturn_model::STALE_NAN_BITS);
+        let aligned = |stored: &[i64]| {
+            let mut new = series(&[62, 72, 92, 97], &[1.0, stale, 2.0, stale]);
+            TEN.align_history(&mut new, &series(stored, &vec![1.0; stored.len()]), 99);
+            new.timestamps
+        };
+
+        assert_eq!(aligned(&[]), [70, 90, 92, 99]);
+        assert_eq!(aligned(&[90, 100, 110]), [70]);
     }
 
     #[test]

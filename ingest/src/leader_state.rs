@@ -1,7 +1,8 @@
-//! The delta totals, HA pairs and Pushgateway groups that this node holds in memory as a shard leader. All of
-//! them can be loaded again.
+//! The delta totals, HA pairs, Pushgateway groups and import leases that this node holds in memory as a shard leader. A new
+//! leader loads them again, or waits for the leases to be renewed.
 
 pub(crate) mod coverage;
+pub(crate) mod day_leases;
 pub(crate) mod election;
 pub(crate) mod groups;
 pub(crate) mod pair;
@@ -15,6 +16,7 @@ use saturn_cluster::{LeaderMap, Services};
 use saturn_formats::decoders::Points;
 use saturn_model::{Fingerprint, MemoryPool, TenantId};
 
+use crate::leader_state::day_leases::DayLeases;
 use crate::leader_state::groups::ShardGroups;
 use crate::leader_state::pair::Pair;
 use crate::leader_state::total::Total;
@@ -31,6 +33,7 @@ pub(crate) struct LeaderCache {
     /// Limits the series of all pairs together. Each counts as one byte.
     pub(crate) pair_series: MemoryPool,
     pub(crate) groups: LeaderMap<(), ShardGroups>,
+    pub(crate) day_leases: LeaderMap<TenantId, DayLeases>,
 }
 
 impl LeaderCache {
@@ -41,6 +44,7 @@ impl LeaderCache {
             pairs: services.leader_map(),
             pair_series: MemoryPool::new(ha_series_max),
             groups: services.leader_map(),
+            day_leases: services.leader_map(),
         }
     }
 

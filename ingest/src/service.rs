@@ -26,9 +26,10 @@ impl Ingest {
     pub fn register(&self, services: &Services) {
         services.declare(&ENTRIES);
         services.declare(&progress::ENTRIES);
+        services.declare(&day_lease::ENTRIES);
         services.declare(&tier_marks::ENTRIES);
         services.register(tier_marks::SERVICE, self, tier_marks::handle);
-        services.register(day_lease::SERVICE, &day_lease::DayLeases::default(), day_lease::handle);
+        services.register(day_lease::SERVICE, self, day_lease::handle);
         services.register(progress::SERVICE, self, progress::handle);
         services.register(rpc::SERVICE, self, handle);
         services.register(pushgateway::SERVICE, self, pushgateway::change_group);

@@ -9,6 +9,7 @@ use saturn_api::{ApiError, Tenant, Warnings, success_of};
 use saturn_cluster::imports::protocol::{CountReport, CountRequest, DAY_MS};
 use saturn_model::{MatchOp, Matcher, Selection, TimestampMs};
 
+use crate::dedup::DedupInterval;
 use crate::state::Ingest;
 
 /// The number of shards that are counted together.
@@ -27,6 +28,10 @@ pub(super) async fn count(
         return Err(ApiError::bad_data("the time range must be at most a day"));
     }
 
+    // Deduplication moves the last imported samples past the end of the range, but not into the next day.
+    let day_end_ms = request.end_ms.saturating_add(DAY_MS - 1 - request.end_ms.rem_euclid(DAY_MS));
+    let moved_end = DedupInterval::of(&tenant.limits).stored_time(TimestampMs(request.end_ms), true);
+
     let matchers = request.labels.iter().map(|(name, value)| Matcher::new(name, MatchOp::Equal, value));
     let selection = Selection {
         tenant: tenant.id.clone(),
@@ -34,7 +39,7 @@ pub(super) async fn count(
             .collect::<Result<_, _>>()
             .map_err(|error| ApiError::bad_data(error.to_string()))?,
         start: TimestampMs(request.start_ms),
-        end: TimestampMs(request.end_ms),
+        end: moved_end.min(TimestampMs(day_end_ms)),
         windows: None,
     };
     let mut shards = tenant.read_shards.ids();
@@ -42,8 +47,8 @@ pub(super) async fn count(
     shards.sort_unstable();
 
     let history = ingest.state.cluster()?.history_client()?;
-    let permit = ingest.imports.acquire(&tenant.id, &ingest.admission).await;
-    let _permit = permit.map_err(|error| ApiError::unavailable(error.message))?;
+    let turn = ingest.imports.acquire(&tenant.id, &ingest.admission).await;
+    let _turn = turn.map_err(|error| ApiError::unavailable(error.message))?;
 
     let started = Instant::now();
     let mut report = CountReport { metrics: Default::default(), next: None };

@@ -168,6 +168,10 @@ impl<'a> Reconciler<'a> {
 
         let mut raw = versions.remove(&SourceResolution::Raw).unwrap_or_default();
         raw.labels = series.labels.clone();
+        let dedup = DedupInterval::of(&self.batch.request.writer.tenant.limits);
+        let duplicates = dedup.align_history(&mut raw, &stored.samples, *self.times.end());
+        self.result.report.samples.dropped += duplicates as u64;
+
         let rewritten = stored.to_rewrite(&raw);
         self.keep_new(series, &mut raw, &stored, SourceResolution::Raw);
         raw.merge_raw(&rewritten);
@@ -246,11 +250,6 @@ impl<'a> Reconciler<'a> {
             SourceResolution::Raw => OverlapRule::FillGaps,
             _ => OverlapRule::Downsampled { uncertainty_ms: resolution.ms() },
         };
-
-        if is_raw {
-            counts.dropped +=
-                DedupInterval::of(&writer.tenant.limits).thin_history(new, &stored.samples) as u64;
-        }
 
         let is_displaced = is_raw && stored.samples.has_gaps() && !new.is_original_of(&stored.samples);
         let surplus = new.surplus_over(&stored.samples);

@@ -16,8 +16,10 @@ use saturn_formats::decoders::isolation::ExtraLabels;
 use saturn_model::{Selection, ShardId, TenantId, TimestampMs};
 
 use super::batch::{Batch, BatchRequest};
+use super::day_lease::DayLease;
 use super::reconcile::{Reconciled, Reconciler};
-use super::{day_lease, tier_marks};
+use super::tier_marks;
+use crate::dedup::DedupInterval;
 use crate::error::IngestError;
 use crate::import_admission::delayed;
 use crate::push::body_error;
@@ -61,7 +63,7 @@ async fn receive(
     let bytes_max = writer.tenant.limits.write_body_bytes_max;
     let (body, memory) =
         read_body(request.into_body(), bytes_max, &ingest.memory.low_priority()).await.map_err(body_error)?;
-    let permit = ingest.imports.acquire(tenant, &ingest.admission).await?;
+    let turn = ingest.imports.acquire(tenant, &ingest.admission).await?;
     if parameters.dry_run {
         ingest.limits.admit(&charge).map_err(|error| writer.over_limit(&error))?;
     } else {
@@ -72,7 +74,7 @@ async fn receive(
     // The task finishes even if the client is gone, so that replicas learn what they have missed.
     let ingest = ingest.clone();
     let storing = tokio::spawn(async move {
-        let _permit = permit;
+        let _turn = turn;
         let report = store(&history, BatchRequest { writer, parameters, extra, body, memory }).await?;
 
         let stored = if parameters.dry_run { 0 } else { report.samples.stored };
@@ -115,23 +117,24 @@ async fn store(history: &HistoryClient, request: BatchRequest) -> Result<BatchRe
     while !batch.series.is_empty() && batch.day().contains(&from_ms) {
         let (generation, _) = writer.tenant.write_shards.generation_at(from_ms);
         let last_ms = *generation.end().min(batch.day().end());
-        let storing = store_times(history, &batch, from_ms..=last_ms, report);
-        report = match parameters.dry_run {
-            true => storing.await?,
-            false => {
-                day_lease::with_lease(&writer.serving, &writer.tenant.id, parameters.day, storing).await?
-            }
+        let times = from_ms..=last_ms;
+        report = if parameters.dry_run {
+            store_times(history, &batch, times, None, report).await?
+        } else {
+            let lease = DayLease::acquire(&writer.serving, &writer.tenant.id, parameters.day).await?;
+            lease.during(store_times(history, &batch, times, Some(&lease), report)).await?
         };
         from_ms = last_ms + 1;
     }
     Ok(report)
 }
 
-/// Stores the samples of a time range in which each series has one shard.
+/// Stores the samples of a time range in which each series has one shard. Only a dry run has no lease.
 async fn store_times(
     history: &HistoryClient,
     batch: &Arc<Batch>,
     times: RangeInclusive<i64>,
+    lease: Option<&DayLease<'_>>,
     report: BatchReport,
 ) -> Result<BatchReport, IngestError> {
     let BatchRequest { writer, parameters, .. } = &batch.request;
@@ -147,7 +150,10 @@ async fn store_times(
         keys.entry(shards.shard_of(key.fingerprint())).or_default().push(*key);
     }
 
-    let copies = history.look_up(&selection, keys.clone(), parameters.rounded).await?;
+    // Deduplication moves the last live samples of the range past its end.
+    let end = DedupInterval::of(&writer.tenant.limits).stored_time(selection.end, true);
+    let lookup = Selection { end, ..selection.clone() };
+    let copies = history.look_up(&lookup, keys.clone(), parameters.rounded).await?;
     if !parameters.dry_run && copies.values().flatten().any(|copy| copy.is_backlogged) {
         return Err(delayed("compaction is behind"));
     }
@@ -171,6 +177,9 @@ async fn store_times(
                 StatusCode::FORBIDDEN,
                 format!("tenant {} no longer accepts samples", writer.tenant.id),
             ));
+        }
+        if let Some(lease) = lease {
+            lease.check()?;
         }
         history.store(&selection, segments).await?;
     }
