@@ -102,10 +102,39 @@ struct Progress {
     cleanup_error: Option<String>,
     /// The number of objects to upload, by shard.
     waiting: HashMap<ShardId, usize>,
+    /// The keys of the days that wait for an import to end, by shard.
+    importing: BTreeMap<ShardId, Vec<String>>,
     /// The objects that the last round left pending, and the number of consecutive rounds that left some.
     pending: (Vec<PendingObjectReport>, u32),
     /// When this node last requested an early eviction.
     last_eviction: Option<Instant>,
+}
+
+impl Progress {
+    /// Forgets the shards that other nodes lead now.
+    fn retain_led(&mut self, leads: &[Leadership]) {
+        let is_led = |shard: &ShardId| leads.iter().any(|lead| lead.shard == *shard);
+        self.waiting.retain(|shard, _| is_led(shard));
+        self.importing.retain(|shard, _| is_led(shard));
+    }
+
+    /// The number of objects that are still to be uploaded.
+    fn waiting_objects(&self) -> usize {
+        self.waiting.values().copied().chain(self.importing.values().map(Vec::len)).sum()
+    }
+
+    /// The objects that the last round has left, each with the reason.
+    fn pending_objects(&self) -> impl Iterator<Item = PendingObjectReport> {
+        let importing = self.importing.iter().flat_map(|(shard, days)| {
+            days.iter().map(|day| PendingObjectReport {
+                shard: shard.0,
+                key: day.clone(),
+                reason: "an import is adding to this day".to_owned(),
+                is_loss: false,
+            })
+        });
+        self.pending.0.iter().cloned().chain(importing)
+    }
 }
 
 impl Archiver {
@@ -259,8 +288,7 @@ impl Archiver {
     /// Records what a round has left undone. Returns whether another one should follow soon.
     fn record_problems(&self, archived: anyhow::Result<Vec<PendingObjectReport>>, plan: RoundPlan) -> bool {
         let mut progress = self.progress.lock();
-        let waiting: usize = progress.waiting.values().sum();
-        self.metrics.waiting.set(i64::try_from(waiting).unwrap_or(i64::MAX));
+        self.metrics.waiting.set(i64::try_from(progress.waiting_objects()).unwrap_or(i64::MAX));
         if let Ok(pending) = &archived {
             let lost = pending.iter().filter(|pending| pending.is_loss).count();
             self.metrics.lost.set(i64::try_from(lost).unwrap_or(i64::MAX));
@@ -308,7 +336,7 @@ impl Archiver {
         plan: RoundPlan,
         leaders: &mut HashMap<Leadership, ArchiveLeaderState>,
     ) -> anyhow::Result<Vec<PendingObjectReport>> {
-        self.progress.lock().waiting.retain(|shard, _| leads.iter().any(|lead| lead.shard == *shard));
+        self.progress.lock().retain_led(leads);
         leaders.retain(|lead, _| leads.contains(lead));
         if leads.is_empty() {
             return Ok(Vec::new());
@@ -399,10 +427,10 @@ impl Archiver {
             report.round = progress.round;
             report.round_done = progress.round_done;
             report.shards_done.clone_from(&progress.shards_done);
-            report.pending = progress.pending.0.iter().take(PENDING_REPORTED_MAX).cloned().collect();
+            report.pending = progress.pending_objects().take(PENDING_REPORTED_MAX).collect();
             report.covered_ms = progress.covered_ms;
             report.cleanup_error.clone_from(&progress.cleanup_error);
-            report.waiting = progress.waiting.values().sum::<usize>() as u64;
+            report.waiting = progress.waiting_objects() as u64;
         }
         let Ok(cluster) = self.state.cluster() else { return report };
         report.node = cluster.id().to_string();

@@ -175,6 +175,10 @@ impl ShardGroup for LedShard<'_> {
         self.archiver.progress.lock().waiting.insert(self.lead.shard, objects);
     }
 
+    fn report_importing(&self, days: Vec<String>) {
+        self.archiver.progress.lock().importing.insert(self.lead.shard, days);
+    }
+
     fn report_uploaded(&self, object: &ArchivedObject) {
         self.archiver.metrics.record_upload(object);
     }

@@ -55,11 +55,21 @@ impl<G: ShardGroup> Archiver<'_, G> {
     }
 
     /// The spans whose objects lack samples, contain deleted samples, or are lost. Returns the latest first,
-    /// each with the version of this node's data.
+    /// each with the version of this node's data. Days that an import is adding to are only reported.
     pub(crate) async fn due_spans(&mut self) -> Result<Vec<(ArchiveSpan, u64)>> {
         let mut due = Vec::new();
+        let mut importing = BTreeSet::new();
         for (span, local) in self.spans().into_iter().rev() {
             let versions = (local.version, self.revision_of(span));
+
+            // Each round would upload such a day again.
+            if !self.round.includes_imports && self.round.engine.is_importing(self.round.shard, span.start) {
+                if self.state.compared.get(&span) != Some(&versions) {
+                    importing.insert(ArchiveSpan::day(span.start.0.div_euclid(DAY_MS) * DAY_MS));
+                }
+                continue;
+            }
+
             let objects = objects_in(&self.index, span.range());
             let is_intact = objects.iter().all(|(span, object)| {
                 self.round.view.unreadable(object).is_none()
@@ -83,6 +93,8 @@ impl<G: ShardGroup> Archiver<'_, G> {
                 due.push((span, local.version));
             }
         }
+
+        self.group.report_importing(importing.into_iter().map(ArchiveSpan::key).collect());
         Ok(due)
     }
 
@@ -119,11 +131,6 @@ impl<G: ShardGroup> Archiver<'_, G> {
         }
         for day in days {
             let span = ArchiveSpan::day(day.start.0);
-            // Each round would upload such a day again.
-            if !self.round.includes_imports && self.round.engine.is_importing(self.round.shard, day.start) {
-                objects_in(&self.index, span.range()).iter().for_each(|(part, _)| _ = spans.remove(part));
-                continue;
-            }
             if spans.contains_key(&span) || is_over(&span) && (day.is_compacted || day.is_downsampled) {
                 objects_in(&self.index, span.range()).iter().for_each(|(window, _)| _ = spans.remove(window));
                 spans.insert(

@@ -57,6 +57,9 @@ pub trait ShardGroup: Sync {
     /// Reports the number of objects that this round still has to write.
     fn report_waiting(&self, _objects: usize) {}
 
+    /// Reports the keys of the days that this round leaves out, because an import is adding to them.
+    fn report_importing(&self, _days: Vec<String>) {}
+
     /// Reports an uploaded object.
     fn report_uploaded(&self, _object: &ArchivedObject) {}
 }
