@@ -147,6 +147,74 @@ async fn replicas_are_merged_and_downsampled_blocks_fill_the_tiers() -> Result<(
 }
 
 #[tokio::test]
+async fn aggregates_that_give_way_to_raw_samples_are_counted() -> Result<()> {
+    let fixture = Fixture::single().await?;
+    fixture.run(&["tenant", "set", "retention=forever"], 0, &[])?;
+    fixture.block(1, &[hourly_aggregates(fixture.day(9))], json!({"downsample": {"resolution": HOUR_MS}}))?;
+    fixture.block(1, &ones(fixture.day(9) + 7, 100..110), json!({}))?;
+
+    let blocks = fixture.blocks.display().to_string();
+    let output = fixture
+        .cluster
+        .saturnctl(0, &["import", "prometheus-blocks", &blocks, "--tenant", TENANT, "-o=json"])?;
+    let summary: Value = serde_json::from_str(&output)?;
+    let [imported, skipped] = ["samples", "coveredSamples"].map(|name| summary[name].as_u64().unwrap());
+    ensure!(imported + skipped == 1440, "{summary}");
+    fixture.check("count_over_time(orders[3d])", fixture.day(7), &imported.to_string()).await?;
+    fixture.cluster.finish().await
+}
+
+#[tokio::test]
+async fn each_deduplication_interval_has_one_sample_whichever_writer_is_first() -> Result<()> {
+    let fixture = Fixture::single().await?;
+    fixture.run(&["tenant", "set", "dedup_interval=1m"], 0, &[])?;
+    let start = fixture.day(3) - HOUR_MS;
+    let write = async |minutes: std::ops::Range<i64>| {
+        let samples = Vec::from_iter(minutes.map(|minute| (start + minute * MINUTE_MS + 7000, 1.0)));
+        let live = Series::new(&[("__name__", "orders"), ("n", &"0".repeat(100))], &samples);
+        fixture.cluster.endpoint(0, TENANT).write(&[live]).await?.check(204, "").map(drop)
+    };
+    fixture.block(1, &ones(start + 20_000, 0..120), json!({}))?;
+
+    write(50..70).await?;
+    fixture.import(&[], 0, &[])?;
+    fixture.check("count_over_time(orders[5d])", fixture.today, "120").await?;
+
+    write(90..120).await?;
+    fixture.import(&["--verify-only"], 0, &[])?;
+    fixture.check("count_over_time(orders[5d])", fixture.today, "120").await?;
+    fixture.cluster.finish().await
+}
+
+#[tokio::test]
+async fn the_archive_status_names_the_days_that_wait_for_an_import() -> Result<()> {
+    let archive = tempfile::tempdir()?;
+    let fixture = Fixture::start(ClusterOptions {
+        nodes: 1,
+        extra_args: vec![format!("--archive.url={}", archive.path().display())],
+        intervals: vec![("archive", Duration::from_millis(200))],
+        ..ClusterOptions::default()
+    })
+    .await?;
+    let wait_until_listed = async |expected: bool| {
+        eventually("the status is current", Duration::from_secs(60), async || {
+            let status = fixture.cluster.saturnctl(0, &["archive", "status"])?;
+            Ok((status.contains("an import is adding to this day") == expected).then_some(()))
+        })
+        .await
+    };
+
+    fixture.block(1, &ones(fixture.day(3), 0..100), json!({}))?;
+    fixture.import(&[], 0, &[])?;
+    wait_until_listed(true).await?;
+
+    fixture.cluster.saturnctl(0, &["archive", "save"])?;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    wait_until_listed(false).await?;
+    fixture.cluster.finish().await
+}
+
+#[tokio::test]
 async fn imports_reach_the_archive_also_after_a_restart() -> Result<()> {
     let archive = tempfile::tempdir()?;
     let options = || ClusterOptions {

@@ -112,6 +112,11 @@ impl<'a> Sink<'a> {
         self.unsaved_max.min(WEIGHT_MAX)
     }
 
+    /// The most samples that a source should pass without offering a checkpoint, because a resumed import reads them again.
+    pub(super) fn piece_samples_max(&self) -> usize {
+        if matches!(self.mode, Mode::Task(..)) { self.unsaved_max / 2 } else { usize::MAX }
+    }
+
     pub(super) fn add_downsampled(&mut self, days: &BTreeSet<i64>) {
         self.state.downsampled.extend(days);
     }
@@ -129,6 +134,11 @@ impl<'a> Sink<'a> {
         self.state.samples.rejected += samples as u64;
         self.state.rejections += 1;
         self.state.rejection.get_or_insert_with(|| format!("{reason:.700}"));
+    }
+
+    /// Counts samples that give way to other data of their series.
+    pub(super) fn skip_covered(&mut self, samples: usize) {
+        self.state.samples.covered += samples as u64;
     }
 
     /// Adds the samples of a series that lie in the task's time range.
@@ -204,6 +214,11 @@ impl<'a> Sink<'a> {
     /// Whether the source should call [`Self::checkpoint`] at its next opportunity.
     pub(super) fn wants_checkpoint(&self) -> bool {
         self.unsaved >= self.unsaved_max
+    }
+
+    /// Whether the source should call [`Self::checkpoint`] before it passes this many samples at once.
+    pub(super) fn wants_checkpoint_before(&self, samples: usize) -> bool {
+        self.unsaved > 0 && self.unsaved.saturating_add(samples) >= self.unsaved_max
     }
 
     /// Sends all samples, and records that the source can continue after `cursor`.

@@ -7,6 +7,7 @@ pub(super) mod server;
 use super::checkpoint::Task;
 use super::retention::RetentionCheck;
 use super::sink::Sink;
+use crate::transfer::selection::Times;
 
 /// The work of an import, or of one of its parts.
 #[derive(Default)]
@@ -28,6 +29,11 @@ pub(super) trait Source: Sync {
     /// Passes the samples of the sink's time range to it, from its cursor on. An error ends the import. Data that cannot be read
     /// is only a problem of the task.
     fn read(&self, sink: &mut Sink<'_>) -> anyhow::Result<()>;
+
+    /// The selected metrics that may have samples in a time range, in order. `None` if it has no complete list.
+    fn metrics(&self, _times: &Times) -> Option<Vec<String>> {
+        None
+    }
 
     /// Whether it can be read again.
     fn is_repeatable(&self) -> bool {

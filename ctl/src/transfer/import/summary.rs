@@ -141,7 +141,7 @@ impl ImportSummary {
             (
                 self.covered_samples,
                 "skipped",
-                "at times for which Saturn has downsampled data, or those of another writer of their series",
+                "that overlap other data of their series: raw samples, downsampled data, or those of another writer",
             ),
             (
                 self.awaited_samples,

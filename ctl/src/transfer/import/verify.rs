@@ -1,6 +1,6 @@
 //! Verifies an import: compares the number of samples that the source had of each metric and day with the number that Saturn has.
 //!
-//! The numbers also differ if Saturn has further samples, such as live ones, which could hide a loss. So such days are read
+//! The numbers also differ if Saturn has further samples of these metrics, such as live ones, which could hide a loss. So such days are read
 //! from the source again, and compared sample by sample.
 
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use super::sink::{Missing, Mode, Sink};
 use super::sources::Source;
 use super::target::Target;
 use crate::terminal::output::print_stderr;
-use crate::transfer::selection::{date, within_day};
+use crate::transfer::selection::{Times, date, within_day};
 
 /// Returns the samples of a task that Saturn lacks.
 pub(super) fn verify(
@@ -22,7 +22,8 @@ pub(super) fn verify(
     let mut differing = Vec::new();
     let mut lost = Missing::new();
     for (day, expected) in &state.days {
-        let Some(counts) = target.count(&within_day(&state.times, *day), &expected.labels)? else {
+        let times = within_day(&state.times, *day);
+        let Some(counts) = target.count(&times, &expected.labels)? else {
             if !source.is_repeatable() {
                 print_stderr(&format!(
                     "warning: {} is not verified: the credentials cannot read the tenant\n",
@@ -33,7 +34,7 @@ pub(super) fn verify(
             continue;
         };
 
-        if digest(counts.iter().map(|(metric, count)| (metric, *count))) != expected.digest {
+        if !has_same_counts(source, &times, &counts, expected.digest) {
             differing.push(*day);
         }
         if let shortfall @ 1.. = expected.stored.saturating_sub(counts.values().sum()) {
@@ -63,4 +64,20 @@ pub(super) fn verify(
     lost.retain(|day, _| !sink.state.days.contains_key(day));
     lost.append(&mut sink.missing);
     Ok(lost)
+}
+
+/// Whether Saturn's counts have the expected digest, apart from metrics that the source lacks.
+fn has_same_counts(
+    source: &dyn Source,
+    times: &Times,
+    counts: &BTreeMap<String, u64>,
+    expected: u64,
+) -> bool {
+    let all = || counts.iter().map(|(metric, count)| (metric, *count));
+    if digest(all()) == expected {
+        return true;
+    }
+
+    let Some(listed) = source.metrics(times) else { return false };
+    digest(all().filter(|(metric, _)| listed.binary_search(metric).is_ok())) == expected
 }

@@ -150,7 +150,7 @@ impl<'a> Blocks<'a> {
                 let mut merged = SeriesColumns::merge_replicas(
                     replicas.into_values().map(|parts| join(parts, resolution)).collect(),
                 );
-                merged.remove_overlap(&finer, OverlapRule::Downsampled { uncertainty_ms: resolution.ms() });
+                sink.skip_covered(give_way(&mut merged, &finer, resolution));
                 if !versions.is_empty() {
                     finer.merge_raw(&merged);
                 }
@@ -162,6 +162,18 @@ impl<'a> Blocks<'a> {
         }
         Ok(())
     }
+}
+
+/// Removes the expanded aggregates at and next to the times of finer data. Returns the number that this data does not replace.
+fn give_way(aggregates: &mut SeriesColumns, finer: &SeriesColumns, resolution: SourceResolution) -> usize {
+    if finer.is_empty() {
+        return 0;
+    }
+
+    let replacing = finer.clone().remove_overlap(aggregates, OverlapRule::Replica);
+    let removed =
+        aggregates.remove_overlap(finer, OverlapRule::Downsampled { uncertainty_ms: resolution.ms() });
+    (removed.present + removed.covered).saturating_sub(replacing.present + replacing.covered)
 }
 
 /// Joins the parts that the blocks of one server have of a series. Overlapping aggregates have no common timestamps.
