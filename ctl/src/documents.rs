@@ -23,6 +23,7 @@ pub(crate) use unreadable::{DocumentKind, Unreadable};
 /// The extensions of the files that are read from a folder.
 const EXTENSIONS: [&str; 4] = ["yml", "yaml", "json", "rules"];
 const OTHER_EXTENSION: &str = "not a .yml, .yaml, .json or .rules file";
+pub(crate) const SKIPPED_VMRULE: &str = "a VMRule, which `rules` and `apply` read with --vmrules";
 /// Deeper folders probably come from a loop of symbolic links.
 const DEPTH_MAX: usize = 32;
 /// The top-level keys of the cluster settings.
@@ -72,6 +73,14 @@ impl Document {
         print_stderr(&format!("skipped {}: {}\n", self.origin, self.content.describe()));
     }
 
+    /// Turns a VMRule into rule groups.
+    pub(crate) fn accept_vmrule(self) -> Self {
+        match self.content {
+            Content::VmRule(spec) => Self { content: Content::Rules(spec, None), ..self },
+            _ => self,
+        }
+    }
+
     /// Fails if this is an unreadable document of a kind that the command reads.
     pub(crate) fn check_readable(&self, wanted: DocumentKind) -> anyhow::Result<()> {
         match &self.content {
@@ -87,6 +96,8 @@ impl Document {
 pub(crate) enum Content {
     /// A tree in the form of a rule file, and the namespace if it comes from a listing of several.
     Rules(Node, Option<String>),
+    /// The same tree in a VMRule. Beside other rules it may be meant for vmalert, so the user must ask for it.
+    VmRule(Node),
     Dashboard(serde_json::Value),
     /// A file for Sloth, or an object of Sloth or OpenSLO.
     Slo(Node),
@@ -108,6 +119,7 @@ impl Content {
     fn describe(&self) -> &str {
         match self {
             Self::Rules(..) => "rule groups",
+            Self::VmRule(_) => SKIPPED_VMRULE,
             Self::Dashboard(_) => "a dashboard",
             Self::Slo(_) => "an SLO",
             Self::Links(_) => "link templates",
@@ -125,9 +137,12 @@ impl Content {
             Self::Alertmanager(text, _) | Self::Links(text) | Self::Settings(text) | Self::Unknown(text) => {
                 Some(text)
             }
-            Self::Rules(..) | Self::Dashboard(_) | Self::Slo(_) | Self::Foreign(_) | Self::Unreadable(_) => {
-                None
-            }
+            Self::Rules(..)
+            | Self::VmRule(_)
+            | Self::Dashboard(_)
+            | Self::Slo(_)
+            | Self::Foreign(_)
+            | Self::Unreadable(_) => None,
         }
     }
 }
@@ -295,6 +310,7 @@ mod tests {
                 Content::Rules(_, namespace) => {
                     format!("rules{}", namespace.map(|name| format!(" {name}")).unwrap_or_default())
                 }
+                Content::VmRule(_) => "vmrule".into(),
                 Content::Dashboard(_) => "dashboard".into(),
                 Content::Alertmanager(_, templates) => {
                     format!("alertmanager {}", templates.unwrap_or_default().len())
@@ -350,7 +366,7 @@ items:
 "#;
         let expected = [
             "f shop/a rules",
-            "f v rules",
+            "f v vmrule",
             "f b Deployment b",
             "f[c:d.json] c/d dashboard",
             "f[c:e.yaml] c/e rules",

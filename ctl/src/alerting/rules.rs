@@ -73,7 +73,7 @@ pub(crate) struct RuleFiles {
 
 impl RuleFiles {
     fn load(&self) -> anyhow::Result<Vec<CheckedRuleFile>> {
-        let mut files = load(&self.files)?;
+        let mut files = load(&self.files, self.options.vmrules)?;
         self.options.apply(&mut files);
         Ok(files)
     }

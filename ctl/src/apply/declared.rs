@@ -140,6 +140,9 @@ impl Declared {
         files: &mut TenantFiles,
         options: ReadOptions<'_>,
     ) -> anyhow::Result<()> {
+        let accepts_vmrules = options.groups.is_some_and(|groups| groups.vmrules);
+        let document = if accepts_vmrules { document.accept_vmrule() } else { document };
+
         let origin = document.origin.clone();
         match document.content {
             Content::Rules(..) => rules::files::add_document(&mut files.rules, file, document),
@@ -166,6 +169,7 @@ impl Declared {
                 self.insert(Object::Links(tenant.to_owned()), Declaration { origin, text })?;
             }
             Content::Settings(text) => self.add_settings(file, tenant, &text.read()?).context(origin)?,
+            Content::VmRule(_) => self.skipped.push(format!("{origin}: {}", documents::SKIPPED_VMRULE)),
             Content::Foreign(what) => self.skipped.push(format!("{origin}: {what}")),
             Content::Unreadable(Unreadable { kind: None, problem }) if options.skips_unreadable => {
                 self.skipped.push(format!("{origin}: {problem}"));

@@ -49,6 +49,7 @@ fn unwrap_content(origin: &str, kind: &str, name: String, manifest: &Node) -> Ve
         return found;
     }
     let content = match get(manifest, "spec").filter(|_| matches!(kind, "PrometheusRule" | "VMRule")) {
+        Some(spec) if kind == "VMRule" => Content::VmRule(spec.clone()),
         Some(spec) => Content::Rules(spec.clone(), None),
         None if is_slo_document(manifest) => Content::Slo(manifest.clone()),
         None => match Unreadable::of_resource(kind, manifest) {

@@ -44,9 +44,13 @@ async fn rules_in_shadow_mode_have_no_effect_until_they_are_activated() -> Resul
     let folder = tempfile::tempdir()?;
     std::fs::write(folder.path().join("rules.yml"), MANIFEST)?;
     let path = folder.path().display().to_string();
+    let unasked = cluster.saturnctl_command(0, &["apply", &path]).output()?;
+    ensure!(String::from_utf8(unasked.stderr)?.contains("--vmrules"));
+    ensure!(!cluster.saturnctl(0, &["rules", "ls"])?.contains("orders"));
+
     cluster.saturnctl(
         0,
-        &["apply", &path, "--shadow", "--external-label=site=eu", "--input-filter={site='eu'}"],
+        &["apply", &path, "--vmrules", "--shadow", "--external-label=site=eu", "--input-filter={site='eu'}"],
     )?;
     wait_for("the alert fires", async || {
         Ok(cluster.saturnctl(0, &["rules", "ls"])?.contains("firing (shadow)"))

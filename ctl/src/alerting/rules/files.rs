@@ -65,6 +65,7 @@ impl CheckedRuleFile {
 pub(crate) fn add_document(checked: &mut Vec<CheckedRuleFile>, file: &InputFile, document: Document) {
     let (parsed, namespace) = match document.content {
         Content::Rules(root, namespace) => (parse_rule_node(&root), namespace),
+        Content::VmRule(root) => (parse_rule_node(&root), None),
         Content::Unknown(text)
         | Content::Settings(text)
         | Content::Links(text)
@@ -93,9 +94,14 @@ pub(crate) fn add_document(checked: &mut Vec<CheckedRuleFile>, file: &InputFile,
 
 /// Reads rule files, manifests and folders. Documents of other kinds are skipped in a folder and in manifests,
 /// and are errors elsewhere. After a plain rule file they are ignored with a warning, as in Prometheus.
-pub(crate) fn load(paths: &[PathBuf]) -> anyhow::Result<Vec<CheckedRuleFile>> {
+///
+/// VMRules are read if `with_vmrules` is set, or if there are no other rules.
+pub(crate) fn load(paths: &[PathBuf], with_vmrules: bool) -> anyhow::Result<Vec<CheckedRuleFile>> {
+    let files = documents::read(paths)?;
+    let accepts_vmrules = with_vmrules || !files.iter().any(has_other_rules);
+
     let mut all = Vec::new();
-    for file in documents::read(paths)? {
+    for file in files {
         let mut checked = Vec::new();
         let Ok(documents) = file.documents() else {
             let mistakes = parse_rule_bytes(&file.bytes).err().unwrap_or_default();
@@ -107,6 +113,7 @@ pub(crate) fn load(paths: &[PathBuf]) -> anyhow::Result<Vec<CheckedRuleFile>> {
         }
         let is_plain = documents.first().is_some_and(|first| first.manifest.is_none());
         for document in documents {
+            let document = if accepts_vmrules { document.accept_vmrule() } else { document };
             document.check_readable(DocumentKind::Rules)?;
             let is_expected = file.below.is_none() && document.manifest.is_none();
             let ignored = document.content.text().zip(checked.last_mut().filter(|_| is_plain));
@@ -123,7 +130,7 @@ pub(crate) fn load(paths: &[PathBuf]) -> anyhow::Result<Vec<CheckedRuleFile>> {
         }
         if checked.is_empty() && file.below.is_none() {
             print_stderr(&format!(
-                "warning: {} has no PrometheusRule, VMRule or ConfigMap with rules\n",
+                "warning: {} has no PrometheusRule or ConfigMap with rules\n",
                 file.name()
             ));
         }
@@ -131,6 +138,13 @@ pub(crate) fn load(paths: &[PathBuf]) -> anyhow::Result<Vec<CheckedRuleFile>> {
     }
     ensure!(!all.is_empty(), "no rules found: expected rule files, or PrometheusRule or VMRule manifests");
     Ok(all)
+}
+
+/// Whether a file has rules outside of VMRules. An empty file is a rule file.
+fn has_other_rules(file: &InputFile) -> bool {
+    let has_rules =
+        |document: &Document| matches!(document.content, Content::Rules(..) | Content::Unknown(_));
+    file.documents().is_ok_and(|documents| documents.is_empty() || documents.iter().any(has_rules))
 }
 
 /// Makes the namespace and name of each group unique. Files whose names collide get the names of their folders
@@ -231,8 +245,25 @@ mod tests {
             &file,
             format!("groups: [{{name: a, {rules}}}]\n---\nx: [\n---\ngroups: [{{name: b, {rules}}}]"),
         )?;
-        let checked = load(&[file.path().into()])?.remove(0);
+        let checked = load(&[file.path().into()], false)?.remove(0);
         assert_eq!((checked.rules, checked.mistakes.len(), checked.ignored_from_line), (2, 0, Some(2)));
+        Ok(())
+    }
+
+    #[test]
+    fn a_vmrule_beside_other_rules_is_read_only_on_request() -> anyhow::Result<()> {
+        let folder = tempfile::tempdir()?;
+        let add = |kind: &str| {
+            let spec = "{groups: [{name: g, rules: [{record: a, expr: b}]}]}";
+            let text = format!("apiVersion: v1\nkind: {kind}\nspec: {spec}");
+            std::fs::write(folder.path().join(format!("{kind}.yaml")), text)
+        };
+        let count = |with_vmrules| load(&[folder.path().into()], with_vmrules).map(|files| files.len());
+
+        add("VMRule")?;
+        assert_eq!(count(false)?, 1);
+        add("PrometheusRule")?;
+        assert_eq!([count(false)?, count(true)?], [1, 2]);
         Ok(())
     }
 

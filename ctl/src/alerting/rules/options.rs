@@ -1,4 +1,5 @@
-//! The flags that set keys of all rule groups, so that files and manifests stay valid for Prometheus.
+//! The flags of the commands that read rule groups. Most set keys of all groups, so that files and manifests stay valid for
+//! Prometheus.
 
 use std::path::Path;
 
@@ -25,6 +26,9 @@ pub(crate) struct GroupOptions {
     /// Evaluate rules without recording series or sending alerts.
     #[arg(long)]
     shadow: bool,
+    /// Read VMRule manifests too.
+    #[arg(long)]
+    pub(crate) vmrules: bool,
 }
 
 impl GroupOptions {

@@ -74,7 +74,7 @@ fn run_file(path: &Path, explain: Explain) -> anyhow::Result<Vec<TestReport>> {
         if found.is_empty() {
             output::print_error(&format!("{}: no file matches {pattern}", path.display()));
         }
-        for checked in if found.is_empty() { Vec::new() } else { load(&found)? } {
+        for checked in if found.is_empty() { Vec::new() } else { load(&found, false)? } {
             if !checked.mistakes.is_empty() {
                 bail!("a rule file has errors:\n{}", describe_rules(&checked).trim_end());
             }
