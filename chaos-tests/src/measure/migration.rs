@@ -30,6 +30,7 @@ const DAYS: i64 = 28;
 const LIMIT: Duration = Duration::from_secs(1800);
 const WRITE_EVERY: Duration = Duration::from_millis(20);
 const SERIES_PER_WRITE: usize = 200;
+const WRITES_PER_NEW_SERIES: usize = 150;
 const KILLED_NODE: usize = 2;
 
 /// The last query needs native histograms, which VictoriaMetrics lacks.
@@ -167,10 +168,9 @@ impl Migration {
         server: &Endpoint,
         tenant: &str,
     ) -> Result<MigrationResult> {
-        let mut writer = LiveWriter {
+        let writer = LiveWriter {
             endpoints: self.deployment.endpoints(tenant),
             series: self.write_to_both(tenant).await?,
-            new_series: 0,
         };
         let baseline = tokio::time::sleep(self.options.baseline);
         let ((), before) = writer.during(baseline).await?;
@@ -184,7 +184,6 @@ impl Migration {
         );
         let args = Vec::from_iter(args.split(' '));
 
-        writer.new_series = writer.series.len() / 20;
         let (imported, during) = writer.during(self.import_with_faults(&args, tenant)).await?;
         imported?;
         let with_faults = read_bytes.swap(0, Ordering::Relaxed);
@@ -255,12 +254,11 @@ impl Migration {
     }
 }
 
-/// Writes to the active series, and adds a few new ones.
+/// Writes to the active series, and adds a few new ones. Those take longer, so the baseline has them too.
 #[derive(Clone)]
 struct LiveWriter {
     endpoints: Vec<Endpoint>,
     series: Vec<Series>,
-    new_series: usize,
 }
 
 impl LiveWriter {
@@ -284,9 +282,9 @@ impl LiveWriter {
     }
 
     async fn write(&mut self, number: usize) -> Result<Duration> {
-        if number % 50 == 49 && self.new_series > 0 {
-            self.new_series -= 1;
-            self.series.push(Series::new(&[("__name__", "started"), ("n", &number.to_string())], &[]));
+        let is_new_due = number.is_multiple_of(WRITES_PER_NEW_SERIES);
+        if is_new_due && number / WRITES_PER_NEW_SERIES < self.series.len() / 20 {
+            self.series.push(Series::new(&[("__name__", "started"), ("at", &now_ms().to_string())], &[]));
         }
 
         let part = number % self.series.len().div_ceil(SERIES_PER_WRITE);
