@@ -1,5 +1,6 @@
 //! Reads from a running server, one day in each task.
 
+mod connection;
 mod day_reader;
 mod pieces;
 mod victoriametrics;
@@ -8,23 +9,23 @@ use std::collections::BTreeSet;
 
 use reqwest::Method;
 use reqwest::header::AUTHORIZATION;
-use saturn_formats::prometheus::remote_read::TimeSeries;
 use saturn_model::{METRIC_NAME, MatchOp, Matcher};
 use serde::Deserialize;
 
+use self::connection::Connection;
+pub(crate) use self::connection::Protocol;
 use self::day_reader::DayReader;
 use self::pieces::MetricSizes;
 use super::{Plan, Source};
 use crate::api::ApiClient;
 use crate::terminal::output::print_stderr;
 use crate::time::{now_ms, unix_seconds};
-use crate::transfer::http::{self, FIRST_CONTACT, HttpError, retry};
+use crate::transfer::http::{self, FIRST_CONTACT, retry};
 use crate::transfer::import::args::ServerImportArgs;
 use crate::transfer::import::checkpoint::Task;
 use crate::transfer::import::parallel;
 use crate::transfer::import::retention::RetentionCheck;
 use crate::transfer::import::sink::Sink;
-use crate::transfer::remote_read::RemoteRead;
 use crate::transfer::selection::{ALL_TIME, MONTH, Times, date, day_of, days_of, describe_days, within_day};
 
 /// VictoriaMetrics silently cuts a list of this length.
@@ -33,17 +34,9 @@ const NAMES_BYTES_MAX: usize = 16 << 20;
 /// A server receives samples for up to this long after their time.
 const LATE_MAX_MS: i64 = 3 * 3_600_000;
 
-#[derive(Clone, Copy, PartialEq)]
-pub(crate) enum Protocol {
-    RemoteRead,
-    VictoriaMetrics,
-}
-
 pub(crate) struct Server<'a> {
-    protocol: Protocol,
     args: &'a ServerImportArgs,
-    client: ApiClient,
-    selectors: Vec<Vec<Matcher>>,
+    connection: Connection,
     times: Times,
     started_ms: i64,
     sizes: MetricSizes,
@@ -57,47 +50,30 @@ struct Names {
     warnings: Vec<String>,
 }
 
-type SeriesIter<'a> = Box<dyn Iterator<Item = Result<TimeSeries, HttpError>> + 'a>;
-
 impl<'a> Server<'a> {
     pub(crate) fn new(protocol: Protocol, args: &'a ServerImportArgs) -> anyhow::Result<Self> {
-        let client = ApiClient::foreign(&args.url, &args.source_header)?;
-        Ok(Self {
+        let connection = Connection {
             protocol,
-            args,
-            client,
+            client: ApiClient::foreign(&args.url, &args.source_header)?,
             selectors: args.what.matchers()?,
+            allows_partial: args.what.partial,
+            retry_for: args.job.retry_for,
+        };
+        Ok(Self {
+            args,
+            connection,
             times: args.what.times(&MONTH)?,
             started_ms: now_ms(),
             sizes: MetricSizes::default(),
         })
     }
 
-    /// Also returns the days of which the server has only downsampled data.
-    fn request(
-        &self,
-        matchers: &[Matcher],
-        times: &Times,
-    ) -> Result<(SeriesIter<'_>, BTreeSet<i64>), HttpError> {
-        let allows_partial = self.args.what.partial;
-        if self.protocol == Protocol::VictoriaMetrics {
-            return Ok((
-                Box::new(victoriametrics::export(&self.client, matchers, times, allows_partial)?),
-                BTreeSet::new(),
-            ));
-        }
-
-        let mut stream =
-            RemoteRead { server: &self.client, tenant: None, allows_partial }.read(matchers, times)?;
-        let downsampled = std::mem::take(&mut stream.downsampled);
-        Ok((Box::new(stream), downsampled))
-    }
-
     /// Fails at once if the address, the path or the credentials are wrong.
     fn check_access(&self) -> anyhow::Result<()> {
         let nothing = [Matcher::new(METRIC_NAME, MatchOp::Equal, "saturn_import_probe")?];
         let probe = || {
-            self.request(&nothing, &(self.started_ms..=self.started_ms))?
+            self.connection
+                .request(&nothing, &(self.started_ms..=self.started_ms))?
                 .0
                 .try_for_each(|series| series.map(drop))
         };
@@ -112,7 +88,7 @@ impl<'a> Server<'a> {
 
 impl Source for Server<'_> {
     fn describe(&self) -> String {
-        self.client.address().to_owned()
+        self.connection.client.address().to_owned()
     }
 
     fn options(&self) -> String {
@@ -126,7 +102,7 @@ impl Source for Server<'_> {
     }
 
     fn is_rounded(&self) -> bool {
-        self.protocol == Protocol::VictoriaMetrics
+        self.connection.protocol == Protocol::VictoriaMetrics
     }
 
     fn plan(&self, retention: &RetentionCheck) -> anyhow::Result<Plan> {
@@ -155,6 +131,8 @@ impl Source for Server<'_> {
     }
 
     fn metrics(&self, times: &Times) -> Option<Vec<String>> {
+        let Connection { client, selectors, .. } = &self.connection;
+
         // Servers round these times to seconds.
         let parameters = [
             ("start", unix_seconds((times.start() - 1000).max(1000))),
@@ -162,8 +140,8 @@ impl Source for Server<'_> {
             ("deny_partial_response", "1".to_owned()),
         ];
         let request =
-            || self.client.request(Method::GET, "/api/v1/label/__name__/values", None).query(&parameters);
-        let body = retry(FIRST_CONTACT, || http::send(&self.client, request())).ok()?;
+            || client.request(Method::GET, "/api/v1/label/__name__/values", None).query(&parameters);
+        let body = retry(FIRST_CONTACT, || http::send(client, request())).ok()?;
         let names: Names = serde_json::from_slice(&body.into_bytes(NAMES_BYTES_MAX).ok()?).ok()?;
 
         let all = names.data.unwrap_or_default();
@@ -174,15 +152,13 @@ impl Source for Server<'_> {
             matchers.iter().all(|matcher| matcher.name() != METRIC_NAME || matcher.matches(name))
         };
         Some(
-            all.into_iter()
-                .filter(|name| self.selectors.iter().any(|matchers| accepts(matchers, name)))
-                .collect(),
+            all.into_iter().filter(|name| selectors.iter().any(|matchers| accepts(matchers, name))).collect(),
         )
     }
 
     fn read(&self, sink: &mut Sink<'_>) -> anyhow::Result<()> {
         // A server may limit how far back it lists metrics, so a day without any is read too.
         let metrics = self.metrics(&sink.times()).unwrap_or_default();
-        DayReader::new(self, sink).read(&metrics)
+        DayReader::new(&self.connection, &self.sizes, sink).read(&metrics)
     }
 }

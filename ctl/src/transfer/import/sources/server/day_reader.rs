@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use saturn_model::{METRIC_NAME, MatchOp, Matcher};
 
-use super::Server;
-use super::pieces::Cursor;
+use super::connection::Connection;
+use super::pieces::{Cursor, MetricSizes};
 use crate::terminal::output::print_stderr;
 use crate::transfer::http::{Backoff, HttpError};
 use crate::transfer::import::sink::{Origin, Sink};
@@ -27,7 +27,8 @@ const REMEMBERED_SERIES_MAX: usize = 200_000;
 
 /// Reads one task.
 pub(super) struct DayReader<'a, 's> {
-    server: &'a Server<'a>,
+    server: &'a Connection,
+    sizes: &'a MetricSizes,
     sink: &'a mut Sink<'s>,
     cursor: Cursor,
     hasher: RandomState,
@@ -40,9 +41,10 @@ pub(super) struct DayReader<'a, 's> {
 }
 
 impl<'a, 's> DayReader<'a, 's> {
-    pub(super) fn new(server: &'a Server<'a>, sink: &'a mut Sink<'s>) -> Self {
+    pub(super) fn new(server: &'a Connection, sizes: &'a MetricSizes, sink: &'a mut Sink<'s>) -> Self {
         Self {
             server,
+            sizes,
             cursor: sink.state.cursor.as_deref().and_then(Cursor::parse).unwrap_or_default(),
             sink,
             hasher: RandomState::new(),
@@ -59,7 +61,7 @@ impl<'a, 's> DayReader<'a, 's> {
             return self.read_metrics(&[], &day);
         }
 
-        let sizes = &self.server.sizes;
+        let sizes = self.sizes;
         let mut group_size = 1;
         loop {
             let at = metrics.partition_point(|metric| self.cursor.unread(metric, &day).is_empty());
@@ -119,7 +121,7 @@ impl<'a, 's> DayReader<'a, 's> {
     }
 
     fn read_with_retries(&mut self, metrics: &[String], times: &Times) -> anyhow::Result<Option<HttpError>> {
-        let mut backoff = Backoff::new(self.server.args.job.retry_for);
+        let mut backoff = Backoff::new(self.server.retry_for);
         loop {
             let mut pushed = HashMap::new();
             let Err(error) = self.read_once(metrics, times, &mut pushed) else {
