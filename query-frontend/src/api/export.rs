@@ -1,5 +1,6 @@
 //! VictoriaMetrics's `/api/v1/export`: raw samples as a stream of JSON lines.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use axum::body::Body;
@@ -10,6 +11,7 @@ use futures::{StreamExt as _, stream};
 use saturn_api::{ApiError, CHUNK_BYTES, Params, Tenant};
 use saturn_model::{Labels, SeriesColumns, is_stale_nan};
 use saturn_promql::{parse_duration, push_value};
+use saturn_proto::import::DAY_MS;
 use serde_json::json;
 
 use super::results::write_labels;
@@ -105,19 +107,27 @@ fn chunks(ScanPart { series, budget }: ScanPart, line_samples: usize) -> impl It
 /// The lines of a series. Values that are not finite get separate lines, because older versions of
 /// VictoriaMetrics skip each line that has one.
 fn lines(series: SeriesColumns, line_samples: usize) -> impl Iterator<Item = String> + Send {
+    let downsampled = downsampled_days(&series);
     let SeriesColumns { labels, timestamps, values, .. } = series;
     let samples = timestamps.into_iter().zip(values);
     let (finite, others): (Vec<_>, Vec<_>) = samples.partition(|(_, value)| value.is_finite());
     [finite, others].into_iter().flat_map(move |samples| {
         let labels = labels.clone();
+        let downsampled = downsampled.clone();
         (0..samples.len())
             .step_by(line_samples)
-            .map(move |at| line(&labels, &samples[at..samples.len().min(at + line_samples)]))
+            .map(move |at| line(&labels, &samples[at..samples.len().min(at + line_samples)], &downsampled))
     })
 }
 
+/// The start of each day in which downsampling has omitted samples of a series.
+fn downsampled_days(series: &SeriesColumns) -> BTreeSet<i64> {
+    let gaps = series.timestamps.iter().zip(&series.omitted.counts).filter(|(_, omitted)| **omitted > 0);
+    gaps.map(|(time, _)| time.div_euclid(DAY_MS) * DAY_MS).collect()
+}
+
 /// `samples` must not be empty.
-fn line(labels: &Labels, samples: &[(i64, f64)]) -> String {
+fn line(labels: &Labels, samples: &[(i64, f64)], downsampled: &BTreeSet<i64>) -> String {
     let mut text = String::from(r#"{"metric":"#);
     write_labels(&mut text, labels);
     text.push_str(r#","values":["#);
@@ -138,7 +148,12 @@ fn line(labels: &Labels, samples: &[(i64, f64)]) -> String {
         text.push(',');
     }
     text.pop();
-    text.push_str("]}\n");
+    text.push(']');
+
+    if !downsampled.is_empty() {
+        text.push_str(&format!(r#","downsampledDays":{}"#, json!(downsampled)));
+    }
+    text.push_str("}\n");
     text
 }
 
@@ -148,6 +163,17 @@ mod tests {
     use saturn_model::STALE_NAN_BITS;
 
     use super::*;
+
+    #[test]
+    fn the_line_of_a_downsampled_series_names_its_days_and_can_be_imported() {
+        let labels = Labels::from_pairs([("__name__", "up")]).expect("valid");
+        let mut series = SeriesColumns::floats(labels, vec![1, DAY_MS + 1, DAY_MS + 9], vec![1.0; 3]);
+        series.omitted.counts = vec![0, 0, 7];
+
+        let line: String = lines(series, 3).collect();
+        assert!(line.ends_with("],\"downsampledDays\":[86400000]}\n"), "{line}");
+        assert!(parse_line(line.as_bytes(), 0, &mut Default::default()).is_ok());
+    }
 
     #[test]
     fn lines_are_valid_json_and_import_exactly() {
