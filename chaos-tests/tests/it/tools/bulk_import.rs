@@ -143,6 +143,11 @@ async fn replicas_are_merged_and_downsampled_blocks_fill_the_tiers() -> Result<(
 
     let warning = format!("only a few of their samples: {}\n", fixture.date(60));
     fixture.run(&["export", "openmetrics", "--last=65d"], 0, &[&warning])?;
+
+    let endpoint = fixture.cluster.endpoint(0, TENANT);
+    let exported = endpoint.post_form("/api/v1/export", &[("match[]", "orders".to_owned())]).await?;
+    exported.check(200, &format!(r#""downsampledDays":[{}]"#, fixture.day(60)))?;
+    ensure!(exported.text.matches("downsampledDays").count() == 1);
     fixture.cluster.finish().await
 }
 
@@ -397,6 +402,21 @@ async fn a_rounded_counter_that_is_idle_for_days_has_no_reset() -> Result<()> {
         &["imported 400 "],
     )?;
     fixture.check("changes(seconds_sum[20d])", now, "0").await?;
+    fixture.cluster.finish().await
+}
+
+#[tokio::test]
+async fn other_metrics_in_saturn_do_not_make_the_verification_read_a_day_again() -> Result<()> {
+    let fixture = Fixture::single().await?;
+    for (tenant, metric) in [("old", "orders"), ("old", "refunds"), (TENANT, "recorded")] {
+        let series = Series::new(&[("__name__", metric)], &[(fixture.day(3), 1.0)]);
+        fixture.cluster.endpoint(0, tenant).write(&[series]).await?.check(204, "")?;
+    }
+
+    let source = format!("{}/t/old", fixture.cluster.url(0));
+    fixture.run(&["import", "prometheus", &source, "--last=5d"], 0, &["imported 2 "])?;
+    let metrics = fixture.cluster.endpoint(0, TENANT).get("/metrics", &[]).await?;
+    metrics.check(200, "saturn_import_batches_total{outcome=\"accepted\"} 1\n")?;
     fixture.cluster.finish().await
 }
 
