@@ -130,8 +130,12 @@ impl Scan {
             .into_iter()
             .filter(|series| !earlier.iter().any(|other| matches(other, &series.labels)));
         // Downsampled data is read in whole periods, so trim it to the range.
-        let series = series.map(|series| series.between(read.first_ms, read.last_ms));
-        let series: Vec<_> = series.filter(|series| !series.is_empty()).collect();
+        let mut series: Vec<_> = series.collect();
+        for series in &mut series {
+            series.clip(read.first_ms, read.last_ms, false);
+        }
+        series.retain(|series| !series.is_empty());
+
         self.api
             .limiter
             .count_read(&self.tenant.id, series.iter().map(|series| series.weight() as u64).sum());
