@@ -8,6 +8,8 @@ use saturn_chaos_tests::{Endpoint, now_ms};
 
 pub(super) const HOUR: i64 = 3_600_000;
 pub(super) const DAY: i64 = 24 * HOUR;
+/// A busy machine cannot store a much larger request within the write timeout.
+const REQUEST_SAMPLES_MAX: usize = 50_000;
 
 /// Series with the same label `batch` and the same timestamps.
 #[derive(Clone, Debug)]
@@ -49,7 +51,7 @@ impl Batch {
             Series::new(&[("__name__", "sample"), ("batch", &batch), ("series", &series)], &samples)
         };
         let all: Vec<Series> = (0..self.series).map(series).collect();
-        for chunk in all.chunks(500) {
+        for chunk in all.chunks((REQUEST_SAMPLES_MAX / self.times.len().max(1)).clamp(1, 500)) {
             endpoint.write(chunk).await?.check(204, "")?;
         }
         Ok(())
