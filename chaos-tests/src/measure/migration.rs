@@ -28,7 +28,6 @@ use crate::{
 
 const DAYS: i64 = 28;
 const LIMIT: Duration = Duration::from_secs(1800);
-const WRITE_EVERY: Duration = Duration::from_millis(20);
 const SERIES_PER_WRITE: usize = 200;
 const WRITES_PER_NEW_SERIES: usize = 150;
 const KILLED_NODE: usize = 2;
@@ -57,6 +56,8 @@ pub struct MigrationOptions {
     pub with_default_shards: bool,
     /// How long live writes are measured without an import.
     pub baseline: Duration,
+    /// The time between two live writes.
+    pub write_every: Duration,
 }
 
 /// The measurements of the import from one source.
@@ -171,6 +172,7 @@ impl Migration {
         let writer = LiveWriter {
             endpoints: self.deployment.endpoints(tenant),
             series: self.write_to_both(tenant).await?,
+            write_every: self.options.write_every,
         };
         let baseline = tokio::time::sleep(self.options.baseline);
         let ((), before) = writer.during(baseline).await?;
@@ -259,6 +261,7 @@ impl Migration {
 struct LiveWriter {
     endpoints: Vec<Endpoint>,
     series: Vec<Series>,
+    write_every: Duration,
 }
 
 impl LiveWriter {
@@ -271,7 +274,7 @@ impl LiveWriter {
             let mut latencies = Vec::new();
             while latencies.is_empty() || is_running.strong_count() > 0 {
                 latencies.push(writer.write(latencies.len()).await?);
-                tokio::time::sleep(WRITE_EVERY).await;
+                tokio::time::sleep(writer.write_every).await;
             }
             anyhow::Ok(p99(latencies.into_iter()))
         });

@@ -28,6 +28,7 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
         parallel: 4,
         with_default_shards: true,
         baseline,
+        write_every: Duration::from_millis(20),
     })
     .await?;
 

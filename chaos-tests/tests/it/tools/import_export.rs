@@ -116,6 +116,7 @@ mod system {
             parallel: 1,
             with_default_shards: false,
             baseline: Duration::ZERO,
+            write_every: Duration::from_secs(1),
         };
         for result in migrate(options).await? {
             // At this size, a batch is most of a day.
