@@ -29,6 +29,11 @@ const UNUSED_SHARE: usize = 16;
 /// A full cache grows by at most one part in this many, for tenants that have less than an equal share.
 const RESERVE_SHARE: usize = 8;
 
+/// New entries wait for a moment without readers. Once there are this many, or they come from this many requests, a
+/// request waits for the lock, which also stops all new readers.
+const DEFERRED_ENTRIES_MAX: usize = 4096;
+const DEFERRED_REQUESTS_MAX: usize = 64;
+
 /// Bounded fingerprint cache that all requests share.
 ///
 /// A full cache takes no new entries until unused ones are evicted. Clients send their series in cycles, so if
@@ -79,9 +84,17 @@ pub struct TenantFingerprints {
     /// The limits that the cached series are within.
     limits: Limits,
     entries: RwLock<InsertionOrderMap<Entry>>,
+    deferred: Mutex<Deferred>,
     /// Set during an eviction. Requests then add nothing, because waiting for the lock would block all others.
     is_evicting: AtomicBool,
     capacity: Arc<Capacity>,
+}
+
+/// New entries of requests that finished while others were reading.
+#[derive(Debug, Default)]
+struct Deferred {
+    entries: Vec<(u128, Fingerprint)>,
+    requests: usize,
 }
 
 #[derive(Debug)]
@@ -137,6 +150,7 @@ impl FingerprintCache {
             seed: self.secret.hash_one(tenant.as_str()),
             limits: limits.clone(),
             entries: RwLock::default(),
+            deferred: Mutex::default(),
             is_evicting: AtomicBool::new(false),
             capacity: Arc::clone(&self.capacity),
         });
@@ -149,6 +163,30 @@ impl TenantFingerprints {
     /// Returns a view for one request. While it exists, other requests can read the cache but not add to it.
     pub fn for_request(&self) -> RequestFingerprints<'_> {
         RequestFingerprints { tenant: self, cached: self.entries.read(), next: 0, pending: Vec::new() }
+    }
+
+    fn add(&self, new: Vec<(u128, Fingerprint)>) {
+        let mut deferred = self.deferred.lock();
+        deferred.entries.extend(new);
+        deferred.requests += 1;
+
+        let entries = self.entries.try_write();
+        let can_wait =
+            deferred.entries.len() < DEFERRED_ENTRIES_MAX && deferred.requests < DEFERRED_REQUESTS_MAX;
+        if entries.is_none() && can_wait {
+            return;
+        }
+        let new = std::mem::take(&mut *deferred).entries;
+        drop(deferred);
+
+        let mut entries = entries.unwrap_or_else(|| self.entries.write());
+        let before = entries.len();
+        // Another request may have added some of these entries already.
+        for (key, fingerprint) in new {
+            entries
+                .insert(key, Entry { fingerprint: fingerprint.to_bytes(), is_used: AtomicBool::new(true) });
+        }
+        self.capacity.used.fetch_add(entries.len() - before, Ordering::Relaxed);
     }
 
     fn evict_unused(&self, max: usize) {
@@ -208,14 +246,7 @@ impl RequestFingerprints<'_> {
         if pending.is_empty() || !is_admitted || tenant.is_evicting.load(Ordering::Relaxed) {
             return;
         }
-        let mut entries = tenant.entries.write();
-        let before = entries.len();
-        // Another request may have added some of these entries already.
-        for (key, fingerprint) in pending {
-            entries
-                .insert(key, Entry { fingerprint: fingerprint.to_bytes(), is_used: AtomicBool::new(true) });
-        }
-        tenant.capacity.used.fetch_add(entries.len() - before, Ordering::Relaxed);
+        tenant.add(pending);
     }
 }
 
@@ -265,6 +296,18 @@ mod tests {
         let key = |tenant| cache.for_tenant(tenant, &Limits::default()).for_request().key(b"labels");
         assert_ne!(key(&a), key(&b));
         assert_eq!(get(&cache, &b, &[7]), [None]);
+    }
+
+    #[test]
+    fn new_series_do_not_wait_for_other_requests() {
+        let (cache, tenant) = (FingerprintCache::new(1000), tenant("a"));
+        let of_tenant = cache.for_tenant(&tenant, &Limits::default());
+        let slow_request = of_tenant.for_request();
+        put(&cache, &tenant, [7]);
+        slow_request.finish();
+
+        put(&cache, &tenant, [8]);
+        assert_eq!(get(&cache, &tenant, &[7, 8]), [Some(Fingerprint(7)), Some(Fingerprint(8))]);
     }
 
     #[test]

@@ -59,6 +59,17 @@ impl<V> InsertionOrderMap<V> {
         Some(value)
     }
 
+    /// Finds the key of the value whose `rank` is `wanted`, with a hint as in [`Self::get_next`]. Can miss it unless
+    /// ranks ascend in insertion order.
+    pub fn find_sorted(&self, wanted: u32, rank: impl Fn(&V) -> u32, next: &mut usize) -> Option<u128> {
+        if self.values.get(*next).map(&rank) != Some(wanted) {
+            *next = self.values.binary_search_by_key(&wanted, rank).ok()?;
+        }
+        let key = self.keys[*next];
+        *next += 1;
+        Some(key)
+    }
+
     /// Sets the value of a key. A new key is appended after all others.
     pub fn insert(&mut self, key: u128, value: V) {
         if let Some(position) = self.position(key) {
@@ -141,6 +152,16 @@ mod tests {
                 prop_assert_eq!(map.get_next(*key, &mut next), model.get(key));
             }
         }
+    }
+
+    #[test]
+    fn keys_are_found_by_ascending_values() {
+        let mut map = InsertionOrderMap::default();
+        [2, 3, 9].into_iter().for_each(|value| map.insert(u128::from(value) << 70, value));
+
+        let mut next = 0;
+        let found = [9, 2, 3, 4, 9, 10].map(|value| map.find_sorted(value, |value| *value, &mut next));
+        assert_eq!(found, [Some(9 << 70), Some(2 << 70), Some(3 << 70), None, Some(9 << 70), None]);
     }
 
     #[test]
