@@ -71,7 +71,14 @@ impl BitReader<'_> {
     }
 
     /// Counts one bits up to the next zero bit, but at most `max`.
+    #[inline]
     fn ones(&mut self, max: usize) -> Option<usize> {
+        if let Some(word) = self.bytes.get(self.at / 8..)?.first_chunk() {
+            let ones = ((u64::from_be_bytes(*word) << (self.at % 8)).leading_ones() as usize).min(max);
+            self.at += ones + usize::from(ones < max);
+            return Some(ones);
+        }
+
         let mut ones = 0;
         while ones < max && self.take(1)? == 1 {
             ones += 1;
