@@ -450,6 +450,17 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnFlushFails", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
+  - name: SaturnCheckpointFails ignores a single failure
+    interval: 1m
+    input_series:
+      - {series: 'saturn_storage_checkpoint_failures_total{job="s", instance="a"}', values: '0x9 1x19 4x9'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 25m, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 35m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnCheckpointFails", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
+
   - name: SaturnClockWrong fires for untrusted and skewed clocks but not after recovery
     interval: 1m
     input_series:

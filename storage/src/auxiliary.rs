@@ -316,6 +316,11 @@ impl AuxiliaryStore {
         changed.into_iter().map(|id| self.row(shard, id)).collect()
     }
 
+    /// The rows that changed since the last flush began.
+    pub(crate) fn changed_rows(&self, shard: ShardId) -> Vec<AuxiliaryRow> {
+        self.changed.iter().map(|id| self.row(shard, id.clone())).collect()
+    }
+
     /// Marks rows as changed again, after a failed write.
     pub(crate) fn mark_changed(&mut self, rows: &[AuxiliaryRow]) {
         self.changed.extend(rows.iter().map(|row| row.id.clone()));

@@ -41,21 +41,23 @@ use crate::auxiliary::AuxiliaryStore;
 use crate::cardinality;
 use crate::check::CheckReport;
 use crate::check::scrub;
+use crate::checkpoint;
 use crate::engine::archive::{ArchiveBackend, ReplicaAgreement};
 use crate::engine::durability::Durability;
 use crate::engine::options::{EngineStats, PerTenant, ReadLimits};
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::exchange::drop_shard;
-use crate::exchange::snapshot::LogPosition;
 use crate::head::series_quota::SeriesLimits;
 use crate::labels;
 use crate::read::{self, SeriesStream};
 use crate::segments::days::{self, DayState};
+use crate::segments::disk_index::unmatched;
 use crate::segments::flush;
 use crate::segments::keys::Span;
 use crate::segments::retention::Retention;
 use crate::segments::tombstones::{self, AgreedDeletions};
+use crate::wal::log_position::LogPosition;
 
 /// The storage engine of one node. Clones are handles to the same engine; dropping the last one closes it.
 #[derive(Clone, Debug)]
@@ -66,7 +68,7 @@ pub struct Engine {
 #[derive(Debug)]
 struct Inner {
     store: Arc<Store>,
-    /// The threads for flushes, maintenance, sweeps and scrubs, until they are joined.
+    /// The background threads, until they are joined.
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -78,6 +80,8 @@ impl Engine {
         let threads = vec![
             spawn(&store, "saturn-flush", flush::run_guarded)?,
             spawn(&store, "saturn-maintain", maintenance::run_guarded)?,
+            spawn(&store, "saturn-checkpoint", checkpoint::write::run_guarded)?,
+            spawn(&store, "saturn-urgent", maintenance::run_urgent_guarded)?,
             spawn(&store, "saturn-sweep", maintenance::run_sweeps_guarded)?,
             spawn(&store, "saturn-scrub", scrub::run_guarded)?,
         ];
@@ -145,6 +149,11 @@ impl Engine {
             &limits,
             read::Wanted { series: None, labels: names },
         )
+    }
+
+    /// For each shard, whether it is known from an earlier read that no series matches. Does not block.
+    pub fn unmatched_shards(&self, shards: &[ShardId], selection: &Selection) -> Vec<bool> {
+        unmatched::among(&self.inner.store, shards, selection)
     }
 
     /// Estimates the number of series and samples of a selection in a shard. Reads the index, and only a few
@@ -300,6 +309,14 @@ impl Engine {
     /// Writes the head to RocksDB and removes the WAL files that are no longer needed. Blocks.
     pub fn flush(&self) -> Result<(), StorageError> {
         flush::flush(&self.inner.store)
+    }
+
+    /// Writes a head checkpoint now, unless the disk is nearly full. Blocks.
+    ///
+    /// # Errors
+    /// `Unavailable` on IO errors, `Failed` if the WAL has failed.
+    pub fn checkpoint(&self) -> Result<(), StorageError> {
+        checkpoint::write::write(&self.inner.store, &|| false)
     }
 
     /// Deletes the current samples of the tenant's matching series in the selection's range, in all shards of
@@ -506,8 +523,8 @@ impl Engine {
         self.inner.store.wal().check().is_err() || self.inner.store.rocks.has_failed()
     }
 
-    /// Stops accepting writes, makes the accepted ones durable, and stops the threads. Idempotent; reads
-    /// continue. Blocks.
+    /// Stops accepting writes, makes the accepted ones durable, stops the threads, and writes a checkpoint.
+    /// Idempotent; reads continue. Blocks.
     ///
     /// # Errors
     /// `Failed` if the WAL failed at any time.
@@ -521,11 +538,17 @@ impl Inner {
         self.store.flush_signal.stop();
         self.store.maintenance_stop.stop();
         let mut threads = self.threads.lock();
+        let is_first_call = !threads.is_empty();
         for thread in threads.drain(..) {
             thread.join().expect("the threads catch their panics");
         }
+
+        let closed = self.store.wal().close();
+        if is_first_call && closed.is_ok() {
+            checkpoint::write::write_at_close(&self.store);
+        }
         self.store.rocks.sync_write_counter();
-        self.store.wal().close()
+        closed
     }
 }
 

@@ -6,6 +6,7 @@
 //!   visible. `engine/` has the state that its threads share (`store.rs`), startup, background tasks and
 //!   options.
 //! - `wal/`: the write-ahead log with group commit, its format, replay, and the definition of corruption.
+//! - `checkpoint/`: a copy of the head on disk, which shortens the replay.
 //! - `head/`: samples in memory. `shard.rs` is one virtual shard, `series_buffer.rs` holds the samples of one
 //!   series, `index.rs` finds series by their labels, and `activity.rs` determines which series are idle and
 //!   can be evicted.
@@ -36,6 +37,7 @@
 mod auxiliary;
 mod cardinality;
 mod check;
+mod checkpoint;
 mod codec;
 mod conflicts;
 #[cfg(test)]
@@ -67,7 +69,8 @@ pub use check::offline::{OfflineInspector, OfflineStats, SegmentInfo, SeriesInfo
 pub use check::{CheckReport, Corruption};
 pub use engine::admitted::AdmittedSeries;
 pub use engine::archive::{
-    ArchiveBackend, ArchiveRows, ArchivedDay, ObjectScope, ReplicaAgreement, StoredObject,
+    ArchiveBackend, ArchiveRows, ArchivedDay, ArchivedRow, ObjectRows, ObjectScope, ReplicaAgreement,
+    RowStream, StoredObject,
 };
 pub use engine::clock::StorageClock;
 pub use engine::durability::Durability;
@@ -77,7 +80,8 @@ pub use engine::start::EngineOpener;
 pub use engine::start::progress::OpenProgress;
 pub use engine::{AppendOutcome, Engine};
 pub use error::{Cause, StorageError};
-pub use exchange::archived::{ArchivedRow, ArchivedStats, check_archived, has_selected_series};
+pub use exchange::archived::reader::check_archived;
+pub use exchange::archived::{ArchivedStats, has_selected_series};
 pub use exchange::checksums::WindowChecksums;
 pub use exchange::day_cache::DayDigest;
 pub use exchange::export_format::{EXPORT_BYTES_MAX, EXPORT_CHUNK_BYTES_MAX};
@@ -85,7 +89,7 @@ pub use exchange::hash::sample_hashes;
 pub use exchange::import::history::ShardHistory;
 pub use exchange::import::{ImportStats, Importer};
 pub use exchange::snapshot::{
-    ExportChunk, ExportCursor, ExportScope, ExportedSeries, LogPosition, ShardExport, ShardSnapshot,
+    ExportChunk, ExportCursor, ExportScope, ExportedSeries, ShardExport, ShardSnapshot,
 };
 pub use group_log::{GroupLog, GroupLogChange, KeyValue, SyncMode};
 pub use head::series_quota::{SeriesLimit, SeriesLimits};
@@ -99,3 +103,4 @@ pub use salvage::loss::{Loss, Salvage, SegmentLoss};
 pub use segments::days::DayState;
 pub use segments::retention::{Retention, RetentionPolicy, SeriesRetention};
 pub use segments::tombstones::AgreedDeletions;
+pub use wal::log_position::LogPosition;

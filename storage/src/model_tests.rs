@@ -3,7 +3,7 @@
 //!
 //! The operations are: append and import (floats and native histograms, in and out of order, duplicates,
 //! conflicts), flush, compaction up to days, delete, clean, drop a shard, retention by windows or by days,
-//! reopen, a kill at rest, and a kill at any failpoint of flush, compaction, delete, drop and retention. A
+//! checkpoint, reopen, a kill at rest, and a kill at any failpoint of these operations. A
 //! failure names its seed; `SATURN_SEED=<seed>` runs only that seed, and `SATURN_RUNS=<n>` runs more seeds.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -357,7 +357,7 @@ impl World {
     }
 
     fn step(&mut self) {
-        match self.random.below(25) {
+        match self.random.below(29) {
             0..9 => self.append(),
             9 | 10 => self.import(),
             11..14 => self.flush(),
@@ -371,6 +371,7 @@ impl World {
             19 => self.kill(),
             20 => self.engine().clean_tombstones().expect("cleaned"),
             21 => self.drop_shard(),
+            22..26 => self.checkpoint(),
             _ => self.check(),
         }
     }
@@ -412,6 +413,12 @@ impl World {
     fn flush(&mut self) {
         let armed = self.arm();
         let done = self.engine().flush();
+        self.handle_result(done, armed);
+    }
+
+    fn checkpoint(&mut self) {
+        let armed = self.arm();
+        let done = self.engine().checkpoint();
         self.handle_result(done, armed);
     }
 
@@ -585,7 +592,9 @@ impl World {
         let mut got = BTreeMap::new();
         let mut listed = BTreeSet::new();
         for shard in (0..SHARDS).map(ShardId) {
+            let is_skipped = self.engine().unmatched_shards(&[shard], selection) == [true];
             for columns in self.read(shard, selection) {
+                assert!(!is_skipped, "{selection:?}");
                 let floats = columns.values.iter().map(|v| Value::Float(*v).bits());
                 let mut samples: BTreeMap<_, _> = columns.timestamps.iter().copied().zip(floats).collect();
                 let histograms = columns.histograms.values.iter();

@@ -23,7 +23,8 @@ use crate::engine::options::ReadLimits;
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::index::Projection;
-use crate::head::shard::{Head, Shard};
+use crate::head::series_buffer::SeriesBuffer;
+use crate::head::shard::Shard;
 use crate::rocks::{CacheHint, SegmentReader};
 use crate::segments::disk_index;
 use crate::segments::disk_index::matches::Matches;
@@ -243,18 +244,32 @@ impl<'a> Scan<'a> {
         (self.copied_from, self.copied_to) = (self.at, to);
         let head = self.shard.head.lock();
         head.samples.prefetch(some.iter().map(|(_, ordinal)| *ordinal));
-        for ((_, ordinal), columns) in some.iter().zip(&mut self.in_memory) {
-            copy_from_memory(&head, *ordinal, (start, end), columns);
+        let mut compressed = Vec::with_capacity(some.len());
+        for (at, (_, ordinal)) in some.iter().enumerate() {
+            compressed.extend(head.buffers(*ordinal).map(|buffer| (at, buffer.excerpt(start, end))));
+            self.in_memory[at].clear_samples();
+            head.histograms.add_range(*ordinal, start, end, &mut self.in_memory[at]);
         }
-        let is_same =
-            Arc::ptr_eq(&self.segments, &head.segments) && Arc::ptr_eq(&self.tombstones, &head.tombstones);
-        if is_same {
-            return;
-        }
-        self.segments = Arc::clone(&head.segments);
-        self.tombstones = Arc::clone(&head.tombstones);
+        let segments = Arc::clone(&head.segments);
+        let tombstones = Arc::clone(&head.tombstones);
         let tiers = Arc::clone(&head.tier_data);
         drop(head);
+
+        // Appends need the lock, so the chunks are decoded without it.
+        for (at, buffer) in compressed {
+            add_floats(&buffer, start, end, &mut self.in_memory[at]);
+        }
+
+        if !Arc::ptr_eq(&self.segments, &segments) || !Arc::ptr_eq(&self.tombstones, &tombstones) {
+            self.segments = segments;
+            self.tombstones = tombstones;
+            self.open_sources(&tiers);
+        }
+    }
+
+    /// Replaces the cursors with those of the current segments.
+    fn open_sources(&mut self, tiers: &[TierSegment]) {
+        let (start, end) = (*self.range.start(), *self.range.end());
         self.sources.clear();
         self.fetched_to = self.at;
         self.tiers.clear();
@@ -272,7 +287,7 @@ impl<'a> Scan<'a> {
                     self.tiers.len() - 1
                 })
             };
-            let tiers = self.hints.tier_segments_for((at, &self.segments), &tiers);
+            let tiers = self.hints.tier_segments_for((at, &self.segments), tiers);
             let tiers = tiers.into_iter().map(&mut position).collect();
             let (segment, mask) = (Arc::clone(segment), TombstoneMask::new(&self.tombstones, segment));
             let (position, mut same_day) = (self.sources.len(), Vec::new());
@@ -674,17 +689,14 @@ fn check_series_limit(max: usize, keys: impl Iterator<Item = SeriesKey>) -> Resu
     Ok(())
 }
 
-/// Replaces `columns` with the in-memory samples of a series.
-fn copy_from_memory(head: &Head, ordinal: u32, (start, end): (i64, i64), columns: &mut SeriesColumns) {
-    columns.clear_samples();
-    let mut buffers = head.buffers(ordinal);
-    if let Some(buffer) = buffers.next() {
-        buffer.read(start, end, &mut columns.timestamps, &mut columns.values);
+/// Adds the samples of a buffer from `start` to `end`, both inclusive.
+fn add_floats(buffer: &SeriesBuffer, start: i64, end: i64, columns: &mut SeriesColumns) {
+    if columns.is_empty() {
+        return buffer.read(start, end, &mut columns.timestamps, &mut columns.values);
     }
-    for buffer in buffers {
-        let (mut timestamps, mut values) = (Vec::new(), Vec::new());
-        buffer.read(start, end, &mut timestamps, &mut values);
-        columns.merge(&timestamps, &values);
-    }
-    head.histograms.add_range(ordinal, start, end, columns);
+
+    let mut timestamps = Vec::new();
+    let mut values = Vec::new();
+    buffer.read(start, end, &mut timestamps, &mut values);
+    columns.merge(&timestamps, &values);
 }

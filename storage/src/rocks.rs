@@ -298,6 +298,13 @@ impl Rocks {
         self.write_durably(batch)
     }
 
+    /// The first WAL file to replay.
+    pub(crate) fn replay_from(&self) -> Result<u64, StorageError> {
+        let row = self.db.get_pinned_cf_opt(self.family(META), META_REPLAY_FROM, &read_options());
+        let number = row.map_err(|e| self.error("read", e))?.and_then(|row| row[..].try_into().ok());
+        number.map(u64::from_le_bytes).ok_or_else(|| self.corrupt_row(META, META_REPLAY_FROM))
+    }
+
     /// Writes the rows of new series, and permanently reserves their ordinals and a segment number.
     pub(crate) fn write_series(
         &self,

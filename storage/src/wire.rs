@@ -1,10 +1,24 @@
 //! A bounds-checked reader for fields in bytes that may be corrupt.
 //!
-//! Writers append to a `Vec<u8>`. A [`Reader`] never panics and never allocates: a field that does not fit
+//! Writers append to a `Vec<u8>`. A [`Reader`] never panics: a field that does not fit
 //! gives `None`, and the caller reports which file or key is corrupt. Fixed-width numbers are little-endian;
 //! big-endian occurs only in keys (`keys.rs`).
 
-use saturn_model::varint::{split_varint, unzigzag};
+use roaring::RoaringBitmap;
+use saturn_model::varint::{put_varint, split_varint, unzigzag};
+
+use crate::error::StorageError;
+
+/// Receives the blocks of a checkpoint.
+pub(crate) type PutBlock<'a> = &'a mut dyn FnMut(&[u8]) -> Result<(), StorageError>;
+/// A block of a checkpoint ends once it has this size.
+pub(crate) const BLOCK_BYTES: usize = 256 << 10;
+
+/// Appends a length-prefixed bitmap.
+pub(crate) fn put_bitmap(out: &mut Vec<u8>, bitmap: &RoaringBitmap) {
+    put_varint(out, bitmap.serialized_size() as u64);
+    bitmap.serialize_into(out).expect("writing to memory does not fail");
+}
 
 /// A cursor over the unread bytes.
 #[derive(Clone, Debug)]
@@ -59,6 +73,16 @@ impl<'a> Reader<'a> {
 
     pub(crate) fn varint(&mut self) -> Option<u64> {
         split_varint(&mut self.rest)
+    }
+
+    /// Reads a varint that must fit into `T`.
+    pub(crate) fn number<T: TryFrom<u64>>(&mut self) -> Option<T> {
+        self.varint()?.try_into().ok()
+    }
+
+    /// Reads the output of [`put_bitmap`].
+    pub(crate) fn bitmap(&mut self) -> Option<RoaringBitmap> {
+        RoaringBitmap::deserialize_from(self.bytes()?).ok()
     }
 
     pub(crate) fn zigzag(&mut self) -> Option<i64> {

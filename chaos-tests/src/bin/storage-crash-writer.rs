@@ -151,7 +151,9 @@ fn batches(writer: u32, numbers: std::ops::Range<u64>) -> Vec<Arc<ShardBatch>> {
 fn maintain(engine: &Engine, sent: &[AtomicU64]) -> Result<()> {
     loop {
         ROUNDS.fetch_add(1, Ordering::Release);
-        std::thread::sleep(Duration::from_millis(60));
+        std::thread::sleep(Duration::from_millis(20));
+        engine.checkpoint()?;
+        std::thread::sleep(Duration::from_millis(40));
         engine.flush()?;
         let slowest = sent.iter().map(|sent| sent.load(Ordering::Acquire)).min().unwrap_or(0);
         emit(&WriterEvent::Maintaining(clock(slowest)));

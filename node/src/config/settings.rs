@@ -408,6 +408,16 @@ pub(super) const SETTINGS: &[Setting] = &[
         help: "Size of the cache for label lookups of series that are no longer in memory.",
     },
     Setting {
+        flag: HEAD_CHECKPOINTS,
+        kind: Kind::Switch,
+        unit: "",
+        min: 0,
+        max: 0,
+        default: "true",
+        help: "Save the in-memory series and samples at shutdown and as the log grows, so that a start replays \
+               only the end of the log. false: always replay the whole log.",
+    },
+    Setting {
         flag: SCRUB_INTERVAL,
         kind: Kind::Duration,
         unit: "milliseconds",

@@ -32,7 +32,7 @@ pub struct ArchivedObject {
     pub name: String,
     /// The index revision that added the object.
     pub revision: u64,
-    /// Hash of the content, for objects that do not hold samples.
+    /// The checksum of its raw samples, or the hash of other content. Releases up to 0.3.0 wrote 0 for samples.
     pub hash: u64,
     /// When it was written (Unix milliseconds).
     pub at_ms: i64,

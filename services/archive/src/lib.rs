@@ -6,6 +6,7 @@
 //! - [`ObjectWriter`] and [`ObjectDirectory`] (`object.rs`): store keyed rows in one object, from which
 //!   readers fetch only the rows that they need.
 //! - [`ObjectReader`] (`reader.rs`): fetches rows of many objects concurrently, and caches them on disk.
+//! - [`StreamedObject`] (`streamed.rs`): reads a whole object in small parts.
 //! - [`ParquetWriter`] (`parquet_writer.rs`): writes Parquet files for external tools.
 //!
 //! The lifecycle of a shard's samples is built on top of these. It accesses the cluster only through a
@@ -37,6 +38,7 @@ mod parquet_writer;
 mod planning;
 mod reader;
 pub mod restore;
+mod streamed;
 mod upload;
 mod view;
 
@@ -54,5 +56,6 @@ pub use ownership::{NotOwner, Owner};
 pub use parquet_writer::ParquetWriter;
 pub use planning::{due_before, lists_deletions_since};
 pub use reader::ObjectReader;
+pub use streamed::StreamedObject;
 pub use upload::{ArchiveLeaderState, ArchiveRound, PendingObject, ShardGroup};
 pub use view::ArchiveView;

@@ -74,7 +74,7 @@ fn build(
         "a series deletion is in progress"
     );
     let invalid = |reason: String| StorageError::Invalid { reason };
-    let ArchivedStats { series, samples, downsampled_series, deleted } =
+    let ArchivedStats { series, samples, downsampled_series, deleted, checksum } =
         snapshot.archive((span.start, span.end), replaced, |key, value| {
             match writer.put(key, value).map_err(|error| invalid(error.to_string()))? {
                 Some(part) => parts.blocking_send(Some(part)).map_err(|_| invalid(ENDED.into())),
@@ -94,6 +94,7 @@ fn build(
         .map_err(|_| anyhow!(ENDED))?;
     Ok(UploadOutcome::Object(ArchivedObject {
         name: name.clone(),
+        hash: checksum,
         bytes: summary.bytes,
         directory_bytes: summary.directory_bytes,
         series,

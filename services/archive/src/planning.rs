@@ -12,7 +12,6 @@ use crate::index::{
     sample_objects, selections_for, with_objects,
 };
 use crate::upload::{Archiver, ShardGroup};
-use crate::view::of_kind;
 
 /// How long after its end a window or day is archived. Most late samples have arrived by then.
 const GRACE_MS: i64 = 3_600_000;
@@ -170,9 +169,14 @@ impl<G: ShardGroup> Archiver<'_, G> {
             if !local.has_raw {
                 return Ok(true);
             }
-            let names = self.round.view.rows_of(object, |all| of_kind(all, ArchivedRow::Names)).await?;
-            let (engine, names) = (engine.clone(), names.into_iter().map(|(_, row)| row).collect::<Vec<_>>());
-            if tokio::task::spawn_blocking(move || engine.snapshot(shard).has_same_hashes(times, &names))
+            let is_comparable = object.hash != 0 && !local.is_downsampled;
+            if is_comparable && engine.checksum_of(shard, span.range()) == Some(object.hash) {
+                return Ok(true);
+            }
+
+            let rows = self.round.view.stream(object).await?;
+            let engine = engine.clone();
+            if tokio::task::spawn_blocking(move || engine.snapshot(shard).has_same_hashes(times, &rows))
                 .await??
             {
                 return Ok(true);
@@ -230,16 +234,16 @@ impl<G: ShardGroup> Archiver<'_, G> {
 
     /// Whether an object may contain series that the selections match.
     async fn may_contain(&self, object: &ArchivedObject, selections: Vec<Selection>) -> Result<bool> {
-        let rows = self.round.view.rows_of(object, |all| {
-            let downsampled = of_kind(all, ArchivedRow::Downsampled)
-                .into_iter()
-                .filter(|_| object.downsampled_series != Some(0));
-            downsampled.chain(of_kind(all, ArchivedRow::Names)).collect()
-        });
-        match rows.await.map_err(anyhow::Error::from) {
-            Ok(rows) => Ok(tokio::task::spawn_blocking(move || has_selected_series(&rows, &selections))
-                .await?
-                .unwrap_or(true)),
+        let mut kinds = vec![ArchivedRow::Names];
+        kinds.extend((object.downsampled_series != Some(0)).then_some(ArchivedRow::Downsampled));
+
+        let searching = async {
+            let rows = self.round.view.stream(object).await?;
+            let search = move || has_selected_series(&rows, &kinds, &selections);
+            anyhow::Ok(tokio::task::spawn_blocking(search).await??)
+        };
+        match searching.await {
+            Ok(contains) => Ok(contains),
             Err(error) if self.is_store_down(&error).await => Err(error),
             Err(_) => Ok(true),
         }

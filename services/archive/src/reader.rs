@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use moka::future::Cache;
-use tokio::runtime::Handle;
 
 use crate::bucket::Bucket;
 use crate::error::ArchiveError;
@@ -16,8 +15,6 @@ use crate::object::{ObjectDirectory, ObjectSummary, RowLocation};
 
 /// Maximum number of concurrent requests.
 const REQUESTS: usize = 64;
-/// The number of rows that a sequential read fetches at once.
-const ROWS_PER_FETCH: usize = 64;
 /// Maximum total number of rows in the cached directories.
 const DIRECTORY_ROWS_MAX: u64 = 1_000_000;
 
@@ -145,32 +142,6 @@ impl ObjectReader {
             fetched.push(self.rows_of(name, rows).boxed());
         }
         futures::stream::iter(fetched).buffered(REQUESTS).try_collect().await
-    }
-
-    /// Fetches rows without using the cache, for rows that will not be needed again soon.
-    ///
-    /// # Errors
-    /// As [`ObjectReader::directory`].
-    pub async fn fetch(&self, name: &str, rows: &[RowLocation]) -> Result<Vec<Vec<u8>>, ArchiveError> {
-        let ranges: Vec<_> = rows.iter().map(|row| row.range.clone()).collect();
-        let fetched = self.bucket.ranges(name, &ranges).await?;
-        let unpack = |(row, bytes): (&RowLocation, &bytes::Bytes)| {
-            self.bucket.cipher().unpack((name, row.range.start), bytes)
-        };
-        rows.iter().zip(&fetched).map(unpack).collect()
-    }
-
-    /// Iterates over rows, for threads that may block. Requests run on `runtime`.
-    pub fn blocking_rows<'r>(
-        &'r self,
-        name: &'r str,
-        rows: &'r [RowLocation],
-        runtime: &'r Handle,
-    ) -> impl Iterator<Item = Result<Vec<u8>, ArchiveError>> + 'r {
-        rows.chunks(ROWS_PER_FETCH).flat_map(move |rows| match runtime.block_on(self.fetch(name, rows)) {
-            Ok(rows) => rows.into_iter().map(Ok).collect::<Vec<_>>(),
-            Err(error) => vec![Err(error)],
-        })
     }
 
     pub(crate) async fn cached_directory(&self, name: &str) -> Option<Arc<ObjectDirectory>> {

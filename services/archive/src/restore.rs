@@ -8,18 +8,20 @@ use futures::{Stream, StreamExt as _};
 use saturn_model::{Selection, ShardId};
 use saturn_ring::{ArchiveIndex, ArchivedObject};
 use saturn_storage::{
-    ArchiveRows, ArchivedRow, Engine, ExportChunk, Importer, ObjectScope, StorageError, StoredObject,
-    has_selected_series,
+    ArchiveRows, ArchivedRow, Engine, ExportChunk, Importer, ObjectRows as _, ObjectScope, StorageError,
+    StoredObject, has_selected_series,
 };
 
 use crate::error::ArchiveError;
 use crate::index::{ArchiveSpan, pending_deletions, sample_objects};
-use crate::object::RowLocation;
+use crate::streamed::StreamedObject;
 use crate::view::{ArchiveView, of_kind, summary};
 
 /// Limits on the objects whose first rows are fetched ahead of their import.
 const AHEAD_MAX: u64 = 16;
 const AHEAD_BYTES_MAX: u64 = 64 << 20;
+/// The number of rewritten pages that may wait for the importer.
+const PAGES_AHEAD_MAX: usize = 16;
 
 /// An object to import.
 #[derive(Clone, Debug)]
@@ -56,7 +58,7 @@ enum Prepared {
     /// The pages are streamed.
     Raw {
         names: ArchiveRows,
-        pages: Vec<RowLocation>,
+        object: StreamedObject,
     },
     /// It has samples to leave out or is incomplete, so it is imported as the next upload would write it.
     Rewritten,
@@ -105,7 +107,7 @@ impl ImportTarget {
         let has_downsampled = !of_kind(&directory, ArchivedRow::Downsampled).is_empty();
 
         if let Some(only) = only.as_ref().filter(|only| has_only_raw && !only.series.is_empty())
-            && !has_selected_series(&rows(ArchivedRow::Names).await?, &only.series)?
+            && !has_selected_series(&rows(ArchivedRow::Names).await?, &[ArchivedRow::Names], &only.series)?
         {
             return Ok(Prepared::Nothing);
         }
@@ -113,7 +115,7 @@ impl ImportTarget {
             _ if only.is_some() || !deletions.is_empty() => Prepared::Rewritten,
             true if has_only_raw => Prepared::Raw {
                 names: rows(ArchivedRow::Names).await?,
-                pages: of_kind(&directory, ArchivedRow::Page),
+                object: StreamedObject::new(self.view.bucket(), &object.name, directory, self.view.runtime()),
             },
             false if has_downsampled => Prepared::Downsampled(rows(ArchivedRow::Downsampled).await?),
             true | false => Prepared::Rewritten,
@@ -127,8 +129,8 @@ impl ImportTarget {
             Prepared::Downsampled(rows) => tokio::task::spawn_blocking(move || {
                 Ok(import_downsampled(&mut target.importer()?, &rows).map(|()| 0)?)
             }),
-            Prepared::Raw { names, pages } => {
-                tokio::task::spawn_blocking(move || target.import_raw(&import, names, &pages))
+            Prepared::Raw { names, object } => {
+                tokio::task::spawn_blocking(move || target.import_raw(&import, names, &object))
             }
             Prepared::Rewritten => {
                 let stored = self.view.load(import.span, &import.object, import.deletions.clone()).await?;
@@ -148,21 +150,12 @@ impl ImportTarget {
         &self,
         Import { span, object, .. }: &Import,
         names: ArchiveRows,
-        pages: &[RowLocation],
+        rows: &StreamedObject,
     ) -> Result<u64> {
         let names: Vec<_> = names.into_iter().map(|(_, row)| row).collect();
-        let mut failure = None;
-        let mut invalid =
-            |error: ArchiveError| StorageError::Invalid { reason: failure.insert(error).to_string() };
-        let pages = self.view.reader().blocking_rows(&object.name, pages, self.view.runtime());
-        let mut pages = pages.map(|page| page.map_err(&mut invalid));
+        let mut pages = rows.read(ArchivedRow::Page);
         let imported = self.importer()?.ingest_archived((span.start, span.end), &names, &mut pages);
-        drop(pages);
 
-        // The caller must know whether the store is unavailable or has lost the object.
-        if let Some(failure) = failure {
-            return Err(failure.into());
-        }
         match imported?.samples {
             samples if samples == object.samples => Ok(samples),
             samples => {
@@ -172,15 +165,19 @@ impl ImportTarget {
         }
     }
 
-    /// Blocks.
+    /// Builds the union with the local samples twice, because the importer needs all names before the first page. Blocks.
     fn import_rewritten(&self, import: &Import, stored: StoredObject) -> Result<u64, StorageError> {
-        let (mut importer, mut rows) = (self.importer()?, ArchiveRows::new());
+        let mut importer = self.importer()?;
         let times = (import.span.start, import.span.end);
-        let archived = self.engine.snapshot(self.shard).archive(times, &[stored], |key, row| {
-            rows.push((key.to_vec(), row.to_vec()));
+        let snapshot = self.engine.snapshot(self.shard);
+        let objects = [stored];
+        let is_page = |key: &[u8]| ArchivedRow::of(key) == Some(ArchivedRow::Page);
+
+        let mut rows = ArchiveRows::new();
+        let archived = snapshot.archive(times, &objects, |key, row| {
+            rows.extend((!is_page(key)).then(|| (key.to_vec(), row.to_vec())));
             Ok(())
         })?;
-
         if !import.wants_raw || archived.downsampled_series > 0 {
             import_downsampled(&mut importer, &rows)?;
         }
@@ -188,11 +185,26 @@ impl ImportTarget {
             return Ok(0);
         }
 
-        let of_kind = |kind| {
-            rows.iter().filter(move |(key, _)| ArchivedRow::of(key) == Some(kind)).map(|(_, row)| row.clone())
-        };
-        let names: Vec<_> = of_kind(ArchivedRow::Names).collect();
-        importer.ingest_archived(times, &names, &mut of_kind(ArchivedRow::Page).map(Ok))?;
+        let names = rows.read(ArchivedRow::Names).collect::<Result<Vec<_>, _>>()?;
+        drop(rows);
+        let (pages, received) = std::sync::mpsc::sync_channel(PAGES_AHEAD_MAX);
+        std::thread::scope(|scope| {
+            let importing =
+                scope.spawn(|| importer.ingest_archived(times, &names, &mut received.into_iter()));
+            let built = snapshot.archive(times, &objects, |key, row| {
+                if is_page(key) {
+                    pages.send(Ok(row.to_vec())).map_err(|_| StorageError::Closed)
+                } else {
+                    Ok(())
+                }
+            });
+            if let Err(error) = built {
+                // If the importer has ended, its own error is the cause.
+                let _ = pages.send(Err(error));
+            }
+            drop(pages);
+            importing.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })?;
         Ok(import.object.samples.saturating_sub(archived.deleted))
     }
 }

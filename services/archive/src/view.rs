@@ -7,11 +7,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
+use saturn_model::work::CancelOnDrop;
 use saturn_model::{Selection, ShardId, TimestampMs, format_duration, work};
 use saturn_ring::{ArchiveDeletion, ArchiveIndex, ArchivedObject};
-use saturn_storage::{
-    ArchiveBackend, ArchiveRows, ArchivedDay, ArchivedRow, KeyValue, StoredObject, check_archived,
-};
+use saturn_storage::{ArchiveBackend, ArchiveRows, ArchivedDay, ArchivedRow, KeyValue, StoredObject};
 use tokio::runtime::Handle;
 
 use crate::error::ArchiveError;
@@ -22,6 +21,7 @@ use crate::index::{
 use crate::object::{ObjectDirectory, ObjectSummary, RowLocation};
 use crate::ownership::Owner;
 use crate::reader::ObjectReader;
+use crate::streamed::StreamedObject;
 
 /// After this time, a read checks whether the store responds at all.
 const SLOW_AFTER: Duration = Duration::from_secs(8);
@@ -161,7 +161,13 @@ impl ArchiveView {
         }
     }
 
-    /// Reads a whole object from the store, not from the cache, and compares its samples with their checksums.
+    /// Opens an object in the store, bypassing the cache.
+    pub(crate) async fn stream(&self, object: &ArchivedObject) -> Result<StreamedObject, ArchiveError> {
+        let directory = self.reader.fetch_directory(&object.name, summary(object)).await?;
+        Ok(StreamedObject::new(self.bucket(), &object.name, directory, &self.runtime))
+    }
+
+    /// Verifies a whole object in the store, and returns it for another pass.
     pub(crate) async fn load(
         &self,
         span: ArchiveSpan,
@@ -169,21 +175,21 @@ impl ArchiveView {
         deletions: Vec<Selection>,
     ) -> Result<StoredObject, ArchiveError> {
         let loading = async {
-            let directory = self.reader.fetch_directory(&object.name, summary(object)).await?;
-            let values = self.reader.fetch(&object.name, &directory.rows).await?;
-            let rows: ArchiveRows = directory.rows.iter().map(|row| row.key.clone()).zip(values).collect();
-            let stored = StoredObject { start: span.start, rows, deletions, only: None };
-            let checking = tokio::task::spawn_blocking(move || (count(&stored), stored));
-            let (counted, stored) =
-                checking.await.map_err(|error| ArchiveError::Invalid(error.to_string()))?;
-            match counted {
-                Ok(counted) if counted == (object.series, object.samples) => Ok(stored),
-                Ok((_, samples)) => Err(ArchiveError::corrupt(
-                    &object.name,
-                    format!("object has {samples} samples, expected {}", object.samples),
-                )),
-                Err(error) => Err(ArchiveError::corrupt(&object.name, error.to_string())),
-            }
+            let rows = self.stream(object).await?;
+            let expected = object.clone();
+            let cancel = CancelOnDrop::default();
+            let token = cancel.token();
+
+            let verifying = tokio::task::spawn_blocking(move || {
+                token.run(|| rows.verify(span.start, &expected)).map(|()| rows)
+            });
+            let rows = verifying.await.map_err(|error| ArchiveError::Invalid(error.to_string()))??;
+            Ok::<_, ArchiveError>(StoredObject {
+                start: span.start,
+                rows: Arc::new(rows),
+                deletions,
+                only: None,
+            })
         };
         let loaded = loading.await;
         match &loaded {
@@ -296,22 +302,6 @@ pub(crate) fn of_kind(directory: &ObjectDirectory, kind: ArchivedRow) -> Vec<Row
 pub(crate) fn format_error(error: &ArchiveError) -> String {
     let source = std::error::Error::source(error).map(|source| format!(": {source}"));
     format!("{error}{}", source.unwrap_or_default())
-}
-
-/// Verifies an object and counts its series and samples. Blocks.
-fn count(object: &StoredObject) -> Result<(u64, u64), saturn_storage::StorageError> {
-    let rows = |kind| {
-        object
-            .rows
-            .iter()
-            .filter(move |(key, _)| ArchivedRow::of(key) == Some(kind))
-            .map(|(_, row)| row.clone())
-    };
-    check_archived(
-        object.start,
-        &rows(ArchivedRow::Names).collect::<Vec<_>>(),
-        &mut rows(ArchivedRow::Page).map(Ok),
-    )
 }
 
 /// The objects of a time range that a restore would find.

@@ -1,8 +1,8 @@
 //! The head chunk: the open chunk of one series, which compresses each sample as it is appended.
 //!
 //! Two streams of byte operations share one buffer: values grow up from its start, and timestamps grow down
-//! from its end. A repetition increments the last byte in place. The format exists only in memory and may
-//! change with any version.
+//! from its end. A repetition increments the last byte in place. The format exists only in memory and in
+//! checkpoints, so it may change with their version.
 //!
 //! The initial state, before the first value, has all bits zero, `m` 0 and exponent 0.
 //!
@@ -30,6 +30,7 @@
 //! | `f1` + count | 2 | so many grid points are skipped; no sample |
 
 mod decode;
+mod saved;
 
 use std::ops::Range;
 

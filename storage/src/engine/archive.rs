@@ -4,23 +4,50 @@
 use std::collections::BTreeSet;
 use std::mem::take;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use saturn_model::{Selection, ShardId, TimestampMs};
 
+use crate::error::StorageError;
 use crate::segments::keys::SeriesKey;
 
 /// The first byte of the key of a page.
 pub(crate) const PAGE: u8 = b'p';
 /// The first byte of the key of a row of series names.
 pub(crate) const NAMES: u8 = b'n';
+/// The first byte of the key of a row of downsampled data.
+pub(crate) const DOWNSAMPLED: u8 = b'k';
+
+/// The kind of a row in an archived object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ArchivedRow {
+    /// Names of series.
+    Names,
+    /// Downsampled data of a day.
+    Downsampled,
+    /// A page of raw samples.
+    Page,
+}
+
+impl ArchivedRow {
+    /// Determines the kind of a row from its key. Returns `None` for an unknown kind.
+    pub fn of(key: &[u8]) -> Option<Self> {
+        match *key.first()? {
+            NAMES => Some(Self::Names),
+            DOWNSAMPLED => Some(Self::Downsampled),
+            PAGE => Some(Self::Page),
+            _ => None,
+        }
+    }
+}
 
 /// The engine's view of the archive, for days whose raw samples have been dropped locally or are about to be.
 pub trait ArchiveBackend: std::fmt::Debug + Send + Sync {
     /// A number that changes whenever the objects that a restore would read for a shard's time range change.
     fn revision(&self, shard: ShardId, range: Range<i64>) -> u64;
 
-    /// Reads these objects from the object store itself, and verifies them. Blocks.
+    /// Verifies these objects in the object store itself, and returns readers for them. Blocks.
     ///
     /// # Errors
     /// A description of why the objects are currently unavailable.
@@ -58,13 +85,29 @@ pub trait ReplicaAgreement: std::fmt::Debug + Send + Sync {
     }
 }
 
-/// An object of the archive with all of its rows.
+/// The values of an object's rows of one kind, ascending by key. Reading may block.
+pub type RowStream<'a> = Box<dyn Iterator<Item = Result<Vec<u8>, StorageError>> + 'a>;
+
+/// The source of an object's rows.
+pub trait ObjectRows: std::fmt::Debug + Send + Sync {
+    /// Starts reading the rows of a kind.
+    fn read(&self, kind: ArchivedRow) -> RowStream<'_>;
+}
+
+impl ObjectRows for ArchiveRows {
+    fn read(&self, kind: ArchivedRow) -> RowStream<'_> {
+        let rows = self.iter().filter(move |(key, _)| ArchivedRow::of(key) == Some(kind));
+        Box::new(rows.map(|(_, row)| Ok(row.clone())))
+    }
+}
+
+/// An object of the archive.
 #[derive(Clone, Debug)]
 pub struct StoredObject {
     /// The first millisecond of its day or window.
     pub start: TimestampMs,
-    /// The rows, ascending by key.
-    pub rows: ArchiveRows,
+    /// Its rows.
+    pub rows: Arc<dyn ObjectRows>,
     /// The deletions since the object was written.
     pub deletions: Vec<Selection>,
     /// If set, all other samples are left out, as if they were deleted.

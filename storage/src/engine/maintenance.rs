@@ -3,7 +3,7 @@
 //! One thread runs retention and compaction, unless an operator requests a round. It works window by window
 //! and yields to a requested flush, because a flush frees memory and the WAL. Corruption in one window does
 //! not stop the others. A second thread evicts idle series and updates the gauges, because one compaction can
-//! take many intervals.
+//! take many intervals. Meanwhile, a third one runs retention and compacts windows.
 
 use std::io;
 use std::panic::AssertUnwindSafe;
@@ -56,6 +56,46 @@ pub(crate) fn run_sweeps_guarded(store: &Store) {
     if std::panic::catch_unwind(AssertUnwindSafe(run)).is_err() {
         store.wal().fail(io::Error::other("the sweep thread panicked"));
     }
+}
+
+/// The thread for work that must not wait for a long compaction.
+pub(crate) fn run_urgent_guarded(store: &Store) {
+    let interval = store.options.maintenance_interval;
+    let run = || {
+        while !store.maintenance_stop.wait(interval) {
+            if store.compacting.longest_held() < interval {
+                continue;
+            }
+            match run_urgent(store) {
+                Ok(()) => {}
+                Err(StorageError::Failed { .. } | StorageError::Closed) => return,
+                Err(error) => {
+                    store.metrics.compaction_failures.inc();
+                    tracing::error!(
+                        error = &error as &dyn std::error::Error,
+                        "storage maintenance failed; retrying later"
+                    );
+                }
+            }
+        }
+    };
+    if std::panic::catch_unwind(AssertUnwindSafe(run)).is_err() {
+        store.wal().fail(io::Error::other("the maintenance thread panicked"));
+    }
+}
+
+fn run_urgent(store: &Store) -> Result<(), StorageError> {
+    let now_ms = store.options.clock.now_ms();
+    expiry::expire(store, now_ms)?;
+
+    let busy = store.written_windows.busy();
+    for planned in plan(store, CompactionTrigger::Due { now_ms, busy: &busy }) {
+        if !yield_to_flush(store) {
+            break;
+        }
+        compaction::try_compact_window(store, &planned)?;
+    }
+    Ok(())
 }
 
 /// Runs one round and records its metrics, for the thread or for `Engine::compact`. Rounds do not overlap: a

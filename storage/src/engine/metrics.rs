@@ -33,6 +33,9 @@ pub(crate) struct Metrics {
     pub(crate) flushed_samples: Counter,
     pub(crate) flushed_bytes: Counter,
     pub(crate) flush_failures: Counter,
+    pub(crate) checkpoint_duration: Histogram,
+    pub(crate) checkpoint_bytes: Counter,
+    pub(crate) checkpoint_failures: Counter,
     pub(crate) imported_samples: Counter,
     pub(crate) imported_bytes: Counter,
     pub(crate) compaction_duration: Histogram,
@@ -80,6 +83,9 @@ impl Metrics {
             flushed_samples: Counter::default(),
             flushed_bytes: Counter::default(),
             flush_failures: Counter::default(),
+            checkpoint_duration: Histogram::new(exponential_buckets(0.01, 2.0, 14)),
+            checkpoint_bytes: Counter::default(),
+            checkpoint_failures: Counter::default(),
             imported_samples: Counter::default(),
             imported_bytes: Counter::default(),
             compaction_duration: Histogram::new(exponential_buckets(0.01, 2.0, 14)),
@@ -150,6 +156,12 @@ impl Metrics {
         counter("flushed_samples", "Samples flushed from the head to RocksDB", &self.flushed_samples);
         counter("flushed_bytes", "Bytes of table files written by flushes", &self.flushed_bytes);
         counter("flush_failures", "Failed flushes, which are retried", &self.flush_failures);
+        counter("checkpoint_written_bytes", "Bytes of head checkpoints written", &self.checkpoint_bytes);
+        counter(
+            "checkpoint_failures",
+            "Head checkpoints that could not be written",
+            &self.checkpoint_failures,
+        );
         counter("imported_samples", "Samples imported from replicas or in bulk", &self.imported_samples);
         counter("imported_bytes", "Bytes of table files written by imports", &self.imported_bytes);
         counter("merged_samples", "Samples written by compaction", &self.compacted_samples);
@@ -215,6 +227,11 @@ impl Metrics {
         histogram("wal_fsync_duration_seconds", "Duration of one WAL fdatasync", &self.wal_fsync_duration);
         histogram("wal_group_bytes", "Bytes written to the WAL per fdatasync", &self.wal_group_bytes);
         histogram("flush_duration_seconds", "Duration of one flush", &self.flush_duration);
+        histogram(
+            "checkpoint_duration_seconds",
+            "Duration of writing one head checkpoint",
+            &self.checkpoint_duration,
+        );
         histogram(
             "maintenance_duration_seconds",
             "Duration of one run of retention and compaction",

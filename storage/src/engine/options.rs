@@ -15,6 +15,9 @@ use crate::segments::retention::Retention;
 /// The default of [`EngineOptions::threads`] on a host with more cores.
 const THREADS_MAX: usize = 8;
 
+/// The size of the head per series that holds about 50 samples of each. The first sample takes half of it.
+const HEAD_BYTES_PER_SERIES: u64 = 256;
+
 /// An option with a default and per-tenant overrides.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PerTenant<T> {
@@ -51,8 +54,11 @@ pub struct EngineOptions {
     /// With so many series that a flush would write only a few samples of each, the head may grow to this size
     /// before a flush starts.
     pub large_head_bytes_max: usize,
-    /// WAL size in bytes at which a flush starts, unless there are many series. This bounds the restart time.
+    /// WAL size in bytes at which a flush starts, unless there are many series.
     pub flush_wal_bytes_max: u64,
+    /// WAL growth in bytes at which a head checkpoint is written, unless the head is large. With `None`, checkpoints are
+    /// neither written nor used.
+    pub checkpoint_wal_bytes: Option<u64>,
     /// A flush or compaction divides its shards into groups of at least this many bytes, which get their own
     /// table files.
     pub group_bytes: u64,
@@ -105,6 +111,7 @@ impl EngineOptions {
             flush_head_bytes_max: 512 << 20,
             large_head_bytes_max: 0,
             flush_wal_bytes_max: 512 << 20,
+            checkpoint_wal_bytes: Some(64 << 20),
             group_bytes: 128 << 20,
             threads: std::thread::available_parallelism().map_or(1, NonZero::get).min(THREADS_MAX),
             flush_interval: Duration::from_secs(30 * 60),
@@ -129,12 +136,25 @@ impl EngineOptions {
     pub fn without_maintenance(dir: impl Into<PathBuf>) -> Self {
         Self {
             maintenance_interval: Duration::from_secs(365 * 86_400),
+            checkpoint_wal_bytes: None,
             scrub_interval: None,
             scrub_bytes_per_second: None,
             exemplars_per_shard_max: usize::MAX,
             metadata_per_shard_max: usize::MAX,
             ..Self::new(dir)
         }
+    }
+
+    /// The head size at which a flush starts, with this many series in memory.
+    pub(crate) fn full_head_bytes(&self, series: u64) -> u64 {
+        let large = (series * HEAD_BYTES_PER_SERIES).min(self.large_head_bytes_max as u64);
+        large.max(self.flush_head_bytes_max as u64)
+    }
+
+    /// The head size at which appends are rejected.
+    pub(crate) fn overload_head_bytes(&self, series: u64) -> u64 {
+        // A flush frees a large head group by group, so that needs less room to grow.
+        (2 * self.flush_head_bytes_max as u64).max(self.full_head_bytes(series) / 2 * 3)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use saturn_model::{ShardHashes, ShardId, TimestampMs};
+use saturn_model::{Fingerprint, ShardHashes, ShardId, TimestampMs};
 
 use super::Engine;
 use crate::auxiliary::ExportedAuxiliary;
@@ -73,6 +73,13 @@ impl Engine {
         Ok(shard.map_or(WindowChecksums::EMPTY, |shard| checksums::of_window(&shard, window)))
     }
 
+    /// The sum of the checksums of the windows in a time range, if all are known. Reads no samples.
+    pub fn checksum_of(&self, shard: ShardId, range: Range<i64>) -> Option<u64> {
+        let shard = self.inner.store.existing_shard(shard)?;
+        let windows = shard.head.lock().checksums(range, saturn_model::WINDOW_MS);
+        windows.into_iter().try_fold(0_u64, |sum, window| Some(sum.wrapping_add(window?)))
+    }
+
     /// The windows and compacted days in which the shard has samples on this node, in ascending order. Each has a
     /// sum that changes when samples are added. Unlike a checksum, it is always known, and may ignore deletions.
     /// Reads no samples.
@@ -102,6 +109,35 @@ impl Engine {
         remote: &ShardHashes,
     ) -> Option<TimestampMs> {
         checksums::same_before((from.0, to.0), &self.shard_hashes(shard, from, to), remote).map(TimestampMs)
+    }
+
+    /// Like [`Engine::shard_hashes`], but one set of checksums for all these shards.
+    pub fn summed_hashes(&self, shards: &[ShardId], from: TimestampMs, to: TimestampMs) -> ShardHashes {
+        let shards = shards.iter().filter_map(|shard| self.inner.store.existing_shard(*shard));
+        checksums::sum_of_query(shards, (from.0, to.0))
+    }
+
+    /// Like [`Engine::same_before`], for another replica's [`Engine::summed_hashes`] of the same shards.
+    pub fn all_same_before(
+        &self,
+        shards: &[ShardId],
+        (from, to): (TimestampMs, TimestampMs),
+        remote: &ShardHashes,
+    ) -> Option<TimestampMs> {
+        checksums::same_before((from.0, to.0), &self.summed_hashes(shards, from, to), remote).map(TimestampMs)
+    }
+
+    /// A reference for each of these series that is in memory. It names no other series in the shard while the ID of
+    /// [`Engine::read_position`] stays the same.
+    pub fn series_references(&self, shard: ShardId, series: &[Fingerprint]) -> Vec<Option<u32>> {
+        let shard = self.inner.store.existing_shard(shard);
+        shard.map_or_else(|| vec![None; series.len()], |shard| shard.ordinals_of(series))
+    }
+
+    /// The series of each of these [references](Engine::series_references), if it is still in memory.
+    pub fn referenced_series(&self, shard: ShardId, references: &[u32]) -> Vec<Option<Fingerprint>> {
+        let shard = self.inner.store.existing_shard(shard);
+        shard.map_or_else(|| vec![None; references.len()], |shard| shard.fingerprints_of(references))
     }
 
     /// Takes a snapshot of the shard for another replica: see [`ShardSnapshot`]. The in-memory samples are

@@ -1,4 +1,4 @@
-//! Engine startup: opens the database and replays the WAL, with progress reporting.
+//! Engine startup: opens the database, loads the checkpoint and replays the WAL, with progress reporting.
 
 pub(crate) mod progress;
 mod replay;
@@ -14,6 +14,8 @@ use prometheus_client::registry::Registry;
 use roaring::RoaringBitmap;
 use saturn_model::ShardId;
 
+use crate::checkpoint;
+use crate::checkpoint::load::{Unusable, WalCheck};
 use crate::engine::Engine;
 use crate::engine::metrics::Metrics;
 use crate::engine::metrics::gauge;
@@ -129,7 +131,8 @@ impl EngineOpener {
         if meta.is_outdated() {
             rocks.upgrade()?;
         }
-        let store = Store::new(options, rocks, Arc::clone(&self.metrics), &meta);
+        let mut store = Store::new(options, rocks, Arc::clone(&self.metrics), &meta);
+        let from_checkpoint = load_checkpoint(&mut store, &meta, wal_state);
         let orphans = restore(&store, &meta)?;
         store.failpoint("open: orphans removed")?;
 
@@ -149,6 +152,9 @@ impl EngineOpener {
             shard.finish_restoring(store.idle_threshold());
             Ok::<_, Infallible>(())
         });
+        if !from_checkpoint {
+            checkpoint::remove(&store.options.dir);
+        }
         store.failpoint("open: log replayed")?;
         let wal_options = WalOptions {
             dir: wal_dir,
@@ -171,7 +177,7 @@ impl EngineOpener {
         store.metrics.series.set(gauge(series));
         tracing::info!(
             dir = %store.options.dir.display(), series, head_samples = store.samples_in_memory(), records, orphans,
-            segments = meta.segments.len(), seconds = started.elapsed().as_secs_f64(), "storage opened"
+            from_checkpoint, segments = meta.segments.len(), seconds = started.elapsed().as_secs_f64(), "storage opened"
         );
         Engine::start(store)
     }
@@ -185,14 +191,33 @@ fn clear(temporary: &Path) -> Result<(), StorageError> {
     fs::create_dir(temporary).map_err(clearing)
 }
 
-/// Restores the series that a shard had in memory at its last flush.
+/// Returns whether there was a usable checkpoint.
+fn load_checkpoint(store: &mut Store, meta: &Meta, wal_state: WalState) -> bool {
+    if store.options.checkpoint_wal_bytes.is_none() {
+        return false;
+    }
+
+    let check = if wal_state == WalState::Intact { WalCheck::Required } else { WalCheck::Skipped };
+    match checkpoint::load::load(&store.options, meta, check) {
+        Ok(head) => store.install(head),
+        Err(Unusable::Missing) => {}
+        Err(reason) => tracing::info!(%reason, "ignoring the head checkpoint; replaying the whole WAL"),
+    }
+    store.checkpoint_position.get_mut().is_some()
+}
+
+/// Restores the series that a shard had in memory at its last flush, unless they are older than the checkpoint.
 fn restore_series(store: &Store, resident: &ResidentSeries) -> Result<(), StorageError> {
-    let (shard, mut found) = (store.shard(resident.shard), RoaringBitmap::new());
-    store.rocks.series_rows(shard.id, &resident.series, CacheHint::ReadOnce, |row| {
+    let shard = store.shard(resident.shard);
+    let mut wanted = resident.series.clone();
+    wanted.remove_range(..shard.next_ordinal());
+
+    let mut found = RoaringBitmap::new();
+    store.rocks.series_rows(shard.id, &wanted, CacheHint::ReadOnce, |row| {
         found.insert(row.ordinal);
         shard.restore_series(row);
     })?;
-    if let Some(ordinal) = (&resident.series - found).min() {
+    if let Some(ordinal) = (wanted - found).min() {
         return Err(store.rocks.inconsistent(format!("series {ordinal} of shard {} is missing", shard.id)));
     }
     shard.restore_ordinals(resident.ordinals);

@@ -21,6 +21,7 @@ use crate::error::StorageError;
 use crate::exchange::day_cache::{DayDigestCache, VerificationCache};
 
 use crate::auxiliary::AuxiliaryLimits;
+use crate::checkpoint::load::LoadedHead;
 use crate::conflicts::Conflicts;
 use crate::head::activity::IdleThreshold;
 use crate::head::index::Dictionary;
@@ -29,19 +30,19 @@ use crate::head::series_quota::{BACKFILL_AGE_MS, SeriesLimit, SeriesLimits, Seri
 use crate::head::shard::{Shard, ShardAppendResult};
 use crate::history::known_series::KnownSeriesCache;
 use crate::rocks::{Meta, Rocks};
+use crate::segments::compaction::lock::CompactionLock;
 use crate::segments::day_rows::Day;
 use crate::segments::disk_index::cache::DiskIndexCache;
 use crate::segments::keys::{CompactionScope, Segment, Window};
 use crate::segments::retention::{Retention, RetentionCheckpoint};
 use crate::segments::written_windows::WrittenWindows;
+use crate::wal::log_position::LogPosition;
 use crate::wal::{self, Wal};
 
 /// Average head samples per series above which the head holds a backfill. This equals three samples a second
 /// for half an hour, or a little less than a day at 15 seconds.
 const LIVE_SAMPLES_PER_SERIES_MAX: i64 = 5400;
 
-/// The size of the head per series that holds about 50 samples of each. The first sample takes half of it.
-const HEAD_BYTES_PER_SERIES: u64 = 256;
 /// The size of the WAL per series that holds about 60 samples of each.
 const WAL_BYTES_PER_SERIES: u64 = 512;
 
@@ -58,6 +59,8 @@ pub(crate) struct Store {
     pub(crate) disk: DiskMonitor,
     /// Set once the WAL is replayed.
     wal: OnceLock<Wal>,
+    /// The WAL position before which the checkpoint has all records, if there is a valid one.
+    pub(crate) checkpoint_position: Mutex<Option<LogPosition>>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) flush_signal: FlushSignal,
     pub(crate) maintenance_stop: StopSignal,
@@ -67,8 +70,7 @@ pub(crate) struct Store {
     pub(crate) disk_segments: AtomicU64,
     /// Segments that are no longer live, but whose files may still be read.
     pub(crate) obsolete_segments: Mutex<Vec<Arc<Segment>>>,
-    /// Held by a compaction from planning to completion.
-    pub(crate) compacting: Mutex<()>,
+    pub(crate) compacting: CompactionLock,
     /// Held shared by imports of archived samples, and exclusively by a tier compaction. A compacted tier
     /// segment covers all days with lower numbers, so no import of such a day may be in progress.
     pub(crate) day_imports: RwLock<()>,
@@ -141,13 +143,14 @@ impl Store {
             dictionary: Arc::default(),
             rocks,
             wal: OnceLock::new(),
+            checkpoint_position: Mutex::default(),
             metrics,
             flush_signal: FlushSignal::default(),
             maintenance_stop: StopSignal::default(),
             next_segment: Mutex::new(meta.next_segment),
             disk_segments: AtomicU64::new(meta.segments.len() as u64),
             obsolete_segments: Mutex::default(),
-            compacting: Mutex::default(),
+            compacting: CompactionLock::default(),
             day_imports: RwLock::default(),
             maintaining: Mutex::default(),
             quarantine: Mutex::default(),
@@ -159,6 +162,18 @@ impl Store {
             head_samples: AtomicI64::new(0),
             head_bytes: AtomicI64::new(0),
         }
+    }
+
+    /// Takes over the series and samples of a checkpoint. The store must have no shards yet.
+    pub(crate) fn install(&mut self, head: LoadedHead) {
+        for shard in head.shards.values() {
+            self.change_head_samples(shard.head_samples());
+            self.change_head_bytes(shard.head_bytes().cast_signed());
+        }
+
+        self.dictionary = head.dictionary;
+        *self.shards.get_mut() = head.shards;
+        *self.checkpoint_position.get_mut() = Some(head.position);
     }
 
     /// The current retention of all tenants.
@@ -220,19 +235,14 @@ impl Store {
         u64::try_from(self.head_bytes.load(Ordering::Relaxed)).unwrap_or(0)
     }
 
-    fn series(&self) -> u64 {
+    /// The number of series in memory.
+    pub(crate) fn series(&self) -> u64 {
         u64::try_from(self.metrics.series.get()).unwrap_or(0)
-    }
-
-    /// The head size at which a flush starts.
-    fn head_bytes_max(&self) -> u64 {
-        let large = (self.series() * HEAD_BYTES_PER_SERIES).min(self.options.large_head_bytes_max as u64);
-        large.max(self.options.flush_head_bytes_max as u64)
     }
 
     /// Whether the head has reached the size at which a flush starts.
     fn is_head_full(&self) -> bool {
-        self.head_bytes() >= self.head_bytes_max()
+        self.head_bytes() >= self.options.full_head_bytes(self.series())
     }
 
     /// Whether the head holds more samples per series than arrive in real time between two flushes.
@@ -253,8 +263,7 @@ impl Store {
     /// Fails if the head has reached the size at which appends are rejected.
     pub(crate) fn check_load(&self) -> Result<(), StorageError> {
         let bytes = self.head_bytes();
-        // A flush frees a large head group by group, so that needs less room to grow.
-        let max = (2 * self.options.flush_head_bytes_max as u64).max(self.head_bytes_max() / 2 * 3);
+        let max = self.options.overload_head_bytes(self.series());
         if bytes >= max { Err(StorageError::Overloaded { bytes, max }) } else { Ok(()) }
     }
 

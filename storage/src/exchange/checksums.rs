@@ -1,8 +1,11 @@
 //! The checksums that replicas exchange to compare their samples without reading them: for repair, and for
 //! queries. `head/shard/checksums.rs` says what a checksum is.
 
+use std::sync::Arc;
+
 use saturn_model::{ShardHashes, WINDOW_MS};
 
+use crate::exchange::hash::mix;
 use crate::head::recent_writes::{self, IN_FLIGHT_MS};
 use crate::head::shard::Shard;
 use crate::segments::keys::{MINUTE_MS, Window};
@@ -66,6 +69,30 @@ pub(crate) fn of_query(shard: &Shard, (start_ms, end_ms): (i64, i64)) -> ShardHa
         tail_sums: head.checksum_before(tail).map(with_seconds).unwrap_or_default(),
         recent_sums,
     }
+}
+
+/// See `Engine::summed_hashes`. A sum is known only if it is known in all shards. Each shard has an odd factor, so
+/// that a sample in another shard makes a difference. Part of the protocol between replicas.
+pub(crate) fn sum_of_query(shards: impl Iterator<Item = Arc<Shard>>, range: (i64, i64)) -> ShardHashes {
+    let mut total: Option<ShardHashes> = None;
+    for shard in shards {
+        let factor = mix(shard.id.0.into()) | 1;
+        let mut own = of_query(&shard, range);
+        lists_of(&mut own).into_iter().flatten().for_each(|sum| *sum = sum.wrapping_mul(factor));
+
+        if let Some(earlier) = &mut total {
+            for (sums, earlier) in lists_of(&mut own).into_iter().zip(lists_of(earlier)) {
+                sums.truncate(earlier.len());
+                sums.iter_mut().zip(earlier).for_each(|(sum, earlier)| *sum = sum.wrapping_add(*earlier));
+            }
+        }
+        total = Some(own);
+    }
+    total.unwrap_or_default()
+}
+
+fn lists_of(hashes: &mut ShardHashes) -> [&mut Vec<u64>; 3] {
+    [&mut hashes.windows, &mut hashes.tail_sums, &mut hashes.recent_sums]
 }
 
 /// See `Engine::same_before`.

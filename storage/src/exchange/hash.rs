@@ -15,6 +15,7 @@ impl SeriesHash {
     }
 
     /// The hash of a sample with its value as bits.
+    #[inline]
     pub(crate) fn sample(self, timestamp: i64, bits: u64) -> u64 {
         mix(mix(self.0 ^ timestamp.cast_unsigned()).wrapping_add(bits))
     }
@@ -63,6 +64,7 @@ fn halves(fingerprint: Fingerprint) -> [u64; 2] {
     [half(0), half(8)]
 }
 
+#[inline]
 pub(crate) fn mix(mut z: u64) -> u64 {
     z = z.wrapping_add(0x9e37_79b9_7f4a_7c15);
     z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -29,7 +29,8 @@ use crate::auxiliary::DropCounts;
 use crate::auxiliary::ExportedAuxiliary;
 use crate::engine::store::Store;
 use crate::error::StorageError;
-use crate::exchange::archived::{self, ArchivedName, ArchivedSeries};
+use crate::exchange::archived::reader::ArchivedSeries;
+use crate::exchange::archived::{self, ArchivedName};
 use crate::exchange::downsampled_days::{self, DownsampledDayReader, DownsampledSeries};
 use crate::exchange::snapshot::{ExportChunk, ExportedSeries};
 use crate::head::shard::Shard;
@@ -231,15 +232,20 @@ impl Importer<'_> {
         store.wal().check()?;
         store.check_disk()?;
         let (window, span) = archived::span_of(start, end)?;
-        let mut archived = ArchivedSeries::new(start, names, pages)?;
-        let named = |name: &ArchivedName| {
-            let columns = SeriesColumns { labels: name.labels.clone(), ..SeriesColumns::default() };
-            (name.key(), ExportedSeries { tenant: name.tenant.clone(), columns, tier_data: Vec::new() })
+        let named = |name: ArchivedName| {
+            let key = name.key();
+            let columns = SeriesColumns { labels: name.labels, ..SeriesColumns::default() };
+            (key, ExportedSeries { tenant: name.tenant, columns, tier_data: Vec::new() })
         };
-        let series: Vec<(SeriesKey, ExportedSeries)> = archived.names().iter().map(named).collect();
+        let mut series = Vec::new();
+        for row in names {
+            series.extend(archived::read_names(row)?.into_iter().map(named));
+        }
         if !series.is_sorted_by(|a, b| a.0 < b.0) {
             return Err(invalid("the archived object is damaged: series are not sorted".into()));
         }
+        let mut archived =
+            ArchivedSeries::new(start, Box::new(names.iter().cloned().map(Ok)), Box::new(pages))?;
         let known_before = self.ordinals.len();
         let _no_tier_compaction = store.day_imports.read();
         let (number, mut windows, assigned) = {
@@ -255,7 +261,10 @@ impl Importer<'_> {
         let mut table = LazyTable::new(&store.rocks, store.table_path(window, number), window);
         let mut writer = SegmentWriter::new(&mut table, key, span);
         let mut columns = SeriesColumns::default();
-        while let Some(position) = archived.read(&mut columns)? {
+        for position in 0.. {
+            if archived.read(&mut columns)?.is_none() {
+                break;
+            }
             if !is_valid(&columns, start.0..end.0) {
                 let labels = &windows[0].1[position].row.labels;
                 return Err(invalid(format!(

@@ -24,6 +24,7 @@ use crate::rocks::{CacheHint, RowSnapshot, SegmentReader};
 use crate::segments::keys::{Segment, SeriesKey, TierSegment, Tombstone, WINDOW_MS, Window};
 use crate::segments::mask::TombstoneMask;
 use crate::segments::tiers::DownsampledChunk;
+use crate::wal::log_position::LogPosition;
 use crate::wire::Reader;
 
 /// Bytes of one float sample in columns.
@@ -41,16 +42,6 @@ pub struct ShardSnapshot<'a> {
     log: LogPosition,
     /// For each window, the series that have in-memory samples in it.
     in_memory: BTreeMap<Window, Vec<(SeriesKey, u32)>>,
-}
-
-/// A position in the write-ahead log. Positions always increase, even across a restart, a kill or a new WAL
-/// file, because file numbers are consecutive and never reused.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct LogPosition {
-    /// The number of the WAL file.
-    pub log_file: u64,
-    /// The byte offset in that file.
-    pub offset: u64,
 }
 
 /// The part of a shard to export.

@@ -68,18 +68,20 @@ pub(crate) fn check_archive(
     if lacks_deletions(store, shard) {
         return Ok(false);
     }
+    let unreadable = |error: &str| {
+        store.metrics.archive_failures.inc();
+        let start_ms = scope.window.start();
+        tracing::warn!(
+            error,
+            shard = shard.id.0,
+            start_ms,
+            "cannot read the archive; keeping the raw samples"
+        );
+        Ok(false)
+    };
     let objects = match archive.objects(shard.id, scope.range()) {
         Ok(objects) => objects,
-        Err(error) => {
-            store.metrics.archive_failures.inc();
-            tracing::warn!(
-                error,
-                shard = shard.id.0,
-                start_ms = scope.window.start(),
-                "cannot read the archive; keeping the raw samples"
-            );
-            return Ok(false);
-        }
+        Err(error) => return unreadable(&error),
     };
     let is_complete =
         match snapshot.adds_to((TimestampMs(scope.window.start()), TimestampMs(scope.end())), &objects) {
@@ -94,6 +96,7 @@ pub(crate) fn check_archive(
                 );
                 false
             }
+            Err(StorageError::Unavailable { source, .. }) => return unreadable(&source.to_string()),
             adds => !adds?,
         };
     let versions = (days::version(&snapshot.segments, scope.range()), revision);

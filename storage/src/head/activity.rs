@@ -63,9 +63,19 @@ impl Activity {
 
     /// Records that a series was active at a time.
     pub(crate) fn insert(&mut self, ordinal: u32, at_ms: i64, idle: IdleThreshold) {
+        self.bucket(at_ms, idle).insert(ordinal);
+    }
+
+    /// Records that these series are active now.
+    pub(crate) fn record_all(&mut self, series: &RoaringBitmap, idle: IdleThreshold) {
+        *self.bucket(idle.now_ms, idle) |= series;
+        self.record(std::iter::empty(), idle);
+    }
+
+    fn bucket(&mut self, at_ms: i64, idle: IdleThreshold) -> &mut RoaringBitmap {
         let bucket_ms = (idle.after_ms() / BUCKETS_MIN).clamp(1, BUCKET_MS_MAX);
         let bucket = at_ms.div_euclid(bucket_ms);
-        self.buckets.entry((bucket + 1) * bucket_ms - 1).or_default().insert(ordinal);
+        self.buckets.entry((bucket + 1) * bucket_ms - 1).or_default()
     }
 
     /// Groups `series` by the end of their latest bucket. Those without one are left out.

@@ -15,6 +15,7 @@ use saturn_model::{Fingerprint, Labels, Matcher, TenantId};
 
 use crate::error::StorageError;
 use crate::segments::keys::SeriesKey;
+use crate::wire::Reader;
 
 mod postings;
 mod projection;
@@ -209,9 +210,60 @@ impl Index {
         let mut pairs = Vec::with_capacity(16);
         at.symbols.intern(labels, &mut pairs);
         let metric = at.symbols.metric_position(&pairs).and_then(|at| u32::try_from(at).ok());
-        at.add(ordinal, &pairs);
-        self.ordinals.insert(ordinal);
-        self.records.push(&Record { ordinal, tenant, fingerprint: fingerprint.0, metric, pairs });
+        self.add_record(&Record { ordinal, tenant, fingerprint: fingerprint.0, metric, pairs });
+    }
+
+    fn add_record(&mut self, record: &Record) {
+        self.tenants[record.tenant as usize].add(record.ordinal, &record.pairs);
+        self.ordinals.insert(record.ordinal);
+        self.records.push(record);
+    }
+
+    /// All tenants, in the order of their positions.
+    pub(crate) fn tenant_ids(&self) -> impl ExactSizeIterator<Item = &TenantId> {
+        self.tenants.iter().map(|tenant| &tenant.tenant)
+    }
+
+    /// Appends the records of these series, for a checkpoint.
+    pub(crate) fn save_records(&self, series: &RoaringBitmap, out: &mut Vec<u8>) {
+        let mut previous = Record::default();
+        self.each(series, |series| {
+            records::encode(out, &previous, &series.record);
+            previous.copy_from(&series.record);
+        });
+    }
+
+    /// Adds the series of [`Index::save_records`], and passes the ordinal, tenant position and fingerprint of each to
+    /// `each`. [`Index::count_references`] must follow.
+    pub(crate) fn load_records(
+        &mut self,
+        reader: &mut Reader<'_>,
+        mut each: impl FnMut(u32, u32, Fingerprint),
+    ) -> Option<()> {
+        let mut record = Record::default();
+        let mut last = self.ordinals.max();
+        while !reader.is_empty() {
+            records::decode(reader, &mut record)?;
+            if record.tenant as usize >= self.tenants.len() || Some(record.ordinal) <= last {
+                return None;
+            }
+
+            self.add_record(&record);
+            each(record.ordinal, record.tenant, record.fingerprint());
+            last = Some(record.ordinal);
+        }
+        Some(())
+    }
+
+    /// Registers the pairs of all loaded series in the dictionary. Returns `None` if it lacks one.
+    pub(crate) fn count_references(&self) -> Option<()> {
+        self.tenants.iter().try_for_each(TenantIndex::count_references)
+    }
+
+    /// Whether the matchers that list their values exclude all of the tenant's series. Runs no regular expression.
+    pub(crate) fn literals_exclude_all(&self, tenant: &TenantId, matchers: &[Matcher]) -> bool {
+        let literals = Vec::from_iter(matchers.iter().filter(|matcher| is_literal(matcher)));
+        self.tenant(tenant).is_none_or(|own| own.matching_literals(&literals).is_empty())
     }
 
     /// Removes series from the index.

@@ -4,6 +4,9 @@
 use std::collections::BTreeMap;
 
 use roaring::RoaringBitmap;
+use saturn_model::varint::{put_varint, put_zigzag};
+
+use crate::wire::{Reader, put_bitmap};
 
 /// A period has 2^17 ms, so that a range of five minutes contains a whole one.
 const PERIOD_BITS: u32 = 17;
@@ -41,6 +44,21 @@ impl Periods {
             periods.entry(period).or_default().insert(ordinal);
         }
         self.0.take_if(|periods| periods.len() > PERIODS_MAX);
+    }
+
+    /// Appends the form in checkpoints: the number of periods plus one, or 0 without an index, and the periods.
+    pub(super) fn save(&self, out: &mut Vec<u8>) {
+        put_varint(out, self.0.as_ref().map_or(0, |periods| periods.len() as u64 + 1));
+        for (period, series) in self.0.iter().flatten() {
+            put_zigzag(out, *period);
+            put_bitmap(out, series);
+        }
+    }
+
+    pub(super) fn load(reader: &mut Reader<'_>) -> Option<Self> {
+        let Some(count) = reader.varint()?.checked_sub(1) else { return Some(Self(None)) };
+        let periods = (0..count).map(|_| Some((reader.zigzag()?, reader.bitmap()?)));
+        Some(Self(Some(periods.collect::<Option<_>>()?)))
     }
 
     /// Removes the series from `open` for which the index tells whether they have a sample from `start` to `end`,

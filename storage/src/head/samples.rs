@@ -4,11 +4,13 @@
 //! space here. A flush takes the whole head and a new one begins, so entries are never freed individually.
 
 use roaring::RoaringBitmap;
+use saturn_model::varint::{put_varint, put_zigzag};
 
 use crate::conflicts::Conflicts;
 use crate::head::minute_sums::MinuteSums;
 use crate::head::periods::Periods;
 use crate::head::series_buffer::SeriesBuffer;
+use crate::wire::Reader;
 
 /// The number of ordinals per directory block. Ordinals are in order of arrival, so series that are active at
 /// the same time are close together; small blocks waste little where they are not.
@@ -98,7 +100,42 @@ impl HeadSamples {
 
     /// Ordinals and samples of all series that have any, in the order of their first append.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, &SeriesBuffer)> {
-        self.entries.iter().map(|entry| (entry.ordinal, &entry.buffer))
+        self.iter_from(0)
+    }
+
+    /// Like [`HeadSamples::iter`], without the first `skipped` series.
+    pub(crate) fn iter_from(&self, skipped: usize) -> impl Iterator<Item = (u32, &SeriesBuffer)> {
+        self.entries[skipped..].iter().map(|entry| (entry.ordinal, &entry.buffer))
+    }
+
+    /// Adds a series from a checkpoint.
+    pub(crate) fn load_series(&mut self, ordinal: u32, reader: &mut Reader<'_>) -> Option<()> {
+        let buffer = SeriesBuffer::load(reader)?;
+        self.samples += buffer.len();
+        self.heap_bytes += buffer.heap_bytes();
+
+        let entry = self.entry_index_or_insert(ordinal);
+        self.entries[entry].buffer = buffer;
+        Some(())
+    }
+
+    /// Appends the index by time and the sums, for a checkpoint.
+    pub(crate) fn save_indexes(&self, out: &mut Vec<u8>) {
+        self.periods.save(out);
+        put_varint(out, self.sums.iter().count() as u64);
+        for (minute, sum) in self.sums.iter() {
+            put_zigzag(out, minute);
+            put_varint(out, sum);
+        }
+    }
+
+    /// Reads the output of [`HeadSamples::save_indexes`].
+    pub(crate) fn load_indexes(&mut self, reader: &mut Reader<'_>) -> Option<()> {
+        self.periods = Periods::load(reader)?;
+        for _ in 0..reader.count()? {
+            self.sums.extend(std::iter::once((reader.zigzag()?, reader.varint()?)));
+        }
+        Some(())
     }
 
     /// The number of series with samples.

@@ -5,10 +5,12 @@
 //! do not overlap; a timestamp is in one chunk or in the list, never in both; nothing in the list is newer
 //! than the open chunk. [`resolve`] decides conflicts, so the order of arrival does not matter.
 
+use saturn_model::varint::{put_varint, put_zigzag};
 use saturn_model::{merge_columns, resolve};
 
 use crate::codec::HeadChunk;
 use crate::conflicts::Conflicts;
+use crate::wire::Reader;
 
 /// Out-of-order samples are merged into the chunks once there are this many. This bounds the cost of
 /// inserting one.
@@ -94,6 +96,50 @@ impl SeriesBuffer {
             timestamps.extend_from_slice(&merged.0);
             values.extend_from_slice(&merged.1);
         }
+    }
+
+    /// A copy from which [`SeriesBuffer::read`] gives the same samples for a range. It decodes nothing.
+    pub(crate) fn excerpt(&self, start: i64, end: i64) -> Self {
+        let sealed = self.sealed_within(start, end);
+        let late = self.late_within(start, end);
+        let overflow = (!sealed.is_empty() || !late.is_empty())
+            .then(|| Box::new(Overflow { sealed: sealed.to_vec(), late: late.to_vec() }));
+
+        let open = if touches(&self.open, start, end) { self.open.clone() } else { HeadChunk::default() };
+        Self { open, overflow }
+    }
+
+    /// The number of samples.
+    pub(crate) fn len(&self) -> usize {
+        self.open.len() + self.sealed().iter().map(HeadChunk::len).sum::<usize>() + self.late().len()
+    }
+
+    /// Appends the form in checkpoints: the open chunk, the list of sealed ones, and the list of late samples.
+    pub(crate) fn save(&self, out: &mut Vec<u8>) {
+        self.open.save(out);
+        put_varint(out, self.sealed().len() as u64);
+        self.sealed().iter().for_each(|chunk| chunk.save(out));
+
+        put_varint(out, self.late().len() as u64);
+        for (timestamp, value) in self.late() {
+            put_zigzag(out, *timestamp);
+            out.extend_from_slice(&value.to_bits().to_le_bytes());
+        }
+    }
+
+    /// Reads the output of [`SeriesBuffer::save`].
+    pub(crate) fn load(reader: &mut Reader<'_>) -> Option<Self> {
+        let open = HeadChunk::load(reader)?;
+        let mut overflow = Overflow::default();
+        for _ in 0..reader.count()? {
+            overflow.sealed.push(HeadChunk::load(reader)?);
+        }
+        for _ in 0..reader.count()? {
+            overflow.late.push((reader.zigzag()?, f64::from_bits(reader.u64()?)));
+        }
+
+        let is_used = !overflow.sealed.is_empty() || !overflow.late.is_empty();
+        Some(Self { open, overflow: is_used.then(|| Box::new(overflow)) })
     }
 
     fn sealed(&self) -> &[HeadChunk] {
@@ -316,6 +362,10 @@ mod tests {
                 let known = model.len();
                 put(&mut model, &batch);
                 let (times, values) = columns(&batch);
+                let mut saved = Vec::new();
+                buffer.save(&mut saved);
+                buffer = SeriesBuffer::load(&mut Reader::new(&saved)).expect("valid");
+                prop_assert_eq!(buffer.len(), known);
                 prop_assert_eq!(buffer.append(&times, &values, &mut Conflicts::default()), model.len() - known);
                 prop_assert_eq!(buffer.append(&times, &values, &mut Conflicts::default()), 0, "a repeated batch changes nothing");
             }
@@ -327,6 +377,7 @@ mod tests {
                     let (start, end) = (start * scale, (start + len) * scale);
                     let want = bits(model.range(start..=end).map(|(t, v)| (*t, *v)));
                     prop_assert!(want.is_empty() || buffer.touches(start, end));
+                    prop_assert_eq!(&read(&buffer.excerpt(start, end), start, end), &want);
                     prop_assert_eq!(read(&buffer, start, end), want);
                 }
             }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use saturn_model::{Selection, TimestampMs};
 
-use crate::engine::archive::{ArchiveRows, ArchivedDay};
+use crate::engine::archive::{ArchiveRows, ArchivedDay, ArchivedRow};
 use crate::error::StorageError;
-use crate::exchange::archived::{ArchivedName, ArchivedRow, read_names};
+use crate::exchange::archived::{ArchivedName, read_names};
 use crate::segments::disk_index;
 use crate::segments::keys::{SeriesKey, Tombstone};
 

@@ -143,7 +143,8 @@ fn swap(dir: &Path) -> Result<(), StorageError> {
     if !built.join("rocks").exists() {
         return Ok(());
     }
-    for outdated in ["durable", DAMAGED_FILE].map(|name| dir.join(name)).iter().filter(|file| file.exists()) {
+    let outdated = ["durable", DAMAGED_FILE, crate::checkpoint::FILE_NAME].map(|name| dir.join(name));
+    for outdated in outdated.iter().filter(|file| file.exists()) {
         fs::remove_file(outdated).map_err(|error| StorageError::io("remove", outdated, error))?;
     }
     if dir.join("rocks").exists() {

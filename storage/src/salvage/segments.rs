@@ -80,7 +80,7 @@ fn salvage_segment(
         return salvage_tier(store, shard, tier, salvage);
     }
 
-    let _no_compaction = store.compacting.lock();
+    let _no_compaction = store.compacting.lock_all();
     let (segments, _) = shard.segments_and_tombstones();
     let Some(segment) = segments.iter().find(|segment| segment.key == key && !segment.is_downsampled) else {
         return Ok(());
@@ -120,7 +120,7 @@ fn salvage_tier(
     store.quarantine.lock().retain(|(quarantined, _)| *quarantined != shard.id);
     recompact_raw_days(store, shard, tier)?;
 
-    let _no_compaction = store.compacting.lock();
+    let _no_compaction = store.compacting.lock_all();
     let _no_commit = store.next_segment.lock();
     if !shard.tier_segments().contains(tier) {
         return Ok(());

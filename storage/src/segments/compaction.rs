@@ -24,9 +24,10 @@
 //! Steps 1, 3 and 4 hold the lock that flushes take; step 2, which takes long, does not. In the meantime,
 //! flushes add segments, which the compaction ignores; deletions hide samples, including those of the new
 //! segment, because their numbers are higher; and retention may drop the input segments, which aborts the
-//! compaction. Only one compaction runs at a time. If a shard's data in a scope is corrupt, or too dense for
+//! compaction. `compaction/lock.rs` says which compactions run at the same time. If a shard's data in a scope is corrupt, or too dense for
 //! a larger span, it is left unchanged until the next salvage or startup.
 
+pub(crate) mod lock;
 pub(crate) mod plan;
 
 use std::collections::HashSet;
@@ -187,6 +188,21 @@ pub(crate) fn compact_planned(
     store: &Store,
     planned: &PlannedCompaction,
 ) -> Result<CompactionOutcome, StorageError> {
+    let _claim = store.compacting.lock(planned.scope);
+    compact_claimed(store, planned)
+}
+
+/// Like [`compact_planned`] for a window, but returns `Idle` instead of waiting for another compaction.
+pub(crate) fn try_compact_window(
+    store: &Store,
+    planned: &PlannedCompaction,
+) -> Result<CompactionOutcome, StorageError> {
+    let claim =
+        (planned.scope.span == Span::Window).then(|| store.compacting.try_lock(planned.scope)).flatten();
+    claim.map_or(Ok(CompactionOutcome::Idle), |_claim| compact_claimed(store, planned))
+}
+
+fn compact_claimed(store: &Store, planned: &PlannedCompaction) -> Result<CompactionOutcome, StorageError> {
     let input = |shard: &ShardId| {
         let input = ShardInput::of(store, *shard, planned.scope)?;
         let has_work = !input.segments.is_empty() || !input.fragments.is_empty();
@@ -201,6 +217,7 @@ pub(crate) fn compact_scope(
     shard: ShardId,
     scope: CompactionScope,
 ) -> Result<CompactionOutcome, StorageError> {
+    let _claim = store.compacting.lock(scope);
     compact_inputs(store, scope, || Vec::from_iter(ShardInput::of(store, shard, scope)))
 }
 
@@ -209,7 +226,6 @@ fn compact_inputs(
     scope: CompactionScope,
     inputs: impl FnOnce() -> Vec<ShardInput>,
 ) -> Result<CompactionOutcome, StorageError> {
-    let _only_one = store.compacting.lock();
     match begin(store, scope, inputs)? {
         Some(job) => run(store, job),
         None => Ok(CompactionOutcome::Idle),

@@ -10,6 +10,7 @@ pub(crate) mod cache;
 pub(crate) mod matches;
 pub(crate) mod postings;
 pub(crate) mod tenants;
+pub(crate) mod unmatched;
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -9,7 +9,7 @@
 //! 5. One synced write to `meta` makes the segments live. It includes the changed rows of exemplars and
 //!    metadata. That of the last group also records that replay starts at `n`.
 //! 6. In memory, the segments replace the frozen heads.
-//! 7. WAL files below `n` are removed.
+//! 7. The checkpoint and the WAL files below `n` are removed.
 //!
 //! Steps 2 to 6 run for several groups at once. A large head is so freed group by group, and is never in memory
 //! twice.
@@ -29,6 +29,7 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use saturn_model::SeriesColumns;
 
+use crate::checkpoint;
 use crate::conflicts::Conflicts;
 use crate::engine::parallel;
 use crate::engine::signals::Wake;
@@ -113,6 +114,7 @@ pub(crate) fn move_to_disk(
         store.metrics.flush_failures.inc();
     }
     flushed?;
+    checkpoint::write::discard(store);
     store.metrics.flush_duration.observe(started.elapsed().as_secs_f64());
     Ok(())
 }

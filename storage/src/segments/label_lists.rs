@@ -52,7 +52,7 @@ pub(crate) fn update_days(
     busy: &BusyWindows,
     may_continue: &dyn Fn() -> bool,
 ) -> Result<bool, StorageError> {
-    let _no_compaction = store.compacting.lock();
+    let _no_compaction = store.compacting.lock_all();
     let mut compacted: BTreeMap<Day, Vec<ShardDay>> = BTreeMap::new();
     for shard in store.all_shards() {
         let (segments, tombstones) = shard.segments_and_tombstones();

@@ -110,7 +110,7 @@ pub(crate) fn compact_next_span(
     store: &Store,
     trigger: CompactionTrigger<'_>,
 ) -> Result<CompactionOutcome, StorageError> {
-    let _only_one = store.compacting.lock();
+    let _only_one = store.compacting.lock_all();
     // Regular tier compactions can wait until a restore is over.
     let no_import = match trigger {
         CompactionTrigger::Due { .. } => store.day_imports.try_write(),

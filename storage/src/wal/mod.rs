@@ -41,12 +41,15 @@
 //! a new WAL file, whose header says where the old one ends, and is acknowledged from there. If that fails
 //! too, nothing is acknowledged any more.
 
+pub(crate) mod log_position;
+mod pack;
 mod position;
 mod record;
 mod replay;
 mod salvage;
 #[cfg(test)]
 mod tests;
+mod verify;
 mod writer;
 
 use std::fs::{self, File, OpenOptions};
@@ -57,6 +60,7 @@ pub(crate) use position::check_position;
 pub(crate) use record::{AppendPlan, AppendRecord};
 pub(crate) use replay::{ReplayResult, ReplaySink, bytes_from, inspect, replay};
 pub(crate) use salvage::replay_readable;
+pub(crate) use verify::{is_intact, salt_of};
 pub(crate) use writer::{AckLevel, Wal, WalOptions};
 
 use crate::error::StorageError;

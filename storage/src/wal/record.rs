@@ -270,16 +270,24 @@ pub(super) fn decode(bytes: &[u8]) -> Option<(Record, usize)> {
     reader.is_empty().then_some((record, FRAME_BYTES + payload.len()))
 }
 
-fn checked_payload(bytes: &[u8]) -> Option<&[u8]> {
-    let mut reader = Reader::new(bytes);
-    let len = usize::try_from(reader.u32()?).ok()?;
-    let checksum = reader.u32()?;
+/// The length that the frame at the start of `bytes` states, including its header.
+pub(super) fn frame_length(bytes: &[u8]) -> Option<usize> {
+    let len = usize::try_from(Reader::new(bytes).u32()?).ok()?;
     // Accepting length 0 would make a file of zero bytes valid.
-    if len == 0 || len > PAYLOAD_BYTES_MAX {
-        return None;
-    }
-    let payload = reader.take(len)?;
-    (crc32c::crc32c(payload) == checksum).then_some(payload)
+    (1..=PAYLOAD_BYTES_MAX).contains(&len).then_some(FRAME_BYTES + len)
+}
+
+/// The uncompressed size that a frame states. It is not verified.
+pub(super) fn unpacked_length(frame: &[u8]) -> usize {
+    let mut reader = Reader::new(frame.get(FRAME_BYTES..).unwrap_or_default());
+    let packed = reader.u8().filter(|kind| *kind == KIND_PACKED).and_then(|_| reader.u32());
+    packed.map_or(frame.len(), |size| size as usize)
+}
+
+pub(super) fn checked_payload(bytes: &[u8]) -> Option<&[u8]> {
+    let mut reader = Reader::new(bytes.get(4..frame_length(bytes)?)?);
+    let checksum = reader.u32()?;
+    (crc32c::crc32c(reader.rest()) == checksum).then_some(reader.rest())
 }
 
 fn decode_packed(reader: &mut Reader<'_>) -> Option<Vec<(AppendRecord, usize)>> {

@@ -4,14 +4,21 @@
 //! power cut during it changes nothing. Everything that was read is durable when the replay ends.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use super::record::{AppendRecord, FRAME_BYTES, MARK_BYTES, Record, decode, encode_mark};
+use super::record::{
+    AppendRecord, FRAME_BYTES, MARK_BYTES, Record, decode, encode_mark, frame_length, unpacked_length,
+};
 use super::{FIRST_LOG_FILE, HEADER_BYTES, Header, list_log_files, log_file_path, sync_dir};
+use crate::engine::parallel;
 use crate::error::StorageError;
-use crate::exchange::snapshot::LogPosition;
+use crate::wal::log_position::LogPosition;
+
+/// Records are decoded in batches of this uncompressed size.
+const BATCH_BYTES: usize = 4 << 20;
 
 /// The result of a WAL replay.
 #[derive(Debug, Default)]
@@ -44,6 +51,16 @@ pub(super) fn end_of(sizes: &BTreeMap<u64, u64>) -> LogPosition {
 
 /// Receives the records of a WAL replay.
 pub(crate) trait ReplaySink {
+    /// The records before this position are skipped. They must have been verified.
+    fn start(&self) -> LogPosition {
+        LogPosition::default()
+    }
+
+    /// The number of threads that decode records.
+    fn threads(&self) -> usize {
+        1
+    }
+
     /// Applies a record of `bytes` uncompressed bytes. The error describes an inconsistency in this record,
     /// or in one since the last [`ReplaySink::end_file`].
     fn record(&mut self, record: AppendRecord, bytes: usize) -> Result<(), String>;
@@ -58,7 +75,7 @@ pub(crate) trait ReplaySink {
 
     /// Lets the sink flush the applied records to the database and record that replay starts at the existing
     /// WAL file `next`. Returns whether it did.
-    fn checkpoint(&mut self, _next: u64) -> Result<bool, StorageError> {
+    fn flush_if_full(&mut self, _next: u64) -> Result<bool, StorageError> {
         Ok(false)
     }
 }
@@ -131,11 +148,18 @@ fn walk(
             Some(last) if last > number => FilePosition::Inner { end: read_previous_end(dir, number + 1)? },
             _ => FilePosition::Last,
         };
+        if let FilePosition::Inner { end: Some(end) } = position
+            && *number < sink.start().log_file
+        {
+            replayed.sizes.insert(*number, end as u64);
+            continue;
+        }
+
         let required = replay_from == Some(*number);
         let replay_file = ReplayFile { dir, number: *number, position, required, mode };
         replay_log_file(&replay_file, &mut replayed, sink)?;
         // A valid header proves that the next file exists durably.
-        if matches!(position, FilePosition::Inner { end: Some(_) }) && sink.checkpoint(number + 1)? {
+        if matches!(position, FilePosition::Inner { end: Some(_) }) && sink.flush_if_full(number + 1)? {
             for number in replayed.sizes.extract_if(..=number, |_, _| true).map(|(number, _)| number) {
                 let path = log_file_path(dir, number);
                 fs::remove_file(&path).map_err(|e| StorageError::io("remove", &path, e))?;
@@ -216,11 +240,17 @@ fn replay_log_file(
         // The rest belongs to a failed write. If it was acknowledged, it is in the next WAL file.
         bytes.truncate(end);
     }
-    let mut at = HEADER_BYTES;
+    let skipped = Some(sink.start()).filter(|start| start.log_file == number);
+    let mut at = skipped.and_then(|start| usize::try_from(start.offset).ok()).unwrap_or(HEADER_BYTES);
+    let mut batch = Vec::new().into_iter();
     sink.advance(at);
     while at < bytes.len() {
-        let (start, record) = (at, decode(&bytes[at..]));
-        match record {
+        if batch.len() == 0 {
+            batch = decode_batch(&bytes[at..], sink.threads()).into_iter();
+        }
+
+        let start = at;
+        match batch.next().flatten() {
             Some((Record::Append(record), len)) => {
                 sink.record(record, len).map_err(|reason| corrupt(&path, at, reason))?;
                 replayed.records += 1;
@@ -258,6 +288,22 @@ fn replay_log_file(
     replayed.sizes.insert(number, at as u64);
     replayed.next_number = number + 1;
     Ok(())
+}
+
+/// Decodes the first frames of `bytes`. An invalid one gives `None`, and those after it have no meaning.
+fn decode_batch(mut bytes: &[u8], threads: usize) -> Vec<Option<(Record, usize)>> {
+    let mut frames = Vec::new();
+    let mut unpacked = 0;
+    while unpacked < BATCH_BYTES
+        && let Some((frame, rest)) = frame_length(bytes).and_then(|length| bytes.split_at_checked(length))
+    {
+        frames.push(frame);
+        unpacked += unpacked_length(frame);
+        bytes = rest;
+    }
+
+    let Ok(records) = parallel::try_map(&frames, threads, |frame| Ok::<_, Infallible>(decode(frame)));
+    records
 }
 
 /// Returns an error if the invalid record at `at` is known to have been durable.

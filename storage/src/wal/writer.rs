@@ -23,19 +23,22 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
+use super::pack::RecordPack;
 use super::position::PositionFile;
-use super::record::{MARK_BYTES, encode_mark, put_group};
+use super::record::{MARK_BYTES, encode_mark};
 use super::replay::end_of;
 use super::{HEADER_BYTES, Header, ReplayResult, create_log_file, log_file_path, sync_dir};
 use crate::engine::failpoints::FailpointHook;
 use crate::engine::metrics::Metrics;
 use crate::error::StorageError;
-use crate::exchange::snapshot::LogPosition;
+use crate::wal::log_position::LogPosition;
 
 /// How often the durable position is saved.
 const SAVE_POSITION_EVERY: Duration = Duration::from_secs(1);
 /// This many queued records are written even if no append waits for them yet.
 const RECORDS_WAITING_MAX: usize = 4096;
+/// Fewer bytes of records compress better together with those of other appends.
+const PACK_BYTES_MIN: usize = 4 << 10;
 /// How long the log is idle before it gets a closing mark.
 const IDLE_MARK_AFTER: Duration = Duration::from_secs(1);
 
@@ -88,7 +91,7 @@ struct Shared {
 #[derive(Debug)]
 struct Queue {
     items: VecDeque<Item>,
-    /// The number of items that are waiters or rotations, not records.
+    /// The number of items that have no records.
     requests: usize,
     state: State,
 }
@@ -103,10 +106,24 @@ enum State {
 #[derive(Debug)]
 enum Item {
     Record(Vec<u8>),
+    Pack(Arc<RecordPack>),
     /// Completes when everything before it is durable or written, and then releases its permit.
     Waiter(AckLevel, oneshot::Sender<()>, OwnedSemaphorePermit),
     /// Starts a new WAL file and replies with its number.
     Rotate(mpsc::SyncSender<u64>),
+    /// Replies when everything before it is durable.
+    Sync(mpsc::SyncSender<()>),
+}
+
+impl Item {
+    /// The size of its records, unless it is a request.
+    fn record_bytes(&self) -> Option<usize> {
+        match self {
+            Self::Record(record) => Some(record.len()),
+            Self::Pack(pack) => Some(pack.record_bytes),
+            Self::Waiter(..) | Self::Rotate(_) | Self::Sync(_) => None,
+        }
+    }
 }
 
 impl Wal {
@@ -153,6 +170,11 @@ impl Wal {
 
     /// Resolves when everything enqueued so far is durable or written. Returns an error if it never will be.
     pub(crate) async fn wait(&self, ack: AckLevel, permit: OwnedSemaphorePermit) -> Result<(), StorageError> {
+        let pack = self.shared.queue.lock().pack_last_records(self.shared.options.group_bytes_max);
+        if let Some(pack) = pack {
+            pack.packed();
+        }
+
         let (sender, receiver) = oneshot::channel();
         self.push(Item::Waiter(ack, sender, permit))?;
         receiver.await.map_err(|_| self.stop_error())
@@ -164,6 +186,17 @@ impl Wal {
         let (sender, receiver) = mpsc::sync_channel(1);
         self.push(Item::Rotate(sender))?;
         receiver.recv().map_err(|_| self.stop_error())
+    }
+
+    /// Waits until every record enqueued so far is durable, and returns a position after them.
+    pub(crate) fn sync(&self) -> Result<LogPosition, StorageError> {
+        let (sender, receiver) = mpsc::sync_channel(1);
+        match self.push(Item::Sync(sender)) {
+            Ok(()) => receiver.recv().map_err(|_| self.stop_error())?,
+            Err(StorageError::Closed) => self.close()?,
+            Err(error) => return Err(error),
+        }
+        Ok(self.durable_position())
     }
 
     /// Removes the log files below `number`.
@@ -182,6 +215,16 @@ impl Wal {
     /// Bytes of all log files.
     pub(crate) fn bytes(&self) -> u64 {
         self.shared.sizes.lock().values().sum()
+    }
+
+    /// Bytes of the records from a position on.
+    pub(crate) fn bytes_from(&self, position: LogPosition) -> u64 {
+        let sizes = self.shared.sizes.lock();
+        let records = sizes.range(position.log_file..).map(|(number, size)| {
+            let start = if *number == position.log_file { position.offset } else { HEADER_BYTES as u64 };
+            size.saturating_sub(start)
+        });
+        records.sum()
     }
 
     /// The end of the durable part of the WAL.
@@ -233,7 +276,7 @@ impl Wal {
         if let Some(error) = queue.state.error() {
             return Err(error);
         }
-        queue.requests += usize::from(!matches!(item, Item::Record(_)));
+        queue.requests += usize::from(item.record_bytes().is_none());
         queue.items.push_back(item);
         let is_due = queue.is_due();
         drop(queue);
@@ -261,6 +304,29 @@ impl Drop for Wal {
 }
 
 impl Queue {
+    /// Replaces the records at the end of the queue, up to about `bytes_max`, with a pack that is not compressed yet.
+    fn pack_last_records(&mut self, bytes_max: usize) -> Option<Arc<RecordPack>> {
+        let mut first = self.items.len();
+        let mut bytes = 0;
+        while let Some(Item::Record(record)) = first.checked_sub(1).map(|at| &self.items[at])
+            && bytes + record.len() <= bytes_max
+        {
+            first -= 1;
+            bytes += record.len();
+        }
+        if bytes < PACK_BYTES_MIN {
+            return None;
+        }
+
+        let records = self.items.drain(first..).filter_map(|item| match item {
+            Item::Record(record) => Some(record),
+            _ => None,
+        });
+        let pack = Arc::new(RecordPack::new(records.collect()));
+        self.items.push_back(Item::Pack(Arc::clone(&pack)));
+        Some(pack)
+    }
+
     /// Whether there is something to write. An append has one record per shard and waits once, after the last
     /// one. Waking the thread for each record would cost more than writing them.
     fn is_due(&self) -> bool {
@@ -331,18 +397,23 @@ impl Shared {
             }
         }
         while let Some(item) = queue.items.front() {
-            if let Item::Record(record) = item
-                && !group.records.is_empty()
-                && group.bytes + record.len() > self.options.group_bytes_max
-            {
-                break;
+            if let Some(bytes) = item.record_bytes() {
+                if group.bytes > 0 && group.bytes + bytes > self.options.group_bytes_max {
+                    break;
+                }
+                group.bytes += bytes;
             }
             let item = queue.items.pop_front().expect("the front was just looked at");
-            queue.requests -= usize::from(!matches!(item, Item::Record(_)));
+            queue.requests -= usize::from(item.record_bytes().is_none());
             match item {
-                Item::Record(record) => {
-                    group.bytes += record.len();
-                    group.records.push(record);
+                Item::Record(record) => group.records.push(record),
+                Item::Pack(pack) => {
+                    group.pack_records();
+                    group.packs.push(pack);
+                }
+                Item::Sync(reply) => {
+                    group.next_action = NextAction::Reply(reply);
+                    break;
                 }
                 Item::Waiter(AckLevel::Durable, waiter, permit) => group.waiters.push((waiter, permit)),
                 Item::Waiter(AckLevel::Written, waiter, permit) => group.write_waiters.push((waiter, permit)),
@@ -352,6 +423,7 @@ impl Shared {
                 }
             }
         }
+        group.pack_records();
         group
     }
 }
@@ -365,6 +437,8 @@ enum TailState {
 
 #[derive(Debug, Default)]
 struct Group {
+    packs: Vec<Arc<RecordPack>>,
+    /// The records that follow `packs`.
     records: Vec<Vec<u8>>,
     bytes: usize,
     /// Waiters for the fdatasync.
@@ -372,6 +446,14 @@ struct Group {
     /// Waiters for the write only.
     write_waiters: Vec<Waiter>,
     next_action: NextAction,
+}
+
+impl Group {
+    fn pack_records(&mut self) {
+        if !self.records.is_empty() {
+            self.packs.push(Arc::new(RecordPack::new(std::mem::take(&mut self.records))));
+        }
+    }
 }
 
 type Waiter = (oneshot::Sender<()>, OwnedSemaphorePermit);
@@ -383,6 +465,7 @@ enum NextAction {
     Continue,
     /// Sync the records that were only written.
     Sync,
+    Reply(mpsc::SyncSender<()>),
     Mark,
     Rotate(mpsc::SyncSender<u64>),
     Close,
@@ -412,7 +495,6 @@ struct Writer {
     position_saved_at: Option<Instant>,
     /// Reused between groups.
     buffer: Vec<u8>,
-    unpacked: Vec<u8>,
 }
 
 /// A group that was written and not synced yet: its records, packed, without the mark before them.
@@ -445,7 +527,6 @@ impl Writer {
             position,
             position_saved_at: None,
             buffer: Vec::new(),
-            unpacked: Vec::new(),
         })
     }
 
@@ -462,7 +543,7 @@ impl Writer {
             let due = self.unsynced.since.map(|since| since + self.shared.options.sync_interval);
             let group = self.shared.next_group(self.tail, due);
             // Record the failure before the group's waiters are dropped, because they then look it up.
-            if let Err(error) = self.write_group(&group.records) {
+            if let Err(error) = self.write_group(&group.packs) {
                 return self.shared.fail(error);
             }
             complete(group.write_waiters);
@@ -475,7 +556,7 @@ impl Writer {
             }
             complete(group.waiters);
             let done = match &group.next_action {
-                NextAction::Continue | NextAction::Sync => Ok(()),
+                NextAction::Continue | NextAction::Sync | NextAction::Reply(_) => Ok(()),
                 NextAction::Mark | NextAction::Close => self.write_closing_mark(),
                 NextAction::Rotate(_) => self.next_log_file(),
                 NextAction::Abort => return,
@@ -487,6 +568,9 @@ impl Writer {
                 NextAction::Rotate(reply) => {
                     let _ = reply.send(self.number);
                 }
+                NextAction::Reply(reply) => {
+                    let _ = reply.send(());
+                }
                 NextAction::Close => return self.sync_position(),
                 NextAction::Continue | NextAction::Sync | NextAction::Mark | NextAction::Abort => {}
             }
@@ -494,8 +578,8 @@ impl Writer {
     }
 
     /// Writes the records, into a new log file if the current one is full.
-    fn write_group(&mut self, records: &[Vec<u8>]) -> io::Result<()> {
-        if records.is_empty() {
+    fn write_group(&mut self, packs: &[Arc<RecordPack>]) -> io::Result<()> {
+        if packs.is_empty() {
             return Ok(());
         }
         if self.offset >= self.shared.options.log_file_bytes {
@@ -503,8 +587,7 @@ impl Writer {
             self.next_log_file()?;
         }
         let from = self.unsynced.records.len();
-        put_group(records, &mut self.unpacked, &mut self.unsynced.records);
-        self.unpacked.shrink_to(2 * self.shared.options.group_bytes_max);
+        packs.iter().for_each(|pack| self.unsynced.records.extend_from_slice(pack.packed()));
         self.unsynced.since.get_or_insert_with(Instant::now);
         self.tail = TailState::Unmarked;
         if let Err(error) = self.write_from(from) {

@@ -9,12 +9,11 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use saturn_archive::{
     ArchiveError, ArchiveSpan, Bucket, Catalogue, Catalogues, Cipher, ObjectReader, ObjectSummary, Owner,
-    shard_directory,
+    StreamedObject, shard_directory,
 };
 use saturn_model::{ShardId, TimestampMs, format_bytes};
 use saturn_proto::report::ArchiveReport;
 use saturn_ring::ArchivedObject;
-use saturn_storage::{ArchivedRow, StorageError, check_archived};
 use serde::Serialize;
 use tokio::runtime::Handle;
 
@@ -224,26 +223,10 @@ async fn check(
 ) -> anyhow::Result<(u64, u64)> {
     let summary = ObjectSummary { bytes: object.bytes, directory_bytes: object.directory_bytes };
     let directory = reader.directory(&object.name, Some(summary)).await?;
-    let (reader, runtime, name) = (Arc::clone(reader), Handle::current(), object.name.clone());
-    let check = move || -> anyhow::Result<(u64, u64)> {
-        let of_kind = |kind| {
-            let rows = directory.rows.iter().filter(|row| ArchivedRow::of(&row.key) == Some(kind));
-            rows.cloned().collect::<Vec<_>>()
-        };
-        let (names, pages, downsampled) =
-            (of_kind(ArchivedRow::Names), of_kind(ArchivedRow::Page), of_kind(ArchivedRow::Downsampled));
-        let names: Result<Vec<_>, _> = reader.blocking_rows(&name, &names, &runtime).collect();
-        reader.blocking_rows(&name, &downsampled, &runtime).try_for_each(|row| row.map(drop))?;
-        let invalid =
-            |error: saturn_archive::ArchiveError| StorageError::Invalid { reason: error.to_string() };
-        let mut pages = reader.blocking_rows(&name, &pages, &runtime).map(|page| page.map_err(invalid));
-        Ok(check_archived(start, &names?, &mut pages)?)
-    };
-    let found = tokio::task::spawn_blocking(check).await?.with_context(|| object.name.clone())?;
-    if found != (object.series, object.samples) {
-        bail!("{} has {} samples, expected {}", object.name, found.1, object.samples);
-    }
-    Ok(found)
+    let rows = StreamedObject::new(reader.bucket(), &object.name, directory, &Handle::current());
+    let counts = (object.series, object.samples);
+    tokio::task::spawn_blocking(move || rows.verify(start, &object)).await??;
+    Ok(counts)
 }
 
 fn describe(report: &VerifyReport) -> String {

@@ -365,6 +365,14 @@ groups:
           description: "{{ $value | humanize }} flushes and compactions failed on node {{ $labels.instance }} in the last hour. Its memory usage and write-ahead log keep growing."
           runbook_url: docs/alerts.md#saturnflushfails
 
+      - alert: SaturnCheckpointFails
+        expr: increase(saturn_storage_checkpoint_failures_total[1h]) >= 3
+        labels: {severity: ticket}
+        annotations:
+          summary: Head checkpoints are failing on {{ $labels.instance }}
+          description: "{{ $value | humanize }} head checkpoints failed on node {{ $labels.instance }} in the last hour. Its next start will take longer."
+          runbook_url: docs/alerts.md#saturncheckpointfails
+
       - alert: SaturnDatagramsLost
         expr: rate(saturn_node_lost_datagrams_total[5m]) > 0
         for: 10m

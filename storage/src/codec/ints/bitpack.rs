@@ -22,11 +22,33 @@ pub(in crate::codec) const BLOCK: usize = 128;
 /// In the width byte: patches follow.
 const PATCHED: u8 = 0x80;
 
+/// Counting this many numbers takes less time than clearing and adding up several tables.
+const SHORT_COLUMN_MAX: usize = 96;
+
+/// The size of a patch, by the number of bits by which its number exceeds the width.
+const PATCH_BITS: [u32; 65] = {
+    let mut bits = [0; 65];
+    let mut excess = 0_u32;
+    while excess <= 64 {
+        bits[excess as usize] = 8 * (1 + excess.div_ceil(7));
+        excess += 1;
+    }
+    bits
+};
+
 /// How often each bit length occurs.
 pub(in crate::codec) type LengthCounts = [u32; 65];
 
 /// Counts the bit lengths of these numbers.
 pub(in crate::codec) fn count_lengths(numbers: &[u64]) -> LengthCounts {
+    if numbers.len() <= SHORT_COLUMN_MAX {
+        let mut counts = [0; 65];
+        for number in numbers {
+            counts[quick_bit_length(*number)] += 1;
+        }
+        return counts;
+    }
+
     // Four tables, because neighbours often have the same length, and a count must be stored before it is
     // loaded again. There are 128 rows so that no index needs a check.
     let mut rows = [[0_u32; 4]; 128];
@@ -40,7 +62,12 @@ pub(in crate::codec) fn count_lengths(numbers: &[u64]) -> LengthCounts {
     for number in groups.remainder() {
         rows[bit_length(*number) as usize][0] += 1;
     }
-    std::array::from_fn(|length| rows[length].iter().sum())
+
+    let mut counts = [0; 65];
+    for (count, [a, b, c, d]) in counts.iter_mut().zip(&rows) {
+        *count = a + b + c + d;
+    }
+    counts
 }
 
 /// Computes [`bit_length`] from the exponent of a conversion to `f64`. The leading-zeros instruction that all
@@ -67,17 +94,23 @@ pub(in crate::codec) fn best_width(counts: &LengthCounts) -> (u32, u64) {
         total += n;
     }
     let lengths = &lengths[..used];
+
+    // From the widest to the narrowest. A patch takes at least two bytes, which ends the search early.
     let mut best = (64, u64::MAX);
-    for (index, (width, _)) in lengths.iter().enumerate() {
-        let mut cost = u64::from(total) * u64::from(*width);
-        let wider = &lengths[index + 1..];
-        for (length, n) in wider {
-            cost += u64::from(*n) * 8 * u64::from(1 + (length - width).div_ceil(7));
+    let mut patched = 0;
+    for (index, (width, count)) in lengths.iter().enumerate().rev() {
+        if u64::from(patched) * 16 > best.1 {
+            break;
         }
-        cost += if wider.is_empty() { 0 } else { 8 };
-        if cost < best.1 {
+
+        let mut cost = u64::from(total) * u64::from(*width) + if patched > 0 { 8 } else { 0 };
+        for (length, n) in &lengths[index + 1..] {
+            cost += u64::from(*n) * u64::from(PATCH_BITS[(length - width) as usize]);
+        }
+        if cost <= best.1 {
             best = (*width, cost);
         }
+        patched += count;
     }
     best
 }

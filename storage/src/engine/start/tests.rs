@@ -6,8 +6,8 @@ use saturn_model::{
 
 use super::*;
 use crate::copy::copy_dir;
-use crate::exchange::snapshot::LogPosition;
 use crate::wal::AppendPlan;
+use crate::wal::log_position::LogPosition;
 
 fn tenant() -> TenantId {
     TenantId::new("demo").expect("valid")

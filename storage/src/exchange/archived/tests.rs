@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use saturn_model::{
     Buckets, Fingerprint, GapAggregate, Histogram, MatchOp, Matcher, QueryWindows, Sample, Selection,
-    ShardBatch, ShardId, TimestampMs,
+    SeriesColumns, ShardBatch, ShardId, TimestampMs,
 };
 
 use super::*;
@@ -147,6 +147,29 @@ fn archived_day_is_restored_unchanged() {
     assert!(other.scrub().expect("scrubbed").is_clean());
     drop(other);
     assert!(same(&open(&dir.path().join("other"))));
+}
+
+#[test]
+fn the_checksum_of_an_object_equals_the_local_one_until_a_sample_is_added() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let engine = with_days(dir.path(), &[0]);
+    let (rows, archived) = archive(&engine, (0, DAY));
+    let has_same_hashes = || {
+        engine.snapshot(SHARD).has_same_hashes((TimestampMs(0), TimestampMs(DAY)), &rows).expect("compared")
+    };
+    assert_eq!(engine.checksum_of(SHARD, 0..DAY), Some(archived.checksum));
+    assert!(has_same_hashes());
+
+    let labels = Labels::from_pairs([("__name__", "late")]).expect("valid");
+    let mut late = ShardBatch::new(tenant("a"), SHARD);
+    late.push_series(Fingerprint::of(&tenant("a"), labels.as_encoded()));
+    late.push_sample(Sample { timestamp: TimestampMs(7), value: 1.0 });
+    late.labels.push((0, labels));
+    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+    runtime.block_on(engine.append(vec![Arc::new(late)])).expect("appended");
+
+    assert_ne!(engine.checksum_of(SHARD, 0..DAY), Some(archived.checksum));
+    assert!(!has_same_hashes());
 }
 
 #[test]
@@ -293,6 +316,8 @@ fn the_rows_selected_for_a_series_name_it() {
 struct MemoryArchive {
     /// The object of each day, with its revision.
     days: Mutex<BTreeMap<TimestampMs, (u64, StoredObject)>>,
+    /// The rows of these objects.
+    rows: Mutex<BTreeMap<TimestampMs, ArchiveRows>>,
     /// Objects of 2 h windows.
     windows: Mutex<Vec<StoredObject>>,
     deleted_through: AtomicU64,
@@ -315,11 +340,12 @@ impl MemoryArchive {
         let times = (TimestampMs(day), TimestampMs(day + DAY));
         engine.snapshot(SHARD).archive(times, before.as_slice(), put).expect("archived");
         rows.sort();
+        self.rows.lock().insert(times.0, rows.clone());
         days.insert(
             TimestampMs(day),
             (
                 revision.unwrap_or(0) + 1,
-                StoredObject { start: times.0, rows, deletions: Vec::new(), only: None },
+                StoredObject { start: times.0, rows: Arc::new(rows), deletions: Vec::new(), only: None },
             ),
         );
     }
@@ -370,7 +396,7 @@ impl ArchiveBackend for MemoryArchive {
     fn pages(&self, _: ShardId, days: &[ArchivedDay]) -> Result<Vec<ArchiveRows>, String> {
         self.reads.fetch_add(1, Ordering::Relaxed);
         let of_day = |wanted: &ArchivedDay| {
-            let rows = &self.days.lock()[&wanted.day].1.rows;
+            let rows = &self.rows.lock()[&wanted.day];
             let selected = wanted.select(rows.iter().map(|(key, _)| key.as_slice()), false);
             selected.into_iter().map(|at| rows[at].clone()).collect()
         };
@@ -452,7 +478,7 @@ fn raw_samples_are_dropped_once_archived_and_read_from_the_archive() {
     engine.clean_tombstones().expect("cleaned");
     assert_eq!(samples(), left, "the archive still has them");
     backend.put(&engine, 0);
-    let names = |day| of_kind(&backend.days.lock()[&TimestampMs(day)].1.rows, ArchivedRow::Names);
+    let names = |day| of_kind(&backend.rows.lock()[&TimestampMs(day)], ArchivedRow::Names);
     let count = |day| names(day).iter().map(|row| read_names(row).expect("read").len()).sum::<usize>();
     assert_eq!((count(0), count(DAY), samples()), (6, 7, left));
     backend.put(&engine, DAY);
@@ -491,7 +517,7 @@ fn raw_samples_are_kept_until_queries_can_read_them_from_the_archive() {
     let all = read_all(&engine);
     let window = |start: i64| {
         let (rows, _) = archive(&engine, (start, start + 2 * HOUR));
-        StoredObject { start: TimestampMs(start), rows, deletions: Vec::new(), only: None }
+        StoredObject { start: TimestampMs(start), rows: Arc::new(rows), deletions: Vec::new(), only: None }
     };
     *backend.windows.lock() = (0..12).map(|number| window(number * 2 * HOUR)).collect();
     engine.maintain(TimestampMs(40 * DAY)).expect("maintained");
@@ -522,7 +548,11 @@ fn a_range_reads_each_of_its_downsampled_days_from_the_archive() {
     };
     assert_eq!(samples_in(DAY - HOUR..=2 * DAY), 7 * (60 + 1440), "with the last hour of the day before");
     assert_eq!(samples_in(0..=DAY), 7 * (1440 + 1), "with the sample at the next midnight");
-    backend.days.lock().entry(TimestampMs(DAY)).and_modify(|(_, object)| object.rows.clear());
+    backend
+        .days
+        .lock()
+        .entry(TimestampMs(DAY))
+        .and_modify(|(_, object)| object.rows = Arc::new(ArchiveRows::new()));
     assert_eq!(samples_in(0..=DAY), 7 * 1440, "the series of the next day were never archived");
 }
 

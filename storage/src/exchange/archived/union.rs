@@ -3,13 +3,13 @@
 //! A series that this node lacks is never treated as deleted: only the deletions that come with an object
 //! remove anything from it.
 
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use saturn_model::{Selection, SeriesColumns, TenantId};
 
-use super::{ArchivedName, ArchivedRow, ArchivedSeries, corrupt, is_selected, key_of};
-use crate::engine::archive::StoredObject;
+use super::reader::{ArchivedSeries, SortedItems};
+use super::{corrupt, is_selected, key_of};
+use crate::engine::archive::{ArchivedRow, StoredObject};
 use crate::error::StorageError;
 use crate::exchange::digest::series_hash;
 use crate::exchange::snapshot::{ExportChunk, ExportedSeries, OpenWindow, ShardExport};
@@ -36,47 +36,41 @@ pub(super) struct UnionSeries {
 /// A cursor over an object.
 struct Source<'o> {
     raw: ArchivedSeries<'o>,
-    downsampled: BTreeMap<SeriesKey, ExportedSeries>,
+    downsampled: SortedItems<'o, ExportedSeries>,
     object: &'o StoredObject,
-    next_raw: Option<SeriesKey>,
 }
 
 impl<'o> Source<'o> {
     fn new(object: &'o StoredObject, with_downsampled: bool) -> Result<Self, StorageError> {
-        let rows = |kind| {
-            object.rows.iter().filter(move |(key, _)| ArchivedRow::of(key) == Some(kind)).map(|(_, row)| row)
-        };
-        let names: Vec<Vec<u8>> = rows(ArchivedRow::Names).cloned().collect();
-        let raw = ArchivedSeries::new(object.start, &names, rows(ArchivedRow::Page).cloned().map(Ok))?;
-        let mut downsampled = BTreeMap::new();
-        for row in rows(ArchivedRow::Downsampled).filter(|_| with_downsampled) {
-            let series = ExportChunk::from_bytes(row)?.series.into_iter();
-            downsampled.extend(series.map(|series| (key_of(&series.tenant, &series.columns.labels), series)));
-        }
-        let next_raw = raw.names().first().map(ArchivedName::key);
-        Ok(Self { raw, downsampled, object, next_raw })
+        let rows = &object.rows;
+        let raw =
+            ArchivedSeries::new(object.start, rows.read(ArchivedRow::Names), rows.read(ArchivedRow::Page))?;
+
+        let downsampled = SortedItems::new(
+            if with_downsampled { rows.read(ArchivedRow::Downsampled) } else { Box::new(std::iter::empty()) },
+            |row| Ok(ExportChunk::from_bytes(row)?.series),
+            |series: &ExportedSeries| key_of(&series.tenant, &series.columns.labels),
+        )?;
+        Ok(Self { raw, downsampled, object })
     }
 
     fn next_key(&self) -> Option<SeriesKey> {
-        self.next_raw.into_iter().chain(self.downsampled.keys().next().copied()).min()
+        self.raw.next_key().into_iter().chain(self.downsampled.next_key()).min()
     }
 
     /// Consumes and returns the series `key`, if it is the next one.
     fn take(&mut self, key: SeriesKey) -> Result<Option<ExportedSeries>, StorageError> {
-        let mut series = self.downsampled.remove(&key);
-        if self.next_raw == Some(key) {
-            let mut columns = SeriesColumns::default();
-            let at = self.raw.read(&mut columns)?.ok_or_else(|| corrupt("a series"))?;
-            let names = self.raw.names();
-            self.next_raw = names.get(at + 1).map(ArchivedName::key);
-            if self.next_raw.is_some_and(|next| next <= key) {
-                return Err(corrupt("the series in sorted order"));
-            }
-            columns.labels = names[at].labels.clone();
-            let tier_data = series.map(|series| series.tier_data).unwrap_or_default();
-            series = Some(ExportedSeries { tenant: names[at].tenant.clone(), columns, tier_data });
+        let downsampled =
+            if self.downsampled.next_key() == Some(key) { self.downsampled.take()? } else { None };
+        if self.raw.next_key() != Some(key) {
+            return Ok(downsampled);
         }
-        Ok(series)
+
+        let mut columns = SeriesColumns::default();
+        let name = self.raw.read(&mut columns)?.ok_or_else(|| corrupt("a series"))?;
+        columns.labels = name.labels;
+        let tier_data = downsampled.map(|series| series.tier_data).unwrap_or_default();
+        Ok(Some(ExportedSeries { tenant: name.tenant, columns, tier_data }))
     }
 }
 

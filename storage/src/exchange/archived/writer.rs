@@ -1,15 +1,16 @@
 //! Writes the rows of an archived object, and compares a shard's samples with existing objects.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::ops::RangeInclusive;
 
 use roaring::RoaringBitmap;
 use saturn_model::{SeriesColumns, TenantId, TimestampMs};
 
+use super::reader::names_in;
 use super::union::{Union, UnionSeries};
-use super::{ArchivedStats, DOWNSAMPLED, corrupt, read_names, span_of};
+use super::{ArchivedStats, corrupt, span_of};
 use crate::auxiliary::put_string;
-use crate::engine::archive::{NAMES, PAGE, StoredObject};
+use crate::engine::archive::{ArchivedRow, DOWNSAMPLED, NAMES, ObjectRows, PAGE, StoredObject};
 use crate::error::StorageError;
 use crate::exchange::digest::series_hash;
 use crate::exchange::export_format::EXPORT_CHUNK_BYTES_MAX;
@@ -99,11 +100,13 @@ impl<'a> ShardSnapshot<'a> {
             if columns.is_empty() {
                 continue;
             }
+            let hash = series_hash(key.fingerprint(), &columns);
+            archived.checksum = archived.checksum.wrapping_add(hash);
             archived.series += 1;
             archived.samples += columns.len() as u64;
             put_string(&mut labels, if tenant.as_ref() == Some(&own) { "" } else { own.as_str() });
             put_string(&mut labels, columns.labels.as_encoded());
-            labels.extend_from_slice(&series_hash(key.fingerprint(), &columns).to_le_bytes());
+            labels.extend_from_slice(&hash.to_le_bytes());
             (tenant, named) = (Some(own), named + 1);
             if named == NAMES_PER_ROW {
                 put(&name_rows.key(NAMES), &std::mem::take(&mut labels))?;
@@ -142,23 +145,26 @@ impl<'a> ShardSnapshot<'a> {
         Ok(false)
     }
 
-    /// Whether each local raw series has exactly the same samples as in an object, given the object's rows of
-    /// `names`. This needs no samples from the archive, but `false` does not mean that the archive lacks any.
+    /// Whether each local raw series has exactly the same samples as in an object.
+    /// This needs no samples from the archive, but `false` does not mean that the archive lacks any.
     ///
     /// # Errors
     /// As with [`ShardSnapshot::adds_to`].
     pub fn has_same_hashes(
         &self,
         (start, end): (TimestampMs, TimestampMs),
-        names: &[Vec<u8>],
+        object: &dyn ObjectRows,
     ) -> Result<bool, StorageError> {
-        let mut hashes = HashMap::new();
-        for row in names {
-            hashes.extend(read_names(row)?.iter().map(|name| (name.key(), name.hash)));
-        }
+        let mut names = names_in(object.read(ArchivedRow::Names))?;
         let (mut union, _) = self.union(start.0..=end.0 - 1, false, &[])?;
         while let Some(UnionSeries { key, raw, .. }) = union.next()? {
-            if hashes.get(&key) != Some(&series_hash(key.fingerprint(), &raw)) {
+            while names.next_key().is_some_and(|next| next < key) {
+                names.take()?;
+            }
+
+            let is_named = names.next_key() == Some(key);
+            if !is_named || names.take()?.map(|name| name.hash) != Some(series_hash(key.fingerprint(), &raw))
+            {
                 return Ok(false);
             }
         }

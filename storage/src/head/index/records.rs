@@ -12,7 +12,7 @@
 //! | pairs | varint each | those that changed |
 //! | fingerprint | 16 | |
 //!
-//! This format exists only in memory.
+//! This format exists only in memory and in checkpoints.
 
 use roaring::RoaringBitmap;
 use saturn_model::Fingerprint;
@@ -40,6 +40,13 @@ pub(crate) struct Record {
 impl Record {
     pub(crate) fn fingerprint(&self) -> Fingerprint {
         Fingerprint(self.fingerprint)
+    }
+
+    /// Unlike the derived `clone_from`, this reuses the allocation.
+    pub(super) fn copy_from(&mut self, other: &Self) {
+        let mut pairs = std::mem::take(&mut self.pairs);
+        pairs.clone_from(&other.pairs);
+        *self = Self { pairs, ..*other };
     }
 }
 
@@ -84,7 +91,7 @@ impl Records {
                 self.blocks.push(block);
             }
         }
-        self.last.clone_from(record);
+        self.last.copy_from(record);
         self.len += 1;
     }
 
@@ -132,7 +139,7 @@ impl Records {
         self.blocks.shrink_to_fit();
         self.last = Record::default();
         if let Some(block) = self.blocks.last() {
-            block.for_each(&mut |record| self.last.clone_from(record));
+            block.for_each(&mut |record| self.last.copy_from(record));
         }
     }
 
@@ -175,7 +182,7 @@ fn base_record(first: u32) -> Record {
     Record { ordinal: first, ..Record::default() }
 }
 
-fn encode(out: &mut Vec<u8>, last: &Record, record: &Record) {
+pub(super) fn encode(out: &mut Vec<u8>, last: &Record, record: &Record) {
     put_varint(out, u64::from(record.ordinal - last.ordinal));
     let shape = |r: &Record| (r.tenant, r.pairs.len(), r.metric);
     if shape(last) == shape(record) {
@@ -200,7 +207,7 @@ fn encode(out: &mut Vec<u8>, last: &Record, record: &Record) {
 }
 
 /// Decodes the next record in place of the previous one.
-fn decode(reader: &mut Reader<'_>, record: &mut Record) -> Option<()> {
+pub(super) fn decode(reader: &mut Reader<'_>, record: &mut Record) -> Option<()> {
     record.ordinal = record.ordinal.checked_add(u32::try_from(reader.varint()?).ok()?)?;
     if reader.u8()? != 0 {
         record.tenant = u32::try_from(reader.varint()?).ok()?;

@@ -7,6 +7,8 @@
 //! The table's lock is only held briefly. A scan of many values releases it between batches, and no matcher
 //! runs under it: an append that waits for this lock blocks its shard for all tenants.
 
+mod saved;
+
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::{BuildHasher as _, RandomState};
 use std::ops::Bound;

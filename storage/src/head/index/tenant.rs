@@ -42,6 +42,11 @@ impl TenantIndex {
         }
     }
 
+    /// See [`Index::count_references`](super::Index::count_references).
+    pub(super) fn count_references(&self) -> Option<()> {
+        self.symbols.add_references(self.postings.iter().map(|(pair, posting)| (*pair, posting.len())))
+    }
+
     /// Removes series. `pairs` lists each of their pairs once per series.
     pub(super) fn remove(&mut self, removed: &RoaringBitmap, mut pairs: Vec<PairId>) {
         self.all -= removed;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use saturn_model::SeriesColumns;
 
 use super::{Head, Shard};
-use crate::exchange::hash::SeriesHash;
+use crate::exchange::hash::sample_hashes;
 use crate::head::minute_sums::MinuteSums;
 use crate::segments::keys::{MINUTE_MS, Segment, Span, Tombstone, WINDOW_MS, Window};
 
@@ -179,20 +179,31 @@ impl Head {
 }
 
 impl Shard {
-    /// Sums the samples that the WAL replay has left in memory. Returns the growth of the head in bytes.
+    /// Sums the samples in memory, if the WAL replay has added any. Returns the growth of the head in bytes.
     pub(crate) fn sum_replayed(&self) -> i64 {
-        let (mut head, mut sums) = (self.head.lock(), MinuteSums::default());
-        let (index, mut columns) = (self.index.read(), SeriesColumns::default());
+        let mut head = self.head.lock();
+        if !std::mem::take(&mut head.has_replayed) {
+            return 0;
+        }
+
+        let index = self.index.read();
+        let mut columns = SeriesColumns::default();
+        let mut by_minute = foldhash::HashMap::<i64, u64>::default();
         index.each(index.ordinals(), |series| {
-            let (ordinal, hash) = (series.ordinal(), SeriesHash::of(series.fingerprint()));
             columns.clear_samples();
-            if let Some(buffer) = head.samples.buffer(ordinal) {
+            if let Some(buffer) = head.samples.buffer(series.ordinal()) {
                 buffer.read(i64::MIN, i64::MAX, &mut columns.timestamps, &mut columns.values);
             }
-            head.histograms.add_range(ordinal, i64::MIN, i64::MAX, &mut columns);
-            sums.extend(hash.floats((&columns.timestamps, &columns.values)));
-            sums.extend(hash.histograms((&columns.histograms.timestamps, &columns.histograms.values)));
+            head.histograms.add_range(series.ordinal(), i64::MIN, i64::MAX, &mut columns);
+
+            for (timestamp, hash) in sample_hashes(series.fingerprint(), &columns) {
+                let sum = by_minute.entry(timestamp - timestamp.rem_euclid(MINUTE_MS)).or_default();
+                *sum = sum.wrapping_add(hash);
+            }
         });
+
+        let mut sums = MinuteSums::default();
+        sums.extend(by_minute.into_iter());
         let before = head.bytes();
         head.samples.sums = sums;
         head.bytes() - before

@@ -32,6 +32,8 @@ pub(super) enum Lookup<'a> {
         matcher: Option<&'a Matcher>,
     },
     Selector(Scope<'a>, &'a [Matcher]),
+    /// The shards in which a selector matches nothing.
+    Unmatched(&'a TenantId, &'a [Matcher]),
     /// The postings of the label with this name.
     Postings(Scope<'a>, &'a str),
 }

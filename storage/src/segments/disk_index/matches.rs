@@ -11,7 +11,7 @@ use crate::error::StorageError;
 use crate::head::index::Index;
 use crate::head::shard::{Head, Shard};
 use crate::segments::disk_index::cache::{Lookup, Scope, touched};
-use crate::segments::disk_index::{matching, without_runs};
+use crate::segments::disk_index::{matching, unmatched, without_runs};
 use crate::segments::keys::Segment;
 
 /// The series of a shard that satisfy the matchers of a selection.
@@ -26,14 +26,21 @@ pub(crate) struct Matches {
 impl Matches {
     pub(crate) fn find(store: &Store, shard: &Shard, selection: &Selection) -> Result<Self, StorageError> {
         let cache = &store.disk_index_cache;
-        let segments = Arc::clone(&shard.head.lock().segments);
+        let head = shard.head.lock();
+        let segments = Arc::clone(&head.segments);
+        let next_ordinal = head.next_ordinal();
+        drop(head);
+
         let is_unchanged = || Arc::ptr_eq(&segments, &shard.head.lock().segments);
         let key = Scope::of(&segments, selection)
             .map(|scope| cache.key(&Lookup::Selector(scope, &selection.matchers)));
 
-        if let Some(flushed) = key.and_then(|key| cache.get(key)) {
+        if let Some(flushed) = key.and_then(|key| cache.get::<RoaringBitmap>(key)) {
             let others = Index::matching(&shard.index, &selection.tenant, &selection.matchers)?;
             if is_unchanged() {
+                if flushed.is_empty() && others.is_empty() {
+                    unmatched::record(store, shard.id, selection, &segments, next_ordinal);
+                }
                 return Ok(Self { flushed, segments, others });
             }
         }
@@ -45,6 +52,9 @@ impl Matches {
         }
 
         let flushed = Arc::new(flushed);
+        if others.is_empty() {
+            unmatched::record(store, shard.id, selection, &segments, next_ordinal);
+        }
         if let Some(key) = key.filter(|_| is_unchanged()) {
             cache.insert(key, &flushed, 2 * flushed.serialized_size());
         }

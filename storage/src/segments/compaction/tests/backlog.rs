@@ -67,6 +67,23 @@ fn retention_runs_between_the_compactions_of_a_backlog() {
 }
 
 #[test]
+fn retention_runs_during_a_compaction_of_another_day() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let backlog = Backlog::start(dir.path());
+    append(&backlog.engine, &[(1, -HOUR, 1.0)]);
+    backlog.engine.flush().expect("flushed");
+    assert_eq!(times(&backlog.engine).first(), Some(&-HOUR));
+
+    backlog.now_ms.store(12 * HOUR, Ordering::Relaxed);
+
+    let has_expired = (0..2000).any(|_| {
+        std::thread::sleep(Duration::from_millis(5));
+        times(&backlog.engine).first() == Some(&0)
+    });
+    assert!(has_expired);
+}
+
+#[test]
 fn gauges_are_updated_during_a_compaction() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let backlog = Backlog::start(dir.path());

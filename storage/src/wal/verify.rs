@@ -1,0 +1,52 @@
+//! Verifies the checksums of a part of the WAL without decoding its records.
+
+use std::fs::File;
+use std::io::{self, BufReader, Read as _};
+use std::path::Path;
+
+use super::record::{FRAME_BYTES, checked_payload, frame_length};
+use super::{HEADER_BYTES, Header, log_file_path};
+use crate::engine::parallel;
+use crate::wal::log_position::LogPosition;
+
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// The random number that identifies a WAL file.
+pub(crate) fn salt_of(dir: &Path, number: u64) -> io::Result<u64> {
+    open(dir, number).map(|(_, header)| header.salt)
+}
+
+/// Whether all records from file `first` up to `end` are there and undamaged.
+pub(crate) fn is_intact(dir: &Path, first: u64, end: LogPosition, threads: usize) -> bool {
+    let numbers = Vec::from_iter(first..=end.log_file);
+    let verified = parallel::try_map(&numbers, threads, |number| {
+        let length = if *number == end.log_file { end.offset } else { open(dir, number + 1)?.1.previous_end };
+        verify_file(open(dir, *number)?.0, length)
+    });
+    verified.is_ok()
+}
+
+/// Opens a file, and reads its header.
+fn open(dir: &Path, number: u64) -> io::Result<(File, Header)> {
+    let mut file = File::open(log_file_path(dir, number))?;
+    let mut bytes = [0; HEADER_BYTES];
+    file.read_exact(&mut bytes)?;
+    Ok((file, Header::decode(&bytes, number).ok_or(io::ErrorKind::InvalidData)?))
+}
+
+fn verify_file(file: File, length: u64) -> io::Result<()> {
+    let mut file = BufReader::with_capacity(BUFFER_BYTES, file);
+    let mut frame = vec![0; FRAME_BYTES];
+    let mut at = HEADER_BYTES as u64;
+    while at < length {
+        file.read_exact(&mut frame[..FRAME_BYTES])?;
+        let bytes = frame_length(&frame).filter(|bytes| at + *bytes as u64 <= length);
+        let bytes = bytes.ok_or(io::ErrorKind::InvalidData)?;
+
+        frame.resize(frame.len().max(bytes), 0);
+        file.read_exact(&mut frame[FRAME_BYTES..bytes])?;
+        checked_payload(&frame).ok_or(io::ErrorKind::InvalidData)?;
+        at += bytes as u64;
+    }
+    Ok(())
+}
