@@ -37,6 +37,7 @@ use crate::operator::blocked::BlockedLog;
 use crate::operator::ignored_flags::IgnoredFlag;
 use crate::operator::ring_status::RingStatus;
 use crate::peer_service::{self, PeerService};
+use crate::peers::appends::references::SeriesReferences;
 use crate::peers::clients::{Connections, NodePeers};
 use crate::peers::coordinator::Coordinator;
 use crate::peers::heartbeat::HeartbeatSender;
@@ -540,6 +541,8 @@ impl ClusterInner {
             connections: Arc::clone(&self.connections),
             positions: Arc::clone(&self.positions),
             peer_health: Arc::clone(&self.peer_health),
+            zone: self.node.me.zone.clone(),
+            references: SeriesReferences::new(self.options.references_max, &mut self.node.registry.lock()),
         })
     }
 

@@ -32,11 +32,12 @@ use crate::membership::peer_health::PeerHealth;
 use crate::metadata::raft::starting_log::StartingLog;
 use crate::metadata::raft::{BootstrapPhase, GroupId, ProposeError, RaftGroups, Voter};
 use crate::operator::canary;
+use crate::peers::appends::messages;
 use crate::peers::relay::Route;
 use crate::peers::replica::Replica;
 use crate::peers::rpc_auth::ClusterToken;
 use crate::peers::tls::NodeTls;
-use crate::peers::{clients, listener, placements, spans, wire};
+use crate::peers::{clients, comparison, listener, placements, spans, wire};
 use crate::runtime::failpoints;
 use crate::runtime::tasks;
 use crate::services::registry::Services;
@@ -255,25 +256,47 @@ impl Peer for PeerService {
         request: Request<peer::AppendRequest>,
     ) -> Result<Response<peer::AppendReply>, Status> {
         let message = request.into_inner();
-        // The message is already in memory, and its batches take about as much again.
-        let held = self.memory.reserve(2 * message.encoded_len()).map_err(out_of_memory)?;
+        // The batches take about as much memory as the message.
+        let held = self.memory.reserve(2 * messages::decompressed_bytes(&message)).map_err(out_of_memory)?;
         self.wait_if_new_member().await;
         let replica = self.replica(&message.cluster)?;
-        let request = wire::append_request_from(&message).map_err(invalid)?;
+
+        let message = messages::decompress(message).map_err(invalid)?;
+        let expanded = self.memory.reserve(messages::expanded_bytes(&message)).map_err(out_of_memory)?;
+        let Some(received) = messages::decode(&message, &replica.engine).map_err(invalid)? else {
+            return Ok(Response::new(peer::AppendReply::default()));
+        };
         drop(message);
+
         // The append runs in its own task, so that it is completed even if the caller hangs up.
+        let engine = replica.engine.clone();
         let appending = async move {
-            let _held = held;
-            replica.append(request).await
+            let _held = [held, expanded];
+            replica.append(received.request).await
         };
         let append = tokio::spawn(appending.in_current_span());
         let replies = append.await.map_err(|e| Status::internal(e.to_string()))?;
-        let durable = Some(self.positions.own_message());
-        Ok(Response::new(wire::append_reply_message(
-            replies,
-            durable,
-            self.peer_health.backpressure().is_overloaded(),
-        )))
+
+        let is_overloaded = self.peer_health.backpressure().is_overloaded();
+        let mut reply =
+            wire::append_reply_message(replies, Some(self.positions.own_message()), is_overloaded);
+        received.wanted.add_to(&mut reply, &engine);
+        Ok(Response::new(reply))
+    }
+
+    async fn compare(
+        &self,
+        request: Request<peer::CompareRequest>,
+    ) -> Result<Response<peer::CompareReply>, Status> {
+        let message = request.into_inner();
+        let replica = self.replica(&message.cluster)?;
+        let has_regex = message.selection.as_ref().is_some_and(|selection| has_regex(&selection.matchers));
+        let request = decode_read(has_regex, move || comparison::request_from(message)).await?;
+
+        let position = replica.position();
+        let reply =
+            comparison::compare(replica, request).await.map_err(|e| Status::internal(e.to_string()))?;
+        Ok(wire::response_at(position, comparison::reply_message(&reply)))
     }
 
     async fn history(

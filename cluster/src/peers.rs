@@ -1,7 +1,9 @@
 //! Calls between nodes: connections, authentication, messages, and the local replica that serves reads and
 //! writes.
 
+pub(crate) mod appends;
 pub(crate) mod clients;
+pub(crate) mod comparison;
 pub(crate) mod coordinator;
 pub(crate) mod heartbeat;
 pub(crate) mod listener;

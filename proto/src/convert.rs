@@ -22,6 +22,15 @@ pub fn batch_to_message(batch: &ShardBatch, epoch: u64) -> peer::AppendBatch {
     for fingerprint in &batch.fingerprints {
         fingerprints.extend_from_slice(&fingerprint.to_bytes());
     }
+    peer::AppendBatch {
+        fingerprints: fingerprints.into(),
+        values: values_to_bytes(&batch.values),
+        ..batch_without_series_and_values(batch, epoch)
+    }
+}
+
+/// Like [`batch_to_message`], for a caller that encodes the fingerprints and values.
+pub fn batch_without_series_and_values(batch: &ShardBatch, epoch: u64) -> peer::AppendBatch {
     let is_one_each = batch.sample_counts.iter().all(|count| *count == 1);
     let sample_counts = if is_one_each { Bytes::new() } else { counts_to_bytes(&batch.sample_counts) };
     let labels = batch
@@ -32,17 +41,15 @@ pub fn batch_to_message(batch: &ShardBatch, epoch: u64) -> peer::AppendBatch {
         tenant: batch.tenant.as_str().to_owned(),
         shard: u32::from(batch.shard.0),
         epoch,
-        fingerprints: fingerprints.into(),
         sample_counts,
         timestamps: timestamps_to_bytes(&batch.timestamps),
-        values: values_to_bytes(&batch.values),
         labels: labels.collect(),
         histogram_series: histogram_series_to_bytes(&batch.histograms.series),
         histogram_timestamps: timestamps_to_bytes(&batch.histograms.timestamps),
         histograms: histograms_to_bytes(&batch.histograms.values),
         exemplars: batch.exemplars.iter().map(|(series, e)| exemplar_to_message(*series, e)).collect(),
         metadata: batch.metadata.iter().map(metadata_to_message).collect(),
-        series_tenants: Vec::new(),
+        ..peer::AppendBatch::default()
     }
 }
 
@@ -84,10 +91,24 @@ pub fn metadata_from_message(message: &peer::Metadata) -> MetricMetadata {
 
 /// Checks a received batch. Inverse of [`batch_to_message`]; the epoch stays in the message.
 pub fn batch_from_message(message: &peer::AppendBatch) -> Result<ShardBatch, WireError> {
-    let (fingerprints, rest) = message.fingerprints.as_chunks::<16>();
-    if !rest.is_empty() {
+    let fingerprints = fingerprints_from_bytes(&message.fingerprints)?;
+    batch_with_series_and_values(message, fingerprints, values_from_bytes(&message.values)?)
+}
+
+/// Checks a received column of fingerprints.
+pub fn fingerprints_from_bytes(bytes: &[u8]) -> Result<Vec<Fingerprint>, WireError> {
+    let (fingerprints, []) = bytes.as_chunks::<16>() else {
         return Err(WireError::Invalid("fingerprints are truncated".into()));
-    }
+    };
+    Ok(fingerprints.iter().map(|bytes| Fingerprint::from_bytes(*bytes)).collect())
+}
+
+/// Inverse of [`batch_without_series_and_values`].
+pub fn batch_with_series_and_values(
+    message: &peer::AppendBatch,
+    fingerprints: Vec<Fingerprint>,
+    values: Vec<f64>,
+) -> Result<ShardBatch, WireError> {
     let sample_counts = if message.sample_counts.is_empty() {
         vec![1; fingerprints.len()]
     } else {
@@ -99,10 +120,10 @@ pub fn batch_from_message(message: &peer::AppendBatch) -> Result<ShardBatch, Wir
         tenant: tenant_from_text(&message.tenant)?,
         series_tenants: Vec::new(),
         shard: shard_from_number(message.shard)?,
-        fingerprints: fingerprints.iter().map(|bytes| Fingerprint::from_bytes(*bytes)).collect(),
+        fingerprints,
         sample_counts,
         timestamps: timestamps_from_bytes(&message.timestamps)?,
-        values: values_from_bytes(&message.values)?,
+        values,
         histograms: BatchHistograms {
             series: histogram_series_from_bytes(&message.histogram_series)?,
             timestamps: timestamps_from_bytes(&message.histogram_timestamps)?,

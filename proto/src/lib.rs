@@ -1,12 +1,14 @@
 //! Saturn's own protocols: the messages between nodes, and the reports for operators.
 //!
 //! - [`peer`]: the gRPC messages between nodes. [`convert`] converts them to the types of `saturn_model`.
+//!   [`columns`] encodes their compact columns.
 //! - [`meta`]: the metadata of the Raft groups, on disk and between nodes.
 //! - [`region`]: the messages between regions. [`region_report`]: the status of regions, for operators.
 //! - [`report`]: the JSON reports of the status API. [`operator`]: how operators authenticate.
 //! - [`audit`]: the format of the audit log. [`import`]: the JSON of the bulk import API.
 
 pub mod audit;
+pub mod columns;
 pub mod convert;
 pub mod import;
 pub mod operator;

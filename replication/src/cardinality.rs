@@ -10,7 +10,7 @@ use saturn_model::{Cardinality, CardinalityFilter, ShardId, TenantId};
 use saturn_ring::{ALL_TIME, Epoch, NodeId};
 
 use crate::context::CoordinatorContext;
-use crate::reads::progress::preference_order;
+use crate::reads::progress::{Reach, preference_order};
 use crate::{CardinalityReply, CardinalityRequest, Completeness, MissingShard, PeerError, Peers, ReadResult};
 
 /// Maximum number of rounds. Each retries the remaining shards on other replicas.
@@ -35,8 +35,9 @@ pub(crate) async fn count<P: Peers>(
     let placement = core.placement.load();
     let pending = |(shard, record): (ShardId, _)| {
         // Counting visits all series, so all nodes share the work.
-        let candidates =
-            preference_order(record, (&core.me, shard.0.into()), &ALL_TIME, |node| core.peers.is_alive(node));
+        let candidates = preference_order(record, (&core.me, shard.0.into()), &ALL_TIME, |node| {
+            Reach::of(core.peers.is_alive(node))
+        });
         let candidates = candidates.into_iter().rev().map(|(node, _)| node).collect();
         (shard, PendingShard { epoch: record.epoch, candidates, reason: "not queried".into() })
     };

@@ -12,6 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::metrics::Metrics;
 use crate::reads::confirmation_cache::ConfirmationCache;
 use crate::reads::hedging::ReadLatency;
+use crate::reads::progress::Reach;
 use crate::tenants::{Tenant, TenantCache};
 use crate::write::groups::WriteGroups;
 use crate::{Adoption, Peers, PlacementHandle};
@@ -71,6 +72,15 @@ pub(crate) struct CoordinatorContext<P> {
 }
 
 impl<P: Peers> CoordinatorContext<P> {
+    pub(crate) fn reach(&self, node: &NodeId) -> Reach {
+        match Reach::of(self.peers.is_alive(node)) {
+            Reach::Alive if self.peers.is_in_same_zone(node) && !self.peers.is_overloaded(node) => {
+                Reach::Near
+            }
+            other => other,
+        }
+    }
+
     /// A tenant's settings, and the version of the member list that they come from.
     pub(crate) fn tenant(&self, id: &TenantId) -> (Arc<Tenant>, u64) {
         let placement = self.placement.load();

@@ -3,7 +3,6 @@
 //! Every node is a coordinator. Coordinators share no state and need no agreement: the epochs of the records
 //! fence those that are out of date.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -137,7 +136,7 @@ impl<P: Peers> Coordinator<P> {
         &self,
         selection: &Selection,
         series_max: usize,
-        shards: BTreeSet<ShardId>,
+        shards: &[ShardId],
         freshness: Freshness<'_>,
     ) -> Result<Option<Vec<PeerDigests>>, ReadError> {
         compare::peer_digests(&self.core, (selection, series_max), shards, freshness).await

@@ -41,11 +41,12 @@ pub use reads::budget::{BudgetTracker, SelectSink};
 pub use reads::compare::{Freshness, PeerDigests, ShardAssignment, Subset};
 pub use reads::locate::SeriesLocations;
 pub use reads::position::ReadPosition;
-pub use reads::progress::{RESTARTS_MAX, ReadProgress, ReplicaCall};
+pub use reads::progress::{RESTARTS_MAX, Reach, ReadProgress, ReplicaCall};
 pub use requests::{
-    AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, FencedBatch, LabelItems, LabelsQuery,
-    LabelsRequest, LabelsResponse, OverLimit, PeerError, PositionRecorder, ReplicaChanges, ReplicaPosition,
-    Replies, ReplyBatcher, SelectRequest, ShardRejection, ShardReply,
+    AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, CompareReply, CompareRequest,
+    FencedBatch, LabelItems, LabelsQuery, LabelsRequest, LabelsResponse, OverLimit, PeerError,
+    PositionRecorder, ReplicaChanges, ReplicaPosition, Replies, ReplyBatcher, SelectRequest, ShardRejection,
+    ShardReply,
 };
 pub use tenants::Tenant;
 pub use types::{

@@ -6,8 +6,9 @@ use tokio::sync::mpsc;
 
 use crate::SelectSink;
 use crate::requests::{
-    AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, LabelsRequest, LabelsResponse,
-    PeerError, PositionRecorder, ReplicaChanges, ReplicaPosition, Replies, SelectRequest,
+    AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, CompareReply, CompareRequest,
+    LabelsRequest, LabelsResponse, PeerError, PositionRecorder, ReplicaChanges, ReplicaPosition, Replies,
+    SelectRequest,
 };
 
 /// Calls to replicas, including this node's own. The caller handles timeouts: a call may take any time, and must
@@ -40,6 +41,14 @@ pub trait Peers: Send + Sync + 'static {
         positions: &PositionRecorder,
     ) -> impl Future<Output = Result<(), PeerError>> + Send;
 
+    /// Compares shards with another replica. Its position goes to `positions`.
+    fn compare(
+        &self,
+        to: &NodeId,
+        request: CompareRequest,
+        positions: &PositionRecorder,
+    ) -> impl Future<Output = Result<CompareReply, PeerError>> + Send;
+
     /// Counts the series of some shards.
     fn cardinality(
         &self,
@@ -68,6 +77,15 @@ pub trait Peers: Send + Sync + 'static {
 
     /// Returns the local replica's hashes for the selected time range, without reading samples.
     fn local_hashes(&self, shard: ShardId, selection: &Selection) -> ShardHashes;
+
+    /// Like [`Self::local_hashes`], summed over shards.
+    fn local_summed_hashes(&self, shards: &[ShardId], selection: &Selection) -> ShardHashes;
+
+    /// Whether traffic to the node stays in this node's zone.
+    fn is_in_same_zone(&self, node: &NodeId) -> bool {
+        let _ = node;
+        false
+    }
 
     /// Returns whether the node seems to be alive. This only influences the order in which nodes are called.
     fn is_alive(&self, node: &NodeId) -> bool;

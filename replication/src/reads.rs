@@ -10,3 +10,4 @@ pub(crate) mod merge;
 pub(crate) mod position;
 pub(crate) mod progress;
 pub(crate) mod scatter_gather;
+pub(crate) mod summed;

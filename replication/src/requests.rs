@@ -116,6 +116,30 @@ pub struct LabelsRequest {
     pub limit: usize,
 }
 
+/// A request to compare the selected samples of many shards, for one replica.
+#[derive(Clone, Debug)]
+pub struct CompareRequest {
+    /// The matchers and the time range.
+    pub selection: Selection,
+    /// Each shard with the epoch of its record, as the sender knows it.
+    pub shards: Vec<(ShardId, Epoch)>,
+    /// See [`SelectRequest::members_version`].
+    pub members_version: u64,
+    /// The sender's hashes, summed over these shards.
+    pub hashes: ShardHashes,
+}
+
+/// The response to a [`CompareRequest`]. A shard in neither list has no selected samples from `from_ms` on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CompareReply {
+    /// The samples before this timestamp are the same as the sender's.
+    pub from_ms: i64,
+    /// The digests of the later samples, by shard and series.
+    pub digests: Vec<(ShardId, Vec<(Fingerprint, u64)>)>,
+    /// The shards about which the reply says nothing.
+    pub undecided: Vec<ShardId>,
+}
+
 /// The response to a [`LabelsQuery`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LabelsResponse {

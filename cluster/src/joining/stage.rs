@@ -50,6 +50,8 @@ pub struct ClusterOptions {
     pub tls: Option<NodeTls>,
     /// Rate limit for incoming shard transfers.
     pub moves_rate: MovesRate,
+    /// Maximum number of series for which the references of other replicas are cached.
+    pub references_max: usize,
     /// The tenant settings to use until the cluster has initialised its own. A new cluster takes over those
     /// of its first node.
     pub tenants: Arc<TenantConfigs>,

@@ -14,10 +14,11 @@ use saturn_model::{Selection, ShardHashes, ShardId, TenantId, TimestampMs};
 use saturn_proto::peer;
 use saturn_proto::peer::peer_client::PeerClient;
 use saturn_replication::{
-    AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, LabelsRequest, LabelsResponse,
-    PeerError, Peers, PositionRecorder, ReplicaChanges, ReplicaPosition, Replies, SelectRequest, SelectSink,
+    AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, CompareReply, CompareRequest,
+    LabelsRequest, LabelsResponse, PeerError, Peers, PositionRecorder, ReplicaChanges, ReplicaPosition,
+    Replies, SelectRequest, SelectSink,
 };
-use saturn_ring::{ClusterId, NodeId, Placement};
+use saturn_ring::{ClusterId, NodeId, Placement, Zone};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tonic::transport::{Channel, Endpoint};
@@ -25,10 +26,11 @@ use tonic::transport::{Channel, Endpoint};
 use crate::membership::durability::DurablePositions;
 use crate::membership::gossip::GossipView;
 use crate::membership::peer_health::{HEARTBEAT_EVERY, PeerHealth};
+use crate::peers::appends::references::SeriesReferences;
 use crate::peers::replica::Replica;
 use crate::peers::rpc_auth::{ClusterToken, RpcClient};
 use crate::peers::tls::{self, NodeTls};
-use crate::peers::{placements, wire};
+use crate::peers::{appends, comparison, placements, wire};
 
 /// Flow-control windows: the defaults of 64 KiB cost four fifths of the throughput.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 4 << 20;
@@ -144,6 +146,8 @@ pub struct NodePeers {
     pub(crate) connections: Arc<Connections>,
     pub(crate) positions: Arc<DurablePositions>,
     pub(crate) peer_health: Arc<PeerHealth>,
+    pub(crate) zone: Zone,
+    pub(crate) references: SeriesReferences,
 }
 
 impl NodePeers {
@@ -191,9 +195,14 @@ impl Peers for NodePeers {
         if *to == self.replica.id {
             return Ok(self.replica.append(request).await);
         }
-        let mut client = self.client(to, ConnectionKind::Append)?;
-        let message = wire::append_request(self.cluster_bytes(), &request);
-        let reply = client.append(message).await.map_err(|e| wire::peer_error(&e))?.into_inner();
+        let client = self.client(to, ConnectionKind::Append)?;
+        let call = |message| {
+            let message = peer::AppendRequest { cluster: self.cluster_bytes(), ..message };
+            let mut client = client.clone();
+            async move { Ok(client.append(message).await.map_err(|e| wire::peer_error(&e))?.into_inner()) }
+        };
+        let reply = appends::send(&self.references, to, &request, call).await?;
+
         self.peer_health.backpressure().observe(to, reply.held_up);
         if let Some(durable) = &reply.durable {
             self.positions.observe_message(to, durable);
@@ -250,6 +259,19 @@ impl Peers for NodePeers {
         Ok(())
     }
 
+    async fn compare(
+        &self,
+        to: &NodeId,
+        request: CompareRequest,
+        positions: &PositionRecorder,
+    ) -> Result<CompareReply, PeerError> {
+        let mut client = self.read_client(to, &request.selection)?;
+        let message = comparison::request_message(self.cluster_bytes(), request);
+        let response = client.compare(message).await.map_err(|e| wire::peer_error(&e))?;
+        wire::position_of(&response).into_iter().for_each(|position| positions.record(to, position));
+        comparison::reply_from(response.get_ref()).map_err(|e| wire::invalid_response(&e))
+    }
+
     async fn cardinality(
         &self,
         to: &NodeId,
@@ -299,6 +321,14 @@ impl Peers for NodePeers {
 
     fn local_hashes(&self, shard: ShardId, selection: &Selection) -> ShardHashes {
         self.replica.engine.shard_hashes(shard, selection.start, selection.end)
+    }
+
+    fn local_summed_hashes(&self, shards: &[ShardId], selection: &Selection) -> ShardHashes {
+        self.replica.engine.summed_hashes(shards, selection.start, selection.end)
+    }
+
+    fn is_in_same_zone(&self, node: &NodeId) -> bool {
+        self.view.borrow().member(node).is_some_and(|state| state.member.zone == self.zone)
     }
 
     fn is_alive(&self, node: &NodeId) -> bool {

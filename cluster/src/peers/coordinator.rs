@@ -4,7 +4,6 @@
 //! wrappers are neither generic nor inlined, so the quorum paths are compiled once, at the cost of one
 //! allocation per call.
 
-use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -62,7 +61,7 @@ impl Coordinator {
         &'a self,
         selection: &'a Selection,
         series_max: usize,
-        shards: BTreeSet<ShardId>,
+        shards: &'a [ShardId],
         freshness: Freshness<'a>,
     ) -> BoxFuture<'a, Result<Option<Vec<PeerDigests>>, ReadError>> {
         Box::pin(self.0.peer_digests(selection, series_max, shards, freshness))

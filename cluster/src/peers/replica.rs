@@ -136,6 +136,41 @@ impl Replica {
         self.check_members_version(shard, members_version)
     }
 
+    /// Whether a query may read all these shards.
+    pub(crate) fn admits_all(
+        &self,
+        shards: &[(ShardId, Epoch)],
+        selection: &Selection,
+        members_version: u64,
+    ) -> bool {
+        let times = selection.times();
+        // In this order for the reason in `check_read`.
+        let is_complete = !shards.iter().any(|(shard, _)| self.losses.lacks(*shard, &times));
+        let placement = self.placement.load();
+
+        let is_current = |(shard, epoch): &(ShardId, Epoch)| {
+            let record = placement.record(*shard);
+            matches!(saturn_ring::fence(record, &self.id, *epoch, AccessKind::Read), FenceDecision::Current)
+                && record.is_some_and(|record| record.members_version_min <= members_version)
+        };
+        is_complete && placement.tenants.required_version <= members_version && shards.iter().all(is_current)
+    }
+
+    /// For each shard, whether a query may skip it because no series matches. Does not block.
+    pub fn skippable_shards(
+        &self,
+        shards: &[(ShardId, Epoch)],
+        selection: &Selection,
+        members_version: u64,
+    ) -> Vec<bool> {
+        let ids = Vec::from_iter(shards.iter().map(|(shard, _)| *shard));
+        let admits = || self.admits_all(shards, selection, members_version);
+
+        // A shard that is arriving or leaving during the lookup would seem to be empty.
+        let unmatched = admits().then(|| self.engine.unmatched_shards(&ids, selection));
+        unmatched.filter(|_| admits()).unwrap_or_else(|| vec![false; shards.len()])
+    }
+
     pub(crate) fn check_read(
         &self,
         shard: ShardId,
@@ -424,11 +459,18 @@ impl Replica {
     /// the async threads.
     pub(crate) async fn labels(
         &self,
-        request: LabelsRequest,
+        mut request: LabelsRequest,
         replies: mpsc::Sender<Replies<LabelsResponse>>,
     ) -> Result<(), PeerError> {
         if let Some(compared) = self.compare_hashes(&request) {
             let _ = replies.send(compared).await;
+            return Ok(());
+        }
+
+        if let Some(skipped) = self.take_skippable(&mut request) {
+            let _ = replies.send(skipped).await;
+        }
+        if request.shards.is_empty() {
             return Ok(());
         }
 
@@ -449,6 +491,23 @@ impl Replica {
             Ok(())
         })
         .await
+    }
+
+    /// Removes the shards in which no series matches from a listing, and returns their replies.
+    fn take_skippable(&self, request: &mut LabelsRequest) -> Option<Replies<LabelsResponse>> {
+        let items = match request.query {
+            LabelsQuery::Names | LabelsQuery::ValuesOf(_) => LabelItems::Strings(Vec::new()),
+            LabelsQuery::Series => LabelItems::Series(Vec::new()),
+            _ => return None,
+        };
+        let empty = LabelsResponse { items, truncated: false };
+
+        let mut skippable =
+            self.skippable_shards(&request.shards, &request.selection, request.members_version).into_iter();
+        let skipped = request.shards.extract_if(.., |_| skippable.next() == Some(true));
+        let replies =
+            Vec::from_iter(skipped.map(|(shard, _)| ShardReply { shard, result: Ok(empty.clone()) }));
+        (!replies.is_empty()).then_some(replies)
     }
 
     fn send_labels(

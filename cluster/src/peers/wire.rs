@@ -45,7 +45,7 @@ pub(crate) fn peer_error(status: &Status) -> PeerError {
     }
 }
 
-fn invalid_response(error: &WireError) -> PeerError {
+pub(crate) fn invalid_response(error: &WireError) -> PeerError {
     PeerError::Failed(format!("invalid response from peer: {error}"))
 }
 
@@ -64,41 +64,6 @@ pub(crate) fn placement_from_bytes(bytes: &[u8]) -> Result<Placement, WireError>
     let placement: Placement = serde_json::from_slice(bytes).map_err(|e| invalid(e.to_string()))?;
     placement.validate().map_err(|e| invalid(e.to_string()))?;
     Ok(placement)
-}
-
-pub(crate) fn append_request(cluster: Bytes, request: &AppendRequest) -> peer::AppendRequest {
-    let mut tenants = Vec::new();
-    let mut numbers = foldhash::HashMap::default();
-    let mut batches = Vec::with_capacity(request.batches.len());
-    for FencedBatch { epoch, batch } in &request.batches {
-        let mut message = convert::batch_to_message(batch, epoch.0);
-        message.series_tenants.reserve(batch.series_tenants.len());
-        for same in batch.series_tenants.chunk_by(|a, b| a == b) {
-            let number = *numbers.entry(&same[0]).or_insert_with(|| {
-                tenants.push(same[0].as_str().to_owned());
-                tenants.len() as u32 - 1
-            });
-            message.series_tenants.resize(message.series_tenants.len() + same.len(), number);
-        }
-        batches.push(message);
-    }
-    peer::AppendRequest { cluster, batches, tenants }
-}
-
-pub(crate) fn append_request_from(message: &peer::AppendRequest) -> Result<AppendRequest, WireError> {
-    let tenants = message.tenants.iter().map(|name| convert::tenant_from_text(name));
-    let tenants: Vec<_> = tenants.collect::<Result<_, _>>()?;
-
-    let fenced = |sent: &peer::AppendBatch| {
-        let mut batch = convert::batch_from_message(sent)?;
-        batch.series_tenants.reserve(sent.series_tenants.len());
-        for number in &sent.series_tenants {
-            let unknown = || WireError::Invalid(format!("the request has no tenant number {number}"));
-            batch.series_tenants.push(tenants.get(*number as usize).ok_or_else(unknown)?.clone());
-        }
-        Ok(FencedBatch { epoch: Epoch(sent.epoch), batch: batch.into() })
-    };
-    Ok(AppendRequest { batches: message.batches.iter().map(fenced).collect::<Result<_, WireError>>()? })
 }
 
 pub(crate) fn append_reply_message(
@@ -124,7 +89,8 @@ pub(crate) fn append_reply_message(
         }
         BatchReply::Failed(text) => rejected(ShardRejection::Failed(text)),
     };
-    peer::AppendReply { batches: replies.into_iter().map(message).collect(), durable, held_up }
+    let batches = replies.into_iter().map(message).collect();
+    peer::AppendReply { batches, durable, held_up, accepts_compressed: true }
 }
 
 pub(crate) fn append_reply(
@@ -264,7 +230,9 @@ fn shards_from(message: &[peer::ShardEpoch]) -> Result<Vec<(ShardId, Epoch)>, Wi
     message.iter().map(|s| Ok((convert::shard_from_number(s.shard)?, Epoch(s.epoch)))).collect()
 }
 
-fn selection_from(message: Option<&peer::Selection>) -> Result<saturn_model::Selection, WireError> {
+pub(crate) fn selection_from(
+    message: Option<&peer::Selection>,
+) -> Result<saturn_model::Selection, WireError> {
     let message = message.ok_or_else(|| WireError::Invalid("a request without a selection".into()))?;
     convert::selection_from_message(message)
 }
@@ -530,17 +498,31 @@ fn labels_message(shard: peer::ShardLabels, items: LabelItems, truncated: bool) 
             peer::ShardLabels { metadata, ..shard }
         }
         LabelItems::Digests { from_ms, series } => {
-            let bytes = |(series, digest): &(Fingerprint, u64)| -> [u8; DIGEST_BYTES] {
-                let (mut bytes, (first, second)) =
-                    ([0; DIGEST_BYTES], (series.to_bytes(), digest.to_le_bytes()));
-                bytes[..first.len()].copy_from_slice(&first);
-                bytes[first.len()..].copy_from_slice(&second);
-                bytes
-            };
-            let digests = series.iter().flat_map(bytes).collect();
+            let digests = digests_to_bytes(&series);
             peer::ShardLabels { digests, digests_from_ms: Some(from_ms), ..shard }
         }
     }
+}
+
+pub(crate) fn digests_to_bytes(series: &[(Fingerprint, u64)]) -> Bytes {
+    let mut bytes = Vec::with_capacity(series.len() * DIGEST_BYTES);
+    for (series, digest) in series {
+        bytes.extend_from_slice(&series.to_bytes());
+        bytes.extend_from_slice(&digest.to_le_bytes());
+    }
+    bytes.into()
+}
+
+pub(crate) fn digests_from_bytes(bytes: &[u8]) -> Result<Vec<(Fingerprint, u64)>, WireError> {
+    let (digests, []) = bytes.as_chunks::<DIGEST_BYTES>() else {
+        return Err(WireError::Invalid("truncated digests".into()));
+    };
+    let digest = |bytes: &[u8; DIGEST_BYTES]| {
+        let (series, digest) = bytes.split_first_chunk().expect("24 bytes");
+        let digest = digest.first_chunk().expect("8 bytes are left");
+        (Fingerprint::from_bytes(*series), u64::from_le_bytes(*digest))
+    };
+    Ok(digests.iter().map(digest).collect())
 }
 
 /// Decodes all shard responses in a message.
@@ -588,15 +570,7 @@ fn label_items(query: &LabelsQuery, message: peer::ShardLabels) -> Result<LabelI
             LabelItems::Metadata(message.metadata.iter().map(convert::metadata_from_message).collect())
         }
         LabelsQuery::Digests(_) | LabelsQuery::CompareHashes(_) => {
-            let (digests, []) = message.digests.as_chunks::<DIGEST_BYTES>() else {
-                return Err(WireError::Invalid("truncated digests".into()));
-            };
-            let digest = |bytes: &[u8; DIGEST_BYTES]| {
-                let (series, digest) = bytes.split_first_chunk().expect("24 bytes");
-                let digest = digest.first_chunk().expect("8 bytes are left");
-                (Fingerprint::from_bytes(*series), u64::from_le_bytes(*digest))
-            };
-            let series = digests.iter().map(digest).collect();
+            let series = digests_from_bytes(&message.digests)?;
             LabelItems::Digests { from_ms: message.digests_from_ms.unwrap_or(i64::MIN), series }
         }
     })

@@ -92,10 +92,13 @@ async fn compare_before(part: &Arc<Part>, before_ms: i64) -> Result<Comparison, 
 }
 
 async fn run(part: &Arc<Part>, pass: Pass, freshness: Freshness<'_>) -> Result<Differing, ScanError> {
-    let ScanContext { job, serving, .. } = &*part.context;
-    let shards = part.shards.iter().copied().collect();
-    let digests = serving.coordinator.peer_digests(&pass.compared, job.series_max, shards, freshness).await;
-    let digests = digests.map_err(QueryError::from)?.ok_or(ScanError::Declined)?;
+    let ScanContext { job, serving, owners, .. } = &*part.context;
+    let digests =
+        serving.coordinator.peer_digests(&pass.compared, job.series_max, &part.shards, freshness).await;
+    let mut digests = digests.map_err(QueryError::from)?.ok_or(ScanError::Declined)?;
+    skip_unmatched(&part.context, &pass, &mut digests);
+    // The skipped shards say nothing about the size of the others.
+    let parts = (owners.written.len() * digests.len()).div_ceil(part.shards.len().max(1));
 
     let threads = serving.replica.threads(&pass.compared);
     part.record_progress();
@@ -104,14 +107,32 @@ async fn run(part: &Arc<Part>, pass: Pass, freshness: Freshness<'_>) -> Result<D
     let threads = if job.age_max.is_zero() { threads } else { Threads::UpTo(1) };
 
     let own = Arc::clone(part);
-    let reading = read_shared(digests, threads, move |queue| scan_shards(&own, &pass, queue));
+    let reading = read_shared(digests, threads, move |queue| scan_shards(&own, &pass, parts, queue));
     let differing = reading.instrument(info_span!("scan locally")).await.map_err(QueryError::from)??;
     part.set_may_hang(false);
     Ok(differing.into_iter().flatten().collect())
 }
 
-/// Scans shards until none is left.
-fn scan_shards(part: &Part, pass: &Pass, queue: &WorkQueue<PeerDigests>) -> Result<Differing, ScanError> {
+/// Removes the shards in which no replica has a matching series.
+fn skip_unmatched(context: &ScanContext, pass: &Pass, digests: &mut Vec<PeerDigests>) {
+    let ScanContext { job, serving, owners, .. } = context;
+    let read = match pass.evaluated {
+        Evaluated::Nothing | Evaluated::Compared => &pass.compared,
+        Evaluated::LongWindows(..) => &job.selection,
+    };
+
+    let shards = Vec::from_iter(digests.iter().map(|digests| (digests.shard, digests.epoch)));
+    let mut skippable = serving.replica.skippable_shards(&shards, read, owners.members_version).into_iter();
+    digests.retain(|digests| skippable.next() != Some(true) || !digests.is_empty());
+}
+
+/// Scans shards until none is left. The whole query is expected to read `parts` shards like these.
+fn scan_shards(
+    part: &Part,
+    pass: &Pass,
+    parts: usize,
+    queue: &WorkQueue<PeerDigests>,
+) -> Result<Differing, ScanError> {
     let ScanContext { job, owners, .. } = &*part.context;
     let labels = job.needed_labels();
     let mut feed = Feed::new(part);
@@ -142,7 +163,7 @@ fn scan_shards(part: &Part, pass: &Pass, queue: &WorkQueue<PeerDigests>) -> Resu
 
         read += 1;
         if owners.moved.is_none() {
-            feed.check_extrapolated(read, owners.written.len())?;
+            feed.check_extrapolated(read, parts)?;
         }
     }
 

@@ -26,6 +26,7 @@ use crate::reads::progress::{ReplicaCall, preference_order, rotation_of};
 use crate::reads::scatter_gather::{
     self, QuorumRead, REPLIES_WAITING_MAX, Round, compute, gather, series_work_items,
 };
+use crate::reads::summed::{self, SummedComparison};
 use crate::{
     LabelItems, LabelsQuery, LabelsRequest, LabelsResponse, MissingShard, PeerError, Peers, ReadError,
     ReadResult, Replies, SelectRequest, ShardRejection, ShardReply, Tenant,
@@ -105,6 +106,11 @@ impl PeerDigests {
             }
         }
         self.differing.len() == differing
+    }
+
+    /// Whether no other replica has reported a series.
+    pub fn is_empty(&self) -> bool {
+        self.replicas.iter().all(|(_, digests)| digests.series.is_empty())
     }
 
     /// The timestamp before which all replicas are known to have the same samples.
@@ -285,12 +291,24 @@ pub(crate) fn assign_shards<P: Peers>(
     selection: &Selection,
 ) -> ShardAssignment {
     let (tenant, members_version) = core.tenant(&selection.tenant);
+    let placement = core.placement.load();
     let mut shards: BTreeMap<Option<NodeId>, Vec<ShardId>> = BTreeMap::new();
-    for (shard, node) in first_replicas(core, selection, tenant.read_shards.ids()) {
+
+    let times = selection.times();
+    let mut own = tenant.read_shards.ids();
+    let is_elsewhere = |shard: &mut ShardId| {
+        !placement.record(*shard).is_some_and(|record| record.is_intact_reader(&core.me, &times))
+    };
+    for (shard, node) in first_replicas(core, selection, own.extract_if(.., is_elsewhere)) {
         shards.entry(node).or_default().push(shard);
     }
+    if !own.is_empty() {
+        let all = shards.entry(Some(core.me.clone())).or_default();
+        all.append(&mut own);
+        all.sort_unstable();
+    }
 
-    let is_replicated = core.placement.load().shards.iter().any(|record| record.quorum() > 1);
+    let is_replicated = placement.shards.iter().any(|record| record.quorum() > 1);
     ShardAssignment { tenant, members_version, shards, is_replicated }
 }
 
@@ -308,7 +326,7 @@ fn first_replicas<P: Peers>(
             return Some(core.me.clone());
         }
 
-        let order = preference_order(record, (&core.me, rotation), &times, |node| core.peers.is_alive(node));
+        let order = preference_order(record, (&core.me, rotation), &times, |node| core.reach(node));
         order.into_iter().next().map(|(node, _)| node)
     };
     shards.into_iter().map(|shard| (shard, first(shard))).collect()
@@ -336,12 +354,13 @@ async fn read_and_compare<P: Peers>(
 pub(crate) async fn peer_digests<P: Peers>(
     core: &Arc<CoordinatorContext<P>>,
     (selection, series_max): (&Selection, usize),
-    shards: BTreeSet<ShardId>,
+    shards: &[ShardId],
     Freshness { position, age_max }: Freshness<'_>,
 ) -> Result<Option<Vec<PeerDigests>>, ReadError> {
     let placement = core.placement.load();
+    let times = selection.times();
     let is_own = |shard: &ShardId| {
-        placement.record(*shard).is_some_and(|record| record.is_intact_reader(&core.me, &selection.times()))
+        placement.record(*shard).is_some_and(|record| record.is_intact_reader(&core.me, &times))
     };
     if !shards.iter().all(is_own) {
         return Ok(None);
@@ -360,12 +379,26 @@ pub(crate) async fn peer_digests<P: Peers>(
         return Ok(Some(all));
     }
 
-    let (confirmed, shards) = split_confirmed(core, selection, shards, age_max).await?;
+    let (confirmed, mut shards) =
+        split_confirmed(core, selection, shards.iter().copied().collect(), age_max).await?;
     let mut found: Vec<PeerDigests> =
         confirmed.into_iter().map(|(shard, epoch)| PeerDigests::new(shard, epoch)).collect();
     if shards.is_empty() {
         return Ok(Some(found));
     }
+
+    // A replica that is slow in the first step is hedged at once in the second.
+    let started = Instant::now();
+    for compared in summed::compare(core, selection, shards.iter().copied(), position).await {
+        let is_unread = compared.reply.from_ms > selection.end.0;
+        let decided = decided_shards(compared);
+        core.metrics.unread_shards.inc_by(if is_unread { decided.len() as u64 } else { 0 });
+        found.extend(decided.into_iter().filter(|digests| shards.remove(&digests.shard)));
+    }
+    if shards.is_empty() {
+        return Ok(Some(found));
+    }
+
     // No replica sends samples, so the budget can be empty.
     let budget_tracker =
         Arc::new(BudgetTracker::new(Arc::new(SampleBudget::new(0, 0, &MemoryPool::unlimited()))));
@@ -373,13 +406,30 @@ pub(crate) async fn peer_digests<P: Peers>(
         local: Some(|shard, epoch| ReplicaResponse { shard, epoch, data: ReplicaData::Local }),
         ..build_read(core, (selection, series_max, shards), (&budget_tracker, position), |_, _, _| false)
     };
-    let (responses, missing) = gather(core, &query, Instant::now()).await?;
+    let (responses, missing) = gather(core, &query, started).await?;
     let all = compute(work_items(&responses), move || group_by_shard(responses)).await?;
     // A record that changed meanwhile may have taken a shard from this node.
     let is_whole =
         missing.is_empty() && all.len() == query.shards.len() && all.values().all(|found| found.is_local);
     found.extend(all.into_values().map(|found| found.peer_digests));
     Ok(is_whole.then_some(found))
+}
+
+fn decided_shards(SummedComparison { node, shards, reply }: SummedComparison) -> Vec<PeerDigests> {
+    let undecided = BTreeSet::from_iter(reply.undecided);
+    let mut digests = BTreeMap::from_iter(reply.digests);
+
+    let decided = shards.into_iter().filter(|(shard, _)| !undecided.contains(shard)).map(|(shard, epoch)| {
+        let mut found = PeerDigests::new(shard, epoch);
+        if let Some(series) = digests.remove(&shard) {
+            found.replicas.push((
+                node.clone(),
+                Digests { from_ms: reply.from_ms, series: series.into_iter().collect() },
+            ));
+        }
+        found
+    });
+    decided.collect()
 }
 
 /// Builds a read that requests a shard's series where `is_whole` returns true, and its digests otherwise.

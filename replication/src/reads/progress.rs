@@ -4,7 +4,7 @@
 //! responses from a quorum of its slots under one epoch. At first exactly a quorum is called. After a
 //! failure, a rejection or a long delay, the next slot is called.
 //!
-//! This node comes first, then the nodes that gossip reports alive. If this node has the shard, the others
+//! This node comes first, then the live nodes of its zone, then the other live ones. If this node has the shard, the others
 //! mostly only confirm its data, so it calls as few distinct nodes as it can: the next one by name, and so
 //! on. Otherwise all shards start at the same position in their sorted replicas, the read's *rotation*. A read
 //! therefore calls only one quorum in each cell, and different reads spread over all nodes. A node that fills
@@ -28,6 +28,24 @@ pub struct ReplicaCall {
     pub node: NodeId,
     /// The shards to read, each with the epoch that the response must have.
     pub shards: Vec<(ShardId, Epoch)>,
+}
+
+/// How well a replica can be reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reach {
+    /// It is alive and not overloaded, and traffic to it stays in the zone.
+    Near,
+    /// It is alive.
+    Alive,
+    /// It seems to be down.
+    Down,
+}
+
+impl Reach {
+    /// The reach of a replica whose zone does not matter.
+    pub fn of(is_alive: bool) -> Self {
+        if is_alive { Self::Alive } else { Self::Down }
+    }
 }
 
 /// The progress of all shards of a read. `T` is a replica's response for one shard.
@@ -77,7 +95,7 @@ pub(crate) fn preference_order(
     record: &ShardRecord,
     (me, rotation): (&NodeId, usize),
     times: &Range<i64>,
-    is_alive: impl Fn(&NodeId) -> bool,
+    reach: impl Fn(&NodeId) -> Reach,
 ) -> Vec<(NodeId, usize)> {
     let mut slots: Vec<(NodeId, usize)> = Vec::with_capacity(record.slots.len());
     for reader in record.readers() {
@@ -90,13 +108,15 @@ pub(crate) fn preference_order(
         return slots;
     }
     let (mine, others): (Vec<_>, Vec<_>) = slots.into_iter().partition(|(node, _)| node == me);
-    let (mut alive, mut dead): (Vec<_>, Vec<_>) = others.into_iter().partition(|(node, _)| is_alive(node));
+    let (mut alive, mut dead): (Vec<_>, Vec<_>) =
+        others.into_iter().partition(|(node, _)| reach(node) != Reach::Down);
     for group in [&mut alive, &mut dead] {
         group.sort_unstable();
         let first = if mine.is_empty() { rotation } else { group.partition_point(|(node, _)| node < me) };
         let first = first % group.len().max(1);
         group.rotate_left(first);
     }
+    alive.sort_by_key(|(node, _)| reach(node) != Reach::Near);
 
     let mut order: Vec<_> = mine.into_iter().chain(alive).collect();
     order.sort_by_key(|(node, _)| record.missing.lacks(node, times));
@@ -164,11 +184,11 @@ impl<T> ReadProgress<T> {
         shards: impl IntoIterator<Item = ShardId>,
         times: Range<i64>,
         (me, rotation): (&NodeId, usize),
-        is_alive: impl Fn(&NodeId) -> bool,
+        reach: impl Fn(&NodeId) -> Reach,
     ) -> Self {
         let shards = shards.into_iter().filter_map(|shard| {
             let record = placement.record(shard)?;
-            let candidates = preference_order(record, (me, rotation), &times, &is_alive);
+            let candidates = preference_order(record, (me, rotation), &times, &reach);
             Some((shard, ShardRead::new(record, candidates, &times)))
         });
         Self { shards: shards.collect(), rotation, times, responders: BTreeSet::new() }
@@ -257,14 +277,14 @@ impl<T> ReadProgress<T> {
         shard: ShardId,
         record: &ShardRecord,
         me: &NodeId,
-        is_alive: impl Fn(&NodeId) -> bool,
+        reach: impl Fn(&NodeId) -> Reach,
     ) -> bool {
         let Some(read) = self.shards.get_mut(&shard) else { return false };
         if read.restarts >= RESTARTS_MAX || record.epoch <= read.epoch {
             return false;
         }
         let restarts = read.restarts + 1;
-        let candidates = preference_order(record, (me, self.rotation), &self.times, is_alive);
+        let candidates = preference_order(record, (me, self.rotation), &self.times, reach);
         *read = ShardRead { restarts, ..ShardRead::new(record, candidates, &self.times) };
         true
     }
@@ -315,7 +335,9 @@ mod tests {
     }
 
     fn begin<T>(placement: &Placement, me: &NodeId, is_alive: impl Fn(&NodeId) -> bool) -> ReadProgress<T> {
-        ReadProgress::new(placement, (0..placement.shard_count()).map(ShardId), 0..100, (me, 0), is_alive)
+        ReadProgress::new(placement, (0..placement.shard_count()).map(ShardId), 0..100, (me, 0), |node| {
+            Reach::of(is_alive(node))
+        })
     }
 
     fn shards_called(calls: &[ReplicaCall]) -> BTreeMap<&str, usize> {
@@ -347,11 +369,24 @@ mod tests {
         for rotation in 0..3 {
             let (shards, me) = ((0..64).map(ShardId), node("frontend"));
             let calls =
-                ReadProgress::<u8>::new(&placement, shards, 0..100, (&me, rotation), |_| true).needed_calls();
+                ReadProgress::<u8>::new(&placement, shards, 0..100, (&me, rotation), |_| Reach::Alive)
+                    .needed_calls();
             assert_eq!(calls.len(), 20);
             calls.into_iter().for_each(|call| *calls_by_node.entry(call.node).or_default() += 1);
         }
         assert_eq!(calls_by_node.into_values().collect::<Vec<_>>(), [2; 30]);
+    }
+
+    #[test]
+    fn a_node_without_the_shard_reads_from_its_own_zone() {
+        let placement = placement(&["a", "b", "c"], 1, 3);
+        let reach = |other: &NodeId| if *other == node("b") { Reach::Near } else { Reach::Alive };
+
+        for rotation in 0..3 {
+            let order =
+                preference_order(&placement.shards[0], (&node("frontend"), rotation), &(0..100), reach);
+            assert_eq!(order[0].0, node("b"));
+        }
     }
 
     #[test]
@@ -436,13 +471,13 @@ mod tests {
         read.needed_calls();
         read.record_response(shard, FIRST, &node("a"), 'a');
         let at = |epoch| ShardRecord { epoch: Epoch(epoch), ..placement.shards[0].clone() };
-        assert!(read.restart(shard, &at(2), &me, |_| true));
+        assert!(read.restart(shard, &at(2), &me, |_| Reach::Alive));
         read.record_response(shard, FIRST, &node("b"), 'b');
         assert_eq!(shards_called(&read.needed_calls()), BTreeMap::from([("a", 1), ("b", 1)]));
-        assert!(!read.restart(shard, &at(2), &me, |_| true), "it is not newer");
+        assert!(!read.restart(shard, &at(2), &me, |_| Reach::Alive), "it is not newer");
         let max = u64::from(RESTARTS_MAX) + 1;
-        assert!((3..=max).all(|epoch| read.restart(shard, &at(epoch), &me, |_| true)));
-        assert!(!read.restart(shard, &at(max + 1), &me, |_| true));
+        assert!((3..=max).all(|epoch| read.restart(shard, &at(epoch), &me, |_| Reach::Alive)));
+        assert!(!read.restart(shard, &at(max + 1), &me, |_| Reach::Alive));
         assert_eq!(read.finish("silent").0, Vec::<char>::new());
     }
 

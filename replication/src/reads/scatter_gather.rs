@@ -259,9 +259,10 @@ pub(super) async fn gather<P: Peers, T: Send + 'static>(
     let hedge_at = started + core.read_latency.hedge_after(settings.hedge_delay);
     let deadline = started + settings.read_timeout;
     let placement = core.placement.load();
-    let (shards, is_alive) = (query.shards.iter().copied(), |node: &NodeId| core.peers.is_alive(node));
+    let shards = query.shards.iter().copied();
+    let reach = |node: &NodeId| core.reach(node);
     let mut progress =
-        ReadProgress::new(&placement, shards, query.times.clone(), (&core.me, query.rotation), is_alive);
+        ReadProgress::new(&placement, shards, query.times.clone(), (&core.me, query.rotation), reach);
     let (events, mut event_receiver) = mpsc::channel(REPLIES_WAITING_MAX);
     let mut requests: JoinSet<()> = JoinSet::new();
     let send = |requests: &mut JoinSet<()>, replica_call: ReplicaCall, round| {
@@ -423,8 +424,7 @@ async fn handle_reply<P: Peers, T: Send + 'static>(
                 Ok(_) => "the shard's record keeps changing".to_owned(),
                 Err(reason) => reason,
             };
-            let is_alive = |node: &NodeId| core.peers.is_alive(node);
-            if !progress.restart(shard, &record, &core.me, is_alive) {
+            if !progress.restart(shard, &record, &core.me, |node| core.reach(node)) {
                 progress.record_failure(shard, epoch, node, &failure);
             }
         }

@@ -13,10 +13,10 @@ use saturn_model::{
     ShardId, TenantId, TimestampMs,
 };
 use saturn_replication::{
-    AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, Coordinator, CoordinatorSettings,
-    LabelItems, LabelSource, LabelsQuery, LabelsRequest, LabelsResponse, OverLimit, PeerError, Peers,
-    PlacementHandle, PositionRecorder, ReplicaChanges, ReplicaPosition, Replies, SelectRequest, SelectSink,
-    ShardRejection, ShardReply, ShardWrite,
+    AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, CompareReply, CompareRequest,
+    Coordinator, CoordinatorSettings, LabelItems, LabelSource, LabelsQuery, LabelsRequest, LabelsResponse,
+    OverLimit, PeerError, Peers, PlacementHandle, PositionRecorder, ReplicaChanges, ReplicaPosition, Replies,
+    SelectRequest, SelectSink, ShardRejection, ShardReply, ShardWrite,
 };
 use saturn_ring::{
     AccessKind, ClusterId, Epoch, FenceDecision, Generation, NodeId, Placement, PlacementMember, ShardRecord,
@@ -55,6 +55,8 @@ pub(crate) struct Replica {
     pub(crate) changed_from: i64,
     /// Whether it knows hashes of its windows.
     pub(crate) knows_windows: bool,
+    /// The shards that a comparison of sums decides. With none, the call fails as with version 0.3.0.
+    pub(crate) decided_shards: Range<u16>,
 }
 
 /// Length of a window of these replicas.
@@ -114,6 +116,7 @@ impl TestEnv {
             pushes: 0,
             changed_from: i64::MAX,
             knows_windows: false,
+            decided_shards: 0..0,
         };
         let replicas = nodes.iter().map(|name| (id(name), replica())).collect();
         let cluster = Arc::new(Cluster { replicas: Mutex::new(replicas) });
@@ -378,6 +381,34 @@ impl Peers for Cluster {
         });
         let _ = replies.send(answers).await;
         Ok(())
+    }
+
+    async fn compare(
+        &self,
+        to: &NodeId,
+        request: CompareRequest,
+        positions: &PositionRecorder,
+    ) -> Result<CompareReply, PeerError> {
+        let decided = self.with(to.as_str(), |replica| replica.decided_shards.clone());
+        if decided.is_empty() {
+            return Err(PeerError::Failed("unimplemented".into()));
+        }
+        self.reach(to).await?;
+        positions.record(to, POSITION);
+
+        let shards = request.shards.iter().map(|(shard, _)| *shard);
+        let (decided, undecided): (Vec<_>, _) = shards.partition(|shard| decided.contains(&shard.0));
+        let digest = |series: &SeriesColumns| (fingerprint_of(&series.labels), series.digest(i64::MIN));
+        let of_shard = |shard| (shard, self.series(to.as_str(), shard).iter().map(digest).collect());
+        Ok(CompareReply {
+            from_ms: i64::MIN,
+            digests: decided.into_iter().map(of_shard).collect(),
+            undecided,
+        })
+    }
+
+    fn local_summed_hashes(&self, _: &[ShardId], _: &Selection) -> ShardHashes {
+        ShardHashes::default()
     }
 
     async fn cardinality(

@@ -223,7 +223,7 @@ async fn peer_digests_confirm_the_local_replica() {
     env.cluster.with("a", |replica| replica.dead = false);
     let others = env
         .coordinator
-        .peer_digests(&everything(), 1000, all_shards(), Freshness::default())
+        .peer_digests(&everything(), 1000, &Vec::from_iter(all_shards()), Freshness::default())
         .await
         .expect("an answer")
         .expect("all shards");
@@ -246,7 +246,7 @@ async fn peer_digests_confirm_the_local_replica() {
     env.cluster.kill("c");
     assert!(
         env.coordinator
-            .peer_digests(&everything(), 1000, all_shards(), Freshness::default())
+            .peer_digests(&everything(), 1000, &Vec::from_iter(all_shards()), Freshness::default())
             .await
             .expect("an answer")
             .is_none()
@@ -255,11 +255,45 @@ async fn peer_digests_confirm_the_local_replica() {
     assert!(
         larger
             .coordinator
-            .peer_digests(&everything(), 1000, all_shards(), Freshness::default())
+            .peer_digests(&everything(), 1000, &Vec::from_iter(all_shards()), Freshness::default())
             .await
             .expect("an answer")
             .is_none()
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_shards_that_the_sums_do_not_decide_are_compared_one_by_one() {
+    let env = TestEnv::new(&NODES, 3);
+    env.write(SERIES, 1, 1.0).await.expect("acked");
+    settle().await;
+    let shards = Vec::from_iter(all_shards());
+
+    for (decided, digest_requests) in [(0..SHARDS, 0), (2..5, 1)] {
+        env.cluster.with("b", |replica| replica.decided_shards = decided);
+        let others = env.coordinator.peer_digests(&everything(), 1000, &shards, Freshness::default()).await;
+
+        let others = others.expect("an answer").expect("all shards");
+        assert_eq!(others.len(), shards.len());
+        assert_eq!(others.into_iter().flat_map(|others| others.into_differing()).count(), SERIES as usize);
+        assert_eq!(env.cluster.with("b", |replica| replica.digests), digest_requests);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_replica_that_hangs_in_the_comparison_of_sums_delays_a_read_only_once() {
+    let env = TestEnv::new(&NODES, 3);
+    env.cluster.with("b", |replica| {
+        replica.decided_shards = 0..SHARDS;
+        replica.delay = Duration::from_secs(3600);
+    });
+    let started = tokio::time::Instant::now();
+
+    let shards = Vec::from_iter(all_shards());
+    let others = env.coordinator.peer_digests(&everything(), 1000, &shards, Freshness::default()).await;
+
+    assert!(others.expect("an answer").is_some());
+    assert!(started.elapsed() < 2 * saturn_replication::CoordinatorSettings::default().hedge_delay);
 }
 
 #[tokio::test(start_paused = true)]
@@ -279,8 +313,11 @@ async fn one_confirmation_serves_all_reads_that_tolerate_staleness() {
     let asked = || env.cluster.with("b", |replica| (replica.comparisons, replica.digests, replica.selects));
     for _ in 0..3 {
         assert_eq!(select(lately).await, SERIES as usize);
-        let others =
-            env.coordinator.peer_digests(&selection, 1000, all_shards(), lately).await.expect("an answer");
+        let others = env
+            .coordinator
+            .peer_digests(&selection, 1000, &Vec::from_iter(all_shards()), lately)
+            .await
+            .expect("an answer");
         assert_eq!(others.map(|others| others.len()), Some(usize::from(SHARDS)));
     }
     assert_eq!(asked(), (1, 0, 0), "one question is enough");

@@ -162,6 +162,19 @@ impl Peers for Replicas {
         Ok(())
     }
 
+    async fn compare(
+        &self,
+        _: &NodeId,
+        _: saturn_replication::CompareRequest,
+        _: &PositionRecorder,
+    ) -> Result<saturn_replication::CompareReply, PeerError> {
+        Err(PeerError::Failed("these replicas compare each shard".into()))
+    }
+
+    fn local_summed_hashes(&self, _: &[ShardId], _: &Selection) -> ShardHashes {
+        ShardHashes::default()
+    }
+
     async fn cardinality(&self, _: &NodeId, _: CardinalityRequest) -> Result<CardinalityReply, PeerError> {
         unreachable!("the load has only writes and uncached queries")
     }

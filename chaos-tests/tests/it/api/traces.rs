@@ -119,7 +119,7 @@ async fn a_collector_gets_the_spans_of_requests_that_are_traced() -> Result<()> 
             };
             collected.iter().filter(is_wanted).count()
         };
-        let is_complete = of(1, "GET /api/v1/query") == 1 && of(1, "evaluate") == 1 && of(1, "Labels") > 0;
+        let is_complete = of(1, "GET /api/v1/query") == 1 && of(1, "evaluate") == 1 && of(1, "Compare") > 0;
         Ok((is_complete && of(2, "GET /api/v1/labels") == 1 && of(2, "Labels") > 0).then_some(()))
     })
     .await?;

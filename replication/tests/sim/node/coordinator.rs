@@ -206,7 +206,7 @@ impl World {
         let shards = (0..placement.shard_count()).map(ShardId);
         let progress =
             ReadProgress::new(&placement, shards, saturn_ring::ALL_TIME, (&me, read as usize), |other| {
-                self.sees_alive(node, other)
+                saturn_replication::Reach::of(self.sees_alive(node, other))
             });
         let before = self.clients.acked.clone();
         let gone = self.clients.deletions.gone.clone();
@@ -301,7 +301,10 @@ impl World {
         self.nodes[node].adopt(shard, record.clone());
         let me = self.id(node);
         let Some(mut op) = self.nodes[node].reads.remove(&read) else { return };
-        if op.progress.restart(shard, record, &me, |other| self.sees_alive(node, other)) {
+        if op
+            .progress
+            .restart(shard, record, &me, |other| saturn_replication::Reach::of(self.sees_alive(node, other)))
+        {
             self.cover(Mark::ReadStartedAgain);
         } else {
             op.progress.record_failure(shard, epoch, &self.id(peer), "");
