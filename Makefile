@@ -269,6 +269,14 @@ bench-node: build-server ### check that one node holds ten million series in 8 G
 bench-compare: build-server ### benchmark ingestion and queries against another build (OLD=path of its server binary)
 	$(BENCH) compare $(OLD) $(BENCH_FLAGS)
 
+.PHONY: bench-restart
+bench-restart: build-server ### benchmark starts after a stop and a crash against another build (OLD=path of its server binary)
+	$(BENCH) restart $(OLD) $(BENCH_FLAGS)
+
+.PHONY: bench-traffic
+bench-traffic: build-server ### measure the bytes between replicas for each sample (optionally OLD=path of another server binary)
+	$(BENCH) traffic $(OLD) $(BENCH_FLAGS)
+
 .PHONY: bench-agent
 bench-agent: build peers ### benchmark the agent against vmagent and node_exporter
 	ulimit -n hard; $(BENCH) agent $(BENCH_FLAGS)

@@ -216,6 +216,19 @@ impl SystemUnderTest {
         Ok(started.elapsed())
     }
 
+    /// Shuts Saturn down cleanly and starts it again. Returns the time that the start took.
+    pub async fn stop_and_restart(&mut self) -> Result<Duration> {
+        let Self::Saturn(cluster) = self else { anyhow::bail!("only Saturn's start can be timed") };
+        for index in 0..cluster.size() {
+            cluster.terminate(index).await?;
+        }
+
+        let started = Instant::now();
+        cluster.set_ready_timeout(RESTART_TIMEOUT);
+        cluster.restart_all().await?;
+        Ok(started.elapsed())
+    }
+
     /// Restarts every process, and keeps all acknowledged samples. For that, a peer must shut down cleanly.
     pub async fn restart_without_loss(&mut self) -> Result<()> {
         match self {

@@ -22,6 +22,7 @@ mod protocols;
 mod queries;
 mod query_set;
 mod regions;
+mod restart;
 mod ring;
 mod rules;
 mod scale;
@@ -29,6 +30,7 @@ mod soak;
 mod storage;
 mod summary;
 mod tenants;
+mod traffic;
 mod viewers;
 mod years;
 
@@ -71,6 +73,8 @@ enum Benchmark {
     Queries(queries::Options),
     /// Lag and cost of a standby region, and latency of queries across regions.
     Regions(regions::Options),
+    /// Time to start after a clean stop and after a crash, compared with another build.
+    Restart(restart::Options),
     /// Idle cost of many shards, and time to elect new leaders.
     Ring(ring::Options),
     /// CPU time of rules, compared with Prometheus.
@@ -87,6 +91,8 @@ enum Benchmark {
     Summary(summary::Options),
     /// Three nodes with 10,000 tenants, 100,000 API keys and 250,000 agents.
     Tenants(tenants::Options),
+    /// Bytes between three replicas for each sample.
+    Traffic(traffic::Options),
     /// Latency of a dashboard with many viewers, compared with VictoriaMetrics.
     Viewers(viewers::Options),
     /// Latency of dashboards of up to a year, compared with VictoriaMetrics.
@@ -112,6 +118,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Promql(options) => promql::execute(options),
         Benchmark::Queries(options) => queries::execute(options),
         Benchmark::Regions(options) => regions::execute(options),
+        Benchmark::Restart(options) => restart::execute(options),
         Benchmark::Ring(options) => ring::execute(options),
         Benchmark::Rules(options) => rules::execute(options),
         Benchmark::Scale(options) => scale::execute(options),
@@ -120,6 +127,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Storage(options) => storage::execute(options),
         Benchmark::Summary(options) => summary::execute(options),
         Benchmark::Tenants(options) => tenants::execute(options),
+        Benchmark::Traffic(options) => traffic::execute(options),
         Benchmark::Viewers(options) => viewers::execute(options),
         Benchmark::Years(options) => years::execute(options),
     }

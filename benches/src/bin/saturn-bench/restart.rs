@@ -1,0 +1,89 @@
+//! `restart` benchmark: the time until one node is ready after a clean stop and after a crash, compared with another build.
+//!
+//! Run it with `make bench-restart OLD=path/to/saturn`. Both builds must have the same profile.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use clap::Args;
+use saturn_benches::{Load, LoadSource, SCRAPE_INTERVAL_MS, SystemUnderTest, describe_machine, send_all};
+use saturn_chaos_tests::now_ms;
+
+const SERIES_PER_REQUEST: usize = 2000;
+const CLIENTS: usize = 8;
+
+#[derive(Debug, Args)]
+pub(crate) struct Options {
+    /// The server binary of the build to compare with.
+    old: PathBuf,
+    /// Number of series before the clean stop. 0 skips it.
+    #[arg(long, default_value_t = 1_000_000)]
+    stop_series: usize,
+    /// Number of series before the crash. 0 skips it.
+    #[arg(long, default_value_t = 10_000_000)]
+    crash_series: usize,
+    /// Samples per series, 15 s apart.
+    #[arg(long, default_value_t = 40)]
+    rounds: u16,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Ending {
+    Stop,
+    Crash,
+}
+
+#[tokio::main]
+pub(crate) async fn execute(options: Options) -> Result<()> {
+    println!("{}.\n", describe_machine());
+    println!("| Ending | Series | This build | Other build | Ratio |\n|---|---|---|---|---|");
+
+    let mut missed = Vec::new();
+    let cases =
+        [(Ending::Stop, options.stop_series, 1.0 / 8.0), (Ending::Crash, options.crash_series, 1.0 / 3.0)];
+    for (ending, series, ratio_max) in cases.into_iter().filter(|(_, series, _)| *series > 0) {
+        let own = measure(None, ending, series, options.rounds).await?;
+        let other = measure(Some(&options.old), ending, series, options.rounds).await?;
+
+        let ratio = own.div_duration_f64(other);
+        println!("| {ending:?} | {series} | {own:.1?} | {other:.1?} | {ratio:.2} |");
+        missed.extend((ratio > ratio_max).then(|| format!("{ending:?} exceeds {ratio_max:.3}")));
+    }
+
+    ensure!(missed.is_empty(), "missed targets: {}", missed.join("; "));
+    Ok(())
+}
+
+async fn measure(server: Option<&Path>, ending: Ending, series: usize, rounds: u16) -> Result<Duration> {
+    let mut system = match server {
+        Some(server) => SystemUnderTest::other_build(1, server).await?,
+        None => SystemUnderTest::saturn(1).await?,
+    };
+    let end_ms = now_ms();
+    fill(&system, series, rounds, end_ms).await?;
+
+    let took = match ending {
+        Ending::Stop => system.stop_and_restart().await?,
+        Ending::Crash => system.kill_and_restart().await?,
+    };
+
+    let query = "min(count_over_time(node_bench_0_cpu_seconds_total{instance=\"10.0.0.1:9100\"}[1d]))";
+    let stored = system.endpoints()[0].query(query, end_ms).await?.complete()?;
+    ensure!(stored.single()? == rounds.to_string(), "samples are missing after the restart: {stored:?}");
+    system.stop().await?;
+    Ok(took)
+}
+
+async fn fill(system: &SystemUnderTest, series: usize, rounds: u16, end_ms: i64) -> Result<()> {
+    let mut source = LoadSource::new(series);
+    for rounds_left in (0..i64::from(rounds)).rev() {
+        let time_ms = end_ms - rounds_left * SCRAPE_INTERVAL_MS;
+        let requests = source.round(time_ms, SERIES_PER_REQUEST).collect();
+        let load =
+            Load { requests, samples: series as u64, metrics: Vec::new(), end_ms: time_ms, span_ms: 1 };
+        send_all(&Arc::new(load), &system.endpoints(), CLIENTS).await?;
+    }
+    Ok(())
+}
