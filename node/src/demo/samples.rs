@@ -20,6 +20,8 @@ pub(super) const EXEMPLAR_INTERVAL_MS: i64 = 120_000;
 /// Length of the backfilled history.
 const HISTORY_MS: i64 = 3 * 3_600_000;
 const HISTORY_STEP_MS: i64 = 15_000;
+/// On a busy machine, the whole history in one request would time out, and each retry would add to the load.
+const SERIES_PER_REQUEST: usize = 10;
 /// Age of an earlier incident in the history.
 const INCIDENT_AGE_MS: i64 = 100 * 60_000;
 
@@ -46,9 +48,15 @@ pub(super) async fn backfill(demo: &Demo) -> anyhow::Result<()> {
         time_ms += HISTORY_STEP_MS;
     }
     *demo.shop.lock() = shop;
-    for (labels, samples) in &series {
-        put_time_series(&mut request, labels.iter(), samples);
+
+    for some in series.chunks(SERIES_PER_REQUEST) {
+        let mut samples_request = Vec::new();
+        for (labels, samples) in some {
+            put_time_series(&mut samples_request, labels.iter(), samples);
+        }
+        send(demo, |http, url| remote_write(http, url, &samples_request)).await?;
     }
+
     Shop::metadata().iter().for_each(|metadata| put_metadata(&mut request, metadata));
     send(demo, |http, url| remote_write(http, url, &request)).await?;
     for (age_ms, text) in [
