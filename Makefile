@@ -277,6 +277,10 @@ bench-restart: build-server ### benchmark starts after a stop and a crash agains
 bench-traffic: build-server ### measure the bytes between replicas for each sample (optionally OLD=path of another server binary)
 	$(BENCH) traffic $(OLD) $(BENCH_FLAGS)
 
+.PHONY: bench-archive
+bench-archive: build-server ### measure the memory and bytes that a late sample in an archived day costs
+	$(BENCH) archive $(BENCH_FLAGS)
+
 .PHONY: bench-agent
 bench-agent: build peers ### benchmark the agent against vmagent and node_exporter
 	ulimit -n hard; $(BENCH) agent $(BENCH_FLAGS)

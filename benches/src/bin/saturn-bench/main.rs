@@ -6,6 +6,7 @@
 mod agent;
 mod aggregation;
 mod alerts;
+mod archive;
 mod churn;
 mod compare;
 mod credentials;
@@ -45,6 +46,8 @@ enum Benchmark {
     Aggregation(aggregation::Options),
     /// Time from a sample to its notification while dashboards saturate the query path.
     Alerts(alerts::Options),
+    /// Memory and bytes that a late sample in an archived day costs.
+    Archive(archive::Options),
     /// Memory usage under series churn.
     Churn(churn::Options),
     /// Ingestion and queries, compared with another build of Saturn.
@@ -104,6 +107,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Agent(options) => agent::execute(options),
         Benchmark::Aggregation(options) => aggregation::execute(options),
         Benchmark::Alerts(options) => alerts::execute(options),
+        Benchmark::Archive(options) => archive::execute(options),
         Benchmark::Churn(options) => churn::execute(options),
         Benchmark::Compare(options) => compare::execute(options),
         Benchmark::Credentials(options) => credentials::execute(options),

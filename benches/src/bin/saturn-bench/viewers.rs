@@ -50,6 +50,20 @@ pub(crate) const PANELS: [&str; 20] = [
     "rate(node_cpu_seconds_total{instance=\"10.0.0.3:9100\",cpu=\"0\"}[1m])",
 ];
 
+/// The panels of a team's dashboard. `HOSTS` stands for the matcher of its hosts.
+const TEAM_PANELS: [&str; 10] = [
+    "sum by (mode) (rate(node_cpu_seconds_total{HOSTS}[1m]))",
+    "topk(5, sum by (instance) (rate(node_cpu_seconds_total{HOSTS,mode=\"user\"}[1m])))",
+    "histogram_quantile(0.99, sum by (le) (rate(http_request_duration_seconds_bucket{HOSTS}[1m])))",
+    "sum by (handler) (rate(http_request_duration_seconds_bucket{HOSTS,le=\"+Inf\"}[1m]))",
+    "sum by (region) (rate(node_network_receive_bytes_total{HOSTS}[1m]))",
+    "count(up{HOSTS} == 0)",
+    "sum(node_memory_MemAvailable_bytes{HOSTS}) / sum(node_memory_MemTotal_bytes{HOSTS})",
+    "node_memory_MemAvailable_bytes{HOSTS} / node_memory_MemTotal_bytes{HOSTS}",
+    "quantile(0.9, app_metric_2{HOSTS})",
+    "avg by (__name__) ({HOSTS,__name__=~\"app_metric_.*\"})",
+];
+
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// Hosts with a hundred series each.
@@ -58,6 +72,9 @@ pub(crate) struct Options {
     /// Concurrent viewers of the dashboard.
     #[arg(long, default_value_t = 20)]
     viewers: usize,
+    /// Divide the hosts among this many dashboards of ten panels, instead of showing all in one of twenty.
+    #[arg(long, value_parser = clap::value_parser!(u8).range(1..))]
+    dashboards: Option<u8>,
     /// Seconds between two refreshes.
     #[arg(long, default_value_t = 10)]
     refresh: u64,
@@ -73,6 +90,20 @@ pub(crate) struct Options {
     /// Measure Saturn only.
     #[arg(long)]
     alone: bool,
+}
+
+impl Options {
+    /// The queries of the dashboard that a viewer has open.
+    fn panels_of(&self, viewer: usize) -> Vec<String> {
+        let Some(dashboards) = self.dashboards.map(usize::from) else {
+            return PANELS.map(str::to_owned).into();
+        };
+
+        let last_bytes =
+            Vec::from_iter((viewer % dashboards..256).step_by(dashboards).map(|byte| byte.to_string()));
+        let hosts = format!("instance=~\".*[.]({}):9100\"", last_bytes.join("|"));
+        TEAM_PANELS.map(|panel| panel.replace("HOSTS", &hosts)).into()
+    }
 }
 
 /// Measurements of one system.
@@ -92,7 +123,7 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
         "{} series, one sample each 15 s; {} viewers, {} panels over the last hour, refreshed every {} s.\n",
         options.hosts * SERIES_PER_HOST,
         options.viewers,
-        PANELS.len(),
+        options.panels_of(0).len(),
         options.refresh
     );
     println!(
@@ -108,7 +139,7 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
 
 fn print(ViewerResult { name, latencies, rejected, cpu_per_panel }: &ViewerResult, options: &Options) {
     let at = |percent: usize| 1000.0 * latencies[(latencies.len() * percent).div_ceil(100) - 1].as_secs_f64();
-    let panels_per_second = (MANY_VIEWERS * PANELS.len()) as f64 / options.refresh as f64;
+    let panels_per_second = (MANY_VIEWERS * options.panels_of(0).len()) as f64 / options.refresh as f64;
     println!(
         "| {name} | {} | {rejected} | {:.0} ms | {:.0} ms | {:.0} ms | {:.1} ms | {:.0} |",
         latencies.len(),
@@ -199,13 +230,14 @@ async fn run_viewers(
     for viewer in 0..options.viewers {
         let (endpoint, nocache) = (endpoints[viewer % endpoints.len()].clone(), options.nocache);
         let start_delay = refresh * u32::try_from(viewer)? / u32::try_from(options.viewers)?;
+        let queries = options.panels_of(viewer);
         viewers.spawn(async move {
             let begun = Instant::now();
             tokio::time::sleep(start_delay).await;
             let (mut refreshes, mut latencies) = (tokio::time::interval(refresh), Vec::new());
             while begun.elapsed() < duration {
                 refreshes.tick().await;
-                let panels = PANELS.map(|text| query_panel(&endpoint, text, nocache));
+                let panels = Vec::from_iter(queries.iter().map(|text| query_panel(&endpoint, text, nocache)));
                 let panels = futures::stream::iter(panels).buffer_unordered(PANELS_AT_ONCE);
                 latencies.extend(panels.try_collect::<Vec<_>>().await?);
             }
