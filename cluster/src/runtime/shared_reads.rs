@@ -5,13 +5,11 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::StreamExt as _;
-use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use saturn_model::work::{CancelOnDrop, CancelToken};
 use tokio::sync::mpsc;
-use tokio::task::JoinError;
+use tokio::task::{JoinError, JoinHandle};
 
-use crate::runtime::tasks::read_blocking;
 use crate::runtime::time_slices::TimeSlice;
 
 /// With less work for a thread, waking it costs more than it saves.
@@ -41,7 +39,7 @@ struct Pace {
     taken: Cell<usize>,
     threads: Cell<usize>,
     threads_max: usize,
-    more_threads: mpsc::UnboundedSender<()>,
+    start_thread: Box<dyn Fn()>,
 }
 
 impl<T> WorkQueue<T> {
@@ -68,8 +66,7 @@ impl<T> WorkQueue<T> {
 
         for threads in pace.threads.get()..wanted.min(pace.threads_max) {
             pace.threads.set(threads + 1);
-            // The receiver is gone if the read was cancelled.
-            let _ = pace.more_threads.send(());
+            (pace.start_thread)();
         }
     }
 }
@@ -97,40 +94,75 @@ pub async fn read_shared<T: Send + 'static, R: Send + 'static, E: Send + 'static
         Threads::UpTo(most) => (1, most),
         Threads::Exactly(count) => (count.min(items.len()), 0),
     };
-    let items = Arc::new(Mutex::new(items.into_iter()));
-    let read = Arc::new(read);
-    let thread = |more_threads: Option<mpsc::UnboundedSender<()>>| {
-        let items = Arc::clone(&items);
-        let read = Arc::clone(&read);
-        read_blocking(move || {
-            let started = Instant::now();
-            let pace = more_threads.map(|more_threads| Pace {
-                started,
+    let cancel = CancelOnDrop::default();
+    let (sender, mut outcomes) = mpsc::unbounded_channel();
+    let started = Arc::default();
+    let shared = Arc::new(SharedRead {
+        items: Arc::new(Mutex::new(items.into_iter())),
+        read: Box::new(read),
+        takes_turns: matches!(threads, Threads::UpTo(_)),
+        token: cancel.token(),
+        outcomes: sender,
+        started: Arc::clone(&started),
+    });
+    (1..at_once).for_each(|_| shared.start_thread(0));
+    shared.start_thread(threads_max);
+    drop(shared);
+
+    let mut results = Vec::new();
+    while let Some(outcome) = outcomes.recv().await {
+        match outcome {
+            Ok(result) => results.push(result),
+            Err(error) => return Ok(Err(error)),
+        }
+    }
+
+    // A thread without an outcome has panicked, or has never run.
+    let started = std::mem::take(&mut *started.lock());
+    if results.len() < started.len() {
+        futures::future::try_join_all(started).await?;
+    }
+    Ok(Ok(results))
+}
+
+type ReadFn<T, R, E> = dyn Fn(&WorkQueue<T>) -> Result<R, E> + Send + Sync;
+
+/// The state of a read that its threads share. The channel closes when the last of them has ended.
+struct SharedRead<T, R, E> {
+    items: Arc<Mutex<std::vec::IntoIter<T>>>,
+    read: Box<ReadFn<T, R, E>>,
+    takes_turns: bool,
+    token: CancelToken,
+    outcomes: mpsc::UnboundedSender<Result<R, E>>,
+    started: Arc<Mutex<Vec<JoinHandle<()>>>>,
+}
+
+impl<T: Send + 'static, R: Send + 'static, E: Send + 'static> SharedRead<T, R, E> {
+    /// Starts a thread, which starts others until there are `threads_max`. It does so itself, because an async task
+    /// that it woke could be queued behind it on the same core for the whole read.
+    fn start_thread(self: &Arc<Self>, threads_max: usize) {
+        let shared = Arc::clone(self);
+        let thread = tokio::task::spawn_blocking(move || shared.run(threads_max));
+        self.started.lock().push(thread);
+    }
+
+    fn run(self: Arc<Self>, threads_max: usize) {
+        let pace = (threads_max > 1).then(|| {
+            let shared = Arc::clone(&self);
+            Pace {
+                started: Instant::now(),
                 taken: Cell::new(0),
                 threads: Cell::new(1),
                 threads_max,
-                more_threads,
-            });
-            let slice = matches!(threads, Threads::UpTo(_)).then(TimeSlice::begin);
-            read(&WorkQueue { items, pace, slice })
-        })
-    };
+                start_thread: Box::new(move || shared.start_thread(0)),
+            }
+        });
+        let slice = self.takes_turns.then(TimeSlice::begin);
+        let queue = WorkQueue { items: Arc::clone(&self.items), pace, slice };
 
-    let (more_threads, mut requests) = mpsc::unbounded_channel();
-    let mut running: FuturesUnordered<_> = (1..at_once).map(|_| thread(None)).collect();
-    running.push(thread(Some(more_threads.clone())));
-
-    let mut results = Vec::new();
-    loop {
-        tokio::select! {
-            biased;
-            ended = running.next() => match ended.transpose()? {
-                Some(Ok(result)) => results.push(result),
-                Some(Err(error)) => return Ok(Err(error)),
-                None => return Ok(Ok(results)),
-            },
-            Some(()) = requests.recv() => running.push(thread(None)),
-        }
+        let outcome = self.token.clone().run(|| (self.read)(&queue));
+        // The receiver is gone if the read was cancelled.
+        let _ = self.outcomes.send(outcome);
     }
 }
 
@@ -162,5 +194,31 @@ mod tests {
         let mut items = parts.concat();
         items.sort_unstable();
         assert_eq!((parts.len(), items), (4, (0..20).collect()));
+    }
+
+    /// The runtime has one thread, which the test keeps busy.
+    #[tokio::test]
+    async fn a_read_gets_more_threads_while_its_task_cannot_run() {
+        let (running, both_run) = std::sync::mpsc::channel();
+        let read = move |queue: &WorkQueue<usize>| {
+            queue.take();
+            std::thread::sleep(4 * TIME_PER_THREAD);
+            queue.check_pace();
+            running.send(())
+        };
+
+        let mut reading = std::pin::pin!(read_shared((0..20).collect(), Threads::UpTo(2), read));
+        assert!(futures::poll!(&mut reading).is_pending());
+        (0..2).for_each(|_| both_run.recv_timeout(Duration::from_secs(30)).expect("a thread runs"));
+        assert_eq!(reading.await.unwrap().unwrap().len(), 2);
+    }
+
+    #[tokio::test]
+    async fn the_panic_of_any_thread_fails_the_read() {
+        let read = |queue: &WorkQueue<usize>| {
+            assert_ne!(queue.take(), Some(2));
+            Ok::<_, ()>(())
+        };
+        assert!(read_shared((0..3).collect(), Threads::Exactly(3), read).await.unwrap_err().is_panic());
     }
 }
