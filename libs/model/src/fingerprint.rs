@@ -36,6 +36,12 @@ impl Fingerprint {
 
     /// The virtual shard of this series in a cluster of `shards` shards.
     pub fn shard(self, shards: u16) -> ShardId {
+        // Divisions are slow, and most clusters need none.
+        if shards.is_power_of_two() {
+            let [first, second, ..] = self.to_bytes();
+            return ShardId(u16::from_le_bytes([first, second]) & (shards - 1));
+        }
+
         // Compute the remainder from the two 64-bit halves, because a 128-bit division is a function call.
         let shards = u64::from(shards);
         let [low, high] = [self.0, self.0 >> 64].map(|half| (half & u128::from(u64::MAX)) as u64 % shards);

@@ -307,11 +307,18 @@ impl Index {
         // Matchers that also accept series without the label come last, because they can only remove series.
         let mut ordered: Vec<&Matcher> = matchers.iter().collect();
         ordered.sort_by_key(|matcher| (!is_literal(matcher), matcher.matches_empty()));
-        let (literals, patterns) = ordered.split_at(ordered.partition_point(|matcher| is_literal(matcher)));
+        let literal_count = ordered.partition_point(|matcher| is_literal(matcher));
+        let (literals, patterns) = ordered.split_at_mut(literal_count);
         let (mut found, symbols) = match index.read().tenant(tenant) {
             Some(own) => (own.matching_literals(literals), Arc::clone(&own.symbols)),
             None => return Ok(RoaringBitmap::new()),
         };
+
+        // A label with few values has few postings to read, and leaves fewer series for the next.
+        if patterns.len() > 1 && !found.is_empty() {
+            patterns
+                .sort_by_cached_key(|matcher| (matcher.matches_empty(), symbols.value_count(matcher.name())));
+        }
         for matcher in patterns {
             if found.is_empty() {
                 break;
