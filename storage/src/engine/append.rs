@@ -14,6 +14,9 @@ use crate::head::series_quota::{SeriesLimit, SeriesLimits};
 use crate::segments::keys::Window;
 use crate::wal::AckLevel;
 
+/// A large append lets other tasks run on its thread after this many samples, such as the replies to health checks.
+const SAMPLES_PER_TURN: usize = 16_384;
+
 /// The series of one batch that an append did not store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppendOutcome {
@@ -49,6 +52,7 @@ pub(super) async fn append(
         } else {
             outcomes.push(append.store(batch).await?);
         }
+        append.yield_if_due(batch).await;
     }
     append.record_changes();
 
@@ -69,6 +73,8 @@ struct Append<'a> {
     wait_for: Option<AckLevel>,
     /// The earliest timestamp of each tenant's stored samples that the change tracker does not have yet.
     changes: foldhash::HashMap<TenantId, i64>,
+    /// The samples since the task last yielded.
+    samples_in_turn: usize,
 }
 
 impl<'a> Append<'a> {
@@ -83,7 +89,20 @@ impl<'a> Append<'a> {
             now_ms,
             wait_for: None,
             changes: foldhash::HashMap::default(),
+            samples_in_turn: 0,
         }
+    }
+
+    async fn yield_if_due(&mut self, stored: &ShardBatch) {
+        self.samples_in_turn += stored.sample_count();
+        if self.samples_in_turn < SAMPLES_PER_TURN {
+            return;
+        }
+
+        // The append may be cancelled while it yields.
+        self.record_changes();
+        self.samples_in_turn = 0;
+        tokio::task::yield_now().await;
     }
 
     async fn store_by_tenant(&mut self, batch: &ShardBatch) -> Result<AppendOutcome, StorageError> {

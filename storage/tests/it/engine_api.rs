@@ -397,3 +397,23 @@ fn stream_continues_through_flushes_and_ends_at_its_byte_limit() {
     let refused = engine.select_stream(SHARD, &all, few).expect_err("too many series");
     assert!(matches!(refused, StorageError::TooManySeries { matched: 200, max: 199 }));
 }
+
+#[test]
+fn a_large_append_lets_other_tasks_run_before_it_has_stored_everything() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let engine = Engine::open(EngineOptions::new(dir.path()), &mut Registry::default()).expect("opened");
+    let samples = Vec::from_iter((0..10_000).map(|time| (time, 1.0)));
+    let of_shard = |shard: u16| {
+        let series = labels(&[("n", &shard.to_string())]);
+        batch(&tenant("demo"), ShardId(shard), LabelMode::WithLabels, &[(&series, &samples)])
+    };
+
+    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+    let (appended, series_meanwhile) = runtime.block_on(async {
+        tokio::join!(biased; engine.append((0..8).map(of_shard).collect()), async { engine.stats().series })
+    });
+
+    appended.expect("appended");
+    assert!((1..8).contains(&series_meanwhile), "{series_meanwhile}");
+    assert_eq!(engine.stats().series, 8);
+}
