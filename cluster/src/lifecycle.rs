@@ -541,7 +541,7 @@ impl ClusterInner {
             connections: Arc::clone(&self.connections),
             positions: Arc::clone(&self.positions),
             peer_health: Arc::clone(&self.peer_health),
-            zone: self.node.me.zone.clone(),
+            preferred_zone: self.options.prefers_own_zone.then(|| self.node.me.zone.clone()),
             references: SeriesReferences::new(self.options.references_max, &mut self.node.registry.lock()),
         })
     }

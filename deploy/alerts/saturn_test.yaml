@@ -461,6 +461,17 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnCheckpointFails", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
+  - name: SaturnCompactionBehind ignores a node that catches up
+    interval: 5m
+    input_series:
+      - {series: 'saturn_storage_compactions_pending{job="s", instance="a"}', values: '3x160'}
+      - {series: 'saturn_storage_compactions_pending{job="s", instance="b"}', values: '3x79 0 3x79'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 13h
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnCompactionBehind", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
+
   - name: SaturnClockWrong fires for untrusted and skewed clocks but not after recovery
     interval: 1m
     input_series:

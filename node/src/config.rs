@@ -92,6 +92,7 @@ pub(crate) struct Config {
     /// Number of shards.
     pub(crate) shards: u16,
     pub(crate) weight: u32,
+    pub(crate) prefers_own_zone: bool,
     /// The name of this cluster among several regions.
     pub(crate) region: Option<String>,
     /// The cluster's secret. Without one, all addresses above are loopback.
@@ -258,6 +259,7 @@ impl Config {
             expected: raw.value(settings::CLUSTER_EXPECT).integer()?,
             shards: raw.value(settings::CLUSTER_SHARDS).integer()?,
             weight: raw.value(settings::CLUSTER_WEIGHT).integer()?,
+            prefers_own_zone: raw.value(settings::CLUSTER_PREFER_ZONE).switch()?,
             region: raw.explicit(settings::CLUSTER_REGION).map(Value::region).transpose()?,
             secret,
             tls: read_tls(&raw)?,

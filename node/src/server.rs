@@ -263,6 +263,7 @@ fn cluster_options(config: &Config, moves_rate: MovesRate) -> ClusterOptions {
         secret: config.secret.clone(),
         tls: config.tls.clone(),
         moves_rate,
+        prefers_own_zone: config.prefers_own_zone,
         references_max: config.fingerprints_max(),
         tenants: Arc::clone(&config.tenants.tenants),
         tenant_flags: config.tenants.flags.clone(),

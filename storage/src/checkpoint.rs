@@ -4,7 +4,7 @@
 //! flush, or from another data directory is ignored.
 //!
 //! Appends continue while a checkpoint is written. So it has everything before one WAL position, and an unknown part of
-//! what follows up to a second one. Replay begins at the first, which is harmless because it is idempotent. The
+//! what follows up to a second one. Replay begins at the first, and skips what the head already has. The
 //! checkpoint is valid only if the WAL reaches the second, so it never has a series that the WAL lacks.
 
 mod file;

@@ -70,7 +70,7 @@ pub use check::{CheckReport, Corruption};
 pub use engine::admitted::AdmittedSeries;
 pub use engine::archive::{
     ArchiveBackend, ArchiveRows, ArchivedDay, ArchivedRow, ObjectRows, ObjectScope, ReplicaAgreement,
-    RowStream, StoredObject,
+    RowStream, SelectedRows, StoredObject,
 };
 pub use engine::clock::StorageClock;
 pub use engine::durability::Durability;

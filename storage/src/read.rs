@@ -96,8 +96,8 @@ struct SegmentSource<'a> {
     tiers: Vec<usize>,
     /// The other sources of the same day, if this one or they span the whole day.
     same_day: Vec<usize>,
-    /// The raw samples that the archive has of a downsampled day.
-    archived: Option<ArchivedSource<'a>>,
+    /// The raw samples that the archive has of a downsampled day, in each of its objects.
+    archived: Vec<ArchivedSource<'a>>,
     /// Whether the read needs this day's raw samples from the archive, which was unavailable.
     is_unread: bool,
 }
@@ -306,7 +306,7 @@ impl<'a> Scan<'a> {
                 reader: None,
                 tiers,
                 same_day,
-                archived: None,
+                archived: Vec::new(),
                 is_unread: false,
             });
         }
@@ -343,7 +343,7 @@ impl<'a> Scan<'a> {
             let source = &self.sources[at];
             let has_more = is_shared || first_in_memory < source.segment.end();
             let read = if source.segment.is_downsampled {
-                let has_raw = has_more || source.archived.is_some();
+                let has_raw = has_more || !source.archived.is_empty();
                 (downsampled_until, is_mixed) = (source.segment.end(), is_mixed || has_raw);
                 self.read_downsampled(at, (&key, ordinal), has_raw, columns)
             } else if is_late {
@@ -422,8 +422,8 @@ impl<'a> Scan<'a> {
             columns.omitted.unread = columns.omitted.unread.join(UnreadRange(Some(span)));
         }
         let range = if has_raw { whole_periods(&self.range) } else { self.range.clone() };
-        if let Some(archived) = archived {
-            archived.read((key, ordinal), &range, &mut self.late)?;
+        for object in archived {
+            object.read((key, ordinal), &range, &mut self.late)?;
         }
         let finest_first;
         let tiers = if has_raw || mask.hides_some_of(ordinal) {

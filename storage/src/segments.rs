@@ -3,6 +3,7 @@
 pub(crate) mod compaction;
 pub(crate) mod day_rows;
 pub(crate) mod days;
+pub(crate) mod deletion_batches;
 pub(crate) mod disk_index;
 pub(crate) mod downsampling;
 pub(crate) mod expiry;

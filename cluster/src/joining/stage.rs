@@ -52,6 +52,8 @@ pub struct ClusterOptions {
     pub moves_rate: MovesRate,
     /// Maximum number of series for which the references of other replicas are cached.
     pub references_max: usize,
+    /// Whether reads prefer the replicas in this node's zone.
+    pub prefers_own_zone: bool,
     /// The tenant settings to use until the cluster has initialised its own. A new cluster takes over those
     /// of its first node.
     pub tenants: Arc<TenantConfigs>,

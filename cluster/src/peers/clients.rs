@@ -146,7 +146,7 @@ pub struct NodePeers {
     pub(crate) connections: Arc<Connections>,
     pub(crate) positions: Arc<DurablePositions>,
     pub(crate) peer_health: Arc<PeerHealth>,
-    pub(crate) zone: Zone,
+    pub(crate) preferred_zone: Option<Zone>,
     pub(crate) references: SeriesReferences,
 }
 
@@ -328,7 +328,10 @@ impl Peers for NodePeers {
     }
 
     fn is_in_same_zone(&self, node: &NodeId) -> bool {
-        self.view.borrow().member(node).is_some_and(|state| state.member.zone == self.zone)
+        self.view
+            .borrow()
+            .member(node)
+            .is_some_and(|state| self.preferred_zone.as_ref() == Some(&state.member.zone))
     }
 
     fn is_alive(&self, node: &NodeId) -> bool {

@@ -81,18 +81,21 @@ impl LedShard<'_> {
 
         let gathered = self.gather(state, plan).await;
         let settings = cluster.settings()?;
+        let now_ms = archiver.clock.now_ms();
         let round = ArchiveRound {
             view: &archiver.view,
             engine: &serving.engine,
             shard: lead.shard,
             writer: (settings.cluster, lead.term()),
-            now_ms: archiver.clock.now_ms(),
+            now_ms,
             retention_ms: archiver.clock.retention_ms(),
             parquet_tenants: self.parquet_tenants(&settings),
             settings: (lead.shard == ShardId(0)).then(|| serde_json::to_vec(&settings)).transpose()?,
             accepts_loss: plan.accepts_loss,
             includes_open_windows: plan.includes_open_windows,
             includes_imports: plan.is_requested || plan.includes_open_windows,
+            allows_late_objects: cluster.supports_missing_ranges(),
+            deletions_wait_from_ms: serving.engine.deletions_wait_from(now_ms).filter(|_| !plan.is_requested),
             scrubs: plan.scrubs,
             owner,
             shard_count: cluster.supports_missing_ranges().then(|| cluster.shard_count()).transpose()?,

@@ -16,24 +16,6 @@ const JOIN_ENTRIES_MAX: u64 = 64;
 /// Maximum number of entries in a list of pairs.
 const PAIRS_MAX: u64 = 10_000;
 
-/// Settings that older versions expect to be equal on all nodes. They apply until the cluster has stored its
-/// tenant settings.
-pub(super) const TENANT_FLAGS: &[&str] = &[
-    RETENTION_TIME,
-    RETENTION_30M_TIME,
-    RETENTION_6H_TIME,
-    RETENTION_CLASSES,
-    RETENTION_TENANTS,
-    DURABILITY_MODE,
-    DURABILITY_TENANTS,
-    SHARDS_PER_TENANT,
-    SHARDS_OF_TENANTS,
-    TENANT_DEFAULT,
-];
-
-/// Settings that a running node applies on reload. The others need a restart.
-pub(crate) const RELOADABLE: &[&str] = &[CONNECTIONS_MAX, MEMORY_MAX, MOVES_RATE, SHUTDOWN_DELAY, LOG_LEVEL];
-
 /// Every setting of the server, in the order of `--help`.
 pub(super) const SETTINGS: &[Setting] = &[
     Setting {
@@ -241,6 +223,16 @@ pub(super) const SETTINGS: &[Setting] = &[
         help: "Relative share of its zone's data that this node stores. 0: the node stores no samples.",
     },
     Setting {
+        flag: CLUSTER_PREFER_ZONE,
+        kind: Kind::Switch,
+        unit: "",
+        min: 0,
+        max: 0,
+        default: "true",
+        help: "Read samples from a replica in this node's zone if possible. Disable it to spread the reads of this \
+               node over all zones.",
+    },
+    Setting {
         flag: CLUSTER_REGION,
         kind: Kind::Name,
         unit: "",
@@ -416,6 +408,16 @@ pub(super) const SETTINGS: &[Setting] = &[
         default: "true",
         help: "Save the in-memory series and samples at shutdown and as the log grows, so that a start replays \
                only the end of the log. false: always replay the whole log.",
+    },
+    Setting {
+        flag: DELETION_INTERVAL,
+        kind: Kind::Duration,
+        unit: "milliseconds",
+        min: 0,
+        max: 604_800_000,
+        default: "0s",
+        help: "Remove deleted samples from disk and the archive once in this interval, so that frequent deletions \
+               share one rewrite. Queries omit them immediately. 0s: rewrite after each deletion.",
     },
     Setting {
         flag: SCRUB_INTERVAL,

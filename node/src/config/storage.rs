@@ -7,8 +7,8 @@ use std::time::Duration;
 use saturn_storage::EngineOptions;
 
 use super::settings::{
-    CLUSTER_SHARDS, DURABILITY_INTERVAL, EXEMPLARS_MAX, HEAD_CHECKPOINTS, INDEX_CACHE, METADATA_METRICS_MAX,
-    SCRUB_INTERVAL, SCRUB_RATE, SERIES_IDLE, SERIES_MAX,
+    CLUSTER_SHARDS, DELETION_INTERVAL, DURABILITY_INTERVAL, EXEMPLARS_MAX, HEAD_CHECKPOINTS, INDEX_CACHE,
+    METADATA_METRICS_MAX, SCRUB_INTERVAL, SCRUB_RATE, SERIES_IDLE, SERIES_MAX,
 };
 use super::{ConfigError, RawSettings};
 
@@ -28,6 +28,7 @@ pub(crate) struct StorageConfig {
     exemplars_per_shard_max: usize,
     metadata_per_shard_max: usize,
     has_checkpoints: bool,
+    deletion_interval: Duration,
     scrub_interval: Option<Duration>,
     scrub_bytes_per_second: Option<NonZeroU64>,
 }
@@ -50,6 +51,7 @@ impl StorageConfig {
             exemplars_per_shard_max: share(EXEMPLARS_MAX)?,
             metadata_per_shard_max: share(METADATA_METRICS_MAX)?,
             has_checkpoints: raw.value(HEAD_CHECKPOINTS).switch()?,
+            deletion_interval: raw.value(DELETION_INTERVAL).duration()?,
             scrub_interval: Some(interval).filter(|interval| !interval.is_zero()),
             scrub_bytes_per_second: NonZeroU64::new(raw.value(SCRUB_RATE).integer::<u64>()? * MIB),
         })
@@ -75,6 +77,7 @@ impl StorageConfig {
             exemplars_per_shard_max: self.exemplars_per_shard_max,
             metadata_per_shard_max: self.metadata_per_shard_max,
             checkpoint_wal_bytes: default.checkpoint_wal_bytes.filter(|_| self.has_checkpoints),
+            deletion_interval: self.deletion_interval,
             scrub_interval: self.scrub_interval,
             scrub_bytes_per_second: self.scrub_bytes_per_second,
             ..default

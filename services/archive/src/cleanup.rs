@@ -9,6 +9,7 @@ use crate::bucket::ListedObject;
 use crate::catalogue::{self, Catalogue};
 use crate::index::{
     ArchiveSpan, remove_replaced_write, replaced_write, sample_objects, shard_directory, term_of,
+    with_late_objects,
 };
 use crate::parquet_export;
 use crate::upload::{ArchiveRound, Archiver, ShardGroup};
@@ -119,7 +120,9 @@ impl<G: ShardGroup> Archiver<'_, G> {
     /// Applies the archive's own retention.
     pub(crate) async fn expire(&mut self) -> Result<()> {
         let spans = sample_objects(&self.index).map(|(span, _)| span);
-        let old: Vec<ArchiveSpan> = spans.filter(|span| span.end.0 <= self.retention_cutoff()).collect();
+        let is_old =
+            |span: &ArchiveSpan| with_late_objects(&self.index, *span).end.0 <= self.retention_cutoff();
+        let old: Vec<ArchiveSpan> = spans.filter(is_old).collect();
         if old.is_empty() {
             return Ok(());
         }

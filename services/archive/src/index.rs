@@ -156,6 +156,12 @@ pub(crate) fn objects_in(index: &ArchiveIndex, range: Range<i64>) -> Vec<(Archiv
     objects
 }
 
+/// The day of a span if that has an object, and otherwise the span. A day and its late samples are used together.
+pub(crate) fn with_late_objects(index: &ArchiveIndex, span: ArchiveSpan) -> ArchiveSpan {
+    let day = ArchiveSpan::day(span.start.0.div_euclid(DAY_MS) * DAY_MS);
+    if index.objects.contains_key(&day.key()) { day } else { span }
+}
+
 /// All objects with samples.
 pub fn sample_objects(index: &ArchiveIndex) -> impl Iterator<Item = (ArchiveSpan, &ArchivedObject)> {
     index.objects.iter().filter_map(|(key, object)| Some((ArchiveSpan::of_key(key)?, object)))

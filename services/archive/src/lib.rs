@@ -29,6 +29,7 @@ mod cleanup;
 mod error;
 mod foreign_bucket;
 mod index;
+mod late_objects;
 pub mod merge;
 mod object;
 mod object_upload;

@@ -22,6 +22,8 @@ pub(crate) struct ObjectSpec {
     pub(crate) engine: Engine,
     pub(crate) shard: ShardId,
     pub(crate) span: ArchiveSpan,
+    /// Whether the samples of compacted days are left out, because the archive has them.
+    pub(crate) is_late: bool,
     pub(crate) replaced: Arc<Vec<StoredObject>>,
     /// The last deletion that `replaced` accounts for. The engine must be at the same one.
     pub(crate) deleted_through: u64,
@@ -67,12 +69,14 @@ fn build(
     mut writer: ObjectWriter,
     parts: &mpsc::Sender<Option<Vec<u8>>>,
 ) -> anyhow::Result<UploadOutcome> {
-    let ObjectSpec { name, engine, shard, span, replaced, deleted_through, samples_min } = spec;
+    let ObjectSpec { name, engine, shard, span, is_late, replaced, deleted_through, samples_min } = spec;
     let (before, snapshot) = (engine.deleted_through(*shard), engine.snapshot(*shard));
     ensure!(
         [before, engine.deleted_through(*shard)] == [*deleted_through; 2],
         "a series deletion is in progress"
     );
+    let snapshot = if *is_late { snapshot.without_compacted_days() } else { snapshot };
+
     let invalid = |reason: String| StorageError::Invalid { reason };
     let ArchivedStats { series, samples, downsampled_series, deleted, checksum } =
         snapshot.archive((span.start, span.end), replaced, |key, value| {

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use saturn_model::{Selection, WINDOW_MS};
-use saturn_ring::{ArchiveCatalogue, ArchiveIndex, ArchivedObject, IMPORTED_TIERS_PREFIX};
+use saturn_ring::{ArchiveCatalogue, ArchiveDeletion, ArchiveIndex, ArchivedObject, IMPORTED_TIERS_PREFIX};
 use saturn_storage::{ArchiveBackend as _, ArchivedRow, has_selected_series};
 
 use crate::index::{
     ArchiveSpan, DAY_MS, StoreWrite, changed_write, deletion_write, objects_in, pending_deletions,
-    sample_objects, selections_for, with_objects,
+    sample_objects, selections_for, with_late_objects, with_objects,
 };
-use crate::upload::{Archiver, ShardGroup};
+use crate::upload::{Archiver, DueSpan, LocalSpan, ShardGroup};
 
 /// How long after its end a window or day is archived. Most late samples have arrived by then.
 const GRACE_MS: i64 = 3_600_000;
@@ -32,14 +32,6 @@ pub fn due_before(now_ms: i64) -> i64 {
     (now_ms - GRACE_MS).div_euclid(WINDOW_MS) * WINDOW_MS
 }
 
-/// The state of this node's data in a span.
-#[derive(Clone, Copy, Debug, Default)]
-struct LocalSpan {
-    version: u64,
-    has_raw: bool,
-    is_downsampled: bool,
-}
-
 impl<G: ShardGroup> Archiver<'_, G> {
     /// Samples before this time are beyond the archive's retention.
     pub(crate) fn retention_cutoff(&self) -> i64 {
@@ -53,9 +45,9 @@ impl<G: ShardGroup> Archiver<'_, G> {
         })
     }
 
-    /// The spans whose objects lack samples, contain deleted samples, or are lost. Returns the latest first,
-    /// each with the version of this node's data. Days that an import is adding to are only reported.
-    pub(crate) async fn due_spans(&mut self) -> Result<Vec<(ArchiveSpan, u64)>> {
+    /// The spans whose objects lack samples, contain deleted samples, or are lost. Returns the latest first.
+    /// Days that an import is adding to are only reported.
+    pub(crate) async fn due_spans(&mut self) -> Result<Vec<DueSpan>> {
         let mut due = Vec::new();
         let mut importing = BTreeSet::new();
         for (span, local) in self.spans().into_iter().rev() {
@@ -69,32 +61,53 @@ impl<G: ShardGroup> Archiver<'_, G> {
                 continue;
             }
 
-            let objects = objects_in(&self.index, span.range());
-            let is_intact = objects.iter().all(|(span, object)| {
-                self.round.view.unreadable(object).is_none()
-                    && pending_deletions(&self.index, *span, object).is_empty()
-            });
-            let is_current = match (self.state.compared.get(&span), self.index.objects.get(&span.key())) {
-                _ if !is_intact || self.unarchived_import(span)?.is_some() => false,
-                (Some(compared), _) if *compared == versions => true,
-                (_, None) => false,
-                (compared, Some(object)) => {
-                    match self.contains_local_data(span, object, local, compared.is_none()).await {
-                        Err(error) if self.is_store_down(&error).await => return Err(error),
-                        // The upload will hit the same error and report it.
-                        has_all => has_all.unwrap_or(false),
-                    }
-                }
+            let needs_rewrite = !self.is_intact(span) || self.unarchived_import(span)?.is_some();
+            let is_late =
+                !needs_rewrite && local.day.as_ref().is_some_and(|day| self.lacks_only_late_samples(day));
+            let is_current = match self.state.compared.get(&span) {
+                _ if needs_rewrite => false,
+                Some(compared) if *compared == versions => true,
+                _ if is_late => local.day.as_ref().is_some_and(|day| day.late_windows.is_empty()),
+                _ if !self.index.objects.contains_key(&span.key()) => false,
+                compared => match self.contains_local_data(span, &local, compared.is_none()).await {
+                    Err(error) if self.is_store_down(&error).await => return Err(error),
+                    // The upload will hit the same error and report it.
+                    has_all => has_all.unwrap_or(false),
+                },
             };
             if is_current {
-                self.state.compared.insert(span, versions);
+                self.mark_current(span, &local);
             } else {
-                due.push((span, local.version));
+                due.push(DueSpan { span, local, is_late });
             }
         }
 
         self.group.report_importing(importing.into_iter().map(ArchiveSpan::key).collect());
         Ok(due)
+    }
+
+    /// Records that the archive has this node's data of a span.
+    pub(crate) fn mark_current(&mut self, span: ArchiveSpan, local: &LocalSpan) {
+        self.state.compared.insert(span, (local.version, self.revision_of(span)));
+        if let Some(day) = &local.day {
+            self.mark_compacted(day);
+        }
+    }
+
+    /// Whether the objects of a span are readable, and have no samples whose deletion is due.
+    fn is_intact(&self, span: ArchiveSpan) -> bool {
+        let is_waiting = |deletion: &ArchiveDeletion| {
+            self.round
+                .deletions_wait_from_ms
+                .zip(deletion.at_ms)
+                .is_some_and(|(from_ms, at_ms)| from_ms <= at_ms)
+        };
+        let due = || self.index.deletions.values().filter(|deletion| !is_waiting(deletion));
+
+        objects_in(&self.index, span.range()).into_iter().all(|(span, object)| {
+            self.round.view.unreadable(object).is_none()
+                && due().all(|deletion| selections_for(deletion, span, object).next().is_none())
+        })
     }
 
     /// If downsampled data was imported into a day since its last upload, returns the entry to write after the next one.
@@ -114,8 +127,9 @@ impl<G: ShardGroup> Archiver<'_, G> {
     fn spans(&self) -> BTreeMap<ArchiveSpan, LocalSpan> {
         let is_over =
             |span: &ArchiveSpan| span.end.0 + GRACE_MS <= self.round.now_ms.min(self.round.retention_ms);
-        let mut spans: BTreeMap<ArchiveSpan, LocalSpan> =
-            sample_objects(&self.index).map(|(span, _)| (span, LocalSpan::default())).collect();
+        let mut spans: BTreeMap<ArchiveSpan, LocalSpan> = sample_objects(&self.index)
+            .map(|(span, _)| (with_late_objects(&self.index, span), LocalSpan::default()))
+            .collect();
         let days = self.round.engine.days(self.round.shard);
         // A day that expired here before its compaction still becomes one object.
         let windows = spans
@@ -132,58 +146,64 @@ impl<G: ShardGroup> Archiver<'_, G> {
             let span = ArchiveSpan::day(day.start.0);
             if spans.contains_key(&span) || is_over(&span) && (day.is_compacted || day.is_downsampled) {
                 objects_in(&self.index, span.range()).iter().for_each(|(window, _)| _ = spans.remove(window));
-                spans.insert(
-                    span,
-                    LocalSpan {
-                        version: day.version,
-                        has_raw: !day.raw_windows.is_empty(),
-                        is_downsampled: day.is_downsampled,
-                    },
-                );
+                let has_raw = !day.raw_windows.is_empty();
+                spans.insert(span, LocalSpan { version: day.version, has_raw, day: Some(day) });
                 continue;
             }
             let windows =
                 day.raw_windows.into_iter().map(|(start, version)| (ArchiveSpan::window(start.0), version));
             spans.extend(
-                windows.filter(|(window, _)| self.round.includes_open_windows || is_over(window)).map(
-                    |(window, version)| (window, LocalSpan { version, has_raw: true, is_downsampled: false }),
-                ),
+                windows
+                    .filter(|(window, _)| self.round.includes_open_windows || is_over(window))
+                    .map(|(window, version)| (window, LocalSpan { version, has_raw: true, day: None })),
             );
         }
         spans.retain(|span, _| self.retention_cutoff() < span.end.0);
         spans
     }
 
-    /// Whether an object contains all of this node's data in its span. `is_first` says whether this leader
+    /// Whether the objects of a span contain all of this node's data in it. `is_first` says whether this leader
     /// compares them for the first time.
     async fn contains_local_data(
         &self,
         span: ArchiveSpan,
-        object: &ArchivedObject,
-        local: LocalSpan,
+        local: &LocalSpan,
         is_first: bool,
     ) -> Result<bool> {
-        let (engine, shard, times) = (self.round.engine.clone(), self.round.shard, (span.start, span.end));
         // Samples are downsampled only once they are archived, so a new leader need not read years of objects.
-        if is_first || !local.is_downsampled {
-            if !local.has_raw {
-                return Ok(true);
-            }
-            let is_comparable = object.hash != 0 && !local.is_downsampled;
-            if is_comparable && engine.checksum_of(shard, span.range()) == Some(object.hash) {
-                return Ok(true);
-            }
-
-            let rows = self.round.view.stream(object).await?;
-            let engine = engine.clone();
-            if tokio::task::spawn_blocking(move || engine.snapshot(shard).has_same_hashes(times, &rows))
-                .await??
-            {
-                return Ok(true);
-            }
+        let is_downsampled = local.day.as_ref().is_some_and(|day| day.is_downsampled);
+        let is_raw_decisive = is_first || !is_downsampled;
+        if is_raw_decisive && (!local.has_raw || self.has_same_hashes(span, is_downsampled).await?) {
+            return Ok(true);
         }
-        let stored = self.round.view.load(span, object, pending_deletions(&self.index, span, object)).await?;
-        Ok(!tokio::task::spawn_blocking(move || engine.snapshot(shard).adds_to(times, &[stored])).await??)
+
+        let (stored, lost) = self.load(span.range()).await?;
+        let engine = self.round.engine.clone();
+        let shard = self.round.shard;
+        let compare = move || engine.snapshot(shard).adds_to((span.start, span.end), &stored);
+        Ok(lost.is_empty() && !tokio::task::spawn_blocking(compare).await??)
+    }
+
+    /// Whether checksums show that the objects of a span have this node's raw samples. Downloads no samples.
+    async fn has_same_hashes(&self, span: ArchiveSpan, is_downsampled: bool) -> Result<bool> {
+        let objects = objects_in(&self.index, span.range());
+        // A sample that was deleted and written again only seems to be there.
+        if objects.iter().any(|(span, object)| !pending_deletions(&self.index, *span, object).is_empty()) {
+            return Ok(false);
+        }
+
+        let engine = self.round.engine.clone();
+        let shard = self.round.shard;
+        let is_comparable = !is_downsampled && objects.iter().all(|(_, object)| object.hash != 0);
+        let checksum = objects.iter().fold(0, |sum: u64, (_, object)| sum.wrapping_add(object.hash));
+        if is_comparable && engine.checksum_of(shard, span.range()) == Some(checksum) {
+            return Ok(true);
+        }
+
+        let [(_, object)] = objects[..] else { return Ok(false) };
+        let rows = self.round.view.stream(object).await?;
+        let compare = move || engine.snapshot(shard).has_same_hashes((span.start, span.end), &rows);
+        Ok(tokio::task::spawn_blocking(compare).await??)
     }
 
     /// Records for each deletion which objects still contain its series, and removes old deletions that are

@@ -1,5 +1,6 @@
 //! Imports archived objects into a node's storage. Each import only adds samples, so it can be repeated.
 
+use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use saturn_storage::{
 };
 
 use crate::error::ArchiveError;
-use crate::index::{ArchiveSpan, pending_deletions, sample_objects};
+use crate::index::{ArchiveSpan, DAY_MS, pending_deletions, sample_objects, with_late_objects};
 use crate::streamed::StreamedObject;
 use crate::view::{ArchiveView, of_kind, summary};
 
@@ -67,16 +68,43 @@ enum Prepared {
 /// The imports of the objects of an index that overlap `range`. Days that end before `raw_from_ms` need only their
 /// downsampled data.
 pub fn imports(index: &ArchiveIndex, range: &Range<i64>, raw_from_ms: i64) -> Vec<Import> {
-    let overlapping =
-        sample_objects(index).filter(|(span, _)| span.start.0 < range.end && range.start < span.end.0);
-    let import = |(span, object): (ArchiveSpan, &ArchivedObject)| Import {
-        span,
-        object: object.clone(),
-        deletions: pending_deletions(index, span, object),
-        only: None,
-        wants_raw: !span.is_day() || raw_from_ms < span.end.0,
+    let import = |(span, object): (ArchiveSpan, &ArchivedObject)| {
+        let whole = with_late_objects(index, span);
+        (whole.start.0 < range.end && range.start < whole.end.0).then(|| Import {
+            span,
+            object: object.clone(),
+            deletions: pending_deletions(index, span, object),
+            only: None,
+            wants_raw: !whole.is_day() || raw_from_ms < whole.end.0,
+        })
     };
-    overlapping.map(import).collect()
+    sample_objects(index).filter_map(import).collect()
+}
+
+/// An import, and the late samples that become part of its downsampled data.
+struct Planned {
+    import: Import,
+    late: Vec<Import>,
+}
+
+/// Downsampled data takes a later sample for a duplicate, so a day that is imported without raw samples must include its
+/// late ones.
+fn plan(imports: Vec<Import>) -> Vec<Planned> {
+    let day_of = |import: &Import| import.span.start.0.div_euclid(DAY_MS);
+    let is_downsampled_day = |import: &Import| import.span.is_day() && !import.wants_raw;
+    let days = imports.iter().filter(|import| is_downsampled_day(import));
+    let mut late: HashMap<i64, Vec<Import>> = days.map(|day| (day_of(day), Vec::new())).collect();
+    for window in imports.iter().filter(|import| !import.span.is_day()) {
+        late.entry(day_of(window)).and_modify(|late| late.push(window.clone()));
+    }
+
+    let planned = |mut import: Import| {
+        let of_day = late.get(&day_of(&import));
+        import.wants_raw |= of_day.is_none();
+        let late = of_day.filter(|_| is_downsampled_day(&import)).cloned().unwrap_or_default();
+        Planned { import, late }
+    };
+    imports.into_iter().map(planned).collect()
 }
 
 impl ImportTarget {
@@ -86,20 +114,28 @@ impl ImportTarget {
         let largest = imports.iter().map(|import| import.object.bytes).max().unwrap_or(0);
         let ahead = (AHEAD_BYTES_MAX / largest.max(1)).clamp(1, AHEAD_MAX) as usize;
 
-        let prepare = move |import: Import| async move {
-            let prepared = self.prepare(&import).await;
-            (import, prepared)
+        let prepare = move |planned: Planned| async move {
+            let has_late = !planned.late.is_empty();
+            let prepared =
+                if has_late { Ok(Prepared::Rewritten) } else { self.prepare(&planned.import).await };
+            (planned, prepared)
         };
-        let finish = move |(import, prepared): (Import, Result<Prepared>)| async move {
-            let imported = async { self.import(&import, prepared?).await };
+        let finish = move |(Planned { import, late }, prepared): (Planned, Result<Prepared>)| async move {
+            let imported = async { self.import(&import, &late, prepared?).await };
             let imported = imported.await.with_context(|| format!("cannot restore {}", import.object.name));
             (import, imported)
         };
-        futures::stream::iter(imports).map(prepare).buffered(ahead).then(finish)
+        futures::stream::iter(plan(imports)).map(prepare).buffered(ahead).then(finish)
     }
 
     async fn prepare(&self, import: &Import) -> Result<Prepared> {
         let Import { span, object, deletions, only, wants_raw } = import;
+        // These samples are imported with their day, which leaves it to this import to report their loss.
+        if !span.is_day() && !wants_raw {
+            self.load(import).await?;
+            return Ok(Prepared::Nothing);
+        }
+
         let directory = self.view.reader().directory(&object.name, Some(summary(object))).await?;
         let rows = async |kind| self.view.rows_of(object, |all| of_kind(all, kind)).await;
         let has_only_raw = !span.is_day() || object.downsampled_series == Some(0);
@@ -122,7 +158,7 @@ impl ImportTarget {
         })
     }
 
-    async fn import(&self, import: &Import, prepared: Prepared) -> Result<u64> {
+    async fn import(&self, import: &Import, late: &[Import], prepared: Prepared) -> Result<u64> {
         let (target, import) = (self.clone(), import.clone());
         let importing = match prepared {
             Prepared::Nothing => return Ok(0),
@@ -133,12 +169,22 @@ impl ImportTarget {
                 tokio::task::spawn_blocking(move || target.import_raw(&import, names, &object))
             }
             Prepared::Rewritten => {
-                let stored = self.view.load(import.span, &import.object, import.deletions.clone()).await?;
-                let stored = StoredObject { only: import.only.clone(), ..stored };
-                tokio::task::spawn_blocking(move || Ok(target.import_rewritten(&import, stored)?))
+                let mut objects = vec![self.load(&import).await?];
+                for window in late {
+                    match self.load(window).await {
+                        Err(error) if error.is_loss() => {}
+                        loaded => objects.push(loaded?),
+                    }
+                }
+                tokio::task::spawn_blocking(move || Ok(target.import_rewritten(&import, &objects)?))
             }
         };
         importing.await?
+    }
+
+    async fn load(&self, import: &Import) -> Result<StoredObject, ArchiveError> {
+        let stored = self.view.load(import.span, &import.object, import.deletions.clone()).await?;
+        Ok(StoredObject { only: import.only.clone(), ..stored })
     }
 
     fn importer(&self) -> Result<Importer<'_>, StorageError> {
@@ -166,15 +212,14 @@ impl ImportTarget {
     }
 
     /// Builds the union with the local samples twice, because the importer needs all names before the first page. Blocks.
-    fn import_rewritten(&self, import: &Import, stored: StoredObject) -> Result<u64, StorageError> {
+    fn import_rewritten(&self, import: &Import, objects: &[StoredObject]) -> Result<u64, StorageError> {
         let mut importer = self.importer()?;
         let times = (import.span.start, import.span.end);
         let snapshot = self.engine.snapshot(self.shard);
-        let objects = [stored];
         let is_page = |key: &[u8]| ArchivedRow::of(key) == Some(ArchivedRow::Page);
 
         let mut rows = ArchiveRows::new();
-        let archived = snapshot.archive(times, &objects, |key, row| {
+        let archived = snapshot.archive(times, objects, |key, row| {
             rows.extend((!is_page(key)).then(|| (key.to_vec(), row.to_vec())));
             Ok(())
         })?;
@@ -191,7 +236,7 @@ impl ImportTarget {
         std::thread::scope(|scope| {
             let importing =
                 scope.spawn(|| importer.ingest_archived(times, &names, &mut received.into_iter()));
-            let built = snapshot.archive(times, &objects, |key, row| {
+            let built = snapshot.archive(times, objects, |key, row| {
                 if is_page(key) {
                     pages.send(Ok(row.to_vec())).map_err(|_| StorageError::Closed)
                 } else {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use saturn_model::{ShardId, TenantId};
 use saturn_ring::{ArchiveCatalogue, ArchiveIndex, ArchivedObject, ClusterId};
-use saturn_storage::{Engine, KeyValue, StoredObject};
+use saturn_storage::{DayState, Engine, KeyValue, StoredObject};
 use sha2::{Digest as _, Sha256};
 
 use crate::catalogue;
@@ -71,6 +71,8 @@ pub struct ArchiveLeaderState {
     pub(crate) listed: Option<Instant>,
     /// For each span: the version of this node's segments and the revision of its objects when the two were compared.
     pub(crate) compared: HashMap<ArchiveSpan, (u64, u64)>,
+    /// The same for the compacted segments of each day, without its late samples.
+    pub(crate) compacted: HashMap<ArchiveSpan, (u64, u64)>,
     /// The same versions for spans that cannot be rewritten without losing samples, with the reason.
     rejected: HashMap<ArchiveSpan, ((u64, u64), String)>,
     /// Why the last cleanup could not delete objects. That holds up nothing else.
@@ -125,12 +127,33 @@ pub struct ArchiveRound<'a> {
     pub includes_open_windows: bool,
     /// Whether days are archived although an import may still add to them.
     pub includes_imports: bool,
+    /// Whether all members read the objects with late samples beside the object of a day.
+    pub allows_late_objects: bool,
+    /// Deletions from this time on are not yet a reason to rewrite an object.
+    pub deletions_wait_from_ms: Option<i64>,
     /// Whether one object is read back and verified.
     pub scrubs: bool,
     /// The number of this cluster as an owner of the bucket.
     pub owner: u64,
     /// The number of shards, if all members support catalogues that state it.
     pub shard_count: Option<u16>,
+}
+
+/// The state of this node's data in a span.
+#[derive(Debug, Default)]
+pub(crate) struct LocalSpan {
+    pub(crate) version: u64,
+    pub(crate) has_raw: bool,
+    /// Set if the span is a day of which this node has data.
+    pub(crate) day: Option<DayState>,
+}
+
+/// A span whose objects must be written.
+pub(crate) struct DueSpan {
+    pub(crate) span: ArchiveSpan,
+    pub(crate) local: LocalSpan,
+    /// Whether it is enough to upload the late samples of the day.
+    pub(crate) is_late: bool,
 }
 
 /// A round in progress.
@@ -206,10 +229,10 @@ impl<G: ShardGroup> Archiver<'_, G> {
     async fn archive_due_spans(&mut self) -> Result<Vec<PendingObject>> {
         let due = self.due_spans().await?;
         let (mut pending, mut failures) = (Vec::new(), 0);
-        for (at, (span, version)) in due.iter().enumerate() {
+        for (at, next) in due.iter().enumerate() {
             self.group.report_waiting(due.len() - at + pending.len());
-            let import = self.unarchived_import(*span)?;
-            let (reason, is_loss) = match self.archive_samples(*span, *version).await {
+            let import = self.unarchived_import(next.span)?;
+            let (reason, is_loss) = match self.archive_span(next).await {
                 Ok(None) => {
                     failures = 0;
                     // Write the catalogue now, because a restore only finds catalogued objects.
@@ -231,10 +254,24 @@ impl<G: ShardGroup> Archiver<'_, G> {
                     (format!("{error:#}"), false)
                 }
             };
-            pending.push(PendingObject { key: span.key(), reason, is_loss });
+            pending.push(PendingObject { key: next.span.key(), reason, is_loss });
         }
         self.group.report_waiting(pending.len());
         Ok(pending)
+    }
+
+    /// Brings a span up to date. If that would lose samples, returns the reason instead.
+    async fn archive_span(&mut self, due: &DueSpan) -> Result<Option<String>> {
+        let is_done = match &due.local.day {
+            Some(day) if due.is_late => self.archive_late_samples(day).await?,
+            _ => false,
+        };
+        if !is_done && let Some(loss) = self.archive_samples(due.span, due.local.version).await? {
+            return Ok(Some(loss));
+        }
+
+        self.mark_current(due.span, &due.local);
+        Ok(None)
     }
 
     /// Whether an error is due to an outage of the whole store, and not to one object.
@@ -318,16 +355,18 @@ impl<G: ShardGroup> Archiver<'_, G> {
         objects_in(&self.index, span.range()).iter().map(|(_, object)| object.revision).max().unwrap_or(0)
     }
 
-    /// Reads the objects of a time range. Also returns the sample count and error of each unreadable one.
+    /// Reads the objects of a time range. Also returns the unreadable ones.
     pub(crate) async fn load(
         &self,
         range: std::ops::Range<i64>,
-    ) -> Result<(Vec<StoredObject>, Vec<(u64, ArchiveError)>)> {
+    ) -> Result<(Vec<StoredObject>, Vec<LostObject>)> {
         let (mut objects, mut lost) = (Vec::new(), Vec::new());
         for (span, object) in objects_in(&self.index, range) {
             match self.round.view.load(span, object, pending_deletions(&self.index, span, object)).await {
                 Ok(stored) => objects.push(stored),
-                Err(error) if error.is_unreadable() => lost.push((object.samples, error)),
+                Err(error) if error.is_unreadable() => {
+                    lost.push(LostObject { span, samples: object.samples, error })
+                }
                 Err(error) => return Err(error.into()),
             }
         }
@@ -347,24 +386,24 @@ impl<G: ShardGroup> Archiver<'_, G> {
             return Ok(Some(reason.clone()));
         }
         let keys: Vec<String> = existing.iter().map(|(span, _)| span.key()).collect();
-        let samples: u64 = existing.iter().map(|(_, object)| object.samples).sum();
         self.group.fetch_missing_samples(span).await?;
         let (replaced, lost) = self.load(span.range()).await?;
         // A refused object still exists, and may have samples that no count reveals.
-        if let Some((_, refusal)) = lost.iter().find(|(_, error)| !error.is_loss() && !accepts_loss) {
-            return Ok(Some(format_error(refusal)));
+        if let Some(refused) = lost.iter().find(|object| !object.error.is_loss() && !accepts_loss) {
+            return Ok(Some(format_error(&refused.error)));
         }
 
-        let accepted: u64 = lost.iter().filter(|_| accepts_loss).map(|(samples, _)| samples).sum();
+        let to_recover: u64 = lost.iter().filter(|_| !accepts_loss).map(|object| object.samples).sum();
         let (key, replaced) = (span.key(), Arc::new(replaced));
         let spec = ObjectSpec {
             name: new_name(shard, &key, self.round.writer),
             engine: self.round.engine.clone(),
             shard,
             span,
+            is_late: false,
             replaced: Arc::clone(&replaced),
             deleted_through: self.deletions.through,
-            samples_min: samples - accepted,
+            samples_min: readable_samples(&existing, &lost) + to_recover,
         };
         let object = match object_upload::upload(self.round.view.bucket(), spec).await? {
             UploadOutcome::Object(object) => Some(object),
@@ -372,7 +411,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
             UploadOutcome::Shrunk(missing) => {
                 let cause = lost
                     .first()
-                    .map_or("the new object would be smaller".to_owned(), |(_, cause)| cause.to_string());
+                    .map_or("the new object would be smaller".to_owned(), |object| object.error.to_string());
                 let reason = format!("{cause}, and {missing} of its samples are no longer on the nodes");
                 self.state.rejected.insert(span, (versions, reason.clone()));
                 return Ok(Some(reason));
@@ -390,7 +429,6 @@ impl<G: ShardGroup> Archiver<'_, G> {
             self.replace(&keys, object.map(|object| (key.as_str(), object))).await?;
             self.group.reach("archive: named");
         }
-        self.state.compared.insert(span, (version, self.revision_of(span)));
         Ok(None)
     }
 
@@ -445,6 +483,22 @@ impl<G: ShardGroup> Archiver<'_, G> {
         self.write(vec![listed_write(revision)], index).await?;
         self.group.reach("archive: listed");
         Ok(())
+    }
+}
+
+/// An object that cannot be read.
+pub(crate) struct LostObject {
+    span: ArchiveSpan,
+    samples: u64,
+    error: ArchiveError,
+}
+
+/// The least number of distinct samples in the objects that are not lost. Late samples may repeat those of their day.
+fn readable_samples(objects: &[(ArchiveSpan, &ArchivedObject)], lost: &[LostObject]) -> u64 {
+    let readable = || objects.iter().filter(|(span, _)| lost.iter().all(|lost| lost.span != *span));
+    match readable().find(|(span, _)| span.is_day()) {
+        Some((_, day)) => day.samples,
+        None => readable().map(|(_, window)| window.samples).sum(),
     }
 }
 

@@ -10,7 +10,9 @@ use parking_lot::{Mutex, RwLock};
 use saturn_model::work::CancelOnDrop;
 use saturn_model::{Selection, ShardId, TimestampMs, format_duration, work};
 use saturn_ring::{ArchiveDeletion, ArchiveIndex, ArchivedObject};
-use saturn_storage::{ArchiveBackend, ArchiveRows, ArchivedDay, ArchivedRow, KeyValue, StoredObject};
+use saturn_storage::{
+    ArchiveBackend, ArchiveRows, ArchivedDay, ArchivedRow, KeyValue, SelectedRows, StoredObject,
+};
 use tokio::runtime::Handle;
 
 use crate::error::ArchiveError;
@@ -213,12 +215,6 @@ impl ArchiveView {
         self.index(shard).listed(&ArchiveSpan::day(day.0).key()).is_some()
     }
 
-    fn day_object(&self, shard: ShardId, day: TimestampMs) -> Result<ArchivedObject, String> {
-        self.index(shard).objects.get(&ArchiveSpan::day(day.0).key()).cloned().ok_or_else(|| {
-            format!("archive has no samples of shard {shard} for the day starting at timestamp {day}")
-        })
-    }
-
     fn check_backoff(&self) -> Result<(), String> {
         if self.failed_at.lock().is_some_and(|failed| failed.elapsed() < BACKOFF) {
             return Err(format!(
@@ -329,9 +325,8 @@ impl ArchiveBackend for ArchiveView {
         self.shards.read().get(&shard).map_or(0, |cached| cached.deleted_through)
     }
 
-    fn pending_deletions(&self, shard: ShardId, day: TimestampMs) -> Option<Vec<Selection>> {
-        let (index, day) = (self.index(shard), ArchiveSpan::day(day.0));
-        Some(pending_deletions(&index, day, index.objects.get(&day.key())?))
+    fn can_read(&self, shard: ShardId, day: TimestampMs) -> bool {
+        self.index(shard).objects.contains_key(&ArchiveSpan::day(day.0).key())
     }
 
     fn retention(&self) -> Option<Duration> {
@@ -345,28 +340,56 @@ impl ArchiveBackend for ArchiveView {
             .map_or(TimestampMs(i64::MIN), |(before, _)| before)
     }
 
-    fn pages(&self, shard: ShardId, days: &[ArchivedDay]) -> Result<Vec<ArchiveRows>, String> {
-        let objects: Result<Vec<ArchivedObject>, String> =
-            days.iter().map(|wanted| self.day_object(shard, wanted.day)).collect();
-        let objects = objects?;
-        let wanted = || objects.iter().zip(days);
-        if let Err(reason) = self.check_backoff() {
-            let cached =
-                wanted().map(|(object, day)| self.cached_rows_of(object, |all| pages_of(all, object, day)));
-            let cached = self.runtime.block_on(futures::future::join_all(cached));
-            return cached.into_iter().collect::<Option<_>>().ok_or(reason);
+    fn pages(&self, shard: ShardId, days: &[ArchivedDay]) -> Result<Vec<Vec<SelectedRows>>, String> {
+        let index = self.index(shard);
+        let mut objects = Vec::new();
+        for (at, ArchivedDay { day, .. }) in days.iter().enumerate() {
+            let of_day = objects_in(&index, ArchiveSpan::day(day.0).range());
+            if !of_day.iter().any(|(span, _)| span.is_day()) {
+                return Err(format!(
+                    "archive has no samples of shard {shard} for the day starting at timestamp {day}"
+                ));
+            }
+            objects.extend(of_day.into_iter().map(|(span, object)| WantedObject { at, span, object }));
         }
 
-        let read = wanted().map(|(object, day)| self.rows_of(object, |all| pages_of(all, object, day)));
-        self.wait(futures::future::try_join_all(read))
+        let rows = if let Err(reason) = self.check_backoff() {
+            let cached = objects
+                .iter()
+                .map(|wanted| self.cached_rows_of(wanted.object, |all| wanted.pages(all, days)));
+            let cached = self.runtime.block_on(futures::future::join_all(cached));
+            cached.into_iter().collect::<Option<Vec<_>>>().ok_or(reason)?
+        } else {
+            let read =
+                objects.iter().map(|wanted| self.rows_of(wanted.object, |all| wanted.pages(all, days)));
+            self.wait(futures::future::try_join_all(read))?
+        };
+
+        let mut selected = vec![Vec::new(); days.len()];
+        for (WantedObject { at, span, object }, rows) in objects.into_iter().zip(rows) {
+            let deletions = pending_deletions(&index, span, object);
+            selected[at].push(SelectedRows { start: span.start, rows, deletions });
+        }
+        Ok(selected)
     }
 }
 
-/// The rows of an object that a query needs.
-fn pages_of(directory: &ObjectDirectory, object: &ArchivedObject, wanted: &ArchivedDay) -> Vec<RowLocation> {
-    let mut rows: Vec<&RowLocation> = directory.rows.iter().collect();
-    rows.sort_by_key(|row| row.range.start);
-    let keys = rows.iter().map(|row| row.key.as_slice());
-    let selected = wanted.select(keys, object.has_shortened_keys());
-    selected.into_iter().map(|at| rows[at].clone()).collect()
+/// An object that a query reads.
+struct WantedObject<'a> {
+    /// The position of its day in the request.
+    at: usize,
+    span: ArchiveSpan,
+    object: &'a ArchivedObject,
+}
+
+impl WantedObject<'_> {
+    /// The rows that the request needs.
+    fn pages(&self, directory: &ObjectDirectory, days: &[ArchivedDay]) -> Vec<RowLocation> {
+        let mut rows: Vec<&RowLocation> = directory.rows.iter().collect();
+        rows.sort_by_key(|row| row.range.start);
+
+        let keys = rows.iter().map(|row| row.key.as_slice());
+        let has_shortened_keys = !self.span.is_day() || self.object.has_shortened_keys();
+        days[self.at].select(keys, has_shortened_keys).into_iter().map(|at| rows[at].clone()).collect()
+    }
 }

@@ -56,8 +56,8 @@ pub trait ArchiveBackend: std::fmt::Debug + Send + Sync {
     /// The number of the shard's last deletion that the archive knows of.
     fn deleted_through(&self, shard: ShardId) -> u64;
 
-    /// The deletions that are not yet applied to the object of a day. `None` if there is no such object.
-    fn pending_deletions(&self, shard: ShardId, day: TimestampMs) -> Option<Vec<Selection>>;
+    /// Whether there is an object of a whole day. Only such days can be read with [`ArchiveBackend::pages`].
+    fn can_read(&self, shard: ShardId, day: TimestampMs) -> bool;
 
     /// The archive's retention period; `None` means forever.
     fn retention(&self) -> Option<Duration>;
@@ -66,11 +66,12 @@ pub trait ArchiveBackend: std::fmt::Debug + Send + Sync {
     /// archive has them, regardless of their retention.
     fn evict_before(&self, shard: ShardId) -> TimestampMs;
 
-    /// Reads the rows that [`ArchivedDay::select`] chooses for each day, with their keys. Blocks.
+    /// For each day, reads the rows that [`ArchivedDay::select`] chooses from its object, and from those with its late
+    /// samples. Blocks.
     ///
     /// # Errors
     /// As with [`ArchiveBackend::objects`].
-    fn pages(&self, shard: ShardId, days: &[ArchivedDay]) -> Result<Vec<ArchiveRows>, String>;
+    fn pages(&self, shard: ShardId, days: &[ArchivedDay]) -> Result<Vec<Vec<SelectedRows>>, String>;
 }
 
 /// Compares days with the other replicas of the engine's shards.
@@ -126,6 +127,17 @@ pub struct ObjectScope {
 /// Rows of an archived object, as key-value pairs.
 pub type ArchiveRows = Vec<(Vec<u8>, Vec<u8>)>;
 
+/// The rows of one object that a query needs.
+#[derive(Clone, Debug)]
+pub struct SelectedRows {
+    /// The first millisecond of the object's day or window.
+    pub start: TimestampMs,
+    /// The rows, with their keys.
+    pub rows: ArchiveRows,
+    /// The deletions since the object was written.
+    pub deletions: Vec<Selection>,
+}
+
 /// A request for some series of one archived day.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ArchivedDay {
@@ -139,8 +151,8 @@ impl ArchivedDay {
     /// Returns the positions of the pages that may contain the series. `keys` are the keys of all rows of the
     /// object, in write order.
     ///
-    /// Version 0.2.0 wrote pages with shortened keys, which can also match a series that is not in the object. For such an object,
-    /// `with_names` adds the rows that name the series of these pages.
+    /// The pages of windows, and those of days from version 0.2.0, have shortened keys, which can also match a series
+    /// that is not in the object. For such an object, `with_names` adds the rows that name the series of these pages.
     pub fn select<'k>(&self, keys: impl Iterator<Item = &'k [u8]>, with_names: bool) -> Vec<usize> {
         let mut series = self.series.iter().peekable();
         let mut selected = BTreeSet::new();

@@ -64,6 +64,11 @@ impl Engine {
         lookup::count_samples(&self.inner.store, shard, selection)
     }
 
+    /// The time from which deletions still wait for the end of their [interval](crate::EngineOptions::deletion_interval).
+    pub fn deletions_wait_from(&self, now_ms: i64) -> Option<i64> {
+        self.inner.store.deletion_batches.start_of(now_ms)
+    }
+
     /// Whether a day has imported segments that wait for their compaction, and is not quiet yet.
     pub fn is_importing(&self, shard: ShardId, day: TimestampMs) -> bool {
         let store = &self.inner.store;

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use crate::engine::store::Store;
 use crate::error::StorageError;
+use crate::head::shard::Shard;
 use crate::segments::compaction::plan::{CompactionTrigger, plan};
 use crate::segments::compaction::{self, CompactionOutcome};
 use crate::segments::written_windows::BusyWindows;
@@ -183,10 +184,18 @@ fn run_due(
     busy: &BusyWindows,
     may_continue: &dyn Fn() -> bool,
 ) -> Result<bool, StorageError> {
+    store.deletion_batches.advance(now_ms, || last_tombstone(store));
+
     let trigger = CompactionTrigger::Due { now_ms, busy };
     Ok(compact(store, trigger, may_continue)?
         || tier_compaction::compact_next_span(store, trigger)? == CompactionOutcome::Done
         || label_lists::update_days(store, busy, may_continue)?)
+}
+
+/// The highest number of a tombstone.
+fn last_tombstone(store: &Store) -> u64 {
+    let of_shard = |shard: &Shard| shard.segments_and_tombstones().1.iter().map(|last| last.number).max();
+    store.all_shards().iter().filter_map(|shard| of_shard(shard)).max().unwrap_or(0)
 }
 
 /// Plans the compactions of raw segments, and runs them. Returns whether there were any.
@@ -196,9 +205,15 @@ fn compact(
     may_continue: &dyn Fn() -> bool,
 ) -> Result<bool, StorageError> {
     store.wal().check()?;
+    let all = plan(store, trigger);
+    let set_pending =
+        |count: usize| store.metrics.compactions_pending.set(i64::try_from(count).unwrap_or(i64::MAX));
+    set_pending(all.len());
+
     let mut has_worked = false;
-    for planned in plan(store, trigger) {
-        has_worked |= compaction::compact_planned(store, &planned)? == CompactionOutcome::Done;
+    for (at, planned) in all.iter().enumerate() {
+        has_worked |= compaction::compact_planned(store, planned)? == CompactionOutcome::Done;
+        set_pending(all.len() - at - 1);
         if store.maintenance_stop.is_stopping() || has_worked && !may_continue() {
             break;
         }

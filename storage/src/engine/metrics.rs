@@ -45,6 +45,7 @@ pub(crate) struct Metrics {
     pub(crate) expired_segments: Counter,
     pub(crate) expired_series: Counter,
     pub(crate) retention_waiting: Gauge,
+    pub(crate) compactions_pending: Gauge,
     pub(crate) maintenance_runs: Counter,
     pub(crate) maintenance_duration: Histogram,
     pub(crate) corrupt_reads: Counter,
@@ -95,6 +96,7 @@ impl Metrics {
             expired_segments: Counter::default(),
             expired_series: Counter::default(),
             retention_waiting: Gauge::default(),
+            compactions_pending: Gauge::default(),
             maintenance_runs: Counter::default(),
             maintenance_duration: Histogram::new(exponential_buckets(0.001, 4.0, 10)),
             corrupt_reads: Counter::default(),
@@ -197,6 +199,7 @@ impl Metrics {
             "Segments past their retention that are waiting to be downsampled or archived",
             &self.retention_waiting,
         );
+        gauge("compactions_pending", "Compactions that are due or running", &self.compactions_pending);
         gauge("series", "Series in memory", &self.series);
         gauge("live_series", "Series with a sample in the last five minutes", &self.live_series);
         let help = "Bytes of memory used by the cache of data blocks, indexes and filters";

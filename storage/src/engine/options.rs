@@ -64,6 +64,8 @@ pub struct EngineOptions {
     pub group_bytes: u64,
     /// Number of threads of a flush, of a compaction and of startup.
     pub threads: usize,
+    /// Compactions that only remove deleted samples wait for the end of such an interval. With zero, they do not wait.
+    pub deletion_interval: Duration,
     /// Longest time between flushes.
     pub flush_interval: Duration,
     /// Time between maintenance rounds, which run retention and due compactions, and between sweeps, which
@@ -114,6 +116,7 @@ impl EngineOptions {
             checkpoint_wal_bytes: Some(64 << 20),
             group_bytes: 128 << 20,
             threads: std::thread::available_parallelism().map_or(1, NonZero::get).min(THREADS_MAX),
+            deletion_interval: Duration::ZERO,
             flush_interval: Duration::from_secs(30 * 60),
             maintenance_interval: Duration::from_secs(60),
             scrub_interval: Some(Duration::from_secs(24 * 3600)),

@@ -32,6 +32,7 @@ use crate::history::known_series::KnownSeriesCache;
 use crate::rocks::{Meta, Rocks};
 use crate::segments::compaction::lock::CompactionLock;
 use crate::segments::day_rows::Day;
+use crate::segments::deletion_batches::DeletionBatches;
 use crate::segments::disk_index::cache::DiskIndexCache;
 use crate::segments::keys::{CompactionScope, Segment, Window};
 use crate::segments::retention::{Retention, RetentionCheckpoint};
@@ -89,6 +90,7 @@ pub(crate) struct Store {
     pub(crate) needs_recompaction: Mutex<HashSet<(ShardId, CompactionScope)>>,
     pub(crate) known_series: KnownSeriesCache,
     pub(crate) written_windows: WrittenWindows,
+    pub(crate) deletion_batches: DeletionBatches,
     /// The retention of all tenants.
     pub(crate) retention: RwLock<Arc<Retention>>,
     /// The durability level of each tenant.
@@ -129,6 +131,7 @@ impl Store {
             durability: RwLock::new(Arc::new(options.durability.clone())),
             known_series: KnownSeriesCache::default(),
             written_windows: WrittenWindows::new(options.maintenance_interval),
+            deletion_batches: DeletionBatches::new(options.deletion_interval),
             series_limits: RwLock::default(),
             changes: ChangeTracker::new(),
             listed_days: Mutex::default(),

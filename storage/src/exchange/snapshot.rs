@@ -21,7 +21,7 @@ use crate::error::StorageError;
 use crate::exchange::downsampled_days::{self, DownsampledDayReader};
 use crate::head::copy::HeadCopy;
 use crate::rocks::{CacheHint, RowSnapshot, SegmentReader};
-use crate::segments::keys::{Segment, SeriesKey, TierSegment, Tombstone, WINDOW_MS, Window};
+use crate::segments::keys::{Segment, SeriesKey, Span, TierSegment, Tombstone, WINDOW_MS, Window};
 use crate::segments::mask::TombstoneMask;
 use crate::segments::tiers::DownsampledChunk;
 use crate::wal::log_position::LogPosition;
@@ -177,6 +177,13 @@ impl<'a> ShardSnapshot<'a> {
     /// A WAL position such that everything before it is in the snapshot.
     pub fn log_position(&self) -> LogPosition {
         self.log
+    }
+
+    /// Leaves out the segments of whole days, so that only the late samples of those days remain.
+    #[must_use]
+    pub fn without_compacted_days(mut self) -> Self {
+        Arc::make_mut(&mut self.segments).retain(|segment| segment.span != Span::Day);
+        self
     }
 
     /// The start times of the windows that may have samples, ascending.

@@ -50,11 +50,11 @@ pub(crate) fn check_archive(
     };
     let (segments, _) = shard.segments_and_tombstones();
     let revision = archive.revision(shard.id, scope.range());
-    // Queries read only the objects of whole days. The shard's leader replaces the objects of a day's windows
+    // Queries read only days that have an object of their own. The shard's leader replaces the objects of a day's windows
     // once it has compacted that day, which may be later than on this node.
     let is_compacted =
         |segment: &Arc<Segment>| segment.span == Span::Day && segment.key.window == scope.window;
-    let lacks_day = || archive.pending_deletions(shard.id, TimestampMs(scope.window.start())).is_none();
+    let lacks_day = || !archive.can_read(shard.id, TimestampMs(scope.window.start()));
     if revision > 0 && scope.span == Span::Day && segments.iter().any(is_compacted) && lacks_day() {
         return Ok(false);
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use saturn_model::{Selection, TimestampMs};
 
-use crate::engine::archive::{ArchiveRows, ArchivedDay, ArchivedRow};
+use crate::engine::archive::{ArchiveRows, ArchivedDay, ArchivedRow, SelectedRows};
 use crate::error::StorageError;
 use crate::exchange::archived::{ArchivedName, read_names};
 use crate::segments::disk_index;
@@ -21,8 +21,7 @@ impl<'a> Scan<'a> {
     fn open_archived(
         &self,
         source: &SegmentSource<'a>,
-        rows: ArchiveRows,
-        deletions: Vec<Selection>,
+        SelectedRows { start, rows, deletions }: SelectedRows,
     ) -> Result<ArchivedSource<'a>, StorageError> {
         let segment = &source.segment;
         let tombstone = |deletion: Selection| {
@@ -40,7 +39,7 @@ impl<'a> Scan<'a> {
         for (_, row) in &names {
             named.get_or_insert_default().extend(read_names(row)?.iter().map(ArchivedName::key));
         }
-        let reader = self.store.rocks.archived_reader(segment, Arc::new(pages));
+        let reader = self.store.rocks.archived_reader(segment, start.0, Arc::new(pages));
         Ok(ArchivedSource { reader, mask: source.mask.with_tombstones(tombstones), named })
     }
 
@@ -64,16 +63,15 @@ impl<'a> Scan<'a> {
         for (position, source) in
             self.sources.iter_mut().enumerate().filter(|(_, source)| source.segment.is_downsampled)
         {
-            (source.archived, source.is_unread) = (None, false);
+            source.archived.clear();
+            source.is_unread = false;
             let segment = &source.segment;
             let of_day = next.iter().filter(|(_, ordinal)| segment.ordinals.contains(*ordinal));
             let mut series: Vec<SeriesKey> = of_day.map(|(key, _)| *key).collect();
             series.dedup();
             let day = TimestampMs(segment.key.window.start());
-            if let Some(deletions) =
-                archive.pending_deletions(self.shard.id, day).filter(|_| !series.is_empty())
-            {
-                positions.push((position, deletions));
+            if !series.is_empty() && archive.can_read(self.shard.id, day) {
+                positions.push(position);
                 days.push(ArchivedDay { day, series });
             }
         }
@@ -82,13 +80,14 @@ impl<'a> Scan<'a> {
         }
         match archive.pages(self.shard.id, &days) {
             Ok(pages) => {
-                for ((position, deletions), rows) in positions.into_iter().zip(pages) {
-                    self.sources[position].archived =
-                        Some(self.open_archived(&self.sources[position], rows, deletions)?);
+                for (position, objects) in positions.into_iter().zip(pages) {
+                    let opened =
+                        objects.into_iter().map(|rows| self.open_archived(&self.sources[position], rows));
+                    self.sources[position].archived = opened.collect::<Result<_, _>>()?;
                 }
             }
             Err(error) => {
-                positions.into_iter().for_each(|(position, _)| self.sources[position].is_unread = true);
+                positions.into_iter().for_each(|position| self.sources[position].is_unread = true);
                 self.store.metrics.archive_failures.inc();
                 tracing::debug!(
                     error,

@@ -22,7 +22,7 @@ pub(crate) fn needs_archive(store: &Store, selection: &Selection) -> bool {
         })
 }
 
-/// A reader over the fetched pages of one archived day.
+/// A reader over the fetched pages of one archived object.
 pub(super) struct ArchivedSource<'a> {
     pub(super) reader: SegmentReader<'a>,
     /// Includes the deletions that were not yet applied to the object.

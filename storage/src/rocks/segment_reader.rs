@@ -149,9 +149,17 @@ impl Rocks {
         Ok(reader.check_status()?)
     }
 
-    /// A reader of some archived pages of a segment (`exchange/archived.rs`). The pages must be ascending.
-    pub(crate) fn archived_reader(&self, segment: &Segment, pages: Arc<ArchivedRows>) -> SegmentReader<'_> {
-        self.reader_of(segment, PageSource::Archive(ArchivedPages { pages, at: 0 }))
+    /// A reader of some archived pages of a segment (`exchange/archived.rs`). The pages must be ascending, and
+    /// from an object that begins at `start_ms`.
+    pub(crate) fn archived_reader(
+        &self,
+        segment: &Segment,
+        start_ms: i64,
+        pages: Arc<ArchivedRows>,
+    ) -> SegmentReader<'_> {
+        let mut reader = self.reader_of(segment, PageSource::Archive(ArchivedPages { pages, at: 0 }));
+        reader.page = Page::new(start_ms);
+        reader
     }
 
     fn reader_of<'a>(&'a self, segment: &Segment, rows: PageSource<'a>) -> SegmentReader<'a> {

@@ -22,9 +22,16 @@ pub struct DayState {
     /// The 2 h windows that may have raw samples, each with a version that changes whenever its samples may
     /// have changed.
     pub raw_windows: BTreeMap<TimestampMs, u64>,
-    /// Whether one compaction wrote all raw segments of the day and their downsampled data. Only then can raw
-    /// samples be dropped.
+    /// Whether the day has been compacted, apart from any late samples.
     pub is_compacted: bool,
+    /// A version that changes with the segments of the whole day, but not with late samples beside them.
+    pub compacted_version: u64,
+    /// The checksum of the raw samples in these segments, including deleted ones, if it is known. 0 if there are none.
+    pub compacted_checksum: Option<u64>,
+    /// Like `raw_windows`, for the samples that are not in a segment of the whole day.
+    pub late_windows: BTreeMap<TimestampMs, u64>,
+    /// The number of these samples.
+    pub late_samples: u64,
     /// Whether some series have only downsampled data.
     pub is_downsampled: bool,
     /// A version that changes whenever the day's samples may have changed.
@@ -52,18 +59,34 @@ pub(crate) fn find(segments: &[Arc<Segment>], key: SegmentKey) -> Option<&Arc<Se
 pub(crate) fn states(segments: &[Arc<Segment>], tier_data: &[TierSegment]) -> Vec<DayState> {
     let state = |(scope, day): (CompactionScope, &[Arc<Segment>])| {
         let raw: Vec<Arc<Segment>> = day.iter().filter(|segment| !segment.is_downsampled).cloned().collect();
-        let windows = windows_on_disk(&raw).into_iter();
+        let (whole, late): (Vec<_>, Vec<_>) =
+            day.iter().cloned().partition(|segment| segment.span == Span::Day);
+
         DayState {
             start: TimestampMs(scope.window.start()),
-            raw_windows: windows
-                .map(|window| (TimestampMs(window.start()), version(&raw, window.start()..window.end())))
-                .collect(),
-            is_compacted: is_compacted(day, tier_data),
+            raw_windows: window_versions(&raw),
+            is_compacted: !whole.is_empty() && is_compacted(&whole, tier_data),
+            compacted_version: version(&whole, scope.range()),
+            compacted_checksum: checksum(&whole),
+            late_windows: window_versions(&late),
+            late_samples: late.iter().map(|segment| segment.samples).sum(),
             is_downsampled: raw.len() < day.len(),
             version: version(day, scope.range()),
         }
     };
     by_day(segments).map(state).collect()
+}
+
+fn checksum(segments: &[Arc<Segment>]) -> Option<u64> {
+    segments.iter().filter(|segment| !segment.is_downsampled).try_fold(0, |sum: u64, segment| {
+        Some(segment.checksums.as_deref()?.iter().fold(sum, |sum, period| sum.wrapping_add(*period)))
+    })
+}
+
+fn window_versions(segments: &[Arc<Segment>]) -> BTreeMap<TimestampMs, u64> {
+    let with_version =
+        |window: Window| (TimestampMs(window.start()), version(segments, window.start()..window.end()));
+    windows_on_disk(segments).into_iter().map(with_version).collect()
 }
 
 /// A number that changes with the segments of a time range. Deletions do not change it until they are compacted.
@@ -72,7 +95,8 @@ pub(crate) fn version(segments: &[Arc<Segment>], range: Range<i64>) -> u64 {
     touched.fold(0, |version, segment| mix(mix(version ^ segment.key.segment) ^ segment.samples))
 }
 
-/// See [`DayState::is_compacted`].
+/// Whether one compaction wrote all raw segments of a day and their downsampled data. Only then can raw samples be
+/// dropped.
 pub(crate) fn is_compacted(day: &[Arc<Segment>], tier_data: &[TierSegment]) -> bool {
     day.iter().all(|segment| segment.span == Span::Day) && !has_uncompacted_imports(day, tier_data)
 }

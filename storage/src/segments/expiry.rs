@@ -208,7 +208,7 @@ fn drop_of_shard(
     shard: &Arc<Shard>,
     (now_ms, pending): (i64, &mut PendingChecks),
 ) -> Result<(Option<SegmentChange>, i64), StorageError> {
-    let (segments, _) = shard.segments_and_tombstones();
+    let (segments, tombstones) = shard.segments_and_tombstones();
     let retained = shard.tier_segments();
     let all_cutoffs = all_cutoffs(store, shard, retention, now_ms);
     let Some(times) = expiring_times(&segments, &retained, &all_cutoffs) else { return Ok((None, 0)) };
@@ -244,8 +244,12 @@ fn drop_of_shard(
                     continue;
                 }
                 pending.entry((shard.id, scope)).or_default();
-            } else if expired < cutoffs.len() || !days::is_compacted(of_day, &retained) {
-                // A compaction separates the series by their retention, and includes the late samples that would otherwise end up in gaps.
+            } else if expired < cutoffs.len()
+                || !days::is_compacted(of_day, &retained)
+                || tombstones.iter().any(|tombstone| tombstone.affects(segment))
+            {
+                // A compaction separates the series by their retention. It also applies the late samples and the
+                // deletions, which is exact only in raw samples.
                 to_recompact.extend((segment.span == longest).then_some((shard.id, scope)));
             } else if !is_archived() || !verification::is_agreed(store, shard.id, day, &segments) {
                 pending.insert((shard.id, day), true);

@@ -25,13 +25,24 @@ const PENDING_BYTES_MAX: usize = if cfg!(test) { 2000 } else { 32 << 20 };
 /// Approximate memory of a collected row besides its key, in bytes.
 const ROW_BYTES: usize = 200;
 
+/// The segments that decide the series of a shard's day: all but those with late samples of known series.
+fn deciding(day: &[Arc<Segment>]) -> impl Iterator<Item = &Arc<Segment>> {
+    let is_known = |late: &Segment| {
+        day.iter().any(|whole| whole.span == Span::Day && late.ordinals.is_subset(&whole.ordinals))
+    };
+    day.iter().filter(move |segment| segment.span == Span::Day || !is_known(segment))
+}
+
 /// A number that changes with the series of a shard's day. `None` unless the day is compacted and has no deleted
 /// samples.
 fn version(day: &[Arc<Segment>], tombstones: &[Arc<Tombstone>]) -> Option<u64> {
-    day.iter().try_fold(0, |version, segment| {
-        (segment.span == Span::Day && !tombstones.iter().any(|tombstone| tombstone.affects(segment)))
-            .then(|| mix(mix(version ^ segment.key.segment) ^ segment.ordinals.len()))
-    })
+    let is_compacted = day.iter().any(|segment| segment.span == Span::Day);
+    let has_deleted =
+        || day.iter().any(|segment| tombstones.iter().any(|tombstone| tombstone.affects(segment)));
+
+    let add =
+        |version, segment: &Arc<Segment>| mix(mix(version ^ segment.key.segment) ^ segment.ordinals.len());
+    (is_compacted && !has_deleted()).then(|| deciding(day).fold(0, add))
 }
 
 /// The value of a marker. It is a bitmap like all rows of a day, so that earlier releases accept it.
@@ -167,7 +178,7 @@ impl<'a> ListedDays<'a> {
         };
         let of_day = &segments[until(|own, day| own < day)..until(|own, day| own <= day)];
         let is_selected = selection.matchers.is_empty()
-            && of_day.iter().all(|segment| segment.touches(selection.start.0, selection.end.0));
+            && deciding(of_day).all(|segment| segment.touches(selection.start.0, selection.end.0));
         let Some(version) = version(of_day, &tombstones).filter(|_| is_selected) else { return Ok(false) };
         let snapshot = self.snapshot.get_or_insert_with(|| store.rocks.row_snapshot());
         let is_listed = store.rocks.day_row_at(Some(snapshot), &day.marker(shard.id))? == marker(version);
@@ -199,7 +210,8 @@ mod tests {
             for pod in 0..20 {
                 let labels = Labels::from_pairs([("pod", &*pod.to_string())]).expect("valid");
                 batch.push_series(Fingerprint::of(&tenant, labels.as_encoded()));
-                batch.push_sample(Sample { timestamp: TimestampMs(1), value: 1.0 });
+                (1..8)
+                    .for_each(|time| batch.push_sample(Sample { timestamp: TimestampMs(time), value: 1.0 }));
                 batch.labels.push((pod, labels));
             }
             engine.append(vec![Arc::new(batch)]).await.expect("appended");
@@ -219,7 +231,27 @@ mod tests {
         assert_eq!(shards(), (0..3).collect());
         let (start, end) = (TimestampMs(0), TimestampMs(9));
         let all = Selection { tenant: tenant.clone(), matchers: Vec::new(), start, end, windows: None };
-        assert!(ListedDays::default().include(store, (&store.shard(ShardId(1)), day), &all).expect("read"));
+        let is_listed =
+            || ListedDays::default().include(store, (&store.shard(ShardId(1)), day), &all).expect("read");
+        assert!(is_listed());
+
+        // A late sample of a known series leaves the lists valid, and a new series is added to them.
+        for (pod, is_known) in [("7", true), ("late", false)] {
+            let mut batch = ShardBatch::new(tenant.clone(), ShardId(1));
+            let labels = Labels::from_pairs([("pod", pod)]).expect("valid");
+            batch.push_series(Fingerprint::of(&tenant, labels.as_encoded()));
+            batch.push_sample(Sample { timestamp: TimestampMs(8), value: 1.0 });
+            batch.labels.push((0, labels));
+            engine.append(vec![Arc::new(batch)]).await.expect("appended");
+            engine.flush().expect("flushed");
+            assert_eq!(is_listed(), is_known);
+        }
+        engine.maintain(TimestampMs(2 * Span::Day.ms())).expect("listed");
+        assert_eq!(store.shard(ShardId(1)).segments_and_tombstones().0.len(), 2);
+        assert!(is_listed());
+        let late = store.rocks.day_row(&DayRows::new(day, ALL_SHARDS, &tenant).pair("pod", "late"));
+        assert_eq!(late.expect("read"), [1].into());
+
         engine.delete_series(&all).expect("deleted");
         engine.clean_tombstones().expect("compacted");
         assert!(shards().is_empty());

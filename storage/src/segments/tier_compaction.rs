@@ -194,6 +194,7 @@ fn begin(store: &Store, trigger: CompactionTrigger<'_>) -> Result<Option<TierCom
             *(if tier_data.segment.span == Span::Days32 { compacted } else { days }) += 1;
         }
         let (_, tombstones) = shard.segments_and_tombstones();
+        let has_deletions = tombstones.iter().any(|tombstone| trigger.applies(store, tombstone));
         for (span, (days, compacted)) in spans {
             let scope = CompactionScope { span: Span::Days32, window: span.1 };
             let is_over = match trigger {
@@ -204,7 +205,7 @@ fn begin(store: &Store, trigger: CompactionTrigger<'_>) -> Result<Option<TierCom
             };
             let is_worth_it = is_over && days > if compacted == 0 { 1 } else { RECOMPACT_DAYS };
             *due.entry(span).or_default() |=
-                is_worth_it || !tombstones.is_empty() && ShardInput::of(shard, span).has_deleted();
+                is_worth_it || has_deletions && ShardInput::of(shard, span).has_deleted();
         }
     }
     // All shards of a span are in the same tables, which are removed as a whole.

@@ -220,7 +220,7 @@ fn peers(replica: &Replica, view: GossipView) -> NodePeers {
         )),
         positions: positions(replica),
         peer_health: peer_health("b", replica.engine.clone()),
-        zone: saturn_ring::Zone::new("b").expect("valid"),
+        preferred_zone: None,
         references: crate::peers::appends::references::SeriesReferences::new(0, &mut Registry::default()),
     }
 }

@@ -373,6 +373,15 @@ groups:
           description: "{{ $value | humanize }} head checkpoints failed on node {{ $labels.instance }} in the last hour. Its next start will take longer."
           runbook_url: docs/alerts.md#saturncheckpointfails
 
+      - alert: SaturnCompactionBehind
+        expr: saturn_storage_compactions_pending > 0
+        for: 12h
+        labels: {severity: ticket}
+        annotations:
+          summary: Compaction is behind on {{ $labels.instance }}
+          description: "Node {{ $labels.instance }} has not caught up with its compactions for 12 hours, and {{ $value }} are pending. Queries get slower, and old samples are neither downsampled nor archived as whole days."
+          runbook_url: docs/alerts.md#saturncompactionbehind
+
       - alert: SaturnDatagramsLost
         expr: rate(saturn_node_lost_datagrams_total[5m]) > 0
         for: 10m

@@ -20,6 +20,7 @@ pub(crate) const CLUSTER_EXPECT: &str = "cluster.expect";
 pub(crate) const CLUSTER_REPLICATION_FACTOR: &str = "cluster.replication-factor";
 pub(crate) const CLUSTER_SHARDS: &str = "cluster.shards";
 pub(crate) const CLUSTER_WEIGHT: &str = "cluster.weight";
+pub(crate) const CLUSTER_PREFER_ZONE: &str = "cluster.prefer-own-zone";
 pub(crate) const CLUSTER_REGION: &str = "cluster.region";
 pub(crate) const CLUSTER_SECRET_FILE: &str = "cluster.secret-file";
 pub(crate) const CLUSTER_TLS_DIR: &str = "cluster.tls-dir";
@@ -38,6 +39,7 @@ pub(crate) const SERIES_IDLE: &str = "storage.series-idle";
 pub(crate) const SERIES_MAX: &str = "storage.max-series";
 pub(crate) const INDEX_CACHE: &str = "storage.index-cache";
 pub(crate) const HEAD_CHECKPOINTS: &str = "storage.head-checkpoints";
+pub(crate) const DELETION_INTERVAL: &str = "storage.deletion-interval";
 pub(crate) const SCRUB_INTERVAL: &str = "storage.scrub.interval";
 pub(crate) const SCRUB_RATE: &str = "storage.scrub.rate";
 pub(crate) const EXEMPLARS_MAX: &str = "storage.exemplars.max-exemplars";
@@ -74,3 +76,21 @@ pub(crate) const LOG_FORMAT: &str = "log.format";
 pub(crate) const TRACING_ENDPOINT: &str = "tracing.endpoint";
 pub(crate) const TRACING_ONE_IN: &str = "tracing.one-in";
 pub(crate) const TENANT_DEFAULT: &str = "tenant.default";
+
+/// Settings that older versions expect to be equal on all nodes. They apply until the cluster has stored its
+/// tenant settings.
+pub(crate) const TENANT_FLAGS: &[&str] = &[
+    RETENTION_TIME,
+    RETENTION_30M_TIME,
+    RETENTION_6H_TIME,
+    RETENTION_CLASSES,
+    RETENTION_TENANTS,
+    DURABILITY_MODE,
+    DURABILITY_TENANTS,
+    SHARDS_PER_TENANT,
+    SHARDS_OF_TENANTS,
+    TENANT_DEFAULT,
+];
+
+/// Settings that a running node applies on reload. The others need a restart.
+pub(crate) const RELOADABLE: &[&str] = &[CONNECTIONS_MAX, MEMORY_MAX, MOVES_RATE, SHUTDOWN_DELAY, LOG_LEVEL];

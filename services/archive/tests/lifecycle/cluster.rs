@@ -148,6 +148,8 @@ pub(crate) struct Cluster {
     id: ClusterId,
     pub(crate) now_ms: Arc<AtomicI64>,
     pub(crate) has_archive: bool,
+    pub(crate) allows_late_objects: bool,
+    pub(crate) deletions_wait_from_ms: Option<i64>,
     retention: Retention,
     pub(crate) runtime: Runtime,
 }
@@ -165,6 +167,8 @@ impl Cluster {
             id: ClusterId(uuid::Uuid::new_v4()),
             now_ms: Arc::new(AtomicI64::new(now_ms)),
             has_archive,
+            allows_late_objects: true,
+            deletions_wait_from_ms: None,
             retention: Retention::default(),
             runtime: tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?,
         };
@@ -338,6 +342,8 @@ impl Cluster {
             accepts_loss,
             includes_open_windows: false,
             includes_imports: true,
+            allows_late_objects: self.allows_late_objects,
+            deletions_wait_from_ms: self.deletions_wait_from_ms,
             scrubs: false,
             owner: 1,
             shard_count: None,
@@ -357,7 +363,7 @@ impl Cluster {
         Ok(objects)
     }
 
-    async fn latest_index(&self, shard: ShardId) -> Result<ArchiveIndex> {
+    pub(crate) async fn latest_index(&self, shard: ShardId) -> Result<ArchiveIndex> {
         let latest = Catalogues::list(self.views[0].bucket(), shard).await?.latest().await?;
         Ok(latest.map(|latest| latest.content.index).unwrap_or_default())
     }

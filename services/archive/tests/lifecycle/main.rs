@@ -6,6 +6,7 @@
 //! seed.
 
 mod cluster;
+mod late_objects;
 mod old_objects;
 mod reference;
 mod steps;

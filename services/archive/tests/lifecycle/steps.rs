@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use saturn_archive::ArchiveSpan;
+use saturn_archive::{ArchiveSpan, sample_objects};
 use saturn_model::{GapAggregate, QueryWindows, SeriesColumns, ShardBatch, ShardId, TimestampMs};
 use saturn_storage::{Engine, Retention, RetentionPolicy};
 use tempfile::TempDir;
@@ -61,6 +61,8 @@ impl Sequence {
         let added_from = [Some(DAY), None, Some(2 * DAY), None, None][usize::try_from(seed % 5)?];
         cluster.shards.extend(added_from.map(|_| ADDED_SHARD));
         cluster.bug = bug;
+        cluster.allows_late_objects = seed % 7 != 6;
+        cluster.deletions_wait_from_ms = (seed % 7 == 1).then_some(0);
         Ok(Self {
             cluster,
             added_from,
@@ -139,13 +141,8 @@ impl Sequence {
                 .collect();
             ensure!(raw.is_empty(), "replica {replica} never drops the raw samples of {raw:?}");
         }
-        let windows: Vec<_> = self
-            .cluster
-            .objects()?
-            .into_iter()
-            .map(|(key, _)| key)
-            .filter(|key| key.starts_with("window/"))
-            .collect();
+        let windows = self.main_objects()?.into_iter().filter(|(span, _)| !span.is_day());
+        let windows = Vec::from_iter(windows.map(|(span, _)| span.key()));
         ensure!(windows.is_empty(), "{windows:?} never become objects of days");
         self.check()?;
         self.lose_cluster()?;
@@ -337,7 +334,9 @@ impl Sequence {
         }
         self.check_archive()?;
         self.lost_days.clear();
-        self.deleted.clear();
+        if self.cluster.deletions_wait_from_ms.is_none() {
+            self.deleted.clear();
+        }
         self.archived.must.extend(&self.reference.must);
         self.archived.may = self.reference.may.clone();
         Ok(())
@@ -512,14 +511,27 @@ impl Sequence {
         self.check_archive()
     }
 
+    /// The spans and sample counts of the objects, without the late samples beside a day, which may repeat its own.
+    fn main_objects(&self) -> Result<Vec<(ArchiveSpan, u64)>> {
+        let mut objects = Vec::new();
+        for shard in &self.cluster.shards {
+            let index = self.cluster.runtime.block_on(self.cluster.latest_index(*shard))?;
+            let has_day = |span: &ArchiveSpan| {
+                index.objects.contains_key(&ArchiveSpan::day(span.start.0 / DAY * DAY).key())
+            };
+            let main = sample_objects(&index).filter(|(span, _)| span.is_day() || !has_day(span));
+            objects.extend(main.map(|(span, object)| (span, object.samples)));
+        }
+        Ok(objects)
+    }
+
     fn check_archive(&mut self) -> Result<()> {
         if self.is_archive_unavailable {
             return Ok(());
         }
         let mut days: BTreeMap<i64, u64> = BTreeMap::new();
-        for (key, object) in self.cluster.objects()? {
-            *days.entry(ArchiveSpan::of_key(&key).context("a key of samples")?.start.0 / DAY).or_default() +=
-                object.samples;
+        for (span, samples) in self.main_objects()? {
+            *days.entry(span.start.0 / DAY).or_default() += samples;
         }
         for (day, before) in &self.archive_floor {
             let (now, deleted) =

@@ -19,7 +19,7 @@ use crate::StoredObject;
 use crate::segments::keys::{CompactionScope, Span, Window};
 use crate::{
     AgreedDeletions, ArchiveBackend, ArchiveRows, ArchivedDay, Engine, EngineOptions, Retention,
-    RetentionPolicy,
+    RetentionPolicy, SelectedRows,
 };
 
 const HOUR: i64 = 3_600_000;
@@ -381,8 +381,8 @@ impl ArchiveBackend for MemoryArchive {
         self.deleted_through.load(Ordering::Relaxed)
     }
 
-    fn pending_deletions(&self, _: ShardId, day: TimestampMs) -> Option<Vec<Selection>> {
-        self.days.lock().get(&day).map(|(_, object)| object.deletions.clone())
+    fn can_read(&self, _: ShardId, day: TimestampMs) -> bool {
+        self.days.lock().contains_key(&day)
     }
 
     fn retention(&self) -> Option<Duration> {
@@ -393,12 +393,14 @@ impl ArchiveBackend for MemoryArchive {
         TimestampMs(self.evict_before.unwrap_or(i64::MIN))
     }
 
-    fn pages(&self, _: ShardId, days: &[ArchivedDay]) -> Result<Vec<ArchiveRows>, String> {
+    fn pages(&self, _: ShardId, days: &[ArchivedDay]) -> Result<Vec<Vec<SelectedRows>>, String> {
         self.reads.fetch_add(1, Ordering::Relaxed);
         let of_day = |wanted: &ArchivedDay| {
             let rows = &self.rows.lock()[&wanted.day];
             let selected = wanted.select(rows.iter().map(|(key, _)| key.as_slice()), false);
-            selected.into_iter().map(|at| rows[at].clone()).collect()
+            let rows = selected.into_iter().map(|at| rows[at].clone()).collect();
+            let deletions = self.days.lock()[&wanted.day].1.deletions.clone();
+            vec![SelectedRows { start: wanted.day, rows, deletions }]
         };
         self.respond(days.iter().map(of_day).collect())
     }

@@ -19,7 +19,8 @@ impl Shard {
         let mut head = self.head.lock();
         head.has_replayed = true;
         self.replay_auxiliary(&record, limits);
-        let (next, first) = (head.next_ordinal, record.first_new);
+        let next = head.next_ordinal;
+        let first = record.first_new;
         if !record.new_series.is_empty() {
             // A gap is possible where a power cut lost series whose ordinals a flush had already reserved.
             if first > next.max(head.reserved) {

@@ -13,20 +13,18 @@ use crate::engine::store::Store;
 use crate::exchange::verification;
 use crate::head::shard::Shard;
 use crate::segments::days;
-use crate::segments::keys::{CompactionScope, Segment, Span, TierSegment, WINDOW_MS};
+use crate::segments::keys::{CompactionScope, Segment, Span, TierSegment, Tombstone, WINDOW_MS};
 use crate::segments::retention_classes::RetentionClasses;
 use crate::segments::written_windows::BusyWindows;
 
 /// A window with more than this many segments in one shard is compacted even while it is open. A compacted
-/// day or half day with more than this many later segments is compacted again.
+/// half day with more than this many later segments is compacted again.
 pub(super) const SEGMENTS_MAX: usize = 4;
 /// How long after its end a window or day still counts as open, in milliseconds. Late samples are common in
 /// this time.
 pub(super) const GRACE_MS: i64 = WINDOW_MS / 2;
 /// Late samples are compacted into their day once they reach one in this many of the day's samples.
 const LATE_SHARE: u64 = 20;
-/// Late samples are also compacted once this many segment numbers have been used since.
-pub(super) const LATE_NUMBERS: u64 = 16;
 /// Tables are rewritten without dropped shards once those hold one sample for this many other samples.
 const DROPPED_SHARE: u64 = 4;
 /// A day with more imported segments in one shard is compacted even while the import continues.
@@ -62,6 +60,11 @@ impl CompactionTrigger<'_> {
             Self::Due { now_ms, .. } => is_closed(scope, now_ms),
             Self::Tombstones => true,
         }
+    }
+
+    /// Whether a tombstone is a reason to rewrite the segments in which it hides samples.
+    pub(crate) fn applies(self, store: &Store, tombstone: &Tombstone) -> bool {
+        matches!(self, Self::Tombstones) || store.deletion_batches.is_due(tombstone)
     }
 }
 
@@ -119,9 +122,9 @@ fn scopes_with_hidden_samples(
             if dropped.contains_key(&scope) {
                 *beside_dropped.entry(scope).or_default() += segment.samples;
             }
-            if tombstones.iter().any(|tombstone| tombstone.affects(segment))
-                && is_eligible(store, shard, scope)
-            {
+            let is_applied =
+                |tombstone: &Arc<Tombstone>| tombstone.affects(segment) && trigger.applies(store, tombstone);
+            if tombstones.iter().any(is_applied) && is_eligible(store, shard, scope) {
                 hidden.insert(scope);
             }
         }
@@ -214,7 +217,6 @@ struct ShardPlanner<'a> {
     shard: &'a Shard,
     now_ms: i64,
     busy: &'a BusyWindows,
-    next_segment: u64,
     segments: Arc<Vec<Arc<Segment>>>,
     tier_data: Arc<Vec<TierSegment>>,
     /// The span of the largest segments, and their number after a compaction.
@@ -229,13 +231,12 @@ impl<'a> ShardPlanner<'a> {
         let is_behind = has_backlog(store, shard, BACKLOG_SEGMENTS_MAX / 2);
 
         // The lock keeps the two lists consistent.
-        let next_segment = store.next_segment.lock();
+        let _no_commit = store.next_segment.lock();
         Self {
             store,
             shard,
             now_ms,
             busy,
-            next_segment: *next_segment,
             segments: shard.segments_and_tombstones().0,
             tier_data: shard.tier_segments(),
             longest: retention.longest_span(),
@@ -320,11 +321,10 @@ impl<'a> ShardPlanner<'a> {
 
         let (compacted, late): (Vec<&Segment>, Vec<&Segment>) =
             raw.iter().partition(|segment| segment.span == span);
-        let is_old = |segment: &&Segment| segment.key.segment + LATE_NUMBERS <= self.next_segment;
+        // Beside a day, the late samples are combined into half days instead.
         compacted.is_empty()
-            || late.len() > SEGMENTS_MAX
+            || span == Span::HalfDay && late.len() > SEGMENTS_MAX
             || !late.is_empty() && samples(&late) >= samples(&compacted) / LATE_SHARE
-            || late.iter().any(is_old)
     }
 }
 

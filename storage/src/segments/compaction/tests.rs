@@ -1,6 +1,7 @@
 //! Tests of compaction: canonical bytes, removal of files and tombstones, and corruption.
 
 mod backlog;
+mod deletion_batches;
 mod downsampling;
 mod quiet;
 mod retention;
@@ -454,15 +455,17 @@ fn few_late_samples_wait_and_many_are_compacted_at_once() {
     engine.maintain(TimestampMs(FAR)).expect("merged");
     assert_eq!(spans(&engine), [(Span::Day, 0)]);
     assert_eq!(times(&engine).len(), 1520);
-    append(&engine, &[(1, 11, 2.0)]);
-    engine.flush().expect("flushed");
-    for far in 0..i64::try_from(LATE_NUMBERS).expect("small") {
+
+    // Neither their age nor their number of windows makes late samples rewrite the day.
+    let compacted = segments(&engine)[0].key;
+    append(&engine, &Vec::from_iter((0..12).map(|window| (1, window * WINDOW_MS + 11, 2.0))));
+    for far in 0..20 {
         append(&engine, &[(1, FAR + far, 2.0)]);
         engine.flush().expect("flushed");
     }
     engine.maintain(TimestampMs(FAR)).expect("merged");
-    assert_eq!(spans(&engine)[..1], [(Span::Day, 0)]);
-    assert_ne!(spans(&engine)[1].1, 0);
+    assert_eq!(segments(&engine)[0].key, compacted);
+    assert_eq!(spans(&engine)[..3], [(Span::Day, 0), (Span::HalfDay, 0), (Span::HalfDay, 12)]);
 }
 
 /// Opens an engine that calls `then` once at the failpoint `at`.

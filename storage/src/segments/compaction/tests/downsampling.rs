@@ -31,16 +31,15 @@ fn downsampled_data_is_created_and_removed_with_its_day() {
     };
     let (few, left_out) = read(&engine);
     assert_eq!((few < 250, few + left_out as usize), (true, 24 * 60));
-    // A late sample moves from memory to disk, and then into its day.
+    // A late sample moves from memory to disk, and into its day once more have arrived.
     append(&engine, &[(1, 5 * HOUR + 7, 1.0)]);
     assert_eq!(read(&engine), (24 * 60 + 1, 0));
     engine.flush().expect("flushed");
     assert_eq!(read(&engine), (24 * 60 + 1, 0));
-    for _ in 0..LATE_NUMBERS {
-        append(&engine, &[(1, 26 * HOUR, 1.0)]);
-        engine.flush().expect("flushed");
-        engine.maintain(TimestampMs(26 * HOUR)).expect("merged");
-    }
+    append(&engine, &[(1, 26 * HOUR, 1.0)]);
+    append(&engine, &Vec::from_iter((0..100).map(|time| (1, i64::from(time) * 60_000, f64::from(time)))));
+    engine.flush().expect("flushed");
+    engine.maintain(TimestampMs(26 * HOUR)).expect("merged");
     let (few, left_out) = read(&engine);
     assert_eq!((few < 260, few + left_out as usize), (true, 24 * 60 + 2));
     assert!(tier_numbers(&engine).iter().all(|number| !first.contains(number)), "they were made anew");
