@@ -278,7 +278,7 @@ bench-traffic: build-server ### measure the bytes between replicas for each samp
 	$(BENCH) traffic $(OLD) $(BENCH_FLAGS)
 
 .PHONY: bench-archive
-bench-archive: build-server ### measure the memory and bytes that a late sample in an archived day costs
+bench-archive: build-server ### measure what a late sample in an archived day uploads, and the memory for rewriting the day
 	$(BENCH) archive $(BENCH_FLAGS)
 
 .PHONY: bench-agent

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::ValueEnum;
 use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, LogTolerance, peak_bytes, resident_bytes};
 
@@ -67,6 +67,13 @@ impl SystemUnderTest {
             ..ClusterOptions::default()
         })
         .await
+    }
+
+    /// The value of one of the first node's own metrics, which has no labels.
+    pub async fn own_metric(&self, name: &str) -> Result<f64> {
+        let text = self.endpoints()[0].get("/metrics", &[]).await?.text;
+        let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        Ok(value.with_context(|| format!("/metrics has no {name}"))?.parse()?)
     }
 
     /// Starts `nodes` nodes with another server binary.

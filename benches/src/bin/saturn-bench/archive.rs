@@ -1,12 +1,12 @@
-//! `archive` benchmark: the memory and the bytes that one late sample in an archived day costs, for a small day and for one
-//! ten times as large.
+//! `archive` benchmark: the bytes that one late sample in an archived day costs, and the memory for rewriting that day.
+//! It measures a small day and one ten times as large.
 //!
 //! Run it with `make bench-archive`. It fails if a target is missed.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use clap::Args;
 use saturn_benches::{Fleet, SystemUnderTest, describe_machine, send_all};
 use saturn_chaos_tests::remote_write::Series;
@@ -26,9 +26,9 @@ pub(crate) struct Options {
 }
 
 struct Cost {
-    /// The peak resident memory of the node while it archives the late sample.
+    /// The peak resident memory of the node while it rewrites the day.
     peak_bytes: u64,
-    /// The bytes that are compacted and uploaded for it, relative to those of the day's object.
+    /// The bytes that are compacted and uploaded for the late sample, relative to those of the day's object.
     late_share: f64,
 }
 
@@ -66,7 +66,7 @@ async fn measure(hosts: usize) -> Result<Cost> {
     let load = Arc::new(Fleet::new(hosts).backfill_load(0..1, day_ms));
     send_all(&load, &system.endpoints(), CLIENTS).await?;
     save(&system).await?;
-    let object_bytes = counter(&system, "archive_uploaded_bytes").await?;
+    let object_bytes = system.own_metric("saturn_archive_uploaded_bytes_total").await?;
 
     // The allocator must not reuse what the load has left.
     system.stop_and_restart().await?;
@@ -77,10 +77,18 @@ async fn measure(hosts: usize) -> Result<Cost> {
     system.endpoints()[0].write(&[late]).await?.check(204, "")?;
     save(&system).await?;
 
-    let peak_bytes = system.peak_bytes()?;
-    let compacted = counter(&system, "storage_merged_bytes").await?;
-    let uploaded = counter(&system, "archive_uploaded_bytes").await?;
+    let compacted = system.own_metric("saturn_storage_merged_bytes_total").await?;
+    let uploaded = system.own_metric("saturn_archive_uploaded_bytes_total").await?;
     ensure!(uploaded > 0.0, "the late sample was not archived");
+
+    // A deletion rewrites the whole day.
+    let deletion = system.endpoints()[0].request("POST", "/api/v1/admin/tsdb/delete_series")?;
+    system.endpoints()[0].send(deletion.query(&[("match[]", "up")])).await?.check(204, "")?;
+    save(&system).await?;
+    let peak_bytes = system.peak_bytes()?;
+    let rewritten = system.own_metric("saturn_archive_uploaded_bytes_total").await? - uploaded;
+    ensure!(rewritten > object_bytes / 2.0, "the day was not rewritten");
+
     println!(
         "| {} | {object_bytes} B | {} MiB | {} MiB | {compacted} B | {uploaded} B |",
         load.samples,
@@ -101,10 +109,4 @@ async fn save(system: &SystemUnderTest) -> Result<()> {
     })
     .await
     .map(drop)
-}
-
-async fn counter(system: &SystemUnderTest, name: &str) -> Result<f64> {
-    let text = system.endpoints()[0].get("/metrics", &[]).await?.text;
-    let prefix = format!("saturn_{name}_total ");
-    Ok(text.lines().find_map(|line| line.strip_prefix(&prefix)).context(prefix.clone())?.parse()?)
 }

@@ -4,6 +4,9 @@
 //!
 //! Run it with `make soak`. Data time runs faster than wall-clock time: each round over all series advances
 //! it by 15 s. A sample's value is a function of its series and timestamp, so the model needs no memory.
+
+mod health;
+
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -15,6 +18,8 @@ use saturn_benches::{Load, SystemUnderTest, describe_machine, send_all};
 use saturn_chaos_tests::remote_write::{compress, encode_labels, put_series};
 use saturn_chaos_tests::{Endpoint, now_ms};
 use tokio::sync::mpsc;
+
+use self::health::Health;
 
 /// Time between two samples of a series, in milliseconds.
 const INTERVAL_MS: i64 = 15_000;
@@ -40,9 +45,6 @@ const CHECKED_MS: i64 = 5 * 60_000;
 
 /// Interval between memory measurements.
 const MEMORY_POLL_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Number of periods of the run for which peak memory is reported separately.
-const PARTS: usize = 6;
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
@@ -184,9 +186,10 @@ struct Progress {
 #[tokio::main]
 pub(crate) async fn execute(options: Options) -> Result<()> {
     // By default an idle series stays in memory for an hour of real time, so no pod of this run would be
-    // evicted.
-    let system =
-        SystemUnderTest::saturn_with(&["--web.enable-admin-api=true", "--storage.series-idle=1m"]).await?;
+    // evicted. Deletions are collected for about half a day of sample time.
+    let flags =
+        ["--web.enable-admin-api=true", "--storage.series-idle=1m", "--storage.deletion-interval=10m"];
+    let system = SystemUnderTest::saturn_with(&flags).await?;
     let endpoint = system.endpoints().pop().context("an endpoint")?;
     let pods = (options.series / SERIES_PER_POD).max(1);
     let first_ms = (now_ms() / INTERVAL_MS - INITIAL_LAG_MS / INTERVAL_MS) * INTERVAL_MS;
@@ -212,7 +215,8 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     let length = Duration::from_secs(60 * options.minutes);
     let checker = tokio::spawn(check(model, endpoint.clone(), Arc::clone(&progress)));
     let (mut rounds, started) = (builder.spawn(time_ms), Instant::now());
-    let (mut peaks, mut next_memory_poll) = ([0_u64; PARTS], Duration::ZERO);
+    let mut health = Health::default();
+    let mut next_memory_poll = Duration::ZERO;
     let mut next_round = Duration::ZERO;
     while started.elapsed() < length {
         ensure!(time_ms < now_ms(), "the data's clock has reached the wall's: run shorter");
@@ -222,9 +226,7 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
         time_ms += INTERVAL_MS;
         if started.elapsed() >= next_memory_poll {
             next_memory_poll += MEMORY_POLL_INTERVAL;
-            let part = (started.elapsed().as_secs_f64() / length.as_secs_f64() * PARTS as f64) as usize;
-            let peak = &mut peaks[part.min(PARTS - 1)];
-            *peak = system.resident_bytes()?.max(*peak);
+            health.observe(&system, started.elapsed().div_duration_f64(length)).await?;
         }
         if checker.is_finished() {
             break;
@@ -251,11 +253,11 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
         progress.queries.load(Ordering::Relaxed),
         progress.deletes.load(Ordering::Relaxed)
     );
-    println!("peaks of memory, a sixth of the time each, MiB: {:?}", peaks.map(|bytes| bytes >> 20));
+    health.print();
     let disk_bytes = system.stop().await?;
     println!("{:.2} bytes on disk per sample", disk_bytes as f64 / samples as f64);
     ensure!(progress.deletes.load(Ordering::Relaxed) > 0, "no pod was deleted: run longer");
-    Ok(())
+    health.check()
 }
 
 async fn send_round(endpoint: &Endpoint, requests: Vec<Vec<u8>>) -> Result<()> {
