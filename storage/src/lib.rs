@@ -80,6 +80,7 @@ pub use engine::start::EngineOpener;
 pub use engine::start::progress::OpenProgress;
 pub use engine::{AppendOutcome, Engine};
 pub use error::{Cause, StorageError};
+pub use exchange::archived::late::FetchPages;
 pub use exchange::archived::reader::check_archived;
 pub use exchange::archived::{ArchivedStats, has_selected_series};
 pub use exchange::checksums::WindowChecksums;

@@ -21,6 +21,9 @@ pub struct Intervals {
     pub archive: Duration,
     /// Between two rounds that read back an object of each shard.
     pub archive_scrub: Duration,
+    /// After this time, an attempt to fill missing ranges ends with the part in progress, so that queries can use what
+    /// is filled.
+    pub healing_commit: Duration,
     /// Between two records of the tenants' usage.
     pub usage: Duration,
     /// A node that has not heard from a majority for this long rejects administration with API keys.
@@ -50,6 +53,7 @@ impl Intervals {
         maintenance: Duration::from_secs(60),
         archive: Duration::from_secs(60),
         archive_scrub: Duration::from_secs(86_400),
+        healing_commit: Duration::from_secs(10),
         usage: Duration::from_secs(60),
         key_cut_off: Duration::from_secs(60),
         rule_balancing: Duration::from_secs(30),
@@ -89,6 +93,7 @@ impl Intervals {
                 "maintenance" => &mut intervals.maintenance,
                 "archive" => &mut intervals.archive,
                 "archive_scrub" => &mut intervals.archive_scrub,
+                "healing_commit" => &mut intervals.healing_commit,
                 "shards_backdating" => &mut intervals.shards_backdating,
                 "region_poll" => &mut intervals.region_poll,
                 "replication" => &mut intervals.replication,

@@ -214,7 +214,7 @@ impl Bucket {
         self.cipher.unpack((name, 0), &bytes)
     }
 
-    /// Uploads an object of any size under a name that has never been used.
+    /// Uploads an object of any size. It replaces an existing object with the same name.
     ///
     /// # Errors
     /// If `parts` closes without its final `None`, or the store fails. No object is created then, but uploaded

@@ -27,6 +27,7 @@ mod catalogue;
 mod cipher;
 mod cleanup;
 mod error;
+mod file_upload;
 mod foreign_bucket;
 mod index;
 mod late_objects;

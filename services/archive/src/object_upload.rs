@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, anyhow, ensure};
 use saturn_model::ShardId;
 use saturn_ring::ArchivedObject;
-use saturn_storage::{ArchivedStats, Engine, StorageError, StoredObject};
+use saturn_storage::{ArchivedDay, ArchivedStats, Engine, SelectedRows, StorageError, StoredObject};
 use tokio::sync::mpsc;
 
 use crate::bucket::Bucket;
@@ -22,8 +22,8 @@ pub(crate) struct ObjectSpec {
     pub(crate) engine: Engine,
     pub(crate) shard: ShardId,
     pub(crate) span: ArchiveSpan,
-    /// Whether the samples of compacted days are left out, because the archive has them.
-    pub(crate) is_late: bool,
+    /// Set if the object has only the late samples of a day.
+    pub(crate) late: Option<LateSpec>,
     pub(crate) replaced: Arc<Vec<StoredObject>>,
     /// The last deletion that `replaced` accounts for. The engine must be at the same one.
     pub(crate) deleted_through: u64,
@@ -32,11 +32,23 @@ pub(crate) struct ObjectSpec {
     pub(crate) samples_min: u64,
 }
 
+pub(crate) type FetchDay = dyn Fn(&ArchivedDay) -> Result<SelectedRows, StorageError> + Send;
+
+/// The further inputs for an object with late samples.
+pub(crate) struct LateSpec {
+    /// Reads from the object of their day.
+    pub(crate) fetch: Box<FetchDay>,
+    /// The checksum of the object that it replaces, unless that has deleted samples.
+    pub(crate) replaced_hash: Option<u64>,
+}
+
 /// The outcome of an upload. Only the first variant creates an object.
 pub(crate) enum UploadOutcome {
     Object(ArchivedObject),
-    /// No sample is left.
+    /// No sample is left, or no late sample is new.
     Empty,
+    /// A late sample changes a value in the object of its day.
+    Conflict,
     /// The object would lose this many samples.
     Shrunk(u64),
 }
@@ -69,26 +81,34 @@ fn build(
     mut writer: ObjectWriter,
     parts: &mpsc::Sender<Option<Vec<u8>>>,
 ) -> anyhow::Result<UploadOutcome> {
-    let ObjectSpec { name, engine, shard, span, is_late, replaced, deleted_through, samples_min } = spec;
+    let ObjectSpec { name, engine, shard, span, late, replaced, deleted_through, samples_min } = spec;
     let (before, snapshot) = (engine.deleted_through(*shard), engine.snapshot(*shard));
     ensure!(
         [before, engine.deleted_through(*shard)] == [*deleted_through; 2],
         "a series deletion is in progress"
     );
-    let snapshot = if *is_late { snapshot.without_compacted_days() } else { snapshot };
 
     let invalid = |reason: String| StorageError::Invalid { reason };
-    let ArchivedStats { series, samples, downsampled_series, deleted, checksum } =
-        snapshot.archive((span.start, span.end), replaced, |key, value| {
-            match writer.put(key, value).map_err(|error| invalid(error.to_string()))? {
-                Some(part) => parts.blocking_send(Some(part)).map_err(|_| invalid(ENDED.into())),
-                None => Ok(()),
-            }
-        })?;
+    let put = |key: &[u8], value: &[u8]| match writer
+        .put(key, value)
+        .map_err(|error| invalid(error.to_string()))?
+    {
+        Some(part) => parts.blocking_send(Some(part)).map_err(|_| invalid(ENDED.into())),
+        None => Ok(()),
+    };
+    let stats = match late {
+        Some(late) => snapshot.archive_late((span.start, span.end), replaced, &*late.fetch, put)?,
+        None => Some(snapshot.archive((span.start, span.end), replaced, put)?),
+    };
+    let Some(ArchivedStats { series, samples, downsampled_series, deleted, checksum }) = stats else {
+        return Ok(UploadOutcome::Conflict);
+    };
+
     if samples + deleted < *samples_min {
         return Ok(UploadOutcome::Shrunk(samples_min - samples - deleted));
     }
-    if series + downsampled_series == 0 {
+    let is_unchanged = late.as_ref().is_some_and(|late| late.replaced_hash == Some(checksum));
+    if series + downsampled_series == 0 || is_unchanged {
         return Ok(UploadOutcome::Empty);
     }
     let (end, summary) = writer.finish()?;

@@ -11,8 +11,10 @@ use saturn_model::{SeriesColumns, ShardId, TenantId, is_stale_nan};
 use saturn_storage::{Engine, StorageError, StoredObject};
 
 use crate::error::ArchiveError;
+use crate::file_upload::FileUpload;
 use crate::index::{ArchiveSpan, DAY_MS};
 use crate::parquet_writer::ParquetWriter;
+use crate::view::ArchiveView;
 
 const HOUR_MS: i64 = 3_600_000;
 /// How far to look back for the last sample before an hour.
@@ -74,16 +76,17 @@ pub(crate) fn range(day: ArchiveSpan) -> RangeInclusive<i64> {
     day.start.0 - LOOKBACK_MS..=day.start.0 + DAY_MS
 }
 
-/// Builds the tables of a day, one for each of `tenants` that has samples. `archived` are the objects in the
-/// day's [`range`]. Blocks.
+/// Writes the tables of a day, one for each of `tenants` that has samples. The caller must complete their uploads.
+/// `archived` are the objects in the day's [`range`]. Blocks.
 pub(crate) fn tables(
+    view: &ArchiveView,
     engine: &Engine,
     (shard, day): (ShardId, ArchiveSpan),
     archived: &[StoredObject],
     tenants: &BTreeSet<TenantId>,
-) -> Result<BTreeMap<TenantId, Vec<u8>>, StorageError> {
+) -> Result<BTreeMap<TenantId, FileUpload>, StorageError> {
     let invalid = |error: ArchiveError| StorageError::Invalid { reason: error.to_string() };
-    let mut tables: BTreeMap<TenantId, ParquetWriter<Vec<u8>>> = BTreeMap::new();
+    let mut tables: BTreeMap<TenantId, ParquetWriter<FileUpload>> = BTreeMap::new();
     let start = day.start.0;
     engine.snapshot(shard).each_series(range(day), archived, |tenant, columns| {
         if !tenants.contains(tenant) {
@@ -93,7 +96,8 @@ pub(crate) fn tables(
             let table = match tables.get_mut(tenant) {
                 Some(table) => table,
                 None => {
-                    let new = ParquetWriter::new(Vec::new(), &COLUMNS).map_err(invalid)?;
+                    let file = FileUpload::start(view.bucket(), name(tenant, shard, day), view.runtime());
+                    let new = ParquetWriter::new(file, &COLUMNS).map_err(invalid)?;
                     tables.entry(tenant.clone()).or_insert(new)
                 }
             };

@@ -2,12 +2,13 @@
 
 use std::collections::HashMap;
 use std::ops::Range;
+use std::pin::pin;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use futures::{Stream, StreamExt as _};
 use saturn_model::{Selection, ShardId};
-use saturn_ring::{ArchiveIndex, ArchivedObject};
+use saturn_ring::{ArchiveIndex, ArchivedObject, TimeRanges};
 use saturn_storage::{
     ArchiveRows, ArchivedRow, Engine, ExportChunk, Importer, ObjectRows as _, ObjectScope, StorageError,
     StoredObject, has_selected_series,
@@ -126,6 +127,31 @@ impl ImportTarget {
             (import, imported)
         };
         futures::stream::iter(plan(imports)).map(prepare).buffered(ahead).then(finish)
+    }
+
+    /// Imports all objects that are not lost. Returns the days of which nothing is lost, and that have an object of
+    /// their own.
+    ///
+    /// # Errors
+    /// If the store or the engine fails.
+    pub async fn import_complete_days(&self, imports: Vec<Import>) -> Result<TimeRanges> {
+        let mut days = TimeRanges::new();
+        let mut lost = Vec::new();
+        let mut results = pin!(self.import_all(imports));
+        while let Some((Import { span, .. }, result)) = results.next().await {
+            match result {
+                Ok(_) => days.extend(span.is_day().then(|| span.range())),
+                Err(error) if ArchiveError::is_lost_object(&error) => {
+                    let error = format!("{error:#}");
+                    tracing::warn!(shard = %self.shard, error, "cannot fill a missing range from the archive");
+                    lost.push(ArchiveSpan::day(span.start.0.div_euclid(DAY_MS) * DAY_MS));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+
+        lost.into_iter().for_each(|day| days.remove(day.range()));
+        Ok(days)
     }
 
     async fn prepare(&self, import: &Import) -> Result<Prepared> {

@@ -355,18 +355,16 @@ impl<G: ShardGroup> Archiver<'_, G> {
         objects_in(&self.index, span.range()).iter().map(|(_, object)| object.revision).max().unwrap_or(0)
     }
 
-    /// Reads the objects of a time range. Also returns the unreadable ones.
+    /// Reads the objects of a time range. Also returns the sample count and error of each unreadable one.
     pub(crate) async fn load(
         &self,
         range: std::ops::Range<i64>,
-    ) -> Result<(Vec<StoredObject>, Vec<LostObject>)> {
+    ) -> Result<(Vec<StoredObject>, Vec<(u64, ArchiveError)>)> {
         let (mut objects, mut lost) = (Vec::new(), Vec::new());
         for (span, object) in objects_in(&self.index, range) {
             match self.round.view.load(span, object, pending_deletions(&self.index, span, object)).await {
                 Ok(stored) => objects.push(stored),
-                Err(error) if error.is_unreadable() => {
-                    lost.push(LostObject { span, samples: object.samples, error })
-                }
+                Err(error) if error.is_unreadable() => lost.push((object.samples, error)),
                 Err(error) => return Err(error.into()),
             }
         }
@@ -386,32 +384,34 @@ impl<G: ShardGroup> Archiver<'_, G> {
             return Ok(Some(reason.clone()));
         }
         let keys: Vec<String> = existing.iter().map(|(span, _)| span.key()).collect();
+        let samples: u64 = existing.iter().map(|(_, object)| object.samples).sum();
         self.group.fetch_missing_samples(span).await?;
         let (replaced, lost) = self.load(span.range()).await?;
         // A refused object still exists, and may have samples that no count reveals.
-        if let Some(refused) = lost.iter().find(|object| !object.error.is_loss() && !accepts_loss) {
-            return Ok(Some(format_error(&refused.error)));
+        if let Some((_, refusal)) = lost.iter().find(|(_, error)| !error.is_loss() && !accepts_loss) {
+            return Ok(Some(format_error(refusal)));
         }
 
-        let to_recover: u64 = lost.iter().filter(|_| !accepts_loss).map(|object| object.samples).sum();
+        let accepted: u64 = lost.iter().filter(|_| accepts_loss).map(|(samples, _)| samples).sum();
         let (key, replaced) = (span.key(), Arc::new(replaced));
         let spec = ObjectSpec {
             name: new_name(shard, &key, self.round.writer),
             engine: self.round.engine.clone(),
             shard,
             span,
-            is_late: false,
+            late: None,
             replaced: Arc::clone(&replaced),
             deleted_through: self.deletions.through,
-            samples_min: readable_samples(&existing, &lost) + to_recover,
+            samples_min: samples - accepted,
         };
         let object = match object_upload::upload(self.round.view.bucket(), spec).await? {
             UploadOutcome::Object(object) => Some(object),
             UploadOutcome::Empty => None,
+            UploadOutcome::Conflict => unreachable!("only late samples can conflict"),
             UploadOutcome::Shrunk(missing) => {
                 let cause = lost
                     .first()
-                    .map_or("the new object would be smaller".to_owned(), |object| object.error.to_string());
+                    .map_or("the new object would be smaller".to_owned(), |(_, cause)| cause.to_string());
                 let reason = format!("{cause}, and {missing} of its samples are no longer on the nodes");
                 self.state.rejected.insert(span, (versions, reason.clone()));
                 return Ok(Some(reason));
@@ -447,13 +447,14 @@ impl<G: ShardGroup> Archiver<'_, G> {
                 archived.extend(self.load(edge).await?.0);
             }
             let (engine, tenants) = (self.round.engine.clone(), parquet_tenants.clone());
+            let view = Arc::clone(view);
             let tables = tokio::task::spawn_blocking(move || {
-                parquet_export::tables(&engine, (shard, day), &archived, &tenants)
+                parquet_export::tables(&view, &engine, (shard, day), &archived, &tenants)
             });
             for (tenant, table) in tables.await.context("cannot build Parquet files for the archive")?? {
                 let name = parquet_export::name(&tenant, shard, day);
                 self.keep_table(&name).await?;
-                view.bucket().publish(&name, table).await?;
+                table.complete().await?;
                 outdated.remove(&tenant);
             }
         }
@@ -483,22 +484,6 @@ impl<G: ShardGroup> Archiver<'_, G> {
         self.write(vec![listed_write(revision)], index).await?;
         self.group.reach("archive: listed");
         Ok(())
-    }
-}
-
-/// An object that cannot be read.
-pub(crate) struct LostObject {
-    span: ArchiveSpan,
-    samples: u64,
-    error: ArchiveError,
-}
-
-/// The least number of distinct samples in the objects that are not lost. Late samples may repeat those of their day.
-fn readable_samples(objects: &[(ArchiveSpan, &ArchivedObject)], lost: &[LostObject]) -> u64 {
-    let readable = || objects.iter().filter(|(span, _)| lost.iter().all(|lost| lost.span != *span));
-    match readable().find(|(span, _)| span.is_day()) {
-        Some((_, day)) => day.samples,
-        None => readable().map(|(_, window)| window.samples).sum(),
     }
 }
 

@@ -383,13 +383,22 @@ struct WantedObject<'a> {
 }
 
 impl WantedObject<'_> {
-    /// The rows that the request needs.
     fn pages(&self, directory: &ObjectDirectory, days: &[ArchivedDay]) -> Vec<RowLocation> {
-        let mut rows: Vec<&RowLocation> = directory.rows.iter().collect();
-        rows.sort_by_key(|row| row.range.start);
-
-        let keys = rows.iter().map(|row| row.key.as_slice());
-        let has_shortened_keys = !self.span.is_day() || self.object.has_shortened_keys();
-        days[self.at].select(keys, has_shortened_keys).into_iter().map(|at| rows[at].clone()).collect()
+        pages_of(directory, self.span, self.object, &days[self.at])
     }
+}
+
+/// The rows of an object that a read of some series needs.
+pub(crate) fn pages_of(
+    directory: &ObjectDirectory,
+    span: ArchiveSpan,
+    object: &ArchivedObject,
+    wanted: &ArchivedDay,
+) -> Vec<RowLocation> {
+    let mut rows: Vec<&RowLocation> = directory.rows.iter().collect();
+    rows.sort_by_key(|row| row.range.start);
+
+    let keys = rows.iter().map(|row| row.key.as_slice());
+    let has_shortened_keys = !span.is_day() || object.has_shortened_keys();
+    wanted.select(keys, has_shortened_keys).into_iter().map(|at| rows[at].clone()).collect()
 }

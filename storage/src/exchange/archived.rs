@@ -10,6 +10,7 @@
 //!
 //! Equal samples give equal `n` and `p` rows on all replicas, regardless of the segments that held them.
 
+pub(crate) mod late;
 pub(crate) mod reader;
 mod union;
 mod writer;

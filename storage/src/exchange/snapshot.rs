@@ -21,7 +21,7 @@ use crate::error::StorageError;
 use crate::exchange::downsampled_days::{self, DownsampledDayReader};
 use crate::head::copy::HeadCopy;
 use crate::rocks::{CacheHint, RowSnapshot, SegmentReader};
-use crate::segments::keys::{Segment, SeriesKey, Span, TierSegment, Tombstone, WINDOW_MS, Window};
+use crate::segments::keys::{Segment, SeriesKey, TierSegment, Tombstone, WINDOW_MS, Window};
 use crate::segments::mask::TombstoneMask;
 use crate::segments::tiers::DownsampledChunk;
 use crate::wal::log_position::LogPosition;
@@ -179,13 +179,6 @@ impl<'a> ShardSnapshot<'a> {
         self.log
     }
 
-    /// Leaves out the segments of whole days, so that only the late samples of those days remain.
-    #[must_use]
-    pub fn without_compacted_days(mut self) -> Self {
-        Arc::make_mut(&mut self.segments).retain(|segment| segment.span != Span::Day);
-        self
-    }
-
     /// The start times of the windows that may have samples, ascending.
     pub fn windows(&self) -> Vec<TimestampMs> {
         let mut windows = windows_on_disk(&self.segments);
@@ -273,6 +266,11 @@ pub(super) struct OpenWindow<'a> {
 }
 
 impl OpenWindow<'_> {
+    /// The distinct series, ascending.
+    pub(super) fn keys(&self) -> Vec<SeriesKey> {
+        self.series.chunk_by(|a, b| a.0 == b.0).map(|same| same[0].0).collect()
+    }
+
     /// The series with these ordinals.
     pub(super) fn keys_of(&self, ordinals: &RoaringBitmap) -> HashSet<SeriesKey> {
         self.series.iter().filter(|(_, ordinal)| ordinals.contains(*ordinal)).map(|(key, _)| *key).collect()

@@ -9,7 +9,7 @@ use crate::segments::downsampling::TierLayout;
 use crate::segments::keys::{Segment, Tombstone};
 
 /// The tombstones that hide samples of one segment.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct TombstoneMask(Vec<Arc<Tombstone>>);
 
 impl TombstoneMask {

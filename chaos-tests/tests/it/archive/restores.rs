@@ -3,14 +3,23 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{Cluster, ClusterOptions, LogTolerance, eventually};
 
 use super::bucket::Bucket;
-use super::{DAY, DAYS, INTERVALS, JOBS, fill, first_day, wait_archived};
+use super::{DAY, DAYS, INTERVALS, JOBS, MINUTE, fill, first_day, wait_archived};
 
 const WITHIN: Duration = Duration::from_secs(90);
 
 async fn start(nodes: usize, bucket: &Bucket) -> Result<Cluster> {
+    start_with(nodes, bucket, &[]).await
+}
+
+async fn start_with(
+    nodes: usize,
+    bucket: &Bucket,
+    intervals: &[(&'static str, Duration)],
+) -> Result<Cluster> {
     let flags = ["--web.enable-admin-api", "--cluster.shards=2", "--archive.release-above=100"];
     let extra_args =
         flags.map(str::to_owned).into_iter().chain([format!("--archive.url={}", bucket.url())]).collect();
@@ -18,7 +27,7 @@ async fn start(nodes: usize, bucket: &Bucket) -> Result<Cluster> {
         nodes,
         extra_args,
         environment: bucket.environment(),
-        intervals: INTERVALS.into(),
+        intervals: [&INTERVALS, intervals].concat(),
         ..ClusterOptions::default()
     })
     .await?;
@@ -110,4 +119,26 @@ async fn a_recovered_cluster_gets_what_was_archived_while_its_last_node_was_down
     let text = cluster.saturnctl(0, &["archive", "verify", &bucket.url()])?;
     ensure!(text.contains(&format!("{samples} samples")) && text.contains("the archive is intact"), "{text}");
     cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_that_pauses_often_gets_through_a_day_with_late_samples() -> Result<()> {
+    let bucket = Bucket::new().await?;
+    let production = start(1, &bucket).await?;
+    let samples = fill(&production.endpoint(0, "old")).await?;
+    wait_archived(&production, 0, samples).await?;
+
+    let last_day = first_day() + (DAYS - 1) * DAY;
+    let late = Vec::from_iter((0..12).map(|window| (last_day + window * 120 * MINUTE + 1, 1.0)));
+    let series = Series::new(&[("__name__", "load"), ("job", JOBS[0])], &late);
+    production.endpoint(0, "old").write(&[series]).await?.check(204, "")?;
+    production.saturnctl(0, &["archive", "save", "--all"])?;
+    production.finish().await?;
+    let late_objects = bucket.contents().await?.into_keys().filter(|name| name.contains("/window/"));
+    ensure!(late_objects.count() >= late.len());
+
+    let drill = start_with(1, &bucket, &[("healing_commit", Duration::from_millis(1))]).await?;
+    drill.saturnctl(0, &["archive", "restore", "--yes", "--read-only"])?;
+    ensure!(count(&drill).await? == samples + late.len() as u64);
+    drill.finish().await
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use saturn_model::{ShardId, TimestampMs, WINDOW_MS};
 use saturn_ring::{LossCause, NodeId, ShardRecord, TimeRanges};
@@ -10,14 +10,13 @@ use saturn_storage::Engine;
 
 use crate::membership::losses::DamagedSegment;
 use crate::metadata::leader_client::LeaderClient;
+use crate::runtime::intervals::Intervals;
 use crate::shards::healing::archive::RestoreStep;
 use crate::shards::healing::copy::{Copier, Source};
 use crate::shards::healing::evidence::{Copied, Verdict, is_intact, judge};
 use crate::shards::healing::state::{HealingState, Obstacle, OwnRange};
 
 const DAY_MS: i64 = 12 * WINDOW_MS;
-/// After this time, an attempt ends with the part in progress, so that queries can use what is filled.
-const COMMIT_AFTER: Duration = Duration::from_secs(10);
 /// A range is cut at ages that double this often. Each commit restarts the shard's other transfers, so they are few.
 const AGE_STEPS: u32 = 12;
 /// If it is not known what a replica had, it gets the raw samples of this many days from the archive.
@@ -80,7 +79,7 @@ impl Attempt<'_> {
         let mut parts: Vec<OwnRange> = losses.iter().flat_map(|own| self.parts_of(own)).collect();
         parts.sort_by_key(|part| std::cmp::Reverse(part.missing.range.end));
 
-        let deadline = Instant::now() + COMMIT_AFTER;
+        let deadline = Instant::now() + Intervals::get().healing_commit;
         let mut outcome = Outcome::default();
         for part in parts {
             let verdict = self.fill(&sources, &part).await;

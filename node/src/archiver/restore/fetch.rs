@@ -11,7 +11,7 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use saturn_archive::merge::knows;
 use saturn_archive::restore::{Import, ImportTarget, imports};
-use saturn_archive::{ArchiveError, Catalogue};
+use saturn_archive::{ArchiveError, Catalogue, DAY_MS};
 use saturn_cluster::{ArchiveSource, RestoreStep, Serving};
 use saturn_model::{ShardId, TimestampMs};
 use saturn_ring::{ArchiveDeletion, ArchiveIndex, TimeRanges};
@@ -48,21 +48,7 @@ impl ArchiveSource for Archiver {
             let (index, deleted_through) = read_shard_index(&serving.cluster, shard)?;
             let target = self.target(&serving, shard, deleted_through);
 
-            let (mut days, mut failure) = (TimeRanges::new(), None);
-            let mut results = pin!(target.import_all(imports(&index, &range, raw_from.0)));
-            while let Some((Import { span, .. }, result)) = results.next().await {
-                match result {
-                    Ok(_) => days.extend(span.is_day().then(|| span.range())),
-                    Err(error) if ArchiveError::is_lost_object(&error) => {
-                        tracing::warn!(%shard, error = format!("{error:#}"), "cannot fill a missing range from the archive");
-                    }
-                    Err(error) => {
-                        failure = Some(error);
-                        break;
-                    }
-                }
-            }
-            failure.map_or(Ok(days), Err)
+            target.import_complete_days(imports(&index, &range, raw_from.0)).await
         })
     }
 }
@@ -126,7 +112,11 @@ impl Archiver {
                     record_failure(&mut step, &import, &error);
                 }
             }
-            if failures == FAILURES_MAX || has_progress && Instant::now() >= deadline {
+
+            // The next step would import all objects of an unfinished day again.
+            let day = import.span.start.0.div_euclid(DAY_MS);
+            let is_day_done = left.last().is_none_or(|next| next.start.div_euclid(DAY_MS) != day);
+            if failures == FAILURES_MAX || has_progress && is_day_done && Instant::now() >= deadline {
                 break;
             }
         }

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use saturn_model::{QueryWindows, SeriesColumns, TimestampMs};
+use saturn_archive::restore::{self, ImportTarget};
+use saturn_model::{QueryWindows, SeriesColumns, ShardBatch, TimestampMs};
 use saturn_ring::ArchivedObject;
 use saturn_storage::{Retention, RetentionPolicy};
 
@@ -139,12 +140,67 @@ fn many_late_samples_rewrite_the_day_even_if_some_are_duplicates() -> Result<()>
     let dir = tempfile::tempdir()?;
     let (mut cluster, day) = with_archived_day(dir.path())?;
     write(&cluster, 0, &Vec::from_iter((240..340).map(|minute| minute * MINUTE)))?;
-    assert_eq!(settle(&mut cluster)?[DAY_KEY], day);
+    assert_eq!(settle(&mut cluster)?, [(DAY_KEY.to_owned(), day.clone())].into());
 
     write(&cluster, 2, &Vec::from_iter((0..60).map(|minute| minute * MINUTE + 1)))?;
     let objects = settle(&mut cluster)?;
     assert_eq!(Vec::from_iter(objects.keys()), [DAY_KEY]);
     assert_eq!(objects[DAY_KEY].samples, day.samples + 60);
+    Ok(())
+}
+
+#[test]
+fn a_late_sample_that_changes_a_value_rewrites_the_day() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let (mut cluster, day) = with_archived_day(dir.path())?;
+    let larger = Arc::new(ShardBatch { values: vec![1000.0], ..batch(2, &[MINUTE]) });
+    for (_, engine) in cluster.up() {
+        cluster.runtime.block_on(engine.append(vec![Arc::clone(&larger)]))?;
+    }
+
+    let objects = settle(&mut cluster)?;
+    assert_eq!(Vec::from_iter(objects.keys()), [DAY_KEY]);
+    assert_eq!(objects[DAY_KEY].samples, day.samples);
+    assert_ne!(objects[DAY_KEY].hash, day.hash);
+    Ok(())
+}
+
+#[test]
+fn a_lost_object_is_replaced_although_its_late_samples_came_with_duplicates() -> Result<()> {
+    for lost in [DAY_KEY, LATE_KEY] {
+        let dir = tempfile::tempdir()?;
+        let (mut cluster, day) = with_archived_day(dir.path())?;
+        write(&cluster, 0, &Vec::from_iter((240..290).map(|minute| minute * MINUTE).chain([LATE])))?;
+        let objects = settle(&mut cluster)?;
+        assert_eq!(objects[LATE_KEY].samples, 1);
+
+        std::fs::remove_file(cluster.bucket().join(&objects[lost].name))?;
+        assert_eq!(settle(&mut cluster)?[DAY_KEY].samples, day.samples + 1);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_lost_late_object_is_reported_although_another_is_larger() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let (mut cluster, _) = with_archived_day(dir.path())?;
+    write(&cluster, 0, &[LATE, LATE + 4 * HOUR, LATE + 4 * HOUR + 1000])?;
+    settle(&mut cluster)?;
+    expire_raw_samples(&mut cluster);
+    let objects = settle(&mut cluster)?;
+
+    let import_days = |cluster: &Cluster| {
+        let view = Arc::clone(&cluster.views[1]);
+        let imports = restore::imports(&view.index(SHARD), &(0..DAY), DAY);
+        let engine = cluster.engine(1).context("up")?;
+        let target = ImportTarget { view, engine, shard: SHARD, deleted_through: 0 };
+        cluster.runtime.block_on(target.import_complete_days(imports))
+    };
+    assert_eq!(import_days(&cluster)?.gaps(&(0..DAY)).count(), 0);
+
+    std::fs::remove_file(cluster.bucket().join(&objects[LATE_KEY].name))?;
+    assert!(cluster.upload(0, false)?[0].is_loss);
+    assert_eq!(import_days(&cluster)?.iter().count(), 0);
     Ok(())
 }
 

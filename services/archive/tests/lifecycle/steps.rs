@@ -141,8 +141,7 @@ impl Sequence {
                 .collect();
             ensure!(raw.is_empty(), "replica {replica} never drops the raw samples of {raw:?}");
         }
-        let windows = self.main_objects()?.into_iter().filter(|(span, _)| !span.is_day());
-        let windows = Vec::from_iter(windows.map(|(span, _)| span.key()));
+        let windows = self.windows_without_day()?;
         ensure!(windows.is_empty(), "{windows:?} never become objects of days");
         self.check()?;
         self.lose_cluster()?;
@@ -511,18 +510,19 @@ impl Sequence {
         self.check_archive()
     }
 
-    /// The spans and sample counts of the objects, without the late samples beside a day, which may repeat its own.
-    fn main_objects(&self) -> Result<Vec<(ArchiveSpan, u64)>> {
-        let mut objects = Vec::new();
+    /// The windows that have an object although their day has none.
+    fn windows_without_day(&self) -> Result<Vec<String>> {
+        let mut windows = Vec::new();
         for shard in &self.cluster.shards {
             let index = self.cluster.runtime.block_on(self.cluster.latest_index(*shard))?;
             let has_day = |span: &ArchiveSpan| {
                 index.objects.contains_key(&ArchiveSpan::day(span.start.0 / DAY * DAY).key())
             };
-            let main = sample_objects(&index).filter(|(span, _)| span.is_day() || !has_day(span));
-            objects.extend(main.map(|(span, object)| (span, object.samples)));
+            windows.extend(
+                sample_objects(&index).filter(|(span, _)| !has_day(span)).map(|(span, _)| span.key()),
+            );
         }
-        Ok(objects)
+        Ok(windows)
     }
 
     fn check_archive(&mut self) -> Result<()> {
@@ -530,8 +530,9 @@ impl Sequence {
             return Ok(());
         }
         let mut days: BTreeMap<i64, u64> = BTreeMap::new();
-        for (span, samples) in self.main_objects()? {
-            *days.entry(span.start.0 / DAY).or_default() += samples;
+        for (key, object) in self.cluster.objects()? {
+            *days.entry(ArchiveSpan::of_key(&key).context("a key of samples")?.start.0 / DAY).or_default() +=
+                object.samples;
         }
         for (day, before) in &self.archive_floor {
             let (now, deleted) =

@@ -52,8 +52,19 @@ impl<'a> ShardSnapshot<'a> {
     /// corrupt; the errors of `put`.
     pub fn archive(
         &self,
+        times: (TimestampMs, TimestampMs),
+        replaced: &[StoredObject],
+        put: impl FnMut(&[u8], &[u8]) -> Result<(), StorageError>,
+    ) -> Result<ArchivedStats, StorageError> {
+        self.archive_with(times, replaced, |_| Ok(()), put)
+    }
+
+    /// Like [`ShardSnapshot::archive`], but lets `reduce` remove samples from each series.
+    pub(super) fn archive_with(
+        &self,
         (start, end): (TimestampMs, TimestampMs),
         replaced: &[StoredObject],
+        mut reduce: impl FnMut(&mut UnionSeries) -> Result<(), StorageError>,
         mut put: impl FnMut(&[u8], &[u8]) -> Result<(), StorageError>,
     ) -> Result<ArchivedStats, StorageError> {
         let (_, span) = span_of(start, end)?;
@@ -64,16 +75,11 @@ impl<'a> ShardSnapshot<'a> {
         let (mut name_rows, mut tier_rows) = (RowCounter::default(), RowCounter::default());
         let (mut labels, mut tenant, mut named) = (Vec::new(), None, 0);
         let (mut tier_data, mut tier_bytes): (Vec<ExportedSeries>, usize) = (Vec::new(), 0);
-        while let Some(UnionSeries {
-            key,
-            tenant: own,
-            raw: columns,
-            downsampled,
-            has_five_minutes,
-            deleted,
-            ..
-        }) = union.next()?
-        {
+        while let Some(mut series) = union.next()? {
+            reduce(&mut series)?;
+            let UnionSeries {
+                key, tenant: own, raw: columns, downsampled, has_five_minutes, deleted, ..
+            } = series;
             archived.deleted += deleted;
             archived.downsampled_series += u64::from(downsampled.is_some());
             let of_day = match downsampled {
