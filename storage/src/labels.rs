@@ -1,6 +1,6 @@
 //! Series and label listings with limits.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use roaring::RoaringBitmap;
@@ -14,7 +14,7 @@ use crate::head::shard::{Head, Shard};
 use crate::rocks::RowSnapshot;
 use crate::segments::day_rows::{self, ALL_SHARDS, Day, DayRows};
 use crate::segments::disk_index::matches::Matches;
-use crate::segments::disk_index::{self, postings};
+use crate::segments::disk_index::{self, listed_labels, postings};
 use crate::segments::label_lists::ListedDays;
 
 /// A selection that ends at most this long ago reaches the present, and includes every series in memory.
@@ -182,7 +182,7 @@ impl<'a> DiskRows<'a> {
             self.has_many_values = true;
         }
 
-        let described = disk_index::labels_of(self.store, &matched.shard, &series)?;
+        let described = listed_labels::of(self.store, &matched.shard, &series)?;
         values.extend(described.iter().filter_map(|series| series.labels.get(name)).map(str::to_owned));
         Ok(())
     }
@@ -225,16 +225,16 @@ pub(crate) fn series(
     };
     // A series that was evicted and came back has several ordinals, so a few more than the limit may be
     // needed.
-    let mut seen = HashSet::new();
+    let mut seen = foldhash::HashSet::default();
     let mut items = Vec::new();
     let mut left = listed_series(store, &shard, selection)?;
     while !left.is_empty() && items.len() <= limit {
         let count = (limit - items.len()).saturating_add(1).clamp(64, 1 << 16);
         let some: RoaringBitmap = left.iter().take(count).collect();
         left -= &some;
-        for series in disk_index::labels_of(store, &shard, &some)? {
+        for series in &*listed_labels::of(store, &shard, &some)? {
             if seen.insert(series.key) {
-                items.push(series.labels);
+                items.push(series.labels.clone());
             }
         }
     }

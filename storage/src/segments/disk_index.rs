@@ -7,6 +7,7 @@
 //! rows are written before it becomes live.
 
 pub(crate) mod cache;
+pub(crate) mod listed_labels;
 pub(crate) mod matches;
 pub(crate) mod postings;
 pub(crate) mod tenants;

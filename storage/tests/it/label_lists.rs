@@ -102,3 +102,20 @@ fn repeated_selectors_follow_flushes_evictions_and_deletions() {
     compact_days(&engine);
     check(&all, "d");
 }
+
+#[test]
+fn repeated_listings_keep_shards_and_tenants_apart() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let engine = open_for_history(dir.path());
+    let written = [("demo", 0, "a"), ("demo", 1, "b"), ("other", 0, "c")];
+    for (name, shard, pod) in written {
+        send(&engine, (name, shard), ("pod", pod), 0);
+    }
+    compact_days(&engine);
+    assert_eq!(engine.stats().series, 0, "all series are only on disk");
+
+    for (name, shard, pod) in written.repeat(2) {
+        let listed = engine.series(ShardId(shard), &everything(&tenant(name)), 100).expect("listed");
+        assert_eq!(listed.items, [labels(&[("__name__", "m"), ("pod", pod)])]);
+    }
+}

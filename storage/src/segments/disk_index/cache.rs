@@ -36,6 +36,8 @@ pub(super) enum Lookup<'a> {
     Unmatched(&'a TenantId, &'a [Matcher]),
     /// The postings of the label with this name.
     Postings(Scope<'a>, &'a str),
+    /// The labels of the series with these ordinals.
+    Labels(ShardId, &'a [u32]),
 }
 
 /// One tenant's series in some segments of a shard.
