@@ -10,9 +10,9 @@ use clap::{Args, ValueEnum};
 use saturn_benches::{PeerSystem, SystemUnderTest, describe_machine};
 use saturn_chaos_tests::workload::Workload;
 
-use costs::{Cost, added_mib, measure_costs, repeated_share};
+use costs::{Cost, added_mib, check_results_of, fill_for, measure_costs, repeated_share};
 pub(crate) use costs::{check_results, fill, mean_cpu_ms, start_saturn, workload};
-use requests::{REQUESTS, Request, View};
+use requests::{REQUESTS, Request, Requests, View};
 
 const MEAN_RATIO_MAX: f64 = 0.5;
 /// A request that takes the peer longer must not be slower on Saturn.
@@ -21,6 +21,7 @@ const ADDED_MIB_MAX: f64 = 250.0;
 const TENFOLD_SERIES_RATIO_MAX: f64 = 13.0;
 const TENFOLD_RANGE_RATIO_MAX: f64 = 2.0;
 const REPEATED_SHARE_MAX: f64 = 0.1;
+const SERIES_LISTING_RATIO_MAX: f64 = 1.5;
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
@@ -47,6 +48,8 @@ enum Part {
     Range,
     /// CPU time of a repeated query over 30 days.
     Repeat,
+    /// Like `peer`, but only the listings and the metric that they read.
+    Listings,
 }
 
 /// The figures that exceed their limits.
@@ -71,12 +74,33 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
         println!("\nA repeated query over 30 days takes {share:.3} of the first one's CPU time.");
         misses.check("A repeated query", share, REPEATED_SHARE_MAX);
     }
-    if options.parts != [Part::Repeat] {
+    if options.parts.contains(&Part::Listings) {
+        report_listings(&options, &mut misses).await?;
+    }
+    if options.parts.iter().any(|part| !matches!(part, Part::Repeat | Part::Listings)) {
         report_requests(&options, &mut misses).await?;
     }
 
     ensure!(misses.0.is_empty(), "{}", misses.0.join("\n"));
     Ok(())
+}
+
+async fn report_listings(options: &Options, misses: &mut Misses) -> Result<()> {
+    let is_listing = |(_, request): &(&str, Request)| matches!(request, Request::List { .. });
+    let listings = Vec::from_iter(REQUESTS.iter().copied().filter(is_listing));
+    let workload = workload(options.scale);
+
+    let mut saturn = start_saturn(options.nodes).await?;
+    fill_for(&listings, &mut saturn, &workload).await?;
+    let mut peer = PeerSystem::VictoriaMetrics.start().await?;
+    fill_for(&listings, &mut peer, &workload).await?;
+
+    let [own, other] = measure_costs(&listings, [&saturn, &peer], &workload).await?;
+    saturn.stop().await?;
+    peer.stop().await?;
+
+    compare_with_peer(&listings, &own, &other, misses);
+    check_results_of(&listings, &own, &other)
 }
 
 /// Runs the parts that measure the [`REQUESTS`].
@@ -117,7 +141,7 @@ pub(crate) async fn costs_beside(
     workload: &Workload,
 ) -> Result<[Vec<Cost>; 2]> {
     fill(&mut other, workload).await?;
-    let costs = measure_costs([saturn, &other], workload).await?;
+    let costs = measure_costs(REQUESTS, [saturn, &other], workload).await?;
     other.stop().await?;
     Ok(costs)
 }
@@ -126,16 +150,23 @@ fn print_header(columns: &[&str]) {
     println!("\n| Request | {} |\n|---|{}", columns.join(" | "), "---|".repeat(columns.len()));
 }
 
-fn report_peer(saturn: &[Cost], peer: &[Cost], misses: &mut Misses) {
+fn compare_with_peer(requests: &Requests, saturn: &[Cost], peer: &[Cost], misses: &mut Misses) {
     print_header(&["Saturn, CPU ms", "VictoriaMetrics, CPU ms", "Ratio", "Ratio of latencies"]);
-    for (((name, _), own), other) in REQUESTS.iter().zip(saturn).zip(peer) {
+    for (((name, request), own), other) in requests.iter().zip(saturn).zip(peer) {
         let cpu = own.cpu_ms / other.cpu_ms;
         let latency = own.latency_ms / other.latency_ms;
         println!("| {name} | {:.1} | {:.1} | {cpu:.2} | {latency:.2} |", own.cpu_ms, other.cpu_ms);
         if other.cpu_ms.max(other.latency_ms) > SLOW_MS {
             misses.check(&format!("{name}, against the peer"), cpu.max(latency), 1.0);
         }
+        if matches!(request, Request::List { label: None, .. }) {
+            misses.check(&format!("{name}, against the peer"), cpu, SERIES_LISTING_RATIO_MAX);
+        }
     }
+}
+
+fn report_peer(saturn: &[Cost], peer: &[Cost], misses: &mut Misses) {
+    compare_with_peer(REQUESTS, saturn, peer, misses);
 
     let ratio = mean_cpu_ms(saturn) / mean_cpu_ms(peer);
     println!("| Geometric mean | {:.1} | {:.1} | {ratio:.2} | |", mean_cpu_ms(saturn), mean_cpu_ms(peer));

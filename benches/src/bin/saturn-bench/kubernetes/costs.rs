@@ -11,7 +11,7 @@ use saturn_chaos_tests::workload::{
 use saturn_chaos_tests::{ClusterOptions, now_ms, peak_bytes, reset_peak, resident_bytes};
 use serde_json::Value;
 
-use super::requests::{REQUESTS, Request, View};
+use super::requests::{REQUESTS, Request, Requests, View};
 use crate::queries::wait_until_idle;
 
 /// In its turn, a system repeats a request for this long, because the kernel reports CPU time in ticks.
@@ -48,11 +48,20 @@ pub(crate) async fn start_saturn(nodes: usize) -> Result<SystemUnderTest> {
     SystemUnderTest::start(options).await
 }
 
-/// Writes the metrics that the requests read. As on a node that has received them live, only the series of the last
-/// hour stay in memory.
+/// Writes the metrics that the [`REQUESTS`] read.
 pub(crate) async fn fill(system: &mut SystemUnderTest, workload: &Workload) -> Result<()> {
+    fill_for(REQUESTS, system, workload).await
+}
+
+/// Writes the metrics that some requests read. As on a node that has received them live, only the series of the last
+/// hour stay in memory.
+pub(super) async fn fill_for(
+    requests: &Requests,
+    system: &mut SystemUnderTest,
+    workload: &Workload,
+) -> Result<()> {
     eprintln!("writing scale {} to {}", workload.scale, system.name());
-    let texts: String = REQUESTS.iter().map(|(_, request)| request.text()).collect();
+    let texts: String = requests.iter().map(|(_, request)| request.text()).collect();
     let all = workload.series(|name| texts.contains(name));
     let last_hour = workload.times.end - HOUR_MS..workload.times.end;
     let (idle, active): (Vec<_>, Vec<_>) =
@@ -94,14 +103,15 @@ async fn write(
     Ok(())
 }
 
-/// Returns the cost of each of the [`REQUESTS`] on two systems. They take turns, because a machine's speed drifts.
+/// Returns the cost of each request on two systems. They take turns, because a machine's speed drifts.
 pub(super) async fn measure_costs(
+    requests: &Requests,
     systems: [&SystemUnderTest; 2],
     workload: &Workload,
 ) -> Result<[Vec<Cost>; 2]> {
     let view = View::day_until(workload.times.end);
     let mut columns = [Vec::new(), Vec::new()];
-    for &(name, request) in REQUESTS {
+    for &(name, request) in requests {
         eprintln!("measuring: {name}");
         let mut meters = Vec::new();
         for system in systems {
@@ -227,7 +237,11 @@ pub(super) async fn repeated_share(scale: f64, nodes: usize) -> Result<f64> {
 
 /// Checks that two systems returned about the same number of items.
 pub(crate) fn check_results(saturn: &[Cost], peer: &[Cost]) -> Result<()> {
-    for (((name, request), own), other) in REQUESTS.iter().zip(saturn).zip(peer) {
+    check_results_of(REQUESTS, saturn, peer)
+}
+
+pub(super) fn check_results_of(requests: &Requests, saturn: &[Cost], peer: &[Cost]) -> Result<()> {
+    for (((name, request), own), other) in requests.iter().zip(saturn).zip(peer) {
         let is_near = match request {
             // VictoriaMetrics lists whole days, and ranks other series because it computes `rate` differently.
             Request::List { .. } => (1..=other.items).contains(&own.items),

@@ -34,7 +34,10 @@ const ABBREVIATIONS: [(&str, &str); 3] = [
     ("$network", "container_network_receive_bytes_total"),
 ];
 
-pub(super) const REQUESTS: &[(&str, Request)] = &[
+/// Requests with their names.
+pub(super) type Requests = [(&'static str, Request)];
+
+pub(super) const REQUESTS: &Requests = &[
     ("A constant", Instant("vector(1)")),
     ("No series", Instant(r#"$memory{pod="none"}"#)),
     ("One series", Range(r#"node_memory_MemAvailable_bytes{node="node-1"}"#)),
