@@ -1,7 +1,5 @@
 //! Moves the reference workload from Prometheus 3 and VictoriaMetrics, while clients write live samples, and the import and a
 //! node are killed.
-//!
-//! The sources and the import would have machines of their own, so they run with the lowest priority.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -58,6 +56,9 @@ pub struct MigrationOptions {
     pub baseline: Duration,
     /// The time between two live writes.
     pub write_every: Duration,
+    /// Whether the sources and the import run with the lowest priority, because they would have machines of their own.
+    /// Any other load on the machine then starves them.
+    pub with_low_priority: bool,
 }
 
 /// The measurements of the import from one source.
@@ -128,7 +129,7 @@ impl Migration {
             ..PrometheusOptions::default()
         };
         let prometheus = Prometheus::start_version_3(dir, &options).await?;
-        lower_priority(prometheus.pid())?;
+        self.set_priority(prometheus.pid())?;
         Ok(prometheus)
     }
 
@@ -143,8 +144,24 @@ impl Migration {
         }
 
         endpoint[0].get("/internal/force_flush", &[]).await?.check(200, "")?;
-        lower_priority(victoria.pid())?;
+        self.set_priority(victoria.pid())?;
         Ok(victoria)
+    }
+
+    fn niceness(&self) -> i32 {
+        if self.options.with_low_priority { 19 } else { 0 }
+    }
+
+    fn set_priority(&self, pid: u32) -> Result<()> {
+        if !self.options.with_low_priority {
+            return Ok(());
+        }
+
+        for thread in std::fs::read_dir(format!("/proc/{pid}/task"))? {
+            let thread = Pid::from_raw(thread?.file_name().to_string_lossy().parse()?);
+            setpriority_process(thread, self.niceness())?;
+        }
+        Ok(())
     }
 
     /// Sends the last hour as live samples, and returns their series.
@@ -223,7 +240,8 @@ impl Migration {
         let cluster = &self.deployment.cluster;
         let saturnctl = cluster.saturnctl_command(0, args);
         let mut command = Command::new("nice");
-        command.arg("-19").arg(saturnctl.get_program()).args(saturnctl.get_args());
+        command.arg(format!("--adjustment={}", self.niceness()));
+        command.arg(saturnctl.get_program()).args(saturnctl.get_args());
         command.envs(saturnctl.get_envs().filter_map(|(name, value)| Some((name, value?))));
         Process::spawn("saturnctl", &mut command, &cluster.dir().join(log))
     }
@@ -299,13 +317,6 @@ impl LiveWriter {
         self.endpoints[number % KILLED_NODE].write_body(body).await?.check(204, "")?;
         Ok(started.elapsed())
     }
-}
-
-fn lower_priority(pid: u32) -> Result<()> {
-    for thread in std::fs::read_dir(format!("/proc/{pid}/task"))? {
-        setpriority_process(Pid::from_raw(thread?.file_name().to_string_lossy().parse()?), 19)?;
-    }
-    Ok(())
 }
 
 /// Returns the URL of a proxy for a server, and the number of bytes that the server has sent through it.

@@ -29,6 +29,7 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
         with_default_shards: true,
         baseline,
         write_every: Duration::from_millis(20),
+        with_low_priority: true,
     })
     .await?;
 

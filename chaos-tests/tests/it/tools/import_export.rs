@@ -117,6 +117,7 @@ mod system {
             with_default_shards: false,
             baseline: Duration::ZERO,
             write_every: Duration::from_secs(1),
+            with_low_priority: false,
         };
         for result in migrate(options).await? {
             // At this size, a batch is most of a day.
