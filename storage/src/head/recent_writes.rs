@@ -111,10 +111,21 @@ impl RecentWrites {
         if start < self.from {
             return Vec::new();
         }
-        let sum_before =
-            |second: i64| self.up_to(self.sums.partition_point(|(tracked, _)| *tracked < second));
+        let sum_before = |second: i64| self.up_to(self.position(second));
         let before = sum_before(start);
         ends(start_ms, end_ms).map(|end| sum_before(end).wrapping_sub(before)).collect()
+    }
+
+    /// The number of entries before a second.
+    fn position(&self, second: i64) -> usize {
+        // Each query needs this for each shard. If all later seconds have samples, it takes no search.
+        let later_max = self.sums.back().map_or(0, |(newest, _)| newest - second + 1);
+        let at = self.sums.len().saturating_sub(usize::try_from(later_max).unwrap_or(0));
+        if self.sums.get(at).is_none_or(|(tracked, _)| *tracked >= second) {
+            return at;
+        }
+
+        self.sums.partition_point(|(tracked, _)| *tracked < second)
     }
 
     /// The cumulative sum before the entry at index `at`.
@@ -165,6 +176,19 @@ mod tests {
         assert_eq!(one.between(2000, 2999), [9]);
         let before = recent_writes(&[(500, 9), (1500, 3), (2500, 4), (2600, 5), (60_700, 6)]);
         assert_eq!(same(&one, &before), Some(61_000), "what is earlier does not matter");
+    }
+
+    #[test]
+    fn seconds_are_found_with_and_without_gaps() {
+        for pattern in 0..1 << 8 {
+            let seconds = Vec::from_iter((0..8).filter(|second| pattern >> second & 1 == 1));
+            let recent = recent_writes(&Vec::from_iter(seconds.iter().map(|second| (second * 1000, 1))));
+
+            for second in -2..10 {
+                let earlier = seconds.iter().filter(|tracked| **tracked < second).count();
+                assert_eq!(recent.position(second), earlier, "{second} in {seconds:?}");
+            }
+        }
     }
 
     #[test]

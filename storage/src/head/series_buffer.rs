@@ -82,8 +82,7 @@ impl SeriesBuffer {
     /// Appends the samples from `start` to `end`, both inclusive, to the columns: times ascending.
     pub(crate) fn read(&self, start: i64, end: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
         let from = timestamps.len();
-        let reaches_back = self.open.bounds().is_none_or(|(first, _)| start < first);
-        let sealed = if reaches_back { self.sealed_within(start, end) } else { &[] };
+        let sealed = self.sealed_within(start, end);
         for chunk in sealed.iter().chain(touches(&self.open, start, end).then_some(&self.open)) {
             chunk.decode_range(start, end, timestamps, values);
         }
@@ -149,6 +148,10 @@ impl SeriesBuffer {
     /// The sealed chunks that overlap a range. This uses binary search, because a backfill creates thousands
     /// and a flush calls this for each window.
     fn sealed_within(&self, start: i64, end: i64) -> &[HeadChunk] {
+        if self.overflow.is_none() || self.open.bounds().is_some_and(|(first, _)| first <= start) {
+            return &[];
+        }
+
         let sealed = self.sealed();
         let from = sealed.partition_point(|chunk| chunk.bounds().is_some_and(|(_, last)| last < start));
         let to = sealed.partition_point(|chunk| chunk.bounds().is_some_and(|(first, _)| first <= end));

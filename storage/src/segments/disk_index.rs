@@ -255,11 +255,11 @@ pub(crate) fn some_labels_of(
                 labels: series.some_labels(&mut projection),
             });
         });
+        if series_labels.len() as u64 == ordinals.len() {
+            return Ok(series_labels);
+        }
         ordinals - index.ordinals()
     };
-    if missing.is_empty() {
-        return Ok(series_labels);
-    }
     each_row(store, shard, &missing, cache_hint, |row| {
         series_labels.push(SeriesLabels {
             ordinal: row.ordinal,
