@@ -87,6 +87,9 @@ pub(crate) struct Options {
     /// Bypass the results cache.
     #[arg(long)]
     nocache: bool,
+    /// Fail if Saturn rejects a panel, or if its 99th percentile exceeds this many milliseconds.
+    #[arg(long)]
+    p99_max: Option<f64>,
     /// Measure Saturn only.
     #[arg(long)]
     alone: bool,
@@ -116,6 +119,12 @@ struct ViewerResult {
     cpu_per_panel: f64,
 }
 
+impl ViewerResult {
+    fn percentile_ms(&self, percent: usize) -> f64 {
+        1000.0 * self.latencies[(self.latencies.len() * percent).div_ceil(100) - 1].as_secs_f64()
+    }
+}
+
 #[tokio::main]
 pub(crate) async fn execute(options: Options) -> Result<()> {
     println!("{}.", describe_machine());
@@ -130,22 +139,28 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
         "| | panels | rejected | p50 | p99 | slowest | CPU per panel | cores for {MANY_VIEWERS} viewers |\n\
          |---|---|---|---|---|---|---|---|"
     );
-    print(&measure(SystemUnderTest::saturn(options.nodes).await?, &options).await?, &options);
+    let saturn = measure(SystemUnderTest::saturn(options.nodes).await?, &options).await?;
+    print(&saturn, &options);
     if !options.alone {
         print(&measure(SystemUnderTest::peer(PeerKind::VictoriaMetrics).await?, &options).await?, &options);
+    }
+
+    if let Some(p99_max) = options.p99_max {
+        ensure!(saturn.rejected == 0, "Saturn has rejected panels");
+        ensure!(saturn.percentile_ms(99) <= p99_max, "the 99th percentile exceeds {p99_max} ms");
     }
     Ok(())
 }
 
-fn print(ViewerResult { name, latencies, rejected, cpu_per_panel }: &ViewerResult, options: &Options) {
-    let at = |percent: usize| 1000.0 * latencies[(latencies.len() * percent).div_ceil(100) - 1].as_secs_f64();
+fn print(result: &ViewerResult, options: &Options) {
+    let ViewerResult { name, latencies, rejected, cpu_per_panel } = result;
     let panels_per_second = (MANY_VIEWERS * options.panels_of(0).len()) as f64 / options.refresh as f64;
     println!(
         "| {name} | {} | {rejected} | {:.0} ms | {:.0} ms | {:.0} ms | {:.1} ms | {:.0} |",
         latencies.len(),
-        at(50),
-        at(99),
-        at(100),
+        result.percentile_ms(50),
+        result.percentile_ms(99),
+        result.percentile_ms(100),
         1000.0 * cpu_per_panel,
         cpu_per_panel * panels_per_second
     );
