@@ -14,10 +14,10 @@ use saturn_model::{
     GapAggregate, Limits, MemoryPool, MemoryReservation, QueryWindows, SampleBudget, Selection,
     SelectionEstimate, TenantId, TimestampMs, format_duration,
 };
-use saturn_promql::ast::Expr;
+use saturn_promql::ast::{Expr, ExprKind};
 use saturn_promql::{
-    Annotations, EvalParams, ParseLimits, QueryResult, RenderedAnnotations, SampleStats, SelectorHints,
-    Value, is_range_independent, parse_with_limits,
+    EvalParams, ParseLimits, QueryResult, RenderedAnnotations, SampleStats, SelectorHints, Value,
+    is_range_independent, parse_with_limits,
 };
 use tracing::{Instrument as _, info_span};
 
@@ -243,10 +243,10 @@ pub(crate) struct Evaluation {
 }
 
 impl Evaluation {
-    /// The empty result for a query whose steps are all cached.
-    fn empty(annotations: Annotations) -> Self {
+    /// The result of a query whose steps are all cached.
+    fn of_cached(StepResults { series, annotations, .. }: StepResults) -> Self {
         let result =
-            QueryResult { value: Value::Matrix(Vec::new()), annotations, samples: SampleStats::default() };
+            QueryResult { value: Value::Matrix(series), annotations, samples: SampleStats::default() };
         Self { result, missing: Vec::new(), is_approximate: false, scanning: Duration::ZERO }
     }
 }
@@ -278,6 +278,17 @@ fn cache_key(request: &QueryRequest, expr: &Expr, params: &EvalParams) -> Option
         phase_ms: params.start.0.rem_euclid(params.step_ms),
         lookback_ms: params.lookback_ms,
     })
+}
+
+fn has_subquery(expr: &Expr) -> bool {
+    let mut open = vec![expr];
+    while let Some(expr) = open.pop() {
+        if matches!(expr.kind, ExprKind::Subquery(_)) {
+            return true;
+        }
+        open.extend(expr.children());
+    }
+    false
 }
 
 /// The first and the last step of a range query.
@@ -421,9 +432,12 @@ impl<S: SeriesSource> Frontend<S> {
             && missing.is_empty()
             && !is_approximate
         {
-            self.results_cache.insert(key, bytes, position, || {
-                let (steps, series) = (steps(&query.params), series.clone());
-                StepResults { steps, series, annotations: annotations.clone() }
+            self.results_cache.insert(key, bytes + annotations.bytes(), position, || {
+                let mut annotations = annotations.clone();
+                if has_subquery(&query.expr) {
+                    annotations.forget_steps();
+                }
+                StepResults { steps: steps(&query.params), series: series.clone(), annotations }
             });
         }
         let RenderedAnnotations { warnings, infos } = annotations.render(&request.text, ANNOTATIONS_MAX);
@@ -454,8 +468,7 @@ impl<S: SeriesSource> Frontend<S> {
 
     /// Computes the steps that follow the cached ones, and joins both.
     ///
-    /// Annotations do not say which steps caused them. Cached ones therefore hold only for exactly the cached steps, or if the new steps
-    /// cause them too. Otherwise all steps are computed.
+    /// If their annotations cannot be joined, all steps are computed.
     async fn complete(
         &self,
         query: &ParsedQuery<'_>,
@@ -464,16 +477,20 @@ impl<S: SeriesSource> Frontend<S> {
     ) -> Result<Evaluation, QueryError> {
         if let Some(cached) = cached {
             let start = TimestampMs(cached.steps.1 + query.params.step_ms);
-            let mut computed = if start > query.params.end {
-                Evaluation::empty(cached.annotations.clone())
-            } else {
-                self.compute(query, EvalParams { start, ..query.params.clone() }, position).await?
-            };
-            if computed.result.annotations.contains(&cached.annotations)
+            let cached_steps = step_count(cached.steps, query.params.step_ms);
+            if start > query.params.end {
+                self.metrics.cached_steps.inc_by(cached_steps);
+                return Ok(Evaluation::of_cached(cached));
+            }
+
+            let mut computed =
+                self.compute(query, EvalParams { start, ..query.params.clone() }, position).await?;
+            if let Some(annotations) = computed.result.annotations.joined(&cached.annotations)
                 && let Value::Matrix(series) = &mut computed.result.value
             {
-                self.metrics.cached_steps.inc_by(step_count(cached.steps, query.params.step_ms));
+                self.metrics.cached_steps.inc_by(cached_steps);
                 *series = results_cache::join(cached.series, std::mem::take(series));
+                computed.result.annotations = annotations;
                 return Ok(computed);
             }
         }

@@ -101,7 +101,7 @@ impl<M> ResultsCache<M> {
     }
 
     /// Caches a result, replacing any result with the same key. `bytes` is the approximate size of the
-    /// series.
+    /// series and the annotations.
     pub(crate) fn insert(
         &self,
         key: CacheKey,
@@ -125,8 +125,8 @@ impl StepResults {
     /// Returns the cached steps from `first` to `last` that are earlier than `unchanged_before`, or `None` if
     /// there are none.
     ///
-    /// If the result has annotations and the range differs, the last step is left out, so that computing it
-    /// can confirm the annotations.
+    /// If the range differs and it is unknown which steps have caused an annotation, the last step is left out, so that
+    /// computing it can confirm the annotation.
     pub(crate) fn reusable(
         &self,
         (first, last): (i64, i64),
@@ -136,21 +136,21 @@ impl StepResults {
         // The last step that is still valid.
         let mut unchanged = unchanged_before.0.saturating_sub(1).min(self.steps.1).min(last);
         let is_same_range = (first, last) == self.steps && unchanged == last;
-        if !is_same_range && !self.annotations.is_empty() {
-            if self.annotations.has_step_statistics() {
-                return None;
-            }
+        if !is_same_range && self.annotations.has_unknown_steps() {
             unchanged = unchanged.min(last - step_ms);
         }
         if self.steps.0 > first || unchanged < first {
             return None;
         }
         let last = unchanged - (unchanged - first) % step_ms;
+        let annotations =
+            if is_same_range { self.annotations.clone() } else { self.annotations.between(first, last)? };
+
         let series = self.series.iter().map(|series| series.between(first, last));
         Some(Self {
             steps: (first, last),
             series: series.filter(|series| !series.is_empty()).collect(),
-            annotations: self.annotations.clone(),
+            annotations,
         })
     }
 }

@@ -4,6 +4,8 @@
 //! `util/annotations`. Their number is limited. For the info about repaired histogram buckets, the statistics
 //! are merged too.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::go_compat::{format_general, format_two_digits};
@@ -25,6 +27,9 @@ pub struct Annotation {
     /// The part of the query that the annotation refers to.
     pub span: Span,
     repair: Option<MonotonicityRepair>,
+    /// The shares of `repair` by timestamp. It is incomplete if they are unknown, or belong to several calls.
+    #[serde(skip)]
+    repair_by_step: BTreeMap<i64, MonotonicityRepair>,
 }
 
 /// Statistics about the corrections that made cumulative bucket counts monotonic.
@@ -48,21 +53,21 @@ pub struct RenderedAnnotations {
 }
 
 impl Annotations {
-    /// Adds a warning. `text` excludes the `PromQL warning:` prefix.
-    /// Adds a warning about a part of the query.
+    /// Adds a warning about a part of the query. `text` excludes the `PromQL warning:` prefix.
     pub fn warn(&mut self, span: Span, text: &str) {
-        add(&mut self.warnings, Annotation { text: format!("PromQL warning: {text}"), span, repair: None });
+        add(&mut self.warnings, Annotation::new(format!("PromQL warning: {text}"), span));
     }
 
     /// Adds an info. `text` excludes the `PromQL info:` prefix.
     pub(crate) fn info(&mut self, span: Span, text: &str) {
-        add(&mut self.infos, Annotation { text: format!("PromQL info: {text}"), span, repair: None });
+        add(&mut self.infos, Annotation::new(format!("PromQL info: {text}"), span));
     }
 
-    /// Adds the info that a histogram's buckets had to be repaired.
+    /// Adds the info that a histogram's buckets had to be repaired at one step.
     pub(crate) fn info_with_repair(&mut self, span: Span, text: &str, repair: MonotonicityRepair) {
-        let text = format!("PromQL info: {text}");
-        add(&mut self.infos, Annotation { text, span, repair: Some(repair) });
+        let repair_by_step = BTreeMap::from([(repair.timestamp_min, repair)]);
+        let info = Annotation::new(format!("PromQL info: {text}"), span);
+        add(&mut self.infos, Annotation { repair: Some(repair), repair_by_step, ..info });
     }
 
     /// Formats the messages with their positions in `query`. Returns at most `max` of each kind, followed by
@@ -79,15 +84,79 @@ impl Annotations {
         self.warnings.is_empty() && self.infos.is_empty()
     }
 
-    /// Whether all annotations of `other` are present here, with the same positions and statistics.
-    pub fn contains(&self, other: &Annotations) -> bool {
-        other.warnings.iter().all(|warning| self.warnings.contains(warning))
-            && other.infos.iter().all(|info| self.infos.contains(info))
+    /// Approximate memory size.
+    pub fn bytes(&self) -> usize {
+        let step_bytes = 2 * size_of::<(i64, MonotonicityRepair)>();
+        let sizes =
+            self.all().map(|one| size_of_val(one) + one.text.len() + one.repair_by_step.len() * step_bytes);
+        sizes.sum()
     }
 
-    /// Whether any annotation has statistics that accumulate over all steps of the query.
-    pub fn has_step_statistics(&self) -> bool {
-        self.infos.iter().any(|info| info.repair.is_some())
+    /// Whether any annotation does not say which steps have caused it.
+    pub fn has_unknown_steps(&self) -> bool {
+        self.all().any(|annotation| annotation.repair.is_none())
+    }
+
+    /// Marks the steps of all statistics as unknown. Their timestamps may be those of a subquery.
+    pub fn forget_steps(&mut self) {
+        self.infos.iter_mut().for_each(|info| info.repair_by_step.clear());
+    }
+
+    /// Limits the statistics to the steps from `first` to `last`, and keeps the annotations without statistics. Returns
+    /// `None` if the steps of some statistics are unknown.
+    pub fn between(&self, first: i64, last: i64) -> Option<Self> {
+        // Annotations of these steps may have been left out.
+        if self.infos.len() >= ANNOTATIONS_MAX {
+            return None;
+        }
+
+        let mut infos = Vec::new();
+        for info in &self.infos {
+            let Some(total) = info.repair else {
+                infos.push(info.clone());
+                continue;
+            };
+            if info.repair_by_step.values().map(|repair| repair.samples).sum::<usize>() != total.samples {
+                return None;
+            }
+
+            let repair_by_step: BTreeMap<_, _> =
+                info.repair_by_step.range(first..=last).map(|(step, repair)| (*step, *repair)).collect();
+            let repair = repair_by_step.values().copied().reduce(MonotonicityRepair::merge);
+            if repair.is_some() {
+                infos.push(Annotation {
+                    repair,
+                    repair_by_step,
+                    ..Annotation::new(info.text.clone(), info.span)
+                });
+            }
+        }
+        Some(Self { warnings: self.warnings.clone(), infos })
+    }
+
+    /// The annotations of these steps and of `earlier` ones together. Returns `None` if that takes an evaluation of all
+    /// steps: an earlier annotation with unknown steps must occur here too, and statistics must be from the same call.
+    pub fn joined(&self, earlier: &Self) -> Option<Self> {
+        let mut joined = self.clone();
+        for annotation in earlier.all() {
+            let later = self.all().find(|later| later.text == annotation.text);
+            if later.is_some_and(|later| later.span != annotation.span) {
+                return None;
+            }
+
+            if annotation.repair.is_some() {
+                add(&mut joined.infos, annotation.clone());
+            } else if later.is_none() {
+                return None;
+            }
+        }
+
+        joined.sort();
+        Some(joined)
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Annotation> {
+        self.warnings.iter().chain(&self.infos)
     }
 
     /// Orders the annotations by their positions and texts, so that the order of the series does not matter.
@@ -113,6 +182,17 @@ fn add(annotations: &mut Vec<Annotation>, new: Annotation) {
         None => annotations.push(new),
         Some(at) => {
             let old = &mut annotations[at];
+            if old.span == new.span {
+                for (step, repair) in new.repair_by_step {
+                    old.repair_by_step
+                        .entry(step)
+                        .and_modify(|old| *old = old.merge(repair))
+                        .or_insert(repair);
+                }
+            } else {
+                old.repair_by_step.clear();
+            }
+
             old.span = new.span;
             old.repair = match (old.repair, new.repair) {
                 (Some(old), Some(new)) => Some(old.merge(new)),
@@ -132,6 +212,10 @@ fn render(annotations: &[Annotation], query: &str, max: usize, kind: &str) -> Ve
 }
 
 impl Annotation {
+    fn new(text: String, span: Span) -> Self {
+        Self { text, span, repair: None, repair_by_step: BTreeMap::new() }
+    }
+
     /// Formats the message with its position in `query`.
     pub fn render(&self, query: &str) -> String {
         let repair = self.repair.map(|repair| repair.to_string()).unwrap_or_default();

@@ -76,6 +76,8 @@ struct EncodedTimes {
 impl EncodedTimes {
     /// A range query has at most 11,000 steps by default.
     const TIMES_MAX: usize = 11_000;
+    /// The usual size of an encoded sample.
+    const POINT_BYTES: usize = 36;
 
     fn of(series: &[SeriesColumns]) -> Self {
         let mut encoded = Self::default();
@@ -96,6 +98,7 @@ impl EncodedTimes {
 
     /// Writes float samples as a list. There must be at least one.
     fn write_points(&self, out: &mut String, timestamps: &[i64], values: &[f64]) {
+        out.reserve(timestamps.len() * Self::POINT_BYTES);
         out.push_str("[[");
         write_time(out, timestamps[0]);
         out.push_str(",\"");

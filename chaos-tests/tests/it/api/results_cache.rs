@@ -65,9 +65,15 @@ async fn warnings_belong_to_the_steps_that_cause_them() -> Result<()> {
     // The range moves on, stays, grows, and shrinks to before and after the cause.
     let ranges =
         [(0, 30), (0, 30), (20, 50), (20, 60), (40, 70), (60, 90), (0, 90), (0, 10), (0, 90), (60, 80)];
-    for (query, ranges_with_info) in
-        [("histogram_quantile(0.5, took_bucket)", 7), ("rate(brief[3m])", 6), ("rate(lasting[3m])", 10)]
-    {
+    // An info does not disable the cache if it names its steps, or if every step causes it.
+    for (query, ranges_with_info, hits_min) in [
+        ("histogram_quantile(0.5, took_bucket)", 7, 140.0),
+        ("histogram_quantile(0.5, took_bucket) + histogram_quantile(0.9, took_bucket offset 10m)", 7, 31.0),
+        ("max_over_time(histogram_quantile(0.5, took_bucket)[20m:1m])", 9, 31.0),
+        ("histogram_quantile(0.5, took_bucket) or rate(lasting[3m])", 10, 140.0),
+        ("rate(brief[3m])", 6, 31.0),
+        ("rate(lasting[3m])", 10, 140.0),
+    ] {
         let (mut with_info, hits) = (0, count(&cluster, "saturn_query_frontend_known_steps_total").await?);
         for (start, end) in ranges {
             let response = same_without_cache(
@@ -80,12 +86,8 @@ async fn warnings_belong_to_the_steps_that_cause_them() -> Result<()> {
             with_info += usize::from(response.contains("PromQL info"));
         }
         ensure!(with_info == ranges_with_info, "{query}: {with_info} responses have an info");
-        // An info annotation that every step causes does not disable the cache.
         let hits = count(&cluster, "saturn_query_frontend_known_steps_total").await? - hits;
-        ensure!(
-            hits >= if ranges_with_info == ranges.len() { 140.0 } else { 31.0 },
-            "{query}: {hits} cached steps"
-        );
+        ensure!(hits >= hits_min, "{query}: {hits} cached steps");
     }
     cluster.finish().await
 }

@@ -324,6 +324,7 @@ impl Execution {
         })?;
 
         let mut annotations = notes.annotations.into_inner();
+        annotations.sort();
         for resolution in self.params.resolutions.iter() {
             annotations.warn(root.span, &approximation_warning(resolution));
         }

@@ -511,8 +511,7 @@ proptest! {
                 let names = |all: &[SeriesColumns]| all.iter().map(|s| s.labels.clone()).collect::<Vec<_>>();
                 prop_assert_eq!(names(&want), names(&got), "the order is the same");
                 prop_assert!(same(&cells(&want), &cells(&got)), "{}\n{:?}\n{:?}", query, want, got);
-                prop_assert!(evaluated.annotations.contains(&aggregated.annotations));
-                prop_assert!(aggregated.annotations.contains(&evaluated.annotations));
+                prop_assert_eq!(&evaluated.annotations, &aggregated.annotations);
                 prop_assert_eq!(evaluated.samples.queryable_per_step, aggregated.samples.queryable_per_step);
                 prop_assert_eq!(evaluated.samples.read_per_step, aggregated.samples.read_per_step);
             }
