@@ -109,10 +109,16 @@ groups:
           runbook_url: docs/alerts.md#hostmemoryshort
 
       - alert: HostDiskForecast
-        # The value is the number of days left. A trend needs three days of history.
+        # The value is the number of days left. A trend needs three days of history. Unlike the straight line,
+        # the median daily change ignores a clean-up.
         expr: |
-          node_filesystem_avail_bytes{fstype!="tmpfs"}
-            / (-86400 * deriv(node_filesystem_avail_bytes{fstype!="tmpfs"}[7d:1h]) > 0) < 14
+          (
+            node_filesystem_avail_bytes{fstype!="tmpfs"}
+              / (quantile_over_time(0.5, (node_filesystem_avail_bytes{fstype!="tmpfs"} offset 1d - node_filesystem_avail_bytes{fstype!="tmpfs"})[6d:1h]) > 0) < 14
+            or
+            node_filesystem_avail_bytes{fstype!="tmpfs"}
+              / (-86400 * deriv(node_filesystem_avail_bytes{fstype!="tmpfs"}[7d:1h]) > 0) < 14
+          )
             and count_over_time(node_filesystem_avail_bytes{fstype!="tmpfs"}[7d:1h]) > 72
         for: 6h
         labels: {severity: ticket}
@@ -123,8 +129,13 @@ groups:
 
       - alert: HostMemoryForecast
         expr: |
-          node_memory_MemAvailable_bytes
-            / (-86400 * deriv(node_memory_MemAvailable_bytes[7d:1h]) > 0) < 14
+          (
+            node_memory_MemAvailable_bytes
+              / (quantile_over_time(0.5, (node_memory_MemAvailable_bytes offset 1d - node_memory_MemAvailable_bytes)[6d:1h]) > 0) < 14
+            or
+            node_memory_MemAvailable_bytes
+              / (-86400 * deriv(node_memory_MemAvailable_bytes[7d:1h]) > 0) < 14
+          )
             and count_over_time(node_memory_MemAvailable_bytes[7d:1h]) > 72
         for: 6h
         labels: {severity: ticket}

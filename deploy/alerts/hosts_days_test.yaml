@@ -49,3 +49,14 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="HostDiskForecast", alertstate="firing", severity="ticket", instance="a", mountpoint="/"}', value: 1}
           - {labels: 'ALERTS{alertname="HostMemoryForecast", alertstate="firing", severity="ticket", instance="a"}', value: 1}
+
+  - name: a forecast ignores a clean-up, but not what a daily rotation frees
+    interval: 10m
+    input_series:
+      - {series: 'node_filesystem_avail_bytes{instance="a", mountpoint="/"}', values: '1000-1x250 1750-1x250'}
+      - {series: 'node_filesystem_avail_bytes{instance="b", mountpoint="/"}', values: '1500-1x143 1500-1x143 1500-1x143 1500-1x143'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 80h
+        exp_samples:
+          - {labels: 'ALERTS{alertname="HostDiskForecast", alertstate="firing", severity="ticket", instance="a", mountpoint="/"}', value: 1}

@@ -2,6 +2,7 @@
 
 mod apiserver;
 pub(crate) mod chart;
+mod forecasts;
 mod host;
 mod install;
 pub(crate) mod monitoring;

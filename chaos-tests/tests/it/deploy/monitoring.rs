@@ -113,6 +113,8 @@ pub(crate) fn demo_panel_queries() -> Result<Vec<(String, &'static str, String)>
             Some("saturn-tenants") => ("", "saturn-usage"),
             _ => ("saturn", "demo"),
         };
+        // A forecast needs a day of history, and the demo has seconds.
+        let query = query.replace(":1h]", ":30s]").replace(") > 24", ") > 0");
         let query = VARIABLE_VALUES
             .iter()
             .fold(query.replace("$job", job), |query, (name, value)| query.replace(name, value));

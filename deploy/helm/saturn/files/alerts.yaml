@@ -180,10 +180,16 @@ groups:
           runbook_url: docs/alerts.md#saturndiskfillsup
 
       - alert: SaturnDiskForecast
-        # The value is the number of days left. A trend needs three days of history.
+        # The value is the number of days left. A trend needs three days of history. Unlike the straight line,
+        # the median daily change ignores a clean-up.
         expr: |
-          saturn_storage_disk_free_bytes
-            / (-86400 * deriv(saturn_storage_disk_free_bytes[7d:1h]) > 0) < 14
+          (
+            saturn_storage_disk_free_bytes
+              / (quantile_over_time(0.5, (saturn_storage_disk_free_bytes offset 1d - saturn_storage_disk_free_bytes)[6d:1h]) > 0) < 14
+            or
+            saturn_storage_disk_free_bytes
+              / (-86400 * deriv(saturn_storage_disk_free_bytes[7d:1h]) > 0) < 14
+          )
             and count_over_time(saturn_storage_disk_free_bytes[7d:1h]) > 72
         for: 6h
         labels: {severity: ticket}
@@ -194,8 +200,13 @@ groups:
 
       - alert: SaturnSeriesForecast
         expr: |
-          ((saturn_storage_series_max < Inf) - saturn_storage_series)
-            / (-86400 * deriv(((saturn_storage_series_max < Inf) - saturn_storage_series)[7d:1h]) > 0) < 14
+          (
+            ((saturn_storage_series_max < Inf) - saturn_storage_series)
+              / (quantile_over_time(0.5, (((saturn_storage_series_max offset 1d < Inf) - saturn_storage_series offset 1d) - ((saturn_storage_series_max < Inf) - saturn_storage_series))[6d:1h]) > 0) < 14
+            or
+            ((saturn_storage_series_max < Inf) - saturn_storage_series)
+              / (-86400 * deriv(((saturn_storage_series_max < Inf) - saturn_storage_series)[7d:1h]) > 0) < 14
+          )
             and count_over_time(((saturn_storage_series_max < Inf) - saturn_storage_series)[7d:1h]) > 72
         for: 6h
         labels: {severity: ticket}
@@ -206,8 +217,13 @@ groups:
 
       - alert: SaturnTenantLimitForecast
         expr: |
-          (1 - max by (job, tenant, limit) (saturn_tenant_limit_usage_ratio))
-            / (-86400 * deriv((1 - max by (job, tenant, limit) (saturn_tenant_limit_usage_ratio))[7d:1h]) > 0) < 14
+          (
+            (1 - max by (job, tenant, limit) (saturn_tenant_limit_usage_ratio))
+              / (quantile_over_time(0.5, ((1 - max by (job, tenant, limit) (saturn_tenant_limit_usage_ratio offset 1d)) - (1 - max by (job, tenant, limit) (saturn_tenant_limit_usage_ratio)))[6d:1h]) > 0) < 14
+            or
+            (1 - max by (job, tenant, limit) (saturn_tenant_limit_usage_ratio))
+              / (-86400 * deriv((1 - max by (job, tenant, limit) (saturn_tenant_limit_usage_ratio))[7d:1h]) > 0) < 14
+          )
             and count_over_time((1 - max by (job, tenant, limit) (saturn_tenant_limit_usage_ratio))[7d:1h]) > 72
         for: 6h
         labels: {severity: ticket}
