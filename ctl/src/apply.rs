@@ -58,6 +58,9 @@ pub(crate) struct ApplyArgs {
     /// Skip broken links and unreadable parts of Kubernetes manifests. Parts that look like Saturn's still stop --prune.
     #[arg(long)]
     skip_unreadable: bool,
+    /// Read the SLOs of Pyrra too.
+    #[arg(long)]
+    pyrra: bool,
     /// Allow a lower replication factor.
     #[arg(long)]
     force: bool,
@@ -139,7 +142,12 @@ pub(crate) async fn run(
     );
     let profile_tenant = api.as_ref().ok().and_then(ApiClient::profile_tenant).map(str::to_owned);
     let tenant = args.tenant.name().or(profile_tenant.as_deref());
-    let options = ReadOptions { tenant, skips_unreadable: args.skip_unreadable, groups: Some(&args.groups) };
+    let options = ReadOptions {
+        tenant,
+        skips_unreadable: args.skip_unreadable,
+        accepts_pyrra: args.pyrra,
+        groups: Some(&args.groups),
+    };
     let mut declared = Declared::read_with(&input, options)?;
     declared.skipped.iter().for_each(|what| print_stderr(&format!("skipped {what}\n")));
     for problem in &declared.unreadable {

@@ -24,6 +24,7 @@ pub(crate) use unreadable::{DocumentKind, Unreadable};
 const EXTENSIONS: [&str; 4] = ["yml", "yaml", "json", "rules"];
 const OTHER_EXTENSION: &str = "not a .yml, .yaml, .json or .rules file";
 pub(crate) const SKIPPED_VMRULE: &str = "a VMRule, which `rules` and `apply` read with --vmrules";
+pub(crate) const SKIPPED_PYRRA: &str = "an SLO of Pyrra, which `slo` and `apply` read with --pyrra";
 /// Deeper folders probably come from a loop of symbolic links.
 const DEPTH_MAX: usize = 32;
 /// The top-level keys of the cluster settings.
@@ -81,6 +82,14 @@ impl Document {
         }
     }
 
+    /// Turns an object of Pyrra into an SLO.
+    pub(crate) fn accept_pyrra(self) -> Self {
+        match self.content {
+            Content::Pyrra(root) => Self { content: Content::Slo(root), ..self },
+            _ => self,
+        }
+    }
+
     /// Fails if this is an unreadable document of a kind that the command reads.
     pub(crate) fn check_readable(&self, wanted: DocumentKind) -> anyhow::Result<()> {
         match &self.content {
@@ -101,6 +110,8 @@ pub(crate) enum Content {
     Dashboard(serde_json::Value),
     /// A file for Sloth, or an object of Sloth or OpenSLO.
     Slo(Node),
+    /// An SLO of Pyrra. Beside other documents it may be meant for Pyrra's operator, so the user must ask for it.
+    Pyrra(Node),
     /// Link templates.
     Links(DocumentText),
     /// A configuration, and its templates if they came in the same manifest.
@@ -122,6 +133,7 @@ impl Content {
             Self::VmRule(_) => SKIPPED_VMRULE,
             Self::Dashboard(_) => "a dashboard",
             Self::Slo(_) => "an SLO",
+            Self::Pyrra(_) => SKIPPED_PYRRA,
             Self::Links(_) => "link templates",
             Self::Alertmanager(..) => "an Alertmanager configuration",
             Self::Settings(_) => "cluster settings",
@@ -141,6 +153,7 @@ impl Content {
             | Self::VmRule(_)
             | Self::Dashboard(_)
             | Self::Slo(_)
+            | Self::Pyrra(_)
             | Self::Foreign(_)
             | Self::Unreadable(_) => None,
         }
@@ -316,6 +329,7 @@ mod tests {
                     format!("alertmanager {}", templates.unwrap_or_default().len())
                 }
                 Content::Slo(_) => "slo".into(),
+                Content::Pyrra(_) => "pyrra".into(),
                 Content::Links(_) => "links".into(),
                 Content::Settings(_) => "settings".into(),
                 Content::Foreign(what) => what,
@@ -340,6 +354,7 @@ mod tests {
             ("name: a\nrules: []", &["f - rules"]),
             ("tenants: {a: {}}", &["f - settings"]),
             ("{service: a, slos: []}\n---\n{apiVersion: openslo/v1, kind: SLI}", &["f - slo", "f - slo"]),
+            ("{apiVersion: pyrra.dev/v1alpha1, kind: ServiceLevelObjective}", &["f - pyrra"]),
             ("rule_files: [a]\ntests: []", &["f - a rule test"]),
             (r#"{"dashboard": {"title": "a"}}"#, &["f - dashboard"]),
             ("a: [", &["f - unknown"]),

@@ -26,28 +26,36 @@ pub(crate) enum SloCommand {
     Ls(TenantArg),
     /// Print the definition of an SLO in Sloth's format.
     Get(SloArg),
-    /// Upload the SLOs of Sloth or OpenSLO files, replacing those with the same service and name.
+    /// Upload the SLOs of Sloth, OpenSLO or Pyrra files, replacing those with the same service and name.
     #[command(after_help = "\
 Example:
   saturnctl slo load slos/ --tenant payments")]
     Load {
-        /// SLO file, manifest, folder, or - for standard input.
-        #[arg(required = true)]
-        files: Vec<PathBuf>,
+        #[command(flatten)]
+        files: SloFiles,
         #[command(flatten)]
         tenant: TenantArg,
     },
-    /// Validate Sloth or OpenSLO files. Needs no server.
+    /// Validate Sloth, OpenSLO or Pyrra files. Needs no server.
     Check {
-        /// SLO file, manifest, folder, or - for standard input.
-        #[arg(required = true)]
-        files: Vec<PathBuf>,
+        #[command(flatten)]
+        files: SloFiles,
         /// Print the generated rules as a rule file, for example for `saturnctl rules test`.
         #[arg(long)]
         rules: bool,
     },
     /// Delete an SLO and its rules. Its recorded series are kept.
     Delete(SloArg),
+}
+
+#[derive(Args)]
+pub(crate) struct SloFiles {
+    /// SLO file, manifest, folder, or - for standard input.
+    #[arg(required = true)]
+    files: Vec<PathBuf>,
+    /// Read the SLOs of Pyrra even if there are others.
+    #[arg(long)]
+    pyrra: bool,
 }
 
 #[derive(Args)]
@@ -97,21 +105,27 @@ pub(crate) fn convert(roots: &[(String, Node)]) -> anyhow::Result<Vec<(&str, Slo
 }
 
 /// Reads the SLOs of files. Documents of other kinds are skipped.
-fn read(paths: &[PathBuf]) -> anyhow::Result<Vec<Slo>> {
+fn read(SloFiles { files, pyrra }: &SloFiles) -> anyhow::Result<Vec<Slo>> {
+    let mut all = Vec::new();
+    for file in documents::read(files)? {
+        all.extend(file.documents().with_context(|| file.name())?);
+    }
+    let accepts_pyrra = *pyrra || !all.iter().any(|document| matches!(document.content, Content::Slo(_)));
+
     let mut roots = Vec::new();
-    for file in documents::read(paths)? {
-        for document in file.documents().with_context(|| file.name())? {
-            document.check_readable(DocumentKind::Slo)?;
-            match document.content {
-                Content::Slo(root) => roots.push((document.origin, root)),
-                Content::Unknown(text) => {
-                    let root = text.read().with_context(|| document.origin.clone())?;
-                    roots.push((document.origin, root));
-                }
-                _ => document.report_skipped(),
+    for document in all {
+        let document = if accepts_pyrra { document.accept_pyrra() } else { document };
+        document.check_readable(DocumentKind::Slo)?;
+        match document.content {
+            Content::Slo(root) => roots.push((document.origin, root)),
+            Content::Unknown(text) => {
+                let root = text.read().with_context(|| document.origin.clone())?;
+                roots.push((document.origin, root));
             }
+            _ => document.report_skipped(),
         }
     }
+
     let slos = convert(&roots)?;
     ensure!(!slos.is_empty(), "no SLO found: expected files for Sloth, or OpenSLO objects of kind SLO");
     Ok(slos.into_iter().map(|(_, slo)| slo).collect())

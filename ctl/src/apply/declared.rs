@@ -53,6 +53,7 @@ pub(super) struct ReadOptions<'a> {
     /// The tenant that the command names. It overrides a tenant's folder that an argument leads into.
     pub(super) tenant: Option<&'a str>,
     pub(super) skips_unreadable: bool,
+    pub(super) accepts_pyrra: bool,
     pub(super) groups: Option<&'a GroupOptions>,
 }
 
@@ -142,6 +143,7 @@ impl Declared {
     ) -> anyhow::Result<()> {
         let accepts_vmrules = options.groups.is_some_and(|groups| groups.vmrules);
         let document = if accepts_vmrules { document.accept_vmrule() } else { document };
+        let document = if options.accepts_pyrra { document.accept_pyrra() } else { document };
 
         let origin = document.origin.clone();
         match document.content {
@@ -170,6 +172,7 @@ impl Declared {
             }
             Content::Settings(text) => self.add_settings(file, tenant, &text.read()?).context(origin)?,
             Content::VmRule(_) => self.skipped.push(format!("{origin}: {}", documents::SKIPPED_VMRULE)),
+            Content::Pyrra(_) => self.skipped.push(format!("{origin}: {}", documents::SKIPPED_PYRRA)),
             Content::Foreign(what) => self.skipped.push(format!("{origin}: {what}")),
             Content::Unreadable(Unreadable { kind: None, problem }) if options.skips_unreadable => {
                 self.skipped.push(format!("{origin}: {problem}"));

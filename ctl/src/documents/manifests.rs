@@ -5,7 +5,7 @@ use std::path::Path;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use saturn_formats::yaml::tree::{Node, Value};
-use saturn_ruler::slo::is_slo_document;
+use saturn_ruler::slo::{is_pyrra_document, is_slo_document};
 
 use super::unreadable::Unreadable;
 use super::yaml::{entries, get, items, text_at};
@@ -52,6 +52,7 @@ fn unwrap_content(origin: &str, kind: &str, name: String, manifest: &Node) -> Ve
         Some(spec) if kind == "VMRule" => Content::VmRule(spec.clone()),
         Some(spec) => Content::Rules(spec.clone(), None),
         None if is_slo_document(manifest) => Content::Slo(manifest.clone()),
+        None if is_pyrra_document(manifest) => Content::Pyrra(manifest.clone()),
         None => match Unreadable::of_resource(kind, manifest) {
             Some(mistake) => Content::Unreadable(mistake),
             None => Content::Foreign(format!("{kind} {name}")),
@@ -151,6 +152,7 @@ fn unwrap_entries(origin: &str, manifest: &str, files: Vec<Entry>) -> Vec<Docume
                 content @ (Content::Rules(..)
                 | Content::Dashboard(_)
                 | Content::Slo(_)
+                | Content::Pyrra(_)
                 | Content::Unreadable(_)) => content,
                 Content::Unknown(text) => match Unreadable::of_entry(&name, &text) {
                     Some(mistake) => Content::Unreadable(mistake),

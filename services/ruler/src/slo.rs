@@ -1,12 +1,13 @@
 //! Service level objectives (SLOs): their definitions, and the rules that are generated from them.
 //!
-//! [`read_slos`] converts the formats of Sloth and OpenSLO to [`Slo`], which has the form of Sloth's.
+//! [`read_slos`] converts the formats of Sloth, OpenSLO and Pyrra to [`Slo`], which has the form of Sloth's.
 //! [`Slo::stored_group`] generates one rule group, whose first line is a comment with the definition. So an SLO is
 //! stored, limited, versioned, archived and replicated like any other group.
 
 mod definition;
 mod expansion;
 mod openslo;
+mod pyrra;
 mod query;
 mod rules;
 
@@ -59,6 +60,11 @@ pub fn is_slo_document(root: &Node) -> bool {
         || version.starts_with("sloth.slok.dev/")
 }
 
+/// Whether a document is an SLO of Pyrra.
+pub fn is_pyrra_document(root: &Node) -> bool {
+    text_at(root, &["apiVersion"]).starts_with(pyrra::API_GROUP) && text_at(root, &["kind"]) == pyrra::KIND
+}
+
 /// Reads the SLOs of documents, which may refer to each other. Returns each with the origin of its document.
 ///
 /// # Errors
@@ -76,8 +82,11 @@ pub fn read_slos<'a>(documents: &[SloDocument<'a>]) -> Result<Vec<(&'a str, Slo)
     };
 
     for document in documents {
-        let read = if text_at(document.root, &["apiVersion"]).starts_with("openslo") {
+        let version = text_at(document.root, &["apiVersion"]);
+        let read = if version.starts_with("openslo") {
             openslo::read(*document, documents)
+        } else if version.starts_with(pyrra::API_GROUP) {
+            pyrra::read(*document).map(|slo| vec![(document.root, slo)])
         } else {
             read_sloth(*document)
         };
@@ -137,8 +146,8 @@ fn read_sloth(document: SloDocument<'_>) -> Result<Vec<(&Node, Slo)>, String> {
             return Err(document.error(root, "kind", format!("Sloth's {kind:.80} is not supported")));
         }
         _ => {
-            let expected = "expected `version: prometheus/v1`, or the apiVersion sloth.slok.dev/v1, openslo/v1 or \
-                            openslo/v1alpha";
+            let expected = "expected `version: prometheus/v1`, or the apiVersion sloth.slok.dev/v1, openslo.com/v1, \
+                            openslo/v1, openslo/v1alpha or pyrra.dev/v1alpha1";
             return Err(document.error(root, "", format!("unsupported format: {expected}")));
         }
     };

@@ -70,9 +70,11 @@ pub(crate) fn add_document(checked: &mut Vec<CheckedRuleFile>, file: &InputFile,
         | Content::Settings(text)
         | Content::Links(text)
         | Content::Alertmanager(text, _) => (parse_rule_file(&text.padded()), None),
-        Content::Dashboard(_) | Content::Slo(_) | Content::Foreign(_) | Content::Unreadable(_) => {
-            (parse_rule_bytes(&file.bytes), None)
-        }
+        Content::Dashboard(_)
+        | Content::Slo(_)
+        | Content::Pyrra(_)
+        | Content::Foreign(_)
+        | Content::Unreadable(_) => (parse_rule_bytes(&file.bytes), None),
     };
     if checked.last().is_none_or(|last| last.file != document.origin) {
         checked.push(CheckedRuleFile::new(document.origin, file));

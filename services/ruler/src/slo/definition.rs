@@ -1,5 +1,5 @@
-//! The definition of an SLO: Sloth's format, with the additional keys `period`, `interval` and `burn_rate_alerts`.
-//! Sloth's Kubernetes objects spell the same keys in camel case.
+//! The definition of an SLO: Sloth's format, with the additional keys `period`, `interval`, `burn_rate_alerts` and
+//! `no_data_alert`. Sloth's Kubernetes objects spell the same keys in camel case.
 
 use std::collections::BTreeMap;
 
@@ -100,6 +100,18 @@ pub(super) struct Alerting {
     pub(super) ticket_alert: StandardAlert,
     #[serde(alias = "burnRateAlerts", skip_serializing_if = "Vec::is_empty")]
     pub(super) burn_rate_alerts: Vec<BurnRateAlert>,
+    #[serde(alias = "noDataAlert", skip_serializing_if = "Option::is_none")]
+    pub(super) no_data_alert: Option<NoDataAlert>,
+}
+
+/// The options of the alert for an SLI without a result.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct NoDataAlert {
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub(super) name: String,
+    #[serde(skip_serializing_if = "Texts::is_empty")]
+    pub(super) labels: Texts,
 }
 
 /// The options of the alert for a fast or a slow burn.
@@ -162,6 +174,12 @@ impl<'de> Deserialize<'de> for Plugin {
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(try_from = "String")]
 pub(super) struct Name(String);
+
+impl Name {
+    pub(super) fn as_str(&self) -> &str {
+        &self.0
+    }
+}
 
 impl TryFrom<String> for Name {
     type Error = String;

@@ -9,8 +9,8 @@ use super::definition::Slo;
 
 /// The most recording rules that get the labels of an SLO.
 const RECORDING_RULES: usize = 15;
-/// The alerts for a fast and a slow burn.
-const STANDARD_ALERTS: usize = 2;
+/// The alerts for a fast and a slow burn, and for missing data.
+const STANDARD_ALERTS: usize = 3;
 /// The size of a rule's query and generated labels.
 const RULE_BYTES: usize = 1 << 10;
 /// The size of a label or annotation besides its strings.

@@ -10,8 +10,8 @@ use serde::de::DeserializeOwned;
 
 use super::SloDocument;
 use super::definition::{
-    Alerting, BurnRateAlert, Comparison, DAY_MS, Events, HOUR_MS, Indicator, MINUTE_MS, Name, RawRatio, Slo,
-    SloSpec,
+    Alerting, BurnRateAlert, Comparison, DAY_MS, Events, HOUR_MS, Indicator, MINUTE_MS, Name, NoDataAlert,
+    RawRatio, Slo, SloSpec,
 };
 use super::query::IndicatorQuery;
 use crate::duration::ConfigDuration;
@@ -161,7 +161,7 @@ fn unit_ms(unit: &str) -> Option<i64> {
 pub(super) fn read<'a>(document: SloDocument<'a>, all: &[SloDocument<'a>]) -> Result<Vec<(&'a Node, Slo)>> {
     let root = Field { document, all, key: "", node: document.root };
     let (version, kind) = (root.require("apiVersion")?, root.require("kind")?);
-    if !["openslo/v1", "openslo/v1alpha"].contains(&version.node.text()) {
+    if !["openslo.com/v1", "openslo/v1", "openslo/v1alpha"].contains(&version.node.text()) {
         return version.unsupported(&format!("the version {:.80} is", version.node.text()));
     }
     match kind.node.text() {
@@ -354,10 +354,8 @@ fn alerting(spec: Field<'_, '_>) -> Result<Alerting> {
     }
     for policy in policies {
         let policy = policy.inline_or("alertPolicyRef", "AlertPolicy")?;
-        if let Some(flag) = policy.get("alertWhenNoData")
-            && flag.parse()?
-        {
-            return flag.unsupported("alerts on missing data are");
+        if policy.get("alertWhenNoData").map(Field::parse).transpose()? == Some(true) {
+            alerting.no_data_alert = Some(NoDataAlert::default());
         }
         if policy.get("alertWhenBreaching").map(Field::parse).transpose()? == Some(false) {
             continue;

@@ -10,7 +10,7 @@ use saturn_model::METRIC_NAME;
 use saturn_promql::{format_duration, parse, quote};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::definition::{DAY_MS, HOUR_MS, MINUTE_MS, Slo, StandardAlert};
+use super::definition::{DAY_MS, HOUR_MS, MINUTE_MS, NoDataAlert, Slo, StandardAlert};
 use super::query::Increases;
 use crate::rules::{AlertingOptions, Rule, RuleGroup, RuleKind};
 
@@ -19,6 +19,9 @@ const TOTAL: &str = "slo:sli_events:rate";
 /// A hash of the SLI on the recorded events. A changed SLI gets new series, and with them a new history.
 pub const SLI_LABEL: &str = "sloth_sli";
 const DEFAULT_ALERT_NAME: &str = "ErrorBudgetBurn";
+const DEFAULT_NO_DATA_ALERT_NAME: &str = "SLOWithoutData";
+/// The alert for missing data fires after this time without recorded events. It covers two of the longest intervals.
+const NO_DATA_WINDOW: &str = "10m";
 
 /// A condition that holds while the burn rate exceeds `factor` in both windows.
 struct Burn {
@@ -66,10 +69,15 @@ impl Slo {
         format!("{:08x}", xxh3_64(&sli) >> 32)
     }
 
+    /// The matchers of the recorded events.
+    fn events_selector(&self) -> String {
+        let (service, name, hash) = (self.service(), self.name(), self.sli_hash());
+        format!(r#"{{sloth_service="{service}",sloth_slo="{name}",{SLI_LABEL}="{hash}"}}"#)
+    }
+
     /// The query for the fraction of bad events in a window, such as `1h`. It has no result without events.
     pub fn error_ratio_query(&self, window: &str) -> String {
-        let (service, name, hash) = (self.service(), self.name(), self.sli_hash());
-        let selector = format!(r#"{{sloth_service="{service}",sloth_slo="{name}",{SLI_LABEL}="{hash}"}}"#);
+        let selector = self.events_selector();
         format!(
             "sum_over_time({ERRORS}{selector}[{window}]) / (sum_over_time({TOTAL}{selector}[{window}]) > 0)"
         )
@@ -199,7 +207,21 @@ impl Slo {
                 alert.pending.map_or(0, |pending| pending.0),
             ));
         }
+        rules.extend(alerting.no_data_alert.as_ref().map(|alert| self.no_data_alert(alert)));
         rules
+    }
+
+    fn no_data_alert(&self, alert: &NoDataAlert) -> Rule {
+        let query = format!("absent_over_time({TOTAL}{}[{NO_DATA_WINDOW}])", self.events_selector());
+        let summary = format!("The queries of SLO {} return no data", self.id());
+        let options = StandardAlert {
+            labels: alert.labels.clone(),
+            annotations: texts([("summary", &summary)]),
+            ..StandardAlert::default()
+        };
+
+        let name = if alert.name.is_empty() { DEFAULT_NO_DATA_ALERT_NAME } else { &alert.name };
+        Rule { name: name.to_owned(), ..self.alert("no_data", &options, query, 0) }
     }
 
     fn alert(&self, severity: &str, options: &StandardAlert, query: String, for_ms: i64) -> Rule {

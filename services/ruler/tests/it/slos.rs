@@ -98,6 +98,83 @@ fn burn_alerts_fire_when_their_formulas_hold() {
     assert_eq!(failures(&parse_slos(SLOTH).unwrap()[0], "5m", &input, &checks), "");
 }
 
+fn pyrra(indicator: &str, more: &str) -> String {
+    format!(
+        "apiVersion: pyrra.dev/v1alpha1\nkind: ServiceLevelObjective\n\
+         metadata: {{name: x, namespace: web, labels: {{pyrra.dev/team: a, role: rules}}}}\n\
+         spec:\n  target: '99.5'\n  window: 2w\n  indicator: {indicator}\n{more}"
+    )
+}
+
+const PYRRA_RATIO: &str =
+    "{ratio: {errors: {metric: bad}, total: {metric: 'all{job=\"j\"}'}, grouping: [job]}}";
+
+#[test]
+fn each_indicator_of_pyrra_gives_its_error_ratio() {
+    let input = [
+        ("bad{job=\"j\"}", "0+1x10".to_owned()),
+        ("all{job=\"j\"}", "0+4x10".to_owned()),
+        ("fast{le=\"1\"}", "0+2x10".to_owned()),
+        ("probe{at=\"a\"}", "1x10".to_owned()),
+        ("probe{at=\"b\"}", "0x10".to_owned()),
+        ("h", "{{schema:0 count:0 buckets:[0 0]}}+{{schema:0 count:5 buckets:[4 1]}}x10".to_owned()),
+    ];
+    for (indicator, ratio) in [
+        (PYRRA_RATIO, 0.25),
+        ("{latency: {success: {metric: 'fast{le=\"1\"}'}, total: {metric: all}}}", 0.5),
+        ("{latency: {success: {metric: 'fast{le=\"2\"}'}, total: {metric: all}}}", 1.0),
+        ("{latencyNative: {total: {metric: h}, latency: 1s}}", 0.2),
+        ("{bool_gauge: {metric: probe}}", 0.5),
+    ] {
+        let slo = parse_slos(&pyrra(indicator, "")).expect(indicator).remove(0);
+        assert_eq!((slo.id().as_str(), slo.objective(), slo.period_ms()), ("web/x", 0.995, 14 * 86_400_000));
+        assert_eq!(parse_slos(&slo.to_yaml()).expect(indicator), std::slice::from_ref(&slo));
+
+        let checks = check("slo:sli_error:ratio_rate5m{team=\"a\", role=\"\"}", 10, Some(ratio));
+        assert_eq!(failures(&slo, "1m", &input, &checks), "", "{indicator}");
+    }
+}
+
+#[test]
+fn pyrra_alerts_on_burns_and_on_missing_data() {
+    let input = [("bad{job=\"j\"}", "0+1x10".to_owned()), ("all{job=\"j\"}", "0+4x10".to_owned())];
+    let burn = r#"ALERTS{alertname="ErrorBudgetBurn", severity="critical", slo="x", job="j"}"#;
+    let absent =
+        r#"ALERTS{alertname="SLOMetricAbsent", severity="critical", slo="x", job="j", sloth_sli=""}"#;
+    for (options, burns, reports_absence) in [
+        ("", true, true),
+        ("  alerting: {absent: false}", true, false),
+        ("  alerting: {burnrates: false}", false, true),
+    ] {
+        let slo = parse_slos(&pyrra(PYRRA_RATIO, options)).expect(options).remove(0);
+        let checks = check(burn, 8, burns.then_some(1.0))
+            + &check(absent, 15, None)
+            + &check(absent, 30, reports_absence.then_some(1.0));
+        assert_eq!(failures(&slo, "1m", &input, &checks), "", "{options}");
+    }
+}
+
+#[test]
+fn mistakes_in_pyrra_objects_are_named() {
+    for (text, expected) in [
+        (pyrra("{}", ""), "exactly one of ratio"),
+        (pyrra("{bool_gauge: {metric: 'sum(up)'}}", ""), "expected a selector"),
+        (pyrra(PYRRA_RATIO, "  alerting: {absnet: false}"), "absnet"),
+        (pyrra(PYRRA_RATIO, "  alerting: {severities: {fastBurn: page}}"), "fastBurn must equal mediumBurn"),
+        (pyrra(PYRRA_RATIO, "").replace("99.5", "99.5%"), "invalid target"),
+        (pyrra(PYRRA_RATIO, "").replace("v1alpha1", "v2"), "pyrra.dev/v1alpha1"),
+    ] {
+        let error = parse_slos(&text).expect_err(&text);
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn both_names_of_the_openslo_api_are_read() {
+    let text = openslo(&(good_and_total() + "  objectives: [{target: 0.9}]\n"));
+    assert_eq!(parse_slos(&text.replace("openslo/", "openslo.com/")).unwrap(), parse_slos(&text).unwrap());
+}
+
 #[test]
 fn each_kind_of_indicator_gives_its_error_ratio() {
     let objective = |more: &str| format!("  objectives: [{{target: 0.9{more}}}]\n");
