@@ -15,6 +15,8 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::terminal::output::print_stderr;
+
 /// Timeout of a request.
 const TIMEOUT: Duration = Duration::from_secs(130);
 /// Timeout of a connection attempt. It includes the TLS handshake, which can take seconds on a busy host.
@@ -285,7 +287,7 @@ impl ApiClient {
     }
 
     /// Sends a request to Mimir's or Alertmanager's API, whose responses have no envelope. Returns the body
-    /// of a successful response.
+    /// of a successful response, and prints its warnings.
     pub(crate) async fn request_plain(
         &self,
         (method, path): (Method, &str),
@@ -294,10 +296,15 @@ impl ApiClient {
     ) -> anyhow::Result<String> {
         let request = self.http.request(method, self.url(path)).body(body);
         let (status, _, text) = self.send(self.with_tenant(request, tenant)).await?;
+        let envelope = serde_json::from_str::<Envelope>(&text);
         if status.is_success() {
+            for warning in envelope.map(|envelope| envelope.warnings).unwrap_or_default() {
+                print_stderr(&format!("warning: {warning}\n"));
+            }
             return Ok(text);
         }
-        let envelope = serde_json::from_str::<Envelope>(&text).map(|envelope| envelope.error);
+
+        let envelope = envelope.map(|envelope| envelope.error);
         Err(ApiError { status, text: with_hint(status, envelope.unwrap_or_else(|_| text.trim().to_owned())) }
             .into())
     }

@@ -33,6 +33,7 @@ mod pipeline;
 mod protocols;
 mod push;
 mod pushgateway;
+mod removals;
 mod rpc;
 mod service;
 mod settings;

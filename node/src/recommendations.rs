@@ -41,8 +41,8 @@ const ALWAYS_KEPT: [&str; 9] = [
 const AGGREGATIONS_MAX: usize = 50;
 /// An aggregation is recommended if it removes at least this many series, and half of them.
 const SAVED_SERIES_MIN: u64 = 10;
-/// A rule with a shorter range would notice that aggregates are written with a delay.
-const RULE_RANGE_MS_MIN: i64 = 300_000;
+/// The range of a rate must cover this many intervals of an aggregate, besides its delay.
+const INTERVALS_PER_RANGE_MIN: i64 = 3;
 /// The usual scrape intervals in seconds, and the time in which the samples of a series are counted to find its own.
 const INTERVALS: [i64; 6] = [5, 10, 15, 30, 60, 120];
 const SAMPLED_SECONDS: i64 = 120;
@@ -143,16 +143,16 @@ impl Recommender {
                 });
                 continue;
             };
-            let usage = read.labels.union(&readers.of_keys);
-            if usage == LabelUsage::ALL
-                || read.rule_range_ms < RULE_RANGE_MS_MIN
-                || series <= SAVED_SERIES_MIN
-                || examined == AGGREGATIONS_MAX
-            {
+            // Without a reader of its rate, the metric may be a gauge.
+            let Some(range_ms) = read.usage.rate_range_ms else { continue };
+            let usage = read.usage.labels.union(&readers.of_filters);
+            if usage == LabelUsage::ALL || series <= SAVED_SERIES_MIN || examined == AGGREGATIONS_MAX {
                 continue;
             }
             examined += 1;
-            if let Some((aggregation, saved_series)) = self.aggregation(&context, &metric, usage).await? {
+            if let Some((aggregation, saved_series)) =
+                self.aggregation(&context, &metric, usage, range_ms).await?
+            {
                 let readers = read.names.into_iter().collect();
                 recommendations.push(Recommendation {
                     metric,
@@ -167,12 +167,14 @@ impl Recommender {
         Ok(Report { series: counts.series, since: since.map(clock::rfc3339), recommendations })
     }
 
-    /// The rule that keeps the needed labels of a metric, and the series that it saves, if that is worthwhile.
+    /// The rule that keeps the needed labels of a metric, and the series that it saves, if that is worthwhile and
+    /// leaves enough samples for a rate over `range_ms`.
     async fn aggregation(
         &self,
         context: &QueryContext,
         metric: &str,
         usage: LabelUsage,
+        range_ms: i64,
     ) -> Result<Option<(Aggregation, u64)>, ApiError> {
         let (grouping, labels) = match usage {
             LabelUsage::By(labels) => ("by", labels),
@@ -201,13 +203,17 @@ impl Recommender {
             histograms if histograms == series => "histogram",
             _ => return Ok(None),
         };
-        // With the resolution of the input, every range that works now still has enough samples.
+
+        // The aggregate gets the resolution of the input.
         let samples = number(format!("max(count_over_time({selector}[{SAMPLED_SECONDS}s]))")).await?;
         let measured = SAMPLED_SECONDS / i64::try_from(samples.max(1)).unwrap_or(1);
         let seconds =
             INTERVALS.into_iter().min_by_key(|usual| usual.abs_diff(measured)).unwrap_or(SAMPLED_SECONDS);
         let min_ms = i64::try_from(context.limits.rule_interval_min.as_millis()).unwrap_or(i64::MAX);
-        let aggregation = Aggregation { grouping, labels, output, interval: format_duration(seconds * 1000) };
-        Ok((seconds * 1000 >= min_ms).then_some((aggregation, saved)))
+        let interval_ms = seconds * 1000;
+        if interval_ms < min_ms || range_ms < INTERVALS_PER_RANGE_MIN * interval_ms + settings::DELAY_MS {
+            return Ok(None);
+        }
+        Ok(Some((Aggregation { grouping, labels, output, interval: format_duration(interval_ms) }, saved)))
     }
 }

@@ -9,7 +9,7 @@ use saturn_api::{AuditLog, Authenticator, Limiter, Pipeline, RateLimitService, R
 use saturn_cluster::tasks::TaskGuard;
 use saturn_cluster::{NodeContext, documents, tenant_directory};
 use saturn_ingest::{Ingest, IngestConfig};
-use saturn_query_frontend::{FrontendConfig, QueryApi};
+use saturn_query_frontend::{FrontendConfig, QueryApi, RemovalCheck};
 use saturn_regions::Replicator;
 use saturn_ring::Member;
 use tokio::runtime::Handle;
@@ -73,8 +73,15 @@ impl NodeServices {
         );
         let regions = Arc::new(Regions::new(config.region.clone(), state.clone(), registry));
         let shared = (Arc::clone(&limiter), pool.clone());
-        let queries =
-            QueryApi::new(context.clone(), frontend_config(config), shared, Arc::clone(&regions), registry);
+        let removals = removal_check(ingest.clone());
+        let queries = QueryApi::new(
+            context.clone(),
+            frontend_config(config),
+            shared,
+            Arc::clone(&regions),
+            removals,
+            registry,
+        );
         let (frontend, appender) = (queries.frontend(), ingest.appender());
         let paths = DataPaths {
             view: Arc::clone(queries.global_view()),
@@ -102,12 +109,7 @@ impl NodeServices {
             frontend: Arc::clone(frontend),
             clock: Arc::clone(&context.clock),
             registry: Arc::clone(host.registry),
-            info: Arc::new(NodeInfo {
-                node_id: me.id.clone(),
-                zone: me.zone.clone(),
-                host: config.host.clone(),
-                started: jiff::Timestamp::now(),
-            }),
+            info: Arc::new(node_info(me, config)),
             reloader,
             archiver: archiver.clone(),
         };
@@ -180,6 +182,7 @@ impl NodeServices {
             TaskGuard::spawn("region checks", Arc::clone(&self.queries.global_view().regions).run()),
             TaskGuard::spawn("regions", Arc::clone(&self.admin.replicator).run()),
             TaskGuard::spawn("usage", Arc::clone(&self.usage).run()),
+            TaskGuard::spawn("read metrics", Arc::clone(&self.usage).record_reads()),
         ];
         if let Some(archiver) = &self.archiver {
             let watching =
@@ -192,6 +195,19 @@ impl NodeServices {
         tasks.extend(self.canary.clone().map(|canary| TaskGuard::spawn("canary", canary.run())));
         tasks
     }
+}
+
+fn node_info(me: &Member, config: &Config) -> NodeInfo {
+    NodeInfo {
+        node_id: me.id.clone(),
+        zone: me.zone.clone(),
+        host: config.host.clone(),
+        started: jiff::Timestamp::now(),
+    }
+}
+
+fn removal_check(ingest: Ingest) -> RemovalCheck {
+    Arc::new(move |tenant, matchers, labels| ingest.removal_warning(tenant, matchers, labels))
 }
 
 fn frontend_config(config: &Config) -> FrontendConfig {

@@ -59,7 +59,7 @@ async fn delete(serving: &Serving, tenant: &TenantId) -> anyhow::Result<()> {
         .context("cannot delete its stored entries")?;
     failpoints::hit("tenant deletion: entries purged");
     ensure!(cluster.leads_metadata() && cluster.is_deleting(tenant), "another node has taken over");
-    let selections = [Selection::whole_tenant(tenant.clone()), usage::queried_metrics(tenant)];
+    let selections = [Selection::whole_tenant(tenant.clone()), usage::reads::queried_metrics(tenant)];
     cluster.delete_series(&selections).await.context("cannot delete its samples")?;
     cluster.finish_tenant_deletion(tenant).await?;
     // A node without an archive rejects this. One that misses it rewrites its objects in its next round.

@@ -4,11 +4,11 @@
 //! `saturn_usage_samples`, `saturn_usage_queries`, `saturn_usage_read_samples`, and by limit
 //! `saturn_usage_refused_requests` and `saturn_usage_refused_samples`, count the last minute.
 //! `saturn_usage_series` and `saturn_usage_hosts` are gauges. All have the labels `tenant` and `node`; the
-//! active series of a tenant are the sum over all nodes. `saturn_usage_metric_read` has a sample when a
-//! metric was queried. Its label `labels` says which labels the queries needed, unless they needed all.
+//! active series of a tenant are the sum over all nodes. `usage/reads.rs` records which metrics are read.
 
 pub(crate) mod api;
 pub(crate) mod limits;
+pub(crate) mod reads;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
@@ -19,18 +19,14 @@ use saturn_api::{ApiError, LabelFilters, Limiter};
 use saturn_cluster::clock::{self, rfc3339};
 use saturn_cluster::{Intervals, NodeContext, Serving};
 use saturn_ingest::Appender;
-use saturn_model::{Labels, Limits, METRIC_NAME, MatchOp, Matcher, Selection, TenantId, TimestampMs};
+use saturn_model::{Labels, Limits, METRIC_NAME, TenantId, TimestampMs};
 use saturn_promql::{SampleValue, Value, VectorSample};
 use saturn_proto::report::UsageReport;
-use saturn_query_frontend::{
-    CacheMode, LabelUsage, QueryApi, QueryContext, QueryRequest, QueryTime, ReadResolution,
-};
+use saturn_query_frontend::{CacheMode, QueryApi, QueryContext, QueryRequest, QueryTime, ReadResolution};
 use saturn_ring::{RETENTION, TenantConfigs, TenantSetting};
 
 /// The tenant that holds the usage series.
 pub(crate) const USAGE_TENANT: &str = "saturn-usage";
-/// The series that record which metrics are queried, each at most once an hour.
-const METRIC_READ: &str = "saturn_usage_metric_read";
 /// Rejected requests and samples, by limit.
 const REFUSED_REQUESTS: &str = "saturn_usage_refused_requests";
 const REFUSED_SAMPLES: &str = "saturn_usage_refused_samples";
@@ -44,14 +40,6 @@ const RANGE_MS_MAX: u64 = 10 * 365 * 24 * 3_600_000;
 
 fn usage_tenant() -> TenantId {
     TenantId::new(USAGE_TENANT).expect("a valid name")
-}
-
-/// The series that name the metrics which a tenant has queried. Unlike the counts, which are needed for
-/// billing, they are deleted with the tenant.
-pub(crate) fn queried_metrics(tenant: &TenantId) -> Selection {
-    let equal = |(name, value)| Matcher::new(name, MatchOp::Equal, value).expect("no regular expression");
-    let matchers = [(METRIC_NAME, METRIC_READ), ("tenant", tenant.as_str())].map(equal).into();
-    Selection { matchers, ..Selection::whole_tenant(usage_tenant()) }
 }
 
 /// A quoted regular expression that matches one tenant name, which can contain dots, stars and parentheses.
@@ -145,35 +133,6 @@ impl UsageRecorder {
         found
     }
 
-    /// The metrics of a tenant that queries or rules have read in the last `last_ms` with the labels that they
-    /// needed, and the start of the records in Unix milliseconds.
-    pub(crate) async fn read_metrics(
-        &self,
-        tenant: &TenantId,
-        last_ms: i64,
-    ) -> Result<(BTreeMap<String, LabelUsage>, Option<i64>), ApiError> {
-        let now = QueryTime::Instant(TimestampMs(clock::unix_ms() + MINUTE_MS));
-        let of = |name: &str| format!("{name}{{tenant=\"{tenant}\"}}");
-        let read = format!("count by (metric, labels) (last_over_time({}[{last_ms}ms]))", of(METRIC_READ));
-        let known = format!("min_over_time(min(timestamp({}))[{last_ms}ms:1h])", of("saturn_usage_series"));
-        let vector = async |text| match self.query(text, now).await? {
-            Value::Vector(samples) => Ok(samples),
-            _ => Ok::<_, ApiError>(Vec::new()),
-        };
-        let mut metrics = BTreeMap::<String, LabelUsage>::new();
-        for sample in vector(read).await? {
-            let [metric, labels] =
-                ["metric", "labels"].map(|name| sample.labels.get(name).unwrap_or_default());
-            let usage = LabelUsage::parse(labels);
-            metrics.entry(metric.to_owned()).and_modify(|all| *all = all.union(&usage)).or_insert(usage);
-        }
-        let since = vector(known).await?.first().and_then(|sample| match sample.value {
-            SampleValue::Float(seconds) => Some((seconds * 1000.0) as i64),
-            SampleValue::Histogram(_) => None,
-        });
-        Ok((metrics, since))
-    }
-
     /// Queries the usage tenant. An incomplete result is an error.
     async fn query(&self, text: String, time: QueryTime) -> Result<Value, ApiError> {
         let context = QueryContext {
@@ -183,7 +142,7 @@ impl UsageRecorder {
             merged_into: None,
             is_critical: false,
             caller: "usage".into(),
-            counts_as_usage: true,
+            counts_as_usage: false,
             blocked_queries: Vec::new(),
         };
         self.query_as(context, text, time).await
@@ -245,17 +204,6 @@ impl UsageRecorder {
                 samples
                     .extend(counts.map(|(name, count)| sample_of(&tenant, name, Some(limit), count as f64)));
             }
-        }
-        for (tenant, metric, usage) in self.queries.take_queried_metrics() {
-            let usage = usage.to_string();
-            let labels = [
-                (METRIC_NAME, METRIC_READ),
-                ("labels", &usage),
-                ("metric", &metric),
-                ("tenant", tenant.as_str()),
-            ];
-            let labels = Labels::from_pairs(labels).expect("sorted names");
-            samples.push(VectorSample { labels, timestamp: time, value: SampleValue::Float(1.0) });
         }
         for held in serving.cluster.tenant_usage().unwrap_or_default() {
             samples.push(sample(&held.tenant, "saturn_usage_series", held.series));

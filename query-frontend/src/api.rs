@@ -20,14 +20,15 @@ use std::sync::Arc;
 use prometheus_client::registry::Registry;
 use saturn_api::{Limiter, Regions, WorkPool};
 use saturn_cluster::{Clock, NodeContext, NodeState};
-use saturn_model::{SeriesColumns, TenantId};
+use saturn_model::{Matcher, TenantId};
 
 use crate::fanout::QuorumSource;
 use crate::frontend::{Frontend, FrontendConfig};
 use crate::global::GlobalView;
-use crate::label_usage::LabelUsage;
+use crate::label_usage::MetricUsage;
 use crate::metrics::ScanMetrics;
-use crate::queried_metrics::QueriedMetrics;
+use crate::needs::RemovalCheck;
+use crate::queried_metrics::ReadTarget;
 use crate::scans::comparison_cache::ComparisonCache;
 use crate::scans::part::ScanResources;
 use crate::scans::window_cache::WindowCache;
@@ -53,6 +54,7 @@ impl QueryApi {
         config: FrontendConfig,
         (limiter, pool): (Arc<Limiter>, WorkPool),
         regions: Arc<Regions>,
+        removals: RemovalCheck,
         registry: &mut Registry,
     ) -> Self {
         let NodeContext { state, clock, memory, .. } = node;
@@ -65,10 +67,9 @@ impl QueryApi {
                 metrics.clone(),
             ),
             comparisons: ComparisonCache::default(),
-            queried_metrics: QueriedMetrics::default(),
             metrics,
         });
-        let source = Arc::new(QuorumSource { state: state.clone(), resources });
+        let source = Arc::new(QuorumSource { state: state.clone(), resources, removals });
         let frontend = Arc::new(Frontend::new(source, config, &memory, registry));
         let view = Arc::new(GlobalView { state: state.clone(), frontend: Arc::clone(&frontend), regions });
         Self { state, clock, pool, limiter, frontend, view }
@@ -84,14 +85,13 @@ impl QueryApi {
         &self.frontend
     }
 
-    /// Returns the metrics that queries have read and that have not been recorded as used yet.
-    pub fn take_queried_metrics(&self) -> Vec<(TenantId, String, LabelUsage)> {
-        self.frontend.source.resources.queried_metrics.take()
+    /// Returns the reads that have not been recorded yet.
+    pub fn take_queried_metrics(&self) -> Vec<(TenantId, ReadTarget, MetricUsage)> {
+        self.frontend.queried_metrics.take()
     }
 
-    /// Records that a client copies these series.
-    pub(crate) fn observe_copy(&self, tenant: &TenantId, series: &[SeriesColumns]) {
-        let metrics = series.iter().map(|series| series.labels.metric_name());
-        self.frontend.source.resources.queried_metrics.observe(tenant, metrics, &LabelUsage::ALL);
+    /// Records that a client copies the series of a selector.
+    pub(crate) fn observe_copy(&self, tenant: &TenantId, matchers: &[Matcher]) {
+        self.frontend.queried_metrics.observe(tenant, matchers, &MetricUsage::ALL);
     }
 }

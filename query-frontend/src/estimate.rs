@@ -125,7 +125,6 @@ mod tests {
     use saturn_promql::ScanResult;
 
     use super::*;
-    use crate::label_usage::LabelUsage;
     use crate::scans::job::{ScanJob, ScanOutcome};
     use crate::{CacheMode, FrontendConfig, QueryContext, QueryTime, ReadResolution};
     use saturn_api::LabelFilters;
@@ -148,8 +147,6 @@ mod tests {
             self.1.fetch_add(1, Ordering::SeqCst);
             Ok(ScanOutcome { result: ScanResult::new(&job.scan), missing: Vec::new(), is_pushed_down: true })
         }
-
-        async fn record_usage(&self, _: &Selection, _: &LabelUsage) {}
 
         async fn estimate(&self, _: Selection) -> Option<SelectionEstimate> {
             Some(SelectionEstimate { series: 1, samples: self.0 })

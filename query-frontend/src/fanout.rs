@@ -11,8 +11,8 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, try_join_all};
 use saturn_cluster::{NodeState, Serving};
 use saturn_model::{
-    METRIC_NAME, SampleBudget, Selection, SelectionEstimate, SeriesColumns, ShardId, TenantId, TimestampMs,
-    UnreadRange,
+    METRIC_NAME, Matcher, SampleBudget, Selection, SelectionEstimate, SeriesColumns, ShardId, TenantId,
+    TimestampMs, UnreadRange,
 };
 use saturn_promql::ScanResult;
 use saturn_replication::{Completeness, ListBounds, ReadPosition, ShardAssignment};
@@ -23,8 +23,7 @@ use tracing::{Instrument as _, info_span};
 use crate::error::QueryError;
 use crate::evaluation::merge;
 use crate::frontend::SeriesSource;
-use crate::label_usage::LabelUsage;
-use crate::queried_metrics::METRICS_MAX;
+use crate::needs::RemovalCheck;
 use crate::scans::job::{ScanError, ScanJob, ScanOutcome};
 use crate::scans::owners::Owners;
 use crate::scans::part::{Gaps, Part, ScanContext, ScanResources};
@@ -40,6 +39,7 @@ const STALL_TIME: Duration = Duration::from_secs(1);
 pub struct QuorumSource {
     pub(crate) state: NodeState,
     pub(crate) resources: Arc<ScanResources>,
+    pub(crate) removals: RemovalCheck,
 }
 
 impl SeriesSource for QuorumSource {
@@ -102,14 +102,8 @@ impl SeriesSource for QuorumSource {
         Ok(Some(ScanOutcome { result, missing, is_pushed_down: false }))
     }
 
-    async fn record_usage(&self, selection: &Selection, usage: &LabelUsage) {
-        let Ok(serving) = self.state.serving() else { return };
-        let budget = Arc::new(SampleBudget::new(0, usize::MAX, &self.resources.memory));
-        let bounds = ListBounds { limit: METRICS_MAX, budget: &budget };
-        if let Ok(listed) = serving.coordinator.label_values(selection, METRIC_NAME, bounds).await {
-            let metrics = listed.value.items.iter().map(String::as_str);
-            self.resources.queried_metrics.observe(&selection.tenant, metrics, usage);
-        }
+    fn removal_warning(&self, tenant: &TenantId, matchers: &[Matcher], labels: &[&str]) -> Option<String> {
+        (self.removals)(tenant, matchers, labels)
     }
 
     async fn estimate(&self, selection: Selection) -> Option<SelectionEstimate> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use saturn_model::work::{Refund, WorkBudget};
-use saturn_model::{METRIC_NAME, MatchOp, Matcher, Selection, TenantId};
+use saturn_model::{Selection, TenantId};
 use saturn_promql::{EvalParams, Execution, Progress, QueryResult, Scan, ScanResult, SelectorRequest};
 use tokio::time::{Instant, timeout_at};
 use tracing::{Instrument as _, info_span};
@@ -14,7 +14,6 @@ use tracing::{Instrument as _, info_span};
 use crate::error::QueryError;
 use crate::evaluation::{evaluate, merge, passes_of};
 use crate::frontend::{CacheMode, Evaluation, Frontend, ParsedQuery, QueryRequest, SeriesSource};
-use crate::label_usage::{LabelUsage, SelectorUsage, selector_usages};
 use crate::scans::job::{ScanJob, ScanOutcome};
 use crate::tenants;
 
@@ -52,7 +51,6 @@ impl<S: SeriesSource> Frontend<S> {
         let passes = passes_of(&query.expr);
         let steps = usize::try_from((params.end.0 - params.start.0) / params.step_ms.max(1) + 1)
             .unwrap_or(usize::MAX);
-        let usages = selector_usages(&query.expr);
 
         let expr = query.expr.clone();
         let memory = self.memory.clone();
@@ -89,7 +87,7 @@ impl<S: SeriesSource> Frontend<S> {
             let began = Instant::now();
             let reads = scans
                 .into_iter()
-                .map(|(selector, scan)| Box::pin(self.scan(query, selector, scan, &usages, position)));
+                .map(|(selector, scan)| Box::pin(self.scan(query, selector, scan, position)));
             let reading =
                 stream::iter(Vec::from_iter(reads)).buffered(CONCURRENT_SCANS_MAX).try_collect::<Vec<_>>();
             let outcomes = timeout_at(query.deadline, reading).await;
@@ -115,15 +113,13 @@ impl<S: SeriesSource> Frontend<S> {
         query: &ParsedQuery<'_>,
         selector: SelectorRequest,
         scan: Arc<Scan>,
-        usages: &[SelectorUsage<'_>],
         position: Option<&S::Position>,
     ) -> Result<ScanOutcome, QueryError> {
         let request = query.request;
-        let usage = request.context.counts_as_usage.then(|| usage_of(request, &scan, usages));
         let selections = selections(request, &selector);
         let span = info_span!("read", selector = ?selector.matchers, seconds = (selector.end.0 - selector.start.0) / 1000);
         let read = |at: usize| {
-            let job = job_of(query, &scan, &selections[..=at], usage.clone());
+            let job = job_of(query, &scan, &selections[..=at]);
             self.source.scan(job, position).instrument(span.clone())
         };
         let mut outcomes = stream::iter(0..selections.len()).map(read).buffered(CONCURRENT_SCANS_MAX);
@@ -155,7 +151,7 @@ impl<S: SeriesSource> Frontend<S> {
             Vec::from_iter(series.iter().filter(|(_, count)| **count > 0).map(|(tenant, _)| *tenant));
         if matched.len() > 1 && request.context.merged_into.as_ref().is_some_and(|own| matched.contains(&own))
         {
-            let job = job_of(query, &scan, &selections[..1], None);
+            let job = job_of(query, &scan, &selections[..1]);
             if let Some(mut merged) = self.source.scan_overlapping(job, &matched, position).await? {
                 merged.missing.append(&mut all.missing);
                 all = merged;
@@ -164,12 +160,6 @@ impl<S: SeriesSource> Frontend<S> {
         }
         for result in unmerged {
             all.result = merge(&request.text, all.result, result).await?;
-        }
-
-        if let Some(usage) = &usage {
-            for selection in unread_selections(request, &selector, &scan, &series) {
-                self.source.record_usage(&selection, usage).await;
-            }
         }
 
         if scan.is_aggregated() && all.is_pushed_down {
@@ -182,12 +172,7 @@ impl<S: SeriesSource> Frontend<S> {
 }
 
 /// The job for the last of `selections`. It skips the series of the others.
-fn job_of(
-    query: &ParsedQuery<'_>,
-    scan: &Arc<Scan>,
-    selections: &[Selection],
-    usage: Option<LabelUsage>,
-) -> ScanJob {
+fn job_of(query: &ParsedQuery<'_>, scan: &Arc<Scan>, selections: &[Selection]) -> ScanJob {
     let QueryRequest { context, text, age_max, cache, .. } = query.request;
     let (selection, earlier) = selections.split_last().expect("a job has a selection");
     let overlapping = earlier.iter().filter(|other| other.tenant == selection.tenant);
@@ -204,39 +189,9 @@ fn job_of(
         // Only rules accept stale data, and they go ahead of dashboards.
         is_critical: context.is_critical || !age_max.is_zero(),
         uses_cache: *cache == CacheMode::Use,
-        usage,
         deadline: query.deadline,
         work: WorkBudget::current(),
     }
-}
-
-fn usage_of(request: &QueryRequest, scan: &Scan, usages: &[SelectorUsage<'_>]) -> LabelUsage {
-    let filters = LabelUsage::of_matchers(request.filters.alternatives().iter().flatten());
-    let selectors = Vec::from_iter(scan.selectors());
-    let own = usages.iter().filter(|usage| selectors.contains(&usage.matchers));
-    own.map(|usage| usage.labels.union(&filters))
-        .reduce(|all, one| all.union(&one))
-        .unwrap_or(LabelUsage::ALL)
-}
-
-/// The selections that may have metrics of which the matchers copied across a join have left no series. The query
-/// still depends on those metrics.
-fn unread_selections(
-    request: &QueryRequest,
-    read: &SelectorRequest,
-    scan: &Scan,
-    series: &BTreeMap<&TenantId, usize>,
-) -> Vec<Selection> {
-    let narrowed = scan.selectors().filter(|written| *written != read.matchers);
-    let all = narrowed
-        .flat_map(|written| selections(request, &SelectorRequest { matchers: written.to_vec(), ..*read }));
-
-    let is_name = |matcher: &Matcher| matcher.name() == METRIC_NAME && matcher.op() == MatchOp::Equal;
-    let is_recorded = |selection: &Selection| {
-        selection.matchers.iter().any(is_name)
-            && series.get(&selection.tenant).is_some_and(|count| *count > 0)
-    };
-    all.filter(|selection| !is_recorded(selection)).collect()
 }
 
 fn check_series_limit(series: usize, series_max: usize) -> Result<(), QueryError> {

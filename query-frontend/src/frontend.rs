@@ -11,7 +11,7 @@ use prometheus_client::registry::Registry;
 use saturn_api::{LabelFilters, QueueLimits};
 use saturn_model::work;
 use saturn_model::{
-    GapAggregate, Limits, MemoryPool, MemoryReservation, QueryWindows, SampleBudget, Selection,
+    GapAggregate, Limits, Matcher, MemoryPool, MemoryReservation, QueryWindows, SampleBudget, Selection,
     SelectionEstimate, TenantId, TimestampMs, format_duration,
 };
 use saturn_promql::ast::{Expr, ExprKind};
@@ -24,8 +24,8 @@ use tracing::{Instrument as _, info_span};
 use crate::admission::{Admission, QueryContext, QueryPermit};
 use crate::blocked;
 use crate::error::QueryError;
-use crate::label_usage::LabelUsage;
 use crate::metrics::{Metrics, Outcome};
+use crate::queried_metrics::QueriedMetrics;
 use crate::query_log::{QueryLog, QueryLogEntry};
 use crate::results_cache::{self, CacheKey, ResultsCache, StepResults};
 use crate::scans::job::{ScanJob, ScanOutcome};
@@ -78,8 +78,10 @@ pub trait SeriesSource: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// Records the metrics of a selection as used, without reading their samples.
-    fn record_usage(&self, selection: &Selection, usage: &LabelUsage) -> impl Future<Output = ()> + Send;
+    /// See [`RemovalCheck`](crate::RemovalCheck).
+    fn removal_warning(&self, _tenant: &TenantId, _matchers: &[Matcher], _labels: &[&str]) -> Option<String> {
+        None
+    }
 
     /// Estimates the size of a selection. Returns `None` if the source cannot.
     fn estimate(&self, selection: Selection) -> impl Future<Output = Option<SelectionEstimate>> + Send;
@@ -219,6 +221,7 @@ pub struct Frontend<S: SeriesSource> {
     admission: Admission,
     pub(crate) metrics: Metrics,
     pub(crate) query_log: QueryLog,
+    pub(crate) queried_metrics: QueriedMetrics,
 }
 
 /// A parsed and validated query.
@@ -228,6 +231,8 @@ pub(crate) struct ParsedQuery<'a> {
     params: EvalParams,
     /// Set if the results cache may be used.
     cache_key: Option<CacheKey>,
+    /// The warnings about ingest rules that remove what the query needs.
+    removals: Vec<String>,
     begin: tokio::time::Instant,
     pub(crate) deadline: tokio::time::Instant,
 }
@@ -316,6 +321,7 @@ impl<S: SeriesSource> Frontend<S> {
             memory,
             metrics,
             query_log: QueryLog::default(),
+            queried_metrics: QueriedMetrics::default(),
         }
     }
 
@@ -378,6 +384,8 @@ impl<S: SeriesSource> Frontend<S> {
         let params = params(&request)?;
         let expr = parse(&request)?;
         blocked::check(&request.context, &request.text, &expr)?;
+        let removals = self.note_needs(&request, &expr);
+
         let longest = request.context.limits.query_timeout;
         let timeout = request.timeout.map_or(longest, |timeout| timeout.min(longest));
         let begin = tokio::time::Instant::now();
@@ -385,8 +393,15 @@ impl<S: SeriesSource> Frontend<S> {
             CacheMode::Use => cache_key(&request, &expr, &params),
             CacheMode::Bypass => None,
         };
-        let query =
-            ParsedQuery { request: &request, expr, params, cache_key: key, begin, deadline: begin + timeout };
+        let query = ParsedQuery {
+            request: &request,
+            expr,
+            params,
+            cache_key: key,
+            removals,
+            begin,
+            deadline: begin + timeout,
+        };
 
         let timed_out = |_| QueryError::Timeout { stage: "the queue" };
         let _in_flight = match &query.cache_key {
@@ -440,7 +455,9 @@ impl<S: SeriesSource> Frontend<S> {
                 StepResults { steps: steps(&query.params), series: series.clone(), annotations }
             });
         }
-        let RenderedAnnotations { warnings, infos } = annotations.render(&request.text, ANNOTATIONS_MAX);
+
+        let RenderedAnnotations { mut warnings, infos } = annotations.render(&request.text, ANNOTATIONS_MAX);
+        warnings.extend_from_slice(&query.removals);
         let timings = QueryTimings {
             queue: admitted - begin,
             preparation: scanning,
@@ -577,7 +594,7 @@ pub(crate) fn bytes_of(value: &Value) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use saturn_model::{MatchOp, Matcher};
+    use saturn_model::MatchOp;
 
     use super::*;
 

@@ -15,7 +15,8 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use saturn_api::{LabelFilters, REGION_LABEL, Regions, TENANT_LABEL};
 use saturn_cluster::NodeState;
-use saturn_model::{OverBudget, STALE_NAN_BITS, SampleBudget, SeriesColumns, work};
+use saturn_model::{OverBudget, STALE_NAN_BITS, SampleBudget, SeriesColumns, TenantId, work};
+use saturn_promql::ast::Expr;
 use saturn_promql::{
     EvalError, Execution, QueryPart, QueryResult, Queryable, RenderedAnnotations, SelectorRequest, SplitQuery,
 };
@@ -91,6 +92,11 @@ impl GlobalView {
                 .await
                 .map_err(|_| QueryError::Timeout { stage: "the regions" })?
         })
+    }
+
+    /// The warnings that a query would get about the ingest rules of a tenant in this region.
+    pub fn removal_warnings(&self, tenant: &TenantId, expr: &Expr) -> BTreeSet<String> {
+        self.frontend.removal_warnings(tenant, expr)
     }
 
     async fn query_regions(

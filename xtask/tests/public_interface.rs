@@ -138,7 +138,12 @@ fn the_reference_has_every_serialized_field() {
 /// Usage is stored as series, and only nodes that read Kafka have its metrics.
 #[test]
 fn the_reference_has_the_metrics_of_usage_and_sources() {
-    let sources = sources(&["node/src/usage.rs", "ingest/src/sources.rs", "ingest/src/sources"]);
+    let sources = sources(&[
+        "node/src/usage.rs",
+        "node/src/usage/reads.rs",
+        "ingest/src/sources.rs",
+        "ingest/src/sources",
+    ]);
     let is_name =
         |text: &&str| text.starts_with("saturn_") && text.chars().all(|c| c.is_ascii_lowercase() || c == '_');
     interface::check(

@@ -8,6 +8,7 @@ mod labels_and_patterns;
 pub(crate) mod lifecycle;
 pub(crate) mod limits;
 pub(crate) mod rates;
+mod readers;
 mod recommendations;
 pub(crate) mod rule_budgets;
 pub(crate) mod slow_regex;

@@ -4,26 +4,24 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use saturn_alerting::Alerting;
-use saturn_api::{ApiError, Params};
+use saturn_api::ApiError;
 use saturn_dashboards::{DashboardQuery, VARIABLE, queries_of};
 use saturn_model::work::{self, WorkBudget};
 use saturn_model::{METRIC_NAME, MatchOp, Matcher, TenantId};
 use saturn_promql::{parse, parse_selector};
-use saturn_query_frontend::{LabelUsage, selector_usages};
+use saturn_query_frontend::{LabelUsage, MetricUsage, ReadTarget, has_label, selector_usages, selects_names};
+use saturn_ruler::rules::{Rule, RuleKind};
 
 use crate::dashboards::Dashboards;
 use crate::usage::UsageRecorder;
+use crate::usage::reads::MetricFinder;
 
 /// Maximum number of readers that a recommendation names.
 const NAMES_MAX: usize = 5;
-/// Maximum number of different selectors without a metric name. Each needs a count of all series.
-const NAMELESS_MAX: usize = 100;
 
 /// The needs of all readers of one metric.
 pub(super) struct MetricReaders {
-    pub(super) labels: LabelUsage,
-    /// The shortest range with which a rule reads it.
-    pub(super) rule_range_ms: i64,
+    pub(super) usage: MetricUsage,
     pub(super) names: BTreeSet<String>,
 }
 
@@ -32,11 +30,17 @@ pub(super) struct Readers {
     pub(super) metrics: BTreeMap<String, MetricReaders>,
     /// The metrics that rules write.
     pub(super) recorded: BTreeSet<String>,
-    /// The labels by which API keys restrict every query.
-    pub(super) of_keys: LabelUsage,
+    /// The labels by which API keys and the ad hoc filters of dashboards restrict queries of any metric.
+    pub(super) of_filters: LabelUsage,
     active: BTreeSet<String>,
-    /// The selectors without a metric name, each with its reader.
-    nameless: Vec<(Vec<Matcher>, String)>,
+    nameless: Vec<NamelessReader>,
+}
+
+/// A reader of a selector without a metric name.
+struct NamelessReader {
+    target: ReadTarget,
+    usage: MetricUsage,
+    name: String,
 }
 
 fn has_variable(matcher: &Matcher) -> bool {
@@ -46,7 +50,7 @@ fn has_variable(matcher: &Matcher) -> bool {
 impl Readers {
     fn new(active: BTreeSet<String>) -> Self {
         let (metrics, recorded, nameless) = Default::default();
-        Self { metrics, recorded, of_keys: LabelUsage::By(BTreeSet::new()), active, nameless }
+        Self { metrics, recorded, of_filters: LabelUsage::By(BTreeSet::new()), active, nameless }
     }
 
     /// Also returns the start of the records of queries.
@@ -67,10 +71,11 @@ impl Readers {
         for (namespace, group) in alerting.rule_groups(tenant).await? {
             let name = format!("rule group {namespace}/{}", group.name);
             readers.recorded.extend(group.recording_rules().map(|rule| rule.name.clone()));
-            within_budget(&mut || {
-                group.rules.iter().for_each(|rule| readers.add_query(&rule.query, &name, true))
-            })?;
+            within_budget(&mut || group.rules.iter().for_each(|rule| readers.add_rule(rule, &name)))?;
             tokio::task::yield_now().await;
+        }
+        for (slo, query) in alerting.slo_exemplar_queries(tenant).await? {
+            within_budget(&mut || readers.add_query(&query, &format!("SLO {slo}"), true))?;
         }
         for uid in dashboards.uids(tenant).await? {
             let (dashboard, name) = (dashboards.json(tenant, &uid).await?, format!("dashboard {uid}"));
@@ -79,93 +84,85 @@ impl Readers {
             })?;
             tokio::task::yield_now().await;
         }
-        let mut counted = BTreeSet::new();
-        for (matchers, name) in std::mem::take(&mut readers.nameless) {
-            if !counted.insert(format!("{matchers:?}")) {
-                continue;
-            }
-            let matchers = if counted.len() > NAMELESS_MAX { Vec::new() } else { matchers };
-            let is_everything = matchers.is_empty();
-            let counts = usage
-                .queries
-                .count_by_metric(&serving.coordinator.tenant(tenant), &Params::from_iter([]), matchers)
-                .await?;
-            for (metric, _) in counts.series_by_metric {
-                readers.add(&metric, &LabelUsage::ALL, None, &name);
-            }
-            if is_everything {
-                break;
+
+        let mut finder = MetricFinder::new(usage, tenant, active);
+        for NamelessReader { target, usage, name } in std::mem::take(&mut readers.nameless) {
+            for metric in finder.find(&target, &usage).await? {
+                readers.add(metric, &usage, &name);
             }
         }
-        let (queried, since) = usage.read_metrics(tenant, last_ms).await?;
-        queried.iter().for_each(|(metric, labels)| readers.add(metric, labels, None, ""));
+        let recorded = finder.recorded_reads(last_ms).await?;
+        recorded.metrics.iter().for_each(|(metric, usage)| readers.add(metric, usage, ""));
+
         for key in serving.cluster.keys()?.values().filter(|key| key.grant.covers(tenant)) {
             for selector in &key.grant.selectors {
                 let labels = parse_selector(selector)
                     .map_or(LabelUsage::ALL, |matchers| LabelUsage::of_matchers(&matchers));
-                readers.of_keys = readers.of_keys.union(&labels);
+                readers.of_filters = readers.of_filters.union(&labels);
             }
         }
-        Ok((readers, since))
+        Ok((readers, recorded.since))
     }
 
-    fn add(&mut self, metric: &str, labels: &LabelUsage, rule_range_ms: Option<i64>, name: &str) {
+    fn add(&mut self, metric: &str, usage: &MetricUsage, name: &str) {
         if !self.active.contains(metric) {
             return;
         }
-        let new =
-            || MetricReaders { labels: labels.clone(), rule_range_ms: i64::MAX, names: BTreeSet::new() };
+
+        let new = || MetricReaders { usage: usage.clone(), names: BTreeSet::new() };
         let readers = self.metrics.entry(metric.to_owned()).or_insert_with(new);
-        readers.labels = readers.labels.union(labels);
-        readers.rule_range_ms = readers.rule_range_ms.min(rule_range_ms.unwrap_or(i64::MAX));
+        readers.usage = readers.usage.union(usage);
         if !name.is_empty() && readers.names.len() < NAMES_MAX {
             readers.names.insert(name.to_owned());
         }
     }
 
-    fn add_selector(
-        &mut self,
-        matchers: &[Matcher],
-        labels: &LabelUsage,
-        rule_range_ms: Option<i64>,
-        name: &str,
-    ) {
-        let (LabelUsage::By(names) | LabelUsage::Without(names)) = labels;
-        let is_known = !names
-            .iter()
-            .map(String::as_str)
-            .chain(matchers.iter().map(Matcher::name))
-            .any(|name| name.contains(VARIABLE));
-        let labels = if is_known { labels } else { &LabelUsage::ALL };
-        let Some(metric) =
-            matchers.iter().find(|matcher| matcher.name() == METRIC_NAME && !matcher.matches_empty())
-        else {
-            let known: Vec<_> = matchers.iter().filter(|matcher| !has_variable(matcher)).cloned().collect();
-            self.nameless
-                .extend((!known.iter().all(Matcher::matches_empty)).then(|| (known, name.to_owned())));
-            return;
+    fn add_selector(&mut self, matchers: &[Matcher], usage: &MetricUsage, name: &str) {
+        let (LabelUsage::By(names) | LabelUsage::Without(names)) = &usage.labels;
+        let mut names = names.iter().map(String::as_str).chain(matchers.iter().map(Matcher::name));
+        let usage = if names.any(|name| name.contains(VARIABLE)) { MetricUsage::ALL } else { usage.clone() };
+
+        let Some(metric) = matchers.iter().find(|matcher| selects_names(matcher)) else {
+            return self.add_nameless(matchers, usage, name);
         };
         if metric.op() == MatchOp::Equal && !has_variable(metric) {
-            return self.add(metric.value(), labels, rule_range_ms, name);
+            return self.add(metric.value(), &usage, name);
         }
         // The recorded queries show which values a variable for the whole name has had.
         if metric.value() != VARIABLE {
             let pattern = Matcher::new(METRIC_NAME, MatchOp::Regex, &metric.value().replace(VARIABLE, ".*"));
             let pattern = pattern.ok().filter(|_| has_variable(metric));
-            self.add_matching(pattern.as_ref().unwrap_or(metric), labels, rule_range_ms, name);
+            self.add_matching(pattern.as_ref().unwrap_or(metric), &usage, name);
         }
     }
 
-    fn add_matching(
-        &mut self,
-        pattern: &Matcher,
-        labels: &LabelUsage,
-        rule_range_ms: Option<i64>,
-        name: &str,
-    ) {
+    fn add_nameless(&mut self, matchers: &[Matcher], usage: MetricUsage, name: &str) {
+        let known = Vec::from_iter(matchers.iter().filter(|matcher| !has_variable(matcher)).cloned());
+        if known.iter().all(Matcher::matches_empty) {
+            return;
+        }
+
+        let usage = if usage.is_listing() { usage } else { MetricUsage::ALL };
+        for target in ReadTarget::of(&known) {
+            self.nameless.push(NamelessReader { target, usage: usage.clone(), name: name.to_owned() });
+        }
+    }
+
+    fn add_matching(&mut self, pattern: &Matcher, usage: &MetricUsage, name: &str) {
         let matching = self.active.iter().filter(|metric| pattern.matches_within_budget(metric));
         for metric in matching.cloned().collect::<Vec<_>>() {
-            self.add(&metric, labels, rule_range_ms, name);
+            self.add(&metric, usage, name);
+        }
+    }
+
+    fn add_rule(&mut self, rule: &Rule, name: &str) {
+        self.add_query(&rule.query, name, true);
+
+        // Templates run their queries only while the alert is active.
+        let RuleKind::Alerting(options) = &rule.kind else { return };
+        let templates = options.annotations.values().chain(rule.labels.values());
+        for template in templates.filter(|text| text.contains("{{") && text.contains("query")) {
+            self.add_mentions(template, name);
         }
     }
 
@@ -178,35 +175,41 @@ impl Readers {
                 })
             };
             let Ok(expr) = parse(query).or_else(|_| parse(&with_numbers())) else {
-                let words = query.split(|c: char| !c.is_alphanumeric() && !"_:.".contains(c));
-                let quoted = query.split(['"', '\'']);
-                for word in words.chain(quoted) {
-                    let patterns =
-                        word.contains(VARIABLE).then(|| Matcher::new(METRIC_NAME, MatchOp::Equal, word));
-                    match patterns.and_then(Result::ok) {
-                        Some(pattern) => self.add_selector(&[pattern], &LabelUsage::ALL, None, name),
-                        None => self.add(word, &LabelUsage::ALL, None, name),
-                    }
-                }
-                return;
+                return self.add_mentions(query, name);
             };
-            for usage in selector_usages(&expr) {
-                self.add_selector(usage.matchers, &usage.labels, usage.range_ms.filter(|_| is_rule), name);
+            for selector in selector_usages(&expr) {
+                self.add_selector(selector.matchers, &selector.metric_usage(is_rule), name);
             }
         });
+    }
+
+    /// Adds the metrics whose names occur in a text.
+    fn add_mentions(&mut self, text: &str, name: &str) {
+        let words = text.split(|c: char| !c.is_alphanumeric() && !"_:.".contains(c));
+        let quoted = text.split(['"', '\'', '\\']);
+        for word in words.chain(quoted) {
+            let patterns = word.contains(VARIABLE).then(|| Matcher::new(METRIC_NAME, MatchOp::Equal, word));
+            match patterns.and_then(Result::ok) {
+                Some(pattern) => self.add_selector(&[pattern], &MetricUsage::ALL, name),
+                None => self.add(word, &MetricUsage::ALL, name),
+            }
+        }
     }
 
     fn add_dashboard_query(&mut self, query: &DashboardQuery, name: &str) {
         match query {
             DashboardQuery::Expression(query) => self.add_query(query, name, false),
             DashboardQuery::LabelValues { selector, label } => match parse_selector(selector) {
-                Ok(matchers) => {
-                    let labels =
-                        LabelUsage::of_matchers(&matchers).union(&LabelUsage::By([label.clone()].into()));
-                    self.add_selector(&matchers, &labels, None, name);
+                Ok(mut matchers) => {
+                    matchers.push(has_label(label));
+                    let usage = MetricUsage::of_listing(LabelUsage::of_matchers(&matchers));
+                    self.add_selector(&matchers, &usage, name);
                 }
                 Err(_) => self.add_query(selector, name, false),
             },
+            DashboardQuery::FilterLabel(label) => {
+                self.of_filters = self.of_filters.union(&LabelUsage::of_matchers([&has_label(label)]));
+            }
             DashboardQuery::MetricNames(pattern) => {
                 let pattern = Matcher::new(
                     METRIC_NAME,
@@ -215,7 +218,7 @@ impl Readers {
                 );
                 // A list of all metrics is no reason to keep any.
                 if let Some(pattern) = pattern.ok().filter(|pattern| !pattern.matches("-")) {
-                    self.add_matching(&pattern, &LabelUsage::ALL, None, name);
+                    self.add_matching(&pattern, &MetricUsage::ALL, name);
                 }
             }
         }
@@ -247,8 +250,11 @@ mod tests {
             let mut readers = Readers::new(["x_total", "y"].map(str::to_owned).into());
             let dashboard = json!({"templating": {"list": [{"type": "query", "query": query}]}});
             queries_of(&dashboard).iter().for_each(|query| readers.add_dashboard_query(query, "d"));
-            let found: String =
-                readers.metrics.iter().map(|(metric, read)| format!("{metric} {};", read.labels)).collect();
+            let found: String = readers
+                .metrics
+                .iter()
+                .map(|(metric, read)| format!("{metric} {};", read.usage.labels))
+                .collect();
             assert_eq!(found, expected, "{query}");
         }
     }

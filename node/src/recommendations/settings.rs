@@ -1,7 +1,7 @@
 //! Adds recommendations to the text of a tenant's ingest settings, and keeps its comments where it can.
 
 use saturn_formats::yaml::{self, YamlError, documents};
-use saturn_promql::quote;
+use saturn_promql::{format_duration, quote};
 use serde_json::json;
 
 use super::{Aggregation, Recommendation};
@@ -9,7 +9,7 @@ use super::{Aggregation, Recommendation};
 /// Maximum number of metric names in one drop rule, which keeps its regular expression small.
 const NAMES_PER_RULE: usize = 100;
 /// Longer than the usual delay of remote write.
-const DELAY: &str = "10s";
+pub(super) const DELAY_MS: i64 = 10_000;
 
 /// Returns the settings with the rules for these recommendations.
 pub(super) fn with_recommendations(text: &str, chosen: &[Recommendation]) -> Result<String, YamlError> {
@@ -30,9 +30,10 @@ pub(super) fn with_recommendations(text: &str, chosen: &[Recommendation]) -> Res
             .is_ok_and(|matchers| matches!(&matchers[..], [name] if name.value() == metric));
         let selector = json!(if is_plain { metric.clone() } else { format!("{{{}}}", quote(metric)) });
         let (name, labels) = (json!(metric), json!(labels));
+        let delay = format_duration(DELAY_MS);
         Some(format!(
             "match: {selector}\n{grouping}: {labels}\noutputs: [{output}]\nname: {name}\ninterval: {interval}\n\
-             delay: {DELAY}\nkeep_input: false"
+             delay: {delay}\nkeep_input: false"
         ))
     };
     let text = append(

@@ -15,6 +15,7 @@ use saturn_proto::report::{LabelReport, UnusedReport, UsageReport};
 use saturn_ring::AccessScope;
 
 use super::UsageRecorder;
+use super::reads::{MetricFinder, RecordedReads};
 
 /// Default time range of a usage report.
 const USAGE_MS: i64 = 24 * 3_600_000;
@@ -108,7 +109,9 @@ async fn unused(
 ) -> Result<Response, ApiError> {
     let last_ms = usage_period_ms(&params)?;
     let counts = recorder.queries.count_by_metric(&tenant, &params, Vec::new()).await?;
-    let (read, since) = recorder.read_metrics(&tenant.id, last_ms).await?;
+    let mut finder = MetricFinder::new(&recorder, &tenant.id, &counts.series_by_metric);
+    let RecordedReads { metrics: read, since } = finder.recorded_reads(last_ms).await?;
+
     let unread = counts.series_by_metric.into_iter().filter(|(metric, _)| !read.contains_key(metric));
     let report = UnusedReport {
         series: counts.series,

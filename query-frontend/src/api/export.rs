@@ -52,6 +52,8 @@ pub(crate) async fn export(
         return Err(ApiError::parameter("end", "end timestamp must not be before start time"));
     }
     check_range(end_ms.unwrap_or(now_ms).max(first_ms).abs_diff(first_ms), tenant.limits.query_range_max)?;
+
+    selectors.iter().for_each(|matchers| api.observe_copy(&tenant.id, matchers));
     let mut scan = Scan::new(api, tenant, selectors, (first_ms, end_ms.unwrap_or(TIME_MAX_MS)));
     // Errors up to the first samples still determine the status.
     let first = scan.next().await?;

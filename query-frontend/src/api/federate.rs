@@ -31,6 +31,7 @@ pub(crate) async fn federate(
     let now = api.clock.now_ms();
     let mut newest: BTreeMap<Labels, (i64, f64)> = BTreeMap::new();
     for matchers in params.selectors()? {
+        api.observe_copy(&tenant.id, &matchers);
         let start = TimestampMs(now - tenant.limits.lookback_ms() + 1);
         let end = TimestampMs(now);
         let selection = Selection { tenant: tenant.id.clone(), matchers, start, end, windows: None };
@@ -42,7 +43,6 @@ pub(crate) async fn federate(
         if let Some(text) = describe_missing(&response.completeness).into_iter().next() {
             return Err(ApiError::unavailable(text));
         }
-        api.observe_copy(&tenant.id, &response.value);
         for series in response.value {
             // The text format cannot hold a native histogram. Prometheus leaves such series out, too.
             if series.histograms.timestamps.last() > series.timestamps.last() {

@@ -368,6 +368,7 @@ pub(crate) async fn series(
     let _permit = api.frontend.admit(&context).await?;
     let mut listing = Listing::new(&tenants, &params, api.frontend.budget(&context.limits))?;
     for selection in &selections {
+        api.frontend.queried_metrics.observe_listing(selection, Kind::Series, "");
         let response = coordinator.series(selection, listing.bounds()).await;
         let marked = |labels: Labels| {
             if tenants.is_federated() {
@@ -396,6 +397,7 @@ pub(crate) async fn labels(
     let _permit = api.frontend.admit(&context).await?;
     let mut listing = Listing::new(&tenants, &params, api.frontend.budget(&context.limits))?;
     for selection in &selections {
+        api.frontend.queried_metrics.observe_listing(selection, Kind::LabelNames, "");
         let response = coordinator.label_names(selection, listing.bounds()).await;
         let shown = |name: String| match name.as_str() {
             TENANT_LABEL if tenants.is_federated() => OWN_TENANT_LABEL.to_owned(),
@@ -435,6 +437,7 @@ pub(crate) async fn label_values(
     }
     let name = if tenants.is_federated() && name == OWN_TENANT_LABEL { TENANT_LABEL } else { &name };
     for selection in &selections {
+        api.frontend.queried_metrics.observe_listing(selection, Kind::LabelValues, name);
         let response = coordinator.label_values(selection, name, listing.bounds()).await;
         listing.add(response, tenants.get(&selection.tenant).read_shards.len(), |value| value)?;
     }

@@ -73,9 +73,9 @@ pub(crate) async fn read(
         filters.charge_reads(&matchers, 1)?;
         let mut all = Vec::new();
         for matchers in filters.apply(&matchers).collect::<Vec<_>>() {
+            api.observe_copy(&tenant.id, &matchers);
             let (series, missing) =
                 select(&serving, &tenant, query, matchers, &budget, &mut downsampled).await?;
-            api.observe_copy(&tenant.id, &series);
             // The protocol has no place for warnings, so an incomplete result is an error unless the client
             // asks for a partial response.
             if let Some(text) = missing.filter(|_| !allows_partial) {

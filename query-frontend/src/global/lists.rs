@@ -124,6 +124,7 @@ pub(crate) async fn list_locally(
     let mut listing = Listing { response: &mut response, shards: read.tenant.read_shards.len() };
     for matchers in filters.alternatives().iter().cloned() {
         let selection = Selection { tenant: read.tenant.id.clone(), matchers, start, end, windows: None };
+        frontend.queried_metrics.observe_listing(&selection, request.kind(), &request.name);
         match request.kind() {
             Kind::Series => listing.add(coordinator.series(&selection, bounds()).await, |labels| {
                 labels.as_encoded().to_owned()

@@ -10,7 +10,6 @@ use saturn_replication::ReadError;
 use tokio::time::Instant;
 
 use crate::error::QueryError;
-use crate::label_usage::LabelUsage;
 
 /// A scan over one selection.
 #[derive(Clone)]
@@ -30,8 +29,6 @@ pub struct ScanJob {
     pub(crate) age_max: Duration,
     pub(crate) is_critical: bool,
     pub(crate) uses_cache: bool,
-    /// The labels that the query needs, if the metrics are recorded as used.
-    pub(crate) usage: Option<LabelUsage>,
     pub(crate) deadline: Instant,
     pub(crate) work: Option<Arc<WorkBudget>>,
 }

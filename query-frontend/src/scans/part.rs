@@ -1,6 +1,5 @@
 //! The part of a scan that one node reads, and the way from its threads to its result.
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -13,7 +12,6 @@ use tokio::sync::mpsc;
 
 use crate::error::QueryError;
 use crate::metrics::ScanMetrics;
-use crate::queried_metrics::QueriedMetrics;
 use crate::scans::comparison_cache::ComparisonCache;
 use crate::scans::job::{ScanError, ScanJob};
 use crate::scans::owners::Owners;
@@ -25,7 +23,6 @@ pub(crate) struct ScanResources {
     pub(crate) memory: MemoryPool,
     pub(crate) window_cache: WindowCache,
     pub(crate) comparisons: ComparisonCache,
-    pub(crate) queried_metrics: QueriedMetrics,
     pub(crate) metrics: ScanMetrics,
 }
 
@@ -144,20 +141,12 @@ impl Part {
 pub(crate) struct Feed<'a> {
     part: &'a Part,
     scanner: Scanner,
-    metrics: HashSet<String>,
-    last_metric: String,
     unread: UnreadRange,
 }
 
 impl<'a> Feed<'a> {
     pub(crate) fn new(part: &'a Part) -> Self {
-        Self {
-            part,
-            scanner: Scanner::new(&part.context.job.scan),
-            metrics: HashSet::new(),
-            last_metric: String::new(),
-            unread: UnreadRange::default(),
-        }
+        Self { part, scanner: Scanner::new(&part.context.job.scan), unread: UnreadRange::default() }
     }
 
     pub(crate) fn add(&mut self, series: &SeriesColumns) -> Result<(), ScanError> {
@@ -169,11 +158,6 @@ impl<'a> Feed<'a> {
         }
 
         self.unread = self.unread.join(series.omitted.unread);
-        let metric = series.labels.metric_name();
-        if job.usage.is_some() && metric != self.last_metric {
-            metric.clone_into(&mut self.last_metric);
-            self.metrics.insert(metric.to_owned());
-        }
 
         let named = job.names_tenant.then(|| SeriesColumns {
             labels: with_tenant_label(&series.labels, &job.selection.tenant),
@@ -195,14 +179,6 @@ impl<'a> Feed<'a> {
     pub(crate) fn finish(mut self) -> Result<(), ScanError> {
         self.deliver()?;
 
-        let ScanContext { job, resources, .. } = &*self.part.context;
-        if let Some(usage) = &job.usage {
-            resources.queried_metrics.observe(
-                &job.selection.tenant,
-                self.metrics.iter().map(String::as_str),
-                usage,
-            );
-        }
         let mut gaps = self.part.gaps.lock();
         gaps.archive = gaps.archive.join(self.unread);
         Ok(())

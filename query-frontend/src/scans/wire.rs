@@ -19,7 +19,6 @@ use saturn_ring::{NodeId, ShuffleShard};
 use tokio::time::Instant;
 
 use crate::error::QueryError;
-use crate::label_usage::LabelUsage;
 use crate::scans::job::{ScanError, ScanJob};
 use crate::scans::owners::Owners;
 use crate::scans::part::{Part, ScanContext, ScanResources};
@@ -62,7 +61,6 @@ pub(super) fn encode_request(part: &Part, scan: Bytes) -> ScanRequest {
         age_max_ms: milliseconds(job.age_max),
         is_critical: job.is_critical,
         uses_cache: job.uses_cache,
-        label_usage: job.usage.as_ref().map(ToString::to_string),
     }
 }
 
@@ -113,7 +111,6 @@ pub(crate) fn decode_request(
         age_max: Duration::from_millis(request.age_max_ms),
         is_critical: request.is_critical,
         uses_cache: request.uses_cache,
-        usage: request.label_usage.as_deref().map(LabelUsage::parse),
         deadline: Instant::now().checked_add(Duration::from_millis(request.timeout_ms))?,
         work: Some(pool.budget(&selection.tenant, work)),
         selection,

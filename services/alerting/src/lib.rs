@@ -28,6 +28,7 @@ mod notifier;
 mod outages;
 mod querier;
 mod quorum_loss;
+mod removals;
 mod rpc;
 mod rule_index;
 mod sender;

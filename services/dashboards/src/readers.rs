@@ -19,6 +19,8 @@ pub enum DashboardQuery {
     },
     /// `metrics(PATTERN)`
     MetricNames(String),
+    /// The label of a saved ad hoc filter, which restricts all queries.
+    FilterLabel(String),
 }
 
 /// The queries of a dashboard in any schema version.
@@ -27,6 +29,12 @@ pub fn queries_of(dashboard: &Value) -> Vec<DashboardQuery> {
     while let Some(value) = open.pop() {
         open.extend(value.as_array().into_iter().flatten());
         for (key, inner) in value.as_object().into_iter().flatten() {
+            if ["filters", "baseFilters"].contains(&&**key) {
+                let labels =
+                    inner.as_array().into_iter().flatten().filter_map(|filter| filter["key"].as_str());
+                queries.extend(labels.map(|label| DashboardQuery::FilterLabel(label.to_owned())));
+            }
+
             match inner.as_str() {
                 Some(text) if ["expr", "query", "__legacyStringValue"].contains(&&**key) => {
                     queries.push(classify(text))

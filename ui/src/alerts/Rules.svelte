@@ -44,14 +44,14 @@
 
 {#await request}
   <Loading />
-{:then { data, warnings }}
+{:then { data, warnings, infos }}
   <div class="row">
     <input bind:value={filter} placeholder="Filter" aria-label="Filter the rules" />
     {#if hasScope('rules')}<button onclick={() => (edited = { namespace: 'alerts' })}>
         <Plus size={16} /> New group
       </button>{/if}
   </div>
-  {#each warnings as warning (warning)}<Notice kind="warn">{warning}</Notice>{/each}
+  {#each new Set([...warnings, ...infos]) as warning (warning)}<Notice kind="warn">{warning}</Notice>{/each}
   {#if data.groups.some(({ shadow }) => shadow)}
     <Notice kind="warn">
       Groups in shadow mode record no series and send no alerts. To activate one, edit it and remove

@@ -6,6 +6,7 @@ export interface ApiResponse<T> {
   data: T;
   /** Warnings from the server about the data. */
   warnings: string[];
+  infos: string[];
   /** Whether samples may be missing because some nodes did not respond. */
   isIncomplete: boolean;
   trace?: Span;
@@ -84,10 +85,16 @@ function parseErrorMessage(text: string): string {
 }
 
 async function parseResponse<T>(response: Response): Promise<ApiResponse<T>> {
-  const body = (await response.json()) as { data: T; warnings?: string[]; trace?: Span };
+  const body = (await response.json()) as { data: T; warnings?: string[]; infos?: string[]; trace?: Span };
   // The server forbids caching of responses in which samples may be missing.
   const isIncomplete = response.headers.get('cache-control') === 'no-store';
-  return { data: body.data, warnings: body.warnings ?? [], isIncomplete, trace: body.trace };
+  return {
+    data: body.data,
+    warnings: body.warnings ?? [],
+    infos: body.infos ?? [],
+    isIncomplete,
+    trace: body.trace,
+  };
 }
 
 /** Sends a GET request and unwraps the Prometheus API envelope. */

@@ -31,13 +31,14 @@ async fn text_of_tenants_cannot_control_the_terminal() -> Result<()> {
     }
     endpoint.query("up # \x1b[2J", now_ms()).await?;
     for command in [
+        // The listings below count as reads.
+        "metrics unused",
         "query log",
         "labels",
         "labels x",
         "labels x -o json",
         "series {x!=\"\"}",
         "metrics cardinality",
-        "metrics unused",
         "alerts history",
         "alerts silence ls",
         "rules ls",

@@ -12,7 +12,7 @@ use super::files::{self, ALL_RULES, CheckedRuleFile, NamedGroup};
 use super::{RuleFiles, load_warnings, other_writers, report_errors};
 use crate::api::{ApiClient, TenantArg, parse_label};
 use crate::terminal::exit::{Exit, UsageError, report_warnings};
-use crate::terminal::output::{self, Output};
+use crate::terminal::output::{self, Output, print_stderr};
 use crate::terminal::table::{format_table, pluralize};
 
 #[derive(Subcommand)]
@@ -247,6 +247,8 @@ async fn list(api: &ApiClient, tenant: &TenantArg, output: Output) -> anyhow::Re
             &rows.collect::<Vec<_>>(),
         )
     })?;
+
+    response.infos.iter().for_each(|info| print_stderr(&format!("warning: {info}\n")));
     Ok(report_warnings(&response.warnings))
 }
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use md5::{Digest as _, Md5};
-use saturn_model::compile_anchored_regex;
 use saturn_model::work::CompiledRegex;
+use saturn_model::{METRIC_NAME, compile_anchored_regex};
 use serde::Deserialize;
 
 use super::exposition::is_legacy_name;
@@ -172,7 +172,49 @@ pub fn may_keep<'a>(rules: &[RelabelRule], known: impl Fn(&str) -> Option<&'a st
     })
 }
 
+/// The position of a rule that drops all series of a metric by its name.
+pub fn rule_dropping_metric(rules: &[RelabelRule], metric: &str) -> Option<usize> {
+    find_after_writes(rules, METRIC_NAME, |rule| {
+        let is_by_name = rule.config.source_labels == [METRIC_NAME];
+        match rule.action {
+            Action::Drop => is_by_name && rule.regex.is_match(metric),
+            Action::Keep => is_by_name && !rule.regex.is_match(metric),
+            _ => false,
+        }
+    })
+}
+
+/// The position of a rule that removes a label from all series.
+pub fn rule_dropping_label(rules: &[RelabelRule], label: &str) -> Option<usize> {
+    find_after_writes(rules, label, |rule| match rule.action {
+        Action::LabelDrop => rule.regex.is_match(label),
+        Action::LabelKeep => !rule.regex.is_match(label),
+        _ => false,
+    })
+}
+
+/// Searches the rules after the last one that may set a label.
+fn find_after_writes(
+    rules: &[RelabelRule],
+    label: &str,
+    is_wanted: impl Fn(&RelabelRule) -> bool,
+) -> Option<usize> {
+    let first = rules.iter().rposition(|rule| rule.may_set(label)).map_or(0, |last| last + 1);
+    (first..rules.len()).find(|at| is_wanted(&rules[*at]))
+}
+
 impl RelabelRule {
+    fn may_set(&self, label: &str) -> bool {
+        let target = &self.config.target_label;
+        match self.action {
+            Action::Replace | Action::HashMod | Action::Lowercase | Action::Uppercase => {
+                target == label || target.contains('$')
+            }
+            Action::LabelMap => true,
+            _ => false,
+        }
+    }
+
     fn apply(&self, labels: &mut LabelMap<'_>) -> bool {
         let RelabelConfig { source_labels, separator, modulus, target_label, replacement, .. } = &self.config;
         let get = |name: &String| labels.get(name.as_str()).map_or("", |value| value);

@@ -36,6 +36,7 @@ const ASSIGNMENT_MS: i64 = 5000;
 
 /// A rule group with its evaluation state.
 struct GroupWithState {
+    tenant: TenantId,
     stored: StoredGroup,
     group: RuleGroup,
     state: GroupState,
@@ -87,6 +88,11 @@ impl Alerting {
         Ok(groups.into_iter().map(|(stored, group)| (stored.name.namespace, group)).collect())
     }
 
+    fn removal_warnings(&self, tenant: &TenantId, group: &RuleGroup) -> Vec<String> {
+        let removals = self.evaluation.querier.removal_warnings(tenant, group);
+        removals.iter().map(|removal| format!("rule group {}: {removal}", group.name)).collect()
+    }
+
     /// The groups of all tenants of a request. With several tenants, each namespace begins with `TENANT/`.
     async fn groups_of_all(&self, tenants: &Tenants) -> Result<(Vec<GroupWithState>, Warnings), ApiError> {
         let (mut all, mut warnings) = (Vec::new(), Warnings::default());
@@ -132,7 +138,7 @@ impl Alerting {
                 Some(report) => (report.state, report.timings),
                 None => (GroupState::new(&group), Vec::new()),
             };
-            GroupWithState { stored, group, state, timings }
+            GroupWithState { tenant: tenant.clone(), stored, group, state, timings }
         };
         let with_state: Vec<GroupWithState> = groups?.into_iter().map(with_state).collect();
         if with_state.iter().all(|group| group.state.last_evaluation.is_some()) {
@@ -175,7 +181,13 @@ pub(crate) async fn rules(
 ) -> Result<Response, ApiError> {
     let filter = RulesFilter::from_parameters(params.pairs())
         .map_err(|error| ApiError::bad_data(error.to_string()))?;
-    let (with_state, warnings) = alerting.groups_of_all(&tenants).await?;
+    let (with_state, mut warnings) = alerting.groups_of_all(&tenants).await?;
+    // Clients take a warning here for an incomplete list.
+    for GroupWithState { tenant, group, .. } in &with_state {
+        warnings.infos.extend(alerting.removal_warnings(tenant, group));
+        tokio::task::consume_budget().await;
+    }
+
     let views: Vec<GroupView<'_>> = with_state.iter().map(GroupWithState::view).collect();
     let response = rules_response(&views, &filter).map_err(|error| ApiError::bad_data(error.to_string()))?;
     Ok(success_of(&response, &warnings))
@@ -293,12 +305,21 @@ async fn set_group(
     if let Err(rejection) = check_sources(&alerting, &tenant.id, &caller, &text)? {
         return Ok(error_response(rejection));
     }
-    let request = TenantRequest::SetRules { namespace, text, by: caller.name };
-    Ok(alerting
-        .client
-        .call_tenant_store(&tenant.id, request)
-        .await?
-        .map_or_else(error_response, |()| accepted()))
+
+    let request = TenantRequest::SetRules { namespace, text: text.clone(), by: caller.name };
+    if let Err(rejection) = alerting.client.call_tenant_store::<()>(&tenant.id, request).await? {
+        return Ok(error_response(rejection));
+    }
+
+    // The tenant store has parsed it within a budget.
+    let may_be_affected = alerting.evaluation.querier.has_ingest_rules(&tenant.id);
+    let group = may_be_affected.then(|| work::unmetered(|| parse_group(&text).ok())).flatten();
+    let warnings = group.map(|group| alerting.removal_warnings(&tenant.id, &group)).unwrap_or_default();
+    if warnings.is_empty() {
+        return Ok(accepted());
+    }
+    let body = serde_json::json!({"status": "success", "warnings": warnings});
+    Ok((StatusCode::ACCEPTED, axum::Json(body)).into_response())
 }
 
 /// Checks that both the tenant and the caller may query the sources of a group. The tenant store reports other errors.

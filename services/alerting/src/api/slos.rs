@@ -1,6 +1,6 @@
 //! HTTP API of service level objectives. Each is stored as a generated rule group.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use axum::extract::{Path, State};
@@ -90,6 +90,22 @@ impl Alerting {
         Ok(wanted.filter_map(|stored| work::unmetered(|| stored.slo())).collect())
     }
 
+    /// The ID of each SLO of a tenant, with the query for its exemplars.
+    ///
+    /// # Errors
+    ///
+    /// If no replica of the tenant's shard responds.
+    pub async fn slo_exemplar_queries(&self, tenant: &TenantId) -> Result<Vec<(String, String)>, ApiError> {
+        let slos = self.slos(tenant, |_| true).await?;
+        Ok(slos.iter().map(|slo| (slo.id(), work::unmetered(|| slo.exemplar_query()))).collect())
+    }
+
+    /// The warnings about ingest rules that remove what the SLI needs.
+    fn slo_removals(&self, tenant: &TenantId, slo: &Slo) -> BTreeSet<String> {
+        let group = work::unmetered(|| slo.history_group(false));
+        self.evaluation.querier.removal_warnings(tenant, &group)
+    }
+
     /// The fraction of bad events of each series of an SLO in a window.
     async fn error_ratios(
         &self,
@@ -144,6 +160,7 @@ impl Alerting {
             _ => None,
         });
         let history_error = || Some(format!("cannot backfill the history: {}", history?.error.as_ref()?));
+        let removal = || self.slo_removals(reader.0, slo).pop_first();
         SloStatus {
             service: slo.service().to_owned(),
             name: slo.name().to_owned(),
@@ -156,7 +173,7 @@ impl Alerting {
             firing,
             backfilled: history
                 .map(|left| 1.0 - (left.end.0 - left.start.0).max(0) as f64 / slo.period_ms() as f64),
-            error: query_error.or(rule_error).or_else(history_error),
+            error: query_error.or(rule_error).or_else(history_error).or_else(removal),
             error_ratio_query: slo.error_ratio_query("$window"),
             exemplar_query: work::unmetered(|| slo.exemplar_query()),
         }
@@ -211,14 +228,18 @@ pub(super) async fn set(
     let slos = parse_slos(&text);
     work::check()?;
     let mut stored = Vec::new();
+    let mut warnings = Vec::new();
     for slo in slos.map_err(ApiError::bad_data)? {
         let (namespace, text) = (SLO_NAMESPACE.to_owned(), slo.stored_group());
         work::check()?;
         let request = TenantRequest::SetRules { namespace, text, by: caller.name.clone() };
         alerting.client.call_tenant_store::<()>(&tenant.id, request).await??;
         stored.push(slo.id());
+
+        let removals = alerting.slo_removals(&tenant.id, &slo);
+        warnings.extend(removals.iter().map(|removal| format!("SLO {}: {removal}", slo.id())));
     }
-    Ok(success_of(&json!({ "slos": stored }), &Warnings::default()))
+    Ok(success_of(&json!({ "slos": stored }), &Warnings { warnings, ..Warnings::default() }))
 }
 
 /// `DELETE /api/v1/slos/{service}/{name}`: keeps the recorded series.

@@ -1,0 +1,157 @@
+//! Tells readers which ingest rule removes a metric or label that they ask for.
+
+use saturn_aggregation::AggregationRule;
+use saturn_formats::prometheus::relabel::{RelabelRule, rule_dropping_label, rule_dropping_metric};
+use saturn_model::{METRIC_NAME, Matcher, TenantId};
+
+use crate::state::Ingest;
+
+/// The ID of the warning.
+const ID: &str = "err-saturn-input-removed";
+
+impl Ingest {
+    /// A warning if an ingest rule of the tenant removes a metric that a selector names, or one of these labels of it.
+    pub fn removal_warning(
+        &self,
+        tenant: &TenantId,
+        matchers: &[Matcher],
+        labels: &[&str],
+    ) -> Option<String> {
+        let configs = self.state.serving().ok()?.coordinator.tenants();
+        if configs.ingest(Some(tenant)).is_empty() {
+            return None;
+        }
+
+        let (settings, rules) = self.settings.get(&configs, tenant).ok()?;
+        let aggregations = Vec::from_iter(rules.by_id.values().map(|rule| &**rule));
+        let names = matchers.iter().filter(|matcher| matcher.name() == METRIC_NAME);
+        let removal = names.filter_map(Matcher::literal_values).flatten().find_map(|metric| {
+            let reader = Reader { metric, matchers, labels };
+            reader
+                .aggregated(&aggregations)
+                .or_else(|| reader.relabeled(&settings.metric_relabel_configs, &aggregations))
+        })?;
+        Some(format!("{removal}: see `saturnctl tenant ingest --tenant {tenant}` ({ID})"))
+    }
+}
+
+/// What a selector needs of one metric.
+struct Reader<'a> {
+    metric: &'a str,
+    matchers: &'a [Matcher],
+    labels: &'a [&'a str],
+}
+
+impl Reader<'_> {
+    fn is_output_of(&self, rule: &AggregationRule) -> bool {
+        rule.outputs.iter().any(|(_, name)| name == self.metric)
+    }
+
+    /// Whether the selector may match some input of a rule.
+    fn overlaps(&self, rule: &AggregationRule) -> bool {
+        let excludes = |one: &Matcher, other: &Matcher| {
+            let is_rejected = |values: &[String]| !values.iter().any(|value| other.matches(value));
+            one.name() == other.name() && one.literal_values().is_some_and(is_rejected)
+        };
+        let mut own = self.matchers.iter().filter(|matcher| matcher.name() != METRIC_NAME);
+        !own.any(|own| rule.matchers.iter().any(|other| excludes(own, other) || excludes(other, own)))
+    }
+
+    /// The effect of the rules that drop their input. They come in no particular order.
+    fn aggregated(&self, rules: &[&AggregationRule]) -> Option<String> {
+        let metric = self.metric;
+        let overlapping = |rule: &&&AggregationRule| {
+            (rule.metric == metric || self.is_output_of(rule)) && self.overlaps(rule)
+        };
+        let rules = Vec::from_iter(rules.iter().filter(overlapping).copied());
+
+        if let Some(rule) = rules.iter().find(|rule| self.is_output_of(rule)) {
+            let label = self.labels.iter().find(|label| !rule.keeps_label(label))?;
+            return Some(format!(
+                "the aggregation rule for {} removes the label {label:.100} from {metric}",
+                rule.selector
+            ));
+        }
+
+        let rule = rules.iter().min_by_key(|rule| rule.id)?;
+        Some(format!(
+            "the aggregation rule for {} replaces {metric} with {}",
+            rule.selector, rule.outputs[0].1
+        ))
+    }
+
+    fn relabeled(&self, rules: &[RelabelRule], aggregations: &[&AggregationRule]) -> Option<String> {
+        let metric = self.metric;
+        // The results of rules are not relabeled.
+        let is_recorded = metric.contains(':') || metric.starts_with("ALERTS") || metric == "sloth_slo_info";
+        if is_recorded || aggregations.iter().any(|rule| self.is_output_of(rule)) {
+            return None;
+        }
+
+        if let Some(at) = rule_dropping_metric(rules, metric) {
+            return Some(format!(
+                "the ingest rule metric_relabel_configs[{at}] drops incoming samples of {metric:.200}"
+            ));
+        }
+        self.labels.iter().find_map(|label| {
+            let at = rule_dropping_label(rules, label)?;
+            Some(format!(
+                "the ingest rule metric_relabel_configs[{at}] removes the label {label:.100} from incoming samples of \
+                 {metric:.200}"
+            ))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use saturn_promql::parse_selector;
+
+    use super::*;
+    use crate::parse_settings;
+
+    const SETTINGS: &str = "
+metric_relabel_configs:
+- {action: drop, source_labels: [__name__], regex: renamed}
+- {source_labels: [__name__], regex: old, target_label: __name__, replacement: renamed}
+- {action: drop, source_labels: [__name__], regex: debug_.*}
+- {action: drop, source_labels: [__name__, env], regex: 'partly;.*dev'}
+- {action: labeldrop, regex: id|restored}
+- {source_labels: [other], target_label: restored}
+aggregation:
+- {match: 'kept{job=\"a\"}', by: [job], outputs: [total], name: kept, keep_input: false}
+- {match: gone, without: [pod], outputs: [total], keep_input: false}
+";
+
+    #[test]
+    fn the_rule_that_removes_a_metric_or_label_is_named() {
+        let (settings, rules) = parse_settings(SETTINGS).expect("valid");
+        let rules = Vec::from_iter(&rules);
+        for (selector, labels, expected) in [
+            ("debug_x", &[][..], Some("metric_relabel_configs[2] drops")),
+            ("renamed", &[], None),
+            ("partly", &[], None),
+            ("x", &["id"], Some("metric_relabel_configs[4] removes the label id")),
+            ("x", &["restored", "job"], None),
+            ("x:rate5m", &["id"], None),
+            ("kept", &["job"], None),
+            ("kept", &["code"], Some("kept{job=\"a\"} removes the label code")),
+            ("kept{job='b'}", &["job", "code"], None),
+            ("gone", &[], Some("replaces gone with gone:total")),
+            ("gone:total", &["code"], None),
+            ("gone:total", &["pod"], Some("removes the label pod")),
+        ] {
+            let matchers = parse_selector(selector).expect(selector);
+            let metric = selector.split('{').next().expect("a name");
+            let reader = Reader { metric, matchers: &matchers, labels };
+
+            let found = reader
+                .aggregated(&rules)
+                .or_else(|| reader.relabeled(&settings.metric_relabel_configs, &rules));
+            match (&found, expected) {
+                (Some(found), Some(expected)) => assert!(found.contains(expected), "{found}"),
+                _ => assert_eq!(found.as_deref(), expected, "{selector}"),
+            }
+        }
+    }
+}
