@@ -397,8 +397,8 @@ impl ClusterInner {
         heartbeats.send_all(|_| 0).await;
         let (peer_health, clock) = (Arc::clone(&self.peer_health), Arc::clone(&self.node.clock));
         let (engine, own) = (self.node.engine.clone(), Arc::clone(&self.options.tenants));
-        let selector = self.options.parse_selector;
-        let tenant_sync = TenantSync::new(leader_client.clone(), peer_health, clock, engine, own, selector);
+        let parsers = self.options.parsers;
+        let tenant_sync = TenantSync::new(leader_client.clone(), peer_health, clock, engine, own, parsers);
         let _tenant_sync = TaskGuard::spawn("tenant settings", tenant_sync.run());
         tenant_sync::wait_until_initialized(placement).await;
         // A new cluster has set its metadata version by now. Only heartbeats tell it to the nodes that

@@ -19,6 +19,8 @@ use crate::terminal::output::{self, Output};
 use crate::terminal::table::format_table;
 
 pub(crate) const PATH: &str = "/api/v1/slos";
+const INVALID_DATA: &str = "in the last hour, the errors are negative, exceed the total, have other labels than the total, or \
+                            subtract a series that does not exist: run both queries to check them";
 
 #[derive(Subcommand)]
 pub(crate) enum SloCommand {
@@ -83,6 +85,9 @@ struct SloStatus {
     name: String,
     objective: f64,
     period_seconds: i64,
+    period_start: Option<i64>,
+    #[serde(default)]
+    state: String,
     series: Vec<SeriesStatus>,
     firing: Vec<String>,
     backfilled: Option<f64>,
@@ -127,7 +132,10 @@ fn read(SloFiles { files, pyrra }: &SloFiles) -> anyhow::Result<Vec<Slo>> {
     }
 
     let slos = convert(&roots)?;
-    ensure!(!slos.is_empty(), "no SLO found: expected files for Sloth, or OpenSLO objects of kind SLO");
+    ensure!(
+        !slos.is_empty(),
+        "no SLO found: expected files for Sloth, OpenSLO objects of kind SLO, or objects of Pyrra"
+    );
     Ok(slos.into_iter().map(|(_, slo)| slo).collect())
 }
 
@@ -138,9 +146,13 @@ fn describe(slos: &[SloStatus]) -> String {
         let id = format!("{}/{}", slo.service, slo.name);
         let state = match slo.backfilled {
             _ if slo.error.is_some() => "error".to_owned(),
-            _ if !slo.firing.is_empty() => format!("firing: {}", slo.firing.join(", ")),
+            _ if slo.state == "invalid_data" => "invalid data".to_owned(),
+            _ if !slo.firing.is_empty() && slo.state != "no_data" => {
+                format!("firing: {}", slo.firing.join(", "))
+            }
             Some(done) if done < 1.0 => format!("backfilling, {:.0}%", done * 100.0),
             _ if slo.series.is_empty() => "no events".to_owned(),
+            _ if slo.state == "no_data" => "no data".to_owned(),
             _ => "ok".to_owned(),
         };
         let none = [SeriesStatus::default()];
@@ -150,12 +162,15 @@ fn describe(slos: &[SloStatus]) -> String {
             rows.push(vec![
                 if labels.is_empty() { id.clone() } else { format!("{id}{{{}}}", labels.join(", ")) },
                 format!("{}%", (slo.objective * 1e10).round() / 1e8),
-                format_duration(slo.period_seconds * 1000),
+                format_duration(slo.period_seconds * 1000) + slo.period_start.map_or("", |_| " (calendar)"),
                 number(series.attainment, |ratio| format!("{:.3}%", ratio * 100.0)),
                 number(series.budget_remaining, |ratio| format!("{:.1}%", ratio * 100.0)),
                 number(series.burn_rate, |rate| format!("{rate:.1}")),
                 state.clone(),
             ]);
+        }
+        if slo.state == "invalid_data" {
+            errors += &format!("\n{id}: {INVALID_DATA}\n");
         }
         errors.extend(slo.error.as_ref().map(|error| format!("\n{id}: {}\n", escape::line(error))));
     }

@@ -1,17 +1,20 @@
 //! Receives the input of aggregation rules as a shard leader, and writes their outputs.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message as _;
 use saturn_api::{Charge, Resource};
 use saturn_cluster::{Leadership, Protobuf, ServiceCall, ServiceError, ServiceResult};
-use saturn_model::{SeriesColumns, ShardId, TenantId};
+use saturn_model::{Labels, SeriesColumns, ShardId, TenantId};
 use tokio::time::Instant;
 
-use crate::aggregation::led::{Counts, ShardAggregates};
+use crate::aggregate_handover;
+use crate::aggregation::led::{Counts, Slot};
 use crate::aggregation::messages::{AddInputs, InputsAdded};
 use crate::aggregation::metrics::label;
+use crate::aggregation::split::output_shard;
 use crate::state::Ingest;
 use crate::writer::TenantWriter;
 
@@ -20,6 +23,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long and how often a write of outputs is retried.
 const RETRY_TIME: Duration = Duration::from_secs(300);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// How long the state waits for the next leader of its shard.
+const HANDOVER_TIME: Duration = Duration::from_secs(60);
 const SERIES_PER_WRITE: usize = 5000;
 /// The size of an output series that waits for its write, besides its labels.
 const OUTPUT_BYTES: usize = 300;
@@ -42,24 +47,21 @@ pub(crate) async fn add(
         else {
             continue;
         };
-        let create = || ShardAggregates::new(&aggregator.led.budget(&writer.tenant), &ingest.memory);
-        let mut shard = aggregator.led.shards.lock_or_create(lead, writer.tenant.id.clone(), create).await;
-        let added = shard.add(&writer.aggregation, ingest.clock.now_ms(), inputs, &mut counts);
-        shard.keep();
+        let mut state = aggregate_handover::lock(&writer, lead).await?;
+        let added = state.add(&writer.aggregation, ingest.clock.now_ms(), inputs, &mut counts);
         added.ok_or_else(|| ServiceError::unavailable("the aggregation rules are changing; retry later"))?;
         shards.push(inputs.shard);
         samples += inputs.times_ms.len() as u64;
     }
-    let tenant = label(&writer.tenant.id);
-    aggregator.metrics.samples.get_or_create(&tenant).inc_by(samples - counts.rejected);
-    aggregator.metrics.late_samples.get_or_create(&tenant).inc_by(counts.late);
-    aggregator.metrics.failed_writes.get_or_create(&tenant).inc_by(0);
+
+    let Counts { late, rejected, too_old, .. } = counts;
+    aggregator.metrics.count_samples(&writer.tenant.id, samples - rejected - too_old, late + too_old);
     if counts.is_overloaded {
         return Err(ServiceError::unavailable(
             "node has no memory for new input series of aggregation rules; retry later",
         ));
     }
-    let added = InputsAdded { node: cluster.id().to_string(), shards, rejected: counts.rejected };
+    let added = InputsAdded { node: cluster.id().to_string(), shards, rejected, too_old };
     Ok(added.encode_to_vec().into())
 }
 
@@ -72,52 +74,76 @@ pub(crate) async fn write_outputs(ingest: &Ingest) {
         busy.retain(|_, task: &mut tokio::task::AbortHandle| !task.is_finished());
 
         let mut budgets = ingest.aggregator.led.budgets.lock();
-        let mut tenants: BTreeMap<TenantId, Vec<Leadership>> = BTreeMap::new();
-        for (lead, tenant) in ingest.aggregator.led.shards.keys() {
-            tenants.entry(tenant).or_default().push(lead);
+        let mut tenants: BTreeMap<TenantId, Vec<(ShardId, Slot)>> = BTreeMap::new();
+        for (tenant, shard, slot) in ingest.aggregator.led.slots() {
+            tenants.entry(tenant).or_default().push((shard, slot));
         }
         for (tenant, _) in budgets.extract_if(|tenant, _| !tenants.contains_key(tenant)) {
             ingest.aggregator.metrics.input_series.remove(&label(&tenant));
         }
-        for (tenant, leads) in tenants {
-            let writing = write_of_tenant(ingest.clone(), tenant.clone(), leads);
+        for (tenant, slots) in tenants {
+            let writing = write_of_tenant(ingest.clone(), tenant.clone(), slots);
             busy.entry(tenant).or_insert_with(|| running.spawn_on(writing, &ingest.workers));
         }
     }
 }
 
-async fn write_of_tenant(ingest: Ingest, tenant: TenantId, leads: Vec<Leadership>) {
-    let Ok(writer) = TenantWriter::new(&ingest, &tenant) else { return };
-    let shards = &ingest.aggregator.led.shards;
-    let now_ms = ingest.clock.now_ms();
+/// Drops the states that are no longer needed. Returns those with outputs that are due.
+async fn find_due(
+    writer: &TenantWriter,
+    slots: Vec<(ShardId, Slot)>,
+    now_ms: i64,
+) -> Vec<(Leadership, Slot)> {
     let mut due = Vec::new();
     let mut series = 0;
-    for lead in leads {
-        let Some(mut shard) = shards.lock_loaded(lead, tenant.clone()).await else { continue };
-        shard.windows.retain(|id, _| !writer.is_closed() && writer.aggregation.by_id.contains_key(id));
-        if shard.windows.values().any(|window| window.is_due(now_ms)) {
-            due.push(lead);
-        }
-        series += i64::try_from(shard.series).unwrap_or_default();
-        if !shard.windows.is_empty() {
-            shard.keep();
+    for (shard, slot) in slots {
+        let mut locked = slot.lock().await;
+        locked.take_if(|state| {
+            writer.is_closed()
+                || writer.aggregation.by_id.is_empty()
+                || state.deposed.is_some_and(|since| since.elapsed() > HANDOVER_TIME)
+        });
+        let Some(state) = &mut *locked else { continue };
+        state.follow_edits(&writer.aggregation, now_ms);
+
+        let lead = writer.serving.cluster.leadership(shard);
+        let Some(lead) = lead.filter(|lead| lead.term() == state.term && !state.is_released) else {
+            state.deposed.get_or_insert_with(std::time::Instant::now);
+            continue;
+        };
+        state.deposed = None;
+        series += i64::try_from(state.series).unwrap_or_default();
+        if state.windows.values().any(|window| window.is_due(now_ms)) {
+            due.push((lead, Arc::clone(&slot)));
         }
     }
-    ingest.aggregator.metrics.input_series.get_or_create(&label(&tenant)).set(series);
+
+    writer.ingest.aggregator.metrics.input_series.get_or_create(&label(&writer.tenant.id)).set(series);
+    due
+}
+
+async fn write_of_tenant(ingest: Ingest, tenant: TenantId, slots: Vec<(ShardId, Slot)>) {
+    let Ok(writer) = TenantWriter::new(&ingest, &tenant) else { return };
+    let cluster = &writer.serving.cluster;
+    let now_ms = ingest.clock.now_ms();
+    let due = find_due(&writer, slots, now_ms).await;
 
     // A former leader would write its totals between those of its successor.
-    let confirming = due.iter().map(|lead| writer.serving.cluster.confirm_leadership(*lead));
-    let confirmed = futures::future::join_all(confirming).await;
+    let confirmed =
+        futures::future::join_all(due.iter().map(|(lead, _)| cluster.confirm_leadership(*lead))).await;
     let mut outputs = Vec::new();
-    for (lead, confirmed) in due.into_iter().zip(confirmed) {
+    for ((lead, slot), confirmed) in due.into_iter().zip(confirmed) {
+        // The end of an upgrade moves the buckets of each histogram to one shard.
+        let is_own = |labels: &Labels| {
+            !cluster.has_recomputation() || output_shard(&writer.tenant, labels.iter()) == lead.shard
+        };
         if confirmed.is_ok()
-            && let Some(mut shard) = shards.lock_loaded(lead, tenant.clone()).await
+            && let Some(state) = slot.lock().await.as_mut().filter(|state| !state.is_released)
         {
-            for window in shard.windows.values_mut().filter(|window| window.is_due(now_ms)) {
-                window.close(&mut outputs);
+            for window in state.windows.values_mut().filter(|window| window.is_due(now_ms)) {
+                window.close(&mut outputs, is_own);
             }
-            shard.measure();
-            shard.keep();
+            state.measure();
         }
         tokio::task::yield_now().await;
     }

@@ -14,6 +14,7 @@
 //! [`Appender`] writes the samples that a node produces itself. `import/` stores history in bulk, past all of these steps.
 
 mod admission;
+mod aggregate_handover;
 mod aggregate_writer;
 mod aggregation;
 mod appender;
@@ -47,7 +48,7 @@ mod zero_copy;
 
 pub use appender::{AppendError, Appender};
 pub use delays::{DelayHistogram, IngestDelays, add_delays, late_percent, rule_wait_ms};
-pub use settings::parse_settings;
+pub use settings::{parse_settings, retained_inputs};
 pub use sources::Sources;
 pub use sources::config::SourcesConfig;
 pub use state::{Ingest, IngestConfig};

@@ -1,6 +1,6 @@
 //! Tells readers which ingest rule removes a metric or label that they ask for.
 
-use saturn_aggregation::AggregationRule;
+use saturn_aggregation::{AggregationRule, AggregationRules, InputStorage};
 use saturn_formats::prometheus::relabel::{RelabelRule, rule_dropping_label, rule_dropping_metric};
 use saturn_model::{METRIC_NAME, Matcher, TenantId};
 
@@ -23,19 +23,18 @@ impl Ingest {
         }
 
         let (settings, rules) = self.settings.get(&configs, tenant).ok()?;
-        let aggregations = Vec::from_iter(rules.by_id.values().map(|rule| &**rule));
         let names = matchers.iter().filter(|matcher| matcher.name() == METRIC_NAME);
         let removal = names.filter_map(Matcher::literal_values).flatten().find_map(|metric| {
             let reader = Reader { metric, matchers, labels };
             reader
-                .aggregated(&aggregations)
-                .or_else(|| reader.relabeled(&settings.metric_relabel_configs, &aggregations))
+                .aggregated(&rules.all)
+                .or_else(|| reader.relabeled(&settings.metric_relabel_configs, &rules.all))
         })?;
         Some(format!("{removal}: see `saturnctl tenant ingest --tenant {tenant}` ({ID})"))
     }
 }
 
-/// What a selector needs of one metric.
+/// The needs of a selector in one metric.
 struct Reader<'a> {
     metric: &'a str,
     matchers: &'a [Matcher],
@@ -43,10 +42,6 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn is_output_of(&self, rule: &AggregationRule) -> bool {
-        rule.outputs.iter().any(|(_, name)| name == self.metric)
-    }
-
     /// Whether the selector may match some input of a rule.
     fn overlaps(&self, rule: &AggregationRule) -> bool {
         let excludes = |one: &Matcher, other: &Matcher| {
@@ -57,15 +52,12 @@ impl Reader<'_> {
         !own.any(|own| rule.matchers.iter().any(|other| excludes(own, other) || excludes(other, own)))
     }
 
-    /// The effect of the rules that drop their input. They come in no particular order.
-    fn aggregated(&self, rules: &[&AggregationRule]) -> Option<String> {
+    /// The effect of the rules that drop their input.
+    fn aggregated(&self, rules: &AggregationRules) -> Option<String> {
         let metric = self.metric;
-        let overlapping = |rule: &&&AggregationRule| {
-            (rule.metric == metric || self.is_output_of(rule)) && self.overlaps(rule)
-        };
-        let rules = Vec::from_iter(rules.iter().filter(overlapping).copied());
+        let applies = |rule: &AggregationRule| rule.input != InputStorage::Kept && self.overlaps(rule);
 
-        if let Some(rule) = rules.iter().find(|rule| self.is_output_of(rule)) {
+        if let Some(rule) = rules.writer_of(metric).filter(|rule| applies(rule)) {
             let label = self.labels.iter().find(|label| !rule.keeps_label(label))?;
             return Some(format!(
                 "the aggregation rule for {} removes the label {label:.100} from {metric}",
@@ -73,18 +65,19 @@ impl Reader<'_> {
             ));
         }
 
-        let rule = rules.iter().min_by_key(|rule| rule.id)?;
+        let rule = rules.of_metric(metric).iter().find(|rule| applies(rule))?;
         Some(format!(
             "the aggregation rule for {} replaces {metric} with {}",
-            rule.selector, rule.outputs[0].1
+            rule.selector,
+            rule.output_name(rule.outputs[0], metric)
         ))
     }
 
-    fn relabeled(&self, rules: &[RelabelRule], aggregations: &[&AggregationRule]) -> Option<String> {
+    fn relabeled(&self, rules: &[RelabelRule], aggregations: &AggregationRules) -> Option<String> {
         let metric = self.metric;
         // The results of rules are not relabeled.
         let is_recorded = metric.contains(':') || metric.starts_with("ALERTS") || metric == "sloth_slo_info";
-        if is_recorded || aggregations.iter().any(|rule| self.is_output_of(rule)) {
+        if is_recorded || aggregations.writer_of(metric).is_some() {
             return None;
         }
 
@@ -126,7 +119,6 @@ aggregation:
     #[test]
     fn the_rule_that_removes_a_metric_or_label_is_named() {
         let (settings, rules) = parse_settings(SETTINGS).expect("valid");
-        let rules = Vec::from_iter(&rules);
         for (selector, labels, expected) in [
             ("debug_x", &[][..], Some("metric_relabel_configs[2] drops")),
             ("renamed", &[], None),

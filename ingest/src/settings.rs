@@ -2,12 +2,13 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use saturn_aggregation::{AggregationRule, read_aggregation_rules};
+use saturn_aggregation::{AggregationRules, InputStorage, read_aggregation_rules};
 use saturn_formats::decoders::IngestSettings;
 use saturn_formats::yaml;
-use saturn_model::{TenantId, format_bytes};
+use saturn_model::{GAP_MS_MAX, Matcher, TenantId, format_bytes};
 use saturn_ring::{NAMING, TenantConfigs};
 
 use crate::aggregation::DroppingRules;
@@ -41,7 +42,7 @@ pub enum SettingsError {
 /// # Errors
 ///
 /// If they are invalid or too large.
-pub fn parse_settings(text: &str) -> Result<(IngestSettings, Vec<AggregationRule>), SettingsError> {
+pub fn parse_settings(text: &str) -> Result<(IngestSettings, AggregationRules), SettingsError> {
     if text.len() > TEXT_BYTES_MAX {
         return Err(SettingsError::TooLarge(text.len()));
     }
@@ -59,6 +60,23 @@ pub fn parse_settings(text: &str) -> Result<(IngestSettings, Vec<AggregationRule
         return Err(SettingsError::Invalid(text));
     }
     Ok((settings, rules))
+}
+
+/// The selectors of the input that a tenant's aggregation rules retain, each with its retention.
+pub fn retained_inputs(text: &str) -> Vec<(Vec<Matcher>, Duration)> {
+    if !text.contains("retain_input") {
+        return Vec::new();
+    }
+
+    let (_, rules) = parse_settings(text).unwrap_or_default();
+    let mut retained = Vec::from_iter(rules.all().iter().filter_map(|rule| {
+        let InputStorage::Retained(retain_ms) = rule.input else { return None };
+        // The oldest interval that can be recomputed needs the samples before it.
+        Some((rule.stored_name_matchers(), Duration::from_millis((retain_ms + GAP_MS_MAX).unsigned_abs())))
+    }));
+    // The first match applies, and patterns may overlap.
+    retained.sort_by_key(|(_, retention)| std::cmp::Reverse(*retention));
+    retained
 }
 
 impl SettingsCache {

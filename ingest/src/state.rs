@@ -5,7 +5,7 @@ use std::sync::Arc;
 use prometheus_client::registry::Registry;
 use saturn_api::Limiter;
 use saturn_cluster::{Clock, NodeContext, NodeState};
-use saturn_model::{FingerprintCache, MemoryPool};
+use saturn_model::{FingerprintCache, MemoryPool, TenantId};
 use tokio::runtime::Handle;
 
 use crate::admission::WriteAdmission;
@@ -74,7 +74,7 @@ impl Ingest {
             settings: Arc::default(),
             dictionaries: Arc::new(DictionaryCache::new(config.dictionaries_bytes_max)),
             leaders: Arc::new(LeaderCache::new(&services, config.ha_series_max)),
-            aggregator: Arc::new(Aggregator::new(&services, registry)),
+            aggregator: Arc::new(Aggregator::new(registry)),
             deferred_memory: MemoryPool::new(config.ha_deferred_bytes_max),
             workers: config.workers,
             state,
@@ -91,6 +91,13 @@ impl Ingest {
             clock: Arc::clone(&self.clock),
             fingerprints: Arc::clone(&self.fingerprints),
         }
+    }
+
+    /// The `delay` of the aggregation rule that writes a metric, if any.
+    pub fn aggregation_delay_ms(&self, tenant: &TenantId, metric: &str) -> Option<i64> {
+        let configs = self.state.serving().ok()?.coordinator.tenants();
+        let (_, rules) = self.settings.get(&configs, tenant).ok()?;
+        rules.all.writer_of(metric).map(|rule| rule.delay_ms)
     }
 
     /// Returns the observed delays of writes, which tell rules how long to wait for samples.

@@ -248,7 +248,7 @@ impl<'a> TenantRouter<'a> {
 }
 
 fn stores_unchanged(writer: &TenantWriter) -> bool {
-    writer.settings.metric_relabel_configs.is_empty() && writer.aggregation.by_id.is_empty()
+    writer.settings.metric_relabel_configs.is_empty() && writer.aggregation.is_empty()
 }
 
 fn sum(

@@ -224,14 +224,15 @@ impl TenantWriter {
         labels: Arc<dyn LabelSource>,
     ) -> Result<WriteSummary, IngestError> {
         let _in_flight = self.serving.cluster.client_write();
-        let router = InputRouter {
-            aggregator: &self.ingest.aggregator,
-            serving: &self.serving,
-            tenant: &self.tenant,
-            rules: &self.aggregation,
-            memory: &self.ingest.memory,
-        };
-        if !batches.is_shared() {
+        if !batches.is_shared() && !self.aggregation.is_empty() {
+            let router = InputRouter {
+                aggregator: &self.ingest.aggregator,
+                serving: &self.serving,
+                tenant: &self.tenant,
+                rules: &self.aggregation,
+                memory: &self.ingest.memory,
+                appender: self.ingest.appender(),
+            };
             router.divert(&mut batches, &*labels).await?;
         }
 

@@ -6,11 +6,13 @@
 
 pub(crate) mod api;
 mod readers;
+mod retention;
 mod settings;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use saturn_aggregation::RETAINED_PREFIX;
 use saturn_alerting::Alerting;
 use saturn_api::{ApiError, Params, WorkPool};
 use saturn_cluster::clock;
@@ -124,9 +126,9 @@ impl Recommender {
             let mut labels: LabelMap<'_> = [(METRIC_NAME.into(), metric.into())].into_iter().collect();
             let is_dropped = !relabel(&settings.metric_relabel_configs, &mut labels);
             is_dropped
-                || rules
-                    .iter()
-                    .any(|rule| rule.metric == metric || rule.outputs.iter().any(|(_, name)| name == metric))
+                || metric.starts_with(RETAINED_PREFIX)
+                || !rules.of_metric(metric).is_empty()
+                || rules.writer_of(metric).is_some()
         };
         let (mut recommendations, mut examined) = (Vec::new(), 0);
         for (metric, series) in counts.series_by_metric {

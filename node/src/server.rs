@@ -223,7 +223,7 @@ pub(crate) async fn serve(
         }
         let _ = tokio::time::timeout(DRAIN_MAX, sources.stop()).await;
         if outcome.is_ok() {
-            cluster.hand_over(services.alerting.finish_work()).await;
+            services.hand_over(&cluster).await;
         }
         draining.send_replace(true);
         let drained = async { tokio::join!(until_ended(http), running.leave()) };
@@ -267,7 +267,10 @@ fn cluster_options(config: &Config, moves_rate: MovesRate) -> ClusterOptions {
         references_max: config.fingerprints_max(),
         tenants: Arc::clone(&config.tenants.tenants),
         tenant_flags: config.tenants.flags.clone(),
-        parse_selector: |text| saturn_promql::parse_selector(text).map_err(|error| error.to_string()),
+        parsers: saturn_cluster::SettingParsers {
+            selector: |text| saturn_promql::parse_selector(text).map_err(|error| error.to_string()),
+            retained_inputs: saturn_ingest::retained_inputs,
+        },
         tenant_texts: config.effective.tenant_flags(),
     }
 }

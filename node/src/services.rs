@@ -7,7 +7,7 @@ use prometheus_client::registry::Registry;
 use saturn_alerting::{Alerting, DataPaths};
 use saturn_api::{AuditLog, Authenticator, Limiter, Pipeline, RateLimitService, Regions, WorkPool};
 use saturn_cluster::tasks::TaskGuard;
-use saturn_cluster::{NodeContext, documents, tenant_directory};
+use saturn_cluster::{Cluster, NodeContext, documents, tenant_directory};
 use saturn_ingest::{Ingest, IngestConfig};
 use saturn_query_frontend::{FrontendConfig, QueryApi, RemovalCheck};
 use saturn_regions::Replicator;
@@ -85,8 +85,7 @@ impl NodeServices {
         let (frontend, appender) = (queries.frontend(), ingest.appender());
         let paths = DataPaths {
             view: Arc::clone(queries.global_view()),
-            appender: appender.clone(),
-            delays: ingest.delays(),
+            ingest: ingest.clone(),
             pool: pool.with_memory(context.memory.clone()),
             limiter: Arc::clone(&limiter),
         };
@@ -167,6 +166,12 @@ impl NodeServices {
         services.register(tenant_deletion::SERVICE, state, tenant_deletion::handle);
         services.register(archiver::SERVICE, &self.archiver, archiver::handle);
         services.register_query_handler(Arc::new(self.queries.clone()));
+    }
+
+    /// Passes this node's leaderships and their state to other nodes, before it stops.
+    pub(crate) async fn hand_over(&self, cluster: &Cluster) {
+        cluster.hand_over(self.alerting.finish_work()).await;
+        self.ingest.finish_handover().await;
     }
 
     /// Starts the background tasks, which end when their guards are dropped.

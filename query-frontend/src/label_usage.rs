@@ -81,7 +81,7 @@ impl fmt::Display for LabelUsage {
     }
 }
 
-/// What readers need of a metric.
+/// The needs of a metric's readers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetricUsage {
     /// The labels.

@@ -111,8 +111,13 @@ impl<P: Peers> Coordinator<P> {
         budget: &Arc<SampleBudget>,
         freshness: Freshness<'_>,
     ) -> Result<ReadResult<Vec<SeriesColumns>>, ReadError> {
-        let result =
+        let mut result =
             compare::select_all_shards(&self.core, (selection, series_max), budget, freshness).await?;
+        result.value.retain_mut(|series| {
+            let samples = series.len();
+            series.remove_retractions();
+            samples == 0 || !series.is_empty()
+        });
         if result.value.len() > series_max {
             let reason = format!(
                 "the selection matches {} series, over the limit of {series_max} (tenant setting \

@@ -12,7 +12,7 @@ use parking_lot::{Mutex, RwLock};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
-use saturn_model::{Histogram, Labels, SeriesColumns, TenantId, is_stale_nan};
+use saturn_model::{Histogram, Labels, SeriesColumns, TenantId, is_retraction, is_stale_nan};
 
 use crate::engine::options::PerTenant;
 
@@ -21,7 +21,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// A tenant's counter is removed after this long without a conflict.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
-/// The conflicts of one series. A stale marker is not a value, so it conflicts with nothing.
+/// The conflicts of one series. A marker is not a value, so it conflicts with nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Conflicts {
     pub(crate) count: u64,
@@ -33,7 +33,7 @@ impl Conflicts {
     /// Compares two floats with the same timestamp.
     pub(crate) fn compare(&mut self, timestamp: i64, a: f64, b: f64) {
         let is_same = a.to_bits() == b.to_bits() || a.is_nan() && b.is_nan();
-        if !is_same && !is_stale_nan(a) && !is_stale_nan(b) {
+        if !is_same && is_value(a) && is_value(b) {
             self.add(timestamp, [a, b]);
         }
     }
@@ -46,7 +46,7 @@ impl Conflicts {
     }
 
     fn compare_mixed(&mut self, timestamp: i64, float: f64, histogram: &Histogram) {
-        if !is_stale_nan(float) && !histogram.is_stale() {
+        if is_value(float) && !histogram.is_stale() {
             self.add(timestamp, [float, histogram.count]);
         }
     }
@@ -79,6 +79,10 @@ impl Conflicts {
     fn add(&mut self, timestamp: i64, values: [f64; 2]) {
         *self = Self { count: self.count + 1, example: (timestamp, values) };
     }
+}
+
+fn is_value(float: f64) -> bool {
+    !is_stale_nan(float) && !is_retraction(float)
 }
 
 /// The two indexes of each timestamp that both ascending lists contain.

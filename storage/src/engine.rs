@@ -19,10 +19,12 @@ pub(crate) mod maintenance;
 pub(crate) mod metrics;
 pub(crate) mod options;
 pub(crate) mod parallel;
+pub(crate) mod recent_backfills;
 mod replicas;
 pub(crate) mod signals;
 pub(crate) mod start;
 pub(crate) mod store;
+pub(crate) mod watches;
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -32,8 +34,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use saturn_model::{
-    Cardinality, CardinalityFilter, Fingerprint, Labels, LimitedList, MetricMetadata, Selection,
+    Cardinality, CardinalityFilter, Fingerprint, Labels, LimitedList, MetricMetadata, MetricWatch, Selection,
     SelectionEstimate, SeriesColumns, SeriesExemplars, ShardBatch, ShardId, TenantId, TimestampMs,
+    WatchReport,
 };
 
 pub use self::append::AppendOutcome;
@@ -352,6 +355,13 @@ impl Engine {
     /// this engine. Returns the minimum timestamp if that is unknown, and `None` if nothing changed.
     pub fn changed_since(&self, tenant: &TenantId, position: Duration) -> Option<TimestampMs> {
         self.inner.store.changes.since(tenant, position).map(TimestampMs)
+    }
+
+    /// Starts or renews the tracking of late samples, and reports the recent ones.
+    pub fn watch(&self, request: &MetricWatch) -> WatchReport {
+        let store = &self.inner.store;
+        let report = store.watches.watch(request, store.options.clock.now_ms());
+        WatchReport { backfilled_from_ms: store.recent_backfills.start_of(&request.tenant), ..report }
     }
 
     /// The number of the last agreed deletion that this node has applied to a shard; 0 before the first.

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
-use saturn_model::{Matcher, MemoryPool};
+use saturn_model::MemoryPool;
 use saturn_replication::PlacementHandle;
 use saturn_ring::{Member, TenantConfigs};
 use saturn_storage::Engine;
@@ -15,7 +15,7 @@ use crate::membership::data_dir::{DataDir, NodeRole};
 use crate::membership::peer_health::SettingText;
 use crate::membership::secret_file::SecretFile;
 use crate::metadata::leader_client::LeaderClient;
-use crate::metadata::tenant_sync::TenantFlag;
+use crate::metadata::tenant_sync::{SettingParsers, TenantFlag};
 use crate::peers::coordinator::Coordinator;
 use crate::peers::replica::Replica;
 use crate::peers::tls::NodeTls;
@@ -59,8 +59,8 @@ pub struct ClusterOptions {
     pub tenants: Arc<TenantConfigs>,
     /// The tenant settings that were set by flags. They are ignored once the cluster has other values.
     pub tenant_flags: Vec<TenantFlag>,
-    /// Parses a PromQL series selector.
-    pub parse_selector: fn(&str) -> Result<Vec<Matcher>, String>,
+    /// The parsers of tenant settings.
+    pub parsers: SettingParsers,
     /// The tenant settings as flags with formatted values, for members that run older releases.
     pub tenant_texts: Vec<SettingText>,
 }

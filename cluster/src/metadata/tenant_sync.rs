@@ -73,13 +73,19 @@ pub fn per_shard_limit(series: u64, shards: u64) -> u64 {
     part + 2 * part.isqrt()
 }
 
+/// The parsers of the tenant settings that this crate stores as text.
+#[derive(Clone, Copy, Debug)]
+pub struct SettingParsers {
+    /// Parses a PromQL series selector.
+    pub selector: fn(&str) -> Result<Vec<Matcher>, String>,
+    /// Finds the series that ingest settings retain for a short time, each selector with that time.
+    pub retained_inputs: fn(&str) -> Vec<RetainedInput>,
+}
+
+type RetainedInput = (Vec<Matcher>, Duration);
+
 /// Passes retention, durability and series limits to the storage engine.
-fn apply_to_storage(
-    engine: &Engine,
-    tenants: &TenantConfigs,
-    shards: u16,
-    selector: fn(&str) -> Result<Vec<Matcher>, String>,
-) {
+fn apply_to_storage(engine: &Engine, tenants: &TenantConfigs, shards: u16, parsers: SettingParsers) {
     let value = |tenant, name| {
         let setting = TenantSetting::by_name(name).expect("it is in the table");
         tenants.value(tenant, setting)
@@ -105,7 +111,7 @@ fn apply_to_storage(
     let default =
         limits(tenants.default_limits(), tenants.default.shard_size.unwrap_or_default().current.written);
     engine.set_tenants(
-        retention_of(tenants, selector),
+        retention_of(tenants, parsers),
         PerTenant { default: synced(None), tenants: durability },
         PerTenant {
             default,
@@ -119,10 +125,7 @@ fn apply_to_storage(
 }
 
 /// Builds the retention of all tenants and of their per-series overrides.
-fn retention_of(
-    tenants: &TenantConfigs,
-    read_selector: fn(&str) -> Result<Vec<Matcher>, String>,
-) -> Retention {
+fn retention_of(tenants: &TenantConfigs, parsers: SettingParsers) -> Retention {
     let retention = |ms: u64| (ms != FOREVER).then(|| Duration::from_millis(ms));
     let tiers = |[samples, half_hours, quarter_days, five_minutes]: [u64; 4]| RetentionPolicy {
         samples: retention(samples),
@@ -134,13 +137,21 @@ fn retention_of(
     let own = tenants.records.keys().map(|tenant| (tenant.clone(), tiers(tenants.retentions(Some(tenant)))));
     let series = tenants.series_retentions().into_iter().filter_map(|(tenant, selector, retention)| {
         // The selector was validated when it was set.
-        let matchers = read_selector(selector).ok()?;
+        let matchers = (parsers.selector)(selector).ok()?;
         Some(SeriesRetention { tenant: tenant.clone(), matchers, policy: tiers(retention) })
+    });
+    let inputs = tenants.records.keys().flat_map(|tenant| {
+        let retained = (parsers.retained_inputs)(tenants.ingest(Some(tenant))).into_iter();
+        retained.map(|(matchers, retention)| SeriesRetention {
+            tenant: tenant.clone(),
+            matchers,
+            policy: RetentionPolicy::raw_only(Some(retention)),
+        })
     });
     Retention {
         default,
         tenants: own.filter(|(_, tiers)| *tiers != default).collect(),
-        series: series.collect(),
+        series: inputs.chain(series).collect(),
     }
 }
 
@@ -206,7 +217,7 @@ pub(crate) struct TenantSync {
     engine: Engine,
     /// The settings from this node's flags.
     from_flags: Arc<TenantConfigs>,
-    selector: fn(&str) -> Result<Vec<Matcher>, String>,
+    parsers: SettingParsers,
     /// The settings that were last passed to the storage engine, with the number of shards.
     applied: Option<(Arc<TenantConfigs>, u16)>,
     pushed: PushProgress,
@@ -220,7 +231,7 @@ impl TenantSync {
         clock: Arc<Clock>,
         engine: Engine,
         own: Arc<TenantConfigs>,
-        selector: fn(&str) -> Result<Vec<Matcher>, String>,
+        parsers: SettingParsers,
     ) -> Self {
         let (pushed, now) =
             (PushProgress::new(&Arc::default(), &Arc::default(), &leader_client.me), Instant::now());
@@ -230,7 +241,7 @@ impl TenantSync {
             clock,
             engine,
             from_flags: own,
-            selector,
+            parsers,
             applied: None,
             pushed,
             narrowed: now,
@@ -249,7 +260,7 @@ impl TenantSync {
                 .as_ref()
                 .is_none_or(|applied| !Arc::ptr_eq(&applied.0, now) || applied.1 != shards)
             {
-                apply_to_storage(&self.engine, now, shards, self.selector);
+                apply_to_storage(&self.engine, now, shards, self.parsers);
                 self.applied = Some((Arc::clone(now), shards));
             }
             let is_leader =

@@ -273,7 +273,7 @@ impl Cluster {
                 );
                 return Err(ClusterError::Invalid(text));
             }
-            (self.0.options.parse_selector)(selector)
+            (self.0.options.parsers.selector)(selector)
                 .map_err(|error| ClusterError::Invalid(format!("invalid selector in {name}: {error}")))?;
         }
         Ok(())

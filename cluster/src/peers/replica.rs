@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use saturn_model::{
-    Cardinality, Fingerprint, Footprint, LimitedList, MetricMetadata, Selection, SelectionEstimate,
-    SeriesColumns, ShardBatch, ShardHashes, ShardId, TenantId, TimestampMs,
+    Cardinality, Fingerprint, Footprint, LimitedList, MetricMetadata, MetricWatch, Selection,
+    SelectionEstimate, SeriesColumns, ShardBatch, ShardHashes, ShardId, TenantId, TimestampMs, WatchReport,
 };
 use saturn_replication::{
     AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, LabelItems, LabelsQuery, LabelsRequest,
@@ -220,6 +220,11 @@ impl Replica {
             _ => TimestampMs(i64::MIN),
         };
         ReplicaChanges { now, from }
+    }
+
+    /// See [`Engine::watch`].
+    pub fn watch(&self, request: &MetricWatch) -> WatchReport {
+        self.engine.watch(request)
     }
 
     /// Fails if this node has lost samples of these times, and the shard's record does not say so yet.

@@ -6,11 +6,11 @@
 //! ([`Cluster::call_leader`]). This crate does not interpret their requests: it passes them to a
 //! [`Service`](crate::Service).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::BoxFuture;
 use saturn_model::{Limits, ShardId, TenantId};
-use saturn_ring::{NodeId, ShardRecord};
+use saturn_ring::{HEALING_VERSION, NodeId, ShardRecord};
 use saturn_storage::KeyValue;
 use tokio::sync::watch;
 
@@ -57,6 +57,19 @@ impl Cluster {
     /// Whether all members send and handle the ingestion requests of metadata version 9.
     pub fn has_ingest_state(&self) -> bool {
         self.0.peer_health.metadata_version().get() >= INGEST_STATE_VERSION
+    }
+
+    /// Whether all members support the recomputation of derived series, which came with metadata version 12.
+    pub fn has_recomputation(&self) -> bool {
+        self.0.peer_health.metadata_version().get() >= HEALING_VERSION
+    }
+
+    /// Whether every acknowledged write has reached at least one of these nodes.
+    pub fn meets_every_quorum(&self, nodes: &BTreeSet<NodeId>) -> bool {
+        let Ok(leader_client) = self.leader_client() else { return false };
+        let placement = leader_client.placement.load();
+        let others = |record: &ShardRecord| record.slots.iter().filter(|node| !nodes.contains(node)).count();
+        placement.shards.iter().all(|record| others(record) < record.quorum())
     }
 
     /// Returns a read-only handle for a shard that has no quorum, if this node has a replica of it. Its

@@ -272,7 +272,7 @@ impl Declared {
         if let Some(node) = own.ingest.and(locate(root, &[&path[..], &["ingest"]].concat()).1) {
             let rules = read_aggregation_rules(node)?;
             ensure!(
-                tenant.is_some() || rules.is_empty(),
+                tenant.is_some() || rules.all().is_empty(),
                 "line {}: defaults cannot have aggregation rules",
                 node.at.line
             );

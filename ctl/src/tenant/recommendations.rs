@@ -33,6 +33,10 @@ pub(crate) struct RecommendArgs {
     /// Apply only the recommendation for this metric. Repeatable.
     #[arg(long, value_name = "NAME", requires = "apply")]
     metric: Vec<String>,
+    /// How long aggregation rules store their input, so that the aggregates can be corrected. 0 drops it at once, which
+    /// also saves active series. [default: 6h]
+    #[arg(long, value_name = "DURATION", value_parser = retention, requires = "apply")]
+    retain_input: Option<Duration>,
     /// Only show the change.
     #[arg(long, requires = "apply")]
     dry_run: bool,
@@ -43,11 +47,22 @@ pub(crate) struct RecommendArgs {
     tenant: TenantArg,
 }
 
+fn retention(text: &str) -> Result<Duration, String> {
+    if ["0", "0s"].contains(&text) {
+        Ok(Duration::ZERO)
+    } else {
+        time::duration(text).map_err(|error| error.to_string())
+    }
+}
+
 #[derive(Deserialize)]
 struct Report {
     series: u64,
     since: Option<String>,
     recommendations: Vec<Recommendation>,
+    /// The consequences of a preview.
+    #[serde(default)]
+    notes: Vec<String>,
 }
 
 #[derive(Deserialize)]
@@ -82,9 +97,11 @@ struct AggregationRule {
     outputs: Vec<String>,
     interval_seconds: f64,
     keeps_input: bool,
+    #[serde(default)]
+    retain_input_seconds: i64,
 }
 
-fn describe(Report { series, since, recommendations }: &Report, limit: usize) -> String {
+fn describe(Report { series, since, recommendations, notes }: &Report, limit: usize) -> String {
     let saved: u64 = recommendations.iter().map(|one| one.saved_series).sum();
     let mut text = format!(
         "{} would save {saved} of {series} active series ({:.0}%). Queries are recorded {}.\n",
@@ -110,6 +127,9 @@ fn describe(Report { series, since, recommendations }: &Report, limit: usize) ->
     if recommendations.len() > limit {
         text += &format!("and {} more\n", recommendations.len() - limit);
     }
+    for note in notes {
+        text += &format!("\n{}\n", escape::line(note));
+    }
     text
 }
 
@@ -127,6 +147,7 @@ pub(super) async fn recommend(api: &ApiClient, args: &RecommendArgs, output: Out
     };
     let path = format!("/api/v1/admin/recommendations/{}", TenantId::new(&tenant)?);
     form.extend(args.metric.iter().map(|metric| ("metric", metric.clone())));
+    form.extend(args.retain_input.map(|time| ("retain_input", time.as_secs().to_string())));
     let data: Value = api.admin_post(&path, &form).await?;
     let (report, [before, after, preview]) = (
         Report::deserialize(&data)?,
@@ -138,7 +159,7 @@ pub(super) async fn recommend(api: &ApiClient, args: &RecommendArgs, output: Out
     if args.dry_run || report.recommendations.is_empty() {
         return Ok(Exit::Success);
     }
-    if !args.yes && !confirm("New samples of these series will not be stored. Continue?")? {
+    if !args.yes && !confirm("Queries will not see new samples of these series. Continue?")? {
         return Ok(Exit::Refused);
     }
     form.push(("confirm", preview.to_owned()));
@@ -154,9 +175,13 @@ pub(super) async fn aggregations(
 ) -> anyhow::Result<Exit> {
     let data = api.get("/api/v1/aggregation_rules", tenant.name(), &[]).await?.data["rules"].take();
     let row = |rule: AggregationRule| {
-        let (interval, input) =
-            (format!("{}s", rule.interval_seconds), if rule.keeps_input { "stored" } else { "dropped" });
-        vec![rule.selector, rule.grouping.describe(), interval, input.to_owned(), rule.outputs.join(", ")]
+        let input = match rule.retain_input_seconds {
+            _ if rule.keeps_input => "stored".to_owned(),
+            0 => "dropped".to_owned(),
+            seconds => format!("retained for {}", saturn_promql::format_duration(1000 * seconds)),
+        };
+        let interval = format!("{}s", rule.interval_seconds);
+        vec![rule.selector, rule.grouping.describe(), interval, input, rule.outputs.join(", ")]
     };
     let rows = Vec::from_iter(Vec::deserialize(&data)?.into_iter().map(row));
     output.print(&data, |_| format_table(&["MATCH", "GROUPING", "INTERVAL", "INPUT", "OUTPUTS"], &rows))?;

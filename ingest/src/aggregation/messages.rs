@@ -1,6 +1,8 @@
-//! The request that carries the input of aggregation rules to a shard leader, and its response.
+//! The requests that carry the input of aggregation rules to a shard leader, and its state to the next one.
 
 use prost::Message;
+
+use super::window::SavedWindow;
 
 #[derive(Message)]
 pub(crate) struct AddInputs {
@@ -48,4 +50,25 @@ pub(crate) struct InputsAdded {
     /// The number of samples that exceeded the memory limit.
     #[prost(uint64, tag = "3")]
     pub(crate) rejected: u64,
+    /// The number of samples that were too old.
+    #[prost(uint64, tag = "4")]
+    pub(crate) too_old: u64,
+}
+
+/// Asks a former leader for its state, and ends its use there.
+#[derive(Message)]
+pub(crate) struct ReleaseState {
+    #[prost(string, tag = "1")]
+    pub(crate) tenant: String,
+    #[prost(uint32, tag = "2")]
+    pub(crate) shard: u32,
+    /// The Raft term in which the node has led.
+    #[prost(uint64, tag = "3")]
+    pub(crate) term: u64,
+}
+
+#[derive(Message)]
+pub(crate) struct ReleasedState {
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) windows: Vec<SavedWindow>,
 }

@@ -10,9 +10,10 @@ type TenantLabel = [(&'static str, String); 1];
 
 #[derive(Default)]
 pub(crate) struct AggregationMetrics {
-    pub(crate) samples: Family<TenantLabel, Counter>,
-    pub(crate) late_samples: Family<TenantLabel, Counter>,
+    samples: Family<TenantLabel, Counter>,
+    late_samples: Family<TenantLabel, Counter>,
     pub(crate) failed_writes: Family<TenantLabel, Counter>,
+    lost_states: Family<TenantLabel, Counter>,
     pub(crate) input_series: Family<TenantLabel, Gauge>,
 }
 
@@ -27,6 +28,11 @@ impl AggregationMetrics {
             ("samples", "Samples that aggregation rules received instead of the storage", &metrics.samples),
             ("late_samples", "Samples that arrived after their aggregate was written", &metrics.late_samples),
             ("failed_writes", "Writes of aggregates that were rejected or given up", &metrics.failed_writes),
+            (
+                "lost_states",
+                "Shards whose new leader could not continue the state of aggregation rules",
+                &metrics.lost_states,
+            ),
         ] {
             registry.register(name, help, counter.clone());
         }
@@ -36,5 +42,18 @@ impl AggregationMetrics {
             metrics.input_series.clone(),
         );
         metrics
+    }
+
+    /// Counts the samples of a request. The other counters start at zero, so that their first increase is visible.
+    pub(crate) fn count_samples(&self, tenant: &TenantId, accepted: u64, late: u64) {
+        let tenant = label(tenant);
+        self.samples.get_or_create(&tenant).inc_by(accepted);
+        self.late_samples.get_or_create(&tenant).inc_by(late);
+        self.failed_writes.get_or_create(&tenant).inc_by(0);
+        self.lost_states.get_or_create(&tenant).inc_by(0);
+    }
+
+    pub(crate) fn count_lost_state(&self, tenant: &TenantId) {
+        self.lost_states.get_or_create(&label(tenant)).inc();
     }
 }

@@ -3,37 +3,41 @@
 use std::sync::Arc;
 
 use foldhash::HashMap;
-use saturn_aggregation::AggregationRule;
+use saturn_aggregation::{AggregationRule, AggregationRules, InputStorage};
 use saturn_model::{Labels, Matcher};
 
-/// A tenant's rules that drop their input.
+/// A tenant's rules, with an index of those that take their input out of the requests.
 #[derive(Default)]
 pub(crate) struct DroppingRules {
-    pub(super) by_metric: HashMap<String, Vec<Arc<AggregationRule>>>,
+    pub(crate) all: AggregationRules,
+    /// The rules that are computed in memory.
     pub(crate) by_id: HashMap<u64, Arc<AggregationRule>>,
+    has_any: bool,
 }
 
 impl DroppingRules {
-    pub(crate) fn new(all: Vec<AggregationRule>) -> Self {
-        let mut rules = Self::default();
-        for rule in all.into_iter().filter(|rule| !rule.keeps_input).map(Arc::new) {
-            rules.by_metric.entry(rule.metric.clone()).or_default().push(Arc::clone(&rule));
-            rules.by_id.insert(rule.id, rule);
+    pub(crate) fn new(all: AggregationRules) -> Self {
+        let in_memory = all.all().iter().filter(|rule| rule.input == InputStorage::Dropped);
+        Self {
+            by_id: in_memory.map(|rule| (rule.id, Arc::clone(rule))).collect(),
+            has_any: all.all().iter().any(|rule| rule.input != InputStorage::Kept),
+            all,
         }
-        rules
     }
 
-    /// The rules that take a series as their input.
+    /// Whether all series are stored as they are sent.
+    pub(crate) fn is_empty(&self) -> bool {
+        !self.has_any
+    }
+
+    /// The rules that take a series as their input. They all do the same with it.
     pub(super) fn matching<'a>(
         &'a self,
         labels: &'a Labels,
     ) -> impl Iterator<Item = &'a Arc<AggregationRule>> {
         let matches = |matcher: &Matcher| matcher.matches(labels.get(matcher.name()).unwrap_or_default());
-        self.by_metric
-            .get(labels.metric_name())
-            .into_iter()
-            .flatten()
-            .filter(move |rule| rule.matchers.iter().all(matches))
+        let rules = self.all.of_metric(labels.metric_name()).iter();
+        rules.filter(move |rule| rule.input != InputStorage::Kept && rule.matchers.iter().all(matches))
     }
 
     pub(crate) fn drops(&self, labels: &Labels) -> bool {

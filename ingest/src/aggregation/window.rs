@@ -4,19 +4,26 @@
 //! order, and before their step is closed. Only the last sample of each input is kept: when a newer one replaces it, it
 //! is added to the open steps in between.
 
+mod saved;
+
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
 use foldhash::HashMap;
 use saturn_aggregation::{AggregateOutput, AggregationRule, LOOKBACK_MS};
 use saturn_model::{
-    CountKind, CounterResetHint, Histogram, Labels, METRIC_NAME, STALE_NAN_BITS, SeriesColumns, is_stale_nan,
+    CountKind, CounterResetHint, GAP_MS_MAX, Histogram, Labels, METRIC_NAME, STALE_NAN_BITS, SeriesColumns,
+    is_stale_nan,
 };
 use saturn_promql::{histogram_difference, histogram_sum};
+
+pub(crate) use self::saved::SavedWindow;
 
 /// The approximate memory of an input series with floats, and of a group without its labels.
 pub(super) const INPUT_BYTES: usize = 48;
 pub(super) const GROUP_BYTES: usize = 500;
+/// A sample that is further in the future counts at its arrival, so that it does not block the following ones.
+const AHEAD_MS_MAX: i64 = 60_000;
 
 /// The kinds of values of input series.
 pub(super) trait InputValue: Sized {
@@ -148,7 +155,7 @@ struct Group {
     steps: Steps,
     total: Option<f64>,
     histogram: Option<Box<Histogram>>,
-    /// For each output, whether its last sample is a value.
+    /// For each kind of output, whether its last sample is a value.
     is_written: [bool; 6],
 }
 
@@ -157,9 +164,10 @@ struct Group {
 pub(super) enum Added {
     /// It is in time, or a repetition.
     InTime,
-    /// Its step is closed. Its increase counts in the next open step, unless it is older than the lookback or than the
-    /// last sample of its series.
+    /// Its step is closed. Its increase counts in the next open step, unless a later sample of its series has included it.
     Late,
+    /// It is older than any sample that is remembered.
+    TooOld,
     /// Its series is new, and there is no memory for it.
     Rejected,
 }
@@ -172,6 +180,16 @@ struct Grid {
 }
 
 impl Grid {
+    /// The steps of a rule from a time on.
+    fn of(rule: &AggregationRule, from_ms: i64) -> Self {
+        let all = Self { next_ms: -rule.delay_ms, interval_ms: rule.interval_ms };
+        Self { next_ms: all.step_of(from_ms), ..all }
+    }
+
+    fn last_closed_ms(self) -> i64 {
+        self.next_ms - self.interval_ms
+    }
+
     /// The first open step at or after a time.
     fn step_of(self, time_ms: i64) -> i64 {
         let ahead = (time_ms - self.next_ms).max(0).unsigned_abs();
@@ -182,33 +200,106 @@ impl Grid {
 /// The state of one rule in one shard.
 pub(crate) struct RuleWindow {
     rule: Arc<AggregationRule>,
-    /// When this leader got its first sample. Earlier steps may belong to its predecessor.
+    /// When the first sample arrived. Earlier steps may belong to a leader whose state is lost.
     since_ms: i64,
+    /// The first step for which the latest values of all inputs are known.
+    warm_from_ms: i64,
     grid: Grid,
     /// By the encoded labels that the rule keeps.
     groups: HashMap<Box<str>, Group>,
+    /// The timestamps of the last samples that were from the future, by series.
+    ahead: HashMap<u64, i64>,
+}
+
+/// The arrival of samples.
+pub(super) struct Arrival<R> {
+    pub(super) now_ms: i64,
+    /// Is asked for the memory of a new series.
+    pub(super) reserve: R,
 }
 
 impl RuleWindow {
     pub(super) fn new(rule: Arc<AggregationRule>, now_ms: i64) -> Self {
-        let grid = Grid { next_ms: -rule.delay_ms, interval_ms: rule.interval_ms };
-        // One millisecond is left for the zero with which a counter starts.
-        let grid = Grid { next_ms: grid.step_of(now_ms + 2), ..grid };
-        Self { rule, since_ms: now_ms, grid, groups: HashMap::default() }
+        Self {
+            since_ms: now_ms,
+            warm_from_ms: now_ms + rule.interval_ms,
+            // One millisecond is left for the zero with which a counter starts.
+            grid: Grid::of(&rule, now_ms + 2),
+            rule,
+            groups: HashMap::default(),
+            ahead: HashMap::default(),
+        }
     }
 
-    /// Adds a sample. `reserve` is asked for the memory of a new series.
+    /// Whether another version of the rule has the same input, and its first output the same series.
+    pub(super) fn can_continue_as(&self, new: &AggregationRule) -> bool {
+        let old = &self.rule;
+        let has_same_groups = old.is_by == new.is_by && old.labels == new.labels;
+        has_same_groups
+            && old.matchers == new.matchers
+            && old.output_names().next() == new.output_names().next()
+    }
+
+    /// Continues with an edited rule. The increases of the open steps move to the new steps.
+    pub(super) fn continue_as(&mut self, rule: Arc<AggregationRule>, now_ms: i64) {
+        let is_same_grid = rule.interval_ms == self.rule.interval_ms && rule.delay_ms == self.rule.delay_ms;
+        self.rule = rule;
+        if is_same_grid {
+            return;
+        }
+
+        self.grid = Grid::of(&self.rule, self.grid.last_closed_ms().max(self.since_ms + 1) + 1);
+        self.warm_from_ms = self.warm_from_ms.max(now_ms);
+        for group in self.groups.values_mut() {
+            for (time_ms, old) in std::mem::take(&mut group.steps.0) {
+                let step = group.steps.at(self.grid.step_of(time_ms));
+                if let Some(increase) = old.increase.or(old.latest.map(|_| 0.0)) {
+                    *step.increase.get_or_insert(0.0) += increase;
+                }
+                if let Some(increase) = old.histogram {
+                    add_histogram(&mut step.histogram, &increase);
+                }
+            }
+        }
+    }
+
+    /// How long the last sample of an input is needed.
+    fn memory_ms(&self) -> i64 {
+        if self.rule.outputs.iter().any(|output| output.is_counter()) { GAP_MS_MAX } else { LOOKBACK_MS }
+    }
+
+    /// The time at which a sample counts. `None` for a sample from the future that is not the newest.
+    fn effective_ms(&mut self, series: u64, time_ms: i64, now_ms: i64) -> Option<i64> {
+        if time_ms <= now_ms + AHEAD_MS_MAX {
+            return Some(time_ms);
+        }
+
+        let newest_ms = self.ahead.entry(series).or_insert(i64::MIN);
+        (time_ms > *newest_ms).then(|| {
+            *newest_ms = time_ms;
+            now_ms
+        })
+    }
+
+    /// Adds a sample.
     pub(super) fn add<V: InputValue>(
         &mut self,
         (labels, series): (&str, u64),
-        (time_ms, value): (i64, V),
-        mut reserve: impl FnMut(usize) -> bool,
+        (sent_ms, value): (i64, V),
+        Arrival { now_ms, reserve }: &mut Arrival<impl FnMut(usize) -> bool>,
     ) -> Added {
-        let (grid, closed_ms) = (self.grid, self.grid.next_ms - self.grid.interval_ms);
+        let grid = self.grid;
+        let closed_ms = grid.last_closed_ms();
+        if sent_ms <= closed_ms - GAP_MS_MAX {
+            return Added::TooOld;
+        }
+        let Some(mut time_ms) = self.effective_ms(series, sent_ms, *now_ms) else { return Added::InTime };
+        let is_ahead = time_ms != sent_ms;
+
         // Before the first step is closed, nothing is late.
         let timing =
             if time_ms <= closed_ms && closed_ms > self.since_ms { Added::Late } else { Added::InTime };
-        if time_ms <= closed_ms - LOOKBACK_MS {
+        if time_ms <= closed_ms - self.memory_ms() {
             return Added::Late;
         }
         let group = match self.groups.get_mut(labels) {
@@ -228,8 +319,12 @@ impl RuleWindow {
             }
             return timing;
         }
+        let inputs = V::inputs(&mut group.inputs);
+        if is_ahead && let Some(last) = inputs.get(&series) {
+            time_ms = time_ms.max(last.time_ms + 1);
+        }
         let new = Input { time_ms, end_ms: time_ms + LOOKBACK_MS, value };
-        let input = match V::inputs(&mut group.inputs).entry(series) {
+        let input = match inputs.entry(series) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(_) if !reserve(new.value.bytes()) => return Added::Rejected,
             Entry::Vacant(entry) => {
@@ -245,10 +340,7 @@ impl RuleWindow {
             input.value.add_latest(group.steps.at(step_ms));
             step_ms += grid.interval_ms;
         }
-        let step_ms = grid.step_of(time_ms);
-        if input.time_ms > step_ms - grid.interval_ms - LOOKBACK_MS {
-            new.value.add_increase(&input.value, group.steps.at(step_ms));
-        }
+        new.value.add_increase(&input.value, group.steps.at(grid.step_of(time_ms)));
         *input = new;
         timing
     }
@@ -258,27 +350,35 @@ impl RuleWindow {
         self.grid.next_ms + self.rule.delay_ms <= now_ms
     }
 
-    /// Closes the next step, and appends its samples to `outputs`.
-    pub(crate) fn close(&mut self, outputs: &mut Vec<SeriesColumns>) {
+    /// Closes the next step, and appends its samples to `outputs`. Groups that belong to another shard are dropped.
+    pub(crate) fn close(&mut self, outputs: &mut Vec<SeriesColumns>, is_own: impl Fn(&Labels) -> bool) {
         let Grid { next_ms: time_ms, interval_ms } = self.grid;
-        // A new leader has seen all inputs only after a whole interval.
-        let (rule, is_warm) = (&self.rule, time_ms - interval_ms >= self.since_ms);
+        let rule = &self.rule;
+        let is_warm = time_ms >= self.warm_from_ms;
+        let forgotten_ms = time_ms - self.memory_ms();
         // A counter starts at zero after the last sample that the previous leader can have written.
         let zero_ms = self.since_ms.max(time_ms - interval_ms) + 1;
+
+        self.ahead.retain(|_, newest_ms| *newest_ms > time_ms);
         self.groups.retain(|labels, group| {
+            let labels = Labels::from_encoded(labels).unwrap_or_default();
+            if !is_own(&labels) {
+                return false;
+            }
+
             let is_open = group.steps.0.first().is_some_and(|(first, _)| *first == time_ms);
             let mut step = if is_open { group.steps.0.remove(0).1 } else { Step::default() };
-            close_inputs(&mut group.inputs.floats, time_ms, &mut step);
-            close_inputs(&mut group.inputs.histograms, time_ms, &mut step);
-            let labels = Labels::from_encoded(labels).unwrap_or_default();
-            for (at, (output, name)) in rule.outputs.iter().enumerate() {
+            close_inputs(&mut group.inputs.floats, time_ms, forgotten_ms, &mut step);
+            close_inputs(&mut group.inputs.histograms, time_ms, forgotten_ms, &mut step);
+            for output in &rule.outputs {
+                let name = rule.output_name(*output, labels.metric_name());
                 let mut series = SeriesColumns::floats(
-                    labels.to_builder().set(METRIC_NAME, name).build(),
+                    labels.to_builder().set(METRIC_NAME, &name).build(),
                     Vec::new(),
                     Vec::new(),
                 );
                 let has_value = group.append(*output, &step, [zero_ms, time_ms], is_warm, &mut series);
-                if std::mem::replace(&mut group.is_written[at], has_value) && !has_value {
+                if std::mem::replace(&mut group.is_written[*output as usize], has_value) && !has_value {
                     push_float(&mut series, time_ms, f64::from_bits(STALE_NAN_BITS));
                 }
                 outputs.extend((!series.is_empty()).then_some(series));
@@ -286,28 +386,36 @@ impl RuleWindow {
             !(group.inputs.floats.is_empty()
                 && group.inputs.histograms.is_empty()
                 && group.steps.0.is_empty())
-                || group.is_written.contains(&true)
+                || rule.outputs.iter().any(|output| group.is_written[*output as usize])
         });
         self.grid.next_ms += interval_ms;
     }
 
     /// The number of input series, and the memory of the state.
     pub(super) fn size(&self) -> (usize, usize) {
-        self.groups.iter().fold((0, 0), |(series, bytes), (labels, Group { inputs, .. })| {
-            let histograms: usize = inputs.histograms.values().map(|input| input.value.bytes()).sum();
-            let own = GROUP_BYTES + labels.len() + INPUT_BYTES * inputs.floats.len() + histograms;
-            (series + inputs.floats.len() + inputs.histograms.len(), bytes + own)
-        })
+        self.groups.iter().fold(
+            (0, INPUT_BYTES * self.ahead.len()),
+            |(series, bytes), (labels, Group { inputs, .. })| {
+                let histograms: usize = inputs.histograms.values().map(|input| input.value.bytes()).sum();
+                let own = GROUP_BYTES + labels.len() + INPUT_BYTES * inputs.floats.len() + histograms;
+                (series + inputs.floats.len() + inputs.histograms.len(), bytes + own)
+            },
+        )
     }
 }
 
 /// Adds the inputs whose last sample is their value at a step, and forgets those that no later step needs.
-fn close_inputs<V: InputValue>(inputs: &mut HashMap<u64, Input<V>>, time_ms: i64, step: &mut Step) {
+fn close_inputs<V: InputValue>(
+    inputs: &mut HashMap<u64, Input<V>>,
+    time_ms: i64,
+    forgotten_ms: i64,
+    step: &mut Step,
+) {
     inputs.retain(|_, input| {
         if (input.time_ms..input.end_ms).contains(&time_ms) {
             input.value.add_latest(step);
         }
-        input.time_ms > time_ms - LOOKBACK_MS
+        input.time_ms > forgotten_ms
     });
     if inputs.capacity() > 4 * inputs.len() {
         inputs.shrink_to_fit();

@@ -38,6 +38,7 @@ mod tenant_selector;
 pub mod text;
 mod units;
 pub mod varint;
+mod watch;
 mod wire_error;
 pub mod work;
 
@@ -64,6 +65,7 @@ pub use memory::budget::{Footprint, OverBudget, SampleBudget};
 pub use memory::cache::BoundedCache;
 pub use memory::{MemoryPool, MemoryReservation, OutOfMemory};
 pub use metadata::{MetricMetadata, MetricType};
+pub use sample::retraction::{RETRACTION_BITS, is_retraction};
 pub use sample::stale::{STALE_NAN_BITS, is_stale_nan};
 pub use sample::{Sample, TimestampMs, WINDOW_MS, float_beats_histogram, resolve, resolve_histograms};
 pub use series::{
@@ -74,4 +76,5 @@ pub use series::{
 pub use tenant::{InvalidTenant, TenantId};
 pub use tenant_selector::TenantSelector;
 pub use units::{format_bytes, format_duration, shorten_message};
+pub use watch::{ANY_METRIC, GAP_MS_MAX, LateSamples, MetricWatch, WatchReport};
 pub use wire_error::WireError;

@@ -1,5 +1,6 @@
 //! Samples, timestamps, and the rule that resolves conflicts.
 
+pub(crate) mod retraction;
 pub(crate) mod stale;
 
 use std::fmt;
@@ -7,7 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Histogram, is_stale_nan};
+use crate::{Histogram, is_retraction, is_stale_nan};
 
 /// Length of a window in milliseconds. The samples of these 2 h are stored, compared between replicas and
 /// sealed together. Windows begin at multiples of this length.
@@ -36,18 +37,19 @@ pub struct Sample {
 /// Resolves a conflict: returns the value that wins when one series has different bits for the same
 /// timestamp.
 ///
-/// A value beats a stale marker; among values the larger by IEEE 754 total order wins. A native histogram
+/// A retraction marker beats everything. A value beats a stale marker; among values the larger by IEEE 754 total order wins. A native histogram
 /// beats a float, unless it is a stale marker and the float is not ([`float_beats_histogram`]); among
 /// histograms the greater by [`Histogram::total_cmp`] wins ([`resolve_histograms`]).
 ///
-/// So all samples have one total order: stale floats, stale histograms, floats, histograms. Taking the
+/// So all samples have one total order: stale floats, stale histograms, floats, histograms, retractions. Taking the
 /// greatest is commutative, associative and idempotent: any order of arrival, flush, compaction and repair
 /// ends in the same state, without clocks.
 pub fn resolve(a: f64, b: f64) -> f64 {
     match (is_stale_nan(a), is_stale_nan(b)) {
         (true, _) => b,
         (_, true) => a,
-        _ if a.total_cmp(&b).is_ge() => a,
+        _ if is_retraction(b) => b,
+        _ if is_retraction(a) || a.total_cmp(&b).is_ge() => a,
         _ => b,
     }
 }
@@ -64,19 +66,21 @@ pub fn resolve_histograms<'a>(a: &'a Arc<Histogram>, b: &'a Arc<Histogram>) -> &
 
 /// Whether a float wins over a histogram at the same time, by the rule of [`resolve`].
 pub fn float_beats_histogram(float: f64, histogram: &Histogram) -> bool {
-    histogram.is_stale() && !is_stale_nan(float)
+    is_retraction(float) || histogram.is_stale() && !is_stale_nan(float)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::STALE_NAN_BITS;
+    use crate::{RETRACTION_BITS, STALE_NAN_BITS};
     use proptest::prelude::*;
 
     fn value() -> impl Strategy<Value = f64> {
         prop_oneof![
             any::<u64>().prop_map(f64::from_bits),
             Just(f64::from_bits(STALE_NAN_BITS)),
+            Just(f64::from_bits(RETRACTION_BITS)),
+            Just(f64::from_bits(RETRACTION_BITS + 1)),
             Just(0.0),
             Just(-0.0),
             Just(f64::INFINITY),

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::{
-    Footprint, Histogram, Labels, Matcher, TenantId, TimestampMs, float_beats_histogram, resolve,
-    resolve_histograms,
+    Footprint, Histogram, Labels, Matcher, TenantId, TimestampMs, float_beats_histogram, is_retraction,
+    resolve, resolve_histograms,
 };
 
 mod omitted;
@@ -268,6 +268,26 @@ impl SeriesColumns {
         }
         retain(&mut self.timestamps, &mut self.values, &is_kept);
         retain(&mut self.histograms.timestamps, &mut self.histograms.values, &is_kept);
+    }
+
+    /// Whether the series has retraction markers, which no reader may see.
+    pub fn has_retractions(&self) -> bool {
+        // Without a branch, several values are compared at once.
+        self.values.iter().fold(false, |any, value| any | is_retraction(*value))
+    }
+
+    /// Removes the retraction markers. Downsampling omits no sample next to one.
+    pub fn remove_retractions(&mut self) {
+        if !self.has_retractions() {
+            return;
+        }
+
+        let markers = Vec::from_iter((0..self.values.len()).filter(|at| is_retraction(self.values[*at])));
+        remove(&mut self.timestamps, &markers);
+        remove(&mut self.values, &markers);
+        remove(&mut self.start_timestamps, &markers);
+        remove(&mut self.omitted.counts, &markers);
+        remove(&mut self.omitted.aggregates, &markers);
     }
 
     /// Removes all samples, but keeps the allocated capacity.

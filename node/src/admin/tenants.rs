@@ -201,7 +201,10 @@ pub(crate) async fn store_ingest(
             "aggregation rules require that all nodes are upgraded (err-saturn-upgrade-incomplete)",
         ));
     }
-    if let Some(interval_ms) = rules.iter().map(|rule| rule.interval_ms).min() {
+    if let Some(feature) = rules.all().iter().find_map(|rule| rule.recent_feature) {
+        serving.cluster.require_setting(feature)?;
+    }
+    if let Some(interval_ms) = rules.all().iter().map(|rule| rule.interval_ms).min() {
         let for_all =
             || ApiError::bad_data("aggregation rules cannot be set for all tenants: name one tenant");
         let min = serving.coordinator.tenant(tenant.as_ref().ok_or_else(for_all)?).limits.rule_interval_min;

@@ -6,7 +6,7 @@ use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use axum::routing::{get, post};
-use saturn_aggregation::AggregationRule;
+use saturn_aggregation::{AggregationRule, InputStorage};
 use saturn_api::{
     ApiError, Filtering, Params, Permission, RouteGroup, Tenant, Warnings, form_routes, success_of,
 };
@@ -17,6 +17,7 @@ use serde::Deserialize;
 use serde_json::json;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::retention::InputRetention;
 use super::{Recommender, Report, settings};
 use crate::admin::tenants::store_ingest;
 use crate::usage::api::usage_period_ms;
@@ -56,18 +57,20 @@ async fn aggregation_rules(
     let configs = this.usage.node.state.serving()?.coordinator.tenants();
     let (_, rules) = parse_settings(configs.ingest(Some(&tenant.id)))
         .map_err(|error| ApiError::internal(error.to_string()))?;
-    let describe = |rule: &AggregationRule| {
+    let describe = |rule: &Arc<AggregationRule>| {
+        let retain_ms = if let InputStorage::Retained(ms) = rule.input { ms } else { 0 };
         json!({
             "match": rule.selector,
             "grouping": if rule.is_by { "by" } else { "without" },
             "labels": rule.labels,
-            "outputs": Vec::from_iter(rule.outputs.iter().map(|(_, name)| name)),
+            "outputs": Vec::from_iter(rule.output_names()),
             "intervalSeconds": rule.interval_ms as f64 / 1000.0,
             "delaySeconds": rule.delay_ms as f64 / 1000.0,
-            "keepsInput": rule.keeps_input,
+            "keepsInput": rule.input == InputStorage::Kept,
+            "retainInputSeconds": retain_ms / 1000,
         })
     };
-    Ok(success_of(&json!({"rules": Vec::from_iter(rules.iter().map(describe))}), &Warnings::default()))
+    Ok(success_of(&json!({"rules": Vec::from_iter(rules.all().iter().map(describe))}), &Warnings::default()))
 }
 
 #[derive(Deserialize)]
@@ -96,7 +99,8 @@ async fn apply(
     by_name.sort_by(|a, b| a.metric.cmp(&b.metric));
     let serving = this.usage.node.state.serving()?;
     let before = serving.coordinator.tenants().ingest(Some(&tenant)).to_owned();
-    let after = settings::with_recommendations(&before, &by_name)
+    let retention = InputRetention::choose(&serving, &tenant, &params, series, &by_name)?;
+    let after = settings::with_recommendations(&before, &by_name, retention.retain_ms)
         .map_err(|error| ApiError::internal(error.to_string()))?;
     parse_settings(&after)
         .map_err(|error| ApiError::bad_data(format!("{error}: apply fewer recommendations")))?;
@@ -113,6 +117,7 @@ async fn apply(
     let response = json!({
         "series": series, "since": since, "recommendations": recommendations,
         "before": before, "after": after, "preview": preview, "isApplied": is_applied,
+        "retainInputSeconds": retention.retain_ms / 1000, "retainedSeries": retention.series, "notes": retention.notes,
     });
     Ok(success_of(&response, &Warnings::default()))
 }

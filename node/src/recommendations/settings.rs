@@ -11,8 +11,12 @@ const NAMES_PER_RULE: usize = 100;
 /// Longer than the usual delay of remote write.
 pub(super) const DELAY_MS: i64 = 10_000;
 
-/// Returns the settings with the rules for these recommendations.
-pub(super) fn with_recommendations(text: &str, chosen: &[Recommendation]) -> Result<String, YamlError> {
+/// Returns the settings with the rules for these recommendations. Aggregation rules retain their input for `retain_ms`.
+pub(super) fn with_recommendations(
+    text: &str,
+    chosen: &[Recommendation],
+    retain_ms: i64,
+) -> Result<String, YamlError> {
     let escaped = |name: &str| -> String {
         name.chars()
             .flat_map(|c| r"\.+*?()|[]{}^$".contains(c).then_some('\\').into_iter().chain([c]))
@@ -31,9 +35,14 @@ pub(super) fn with_recommendations(text: &str, chosen: &[Recommendation]) -> Res
         let selector = json!(if is_plain { metric.clone() } else { format!("{{{}}}", quote(metric)) });
         let (name, labels) = (json!(metric), json!(labels));
         let delay = format_duration(DELAY_MS);
+        let retention = if retain_ms > 0 {
+            format!("\nretain_input: {}", format_duration(retain_ms))
+        } else {
+            String::new()
+        };
         Some(format!(
             "match: {selector}\n{grouping}: {labels}\noutputs: [{output}]\nname: {name}\ninterval: {interval}\n\
-             delay: {delay}\nkeep_input: false"
+             delay: {delay}\nkeep_input: false{retention}"
         ))
     };
     let text = append(
@@ -140,11 +149,11 @@ mod tests {
             (format!("\"metric_relabel_configs\": [{rule}]"), 2, ""),
             ("{}".to_owned(), 1, ""),
         ] {
-            let new = with_recommendations(&text, &chosen).expect(&text);
+            let new = with_recommendations(&text, &chosen, 3_600_000).expect(&text);
             let (settings, aggregations) = parse_settings(&new).expect(&new);
             assert_eq!(
-                (settings.metric_relabel_configs.len(), &aggregations[0].metric[..]),
-                (rules, "c: d"),
+                (settings.metric_relabel_configs.len(), aggregations.all()[0].metric.as_deref()),
+                (rules, Some("c: d")),
                 "{new}"
             );
             assert!(new.contains(comment) && new.find(r#""a\\.b""#) > new.find("labeldrop"), "{new}");

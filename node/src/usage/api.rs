@@ -101,7 +101,7 @@ pub(crate) fn usage_period_ms(params: &Params) -> Result<i64, ApiError> {
     Ok(last_ms)
 }
 
-/// `GET /api/v1/cardinality/unused`: the active metrics that no query and no rule has read within `last`.
+/// `GET /api/v1/cardinality/unused`: the active metrics that no query, rule, listing or export has asked for within `last`.
 async fn unused(
     State(recorder): State<Arc<UsageRecorder>>,
     Tenant(tenant): Tenant,

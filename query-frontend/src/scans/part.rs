@@ -1,5 +1,6 @@
 //! The part of a scan that one node reads, and the way from its threads to its result.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -137,6 +138,15 @@ impl Part {
     }
 }
 
+/// The samples of a series that a query sees.
+pub(super) fn without_retractions(series: &SeriesColumns) -> Cow<'_, SeriesColumns> {
+    let mut visible = Cow::Borrowed(series);
+    if series.has_retractions() {
+        visible.to_mut().remove_retractions();
+    }
+    visible
+}
+
 /// Passes the series that one thread reads to the result of a part. Its methods block.
 pub(crate) struct Feed<'a> {
     part: &'a Part,
@@ -159,11 +169,11 @@ impl<'a> Feed<'a> {
 
         self.unread = self.unread.join(series.omitted.unread);
 
-        let named = job.names_tenant.then(|| SeriesColumns {
-            labels: with_tenant_label(&series.labels, &job.selection.tenant),
-            ..series.clone()
-        });
-        self.part.evaluate(|cancelled| self.scanner.add(named.as_ref().unwrap_or(series), cancelled))?;
+        let mut series = without_retractions(series);
+        if job.names_tenant {
+            series.to_mut().labels = with_tenant_label(&series.labels, &job.selection.tenant);
+        }
+        self.part.evaluate(|cancelled| self.scanner.add(&series, cancelled))?;
         if self.scanner.is_full() { self.deliver() } else { Ok(()) }
     }
 

@@ -20,6 +20,7 @@ use saturn_replication::{ReplicaPosition, ShardRejection};
 
 use crate::metrics::ScanMetrics;
 use crate::scans::job::ScanJob;
+use crate::scans::part::without_retractions;
 use crate::scans::window_key::WindowKey;
 
 const MINUTE_MS: i64 = 60_000;
@@ -194,8 +195,9 @@ impl Read<'_> {
         };
         let mut continues = true;
         let read = self.replica.scan_shard(self.source, &selection, &mut |fingerprint, series| {
-            continues =
-                !work::is_cancelled() && series.omitted.unread.0.is_none() && each(fingerprint, series);
+            continues = !work::is_cancelled()
+                && series.omitted.unread.0.is_none()
+                && each(fingerprint, &without_retractions(series));
             if continues { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
         read.map_err(Bypass::Rejected)?;

@@ -80,8 +80,14 @@ impl Cleanup {
         let cursor = state.last_evaluation.unwrap_or(context.now());
         let progress = Mutex::new(GroupProgress { state: Arc::new(state), cursor, is_sent: true });
         let schedule = Schedule::of(&name.tenant, &name.namespace, &rules, INTERVAL_MS);
-        let group =
-            context.index.register(IndexedGroup { name, rules, schedule, is_removed: true, progress });
+        let group = context.index.register(IndexedGroup {
+            name,
+            rules,
+            schedule,
+            is_removed: true,
+            pending: Mutex::default(),
+            progress,
+        });
         Self { context, store, group, version, share, _memory: memory }
     }
 

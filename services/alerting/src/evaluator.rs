@@ -1,17 +1,22 @@
 //! Evaluates a rule group at each of its scheduled times. State changes are committed before alerts are sent.
 //!
 //! `scheduler` decides when, `recovery` bridges the time after an outage, and `handover` continues rules that
-//! come from other groups. `failover` continues those of another region. `slo_history` backfills an SLO.
+//! come from other groups. `failover` continues those of another region. `derived` corrects earlier
+//! results, and `slo_history` backfills an SLO.
 
 pub(crate) mod backfill;
 mod catch_up;
+pub(crate) mod changes;
 pub(crate) mod context;
 pub(crate) mod crash_log;
+pub(crate) mod derived;
 mod failover;
 mod handover;
 pub(crate) mod quarantine;
+mod recompute;
 mod recovery;
 mod restore;
+mod revise;
 mod rule_health;
 mod scheduler;
 pub(crate) mod slo_history;
@@ -27,8 +32,10 @@ use rule_health::UnhealthyRules;
 use saturn_cluster::store::ShardStore;
 use saturn_cluster::{StoreEntry, failpoints};
 use saturn_model::work::{self, WorkLimits};
-use saturn_model::{Limits, MemoryReservation, TenantId, TimestampMs};
-use saturn_promql::{VectorSample, format_value};
+use saturn_model::{Limits, MemoryReservation, TenantId, TimestampMs, is_stale_nan};
+use saturn_promql::{SampleValue, VectorSample, format_value};
+use saturn_query_frontend::CacheMode;
+use saturn_ruler::recompute::Backlog;
 use saturn_ruler::rules::{
     AlertChange, AlertState, CATCH_UP_MS_MAX, EvaluationStep, EvaluationTiming, GroupChanges,
     GroupEvaluation, GroupState, OutgoingAlert, RuleGroup, RuleHealth, RuleKey, RuleQueryResult, Schedule,
@@ -36,6 +43,7 @@ use saturn_ruler::rules::{
 };
 
 use self::context::TenantShare;
+use self::derived::Derived;
 use super::rpc::GroupReport;
 use super::stored::{Event, EventKind, HistoryProgress, StoredGroup, event_entry};
 use crate::config::INTERVAL_MS;
@@ -60,6 +68,8 @@ pub(crate) struct Evaluator {
     inputs: BTreeSet<RuleKey>,
     /// The queries that do not read the group's own output.
     independent_queries: BTreeSet<String>,
+    /// Set if the group's series are recomputed.
+    derived: Option<Derived>,
     /// Held during an evaluation.
     pub(crate) evaluating: tokio::sync::Mutex<()>,
     status: Mutex<Status>,
@@ -68,6 +78,12 @@ pub(crate) struct Evaluator {
     memory: MemoryReservation,
     /// The end of the group's last quarantine, in Unix milliseconds.
     pub(crate) quarantined_until_ms: AtomicI64,
+}
+
+/// The state of a group that an earlier leader or version has left.
+pub(crate) struct InitialState {
+    pub(crate) state: GroupState,
+    pub(crate) backlog: Option<Backlog>,
 }
 
 /// The time that the groups of one shard have spent in evaluations, in microseconds.
@@ -108,7 +124,7 @@ impl Evaluator {
         busy: Arc<BusyTime>,
         stored: StoredGroup,
         group: RuleGroup,
-        state: GroupState,
+        InitialState { state, backlog }: InitialState,
     ) -> Self {
         let name = &stored.name;
         let schedule = Schedule::of(&name.tenant, &name.namespace, &group, INTERVAL_MS);
@@ -127,11 +143,13 @@ impl Evaluator {
             .map(|name| RuleKey::output(&name))
             .collect();
         let independent_queries = group.prefetchable_queries().into_iter().map(str::to_owned).collect();
+        let derived = Derived::new(&stored, &group, schedule, backlog, context.now().0);
         let group = context.index.register(IndexedGroup {
             name: name.clone(),
             rules: group,
             schedule,
             is_removed: false,
+            pending: Mutex::default(),
             progress,
         });
         Self {
@@ -142,6 +160,7 @@ impl Evaluator {
             group,
             inputs,
             independent_queries,
+            derived,
             evaluating: tokio::sync::Mutex::default(),
             status,
             share,
@@ -199,6 +218,7 @@ impl Evaluator {
     }
 
     pub(crate) fn report(&self) -> GroupReport {
+        let recomputation_error = self.recomputation_error();
         let (state, status) = (self.state(), self.status.lock());
         let provisional = status.provisional.as_ref().map(|provisional| provisional.state.view(&state));
         GroupReport {
@@ -207,6 +227,7 @@ impl Evaluator {
             state: provisional.unwrap_or_else(|| (*state).clone()),
             timings: status.timings.clone(),
             history: status.history.clone(),
+            recomputation_error,
         }
     }
 
@@ -236,6 +257,10 @@ impl Evaluator {
             failpoints::hit("rules: evaluating");
         }
         let rejections = self.share.memory.rejections();
+        if let Some(derived) = &self.derived {
+            // The results of a catch-up are as old as its first evaluation.
+            derived.begin_evaluation(self.step_of(at), prefetched.began.get_or_insert(context.now()).0);
+        }
         if quarantine.is_none() {
             prefetched
                 .fetch(&context.querier, self.tenant(), &self.group.rules, limits.work_memory_max)
@@ -327,6 +352,8 @@ impl Evaluator {
         let mut timings =
             vec![EvaluationTiming { at: context.now(), seconds: 0.0 }; self.group.rules.rules.len()];
         let mut unwritten = Vec::new();
+        // A total stores its values itself.
+        let mut stored_rule = None;
         loop {
             let (rule, began) = (evaluation.rule(), Instant::now());
             let reads_own_output = |text: &str| !self.independent_queries.contains(text);
@@ -341,21 +368,15 @@ impl Evaluator {
             match evaluation.next() {
                 EvaluationStep::Query { text, time } => {
                     let quarantined = quarantine.clone().map(RuleQueryResult::Failed);
-                    let result = match quarantined.or_else(|| prefetched.take(text, time)) {
+                    let result = match quarantined {
                         Some(result) => result,
-                        None => {
-                            let age_max = if reads_own_output(text) { Duration::ZERO } else { AGE_MAX };
-                            context
-                                .querier
-                                .query(
-                                    self.tenant(),
-                                    RuleQuery {
-                                        age_max,
-                                        ..RuleQuery::instant(text, time).of_group(&self.group.rules)
-                                    },
-                                )
-                                .await
-                        }
+                        None => match self.evaluate_total(rule, time.0).await? {
+                            Some(result) => {
+                                stored_rule = Some(rule);
+                                result
+                            }
+                            None => self.query(text, time, prefetched).await,
+                        },
                     };
                     if budget.0 != rule {
                         budget = (rule, context.pool.budget(self.tenant(), limits));
@@ -366,8 +387,13 @@ impl Evaluator {
                     }
                 }
                 EvaluationStep::Write(samples) => {
-                    if !self.group.rules.is_shadow {
-                        unwritten.push((rule, samples.to_vec()));
+                    let is_new = |sample: &&VectorSample| {
+                        stored_rule != Some(rule)
+                            || matches!(sample.value, SampleValue::Float(value) if is_stale_nan(value))
+                    };
+                    let samples = Vec::from_iter(samples.iter().filter(is_new).cloned());
+                    if !self.group.rules.is_shadow && !samples.is_empty() {
+                        unwritten.push((rule, samples));
                     }
                     evaluation.complete_write(Ok(()));
                 }
@@ -378,6 +404,31 @@ impl Evaluator {
             }
         }
         Ok(timings)
+    }
+
+    /// Runs a query of a regular evaluation.
+    async fn query(
+        &self,
+        text: &str,
+        time: TimestampMs,
+        prefetched: &mut PrefetchedResults,
+    ) -> RuleQueryResult {
+        let calendar = self.derived.as_ref().and_then(|derived| derived.plan.calendar.as_ref());
+        if let Some(calendar) = calendar.filter(|calendar| calendar.is_in(text)) {
+            // Its range differs each time.
+            let text = calendar.query_at(text, time.0);
+            let query = RuleQuery { cache: CacheMode::Bypass, ..RuleQuery::instant(&text, time) };
+            return self.context.querier.query(self.tenant(), query).await;
+        }
+        if let Some(result) = prefetched.take(text, time) {
+            return result;
+        }
+
+        // A recomputed group learns only of the samples that arrive after its evaluation.
+        let may_be_stale = self.independent_queries.contains(text) && self.derived.is_none();
+        let age_max = if may_be_stale { AGE_MAX } else { Duration::ZERO };
+        let query = RuleQuery { age_max, ..RuleQuery::instant(text, time).of_group(&self.group.rules) };
+        self.context.querier.query(self.tenant(), query).await
     }
 
     fn record_blocked(&self, setting: &'static str) {
@@ -426,20 +477,22 @@ impl Evaluator {
         if has_events {
             failpoints::hit("rules: evaluated");
         }
-        self.store
-            .commit(events.into_iter().chain(self.stored.name.state_entries(changes.entries())).collect())
-            .await?;
+        let state = self.stored.name.state_entries(changes.entries());
+        self.store.commit(events.into_iter().chain(state).chain(self.backlog_entry()).collect()).await?;
         if has_events {
             failpoints::hit("rules: committed");
         }
         Ok(Some(at))
     }
 
-    /// The entries that commit the last evaluation, if it changed nothing and is not committed yet.
+    /// The entries that commit the last evaluation, if it changed nothing and is not committed yet, and the backlog.
     pub(crate) fn checkpoint(&self) -> Vec<StoreEntry> {
         let state = self.state();
         let is_due = self.status.lock().stored.is_some_and(|stored| Some(stored) < state.last_evaluation);
-        self.stored.name.state_entries(Vec::from_iter(state.time_entry().filter(|_| is_due)))
+        let mut entries =
+            self.stored.name.state_entries(Vec::from_iter(state.time_entry().filter(|_| is_due)));
+        entries.extend(self.backlog_entry());
+        entries
     }
 
     /// Sends the alerts that are due at `at`. Rules that wait count as unhealthy only while the cluster

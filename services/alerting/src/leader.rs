@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::{join, join_all};
+use futures::future::{join_all, join3};
 use parking_lot::Mutex;
 use saturn_cluster::store::{ShardStore, parts, put, read, remove};
 use saturn_cluster::tasks::TaskGuard;
@@ -22,10 +22,11 @@ use super::rpc::GroupReport;
 use super::stored::{GroupName, REMOVED_PREFIX, StoredGroup, state_key};
 use super::tenant_store::TenantStore;
 use crate::error::AlertingError;
-use crate::evaluator::BusyTime;
 use crate::evaluator::context::EvaluationContext;
+use crate::evaluator::derived::BACKLOG_KEY;
 use crate::evaluator::quarantine::QUARANTINE_KEY;
 use crate::evaluator::slo_history::HISTORY_KEY;
+use crate::evaluator::{BusyTime, InitialState};
 use crate::source_tenants::SourceTenants;
 use crate::tenant_store::context::NotificationContext;
 
@@ -65,12 +66,16 @@ impl LedShards {
 
     /// The groups that this node is responsible for, each with the reason if it is quarantined.
     pub(crate) fn quarantines(&self) -> Vec<(GroupName, Option<String>)> {
-        let evaluators = self.all().into_iter().flat_map(|leader| leader.evaluators());
+        let evaluators = self.evaluators().into_iter();
         evaluators.map(|evaluator| (evaluator.stored.name.clone(), evaluator.quarantine_reason())).collect()
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<ShardLeader>> {
         self.0.lock().values().cloned().collect()
+    }
+
+    pub(crate) fn evaluators(&self) -> Vec<Arc<Evaluator>> {
+        self.all().into_iter().flat_map(|leader| leader.evaluators()).collect()
     }
 
     /// The tenants whose rules this node evaluates.
@@ -79,8 +84,7 @@ impl LedShards {
     }
 
     pub(crate) fn source_tenants(&self) -> SourceTenants {
-        let evaluators: Vec<_> = self.all().into_iter().flat_map(|leader| leader.evaluators()).collect();
-        SourceTenants::of(evaluators.iter().map(|evaluator| &evaluator.group.rules))
+        SourceTenants::of(self.evaluators().iter().map(|evaluator| &evaluator.group.rules))
     }
 
     /// The shards in which all stored groups of a tenant have been started.
@@ -94,7 +98,7 @@ impl LedShards {
     /// The number of each tenant's groups that `is_counted`.
     pub(crate) fn count_groups(&self, is_counted: fn(&Evaluator) -> bool) -> BTreeMap<TenantId, i64> {
         let mut counts = BTreeMap::new();
-        for evaluator in self.all().into_iter().flat_map(|leader| leader.evaluators()) {
+        for evaluator in self.evaluators() {
             *counts.entry(evaluator.tenant().clone()).or_default() += i64::from(is_counted(&evaluator));
         }
         counts
@@ -103,7 +107,7 @@ impl LedShards {
     /// The largest evaluation lag of each tenant.
     pub(crate) fn lags_ms(&self, now: TimestampMs) -> BTreeMap<TenantId, i64> {
         let mut lags = BTreeMap::new();
-        for evaluator in self.all().into_iter().flat_map(|leader| leader.evaluators()) {
+        for evaluator in self.evaluators() {
             let lag = lags.entry(evaluator.tenant().clone()).or_default();
             *lag = evaluator.lag_ms(now).max(*lag);
         }
@@ -112,7 +116,7 @@ impl LedShards {
 
     /// The states of the tenant's groups that this node evaluates.
     pub(crate) fn reports(&self, tenant: &TenantId) -> Result<Vec<GroupReport>, OverWork> {
-        let evaluators = self.all().into_iter().flat_map(|leader| leader.evaluators());
+        let evaluators = self.evaluators().into_iter();
         let evaluators = evaluators.filter(|evaluator| evaluator.stored.name.tenant == *tenant);
         // A report is a copy of the state, which is then encoded.
         evaluators
@@ -332,6 +336,14 @@ impl ShardLeader {
         working.map(|(evaluator, _)| Arc::clone(evaluator)).collect()
     }
 
+    /// The evaluator of one version of a group.
+    pub(crate) fn evaluator(&self, name: &GroupName, version: u64) -> Option<Arc<Evaluator>> {
+        let groups = self.groups.lock();
+        let (evaluator, _) =
+            groups.get(name).filter(|assigned| assigned.version == version)?.work.as_ref()?;
+        Some(Arc::clone(evaluator))
+    }
+
     fn tenants_with_rules(&self) -> Vec<TenantId> {
         let groups = self.groups.lock();
         groups.iter().filter(|(_, group)| group.work.is_some()).map(|(name, _)| name.tenant.clone()).collect()
@@ -340,6 +352,7 @@ impl ShardLeader {
     /// Starts to evaluate a group from its stored state.
     fn start_group(self: &Arc<Self>, stored: StoredGroup, state: &[(String, Vec<u8>)]) {
         let (quarantine, history) = (state_entry(state, QUARANTINE_KEY), state_entry(state, HISTORY_KEY));
+        let backlog = state_entry(state, BACKLOG_KEY);
         let (name, version) = (stored.name.clone(), stored.document.version);
         let Some(text) = &stored.document.text else {
             self.groups.lock().insert(name, AssignedGroup { version, work: None });
@@ -364,11 +377,13 @@ impl ShardLeader {
         };
         let (context, store, busy) =
             (Arc::clone(&self.evaluation), Arc::clone(&self.store), Arc::clone(&self.busy));
-        let evaluator = Arc::new(Evaluator::new(context, store, busy, stored, group, state));
+        let evaluator =
+            Arc::new(Evaluator::new(context, store, busy, stored, group, InitialState { state, backlog }));
         evaluator.quarantined_until_ms.store(quarantine.unwrap_or(0), Ordering::Relaxed);
         let mut groups = self.groups.lock();
         if !self.is_stopped.load(Ordering::Relaxed) && !self.store.is_deleting(&name.tenant) {
-            let work = join(Arc::clone(&evaluator).run(), Arc::clone(&evaluator).backfill_history(history));
+            let own = || Arc::clone(&evaluator);
+            let work = join3(own().run(), own().recompute(), own().backfill_history(history));
             let task = TaskGuard::spawn("rule evaluation", work.map(drop));
             groups.insert(name, AssignedGroup { version, work: Some((evaluator, task)) });
         }
@@ -432,7 +447,10 @@ impl ShardLeader {
         let (name, version) = (&stored.name, stored.document.version);
         let migrate = |old: &Arc<Evaluator>| old.migrate(group.as_ref().unwrap_or(&RuleGroup::default()));
         let (next, removed) = old.as_ref().map(migrate).unwrap_or_default();
-        let state = if group.is_some() { next.entries() } else { Vec::new() };
+        let backlog = old.as_ref().and_then(|old| serde_json::to_string(&old.backlog()?).ok());
+        let backlog = backlog.map(|text| (BACKLOG_KEY.to_owned(), Some(text)));
+        let state: Vec<_> =
+            if group.is_some() { next.entries().into_iter().chain(backlog).collect() } else { Vec::new() };
         let kept = name.state_key(REMOVED_PREFIX);
         let obsolete =
             self.store.scan(&name.state_key(""))?.into_iter().filter(|(key, _)| !key.starts_with(&kept));

@@ -7,6 +7,7 @@
 //!   shard that follows from the tenant's name. `sender.rs` delivers the notifications.
 //! - `evaluator.rs`: one rule group, in a shard that follows from the group's name, so that a tenant's groups
 //!   are spread over the nodes. `balancer.rs` moves groups away from busy nodes.
+//! - `late_samples.rs`: tells the evaluators of SLOs and aggregates which of their intervals to recompute.
 //! - `cleanup.rs`: the rules that were removed from a group. `rule_index.rs` connects them to their successors.
 //!
 //! All of them ask `outages.rs` whether data may be missing only because the cluster was down.
@@ -21,6 +22,7 @@ mod cleanup;
 mod config;
 mod error;
 mod evaluator;
+mod late_samples;
 mod leader;
 mod metrics;
 mod networks;
@@ -35,6 +37,7 @@ mod sender;
 mod service;
 mod source_tenants;
 mod stored;
+mod stored_series;
 mod tenant_store;
 
 pub use config::{AlertingConfig, QuorumLossConfig};

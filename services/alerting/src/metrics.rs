@@ -38,6 +38,9 @@ pub(crate) struct AlertingMetrics {
     recovering: Family<TenantLabel, Gauge>,
     shadow: Family<TenantLabel, Gauge>,
     failing_backfills: Family<TenantLabel, Gauge>,
+    recomputed: Family<TenantLabel, Counter>,
+    corrected: Family<TenantLabel, Counter>,
+    recomputation_lag_seconds: Family<TenantLabel, Gauge>,
 }
 
 /// The number of rules in one evaluation of a group, by outcome.
@@ -74,6 +77,9 @@ impl AlertingMetrics {
             recovering: Family::default(),
             shadow: Family::default(),
             failing_backfills: Family::default(),
+            recomputed: Family::default(),
+            corrected: Family::default(),
+            recomputation_lag_seconds: Family::default(),
         };
         let mut register = |name: &str, help: &str, counter: &Family<TenantLabel, Counter>| {
             registry.register(name, help, counter.clone());
@@ -90,6 +96,9 @@ impl AlertingMetrics {
             "Missed rule group evaluations that were caught up after an interruption",
             &metrics.caught_up,
         );
+        let help = "Past evaluations of recording rules that were repeated for late samples, edits or the history of an SLO";
+        register("saturn_rule_recomputed_intervals", help, &metrics.recomputed);
+        register("saturn_rule_corrected_samples", "Samples that recomputations wrote", &metrics.corrected);
         let help = "Duration of rule group evaluations";
         registry.register("prometheus_rule_group_duration_seconds", help, metrics.groups.clone());
         let help = "Evaluation lag of the tenant's most delayed rule group";
@@ -111,6 +120,12 @@ impl AlertingMetrics {
         registry.register("saturn_rule_groups_shadow", help, metrics.shadow.clone());
         let help = "SLOs whose history cannot be backfilled";
         registry.register("saturn_slo_backfills_failing", help, metrics.failing_backfills.clone());
+        let help = "Time for which the tenant's slowest group has been recomputing without catching up";
+        registry.register(
+            "saturn_rule_recomputation_lag_seconds",
+            help,
+            metrics.recomputation_lag_seconds.clone(),
+        );
         metrics
     }
 
@@ -152,6 +167,22 @@ impl AlertingMetrics {
 
     pub(crate) fn set_failing_backfills(&self, counts: &BTreeMap<TenantId, i64>) {
         set_counts(&self.failing_backfills, counts);
+    }
+
+    /// Sets the lags of all recomputed groups on this node.
+    pub(crate) fn set_recomputation_lags<'a>(&self, lags_ms: impl Iterator<Item = (&'a TenantId, i64)>) {
+        let mut longest = BTreeMap::new();
+        for (tenant, lag_ms) in lags_ms {
+            let seconds = longest.entry(tenant.clone()).or_default();
+            *seconds = (lag_ms / 1000).max(*seconds);
+            self.record_recomputation(tenant, 0, 0);
+        }
+        set_counts(&self.recomputation_lag_seconds, &longest);
+    }
+
+    pub(crate) fn record_recomputation(&self, tenant: &TenantId, intervals: usize, samples: usize) {
+        self.recomputed.get_or_create(&tenant_label(tenant)).inc_by(intervals as u64);
+        self.corrected.get_or_create(&tenant_label(tenant)).inc_by(samples as u64);
     }
 
     pub(crate) fn set_busy(&self, share: f64) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use saturn_api::{Caller, LabelFilters, Tenants, WorkPool, select_tenants};
 use saturn_cluster::{NodeState, Serving};
-use saturn_model::{TenantId, TenantSelector, TimestampMs};
+use saturn_model::{MemoryPool, TenantId, TenantSelector, TimestampMs};
 use saturn_query_frontend::{
     CacheMode, GlobalView, QueryContext, QueryError, QueryRequest, QueryResponse, QueryTime, ReadResolution,
 };
@@ -24,6 +24,7 @@ pub(crate) struct RuleQuery<'a> {
     pub(crate) caller: Option<&'a Caller>,
     /// Whether nobody waits for the result, so that the query needs no priority.
     pub(crate) is_background: bool,
+    pub(crate) cache: CacheMode,
     /// The group whose source tenants and regions are queried. With `None`, the query reads the tenant's own data.
     pub(crate) sources: Option<&'a RuleGroup>,
 }
@@ -38,6 +39,7 @@ impl<'a> RuleQuery<'a> {
             age_max: Duration::ZERO,
             caller: None,
             is_background: false,
+            cache: CacheMode::Use,
             sources: None,
         }
     }
@@ -57,6 +59,7 @@ pub(crate) struct Querier {
     pub(crate) state: NodeState,
     pub(crate) view: Arc<GlobalView>,
     pub(crate) pool: WorkPool,
+    pub(crate) memory: MemoryPool,
 }
 
 impl Querier {
@@ -146,7 +149,7 @@ impl Querier {
             time: query.time,
             timeout: None,
             lookback_ms: query.lookback_ms,
-            cache: CacheMode::Use,
+            cache: query.cache,
             age_max: query.age_max,
             resolution: ReadResolution::Auto,
             filters: LabelFilters::default(),

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use saturn_cluster::{CallError, NodeState, Rejection, Reply, Service};
 use saturn_ingest::{DelayHistogram, add_delays};
-use saturn_model::{ShardId, TenantId, TimestampMs};
+use saturn_model::{MetricWatch, ShardId, TenantId, TimestampMs};
 use saturn_ruler::alertmanager::notifier::AlertSource;
 use saturn_ruler::rules::{EvaluationTiming, GroupState, RuleKey};
 use serde::de::DeserializeOwned;
@@ -48,6 +48,11 @@ pub(crate) enum AlertingRequest {
     Outage,
     /// To any node: returns a [`SearchResult`] for the groups that it evaluates.
     FindRules(RuleSearch),
+    /// To any node: returns a report of late samples for each watch.
+    Watch(Vec<MetricWatch>),
+    /// To the leader of the shard that evaluates a recomputed group: backfills it between two evaluation times. Returns a
+    /// [`Reply`] with the number of samples of each rule, or with `None` if the caller should run an ordinary backfill.
+    Backfill { name: GroupName, version: u64, first: TimestampMs, last: TimestampMs },
 }
 
 /// Selects either the history events or the annotations of a tenant in a time range.
@@ -145,6 +150,9 @@ pub(crate) struct GroupReport {
     /// The progress of the backfill, for the group of an SLO.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) history: Option<HistoryProgress>,
+    /// The reason why the group's series cannot be recomputed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) recomputation_error: Option<String>,
 }
 
 /// Calls the alerting services of the cluster.

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 use saturn_model::work::{self, OverWork};
 use saturn_model::{ShardId, TenantId, TimestampMs};
+use saturn_ruler::recompute::TimeRanges;
 use saturn_ruler::rules::{
     GroupState, RecordingDefinition, RuleGroup, RuleKey, RuleKind, RuleSnapshot, Schedule,
 };
@@ -27,6 +28,8 @@ pub(crate) struct IndexedGroup {
     pub(crate) schedule: Schedule,
     pub(crate) is_removed: bool,
     pub(crate) progress: Mutex<GroupProgress>,
+    /// The intervals that wait to be recomputed.
+    pub(crate) pending: Mutex<TimeRanges>,
 }
 
 /// How far a group has been evaluated.
@@ -60,6 +63,9 @@ pub(crate) struct FoundRule {
     /// Only a group with the same source tenants can compute that definition.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) source_tenants: Vec<String>,
+    /// The intervals that its group is about to recompute.
+    #[serde(default, skip_serializing_if = "TimeRanges::is_empty")]
+    pub(crate) pending: TimeRanges,
 }
 
 /// One node's response to a [`RuleSearch`].
@@ -154,6 +160,7 @@ impl IndexedGroup {
             is_sent,
             next_evaluation: self.schedule.next_after(cursor),
             source_tenants: if definition.is_some() { self.rules.source_tenants.clone() } else { Vec::new() },
+            pending: self.pending.lock().clone(),
             definition,
         }
     }

@@ -12,15 +12,15 @@ use saturn_api::{FairQueue, Limiter, QueueLimits, WorkPool};
 use saturn_cluster::documents::RequestError;
 use saturn_cluster::store::{StoreError, key, read};
 use saturn_cluster::{
-    Cluster, DocumentChanges, Json, LeaderTask, Leadership, NodeContext, ServiceCall, ServiceError,
-    ServiceResult, Services, Serving, StandbyDocuments, encode_json,
+    Cluster, DocumentChanges, Json, LeaderTask, Leadership, NodeContext, Rejection, Reply, ServiceCall,
+    ServiceError, ServiceResult, Services, Serving, StandbyDocuments, encode_json,
 };
-use saturn_ingest::{Appender, IngestDelays, rule_wait_ms};
+use saturn_ingest::{Ingest, IngestDelays, rule_wait_ms};
 use saturn_model::{ShardId, TenantId, TimestampMs};
 use saturn_query_frontend::GlobalView;
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
 use serde::Serialize;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 
 use crate::ack_link::AckLinks;
 use crate::balancer::Balancer;
@@ -60,10 +60,8 @@ const EVENTS_BYTES_MAX: usize = 16 << 20;
 pub struct DataPaths {
     /// Runs the queries of rules.
     pub view: Arc<GlobalView>,
-    /// Stores the results of rules.
-    pub appender: Appender,
-    /// Tells rules how long to wait for late samples.
-    pub delays: Arc<IngestDelays>,
+    /// Stores the results of rules, and tells them how long to wait for late samples and aggregates.
+    pub ingest: Ingest,
     /// Runs evaluations, templates and parsing.
     pub pool: WorkPool,
     /// Limits the queries that rules run on behalf of users.
@@ -99,15 +97,22 @@ impl Alerting {
         paths: DataPaths,
         registry: &mut Registry,
     ) -> anyhow::Result<Self> {
-        let NodeContext { state, clock, .. } = node;
+        let NodeContext { state, clock, memory, .. } = node;
+        let delays = paths.ingest.delays();
         let fallback = TenantAlertmanagerConfig::parse(&config.fallback, TimestampMs(clock.now_ms()))?;
         let client = AlertingClient { state: state.clone() };
         let outages =
-            Arc::new(Outages::new(&config, client.clone(), Arc::clone(&clock), Arc::clone(&paths.delays)));
+            Arc::new(Outages::new(&config, client.clone(), Arc::clone(&clock), Arc::clone(&delays)));
         let metrics = Arc::new(AlertingMetrics::new(registry));
         let evaluation = EvaluationContext {
-            querier: Querier { state: state.clone(), view: paths.view, pool: paths.pool.clone() },
-            appender: paths.appender,
+            querier: Querier {
+                state: state.clone(),
+                view: paths.view,
+                pool: paths.pool.clone(),
+                memory: memory.low_priority(),
+            },
+            appender: paths.ingest.appender(),
+            ingest: paths.ingest,
             notifier: AlertNotifier::new(config.alertmanagers, client.clone())?,
             client: client.clone(),
             outages: Arc::clone(&outages),
@@ -133,6 +138,8 @@ impl Alerting {
             waits_ms: Mutex::default(),
             limiter: paths.limiter,
             backfilling: tokio::sync::Mutex::default(),
+            recomputing: tokio::sync::Mutex::default(),
+            needs_watch: Notify::new(),
         };
         let notification = Arc::new(NotificationContext {
             pool: paths.pool,
@@ -154,7 +161,7 @@ impl Alerting {
             balancer: Balancer::new(state, Arc::clone(&led_shards), metrics, config.concurrency),
             led_shards,
             loading: Semaphore::new(LOAD_CONCURRENCY),
-            delays: paths.delays,
+            delays,
             running_tests: Mutex::default(),
             aggregation_errors: Mutex::default(),
         })
@@ -191,6 +198,7 @@ impl Alerting {
                 self.remove_expired(),
                 self.track_delays(),
                 self.sync_aggregation_rules(),
+                self.follow_late_samples(),
                 self.balancer.run(),
                 self.evaluation.outages.run(),
                 OptionFuture::from(self.quorum_loss.as_ref().map(QuorumLossAlert::run)),
@@ -222,7 +230,12 @@ impl Alerting {
         let errors = self.aggregation_errors.lock();
         let errors =
             errors.iter().map(|(tenant, error)| format!("tenant {tenant}, aggregation rules: {error}"));
-        groups.into_iter().filter_map(describe).chain(errors).collect()
+        let failing = self.led_shards.evaluators().into_iter().map(|group| {
+            let reason =
+                group.recomputation_error().map(|error| format!("cannot recompute late samples: {error}"));
+            (group.stored.name.clone(), reason)
+        });
+        groups.into_iter().chain(failing).filter_map(describe).chain(errors).collect()
     }
 
     fn own_tenant_store(&self, tenant: &TenantId) -> Result<Arc<TenantStore>, ServiceError> {
@@ -267,6 +280,11 @@ impl Alerting {
                 &self.led_shards.count_groups(|evaluator| evaluator.group.rules.is_shadow),
             );
             metrics.set_failing_backfills(&self.led_shards.count_groups(Evaluator::is_backfill_failing));
+            let evaluators = self.led_shards.evaluators();
+            let lags = evaluators
+                .iter()
+                .filter_map(|group| Some((group.tenant(), group.recomputation_lag_ms(self.now())?)));
+            metrics.set_recomputation_lags(lags);
             self.led_shards.all().iter().for_each(|leader| leader.unload_empty_tenant_stores());
         }
     }
@@ -368,6 +386,20 @@ impl Alerting {
                     })
                 })
                 .await?
+            }
+            AlertingRequest::Watch(watches) => {
+                let serving = self.client.state.serving()?;
+                encode_json(&Vec::from_iter(watches.iter().map(|watch| serving.replica.watch(watch))))
+            }
+            AlertingRequest::Backfill { name, version, first, last } => {
+                let leader = self.leader_for(call)?;
+                let evaluator =
+                    leader.evaluator(&name, version).ok_or(AlertingError::Loading(leader.shard()))?;
+                let outcome = evaluator.backfill_for_user(first, last).await.map_err(|error| {
+                    let (status, message) = error.into_plain();
+                    Rejection { status: status.as_u16(), message }
+                });
+                encode_json(&Reply(outcome))
             }
             AlertingRequest::Outage => encode_json(&self.evaluation.outages.report()),
             AlertingRequest::Busy => encode_json(&self.balancer.busy()),

@@ -176,7 +176,7 @@ fn event_quota(value: &[u8]) -> EntryKind {
 }
 
 /// The progress of the backfill of an SLO.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HistoryProgress {
     /// The version of the group.
     pub(crate) version: u64,

@@ -128,7 +128,7 @@ impl TenantStore {
         self.context
             .pool
             .run(&self.tenant, async move {
-                tokio::join!(this.notify(), this.assign_rules());
+                tokio::join!(this.notify(), this.assign_rules(), this.upgrade_slos());
             })
             .await;
     }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use std::ops::RangeInclusive;
 
-use saturn_model::{SeriesColumns, ShardId, TenantId, is_stale_nan};
+use saturn_model::{SeriesColumns, ShardId, TenantId, is_retraction, is_stale_nan};
 use saturn_storage::{Engine, StorageError, StoredObject};
 
 use crate::error::ArchiveError;
@@ -45,7 +45,7 @@ fn hours(columns: &SeriesColumns, start: i64) -> Vec<HourAggregates> {
     let mut hours: Vec<HourAggregates> = Vec::new();
     let mut before: Option<f64> = None;
     let samples = columns.timestamps.iter().copied().zip(columns.values.iter().copied());
-    for (time, value) in samples.filter(|(_, value)| !is_stale_nan(*value)) {
+    for (time, value) in samples.filter(|(_, value)| !is_stale_nan(*value) && !is_retraction(*value)) {
         let rise = before.map_or(0.0, |before| if value < before { value } else { value - before });
         before = Some(value);
         if time <= start {

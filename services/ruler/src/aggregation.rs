@@ -1,11 +1,13 @@
-//! Generates the recording rules of an aggregation rule that keeps its input.
+//! Generates the recording rules of an aggregation rule whose input is stored.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use saturn_aggregation::{AggregateOutput, AggregationRule};
-use saturn_model::CounterResetHint;
-use saturn_promql::{SampleValue, format_duration, quote};
+use saturn_aggregation::{AggregateOutput, AggregationRule, InputStorage, RETAINED_PREFIX};
+use saturn_model::{CounterResetHint, Labels, METRIC_NAME, Matcher};
+use saturn_promql::ast::{DurationSetting, Expr, ExprKind};
+use saturn_promql::{SampleValue, format_duration, parse, quote};
+use serde::{Deserialize, Serialize};
 
 use crate::rules::{Rule, RuleGroup, RuleKind};
 
@@ -13,18 +15,66 @@ use crate::rules::{Rule, RuleGroup, RuleKind};
 pub const AGGREGATION_NAMESPACE: &str = "saturn:aggregation";
 /// Begins the expression of a generated rule that adds up increases.
 const COUNTER_COMMENT: &str = "# Saturn records this as a counter.\n";
+/// The start of the first line of a group whose input is retained.
+const RETAINED_COMMENT: &str = "# Retained input: ";
 
-/// The recording rules that compute the outputs from stored input.
-pub fn rule_group(rule: &AggregationRule) -> RuleGroup {
-    let matchers = rule
-        .matchers
+/// A generated group, as it is stored.
+#[derive(Debug)]
+pub struct GeneratedGroup {
+    /// The name of the first output.
+    pub name: String,
+    /// The YAML.
+    pub text: String,
+}
+
+/// The input of a group that is stored only for a short time.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RetainedInput {
+    pub(crate) selector: String,
+    pub(crate) retain_ms: i64,
+    labels: BTreeSet<String>,
+    is_by: bool,
+}
+
+impl RetainedInput {
+    pub(crate) fn of_stored_group(text: &str) -> Option<Self> {
+        serde_json::from_str(text.strip_prefix(RETAINED_COMMENT)?.lines().next()?).ok()
+    }
+
+    /// Whether a series has no label that the rule removes. The input from before the rule can have the output's name.
+    pub fn may_be_output(&self, series: &Labels) -> bool {
+        series.iter().all(|(name, _)| name == METRIC_NAME || self.labels.contains(name) == self.is_by)
+    }
+}
+
+/// The group that computes the outputs of a rule for one of its metrics.
+pub fn generated_group(rule: &AggregationRule, metric: &str) -> GeneratedGroup {
+    let InputStorage::Retained(retain_ms) = rule.input else {
+        let matchers = if rule.metric.is_some() { &rule.matchers } else { &rule.for_metric(metric).matchers };
+        let group = rule_group(rule, metric, &selector_of(matchers));
+        return GeneratedGroup { text: group.to_yaml(), name: group.name };
+    };
+
+    let selector = selector_of(&rule.for_metric(&format!("{RETAINED_PREFIX}{metric}")).matchers);
+    let group = rule_group(rule, metric, &selector);
+    let input = RetainedInput { selector, retain_ms, labels: rule.labels.clone(), is_by: rule.is_by };
+    let input = serde_json::to_string(&input).expect("plain data can be written");
+    GeneratedGroup { text: format!("{RETAINED_COMMENT}{input}\n{}", group.to_yaml()), name: group.name }
+}
+
+fn selector_of(matchers: &[Matcher]) -> String {
+    let matchers = matchers
         .iter()
         .map(|matcher| format!("{}{}{}", quote(matcher.name()), matcher.op(), quote(matcher.value())));
-    let input = format!("{{{}}}", Vec::from_iter(matchers).join(","));
+    format!("{{{}}}", Vec::from_iter(matchers).join(","))
+}
+
+fn rule_group(rule: &AggregationRule, metric: &str, input: &str) -> RuleGroup {
     let labels = Vec::from_iter(rule.labels.iter().map(quote)).join(",");
     let grouping = format!("{} ({labels})", if rule.is_by { "by" } else { "without" });
     let increase = format!("increase({input}[{}] anchored)", format_duration(rule.interval_ms));
-    let record = |(output, name): &(AggregateOutput, String)| {
+    let record = |output: &AggregateOutput| {
+        let name = &rule.output_name(*output, metric);
         // The offset excludes the result of this evaluation, so that repeating it changes nothing.
         let running = |step: String| {
             format!(
@@ -44,12 +94,53 @@ pub fn rule_group(rule: &AggregationRule) -> RuleGroup {
         Rule::new(name, query, BTreeMap::new(), RuleKind::Recording)
     };
     RuleGroup {
-        name: rule.outputs[0].1.clone(),
+        name: rule.output_name(rule.outputs[0], metric),
         interval_ms: Some(rule.interval_ms),
         query_offset_ms: Some(rule.delay_ms),
         is_aligned: true,
         rules: rule.outputs.iter().map(record).collect(),
         ..RuleGroup::default()
+    }
+}
+
+/// The parts of the expression of a total. A node evaluates these and adds them up itself, because the previous sample may
+/// not be one interval old.
+#[derive(Clone, Debug)]
+pub struct TotalQueries {
+    /// The increase within one interval, for each output that has an input.
+    pub step: String,
+    /// The same, only for the outputs whose inputs have a sample in the interval.
+    pub increase: String,
+    /// Zero for each output that has an input.
+    pub presence: String,
+    increase_expr: Expr,
+}
+
+impl TotalQueries {
+    pub(crate) fn of(rule: &Rule) -> Option<Self> {
+        let expr = parse(rule.expr.strip_prefix(COUNTER_COMMENT)?).ok()?;
+        let ExprKind::Binary(running) = &expr.kind else { return None };
+        let ExprKind::Paren(step) = &running.right.kind else { return None };
+        let ExprKind::Binary(parts) = &step.kind else { return None };
+        Some(Self {
+            step: step.to_string(),
+            increase: parts.left.to_string(),
+            presence: parts.right.to_string(),
+            increase_expr: parts.left.clone(),
+        })
+    }
+
+    /// Like [`TotalQueries::increase`], over another range.
+    pub fn increase_over(&self, range_ms: i64) -> String {
+        let mut expr = self.increase_expr.clone();
+        let mut open = vec![&mut expr];
+        while let Some(node) = open.pop() {
+            if let ExprKind::MatrixSelector(matrix) = &mut node.kind {
+                matrix.range = DurationSetting::Fixed(range_ms);
+            }
+            open.extend(node.children_mut());
+        }
+        expr.to_string()
     }
 }
 
@@ -78,8 +169,12 @@ mod tests {
     fn generated_groups_are_valid_for_any_names() {
         let rules = r#"aggregation: [{match: '{"a.b", c=~"\"|x"}', by: [d.e, on], outputs: [max, total, histogram, count]}]"#;
         let rules = read_aggregation_rules(&read_document(rules).unwrap()).unwrap();
-        let group = parse_group(&rule_group(&rules[0]).to_yaml()).unwrap();
+        let group = parse_group(&generated_group(&rules.all()[0], "a.b").text).unwrap();
         let names = Vec::from_iter(group.rules.iter().map(|rule| &rule.name[..]));
         assert_eq!(names, ["a.b:total", "a.b:histogram", "a.b:count", "a.b:max"]);
+
+        let totals = Vec::from_iter(group.rules.iter().filter_map(TotalQueries::of));
+        assert_eq!(totals.len(), 2);
+        assert!(totals.iter().all(|total| total.increase_over(7000).contains("[7s] anchored")), "{totals:?}");
     }
 }

@@ -45,6 +45,7 @@ pub use backfill::backfill_order;
 pub use catch_up::{metrics_of, split_by_timestamp};
 pub use entries::GroupStateEntry;
 pub use error::RuleFileError;
+pub(crate) use evaluation::DUPLICATE_SERIES;
 pub use evaluation::{EvaluationStep, GroupEvaluation, RuleQueryResult, ServerContext};
 pub use explain::{AlertCondition, Explanation};
 pub use fresh_query::{RecordedMetrics, RecordingDefinition, fresh_query};

@@ -4,8 +4,11 @@
 //! [`Slo::stored_group`] generates one rule group, whose first line is a comment with the definition. So an SLO is
 //! stored, limited, versioned, archived and replicated like any other group.
 
+mod calendar;
 mod definition;
 mod expansion;
+mod intervals;
+mod measurement;
 mod openslo;
 mod pyrra;
 mod query;
@@ -18,9 +21,10 @@ use saturn_formats::yaml::tree::Node;
 use saturn_formats::yaml::{self, YamlError};
 use saturn_model::work;
 
+pub use self::calendar::Calendar;
 pub use self::definition::Slo;
 use self::definition::SlothFile;
-pub use self::rules::SLI_LABEL;
+pub use self::measurement::{Measurement, SLI_LABEL};
 use crate::rules::parse_group;
 
 /// The namespace of the generated rule groups.
@@ -130,7 +134,10 @@ pub fn parse_slos(text: &str) -> Result<Vec<Slo>, String> {
         roots.iter().filter(|root| !root.is_null()).map(|root| SloDocument { origin: "", root }).collect();
     let slos = read_slos(&documents).map_err(|errors| errors.join("\n"))?;
     if slos.is_empty() {
-        return Err("no SLO found: expected a file for Sloth, or an OpenSLO object of kind SLO".into());
+        return Err(
+            "no SLO found: expected a file for Sloth, an OpenSLO object of kind SLO, or an object of Pyrra"
+                .into(),
+        );
     }
     Ok(slos.into_iter().map(|(_, slo)| slo).collect())
 }

@@ -59,7 +59,7 @@ impl Engine {
         let permit = store.wal().acquire_permit(bytes).await?;
         let shard = store.shard(shard);
         let room = store.series_room(SeriesLimits::default(), store.options.clock.now_ms());
-        let appended = shard.append((&batch, None), store.wal(), store.auxiliary_limits(), room)?;
+        let appended = shard.append((&batch, None), store.wal(), store.auxiliary_limits(), room, None)?;
         shard.mark_active(&batch.fingerprints, admitted.active_ms, store.idle_threshold());
 
         let Some(appended) = appended.filter(|appended| appended.logged) else { return Ok(()) };

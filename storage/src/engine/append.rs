@@ -139,7 +139,8 @@ impl<'a> Append<'a> {
             let storable = screened
                 .as_ref()
                 .map_or((&**batch, None), |screened| (&*screened.batch, Some(screened.as_of)));
-            let appended = shard.append(storable, store.wal(), store.auxiliary_limits(), room);
+            let lateness = store.watches.lateness(batch, store.options.clock.now_ms());
+            let appended = shard.append(storable, store.wal(), store.auxiliary_limits(), room, lateness);
             if let Ok(Some(appended)) = appended {
                 break appended;
             }
@@ -155,6 +156,9 @@ impl<'a> Append<'a> {
         };
 
         self.add_changes(batch);
+        if !appended.late.is_empty() {
+            store.record_late(&shard, &appended.late);
+        }
         if appended.logged {
             self.require_durability(batch);
         }
@@ -198,6 +202,7 @@ impl<'a> Append<'a> {
     fn record_changes(&mut self) {
         for (tenant, earliest) in self.changes.drain() {
             self.store.changes.record(&tenant, earliest);
+            self.store.recent_backfills.record(&tenant, earliest, self.now_ms);
         }
     }
 }

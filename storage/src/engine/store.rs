@@ -23,8 +23,11 @@ use crate::exchange::day_cache::{DayDigestCache, VerificationCache};
 use crate::auxiliary::AuxiliaryLimits;
 use crate::checkpoint::load::LoadedHead;
 use crate::conflicts::Conflicts;
+use crate::engine::recent_backfills::RecentBackfills;
+use crate::engine::watches::Watches;
 use crate::head::activity::IdleThreshold;
 use crate::head::index::Dictionary;
+use crate::head::lateness::LateRun;
 use crate::head::rejected_series::RejectionTracker;
 use crate::head::series_quota::{BACKFILL_AGE_MS, SeriesLimit, SeriesLimits, SeriesRoom};
 use crate::head::shard::{Shard, ShardAppendResult};
@@ -99,6 +102,8 @@ pub(crate) struct Store {
     pub(crate) series_limits: RwLock<Arc<PerTenant<SeriesLimits>>>,
     /// Recent additions and removals of samples, per tenant.
     pub(crate) changes: ChangeTracker,
+    pub(crate) watches: Watches,
+    pub(crate) recent_backfills: RecentBackfills,
     /// The days whose label lists are up to date, each with the version of its segments.
     pub(crate) listed_days: Mutex<HashMap<Day, u64>>,
     /// The archive, which holds raw samples that were dropped locally.
@@ -134,6 +139,8 @@ impl Store {
             deletion_batches: DeletionBatches::new(options.deletion_interval),
             series_limits: RwLock::default(),
             changes: ChangeTracker::new(),
+            watches: Watches::default(),
+            recent_backfills: RecentBackfills::load(&options.dir),
             listed_days: Mutex::default(),
             archive: OnceLock::new(),
             replicas: OnceLock::new(),
@@ -289,10 +296,21 @@ impl Store {
     /// Reports the conflicts of a series that is in memory. Returns `false` if it is not.
     pub(crate) fn report_conflicts(&self, shard: &Shard, ordinal: u32, conflicts: Conflicts) -> bool {
         let index = shard.index.read();
-        let series = index.get(ordinal);
-        series
-            .inspect(|series| self.metrics.conflicts.report(series.tenant(), conflicts, || series.labels()))
-            .is_some()
+        let Some(series) = index.get(ordinal) else { return false };
+        if !series.with_metric(|metric| self.watches.is_recomputed(series.tenant(), metric)) {
+            self.metrics.conflicts.report(series.tenant(), conflicts, || series.labels());
+        }
+        true
+    }
+
+    /// Records the late samples of series that are in memory.
+    pub(crate) fn record_late(&self, shard: &Shard, late: &[(u32, LateRun)]) {
+        let index = shard.index.read();
+        for (ordinal, run) in late {
+            if let Some(series) = index.get(*ordinal) {
+                series.with_metric(|metric| self.watches.record(series.tenant(), metric, *run));
+            }
+        }
     }
 
     pub(crate) fn auxiliary_limits(&self) -> AuxiliaryLimits {
@@ -314,6 +332,8 @@ impl Store {
         let live = self.all_shards().iter().map(|shard| shard.sweep(idle)).sum();
         self.metrics.live_series.set(gauge(live));
         self.changes.sweep();
+        self.watches.sweep();
+        self.recent_backfills.sweep();
         self.known_series.remove_idle();
         self.metrics.block_cache_bytes.set(gauge(self.rocks.cache_bytes()));
         self.disk.free(&self.metrics);

@@ -78,6 +78,11 @@ impl Activity {
         self.buckets.entry((bucket + 1) * bucket_ms - 1).or_default()
     }
 
+    /// The end of the latest bucket of a series.
+    pub(crate) fn latest_ms(&self, ordinal: u32) -> Option<i64> {
+        self.buckets.iter().rev().find(|(_, active)| active.contains(ordinal)).map(|(end_ms, _)| *end_ms)
+    }
+
     /// Groups `series` by the end of their latest bucket. Those without one are left out.
     pub(crate) fn group(&self, mut series: RoaringBitmap) -> Vec<(i64, RoaringBitmap)> {
         let mut groups = Vec::new();

@@ -70,6 +70,11 @@ impl Series<'_> {
         projection.labels(&self.tenant.symbols, &self.record.pairs)
     }
 
+    /// Calls `read` with the name of the metric, which may be empty.
+    pub(crate) fn with_metric<T>(&self, read: impl FnOnce(&str) -> T) -> T {
+        with_metric(self.tenant, &self.record, read)
+    }
+
     /// The sort key of the series within segments.
     pub(crate) fn key(&self) -> SeriesKey {
         key_of(self.tenant, &self.record)
@@ -98,10 +103,13 @@ impl Lookups<'_> {
 }
 
 fn key_of(tenant: &TenantIndex, record: &Record) -> SeriesKey {
-    let key = |metric: &str| SeriesKey::new(metric, record.fingerprint());
+    with_metric(tenant, record, |metric| SeriesKey::new(metric, record.fingerprint()))
+}
+
+fn with_metric<T>(tenant: &TenantIndex, record: &Record, read: impl FnOnce(&str) -> T) -> T {
     match record.metric {
-        Some(at) => tenant.symbols.with_strings(record.pairs[at as usize], |_, metric| key(metric)),
-        None => key(""),
+        Some(at) => tenant.symbols.with_strings(record.pairs[at as usize], |_, metric| read(metric)),
+        None => read(""),
     }
 }
 

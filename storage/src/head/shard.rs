@@ -12,6 +12,7 @@
 
 pub(crate) mod checksums;
 pub(crate) mod freeze;
+mod insert;
 mod plan;
 mod saved;
 mod startup;
@@ -23,7 +24,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use roaring::RoaringBitmap;
-use saturn_model::{Fingerprint, Histogram, InsertionOrderMap, Labels, ShardBatch, ShardId, TenantId};
+use saturn_model::{Fingerprint, InsertionOrderMap, Labels, ShardBatch, ShardId, TenantId};
 
 use crate::auxiliary::{AuxiliaryLimits, AuxiliaryStore, DropCounts};
 use crate::conflicts::Conflicts;
@@ -34,6 +35,7 @@ use crate::head::corrections::Corrections;
 use crate::head::downsampling_watermark::DownsamplingWatermark;
 use crate::head::histograms::HistogramHead;
 use crate::head::index::{Dictionary, Index};
+use crate::head::lateness::{LateRun, Lateness};
 use crate::head::ordinal_history::OrdinalHistory;
 use crate::head::recent_writes::RecentWrites;
 use crate::head::samples::HeadSamples;
@@ -114,6 +116,8 @@ pub(crate) struct ShardAppendResult {
     pub(crate) duplicates: usize,
     /// The ordinals of the series with conflicting values.
     pub(crate) conflicts: Vec<(u32, Conflicts)>,
+    /// The ordinals of the series with new late samples.
+    pub(crate) late: Vec<(u32, LateRun)>,
     /// Growth of the head in samples, counting histograms by their weight.
     pub(crate) grown: i64,
     /// Growth of the head in bytes. May be negative.
@@ -162,6 +166,7 @@ impl Shard {
         wal: &Wal,
         limits: AuxiliaryLimits,
         room: SeriesRoom,
+        lateness: Option<Lateness>,
     ) -> Result<Option<ShardAppendResult>, StorageError> {
         let mut head = self.head.lock();
         if head.downsampling.affects(batch) && screened != Some(head.downsampling) {
@@ -191,24 +196,7 @@ impl Shard {
             appended.new_series = self.add_series(&mut head, &batch.tenant, new);
         }
         head.track_backfill(&plan, room.live_from_ms);
-        head.samples.prefetch(plan.series.iter().map(|(ordinal, _)| *ordinal));
-        for (ordinal, range) in &plan.series {
-            let (timestamps, values) = (&batch.timestamps[range.clone()], &batch.values[range.clone()]);
-            let mut conflicts = Conflicts::default();
-            let new = head.samples.append_checked(*ordinal, timestamps, values, &mut conflicts);
-            appended.conflicts.extend((conflicts.count > 0).then_some((*ordinal, conflicts)));
-            appended.new_samples += new;
-            appended.duplicates += range.len() - new;
-        }
-        appended.grown = to_i64(appended.new_samples);
-        for (ordinal, range) in &plan.histograms {
-            let columns = &batch.histograms;
-            let (timestamps, values) = (&columns.timestamps[range.clone()], &columns.values[range.clone()]);
-            let conflicts = head.histograms.conflicts(*ordinal, timestamps, values);
-            appended.conflicts.extend((conflicts.count > 0).then_some((*ordinal, conflicts)));
-            let new = head.append_histograms(*ordinal, timestamps, values, &mut appended);
-            appended.duplicates += range.len() - new;
-        }
+        head.insert_samples(&plan, lateness, &mut appended);
         head.samples.sums.extend(sums.iter());
         head.recent_writes.add(&sums);
         appended.grown_bytes = head.bytes() - before;
@@ -565,21 +553,6 @@ impl Head {
         }
         self.backfill -= &gone;
         self.evicted |= gone;
-    }
-
-    /// Adds histograms of a series. Returns the number of new timestamps.
-    fn append_histograms(
-        &mut self,
-        ordinal: u32,
-        timestamps: &[i64],
-        values: &[Arc<Histogram>],
-        appended: &mut ShardAppendResult,
-    ) -> usize {
-        let before = to_i64(self.histograms.weight());
-        let new = self.histograms.append(ordinal, timestamps, values);
-        appended.new_samples += new;
-        appended.grown += to_i64(self.histograms.weight()) - before;
-        new
     }
 
     /// The series of `wanted` that may have a sample from `start` to `end`, in memory or in a segment.

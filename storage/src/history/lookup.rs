@@ -7,7 +7,8 @@ use std::sync::Arc;
 use roaring::RoaringBitmap;
 use saturn_model::varint::put_varint;
 use saturn_model::{
-    Fingerprint, Labels, METRIC_NAME, Selection, SeriesColumns, ShardId, TenantId, is_stale_nan,
+    Fingerprint, Labels, METRIC_NAME, Selection, SeriesColumns, ShardId, TenantId, is_retraction,
+    is_stale_nan,
 };
 
 use crate::engine::options::ReadLimits;
@@ -298,7 +299,8 @@ impl SeriesReader<'_> {
         for piece in pieces {
             let mut done = HashSet::new();
             self.read(piece, |fingerprint, series| {
-                let mut values = series.values.iter().filter(|value| !is_stale_nan(**value));
+                let mut values =
+                    series.values.iter().filter(|value| !is_stale_nan(**value) && !is_retraction(**value));
                 let value = if side == Side::Before { values.next_back() } else { values.next() };
                 nearest.extend(value.map(|value| (fingerprint, *value)));
                 done.insert(fingerprint);

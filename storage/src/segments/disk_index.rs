@@ -282,7 +282,9 @@ pub(crate) fn report_conflicts(
         return Ok(());
     }
     each_row(store, shard, &RoaringBitmap::from_iter([ordinal]), CacheHint::ReadOnce, |row| {
-        store.metrics.conflicts.report(&row.tenant, conflicts, || row.labels);
+        if !store.watches.is_recomputed(&row.tenant, row.labels.metric_name()) {
+            store.metrics.conflicts.report(&row.tenant, conflicts, || row.labels);
+        }
     })
 }
 

@@ -3,7 +3,7 @@
 //!
 //! Time is divided into periods `(end - length, end]`, and each period into *intervals*: a long one, and
 //! short ones at its end. Of each period, these samples are retained: the first of each interval, the newest
-//! two, both sides of each decrease of the value, and stale markers with their neighbours. If the value
+//! two, both sides of each decrease of the value, and markers with their neighbours. If the value
 //! decreases often, as a gauge does, its decreases are not retained.
 //!
 //! Each retained sample carries the number of samples omitted since the previous one, and their aggregates
@@ -20,7 +20,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use saturn_model::{
-    Buckets, CounterResetHint, GapAggregate, Histogram, QueryWindows, Resolution, is_stale_nan,
+    Buckets, CounterResetHint, GapAggregate, Histogram, QueryWindows, Resolution, is_retraction, is_stale_nan,
 };
 
 use crate::codec::{DownsampledColumns, DownsampledPart, Scratch};
@@ -339,7 +339,7 @@ fn omitted_between(around: &[f64]) -> &[f64] {
 
 /// The properties of a sample value that determine whether it is retained.
 trait SampleValue {
-    /// Whether the value is a stale marker.
+    /// Whether the value is a stale marker or a retraction marker.
     fn is_marker(&self) -> bool;
 
     /// Whether the value may be lower than the previous one. This includes comparisons with NaN.
@@ -356,7 +356,7 @@ trait SampleValue {
 
 impl SampleValue for f64 {
     fn is_marker(&self) -> bool {
-        is_stale_nan(*self)
+        is_stale_nan(*self) || is_retraction(*self)
     }
 
     fn decreases_from(&self, before: &Self) -> bool {

@@ -195,7 +195,8 @@ async fn readers_that_match_nothing_yet_keep_their_results() -> Result<()> {
         write(&untouched, &readers, "500", &now).await?;
 
         for reader in readers.iter().filter(|reader| reader.kind != Kind::Exemplars) {
-            let (found, usual) = (reader.found(&shop).await?, reader.found(&untouched).await?);
+            let found = reader.found(&shop).await?;
+            let usual = reader.found(&untouched).await?;
             ensure!(
                 usual > 0 && found == usual,
                 "{:?} of {}: {found} of {usual}",

@@ -6,17 +6,47 @@ use std::time::{Duration, Instant};
 use axum::extract::State;
 use axum::response::Response;
 use saturn_api::{ApiError, Caller, Charge, Params, Resource, Tenant, Warnings, success_of};
+use saturn_cluster::Reply;
 use saturn_model::TimestampMs;
+use saturn_ruler::recompute::Plan;
 use saturn_ruler::rules::Schedule;
 use serde_json::json;
 
 use crate::config::INTERVAL_MS;
-use crate::evaluator::backfill::{Backfill, next_batch_size};
+use crate::evaluator::backfill::{PastQueries, Priority, next_batch_size};
+use crate::rpc::{AlertingRequest, SERVICE};
 use crate::service::Alerting;
+use crate::stored::StoredGroup;
 use crate::tenant_store::replica::ReadConsistency;
 
 /// A request starts no further batch after this time.
 const REQUEST_TIME: Duration = Duration::from_secs(2);
+
+struct Backfill<'a> {
+    past: PastQueries<'a>,
+    stored: &'a StoredGroup,
+    /// Whether the group's evaluator does the work, so that it can replace samples and continue totals.
+    is_recomputed: bool,
+    step_ms: i64,
+}
+
+impl Backfill<'_> {
+    /// Returns the number of samples of each rule.
+    async fn evaluate(&self, first: TimestampMs, last: TimestampMs) -> Result<Vec<usize>, ApiError> {
+        if self.is_recomputed {
+            let serving = self.past.context.client.state.serving()?;
+            let name = self.stored.name.clone();
+            let shard = name.shard(serving.initial_shard_count(&name.tenant));
+            let request =
+                AlertingRequest::Backfill { name, version: self.stored.document.version, first, last };
+            let Reply(outcome) = serving.cluster.call_leader_json(SERVICE, shard, &request).await?;
+            if let Some(samples) = outcome? {
+                return Ok(samples);
+            }
+        }
+        self.past.backfill(first..=last, self.step_ms).await
+    }
+}
 
 /// `POST /api/v1/alerting/backfill`
 pub(super) async fn backfill(
@@ -32,7 +62,7 @@ pub(super) async fn backfill(
         return Err(ApiError::parameter("start", "must be in the past, after 1970 and before end"));
     }
     let mut groups = alerting.stored_groups(&tenant.id, ReadConsistency::Leader).await?.into_iter();
-    let (_, group) = groups
+    let (stored, group) = groups
         .find(|(stored, group)| stored.name.namespace == namespace && group.name == name)
         .ok_or_else(|| ApiError::not_found(format!("group {name} not found in namespace {namespace}")))?;
     if group.recording_rules().next().is_none() {
@@ -43,7 +73,7 @@ pub(super) async fn backfill(
             "group {name} is in shadow mode, and records nothing: run `saturnctl rules activate` first"
         )));
     }
-    // A value from incomplete input could not be corrected later.
+    // An ordinary backfill cannot correct a value from incomplete input later.
     let (context, now) = (&alerting.evaluation, alerting.now());
     let end = end.min(TimestampMs(now.0 - context.wait_ms(&tenant.id, &group)));
     if context
@@ -56,10 +86,20 @@ pub(super) async fn backfill(
         ));
     }
 
-    let (schedule, by_range) =
-        (Schedule::of(&tenant.id, namespace, &group, INTERVAL_MS), group.can_backfill_by_range());
-    let (step_ms, bytes_max) = (schedule.interval_ms, tenant.limits.work_memory_max);
-    let backfill = Backfill { context, tenant: &tenant.id, caller: Some(&caller), group, step_ms, bytes_max };
+    let schedule = Schedule::of(&tenant.id, namespace, &group, INTERVAL_MS);
+    let step_ms = schedule.interval_ms;
+    let plan = Plan::of(namespace, stored.document.text.as_deref().unwrap_or_default(), &group, schedule);
+    let past = PastQueries {
+        context,
+        tenant: &tenant.id,
+        group: &group,
+        calendar: plan.as_ref().and_then(|plan| plan.calendar.as_ref()),
+        priority: Priority::User(Some(&caller)),
+        bytes_max: tenant.limits.work_memory_max,
+    };
+    let is_recomputed = plan.is_some() && alerting.client.state.cluster()?.has_recomputation();
+    let backfill = Backfill { past, stored: &stored, is_recomputed, step_ms };
+    let by_range = is_recomputed || group.can_backfill_by_range();
     let [queries, writes] =
         [Resource::Queries, Resource::Samples].map(|resource| Charge::new(&tenant, &caller, resource));
     let (mut next, began) = (schedule.next_after(TimestampMs(start.0 - 1)), Instant::now());
@@ -77,7 +117,7 @@ pub(super) async fn backfill(
         let last = schedule.at_or_before(
             end.min(TimestampMs(next.0.saturating_add(step_ms.saturating_mul(batch as i64 - 1)))),
         );
-        let counts = match backfill.evaluate(next..=last).await {
+        let counts = match backfill.evaluate(next, last).await {
             // The batch may have been too large. The next request begins with a single evaluation.
             Err(_) if evaluations > 0 => break,
             counts => counts?,

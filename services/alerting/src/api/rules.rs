@@ -185,7 +185,7 @@ pub(crate) async fn rules(
     // Clients take a warning here for an incomplete list.
     for GroupWithState { tenant, group, .. } in &with_state {
         warnings.infos.extend(alerting.removal_warnings(tenant, group));
-        tokio::task::consume_budget().await;
+        tokio::task::yield_now().await;
     }
 
     let views: Vec<GroupView<'_>> = with_state.iter().map(GroupWithState::view).collect();

@@ -7,10 +7,10 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use futures::StreamExt as _;
 use saturn_api::{ApiError, Caller, Charge, Params, Resource, Tenant, TextBody, Warnings, success_of};
-use saturn_model::{TenantId, TimestampMs, work};
-use saturn_promql::{SampleValue, Value, format_duration};
+use saturn_model::{METRIC_NAME, TenantId, TimestampMs, work};
+use saturn_promql::{SampleValue, Value};
 use saturn_ruler::rules::{RuleHealth, RuleQueryResult};
-use saturn_ruler::slo::{SLI_LABEL, SLO_NAMESPACE, Slo, parse_slos};
+use saturn_ruler::slo::{Measurement, SLI_LABEL, SLO_NAMESPACE, Slo, parse_slos};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -40,7 +40,12 @@ struct SloStatus {
     labels: LabelMap,
     objective: f64,
     period_seconds: i64,
+    /// The beginning of the current period in Unix seconds, if it follows a calendar.
+    period_start: Option<i64>,
     interval_seconds: i64,
+    state: SloState,
+    /// Whether the SLI is evaluated over each window, because its intervals do not add up.
+    reads_whole_windows: bool,
     /// One entry for each series of the SLI that had events in the period.
     series: Vec<SeriesStatus>,
     /// The values of `sloth_severity` of the firing alerts.
@@ -51,6 +56,26 @@ struct SloStatus {
     /// `$window` stands for a range.
     error_ratio_query: String,
     exemplar_query: String,
+}
+
+/// The first of these that applies.
+#[derive(Serialize)]
+#[serde(rename_all = "snake_case")]
+enum SloState {
+    Error,
+    InvalidData,
+    Firing,
+    NoData,
+    Ok,
+}
+
+/// The results of the queries of one SLO.
+#[derive(Default)]
+struct Measured {
+    period: BTreeMap<LabelMap, f64>,
+    recent: BTreeMap<LabelMap, f64>,
+    has_no_data: bool,
+    is_invalid: bool,
 }
 
 #[derive(Serialize)]
@@ -106,8 +131,8 @@ impl Alerting {
         self.evaluation.querier.removal_warnings(tenant, &group)
     }
 
-    /// The fraction of bad events of each series of an SLO in a window.
-    async fn error_ratios(
+    /// The value of each series of a query about an SLO.
+    async fn slo_values(
         &self,
         (tenant, caller): (&TenantId, &Caller),
         text: &str,
@@ -121,10 +146,27 @@ impl Alerting {
         };
         let ratios = samples.into_iter().filter_map(|sample| {
             let SampleValue::Float(ratio) = sample.value else { return None };
-            let labels = sample.labels.iter().filter(|(name, _)| !OWN_LABELS.contains(name));
+            let labels =
+                sample.labels.iter().filter(|(name, _)| !OWN_LABELS.contains(name) && *name != METRIC_NAME);
             Some((labels.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(), ratio))
         });
         Ok(ratios.collect())
+    }
+
+    async fn measure_slo(
+        &self,
+        reader: (&TenantId, &Caller),
+        measurement: &Measurement<'_>,
+        time: TimestampMs,
+    ) -> Result<Measured, String> {
+        let values = async |text: String| self.slo_values(reader, &text, time).await;
+        let (period, recent, absent, invalid) = tokio::try_join!(
+            values(measurement.period_ratio_query(time.0)),
+            values(measurement.error_ratio_query(BURN_RATE_WINDOW)),
+            values(measurement.no_data_query()),
+            values(measurement.invalid_data_query()),
+        )?;
+        Ok(Measured { period, recent, has_no_data: !absent.is_empty(), is_invalid: !invalid.is_empty() })
     }
 
     async fn slo_status(
@@ -133,17 +175,17 @@ impl Alerting {
         (slo, report): (&Slo, Option<&GroupReport>),
         time: TimestampMs,
     ) -> SloStatus {
-        let [period, recent] =
-            [&format_duration(slo.period_ms()), BURN_RATE_WINDOW].map(|window| slo.error_ratio_query(window));
-        let ratios = tokio::try_join!(
-            self.error_ratios(reader, &period, time),
-            self.error_ratios(reader, &recent, time)
-        );
-        let (query_error, (period, recent)) = (ratios.as_ref().err().cloned(), ratios.unwrap_or_default());
+        let measurement = work::unmetered(|| slo.measurement());
+        let measured = self.measure_slo(reader, &measurement, time).await;
+        let query_error = measured.as_ref().err().cloned();
+        let Measured { period, recent, has_no_data, is_invalid } = measured.unwrap_or_default();
+
+        // Requests in flight can make a valid ratio slightly negative.
+        let floor = if is_invalid { f64::NEG_INFINITY } else { 0.0 };
         let series = period.into_iter().map(|(labels, ratio)| SeriesStatus {
-            attainment: 1.0 - ratio,
-            budget_remaining: 1.0 - ratio / slo.error_budget(),
-            burn_rate: recent.get(&labels).map(|ratio| ratio / slo.error_budget()),
+            attainment: 1.0 - ratio.max(floor),
+            budget_remaining: 1.0 - ratio.max(floor) / slo.error_budget(),
+            burn_rate: recent.get(&labels).map(|ratio| ratio.max(floor) / slo.error_budget()),
             labels,
         });
         let (rules, history) = (
@@ -161,6 +203,18 @@ impl Alerting {
         });
         let history_error = || Some(format!("cannot backfill the history: {}", history?.error.as_ref()?));
         let removal = || self.slo_removals(reader.0, slo).pop_first();
+        let recomputation_error =
+            || Some(format!("cannot recompute late samples: {}", report?.recomputation_error.as_ref()?));
+        let error =
+            query_error.or(rule_error).or_else(history_error).or_else(recomputation_error).or_else(removal);
+        let state = match () {
+            () if error.is_some() => SloState::Error,
+            () if is_invalid => SloState::InvalidData,
+            () if firing.iter().any(|severity| severity != "no_data") => SloState::Firing,
+            () if has_no_data => SloState::NoData,
+            () => SloState::Ok,
+        };
+
         SloStatus {
             service: slo.service().to_owned(),
             name: slo.name().to_owned(),
@@ -168,13 +222,16 @@ impl Alerting {
             labels: slo.labels().clone(),
             objective: slo.objective(),
             period_seconds: slo.period_ms() / 1000,
+            period_start: slo.calendar().map(|calendar| calendar.start_ms(time.0) / 1000),
             interval_seconds: slo.interval_ms() / 1000,
+            state,
+            reads_whole_windows: measurement.reads_whole_windows(),
             series: series.collect(),
             firing,
             backfilled: history
-                .map(|left| 1.0 - (left.end.0 - left.start.0).max(0) as f64 / slo.period_ms() as f64),
-            error: query_error.or(rule_error).or_else(history_error).or_else(removal),
-            error_ratio_query: slo.error_ratio_query("$window"),
+                .map(|left| 1.0 - (left.end.0 - left.start.0).max(0) as f64 / slo.history_ms() as f64),
+            error,
+            error_ratio_query: measurement.error_ratio_query("$window"),
             exemplar_query: work::unmetered(|| slo.exemplar_query()),
         }
     }
@@ -227,9 +284,15 @@ pub(super) async fn set(
 ) -> Result<Response, ApiError> {
     let slos = parse_slos(&text);
     work::check()?;
+    let slos = slos.map_err(ApiError::bad_data)?;
+    // Nodes of earlier releases could not read the definition, and would not list the SLO.
+    if let Some(key) = slos.iter().find_map(Slo::recent_key) {
+        alerting.client.state.cluster()?.require_setting(key)?;
+    }
+
     let mut stored = Vec::new();
     let mut warnings = Vec::new();
-    for slo in slos.map_err(ApiError::bad_data)? {
+    for slo in slos {
         let (namespace, text) = (SLO_NAMESPACE.to_owned(), slo.stored_group());
         work::check()?;
         let request = TenantRequest::SetRules { namespace, text, by: caller.name.clone() };

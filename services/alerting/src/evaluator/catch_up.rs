@@ -18,13 +18,15 @@ pub(crate) const EVALUATIONS_MAX: usize = 60;
 pub(crate) struct PrefetchedResults {
     /// The evaluation times whose results have not been fetched yet.
     times: Vec<TimestampMs>,
+    /// When the first of the evaluations began.
+    pub(super) began: Option<TimestampMs>,
     results: HashMap<String, BTreeMap<TimestampMs, Vec<VectorSample>>>,
 }
 
 impl PrefetchedResults {
     /// Prepares for consecutive evaluation times.
     pub(crate) fn new(times: &[TimestampMs]) -> Self {
-        Self { times: times.to_vec(), results: HashMap::new() }
+        Self { times: times.to_vec(), ..Self::default() }
     }
 
     /// Runs the queries of a group for all times, unless that is done. Queries with an incomplete result, or

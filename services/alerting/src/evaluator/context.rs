@@ -6,10 +6,10 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use saturn_api::{FairQueue, Limiter, WorkPool};
 use saturn_cluster::Clock;
-use saturn_ingest::{Appender, DelayHistogram, rule_wait_ms};
+use saturn_ingest::{Appender, DelayHistogram, Ingest, rule_wait_ms};
 use saturn_model::{Labels, MemoryPool, TenantId, TimestampMs};
 use saturn_ruler::rules::{RuleGroup, ServerContext};
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 
 use super::crash_log::CrashLog;
 use crate::metrics::AlertingMetrics;
@@ -27,6 +27,8 @@ pub(crate) struct EvaluationContext {
     pub(crate) index: Arc<RuleIndex>,
     pub(crate) querier: Querier,
     pub(crate) appender: Appender,
+    /// Knows the aggregation rules.
+    pub(crate) ingest: Ingest,
     pub(crate) notifier: AlertNotifier,
     pub(crate) clock: Arc<Clock>,
     pub(crate) metrics: Arc<AlertingMetrics>,
@@ -48,6 +50,10 @@ pub(crate) struct EvaluationContext {
     pub(crate) limiter: Arc<Limiter>,
     /// Held during a batch of the backfill of an SLO.
     pub(crate) backfilling: tokio::sync::Mutex<()>,
+    /// Held during a batch of a recomputation.
+    pub(crate) recomputing: tokio::sync::Mutex<()>,
+    /// Tells `late_samples.rs` that a recomputed group has started.
+    pub(crate) needs_watch: Notify,
 }
 
 /// The resources that the groups of one tenant share on this node.

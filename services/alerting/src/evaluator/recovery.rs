@@ -191,6 +191,7 @@ mod tests {
             next_evaluation,
             definition: None,
             source_tenants: Vec::new(),
+            pending: Default::default(),
         }
     }
 

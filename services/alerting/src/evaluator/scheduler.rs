@@ -112,8 +112,7 @@ impl Scheduler {
         }
         self.follow_promotion().await?;
         // A group with a query offset need not wait for the newest samples.
-        let group = &evaluator.group.rules;
-        let wait_ms = (context.wait_ms(evaluator.tenant(), group) - group.offset_ms().unwrap_or(0)).max(0);
+        let wait_ms = (evaluator.wait_ms() - evaluator.group.rules.offset_ms().unwrap_or(0)).max(0);
         let latest = schedule.at_or_before(TimestampMs(context.now().0 - wait_ms));
         // The previous leader may have failed after it committed an evaluation and before it sent the alerts.
         self.send_alerts(latest, true).await?;

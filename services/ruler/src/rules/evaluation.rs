@@ -25,7 +25,7 @@ const TEMPLATE_QUERY_STEPS: usize = 1000;
 const ALERT_COPIES: usize = 3;
 
 /// The error of a recording rule whose labels make two results equal.
-pub(super) const DUPLICATE_SERIES: &str =
+pub(crate) const DUPLICATE_SERIES: &str =
     "vector contains metrics with the same labelset after applying rule labels";
 
 /// Server settings that alert templates can access.

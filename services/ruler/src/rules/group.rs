@@ -70,6 +70,9 @@ pub struct RuleGroup {
     /// Whether the rules are evaluated without writing series or sending alerts.
     #[serde(rename = "shadow", skip_serializing_if = "is_false")]
     pub is_shadow: bool,
+    /// Whether the recording rules are evaluated again for the times that late samples affect.
+    #[serde(rename = "recompute", skip_serializing_if = "is_false")]
+    pub is_recomputed: bool,
     /// A key in the group's text that release 0.3.0 cannot parse.
     #[serde(skip)]
     pub recent_key: Option<&'static str>,
@@ -139,7 +142,7 @@ impl RuleGroup {
 
     /// The labels of the series that a recording rule writes for a result. `added` is
     /// [`RuleGroup::labels_of`] the rule.
-    pub(super) fn recorded_labels(
+    pub(crate) fn recorded_labels(
         &self,
         rule: &Rule,
         result: &Labels,

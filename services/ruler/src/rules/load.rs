@@ -39,11 +39,12 @@ const GROUP_KEYS: [&str; 12] = [
 ];
 const RULE_KEYS: [&str; 7] = ["record", "alert", "expr", "for", "keep_firing_for", "labels", "annotations"];
 /// Group keys that release 0.3.0 rejects: first Saturn's, and then vmalert's.
-const EXTENSION_KEYS: [&str; 15] = [
+const EXTENSION_KEYS: [&str; 16] = [
     "external_labels",
     "input_filter",
     "alert_relabel_configs",
     "shadow",
+    "recompute",
     "type",
     "concurrency",
     "debug",
@@ -348,6 +349,10 @@ impl Decoder {
         }
 
         group.rules = read.rules.iter().map(|rule| rule.rule(group)).collect();
+        if let Some(obstacle) = group.is_recomputed.then(|| group.recomputation_obstacle()).flatten() {
+            self.add_error(node.at, obstacle);
+        }
+
         // Each rule gets a copy of the group's labels.
         let labels = group.labels.iter().chain(&group.external_labels);
         let labels: usize = labels.map(|(name, value)| name.len() + value.len() + 64).sum();

@@ -1,10 +1,11 @@
-//! The definition of an SLO: Sloth's format, with the additional keys `period`, `interval`, `burn_rate_alerts` and
-//! `no_data_alert`. Sloth's Kubernetes objects spell the same keys in camel case.
+//! The definition of an SLO: Sloth's format, with the additional keys `period`, `calendar`, `interval`,
+//! `burn_rate_alerts`, `no_data_alert` and `invalid_data_alert`. Sloth's Kubernetes objects spell the same keys in camel case.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
+use super::calendar::Calendar;
 use super::query::IndicatorQuery;
 use crate::duration::ConfigDuration;
 
@@ -46,6 +47,8 @@ pub(super) struct SloSpec {
     pub(super) objective: Objective,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) period: Option<ConfigDuration>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) calendar: Option<Calendar>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) interval: Option<ConfigDuration>,
     #[serde(default, skip_serializing_if = "Texts::is_empty")]
@@ -101,13 +104,15 @@ pub(super) struct Alerting {
     #[serde(alias = "burnRateAlerts", skip_serializing_if = "Vec::is_empty")]
     pub(super) burn_rate_alerts: Vec<BurnRateAlert>,
     #[serde(alias = "noDataAlert", skip_serializing_if = "Option::is_none")]
-    pub(super) no_data_alert: Option<NoDataAlert>,
+    pub(super) no_data_alert: Option<DataAlert>,
+    #[serde(alias = "invalidDataAlert", skip_serializing_if = "Option::is_none")]
+    pub(super) invalid_data_alert: Option<DataAlert>,
 }
 
-/// The options of the alert for an SLI without a result.
+/// The options of the alert for an SLI without a result, or with an impossible one.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
-pub(super) struct NoDataAlert {
+pub(super) struct DataAlert {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(super) name: String,
     #[serde(skip_serializing_if = "Texts::is_empty")]
@@ -275,9 +280,31 @@ impl Slo {
         without_rounding_error(1.0 - self.objective())
     }
 
-    /// The length of the rolling window.
+    /// The length of the rolling period, or the usual length of a calendar period.
     pub fn period_ms(&self) -> i64 {
-        self.spec.period.map_or(30 * DAY_MS, |period| period.0)
+        let rolling_ms = self.spec.period.map_or(30 * DAY_MS, |period| period.0);
+        self.calendar().map_or(rolling_ms, Calendar::nominal_ms)
+    }
+
+    /// The calendar period, unless the period is rolling.
+    pub fn calendar(&self) -> Option<&Calendar> {
+        self.spec.calendar.as_ref()
+    }
+
+    /// The age up to which events can be part of the period.
+    pub fn history_ms(&self) -> i64 {
+        self.calendar().map_or(self.period_ms(), Calendar::longest_ms)
+    }
+
+    /// A key of the definition that release 0.3.0 cannot parse.
+    pub fn recent_key(&self) -> Option<&'static str> {
+        let SloSpec { calendar, alerting, .. } = &self.spec;
+        let keys = [
+            calendar.as_ref().map(|_| "calendar"),
+            alerting.no_data_alert.as_ref().map(|_| "no_data_alert"),
+            alerting.invalid_data_alert.as_ref().map(|_| "invalid_data_alert"),
+        ];
+        keys.into_iter().flatten().next()
     }
 
     /// The evaluation interval of the rules.
@@ -293,6 +320,8 @@ impl Slo {
         };
         let problem = if self.spec.sli.events.is_some() == self.spec.sli.raw.is_some() {
             "sli must have either events or raw".to_owned()
+        } else if self.spec.period.is_some() && self.spec.calendar.is_some() {
+            "expected either period or calendar".to_owned()
         } else if !(HOUR_MS..=366 * DAY_MS).contains(&period) {
             "the period must be from 1h to 366d".to_owned()
         } else if interval < 1000 || 5 * MINUTE_MS % interval != 0 {

@@ -6,11 +6,14 @@ use std::collections::BTreeMap;
 use saturn_model::{format_bytes, work};
 
 use super::definition::Slo;
+use super::intervals::Method;
 
 /// The most recording rules that get the labels of an SLO.
 const RECORDING_RULES: usize = 15;
-/// The alerts for a fast and a slow burn, and for missing data.
-const STANDARD_ALERTS: usize = 3;
+/// The alerts for a fast and a slow burn, and for missing and invalid data.
+const STANDARD_ALERTS: usize = 4;
+/// The most copies of the SLI in one rule, if it is evaluated over each window.
+const SLI_COPIES: usize = 8;
 /// The size of a rule's query and generated labels.
 const RULE_BYTES: usize = 1 << 10;
 /// The size of a label or annotation besides its strings.
@@ -21,7 +24,6 @@ const ESCAPE_BYTES: usize = 10;
 const COPIES: usize = 4;
 /// No larger group can be parsed, so this also applies without a budget.
 const GROUP_BYTES_MAX: usize = 64 << 20;
-const HASHED_BYTES_PER_STEP: usize = 64;
 
 fn text_bytes(text: &str) -> usize {
     text.len() + ESCAPE_BYTES * text.matches(char::is_control).count()
@@ -38,7 +40,10 @@ pub(super) fn charge_group(slo: &Slo) -> Result<(), String> {
     let alerts = STANDARD_ALERTS + alerting.burn_rate_alerts.len();
     let rules = RECORDING_RULES + alerts;
 
-    let per_rule = RULE_BYTES + map_bytes(slo.labels());
+    let sli_bytes = serde_json::to_vec(&slo.spec.sli).expect("plain data can be written").len();
+    let repeats_sli = work::temporarily(|| matches!(Method::of(&slo.spec.sli), Method::Windows { .. }));
+    let per_rule =
+        RULE_BYTES + 2 * map_bytes(slo.labels()) + if repeats_sli { SLI_COPIES * sli_bytes } else { 0 };
     let per_alert =
         text_bytes(&alerting.name) + map_bytes(&alerting.labels) + map_bytes(&alerting.annotations);
     let severities: usize = alerting.burn_rate_alerts.iter().map(|alert| text_bytes(&alert.severity)).sum();
@@ -50,8 +55,5 @@ pub(super) fn charge_group(slo: &Slo) -> Result<(), String> {
             format_bytes(GROUP_BYTES_MAX as u64)
         ));
     }
-
-    // The query of each rule contains a hash of the SLI.
-    let sli = serde_json::to_vec(&slo.spec.sli).expect("plain data can be written");
-    work::charge_steps(rules * sli.len() / HASHED_BYTES_PER_STEP).map_err(|error| error.to_string())
+    Ok(())
 }

@@ -9,8 +9,9 @@ use saturn_model::work;
 use serde::de::DeserializeOwned;
 
 use super::SloDocument;
+use super::calendar::{Calendar, CalendarSpec};
 use super::definition::{
-    Alerting, BurnRateAlert, Comparison, DAY_MS, Events, HOUR_MS, Indicator, MINUTE_MS, Name, NoDataAlert,
+    Alerting, BurnRateAlert, Comparison, DAY_MS, DataAlert, Events, HOUR_MS, Indicator, MINUTE_MS, Name,
     RawRatio, Slo, SloSpec,
 };
 use super::query::IndicatorQuery;
@@ -170,8 +171,9 @@ pub(super) fn read<'a>(document: SloDocument<'a>, all: &[SloDocument<'a>]) -> Re
         _ => return Err(kind.error(format!("unknown kind: expected SLO, {}", OTHER_KINDS.join(", ")))),
     }
     let (metadata, spec) = (root.require("metadata")?, root.require("spec")?.allow(&SPEC_KEYS)?);
-    let (name, period, objectives) =
-        (metadata.require("name")?, period(spec)?, spec.require("objectives")?.items()?);
+    let name = metadata.require("name")?;
+    let (period, calendar) = time_window(spec)?;
+    let objectives = spec.require("objectives")?.items()?;
     if objectives.is_empty() {
         return Err(spec.error("expected at least one objective"));
     }
@@ -203,6 +205,7 @@ pub(super) fn read<'a>(document: SloDocument<'a>, all: &[SloDocument<'a>]) -> Re
                 }
             },
             period,
+            calendar: calendar.clone(),
             interval: None,
             labels: labels(metadata),
             plugins: None,
@@ -221,17 +224,42 @@ fn labels(metadata: Field<'_, '_>) -> BTreeMap<String, String> {
     labels.iter().map(|(name, node)| (name.text().to_owned(), value(node))).collect()
 }
 
-fn period(spec: Field<'_, '_>) -> Result<Option<ConfigDuration>> {
-    let Some(windows) = spec.get("timeWindow").or(spec.get("timeWindows")) else { return Ok(None) };
+/// The rolling period or the calendar of an SLO.
+fn time_window(spec: Field<'_, '_>) -> Result<(Option<ConfigDuration>, Option<Calendar>)> {
+    let Some(windows) = spec.get("timeWindow").or(spec.get("timeWindows")) else { return Ok((None, None)) };
     let [window] = windows.items()?[..] else {
         return Err(windows.error("expected exactly one time window"));
     };
     window.allow(&["duration", "isRolling", "calendar", "count", "unit"])?;
-    if window.get("calendar").is_some()
-        || window.get("isRolling").map(Field::parse).transpose()? == Some(false)
-    {
-        return window.unsupported("calendar-aligned time windows are");
+
+    match (window.get("isRolling").map(Field::parse).transpose()?, window.get("calendar")) {
+        (Some(true), Some(calendar)) => Err(calendar.error("a rolling time window cannot have a calendar")),
+        (Some(false), _) | (None, Some(_)) => Ok((None, Some(calendar(window)?))),
+        (_, None) => Ok((Some(period(window)?), None)),
     }
+}
+
+fn calendar(window: Field<'_, '_>) -> Result<Calendar> {
+    let every = match window.get("unit") {
+        None => window.require("duration")?.parse()?,
+        Some(unit) => {
+            let units =
+                [("Hour", "h"), ("Day", "d"), ("Week", "w"), ("Month", "M"), ("Quarter", "Q"), ("Year", "Y")];
+            let (_, letter) =
+                units.into_iter().find(|(name, _)| *name == unit.node.text()).ok_or_else(|| {
+                    unit.error("unknown unit of a calendar: expected Hour, Day, Week, Month, Quarter or Year")
+                })?;
+            format!("{}{letter}", window.require("count")?.parse::<u32>()?)
+        }
+    };
+
+    let calendar = window.require("calendar")?.allow(&["startTime", "timeZone"])?;
+    let start = calendar.require("startTime")?.parse()?;
+    let time_zone = calendar.get("timeZone").map(Field::parse).transpose()?;
+    Calendar::try_from(CalendarSpec { every, start, time_zone }).map_err(|error| calendar.error(error))
+}
+
+fn period(window: Field<'_, '_>) -> Result<ConfigDuration> {
     let ms = match window.get("unit") {
         None => window.require("duration")?.duration_ms()?,
         Some(unit) => {
@@ -242,7 +270,7 @@ fn period(spec: Field<'_, '_>) -> Result<Option<ConfigDuration>> {
                 .saturating_mul(window.require("count")?.parse::<u32>()?.into())
         }
     };
-    Ok(Some(ConfigDuration(ms)))
+    Ok(ConfigDuration(ms))
 }
 
 /// The query of a metric, which must be PromQL.
@@ -303,8 +331,7 @@ fn indicator(spec: Field<'_, '_>, objective: Field<'_, '_>) -> Result<Indicator>
     }
     let ratio = match (measured.events, measured.raw) {
         (Some(Events { error_query, total_query }), _) => {
-            let total = total_query.operand();
-            format!("({} or 0 * {total}) / ({total} > 0)", error_query.operand())
+            IndicatorQuery::ratio_of_slices(&error_query, &total_query)
         }
         (None, raw) => raw.map(|raw| raw.error_ratio_query.operand()).unwrap_or_default(),
     };
@@ -355,7 +382,7 @@ fn alerting(spec: Field<'_, '_>) -> Result<Alerting> {
     for policy in policies {
         let policy = policy.inline_or("alertPolicyRef", "AlertPolicy")?;
         if policy.get("alertWhenNoData").map(Field::parse).transpose()? == Some(true) {
-            alerting.no_data_alert = Some(NoDataAlert::default());
+            alerting.no_data_alert = Some(DataAlert::default());
         }
         if policy.get("alertWhenBreaching").map(Field::parse).transpose()? == Some(false) {
             continue;

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::SloDocument;
-use super::definition::{Alerting, Events, Indicator, Name, NoDataAlert, Slo, SloSpec, StandardAlert};
+use super::definition::{Alerting, DataAlert, Events, Indicator, Name, Slo, SloSpec, StandardAlert};
 use crate::duration::ConfigDuration;
 
 pub(super) const API_GROUP: &str = "pyrra.dev/";
@@ -251,7 +251,7 @@ impl AlertOptions {
             self.severities.unwrap_or_default();
         let disable = self.disabled == Some(true) || self.burnrates == Some(false);
         let burn_alert = |labels| StandardAlert { disable, labels, annotations: Texts::new() };
-        let no_data_alert = NoDataAlert {
+        let no_data_alert = DataAlert {
             name: self.absent_name.unwrap_or_else(|| "SLOMetricAbsent".to_owned()),
             labels: severity_label(absent.unwrap_or_else(|| "critical".to_owned())),
         };
@@ -264,6 +264,7 @@ impl AlertOptions {
             ticket_alert: burn_alert(shared_severity([slow_burn, long_term_burn], "warning")?),
             burn_rate_alerts: Vec::new(),
             no_data_alert: (self.absent != Some(false)).then_some(no_data_alert),
+            invalid_data_alert: None,
         })
     }
 }
@@ -294,6 +295,7 @@ impl Object {
             description: spec.description.unwrap_or_default(),
             objective: percent.try_into()?,
             period: Some(spec.window),
+            calendar: None,
             interval: None,
             labels: propagated(metadata.labels),
             plugins: None,

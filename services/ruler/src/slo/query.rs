@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 /// The window with which a query is validated.
 const MINUTE_MS: i64 = 60_000;
-const WINDOW: &str = "{{.window}}";
+pub(super) const WINDOW: &str = "{{.window}}";
 static WINDOW_PATTERN: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"\{\{-?\s*\.window\s*-?\}\}").expect("a valid pattern"));
 
@@ -23,7 +23,7 @@ pub(super) enum Increases {
 }
 
 /// A valid query.
-#[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(try_from = "String")]
 pub(super) struct IndicatorQuery(String);
 
@@ -43,7 +43,12 @@ impl TryFrom<String> for IndicatorQuery {
 }
 
 impl IndicatorQuery {
-    fn parse(&self, window_ms: i64) -> Result<Expr, String> {
+    /// A query that is derived from a valid one.
+    pub(super) fn unchecked(text: String) -> Self {
+        Self(text)
+    }
+
+    pub(super) fn parse(&self, window_ms: i64) -> Result<Expr, String> {
         parse(&self.0.replace(WINDOW, &format_duration(window_ms)))
             .map_err(|error| format!("invalid query: {error}"))
     }
@@ -56,6 +61,22 @@ impl IndicatorQuery {
             anchor(&mut expr, interval_ms);
         }
         expr.to_string()
+    }
+
+    /// The PromQL for a window, such as `1h`, in parentheses.
+    pub(super) fn for_window(&self, window: &str) -> String {
+        self.operand().replace(WINDOW, window)
+    }
+
+    /// The ratio of OpenSLO's time slices, each of which has the same weight.
+    pub(super) fn ratio_of_slices(errors: &Self, total: &Self) -> String {
+        let total = total.operand();
+        format!("({} or 0 * {total}) / ({total} > 0)", errors.operand())
+    }
+
+    /// Recognizes [`IndicatorQuery::ratio_of_slices`]. The stored definition has no other trace of the time slices.
+    pub(super) fn is_ratio_of_slices(&self) -> bool {
+        self.0.starts_with("((") && self.0.contains(") or 0 * (") && self.0.ends_with(") > 0)")
     }
 
     /// The query in parentheses, as a part of another.
@@ -93,11 +114,12 @@ impl IndicatorQuery {
     }
 }
 
-/// Adds `anchored` to the ranges of `rate` and `increase` that have this length.
+/// Adds `anchored` to the ranges of `rate`, `increase` and `delta` that have this length.
 fn anchor(expr: &mut Expr, range_ms: i64) {
     match &mut expr.kind {
         ExprKind::Call(call) => {
-            let is_increase = matches!(call.function.id, FunctionId::Rate | FunctionId::Increase);
+            let is_increase =
+                matches!(call.function.id, FunctionId::Rate | FunctionId::Increase | FunctionId::Delta);
             for arg in &mut call.args {
                 match &mut arg.kind {
                     ExprKind::MatrixSelector(matrix)

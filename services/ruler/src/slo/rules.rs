@@ -1,27 +1,23 @@
 //! Generates the rules of an SLO.
 //!
-//! The first two rules record the bad events and all events of each interval. Everything else is a ratio of their
-//! sums, so it is weighted by events, and does not read the source metrics again. Those other series have the names
-//! and labels that Sloth gives them.
+//! The first rules record the bad events and all events of each interval. Unless the SLI must be evaluated over each
+//! window, everything else is a ratio of their sums, so it does not read the source metrics again. Those other series have
+//! the names and labels that Sloth gives them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use saturn_model::METRIC_NAME;
 use saturn_promql::{format_duration, parse, quote};
-use xxhash_rust::xxh3::xxh3_64;
 
-use super::definition::{DAY_MS, HOUR_MS, MINUTE_MS, NoDataAlert, Slo, StandardAlert};
+use super::definition::{DAY_MS, DataAlert, HOUR_MS, MINUTE_MS, Slo, StandardAlert};
+use super::measurement::{ERRORS, GOOD, Measurement, SLI_LABEL, TOTAL};
 use super::query::Increases;
 use crate::rules::{AlertingOptions, Rule, RuleGroup, RuleKind};
 
-const ERRORS: &str = "slo:sli_errors:rate";
-const TOTAL: &str = "slo:sli_events:rate";
-/// A hash of the SLI on the recorded events. A changed SLI gets new series, and with them a new history.
-pub const SLI_LABEL: &str = "sloth_sli";
+const GOOD_IN_PERIOD: &str = "slo:sli_good:present_in_period";
 const DEFAULT_ALERT_NAME: &str = "ErrorBudgetBurn";
-const DEFAULT_NO_DATA_ALERT_NAME: &str = "SLOWithoutData";
-/// The alert for missing data fires after this time without recorded events. It covers two of the longest intervals.
-const NO_DATA_WINDOW: &str = "10m";
+/// A backlog that is still arriving can make values impossible for a short time.
+const INVALID_DATA_FOR_MS: i64 = 10 * MINUTE_MS;
 
 /// A condition that holds while the burn rate exceeds `factor` in both windows.
 struct Burn {
@@ -45,57 +41,17 @@ fn texts<const N: usize>(pairs: [(&str, &str); N]) -> BTreeMap<String, String> {
 }
 
 impl Slo {
-    /// The queries for the bad events and for all events of an interval. `>= 0` removes NaN, which a histogram
-    /// without observations produces.
-    fn event_queries(&self, increases: Increases) -> [String; 2] {
-        let query = |query: &super::query::IndicatorQuery| {
-            format!("({}) >= 0", query.for_interval(self.interval_ms(), increases))
-        };
-        match (&self.spec.sli.events, &self.spec.sli.raw) {
-            (Some(events), _) => {
-                let total = query(&events.total_query);
-                [format!("{} or 0 * ({total})", query(&events.error_query)), total]
-            }
-            (None, raw) => {
-                let ratio = raw.as_ref().map(|raw| query(&raw.error_ratio_query)).unwrap_or_default();
-                [ratio.clone(), format!("0 * ({ratio}) + 1")]
-            }
-        }
-    }
-
-    fn sli_hash(&self) -> String {
-        let sli =
-            serde_json::to_vec(&(&self.spec.sli, self.interval_ms())).expect("plain data can be written");
-        format!("{:08x}", xxh3_64(&sli) >> 32)
-    }
-
-    /// The matchers of the recorded events.
-    fn events_selector(&self) -> String {
-        let (service, name, hash) = (self.service(), self.name(), self.sli_hash());
-        format!(r#"{{sloth_service="{service}",sloth_slo="{name}",{SLI_LABEL}="{hash}"}}"#)
-    }
-
-    /// The query for the fraction of bad events in a window, such as `1h`. It has no result without events.
-    pub fn error_ratio_query(&self, window: &str) -> String {
-        let selector = self.events_selector();
-        format!(
-            "sum_over_time({ERRORS}{selector}[{window}]) / (sum_over_time({TOTAL}{selector}[{window}]) > 0)"
-        )
-    }
-
-    fn burn_rate_query(&self, window_ms: i64) -> String {
-        format!("{} / {}", self.error_ratio_query(&format_duration(window_ms)), self.error_budget())
-    }
-
     /// A query that selects the series whose exemplars may show bad events. A histogram has its exemplars on all
     /// its buckets.
     pub fn exemplar_query(&self) -> String {
-        let [errors, _] = match &self.spec.sli.events {
-            Some(events) => {
-                [&events.error_query; 2].map(|query| query.for_interval(MINUTE_MS, Increases::AsWritten))
-            }
-            None => self.event_queries(Increases::AsWritten),
-        };
+        let sli = &self.spec.sli;
+        let query = sli
+            .events
+            .as_ref()
+            .map(|events| &events.error_query)
+            .or(sli.raw.as_ref().map(|raw| &raw.error_ratio_query));
+        let errors =
+            query.map(|query| query.for_interval(MINUTE_MS, Increases::AsWritten)).unwrap_or_default();
         let Ok(expr) = parse(&errors) else { return errors };
         let selectors = expr.selectors().into_iter().map(|matchers| {
             let matchers = matchers.iter().filter(|matcher| matcher.name() != "le").map(|matcher| {
@@ -124,14 +80,27 @@ impl Slo {
         }
     }
 
-    /// The group with only the rules that read the source metrics. The history of an SLO consists of their series.
+    /// The group with only the rules that record events. The history of an SLO consists of their series.
     pub fn history_group(&self, is_downsampled: bool) -> RuleGroup {
-        let queries =
-            self.event_queries(if is_downsampled { Increases::AsWritten } else { Increases::Anchored });
-        let rule = |(name, query)| {
-            Rule::new(name, query, texts([(SLI_LABEL, &self.sli_hash())]), RuleKind::Recording)
-        };
-        self.group_of([ERRORS, TOTAL].into_iter().zip(queries).map(rule).collect())
+        let increases = if is_downsampled { Increases::AsWritten } else { Increases::Anchored };
+        self.group_of(self.measurement().event_rules(increases))
+    }
+
+    /// Whether a generated rule belongs to the [history](Slo::history_group).
+    pub(crate) fn records_events(rule: &Rule) -> bool {
+        [ERRORS, TOTAL, GOOD].contains(&rule.name.as_str())
+    }
+
+    /// All recording and alerting rules.
+    pub fn rule_group(&self) -> RuleGroup {
+        let measurement = self.measurement();
+        let mut rules = measurement.event_rules(Increases::Anchored);
+        rules.extend(measurement.good_in_period().map(|query| measurement.event_rule(GOOD_IN_PERIOD, query)));
+        rules.extend(measurement.ratio_rules());
+        rules.extend(self.summary_rules());
+        rules.extend(measurement.burn_alerts());
+        rules.extend(measurement.data_alerts());
+        self.group_of(rules)
     }
 
     /// The labels of a rule that reads the recorded events.
@@ -139,89 +108,35 @@ impl Slo {
         self.spec.labels.clone().into_iter().chain(more).chain(texts([(SLI_LABEL, "")])).collect()
     }
 
-    /// All recording and alerting rules.
-    pub fn rule_group(&self) -> RuleGroup {
-        let (mut rules, period_ms) = (self.history_group(false).rules, self.period_ms());
-        let record = |name: &str, query: String, labels| {
-            Rule::new(name, query, self.labels_with(labels), RuleKind::Recording)
-        };
-        let windows = FAST_BURNS.iter().chain(&SLOW_BURNS).flat_map(|burn| [burn.short_ms, burn.long_ms]);
-        let windows: BTreeSet<i64> =
-            windows.filter(|window| *window < period_ms).chain([period_ms]).collect();
-        for window in windows.into_iter().map(format_duration) {
-            let name = format!("slo:sli_error:ratio_rate{window}");
-            rules.push(record(&name, self.error_ratio_query(&window), texts([("sloth_window", &window)])));
-        }
-        let (percent, days) =
-            (serde_json::json!(self.spec.objective).to_string(), period_ms as f64 / DAY_MS as f64);
-        rules.push(record(
-            "sloth_slo_info",
-            "vector(1)".into(),
-            texts([("sloth_objective", percent.trim_end_matches(".0"))]),
-        ));
-        for (name, query) in [
-            ("slo:objective:ratio", format!("vector({})", self.objective())),
-            ("slo:error_budget:ratio", format!("vector({})", self.error_budget())),
-            ("slo:time_period:days", format!("vector({days})")),
-            ("slo:current_burn_rate:ratio", self.burn_rate_query(5 * MINUTE_MS)),
-            ("slo:period_burn_rate:ratio", self.burn_rate_query(period_ms)),
-            ("slo:period_error_budget_remaining:ratio", format!("1 - {}", self.burn_rate_query(period_ms))),
-        ] {
-            rules.push(record(name, query, BTreeMap::new()));
-        }
-        rules.extend(self.alerts());
-        self.group_of(rules)
+    fn record(&self, name: &str, query: String, labels: BTreeMap<String, String>) -> Rule {
+        Rule::new(name, query, self.labels_with(labels), RuleKind::Recording)
     }
 
-    fn alerts(&self) -> Vec<Rule> {
-        let (alerting, mut rules) = (&self.spec.alerting, Vec::new());
-        for (severity, options, burns) in
-            [("page", &alerting.page_alert, FAST_BURNS), ("ticket", &alerting.ticket_alert, SLOW_BURNS)]
-        {
-            let burns = burns.iter().filter(|burn| burn.long_ms <= self.period_ms() && !options.disable);
-            let conditions: Vec<String> = burns
-                .map(|Burn { short_ms, long_ms, factor }| {
-                    let [long, short] = [long_ms, short_ms].map(|window| self.burn_rate_query(*window));
-                    format!("({long} > {factor} and {short} > {factor})")
-                })
-                .collect();
-            if !conditions.is_empty() {
-                rules.push(self.alert(severity, options, conditions.join(" or "), 0));
-            }
-        }
-        for alert in &alerting.burn_rate_alerts {
-            let query = format!(
-                "{} {} {}",
-                self.burn_rate_query(alert.window.0),
-                alert.op.operator(),
-                alert.threshold
-            );
-            // The window keeps two alerts of one severity apart.
-            let labels =
-                texts([("severity", &alert.severity), ("sloth_window", &format_duration(alert.window.0))]);
-            let options = StandardAlert { labels, ..StandardAlert::default() };
-            rules.push(self.alert(
-                &alert.severity,
-                &options,
-                query,
-                alert.pending.map_or(0, |pending| pending.0),
-            ));
-        }
-        rules.extend(alerting.no_data_alert.as_ref().map(|alert| self.no_data_alert(alert)));
-        rules
+    /// The burn rate of a window, from its recorded ratio.
+    fn recorded_burn_rate(&self, window_ms: i64) -> String {
+        let window = format_duration(window_ms);
+        let mut labels = self.group_of(Vec::new()).labels;
+        labels.extend(self.labels_with(texts([("sloth_window", &window)])));
+        let matchers =
+            Vec::from_iter(labels.iter().map(|(name, value)| format!("{}={}", quote(name), quote(value))));
+        format!("slo:sli_error:ratio_rate{window}{{{}}} / {}", matchers.join(","), self.error_budget())
     }
 
-    fn no_data_alert(&self, alert: &NoDataAlert) -> Rule {
-        let query = format!("absent_over_time({TOTAL}{}[{NO_DATA_WINDOW}])", self.events_selector());
-        let summary = format!("The queries of SLO {} return no data", self.id());
-        let options = StandardAlert {
-            labels: alert.labels.clone(),
-            annotations: texts([("summary", &summary)]),
-            ..StandardAlert::default()
-        };
-
-        let name = if alert.name.is_empty() { DEFAULT_NO_DATA_ALERT_NAME } else { &alert.name };
-        Rule { name: name.to_owned(), ..self.alert("no_data", &options, query, 0) }
+    fn summary_rules(&self) -> Vec<Rule> {
+        let percent = serde_json::json!(self.spec.objective).to_string();
+        let info = texts([("sloth_objective", percent.trim_end_matches(".0"))]);
+        let constant = |name, value: f64| self.record(name, format!("vector({value})"), BTreeMap::new());
+        let burn = |name, query| self.record(name, query, texts([("sloth_window", "")]));
+        let period = self.recorded_burn_rate(self.period_ms());
+        vec![
+            self.record("sloth_slo_info", "vector(1)".into(), info),
+            constant("slo:objective:ratio", self.objective()),
+            constant("slo:error_budget:ratio", self.error_budget()),
+            constant("slo:time_period:days", self.period_ms() as f64 / DAY_MS as f64),
+            burn("slo:current_burn_rate:ratio", self.recorded_burn_rate(5 * MINUTE_MS)),
+            burn("slo:period_burn_rate:ratio", period.clone()),
+            burn("slo:period_error_budget_remaining:ratio", format!("1 - {period}")),
+        ]
     }
 
     fn alert(&self, severity: &str, options: &StandardAlert, query: String, for_ms: i64) -> Rule {
@@ -243,5 +158,108 @@ impl Slo {
         let name = if alerting.name.is_empty() { DEFAULT_ALERT_NAME } else { &alerting.name };
         let options = AlertingOptions { for_ms, keep_firing_for_ms: 0, annotations: annotations.collect() };
         Rule::new(name, query, self.labels_with(labels), RuleKind::Alerting(options))
+    }
+}
+
+impl Measurement<'_> {
+    fn event_rule(&self, name: &str, query: String) -> Rule {
+        Rule::new(name, query, texts([(SLI_LABEL, &self.hash)]), RuleKind::Recording)
+    }
+
+    fn event_rules(&self, increases: Increases) -> Vec<Rule> {
+        self.event_queries(increases).into_iter().map(|(name, query)| self.event_rule(name, query)).collect()
+    }
+
+    /// Restricts a query to the series for which the SLI has a result.
+    fn checked(&self, query: String) -> String {
+        match self.good_in_period() {
+            Some(_) => format!("({query}) and {GOOD_IN_PERIOD}{}", self.selector),
+            None => query,
+        }
+    }
+
+    fn ratio_rules(&self) -> Vec<Rule> {
+        let period_ms = self.slo.period_ms();
+        let windows = FAST_BURNS.iter().chain(&SLOW_BURNS).flat_map(|burn| [burn.short_ms, burn.long_ms]);
+        let windows: BTreeSet<i64> =
+            windows.filter(|window| *window < period_ms).chain([period_ms]).collect();
+
+        let rule = |window_ms| {
+            let window = format_duration(window_ms);
+            let range = if window_ms == period_ms { self.period_window() } else { window.clone() };
+            let query = self.checked(self.unchecked_ratio(&range));
+            self.slo.record(
+                &format!("slo:sli_error:ratio_rate{window}"),
+                query,
+                texts([("sloth_window", &window)]),
+            )
+        };
+        windows.into_iter().map(rule).collect()
+    }
+
+    fn burn_rate_query(&self, window_ms: i64) -> String {
+        format!("{} / {}", self.unchecked_ratio(&format_duration(window_ms)), self.slo.error_budget())
+    }
+
+    fn burn_alerts(&self) -> Vec<Rule> {
+        let slo = self.slo;
+        let alerting = &slo.spec.alerting;
+        let mut rules = Vec::new();
+        for (severity, options, burns) in
+            [("page", &alerting.page_alert, FAST_BURNS), ("ticket", &alerting.ticket_alert, SLOW_BURNS)]
+        {
+            let burns = burns.iter().filter(|burn| burn.long_ms <= slo.period_ms() && !options.disable);
+            let conditions = Vec::from_iter(burns.map(|Burn { short_ms, long_ms, factor }| {
+                let [long, short] = [long_ms, short_ms].map(|window| self.burn_rate_query(*window));
+                format!("({long} > {factor} and {short} > {factor})")
+            }));
+            if !conditions.is_empty() {
+                rules.push(slo.alert(severity, options, self.checked(conditions.join(" or ")), 0));
+            }
+        }
+
+        for alert in &alerting.burn_rate_alerts {
+            let query = format!(
+                "{} {} {}",
+                self.burn_rate_query(alert.window.0),
+                alert.op.operator(),
+                alert.threshold
+            );
+            // The window keeps two alerts of one severity apart.
+            let labels =
+                texts([("severity", &alert.severity), ("sloth_window", &format_duration(alert.window.0))]);
+            let options = StandardAlert { labels, ..StandardAlert::default() };
+            let for_ms = alert.pending.map_or(0, |pending| pending.0);
+            rules.push(slo.alert(&alert.severity, &options, self.checked(query), for_ms));
+        }
+        rules
+    }
+
+    fn data_alerts(&self) -> impl Iterator<Item = Rule> {
+        let slo = self.slo;
+        let alerting = &slo.spec.alerting;
+        let options = |alert: &DataAlert, problem: &str| StandardAlert {
+            labels: alert.labels.clone(),
+            annotations: texts([("summary", &format!("The queries of SLO {} return {problem}", slo.id()))]),
+            ..StandardAlert::default()
+        };
+        let name = |alert: &DataAlert, default: &str| {
+            if alert.name.is_empty() { default } else { &alert.name }.to_owned()
+        };
+
+        let no_data = alerting.no_data_alert.as_ref().map(|alert| Rule {
+            name: name(alert, "SLOWithoutData"),
+            ..slo.alert("no_data", &options(alert, "no data"), self.no_data_query(), 0)
+        });
+        let invalid_data = alerting.invalid_data_alert.as_ref().map(|alert| Rule {
+            name: name(alert, "SLOInvalidData"),
+            ..slo.alert(
+                "invalid_data",
+                &options(alert, "impossible values"),
+                self.invalid_data_query(),
+                INVALID_DATA_FOR_MS,
+            )
+        });
+        no_data.into_iter().chain(invalid_data)
     }
 }

@@ -224,6 +224,110 @@ fn each_kind_of_indicator_gives_its_error_ratio() {
     }
 }
 
+/// An SLO with these queries, in which `W` stands for the window. Without a total, the errors are a ratio.
+fn slo_with(errors: &str, total: Option<&str>) -> Slo {
+    let sli = match total {
+        Some(total) => format!("events: {{error_query: '{errors}', total_query: '{total}'}}"),
+        None => format!("raw: {{error_ratio_query: '{errors}'}}"),
+    };
+    let slo = format!(
+        "name: x, objective: 99, period: 1h, alerting: {{no_data_alert: {{}}, invalid_data_alert: {{}}}}, sli: {{{}}}",
+        sli.replace('W', "{{.window}}")
+    );
+    parse_slos(&format!("version: prometheus/v1\nservice: web\nslos: [{{{slo}}}]")).expect(&slo).remove(0)
+}
+
+#[test]
+fn the_ratio_of_the_period_is_that_of_the_queries() {
+    let input = [
+        // A release replaces a working pod with one that only fails, and has three times the traffic.
+        ("requests{code=\"200\"}", "0+10x10 stale".to_owned()),
+        ("requests{code=\"500\"}", "_x10 0+30x10".to_owned()),
+        ("started", "0+10x20".to_owned()),
+        ("finished", "0 5 20 25 40 45 60 65 80 85 100+10x10".to_owned()),
+        ("queue", "1x10 4 2x8".to_owned()),
+    ];
+    let all = "sum(increase(requests[W]))";
+    let good = "sum(increase(requests{code=\"200\"}[W]))";
+    let bad = "sum(increase(requests{code=\"500\"}[W]))";
+    let missing = "sum(increase(missing[W]))";
+    for (errors, total, ratio, is_split) in [
+        (format!("{all} - {good}"), Some(all), Some(0.75), true),
+        (format!("{bad} + {missing}"), Some(all), Some(0.75), true),
+        (format!("{all} - {missing}"), Some(all), None, true),
+        (
+            "sum(rate(started[W])) - sum(rate(finished[W]))".into(),
+            Some("sum(rate(started[W]))"),
+            Some(0.0),
+            true,
+        ),
+        ("sum(delta(finished[W])) / 4".into(), Some("sum(delta(started[W]))"), Some(0.25), true),
+        (format!("{bad} / {all}"), None, Some(0.75), true),
+        (format!("1 - ({good} / {all})"), None, Some(0.75), true),
+        ("max(max_over_time(queue[W])) / 10".into(), None, Some(0.4), false),
+        ("sum(irate(finished[W])) / 2".into(), Some("sum(irate(started[W]))"), Some(0.5), false),
+        ("sum(irate(missing[W]))".into(), Some("sum(irate(started[W]))"), Some(0.0), false),
+        (
+            "sum(irate(started[W])) - sum(irate(missing[W]))".into(),
+            Some("sum(irate(started[W]))"),
+            None,
+            false,
+        ),
+    ] {
+        let slo = slo_with(&errors, total);
+        let invalid = r#"ALERTS{alertname="SLOInvalidData", alertstate="firing"}"#;
+        let checks = check("slo:sli_error:ratio_rate1h", 20, ratio)
+            + &check("slo:period_burn_rate:ratio{sloth_window=\"\"}", 20, ratio.map(|ratio| 100.0 * ratio))
+            + &check(invalid, 20, ratio.is_none().then_some(1.0));
+        assert_eq!(failures(&slo, "1m", &input, &checks), "", "{errors}");
+        assert_eq!(slo.measurement().reads_whole_windows(), !is_split, "{errors}");
+    }
+}
+
+#[test]
+fn impossible_values_and_missing_data_have_their_own_alerts() {
+    let input = [("all", "0+10x20".to_owned()), ("more{code=\"500\"}", "0+11x20".to_owned())];
+    let all = "sum(rate(all[W]))";
+    for (errors, total) in [
+        ("sum(rate(all[W])) - sum(rate(more[W]))", Some(all)),
+        ("sum(rate(more[W]))", Some(all)),
+        ("sum by (code) (rate(more[W])) / 100", Some(all)),
+        ("100 * sum(rate(more[W])) / sum(rate(all[W]))", None),
+    ] {
+        let firing = |name: &str| format!(r#"ALERTS{{alertname="{name}", alertstate="firing"}}"#);
+        let checks = check(&firing("SLOInvalidData"), 15, Some(1.0))
+            + &check(&firing("SLOWithoutData"), 15, None)
+            + &check(&firing("SLOWithoutData"), 35, Some(1.0));
+        assert_eq!(failures(&slo_with(errors, total), "1m", &input, &checks), "", "{errors}");
+    }
+}
+
+#[test]
+fn a_calendar_period_begins_at_its_date() {
+    let calendar = "calendar: {startTime: 2020-01-01 00:00:00, timeZone: America/New_York}";
+    for window in
+        [format!("duration: 1M, isRolling: false, {calendar}"), format!("unit: Month, count: 1, {calendar}")]
+    {
+        let text = openslo(&format!(
+            "{}  objectives: [{{target: 0.9}}]\n  timeWindow: [{{{window}}}]",
+            good_and_total()
+        ));
+        let slo = parse_slos(&text).expect(&text).remove(0);
+        assert_eq!(Slo::of_stored_group(&slo.stored_group()).as_ref(), Some(&slo));
+        assert_eq!(parse_slos(&slo.to_yaml()).expect(&text), std::slice::from_ref(&slo));
+
+        let group = parse_group(&slo.stored_group()).expect("a valid group");
+        let rule = group
+            .rules
+            .iter()
+            .find(|rule| rule.name == "slo:sli_error:ratio_rate30d")
+            .expect("the period's ratio");
+        let time_ms = "2027-03-03T00:00Z".parse::<jiff::Timestamp>().expect("a time").as_millisecond();
+        let query = slo.calendar().expect("a calendar").query_at(&rule.query, time_ms);
+        assert_eq!(query.matches("[1d19h]").count(), 2, "{query}");
+    }
+}
+
 #[test]
 fn references_and_alert_policies_are_resolved() {
     let spec = "  indicatorRef: i\n  objectives: [{target: 0.99}, {targetPercent: 95}]\n  alertPolicies: [{alertPolicyRef: p}]\n";
@@ -278,7 +382,17 @@ fn errors_name_the_line_and_the_cause() {
         (with("  objectives: [{target: 0.9, indicatorRef: a}]"), "composite SLOs are not supported"),
         (
             with("  timeWindow: [{duration: 1M, isRolling: false}]"),
-            "line 7: timeWindow: calendar-aligned time windows are not",
+            "line 7: timeWindow: missing required key \"calendar\"",
+        ),
+        (
+            with(
+                "  timeWindow: [{duration: 1M, calendar: {startTime: 2027-01-01 00:00:00, timeZone: Berlin}}]",
+            ),
+            "line 7: calendar: unknown time zone",
+        ),
+        (
+            sloth("    period", "    calendar: {every: 1w, start: 2027-01-04}\n    period"),
+            "either period or calendar",
         ),
         (
             with("  objectives: [{target: 0.9}]").replace("Prometheus", "Datadog"),

@@ -3,7 +3,7 @@
 //!
 //! A raw day segment has no downsampled data, so its day is compacted once it is quiet.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use saturn_model::{Fingerprint, Labels, SeriesColumns, ShardId, TenantId};
@@ -65,6 +65,9 @@ pub(crate) fn import(
         imports.push(ShardImport { importer, received });
     }
 
+    let labels = imports.iter().flat_map(|import| import.received.labels());
+    let metrics = labels.map(|labels| labels.metric_name().to_owned()).collect();
+
     let mut next_segment = store.next_segment.lock();
     imports.iter().try_for_each(|import| import.importer.check_deletions())?;
     let number = *next_segment;
@@ -85,7 +88,7 @@ pub(crate) fn import(
     for import in imports {
         writer.add(import)?;
     }
-    writer.commit()
+    writer.commit(&metrics)
 }
 
 /// Gives each series an ordinal that it already has, or a new one.
@@ -196,7 +199,7 @@ impl HistoryWriter<'_> {
         IncomingSeries { ordinal, row, samples: SeriesColumns::default(), tier_data: Vec::new() }
     }
 
-    fn commit(self) -> Result<(), StorageError> {
+    fn commit(self, metrics: &BTreeSet<String>) -> Result<(), StorageError> {
         let Self { store, tenant, raw, tiers, changes, index, .. } = self;
         let mut paths = tiers.finish()?;
         for table in raw.into_values() {
@@ -215,16 +218,23 @@ impl HistoryWriter<'_> {
         store.failpoint("import: committed")?;
 
         let mut first_ms = i64::MAX;
+        let mut last_ms = i64::MIN;
         for change in &changes {
             for segment in &change.added {
                 change.shard.invalidate_recent_writes(segment.last_ms);
                 store.metrics.imported_samples.inc_by(segment.samples);
                 first_ms = first_ms.min(segment.first_ms);
+                last_ms = last_ms.max(segment.last_ms);
             }
             store.written_windows.record(change.added.iter().map(|segment| segment.key.window));
         }
         live::apply(store, changes);
+
         store.changes.record(tenant, first_ms);
+        store.recent_backfills.record(tenant, first_ms, store.options.clock.now_ms());
+        for metric in metrics {
+            store.watches.record_import(tenant, metric, first_ms, last_ms);
+        }
         Ok(())
     }
 }

@@ -65,7 +65,9 @@ impl Shard {
             }
             if index.ordinals().contains(ordinal) {
                 let timestamps = &record.histogram_timestamps[range.clone()];
-                head.append_histograms(ordinal, timestamps, &columns[range], &mut appended);
+                let weight = to_i64(head.histograms.weight());
+                appended.new_samples += head.histograms.append(ordinal, timestamps, &columns[range]);
+                appended.grown += to_i64(head.histograms.weight()) - weight;
             }
         }
         appended.grown_bytes = head.bytes() - before;
