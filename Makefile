@@ -208,6 +208,10 @@ differential: build-server peers test-binaries ### compare 50,000 generated quer
 healing: test-binaries ### run 200 sequences of damaged files, snapshots, moves and restores (SEQUENCES=n, SATURN_SEED=n)
 	SATURN_SEEDS=$(or $(SEQUENCES),200) $(LONG_TEST) -E 'test(healing::sequences::)'
 
+.PHONY: recomputation
+recomputation: test-binaries ### compare SLOs and aggregates with a direct calculation in 20 runs with backlogs and faults (SEQUENCES=n, SATURN_SEED=n)
+	SATURN_SEEDS=$(or $(SEQUENCES),20) $(LONG_TEST) -E 'test(system::recomputation::)'
+
 SEEDS ?= 10000
 .PHONY: simulate
 simulate: rocksdb ### simulate 10,000 clusters with faults and shard moves (SEEDS=n; SATURN_SEED=n SATURN_TRACE=1 repeats one)
@@ -350,6 +354,10 @@ bench-ring: build-server ### measure the idle cost of shards and the time to ele
 scale: build test-binaries ### simulate large clusters, add shards under load, and measure 3 to 48 nodes (OLD=path of another server binary to compare)
 	SATURN_TEST_FULL_SIZE=1 $(LONG_TEST) -E 'binary(scale) | test(shards_are_added_under_load)'
 	$(BENCH) scale $(if $(OLD),--old $(OLD)) $(BENCH_FLAGS)
+
+.PHONY: bench-derived
+bench-derived: build ### measure the CPU time of SLOs, aggregates and their recomputation (OLD=path of another server binary)
+	$(BENCH) derived $(OLD) $(BENCH_FLAGS)
 
 .PHONY: bench-aggregation
 bench-aggregation: build ### compare aggregating one million series with storing them

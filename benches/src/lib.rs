@@ -35,7 +35,7 @@ pub use comparison_table::{Better, ComparisonTable};
 pub use downsampling::{DownsamplingResult, QueryCost, measure_downsampling};
 pub use engine::{EngineResult, measure_engine};
 pub use fleet::{Fleet, SERIES_PER_HOST};
-pub use load::{Load, LoadOptions, LoadSource, SCRAPE_INTERVAL_MS};
+pub use load::{Load, LoadOptions, LoadSource, SCRAPE_INTERVAL_MS, TENANT};
 pub use load_client::{SendStats, call_at_rate, send_all};
 pub use peer::{Peer, PeerKind};
 pub use plain_client::PlainClient;

@@ -13,7 +13,7 @@ use saturn_model::{METRIC_NAME, is_stale_nan};
 use crate::recording::read_recording;
 
 /// Tenant for all data sent to Saturn.
-pub(crate) const TENANT: &str = "bench";
+pub const TENANT: &str = "bench";
 
 /// Maximum decompressed size of a recorded request, in bytes.
 const REQUEST_BYTES_MAX: usize = 256 << 20;

@@ -646,6 +646,8 @@ tests:
       - {series: 'saturn_aggregation_late_samples_total{job="s", instance="a", tenant="good"}', values: '0+1x60'}
       - {series: 'saturn_aggregation_failed_writes_total{job="s", instance="a", tenant="t"}', values: '0+1x60'}
       - {series: 'saturn_slo_backfills_failing{job="s", instance="a", tenant="t"}', values: '1x60'}
+      - {series: 'saturn_rule_recomputation_lag_seconds{job="s", instance="a", tenant="t"}', values: '0+60x60'}
+      - {series: 'saturn_rule_recomputation_lag_seconds{job="s", instance="a", tenant="good"}', values: '30x60'}
     promql_expr_test:
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 4m, exp_samples: []}
       - expr: ALERTS{alertstate="firing"}
@@ -654,3 +656,4 @@ tests:
           - {labels: 'ALERTS{alertname="SaturnAggregationLate", alertstate="firing", severity="ticket", job="s", tenant="t"}', value: 1}
           - {labels: 'ALERTS{alertname="SaturnAggregationFails", alertstate="firing", severity="ticket", job="s", tenant="t"}', value: 1}
           - {labels: 'ALERTS{alertname="SaturnSloBackfillFails", alertstate="firing", severity="ticket", job="s", tenant="t"}', value: 1}
+          - {labels: 'ALERTS{alertname="SaturnRecomputationLagging", alertstate="firing", severity="ticket", job="s", tenant="t"}', value: 1}

@@ -10,6 +10,7 @@ pub(crate) mod latency;
 mod mock_services;
 pub(crate) mod outage;
 mod quorum_loss;
+mod recomputation;
 mod side_by_side;
 mod slos;
 mod system;

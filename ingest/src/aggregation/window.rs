@@ -296,9 +296,9 @@ impl RuleWindow {
         let Some(mut time_ms) = self.effective_ms(series, sent_ms, *now_ms) else { return Added::InTime };
         let is_ahead = time_ms != sent_ms;
 
-        // Before the first step is closed, nothing is late.
-        let timing =
-            if time_ms <= closed_ms && closed_ms > self.since_ms { Added::Late } else { Added::InTime };
+        // Before the first step is closed, only a backlog is late.
+        let late_until_ms = if closed_ms > self.since_ms { closed_ms } else { closed_ms - LOOKBACK_MS };
+        let timing = if time_ms <= late_until_ms { Added::Late } else { Added::InTime };
         if time_ms <= closed_ms - self.memory_ms() {
             return Added::Late;
         }

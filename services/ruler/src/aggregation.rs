@@ -17,6 +17,8 @@ pub const AGGREGATION_NAMESPACE: &str = "saturn:aggregation";
 const COUNTER_COMMENT: &str = "# Saturn records this as a counter.\n";
 /// The start of the first line of a group whose input is retained.
 const RETAINED_COMMENT: &str = "# Retained input: ";
+/// The first line of a group whose input is kept, and was found by a pattern.
+pub(crate) const FOUND_COMMENT: &str = "# A pattern matches this metric.\n";
 
 /// A generated group, as it is stored.
 #[derive(Debug)]
@@ -52,7 +54,8 @@ pub fn generated_group(rule: &AggregationRule, metric: &str) -> GeneratedGroup {
     let InputStorage::Retained(retain_ms) = rule.input else {
         let matchers = if rule.metric.is_some() { &rule.matchers } else { &rule.for_metric(metric).matchers };
         let group = rule_group(rule, metric, &selector_of(matchers));
-        return GeneratedGroup { text: group.to_yaml(), name: group.name };
+        let comment = if rule.metric.is_some() { "" } else { FOUND_COMMENT };
+        return GeneratedGroup { text: format!("{comment}{}", group.to_yaml()), name: group.name };
     };
 
     let selector = selector_of(&rule.for_metric(&format!("{RETAINED_PREFIX}{metric}")).matchers);
@@ -73,6 +76,8 @@ fn rule_group(rule: &AggregationRule, metric: &str, input: &str) -> RuleGroup {
     let labels = Vec::from_iter(rule.labels.iter().map(quote)).join(",");
     let grouping = format!("{} ({labels})", if rule.is_by { "by" } else { "without" });
     let increase = format!("increase({input}[{}] anchored)", format_duration(rule.interval_ms));
+    // Such a rule undoes an earlier one. Once it is removed, the input continues its series, so their values must agree.
+    let is_copy = matches!(rule.input, InputStorage::Retained(_)) && !rule.is_by && rule.labels.is_empty();
     let record = |output: &AggregateOutput| {
         let name = &rule.output_name(*output, metric);
         // The offset excludes the result of this evaluation, so that repeating it changes nothing.
@@ -83,6 +88,9 @@ fn rule_group(rule: &AggregationRule, metric: &str, input: &str) -> RuleGroup {
             )
         };
         let query = match output {
+            AggregateOutput::Total | AggregateOutput::Histogram if is_copy => {
+                format!("sum {grouping} ({input})")
+            }
             AggregateOutput::Total => {
                 running(format!("sum {grouping} ({increase} < Inf) or 0 * count {grouping} ({input})"))
             }

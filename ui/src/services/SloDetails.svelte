@@ -18,7 +18,15 @@
   import SloEditor from './SloEditor.svelte';
   import SloGraph from './SloGraph.svelte';
   import SloState from './SloState.svelte';
-  import { fetchSlos, formatBudget, formatBurnRate, formatShare, type Slo, type SloName } from './slos';
+  import {
+    fetchSlos,
+    formatBudget,
+    formatBurnRate,
+    formatPeriod,
+    formatShare,
+    type Slo,
+    type SloName,
+  } from './slos';
 
   let { service, name }: SloName = $props();
 
@@ -68,9 +76,8 @@
   {const shown = $derived(slo)}
   <div class="row">
     <span>
-      {slo.description} The objective is {formatShare(slo.objective, slo)} in {formatDuration(
-        slo.periodSeconds,
-      )}.
+      {slo.description} The objective is {formatShare(slo.objective, slo)}
+      {formatPeriod(slo)}.
     </span>
     <SloState {slo} />
   </div>
@@ -103,7 +110,9 @@
   />
   <!-- Each point reads a whole period, so this graph has fewer. -->
   <SloGraph
-    title="Error budget left"
+    title={shown.periodStart === null
+      ? 'Error budget left'
+      : `Error budget left in a rolling ${formatDuration(shown.periodSeconds)}`}
     queryFor={() => `1 - ${burnRateQuery(shown, shown.periodSeconds)}`}
     points={100}
     options={{

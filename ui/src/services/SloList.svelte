@@ -8,7 +8,7 @@
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
   import { hasScope } from '../session.svelte';
-  import { formatDuration, poll } from '../time.svelte';
+  import { poll } from '../time.svelte';
   import SloEditor from './SloEditor.svelte';
   import SloState from './SloState.svelte';
   import {
@@ -16,6 +16,7 @@
     fetchSlos,
     formatBudget,
     formatBurnRate,
+    formatPeriod,
     formatShare,
     type Slo,
     sloLink,
@@ -80,7 +81,7 @@
                 Worst of {slo.series.length}: <LabelTags labels={worst.labels} />
               {/if}
             </td>
-            <td class="number">{formatShare(slo.objective, slo)} in {formatDuration(slo.periodSeconds)}</td>
+            <td class="number">{formatShare(slo.objective, slo)} {formatPeriod(slo)}</td>
             <td class="number">{worst ? formatShare(worst.attainment, slo) : 'No events'}</td>
             <td class="number">
               {#if worst}
@@ -98,7 +99,7 @@
   </ScrollArea>
 {:else if slos}
   <Notice>
-    No SLOs{filter ? ' match the filter' : ' yet'}. Load Sloth or OpenSLO files with
+    No SLOs{filter ? ' match the filter' : ' yet'}. Load Sloth, OpenSLO or Pyrra files with
     <code>saturnctl slo load FILE</code>.
   </Notice>
 {:else if !errorMessage}<Loading />{/if}

@@ -3,6 +3,7 @@ import { get } from '../api/client';
 import type { Labels } from '../charts/series';
 import { formatValue } from '../charts/units';
 import { link, type QueryParameters } from '../router.svelte';
+import { formatDuration } from '../time.svelte';
 
 export interface SloName {
   service: string;
@@ -22,7 +23,10 @@ export interface Slo extends SloName {
   /** A ratio. */
   objective: number;
   periodSeconds: number;
+  /** In Unix seconds. `null` unless the period follows a calendar. */
+  periodStart: number | null;
   intervalSeconds: number;
+  state: 'error' | 'invalid_data' | 'firing' | 'no_data' | 'ok';
   series: SloSeries[];
   /** The severities of the firing alerts. */
   firing: string[];
@@ -48,6 +52,12 @@ export const sloLink = (slo: SloName, query: QueryParameters = {}): string =>
 export function formatShare(share: number, { objective }: Slo): string {
   const decimals = Math.min(8, Math.max(1, Math.ceil(-Math.log10(1 - objective) - 1e-6)));
   return formatValue(share, 'percentunit', decimals);
+}
+
+/** Such as "in 30d". A calendar period is named by its first day. */
+export function formatPeriod({ periodSeconds, periodStart }: Slo): string {
+  if (periodStart === null) return `in ${formatDuration(periodSeconds)}`;
+  return `since ${new Date(periodStart * 1000).toLocaleDateString('en', { dateStyle: 'medium' })}`;
 }
 
 export const formatBudget = (share: number): string => formatValue(share, 'percentunit', 1);

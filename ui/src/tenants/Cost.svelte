@@ -19,6 +19,8 @@
     outputs: string[];
     intervalSeconds: number;
     keepsInput: boolean;
+    /** Zero unless the input is stored under another name. */
+    retainInputSeconds: number;
   }
 
   const load = () => ({
@@ -47,13 +49,19 @@
           <tr><th>Match</th><th>Grouping</th><th>Outputs</th><th>Interval</th><th>Input</th></tr>
         </thead>
         <tbody>
-          {#each data.rules as { match, grouping, labels, outputs, intervalSeconds, keepsInput }, index (index)}
+          {#each data.rules as { match, grouping, labels, outputs, intervalSeconds, keepsInput, retainInputSeconds }, index (index)}
             <tr>
               <td class="mono">{match}</td>
               <td class="mono">{grouping} ({labels.join(', ')})</td>
               <td class="mono">{outputs.join(', ')}</td>
               <td>{formatDuration(intervalSeconds)}</td>
-              <td><span class={['tag', { warn: !keepsInput }]}>{keepsInput ? 'stored' : 'dropped'}</span></td>
+              <td>
+                {#if keepsInput}<span class="tag">stored</span>
+                {:else if retainInputSeconds}<span class="tag">
+                    retained for {formatDuration(retainInputSeconds)}
+                  </span>
+                {:else}<span class="tag warn">dropped</span>{/if}
+              </td>
             </tr>
           {/each}
         </tbody>

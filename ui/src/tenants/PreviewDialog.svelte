@@ -15,12 +15,16 @@
     after: string;
     /** Identifies the change. The server applies only a change that was previewed. */
     preview: string;
+    /** What happens to the input, and what that saves. */
+    notes: string[];
   }
+  let dropsInput = $state(false);
   let errorMessage = $state('');
 
   const request = (confirm?: string) =>
     post<Preview>(`api/v1/admin/recommendations/${encodeURIComponent(currentTenant())}`, {
       metric: metrics,
+      retain_input: dropsInput ? '0' : undefined,
       confirm,
     });
 
@@ -33,17 +37,18 @@
 
 <Dialog title="Preview" isWide onclose={() => onclose(false)}>
   <div class="stack">
+    <label><input type="checkbox" bind:checked={dropsInput} /> Drop the input of aggregations at once</label>
     {#await request()}
       <Loading />
     {:then { data }}
-      <p>This saves <b>{describeSaving(data)}</b>.</p>
+      <p>This removes <b>{describeSaving(data)}</b> from queries.</p>
+      {#each data.notes as note (note)}<p>{note}</p>{/each}
       {#each Object.entries( { 'Current ingest settings': data.before, 'New ingest settings': data.after } ) as [title, text] (title)}
         <h3>{title}</h3>
         <ScrollArea label={title}><pre>{text || 'None'}</pre></ScrollArea>
       {/each}
       <Notice kind="warn">
-        The samples that these rules drop or aggregate cannot be recovered. Saturn does not know dashboards of
-        other tools that nobody has opened recently.
+        Saturn does not know dashboards of other tools that nobody has opened recently.
       </Notice>
       {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
       <div class="row"><button class="primary" onclick={() => apply(data.preview)}>Apply</button></div>

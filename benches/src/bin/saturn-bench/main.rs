@@ -10,6 +10,7 @@ mod archive;
 mod churn;
 mod compare;
 mod credentials;
+mod derived;
 mod import;
 mod ingest;
 mod kubernetes;
@@ -54,6 +55,8 @@ enum Benchmark {
     Compare(compare::Options),
     /// CPU time of authentication.
     Credentials(credentials::Options),
+    /// CPU time of SLOs and aggregates, and of their recomputation.
+    Derived(derived::Options),
     /// Samples per second, CPU and bytes per sample.
     Ingest(ingest::Options),
     /// CPU time and memory of Kubernetes dashboards and rules, compared with VictoriaMetrics.
@@ -111,6 +114,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Churn(options) => churn::execute(options),
         Benchmark::Compare(options) => compare::execute(options),
         Benchmark::Credentials(options) => credentials::execute(options),
+        Benchmark::Derived(options) => derived::execute(options),
         Benchmark::Ingest(options) => ingest::execute(options),
         Benchmark::Kubernetes(options) => kubernetes::execute(options),
         Benchmark::Labels(options) => labels::execute(options),

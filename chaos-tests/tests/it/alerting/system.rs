@@ -1,6 +1,7 @@
-//! System tests against Prometheus and Alertmanager.
+//! System tests against Prometheus and Alertmanager, and with the reference workload.
 
 mod differential;
 mod email;
 mod interop;
 mod receivers;
+mod recomputation;

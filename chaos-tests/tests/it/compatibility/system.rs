@@ -1,4 +1,5 @@
 //! System tests with the programs of an earlier release.
 
+mod derived;
 mod services;
 mod upgrade;

@@ -196,7 +196,7 @@ impl DroppedInput {
             });
             let (leaders, start) = (leaders.await?, self.send_round().await?);
             sleep_until(start + SCRAPES * 1000 + 3 * INTERVAL_MS).await;
-            // A change of leaders loses the state, as the documentation says.
+            // After a change of leaders, increases may count in a later interval.
             if shard_leaders(cluster, 0).await? == leaders {
                 return eventually("the outputs equal their queries", LIMIT, async || {
                     compare(&self.dropping[0], &self.storing[1], start).await.map(Some)
@@ -207,16 +207,19 @@ impl DroppedInput {
         bail!("the leaders keep changing")
     }
 
-    /// Checks that no increase was counted twice, and that no input was stored.
-    async fn check_totals(&self) -> Result<()> {
+    /// The increase of all totals, and that of their input.
+    async fn totals(&self) -> Result<[f64; 2]> {
         let total = async |endpoint: &Endpoint, metric: &str| {
             let query = format!("sum(increase({metric}[{}ms] anchored))", now_ms() - self.began);
             Ok::<f64, anyhow::Error>(endpoint.query(&query, now_ms()).await?.single()?.parse()?)
         };
-        ensure!(
-            total(&self.dropping[0], "x:total").await? <= total(&self.storing[0], "x").await?,
-            "a new leader counted too much"
-        );
+        Ok([total(&self.dropping[0], "x:total").await?, total(&self.storing[0], "x").await?])
+    }
+
+    /// Checks that no increase was counted twice, and that no input was stored.
+    async fn check_totals(&self) -> Result<()> {
+        let [found, expected] = self.totals().await?;
+        ensure!(found <= expected, "a new leader counted too much");
         let input = self.dropping[0].query("count_over_time(x[1h]) or count_over_time(h[1h])", now_ms());
         ensure!(input.await?.is_empty());
         Ok(())
@@ -259,6 +262,32 @@ async fn aggregation_continues_when_shards_move() -> Result<()> {
     .await?;
     input.compare_round(&cluster, Some(2)).await?;
     input.check_totals().await?;
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rolling_restart_loses_no_increase_of_dropped_input() -> Result<()> {
+    let mut cluster = Cluster::start(3).await?;
+    cluster.tolerate(LogTolerance::Warnings);
+    let input = DroppedInput::new(&cluster)?;
+    let mut rng = fastrand::Rng::with_seed(85);
+    let scrapes = requests(0, now_ms());
+
+    for (node, some) in scrapes.chunks(6).enumerate() {
+        send(&input.dropping, some, &mut rng).await?;
+        send(&input.storing, some, &mut rng).await?;
+        if node < cluster.size() {
+            cluster.terminate(node).await?;
+            cluster.restart(node).await?;
+        }
+    }
+
+    eventually("the totals have all increases", LIMIT, async || {
+        let [found, expected] = input.totals().await?;
+        ensure!(found == expected, "{found} instead of {expected}");
+        Ok(Some(()))
+    })
+    .await?;
     cluster.finish().await
 }
 

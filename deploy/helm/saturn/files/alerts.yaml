@@ -355,6 +355,15 @@ groups:
           description: 'The backfill of {{ $value }} SLOs of tenant {{ $labels.tenant }} fails, so their error budgets cover only a part of their period.'
           runbook_url: docs/alerts.md#saturnslobackfillfails
 
+      - alert: SaturnRecomputationLagging
+        expr: max by (job, tenant) (saturn_rule_recomputation_lag_seconds) > 900
+        for: 5m
+        labels: {severity: ticket}
+        annotations:
+          summary: "Derived series of tenant {{ $labels.tenant }} lack late samples"
+          description: 'The recomputation of tenant {{ $labels.tenant }} has not caught up for {{ $value | humanizeDuration }}, so its SLOs, aggregates or recorded series may be wrong.'
+          runbook_url: docs/alerts.md#saturnrecomputationlagging
+
       - alert: SaturnMemoryShort
         expr: rate(saturn_node_request_memory_refused_total[5m]) > 0
         for: 15m

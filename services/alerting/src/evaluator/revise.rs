@@ -285,6 +285,10 @@ impl<'a> Reviser<'a> {
             // A user's backfill only adds and replaces, because its input may have expired.
             let is_kept =
                 planned.role == Role::SloEvents || matches!(self.queries.priority, Priority::User(_));
+            // Earlier samples can be those of the input, from before the rule retained it under another name.
+            let first_result_ms = results.keys().next().filter(|_| self.derived.plan.retained.is_some());
+            let steps =
+                Steps { first_ms: steps.first_ms.max(*first_result_ms.unwrap_or(&i64::MIN)), ..steps };
             revision.correct(results, steps, if is_kept { i64::MAX } else { i64::MIN });
         }
     }

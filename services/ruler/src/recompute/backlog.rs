@@ -11,6 +11,8 @@ use crate::rules::{Rule, RuleGroup};
 
 /// With more edits in a row, the series of the oldest version are left as they are.
 const FORMER_RULES_MAX: usize = 24;
+/// A metric that a pattern finds may have begun with a backlog of this length.
+const FIRST_BACKLOG_MS: i64 = 2 * 3_600_000;
 
 /// Samples of a metric that have changed.
 #[derive(Clone, Copy, Debug)]
@@ -89,6 +91,10 @@ impl Backlog {
             let known =
                 earlier.remove(&rule.id).unwrap_or(RuleBacklog { since_ms, ..RuleBacklog::default() });
             self.rules.entry(rule.id.clone()).or_insert(known);
+        }
+
+        if plan.is_behind_input && !continues {
+            self.add_all(plan, saved_ms - FIRST_BACKLOG_MS, plan.ceil(saved_ms));
         }
 
         let Some(retained) = &plan.retained else {

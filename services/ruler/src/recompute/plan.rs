@@ -9,7 +9,7 @@ use saturn_promql::parse;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::ranges::Steps;
-use crate::aggregation::{AGGREGATION_NAMESPACE, RetainedInput, TotalQueries};
+use crate::aggregation::{AGGREGATION_NAMESPACE, FOUND_COMMENT, RetainedInput, TotalQueries};
 use crate::rules::{Rule, RuleGroup, RuleKind, Schedule};
 use crate::slo::{Calendar, SLO_NAMESPACE, Slo};
 
@@ -69,6 +69,8 @@ pub struct Plan {
     pub rules: Vec<PlannedRule>,
     /// Set for an aggregation rule whose input is stored only for a short time.
     pub retained: Option<RetainedInput>,
+    /// Whether the group was generated only after its input had appeared.
+    pub(super) is_behind_input: bool,
     /// Set for an SLO with a calendar period.
     pub calendar: Option<Calendar>,
     /// The times of the steps.
@@ -91,6 +93,7 @@ impl Plan {
         let mut plan = Self {
             rules: Vec::new(),
             retained: RetainedInput::of_stored_group(text).filter(|_| is_aggregation),
+            is_behind_input: is_aggregation && text.starts_with(FOUND_COMMENT),
             calendar: slo.as_ref().and_then(|slo| slo.calendar().cloned()),
             steps: Schedule { phase_ms, ..schedule },
         };

@@ -70,6 +70,11 @@ fn events(mut errors: Expr, mut total: Expr) -> Option<Method> {
     if is_sum(&errors)? != is_sum(&total)? || operations(&errors) + operations(&total) > OPERATIONS_MAX {
         return None;
     }
+    // An interval without a sample has no average, but would still count in a fixed total.
+    let is_fixed = |expr: &Expr| scale(expr) == Some(Scale::Fixed);
+    if has_average(&errors) && is_fixed(&total) || has_average(&total) && is_fixed(&errors) {
+        return None;
+    }
 
     let mut good = needs_subtrahend(&errors).then(|| errors.clone());
     good.iter_mut().for_each(keep_subtrahends);
@@ -109,6 +114,12 @@ fn uses_window(expr: &Expr) -> bool {
         }
         ExprKind::Subquery(subquery) => subquery.step.iter().chain([&subquery.range]).any(is_window),
         _ => false,
+    })
+}
+
+fn has_average(expr: &Expr) -> bool {
+    nodes(expr).any(|node| {
+        matches!(&node.kind, ExprKind::Call(call) if call.function.name == "avg_over_time" && uses_window(node))
     })
 }
 
@@ -197,7 +208,12 @@ fn scale(expr: &Expr) -> Option<Scale> {
         ExprKind::Call(call) => {
             let covers_window = match &call.args[0].kind {
                 ExprKind::MatrixSelector(matrix) => is_window(&matrix.range),
-                ExprKind::Subquery(subquery) => is_window(&subquery.range) && !uses_window(&subquery.expr),
+                // An interval has too few steps of a subquery for an increase.
+                ExprKind::Subquery(subquery) => {
+                    call.function.name.ends_with("_over_time")
+                        && is_window(&subquery.range)
+                        && !uses_window(&subquery.expr)
+                }
                 _ => false,
             };
             match call.function.name {

@@ -264,6 +264,8 @@ fn the_ratio_of_the_period_is_that_of_the_queries() {
         ("sum(delta(finished[W])) / 4".into(), Some("sum(delta(started[W]))"), Some(0.25), true),
         (format!("{bad} / {all}"), None, Some(0.75), true),
         (format!("1 - ({good} / {all})"), None, Some(0.75), true),
+        ("rate(sum(started)[W:1m]) / 4".into(), Some("rate(sum(started)[W:1m])"), Some(0.25), false),
+        ("sum(avg_over_time((0 * started + 0.5)[W:5m]))".into(), Some("count(started)"), Some(0.5), false),
         ("max(max_over_time(queue[W])) / 10".into(), None, Some(0.4), false),
         ("sum(irate(finished[W])) / 2".into(), Some("sum(irate(started[W]))"), Some(0.5), false),
         ("sum(irate(missing[W]))".into(), Some("sum(irate(started[W]))"), Some(0.0), false),

@@ -43,6 +43,12 @@ async fn read_history(endpoint: &Endpoint, end: i64) -> Result<String> {
     Ok(result.series()[0].to_string())
 }
 
+pub(super) fn old_server() -> Result<PathBuf> {
+    std::env::var_os("SATURN_OLD_SERVER")
+        .map(PathBuf::from)
+        .context("SATURN_OLD_SERVER is not set: run `make upgrade`")
+}
+
 /// A program of the older release. If only its server is there, the current program is used.
 fn old_program(old: &Path, name: &str) -> PathBuf {
     let program = old.with_file_name(name);
@@ -55,7 +61,7 @@ fn has_regions(server: &Path) -> Result<bool> {
     Ok(String::from_utf8_lossy(&help.stdout).contains("--cluster.region"))
 }
 
-async fn start_old(old: &Path, mut options: ClusterOptions, region: &str) -> Result<Cluster> {
+pub(super) async fn start_old(old: &Path, mut options: ClusterOptions, region: &str) -> Result<Cluster> {
     options.extra_args.push("--web.enable-admin-api".to_owned());
     if has_regions(old)? {
         options.extra_args.push(format!("--cluster.region={region}"));
@@ -102,9 +108,7 @@ async fn roll(
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn upgrade_and_rollback_lose_nothing_and_old_clients_keep_working() -> Result<()> {
-    let old = PathBuf::from(
-        std::env::var_os("SATURN_OLD_SERVER").context("SATURN_OLD_SERVER is not set: run `make upgrade`")?,
-    );
+    let old = old_server()?;
     let options = ClusterOptions { nodes: 3, with_default_shards: true, ..ClusterOptions::default() };
     let mut cluster = start_old(&old, options, "eu").await?;
     let nodes: Vec<Endpoint> = (0..3).map(|index| cluster.endpoint(index, TENANT)).collect();
