@@ -3,15 +3,17 @@
 //! Each poll of a future is one turn on a blocking thread. A future that waits for I/O holds no turn.
 
 use std::collections::HashMap;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
 
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use saturn_model::work::{CancelOnDrop, WorkBudget, WorkLimits};
+use saturn_model::work::{CancelOnDrop, CancelToken, WorkBudget, WorkLimits};
 use saturn_model::{MemoryPool, TenantId};
 use tokio::sync::{Notify, RwLock};
+use tokio::task::{JoinError, JoinSet};
 use tracing::Instrument as _;
 
 use crate::fair_queue::{FairQueue, QueueLimits, Requester};
@@ -93,13 +95,38 @@ impl WorkPool {
         F: Future + Send + 'static,
         F::Output: Send,
     {
-        let (wakeup, cancel) = (Arc::new(Wakeup::default()), CancelOnDrop::default());
+        let cancel = CancelOnDrop::default();
         let requester = Requester { tenant: tenant.clone(), is_critical: false, running_max: usize::MAX };
-        let mut future = Box::pin(future.in_current_span());
+
+        // The caller may itself run in the pool. If it waited in the queue, it would hold a turn that it could only use
+        // with a second one.
+        let mut task = JoinSet::new();
+        task.spawn(self.clone().take_turns(requester, Box::pin(future.in_current_span()), cancel.token()));
+
+        match task.join_next().await.expect("it has a task").flatten().map_err(JoinError::try_into_panic) {
+            Ok(output) => output,
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            // The runtime is shutting down.
+            Err(Err(_)) => std::future::pending().await,
+        }
+    }
+
+    async fn take_turns<F>(
+        self,
+        requester: Requester,
+        mut future: Pin<Box<F>>,
+        token: CancelToken,
+    ) -> Result<F::Output, JoinError>
+    where
+        F: Future + Send + 'static,
+        F::Output: Send,
+    {
+        let wakeup = Arc::new(Wakeup::default());
         loop {
             let permit = self.queue.acquire(requester.clone()).await.expect("the queue has no limit");
             let running = Arc::clone(&self.turns).read_owned().await;
-            let (waker, token) = (Waker::from(Arc::clone(&wakeup)), cancel.token());
+            let waker = Waker::from(Arc::clone(&wakeup));
+            let token = token.clone();
             let turn = tokio::task::spawn_blocking(move || {
                 let _held = (permit, running);
                 match token.run(|| future.as_mut().poll(&mut Context::from_waker(&waker))) {
@@ -107,12 +134,10 @@ impl WorkPool {
                     Poll::Pending => Err(future),
                 }
             });
-            future = match turn.await.map_err(tokio::task::JoinError::try_into_panic) {
-                Ok(Ok(output)) => return output,
-                Ok(Err(pending)) => pending,
-                Err(Ok(panic)) => std::panic::resume_unwind(panic),
-                // The runtime is shutting down.
-                Err(Err(_)) => std::future::pending().await,
+
+            future = match turn.await? {
+                Ok(output) => return Ok(output),
+                Err(pending) => pending,
             };
             wakeup.0.notified().await;
         }
@@ -145,6 +170,23 @@ mod tests {
         assert_eq!(std::iter::from_fn(|| received.try_recv().ok()).last(), Some("ended"));
         tokio::time::sleep(Duration::from_millis(50)).await;
         assert!(received.is_empty());
+    }
+
+    #[tokio::test]
+    async fn work_in_the_pool_can_wait_for_more_work_in_the_pool() {
+        let pool = WorkPool::new(MemoryPool::unlimited(), &mut Registry::default());
+        let tenant = TenantId::new("a").unwrap();
+        let nest = |_| {
+            let (inner, own) = (pool.clone(), tenant.clone());
+            pool.run(&tenant, async move {
+                for _ in 0..10 {
+                    inner.run(&own, async {}).await;
+                }
+            })
+        };
+
+        let all = futures::future::join_all((0..200).map(nest));
+        tokio::time::timeout(Duration::from_secs(60), all).await.expect("the turns are deadlocked");
     }
 
     #[tokio::test]
