@@ -10,12 +10,14 @@ mod backlog;
 mod plan;
 mod ranges;
 mod revision;
+mod selectors;
 mod totals;
 
 pub use backlog::{Backlog, Change, FormerRule, RuleSteps};
 pub use plan::{Plan, PlannedRule, Role};
 pub use ranges::{Steps, TimeRanges};
 pub use revision::{Results, Revision, SeriesResults};
+pub use selectors::Selectors;
 pub use totals::CONTINUATION_MS;
 
 #[cfg(test)]

@@ -2,13 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use saturn_aggregation::LOOKBACK_MS;
 use saturn_api::ApiError;
 use saturn_ingest::AppendError;
 use saturn_model::{
     GAP_MS_MAX, Labels, METRIC_NAME, MatchOp, Matcher, Selection, SeriesColumns, TimestampMs,
 };
 use saturn_promql::VectorSample;
-use saturn_ruler::recompute::{CONTINUATION_MS, PlannedRule, Results, Revision, Role, RuleSteps, Steps};
+use saturn_ruler::recompute::{
+    CONTINUATION_MS, PlannedRule, Results, Revision, Role, RuleSteps, SeriesResults, Steps,
+};
 use saturn_ruler::rules::Rule;
 
 use super::Evaluator;
@@ -49,8 +52,8 @@ impl From<Failure> for ApiError {
 pub(super) struct Computed {
     pub(super) steps: RuleSteps,
     results: Results,
-    /// The series of earlier versions of the rule.
-    former: BTreeSet<Labels>,
+    /// The series of earlier versions of the rule, with their first steps.
+    former: BTreeMap<Labels, i64>,
 }
 
 impl Computed {
@@ -122,9 +125,17 @@ impl<'a> Reviser<'a> {
         lookback_ms: Option<i64>,
         results: &mut Results,
     ) -> Result<(), ApiError> {
-        let matrix = self.queries.run(rule, text, steps, lookback_ms).await?;
-        let added = self.queries.group.add_results(rule, matrix, results);
-        added.map_err(|reason| ApiError::execution(format!("rule {}: {reason}", rule.name)))
+        let queries = match &self.derived.progress.lock().backlog.selectors {
+            Some(selectors) => selectors.queries(&self.derived.plan, text, steps),
+            None => vec![(steps, text.to_owned())],
+        };
+
+        for (steps, text) in queries {
+            let matrix = self.queries.run(rule, &text, steps, lookback_ms).await?;
+            let added = self.queries.group.add_results(rule, matrix, results);
+            added.map_err(|reason| ApiError::execution(format!("rule {}: {reason}", rule.name)))?;
+        }
+        Ok(())
     }
 
     /// Runs the queries of a rule. They look back far only if the input may have a gap.
@@ -145,8 +156,10 @@ impl<'a> Reviser<'a> {
             }
             Some(total) => self.add_results(rule, &total.step, steps, None, &mut results).await?,
             None => {
-                // The step before shows which series have ended.
-                let extended = Steps { first_ms: steps.previous_ms(), ..steps };
+                // The steps before show which series have ended, and whether the source of events still exists.
+                let earlier_ms = if planned.role == Role::SloEvents { LOOKBACK_MS } else { 1 };
+                let extended =
+                    Steps { first_ms: self.derived.plan.floor(steps.first_ms - earlier_ms), ..steps };
                 self.add_results(rule, &rule.query, extended, lookback_ms, &mut results).await?;
             }
         }
@@ -160,7 +173,9 @@ impl<'a> Reviser<'a> {
         {
             self.add_results(rule, &earlier.query, steps, None, &mut former).await?;
         }
-        let former = former.into_keys().filter(|labels| !results.contains_key(labels)).collect();
+        former.retain(|labels, _| !results.contains_key(labels));
+        let former =
+            former.into_iter().filter_map(|(labels, own)| Some((labels, own.into_keys().next()?))).collect();
         Ok(Computed { steps: own, results, former })
     }
 
@@ -207,7 +222,7 @@ impl<'a> Reviser<'a> {
         let is_exclusive =
             self.exclusive.contains(rule.name.as_str()) && !self.queries.group.shares_series(rule);
 
-        let all = Vec::from_iter(computed.results.keys().chain(&computed.former).cloned());
+        let all = Vec::from_iter(computed.results.keys().chain(computed.former.keys()).cloned());
         let samples = Steps { first_ms: after_ms, last_ms: until_ms, ..steps }.count();
         let size =
             if is_exclusive { usize::MAX } else { (READ_SAMPLES / samples.max(1)).clamp(1, READ_SERIES_MAX) };
@@ -274,22 +289,32 @@ impl<'a> Reviser<'a> {
         let none = BTreeMap::new();
         let results = computed.results.get(&labels).unwrap_or(&none);
 
-        if computed.former.contains(&labels) {
-            revision.remove(steps);
+        // With retained input, the samples before the first result can be those of the input from before the rule.
+        if let Some(first_ms) = computed.former.get(&labels) {
+            revision.remove(Steps { first_ms: *first_ms, ..steps });
         } else if planned.total.is_some() {
             revised.continues_until_ms = revised.continues_until_ms.max(revision.accumulate(results, steps));
             let timestamp = TimestampMs(steps.last_ms);
             let value = revision.value_at(steps.last_ms).cloned();
             revised.totals.extend(value.map(|value| VectorSample { labels, timestamp, value }));
         } else {
-            // A user's backfill only adds and replaces, because its input may have expired.
-            let is_kept =
-                planned.role == Role::SloEvents || matches!(self.queries.priority, Priority::User(_));
-            // Earlier samples can be those of the input, from before the rule retained it under another name.
             let first_result_ms = results.keys().next().filter(|_| self.derived.plan.retained.is_some());
-            let steps =
-                Steps { first_ms: steps.first_ms.max(*first_result_ms.unwrap_or(&i64::MIN)), ..steps };
-            revision.correct(results, steps, if is_kept { i64::MAX } else { i64::MIN });
+            let first_ms = steps.first_ms.max(*first_result_ms.unwrap_or(&i64::MIN));
+            let is_removable = |step_ms| self.is_removable(planned, results, step_ms);
+            revision.correct(results, Steps { first_ms, ..steps }, is_removable);
+        }
+    }
+
+    /// Whether a stored value is wrong if its step has no result.
+    fn is_removable(&self, planned: &PlannedRule, results: &SeriesResults, step_ms: i64) -> bool {
+        match (self.queries.priority, planned.role) {
+            // The input of a user's backfill may have expired.
+            (Priority::User(_), _) => false,
+            // The source may have been deleted. If it has results nearby, its samples have only moved.
+            (_, Role::SloEvents) => {
+                results.range(step_ms - LOOKBACK_MS..=step_ms + LOOKBACK_MS).next().is_some()
+            }
+            _ => true,
         }
     }
 

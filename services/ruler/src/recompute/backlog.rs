@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::plan::{Plan, PlannedRule, Role};
 use super::ranges::{Steps, TimeRanges};
+use super::selectors::Selectors;
+use crate::aggregation::RetainedInput;
 use crate::rules::{Rule, RuleGroup};
 
 /// With more edits in a row, the series of the oldest version are left as they are.
@@ -67,6 +69,9 @@ pub struct Backlog {
     /// The versions whose series are still to be removed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former: Vec<FormerRule>,
+    /// Set if the input is retained.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub selectors: Option<Selectors>,
     /// The inputs have no gaps after this time that a regular evaluation would miss.
     pub gaps_until_ms: i64,
     /// The beginning and the end of the last complete request for late samples.
@@ -100,8 +105,11 @@ impl Backlog {
         let Some(retained) = &plan.retained else {
             self.current.clear();
             self.former.clear();
+            self.selectors = None;
             return;
         };
+        self.follow_selector(retained, continues, saved_ms);
+
         let presence = |planned: &PlannedRule| {
             let Rule { name, query, .. } = &group.rules[planned.index];
             let query = planned.total.as_ref().map_or(query, |total| &total.presence);
@@ -113,6 +121,17 @@ impl Backlog {
             self.former.extend(replaced.map(|rule| FormerRule { until_ms: saved_ms, ..rule }));
             self.former.drain(..self.former.len().saturating_sub(FORMER_RULES_MAX));
             self.add_all(plan, saved_ms - retained.retain_ms, plan.ceil(saved_ms));
+        }
+    }
+
+    fn follow_selector(&mut self, input: &RetainedInput, continues: bool, saved_ms: i64) {
+        let Some(selectors) = self.selectors.as_mut().filter(|_| continues) else {
+            self.selectors = Some(Selectors::new(input));
+            return;
+        };
+
+        if let Some(forgotten_ms) = selectors.follow(input, saved_ms) {
+            self.rules.values_mut().for_each(|rule| rule.since_ms = rule.since_ms.max(Some(forgotten_ms)));
         }
     }
 

@@ -21,7 +21,7 @@ const RATIOS_AGE_MS_MAX: i64 = 3 * 3_600_000;
 /// The purpose of a rule, which decides what a correction may remove.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// The events of an SLO. They outlast their source, so they are only ever replaced.
+    /// The events of an SLO. They outlast their source, so they are removed only near other results.
     SloEvents,
     /// Any other series of an SLO.
     SloRatio,
@@ -128,7 +128,8 @@ impl Plan {
         let stage = inputs.iter().filter_map(writer_stage).max().map_or(0, |stage| stage + 1);
 
         let meaning = match (&self.retained, &total) {
-            (Some(input), _) => input.selector.clone(),
+            // Each version recomputes the input of the earlier ones.
+            (Some(_), _) => String::new(),
             (None, Some(total)) => total.increase_over(1),
             (None, None) => rule.query.clone(),
         };

@@ -213,8 +213,8 @@ impl Revision {
         }
     }
 
-    /// Makes the steps equal to their results. A step without a result loses its value from `removes_from_ms` on.
-    pub fn correct(&mut self, results: &SeriesResults, steps: Steps, removes_from_ms: i64) {
+    /// Makes the steps equal to their results. A step without a result loses its value if it `is_removable`.
+    pub fn correct(&mut self, results: &SeriesResults, steps: Steps, is_removable: impl Fn(i64) -> bool) {
         let mut is_live =
             results.contains_key(&steps.previous_ms()) || self.value_at(steps.previous_ms()).is_some();
         for step_ms in steps.iter() {
@@ -227,7 +227,7 @@ impl Revision {
                     // Other samples of the interval are from an earlier schedule.
                     self.retract(after_ms, step_ms, &[slot_ms]);
                 }
-                None if stored.is_some() && step_ms < removes_from_ms => {}
+                None if stored.is_some() && !is_removable(step_ms) => {}
                 None => {
                     if stored.is_some() {
                         self.write(self.slot(step_ms), Cell::Retracted);

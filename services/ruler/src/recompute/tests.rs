@@ -69,7 +69,7 @@ proptest! {
         let mut expected = std::collections::BTreeMap::new();
         for (first, values) in all {
             let steps = steps(first, first + values.len() as i64 - 1);
-            let correct = |revision: &mut Revision| revision.correct(&results(first, &values), steps, 0);
+            let correct = |revision: &mut Revision| revision.correct(&results(first, &values), steps, |_| true);
             stored.revise(correct);
             prop_assert_eq!(stored.revise(correct), 0, "a repetition writes nothing");
             expected.extend((first..).zip(values));
@@ -107,8 +107,8 @@ proptest! {
 #[test]
 fn a_series_that_ends_earlier_gets_a_stale_marker_there() {
     let mut stored = Stored::default();
-    stored.revise(|revision| revision.correct(&results(1, &[Some(1); 4]), steps(1, 4), 0));
-    stored.revise(|revision| revision.correct(&results(1, &[Some(1), Some(1)]), steps(2, 4), 0));
+    stored.revise(|revision| revision.correct(&results(1, &[Some(1); 4]), steps(1, 4), |_| true));
+    stored.revise(|revision| revision.correct(&results(1, &[Some(1), Some(1)]), steps(2, 4), |_| true));
 
     let shape = Vec::from_iter(stored.visible().into_iter().map(|(time, value)| (time, is_stale_nan(value))));
     assert_eq!(shape, [(10_000, false), (20_000, false), (29_999, true)]);

@@ -142,7 +142,9 @@ impl Run {
     async fn start(seed: u64) -> Result<Self> {
         let options = ClusterOptions {
             nodes: 3,
-            extra_args: vec!["--cluster.shards=3".to_owned()],
+            extra_args: ["--cluster.shards=3", "--alerting.private-networks=127.0.0.0/8"]
+                .map(str::to_owned)
+                .into(),
             ..ClusterOptions::default()
         };
         let mut deployment = ReferenceDeployment::start(options).await?;
@@ -257,6 +259,7 @@ impl Run {
     async fn check_aggregates(&self) -> Result<()> {
         let selections = [
             (REQUESTS, "code", "200"),
+            (REQUESTS, "code", "500"),
             (REQUESTS, "code", INCIDENT_CODE),
             (BUCKET, "le", "0.05"),
             (NATIVE, "le", ""),
