@@ -26,7 +26,7 @@ use saturn_replication::{LabelSource, Tenant};
 use self::led::LedAggregates;
 use self::messages::{AddInputs, InputsAdded, ShardInputs};
 use self::metrics::AggregationMetrics;
-pub(crate) use self::rules::DroppingRules;
+pub(crate) use self::rules::{DroppingRules, SampleType, retained_labels};
 use self::split::Inputs;
 use crate::appender::Appender;
 use crate::batch_builder::{Batches, WriteSummary};
@@ -35,7 +35,7 @@ use crate::error::IngestError;
 pub(crate) const SERVICE: Service = Service::new("aggregation").with_prefix(b"aggregation 1\n").on_workers();
 
 const OVER_LIMIT: &str = "the input series of aggregation rules exceed the tenant setting rule_memory_max (err-saturn-aggregation-limit)";
-const TOO_OLD: &str =
+pub(crate) const TOO_OLD: &str =
     "samples are too old for the aggregation rule that drops them (err-saturn-aggregation-too-old)";
 
 /// The aggregation state of a node.

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use foldhash::HashMap;
-use saturn_aggregation::{AggregationRule, InputStorage, RETAINED_PREFIX};
+use saturn_aggregation::{AggregationRule, InputStorage};
 use saturn_model::{
     Fingerprint, Histogram, Labels, METRIC_NAME, MemoryReservation, Sample, SeriesColumns, ShardBatch,
-    ShardId, TimestampMs, append_label_pair,
+    ShardId, TimestampMs, append_label_pair, is_stale_nan,
 };
 use saturn_replication::{LabelSource, ShardWrite, Tenant};
 
 use super::messages::ShardInputs;
-use super::rules::DroppingRules;
+use super::rules::{DroppingRules, SampleType, retained_labels};
 use crate::batch_builder::Batches;
 use crate::error::IngestError;
 
@@ -48,6 +48,16 @@ struct InputSeries<'a> {
 impl InputSeries<'_> {
     fn len(&self) -> usize {
         self.floats.len() + self.histograms.len()
+    }
+
+    fn sample_type(&self) -> SampleType {
+        let has_floats = self.floats.iter().any(|value| !is_stale_nan(*value));
+        let has_histograms = !self.histograms.is_empty();
+        match (has_floats, has_histograms) {
+            (true, false) => SampleType::Float,
+            (false, true) => SampleType::Histogram,
+            _ => SampleType::Unknown,
+        }
     }
 }
 
@@ -99,7 +109,7 @@ impl<'a> Inputs<'a> {
                 let labels = source.labels(write.series[at]);
                 let series = InputSeries { labels, fingerprint, times, floats, histogram_times, histograms };
 
-                for rule in rules.matching(&series.labels) {
+                for rule in rules.matching(&series.labels, series.sample_type()) {
                     let is_copy = std::mem::replace(&mut is_input[at], true);
                     if let InputStorage::Retained(retain_ms) = rule.input {
                         self.retain(&series, retain_ms)?;
@@ -120,8 +130,7 @@ impl<'a> Inputs<'a> {
     }
 
     fn retain(&mut self, series: &InputSeries<'_>, retain_ms: i64) -> Result<(), IngestError> {
-        let name = format!("{RETAINED_PREFIX}{}", series.labels.metric_name());
-        let labels = series.labels.to_builder().set(METRIC_NAME, &name).build();
+        let labels = retained_labels(&series.labels);
         let mut renamed = SeriesColumns::floats(labels, series.times.to_vec(), series.floats.to_vec());
         renamed.histograms.timestamps = series.histogram_times.to_vec();
         renamed.histograms.values = series.histograms.to_vec();

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use saturn_aggregation::InputStorage;
 use saturn_cluster::HistoryError;
 use saturn_cluster::imports::protocol::{
     BATCH_SERIES_MAX, BATCH_WEIGHT_MAX, BatchParameters, BatchReport, DAY_MS,
@@ -16,6 +17,7 @@ use saturn_formats::decoders::WrongUnit;
 use saturn_formats::decoders::isolation::ExtraLabels;
 use saturn_model::{CountKind, Labels, MemoryReservation, SeriesColumns};
 
+use crate::aggregation::{SampleType, TOO_OLD, retained_labels};
 use crate::batch_builder::{allowed_times, check_labels, describe_invalid_time, name_series};
 use crate::error::IngestError;
 use crate::ha_tracker::replicas::Sender;
@@ -61,6 +63,8 @@ pub(super) struct BatchSeries {
     pub(super) labels: Labels,
     /// Whether it had the replica label of one of the tenant's HA pairs.
     pub(super) is_of_pair: bool,
+    /// For how long an aggregation rule retains it.
+    retain_ms: Option<i64>,
     /// The offset of each record in the body, and its replica.
     records: Vec<(usize, String)>,
     weight: usize,
@@ -137,8 +141,12 @@ impl Batch {
             &writer.settings.metric_relabel_configs,
             &mut encoded,
         );
-        let labels = Labels::from_encoded(&encoded).map_err(IngestError::invalid)?;
-        if !is_kept || writer.aggregation.drops(&labels) {
+        let mut labels = Labels::from_encoded(&encoded).map_err(IngestError::invalid)?;
+        // A histogram weighs more than a float.
+        let sample_type =
+            if record.weight > record.count { SampleType::Histogram } else { SampleType::Float };
+        let storage = writer.aggregation.matching(&labels, sample_type).next().map(|rule| rule.input);
+        if !is_kept || storage == Some(InputStorage::Dropped) {
             report.samples.dropped += record.count as u64;
             return Ok(());
         }
@@ -147,11 +155,18 @@ impl Batch {
             return Ok(());
         }
 
+        let mut retain_ms = None;
+        if let Some(InputStorage::Retained(time_ms)) = storage {
+            labels = retained_labels(&labels);
+            retain_ms = Some(time_ms);
+        }
+
         let replica = [record.replica, sender.as_ref().map_or("", |sender| sender.names()[1])].concat();
         self.request.reserve(SERIES_BYTES + encoded.len() + replica.len())?;
 
         let series = self.series.entry(HistoryKey::new(&writer.tenant.id, &labels)).or_default();
         series.labels = labels;
+        series.retain_ms = retain_ms;
         series.is_of_pair |= sender.is_some();
         series.records.push((offset, replica));
         series.weight += record.weight;
@@ -194,6 +209,9 @@ impl Batch {
             let mut samples = record.samples(codec).map_err(IngestError::invalid)?;
             samples.labels = series.labels.clone();
             self.validate(&mut samples, times, report)?;
+            if let Some(retain_ms) = series.retain_ms {
+                self.reject_expired(&mut samples, retain_ms, report);
+            }
 
             let version = versions.entry(record.resolution).or_default().entry(replica).or_default();
             let with_duplicates = version.len() + samples.len();
@@ -212,6 +230,15 @@ impl Batch {
             (resolution, merged)
         };
         Ok(versions.into_iter().map(merge).collect())
+    }
+
+    /// Rejects the samples that are older than an aggregation rule retains them.
+    fn reject_expired(&self, series: &mut SeriesColumns, retain_ms: i64, report: &mut BatchReport) {
+        let before = series.len();
+        series.retain(|time_ms| time_ms > self.now_ms - retain_ms);
+        if series.len() < before {
+            reject(report, &series.labels, before - series.len(), TOO_OLD);
+        }
     }
 
     /// Removes the samples outside of `times`, and rejects invalid ones.

@@ -99,6 +99,20 @@ impl AggregationRule {
         name == METRIC_NAME || self.labels.contains(name) == self.is_by
     }
 
+    /// Whether an output is computed from floats.
+    pub fn reads_floats(&self) -> bool {
+        self.outputs != [AggregateOutput::Histogram]
+    }
+
+    /// Whether an output is computed from native histograms.
+    pub fn reads_histograms(&self) -> bool {
+        self.outputs.iter().any(|output| match output {
+            AggregateOutput::Histogram | AggregateOutput::Count => true,
+            AggregateOutput::Sum => self.input != InputStorage::Dropped,
+            AggregateOutput::Total | AggregateOutput::Min | AggregateOutput::Max => false,
+        })
+    }
+
     /// The name of an output for an input metric.
     pub fn output_name(&self, output: AggregateOutput, metric: &str) -> String {
         match &self.name {

@@ -4,8 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use prost::Message as _;
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{Cluster, Endpoint, eventually, now_ms};
+use saturn_formats::prometheus::remote_read::{LabelMatcher, Query, ReadRequest, ReadResponse};
+use saturn_formats::snappy;
+use saturn_model::Matcher;
 use serde_json::{Value, json};
 
 use crate::alerting::set_rules;
@@ -30,9 +34,12 @@ enum Kind {
     Variable,
     AdHocFilter,
     Annotation,
+    RemoteRead,
+    Rule,
+    OtherTenantsRule,
 }
 
-const KINDS: [Kind; 13] = [
+const KINDS: [Kind; 16] = [
     Kind::Raw,
     Kind::Alert,
     Kind::FastAlert,
@@ -46,6 +53,9 @@ const KINDS: [Kind; 13] = [
     Kind::Variable,
     Kind::AdHocFilter,
     Kind::Annotation,
+    Kind::RemoteRead,
+    Kind::Rule,
+    Kind::OtherTenantsRule,
 ];
 
 /// The only reader of a metric. Its selector matches nothing until there are errors.
@@ -83,8 +93,8 @@ impl Reader {
         })
     }
 
-    /// Stores the reader, or runs it once.
-    async fn begin(&self, endpoint: &Endpoint) -> Result<()> {
+    /// Stores the reader, or runs it once. The tenant of `platform` may query that of `endpoint`.
+    async fn begin(&self, endpoint: &Endpoint, platform: &Endpoint) -> Result<()> {
         let Self { kind, metric, selector } = self;
         let mut dashboard = json!({"uid": metric, "title": metric, "panels": []});
         match kind {
@@ -103,6 +113,15 @@ impl Reader {
                 let annotations = json!({"pods": format!("{{{{ query \"{selector}\" | len }}}}")});
                 let rule = json!({"alert": "Quiet", "expr": "vector(0) > 1", "annotations": annotations});
                 return set_rules(endpoint, "n", &json!({"name": metric, "rules": [rule]}).to_string()).await;
+            }
+            Kind::Rule | Kind::OtherTenantsRule => {
+                let rule = json!({"alert": "Errors", "expr": format!("sum(rate({selector}[5m]))")});
+                let mut group = json!({"name": metric, "interval": "5s", "rules": [rule]});
+                if *kind == Kind::Rule {
+                    return set_rules(endpoint, "n", &group.to_string()).await;
+                }
+                group["source_tenants"] = json!(["shop"]);
+                return set_rules(platform, "n", &group.to_string()).await;
             }
             _ => return self.found(endpoint).await.map(drop),
         }
@@ -131,7 +150,7 @@ impl Reader {
 
         match self.kind {
             Kind::Raw | Kind::Annotation => instant(selector.clone()).await,
-            Kind::Alert => instant(rate("5m")).await,
+            Kind::Alert | Kind::Rule | Kind::OtherTenantsRule => instant(rate("5m")).await,
             Kind::FastAlert => instant(rate("1m")).await,
             Kind::Graph => graph(rate("1m")).await,
             Kind::FastGraph => graph(rate("15s")).await,
@@ -141,13 +160,32 @@ impl Reader {
             Kind::Exemplars => list("/api/v1/query_exemplars", "query").await,
             Kind::Export => lines("/api/v1/export").await,
             Kind::Federation => lines("/federate").await,
+            Kind::RemoteRead => remote_read(endpoint, selector).await,
         }
     }
 
     /// Whether an aggregate serves it just as well.
     fn accepts_aggregate(&self) -> bool {
-        matches!(self.kind, Kind::Alert | Kind::Graph | Kind::AdHocFilter) && !self.selector.contains("of_")
+        use Kind::{AdHocFilter, Alert, Graph, OtherTenantsRule, Rule};
+        matches!(self.kind, Alert | Graph | AdHocFilter | Rule | OtherTenantsRule)
+            && !self.selector.contains("of_")
     }
+}
+
+/// The number of series in the response.
+async fn remote_read(endpoint: &Endpoint, selector: &str) -> Result<usize> {
+    let convert = |matcher: &Matcher| LabelMatcher {
+        op: matcher.op() as i32,
+        name: matcher.name().to_owned(),
+        value: matcher.value().to_owned(),
+    };
+    let matchers = saturn_promql::parse_selector(selector)?.iter().map(convert).collect();
+    let queries = vec![Query { start_timestamp_ms: now_ms() - 60_000, end_timestamp_ms: now_ms(), matchers }];
+    let body = snappy::compress(&ReadRequest { queries, ..ReadRequest::default() }.encode_to_vec());
+
+    let response = endpoint.request("POST", "/api/v1/read")?.body(body).send().await?.error_for_status()?;
+    let body = snappy::decompress(&response.bytes().await?, 1 << 24)?;
+    Ok(ReadResponse::decode(&*body)?.results[0].timeseries.len())
 }
 
 async fn write(endpoint: &Endpoint, readers: &[Reader], code: &str, times: &[i64]) -> Result<()> {
@@ -168,13 +206,15 @@ async fn recommended(endpoint: &Endpoint) -> Result<BTreeSet<String>> {
 #[tokio::test]
 async fn readers_that_match_nothing_yet_keep_their_results() -> Result<()> {
     let cluster = Cluster::start(1).await?;
-    let [shop, untouched] = ["shop", "untouched"].map(|tenant| cluster.endpoint(0, tenant));
+    let [shop, platform, untouched] =
+        ["shop", "platform", "untouched"].map(|tenant| cluster.endpoint(0, tenant));
     let readers = readers();
     let history = Vec::from_iter((-24..12).map(|step| now_ms() + step * SCRAPE_MS));
     write(&shop, &readers, "200", &history).await?;
     shop.write(&[Series::new(&[("__name__", "unread")], &[(now_ms(), 1.0)])]).await?.check(204, "")?;
+    cluster.saturnctl(0, &["tenant", "rule-sources", "platform", "--add=shop"])?;
     for reader in &readers {
-        reader.begin(&shop).await?;
+        reader.begin(&shop, &platform).await?;
     }
 
     let aggregated = readers.iter().filter(|reader| reader.accepts_aggregate());

@@ -136,7 +136,7 @@ impl ImportSummary {
             (
                 self.dropped_samples,
                 "the node dropped",
-                "by relabeling or HA deduplication: see `saturnctl tenant ingest`",
+                "by relabeling, HA deduplication or aggregation rules: see `saturnctl tenant ingest`",
             ),
             (
                 self.covered_samples,
