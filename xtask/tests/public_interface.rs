@@ -7,7 +7,7 @@ use saturn_test_support::interface;
 use syn::{Attribute, Item, LitStr, Token};
 
 /// The sources whose serde types are seen by users: responses, command output and configuration files.
-const PUBLIC_TYPES: [&str; 30] = [
+const PUBLIC_TYPES: [&str; 31] = [
     "agent/src/config.rs",
     "agent/src/config",
     "agent/src/output/aggregate.rs",
@@ -32,7 +32,8 @@ const PUBLIC_TYPES: [&str; 30] = [
     "libs/formats/src/decoders/settings.rs",
     "services/ruler/src/rules/api.rs",
     "services/ruler/src/slo/definition.rs",
-    "libs/aggregation/src/lib.rs",
+    "libs/aggregation/src",
+    "services/ruler/src/slo/calendar.rs",
     "services/alerting/src/api/slos.rs",
     "services/dashboards/src/links.rs",
     "services/dashboards/src/report.rs",

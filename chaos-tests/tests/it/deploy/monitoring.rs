@@ -294,6 +294,7 @@ async fn nodes_have_the_metrics_of_rules_and_panels_and_the_reference_has_every_
     let config = format!("{{route: {{receiver: hook, group_wait: 0s}}, receivers: [{receiver}]}}");
     configure(&endpoint, &config).await?;
     set_rules(&endpoint, "ns", "{name: g, interval: 1s, rules: [{alert: A, expr: vector(1)}]}").await?;
+    set_rules(&endpoint, "ns", "{name: r, recompute: true, rules: [{record: r, expr: m}]}").await?;
     crate::protocols::aggregate_one_sample(&cluster).await?;
     // A tenant that exceeds two limits.
     cluster.saturnctl(0, &["tenant", "set", "--tenant", "limited", "series_max=0", "query_rate_max=1"])?;

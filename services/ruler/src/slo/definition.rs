@@ -111,7 +111,7 @@ pub(super) struct Alerting {
 
 /// The options of the alert for an SLI without a result, or with an impossible one.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
-#[serde(default, deny_unknown_fields)]
+#[serde(default, deny_unknown_fields, rename = "NoDataAlert")]
 pub(super) struct DataAlert {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub(super) name: String,
