@@ -40,7 +40,7 @@ pub use eval::{
     EvalParams, Execution, IsCancelled, NameRemoval, Progress, QueryPart, QueryResult, Queryable,
     SampleStats, SampleValue, Scan, ScanPlan, ScanResult, Scanner, SelectorHints, SelectorRequest,
     SourceError, SplitQuery, StagePlan, StartTimestamps, Value, VectorSample, condensed, evaluate,
-    is_range_independent, without_source_labels,
+    is_range_independent, swap_source_label, without_source_labels,
 };
 pub use functions::{Function, FunctionId, Variadic, function_named};
 pub use go_compat::{format_value, is_printable, push_value, quote, quote_as};

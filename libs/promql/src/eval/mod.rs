@@ -39,4 +39,4 @@ pub(crate) use functions::calendar::format_rfc3339;
 pub use invariance::is_range_independent;
 pub(crate) use plan::Optimizations;
 pub use scan::{Scan, ScanResult, Scanner};
-pub use split::{QueryPart, SplitQuery, without_source_labels};
+pub use split::{QueryPart, SplitQuery, swap_source_label, without_source_labels};

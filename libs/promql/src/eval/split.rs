@@ -20,6 +20,8 @@ use crate::functions::FunctionId;
 
 /// The label by which a placeholder selects the results of its part.
 const PART_LABEL: &str = "__query_part__";
+/// A stored label with the name of a source label is shown with this prefix.
+const STORED_PREFIX: &str = "original_";
 
 /// A query that is split into parts.
 #[derive(Debug)]
@@ -82,6 +84,10 @@ impl QueryPart {
     pub fn text_for(&self, labels: &[(&str, &str)]) -> Option<String> {
         let (mut expr, mut is_read) = (self.expr.clone(), false);
         for_each_mut(&mut expr, |expr| {
+            for name in label_lists_mut(expr).into_iter().flatten() {
+                *name = swap_source_label(name, labels);
+            }
+
             let Some(selector) = selector_mut(expr) else { return };
             let name = |op, value| Matcher::new(METRIC_NAME, op, value).expect("a valid matcher");
             match without_source_labels(&selector.matchers, labels) {
@@ -100,14 +106,25 @@ impl QueryPart {
     }
 }
 
-/// The matchers on other labels than those of a source, or `None` if the source does not match.
+/// Translates the name of a label between a query and a source with these labels, in either direction. The names of a
+/// source label and of a stored label that it hides change places.
+pub fn swap_source_label(name: &str, labels: &[(&str, &str)]) -> String {
+    let is_source_label = |name: &str| labels.iter().any(|(own, _)| *own == name);
+    match name.strip_prefix(STORED_PREFIX) {
+        Some(stored) if is_source_label(stored) => stored.to_owned(),
+        _ if is_source_label(name) => format!("{STORED_PREFIX}{name}"),
+        _ => name.to_owned(),
+    }
+}
+
+/// The matchers on the stored labels of a source, or `None` if the source does not match.
 pub fn without_source_labels(matchers: &[Matcher], labels: &[(&str, &str)]) -> Option<Vec<Matcher>> {
     let mut others = Vec::new();
     for matcher in matchers {
         match labels.iter().find(|(name, _)| *name == matcher.name()) {
             Some((_, value)) if matcher.matches(value) => {}
             Some(_) => return None,
-            None => others.push(matcher.clone()),
+            None => others.push(matcher.renamed(&swap_source_label(matcher.name(), labels))),
         }
     }
     Some(others)
@@ -143,7 +160,11 @@ impl Splitter<'_> {
     /// Whether an operation is local, given that no operand is global.
     fn keeps_sources_apart(&self, expr: &Expr, children: &[Locality]) -> bool {
         use FunctionId::{Absent, AbsentOverTime, Scalar, Sort, SortByLabel, SortByLabelDesc, SortDesc};
-        let names_label = |operand: &Expr| matches!(&operand.without_parens().kind, ExprKind::String(text) if self.labels.iter().any(|label| label.as_bytes() == text));
+        let names_label = |operand: &Expr| {
+            let ExprKind::String(text) = &operand.without_parens().kind else { return false };
+            let name = text.strip_prefix(STORED_PREFIX.as_bytes()).unwrap_or(text);
+            self.labels.iter().any(|label| label.as_bytes() == name)
+        };
         // A vector without series, such as `vector(0)`, belongs to no source.
         let is_shared = |(operand, locality): (&&Expr, &Locality)| {
             *locality == Locality::Constant && operand.value_type() == ValueType::Vector
@@ -335,6 +356,17 @@ fn selector_mut(expr: &mut Expr) -> Option<&mut VectorSelector> {
     }
 }
 
+fn label_lists_mut(expr: &mut Expr) -> Vec<&mut Vec<String>> {
+    match &mut expr.kind {
+        ExprKind::Aggregate(aggregate) => {
+            let (Grouping::By(labels) | Grouping::Without(labels)) = &mut aggregate.grouping;
+            vec![labels]
+        }
+        ExprKind::Binary(binary) => vec![&mut binary.matching.labels, &mut binary.matching.include],
+        _ => Vec::new(),
+    }
+}
+
 fn for_each_mut(expr: &mut Expr, mut each: impl FnMut(&mut Expr)) {
     let mut open = vec![expr];
     while let Some(expr) = open.pop() {
@@ -367,7 +399,12 @@ mod tests {
             ("avg(a) + count(a)", &["sum(a)", "count(a)"]),
             ("quantile(0.5, sum without (pod) (a))", &["sum without (pod) (a)"]),
             ("a / on (job) b", &["a", "b"]),
-            ("a / on (job, __region__) b", &["a / on (job, __region__) b"]),
+            ("a / on (job, __region__) b", &["a / on (job, original___region__) b"]),
+            (
+                r#"sum by (original___region__) (a{original___region__="us"})"#,
+                &[r#"sum by (__region__) (a{__region__="us"})"#],
+            ),
+            (r#"count_values("original___region__", a)"#, &["a"]),
             ("a or vector(0)", &["a"]),
             ("topk(scalar(max(b)), a)", &["max(b)", "a"]),
             (r#"label_replace(abs(a), "r", "$1", "__region__", "(.*)")"#, &["abs(a)"]),
