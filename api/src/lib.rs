@@ -59,7 +59,7 @@ pub use params::{Params, UrlParams, form_routes};
 pub use pipeline::{AdminApi, Pipeline, RouteGroup};
 pub use regions::link::{RegionCall, RegionError, RegionLink};
 pub use regions::wire::{check_region_request, decode_message, encode_message, message_response};
-pub use regions::{REGION_LABEL, Regions, check_region_name, describe_replication};
+pub use regions::{Holders, REGION_LABEL, Regions, check_region_name, describe_replication};
 pub use response::{
     CHUNK_BYTES, ListFrame, Warnings, forwarded, success, success_of, success_streamed, to_json,
 };

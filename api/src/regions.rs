@@ -40,6 +40,14 @@ pub fn check_region_name(name: &str) -> Result<(), String> {
     ))
 }
 
+/// The location of a tenant's data of one home region.
+pub struct Holders {
+    /// The primary, and then its standby.
+    pub regions: Vec<String>,
+    /// The cluster in the home region that the other copy is paired with, or 0. Any other cluster there lacks the data.
+    pub home_cluster: u64,
+}
+
 /// This region, and the links to the others.
 pub struct Regions {
     name: Option<String>,
@@ -105,8 +113,14 @@ impl Regions {
         if names.peek().is_none() {
             return Ok(BTreeSet::new());
         }
-        let others = self.links().into_iter().map(|link| link.name().to_owned());
-        let known: Vec<String> = self.name.iter().cloned().chain(others).collect();
+        let links = self.links();
+        let others = links.iter().map(|link| link.name().to_owned());
+        let mut known: Vec<String> = self.name.iter().cloned().chain(others).collect();
+        // A region that is not registered may have its data in one that is.
+        let mut homes = BTreeSet::from_iter(links.iter().flat_map(|link| link.homes()));
+        homes.retain(|home| !known.contains(home));
+        known.extend(homes);
+
         let mut selected = BTreeSet::new();
         for name in names {
             if name == ALL_REGIONS {
@@ -122,33 +136,41 @@ impl Regions {
         Ok(selected)
     }
 
-    /// The regions that hold a tenant's data of the region `home`: the primary, and then its standby.
-    pub fn holders(&self, tenant: &TenantId, home: &str) -> Vec<String> {
+    /// Finds a tenant's data of the region `home`.
+    pub fn holders(&self, tenant: &TenantId, home: &str) -> Holders {
         let configs = self.state.serving().ok().map(|serving| serving.coordinator.tenants());
         let own = configs.as_ref().and_then(|configs| configs.replication(tenant));
         let own = self.name.clone().zip(own.map(|own| describe_replication(tenant, own)));
         let links = self.links();
         let others = links.iter().filter_map(|link| Some((link.name().to_owned(), link.replicated(tenant)?)));
         let known: Vec<(String, ReplicatedTenant)> = own.into_iter().chain(others).collect();
+
         let of_home = known.iter().filter(|(_, state)| state.home == home);
-        let mut holders =
-            match of_home.max_by_key(|(region, state)| (state.term, state.is_primary, region == home)) {
-                Some((region, state)) if state.is_primary => vec![region.clone(), state.peer.clone()],
-                Some((region, state)) => vec![state.peer.clone(), region.clone()],
-                None if known.iter().any(|(region, _)| region == home) => Vec::new(),
-                None => vec![home.to_owned()],
-            };
-        holders
+        let latest =
+            of_home.clone().max_by_key(|(region, state)| (state.term, state.is_primary, region == home));
+        let mut regions = match latest {
+            Some((region, state)) if state.is_primary => vec![region.clone(), state.peer.clone()],
+            Some((region, state)) => vec![state.peer.clone(), region.clone()],
+            None if known.iter().any(|(region, _)| region == home) => Vec::new(),
+            None => vec![home.to_owned()],
+        };
+        regions
             .retain(|name| self.name.as_ref() == Some(name) || links.iter().any(|link| link.name() == name));
-        holders
+
+        let copies = of_home.filter(|(region, _)| region != home);
+        Holders { regions, home_cluster: copies.map(|(_, state)| state.peer_cluster).max().unwrap_or(0) }
     }
 
-    /// The role of this region for a tenant's data of the region `home`.
-    pub fn holding(&self, tenant: &saturn_replication::Tenant, home: &str) -> Holding {
+    /// The role of this region for a tenant's data of the region `home`. See [`Holders::home_cluster`].
+    pub fn holding(&self, tenant: &saturn_replication::Tenant, home: &str, home_cluster: u64) -> Holding {
+        let is_rebuilt = || {
+            home_cluster != 0
+                && self.state.cluster().is_ok_and(|cluster| cluster.region_mark() != home_cluster)
+        };
         match &tenant.replication {
             Some(state) if state.home == home && state.is_primary() => Holding::Primary,
             Some(state) if state.home == home => Holding::Copy,
-            None if self.name.as_deref() == Some(home) => Holding::Primary,
+            None if self.name.as_deref() == Some(home) && !is_rebuilt() => Holding::Primary,
             _ => Holding::Nothing,
         }
     }
@@ -177,6 +199,7 @@ pub fn describe_replication(tenant: &TenantId, state: &Replication) -> Replicate
         peer: state.peer.clone(),
         is_primary: state.is_primary(),
         term: state.term,
+        peer_cluster: state.peer_cluster,
     }
 }
 

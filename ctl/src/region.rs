@@ -54,6 +54,12 @@ Example:
     Failover(PromotionArgs),
     /// Make the home region of a tenant its primary again. Run it in the home region.
     Failback(PromotionArgs),
+    /// Roll back a failover or failback that is in progress. Run it in the region that was to become the primary.
+    Cancel {
+        /// Name of the tenant.
+        #[arg(value_name = "TENANT")]
+        tenant: String,
+    },
 }
 
 #[derive(Args)]
@@ -86,13 +92,13 @@ pub(crate) struct PromotionArgs {
     /// Name of the tenant.
     #[arg(value_name = "TENANT")]
     tenant: String,
-    /// Show the plan, and change nothing.
+    /// Check both regions and show the plan, but change nothing.
     #[arg(long)]
     dry_run: bool,
     /// Do not ask for confirmation. Required if there is no terminal.
     #[arg(long)]
     yes: bool,
-    /// Promote even if the primary is unreachable, or if the copy is far behind.
+    /// Promote even if the primary is unreachable, or if the replication fails or is far behind.
     #[arg(long)]
     force: bool,
 }
@@ -121,6 +127,7 @@ pub(crate) async fn run(api: &ApiClient, command: &RegionCommand, output: Output
         RegionCommand::Replicate { tenant, .. } => {
             api.admin_post(&replication_path(tenant, "stop")?, &[]).await?
         }
+        RegionCommand::Cancel { tenant } => api.admin_post(&replication_path(tenant, "cancel")?, &[]).await?,
         RegionCommand::Failover(args) => return promote(api, "failover", args, output).await,
         RegionCommand::Failback(args) => return promote(api, "failback", args, output).await,
     };

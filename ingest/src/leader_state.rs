@@ -73,6 +73,8 @@ pub(crate) struct TotalsVersion {
     pub(crate) deletions: u64,
     /// See [`total::DeltaContext::is_exact`].
     pub(crate) is_exact: bool,
+    /// The term of the tenant's replication. In other terms, another region may have continued the totals.
+    pub(crate) term: u64,
 }
 
 /// The totals of one target.

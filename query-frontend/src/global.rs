@@ -165,6 +165,7 @@ impl GlobalView {
             let (indexes, queries): (Vec<usize>, Vec<_>) = parts.iter().enumerate().filter_map(query).unzip();
             let message = region::QueryRequest {
                 home: source.home.clone(),
+                home_cluster: source.holders.home_cluster,
                 queries,
                 filters: source.selectors(request.filters.alternatives()),
                 lookback_ms,

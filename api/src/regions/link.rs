@@ -1,6 +1,6 @@
 //! The HTTP client for one other region. It tries the region's URLs in turn, and remembers whether it responds.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -138,6 +138,7 @@ struct Health {
     /// The replicated tenants that the region last reported, and their hash.
     tenants: HashMap<String, ReplicatedTenant>,
     tenants_hash: Option<u64>,
+    homes: BTreeSet<String>,
 }
 
 /// The connection to another region.
@@ -182,6 +183,11 @@ impl RegionLink {
     /// The state of a tenant's replication, as the region last reported it.
     pub(super) fn replicated(&self, tenant: &TenantId) -> Option<ReplicatedTenant> {
         self.health.lock().tenants.get(tenant.as_str()).cloned()
+    }
+
+    /// The home regions of the tenants that the region has last reported.
+    pub(super) fn homes(&self) -> BTreeSet<String> {
+        self.health.lock().homes.clone()
     }
 
     /// The region's entry in the status report.
@@ -241,6 +247,7 @@ impl RegionLink {
             if known != Some(status.tenants_hash) {
                 health.tenants =
                     status.tenants.iter().map(|state| (state.tenant.clone(), state.clone())).collect();
+                health.homes = status.tenants.iter().map(|state| state.home.clone()).collect();
                 health.tenants_hash = Some(status.tenants_hash);
             }
         }

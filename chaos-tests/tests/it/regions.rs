@@ -1,6 +1,8 @@
 //! Tests of several regions: the global view, rules across tenants and regions, standbys and failover.
 
 mod access;
+mod handover;
+mod holders;
 mod rules;
 mod standby;
 mod system;
@@ -10,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{
-    Cluster, ClusterOptions, Endpoint, QueryResponse, SeriesOrder, compare, eventually, now_ms,
+    Cluster, ClusterOptions, Endpoint, LogTolerance, QueryResponse, SeriesOrder, compare, eventually, now_ms,
 };
 
 const LIMIT: Duration = Duration::from_secs(90);
@@ -27,12 +29,39 @@ fn options() -> ClusterOptions {
 pub(crate) async fn start_standby(eu: &Cluster) -> Result<Cluster> {
     let extra_args = vec!["--cluster.region=us".to_owned()];
     let us = Cluster::start_with(ClusterOptions { nodes: 1, extra_args, ..options() }).await?;
-    for (own, name, other) in [(eu, "us", &us), (&us, "eu", eu)] {
-        let add = ["region", "add", name, "--url", &other.url(0)];
-        eventually("the region is registered", LIMIT, async || own.saturnctl(0, &add).map(Some)).await?;
-    }
+    register(eu, "us", &us).await?;
+    register(&us, "eu", eu).await?;
     eu.saturnctl(0, &["region", "replicate", "replicated", "--to", "us"])?;
     Ok(us)
+}
+
+/// Starts a region of one node.
+async fn start_region(name: &str, options: ClusterOptions) -> Result<Cluster> {
+    let extra_args = vec![format!("--cluster.region={name}"), "--cluster.shards=2".to_owned()];
+    let mut cluster = Cluster::start_with(ClusterOptions { nodes: 1, extra_args, ..options }).await?;
+    cluster.tolerate(LogTolerance::Warnings);
+    Ok(cluster)
+}
+
+async fn register(own: &Cluster, name: &str, other: &Cluster) -> Result<()> {
+    let add = ["region", "add", name, "--url", &other.url(0)];
+    eventually("the region is registered", LIMIT, async || own.saturnctl(0, &add).map(|_| Some(()))).await
+}
+
+/// Starts `eu` with one sample of `load`, and `us` with its copy.
+async fn start_pair(options: impl Fn() -> ClusterOptions) -> Result<(Cluster, Cluster)> {
+    let (eu, us) = tokio::try_join!(start_region("eu", options()), start_region("us", options()))?;
+    register(&eu, "us", &us).await?;
+    register(&us, "eu", &eu).await?;
+    write(&eu.endpoint(0, TENANT), &[Series::new(&[("__name__", "load")], &[(now_ms(), 100.0)])]).await?;
+
+    eu.saturnctl(0, &["region", "replicate", TENANT, "--to", "us"])?;
+    eventually("the first copy is complete", LIMIT, async || {
+        let plan = us.saturnctl(0, &["region", "failover", TENANT, "--dry-run"])?;
+        Ok((!plan.contains("Risk")).then_some(()))
+    })
+    .await?;
+    Ok((eu, us))
 }
 
 /// Writes samples, and retries as a client would.

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use saturn_model::{TenantId, TenantSelector};
 use saturn_ring::{
-    ClusterId, MemberChange, REGIONS_VERSION, Region, RegionChange, Replication, TenantConfigs,
+    ClusterId, HEALING_VERSION, MemberChange, REGIONS_VERSION, Region, RegionChange, Replication,
+    TenantConfigs,
 };
 use uuid::Uuid;
 
@@ -21,6 +22,14 @@ impl Cluster {
     /// If this node has not joined a cluster yet.
     pub fn cluster_id(&self) -> Result<ClusterId, ClusterError> {
         Ok(self.leader_client()?.placement.load().cluster)
+    }
+
+    /// A short form of the cluster's id, by which other regions notice that it was rebuilt. It is 0 until all members
+    /// can store that of another region.
+    pub fn region_mark(&self) -> u64 {
+        let id =
+            self.cluster_id().ok().filter(|_| self.0.peer_health.metadata_version().get() >= HEALING_VERSION);
+        id.map_or(0, |id| id.0.as_u64_pair().1 | 1)
     }
 
     /// Whether all members support regions, and rules that query other tenants.

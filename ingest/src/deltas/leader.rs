@@ -23,6 +23,8 @@ use crate::writer::TenantWriter;
 
 /// A total without a sample for this long starts again from zero.
 const LOOK_BACK_MS: i64 = 3_600_000;
+/// The samples of a former primary region may be this far ahead of the promotion that replaced it.
+const CLOCK_SKEW_MS_MAX: i64 = 300_000;
 
 /// A delta with the labels and the fingerprint of its series.
 struct SeriesDelta<'a> {
@@ -42,6 +44,13 @@ struct Added {
 
 fn invalid_request() -> IngestError {
     IngestError::unavailable("received invalid delta samples from another node")
+}
+
+/// Whether a former primary region may have later samples of a total than the one at this time.
+fn may_be_outdated(writer: &TenantWriter, time_ms: i64) -> bool {
+    let promotion = writer.tenant.replication.as_ref().and_then(|state| state.promotion);
+    promotion
+        .is_some_and(|promotion| !promotion.is_complete && time_ms <= promotion.at_ms + CLOCK_SKEW_MS_MAX)
 }
 
 impl LeaderCache {
@@ -79,8 +88,11 @@ impl TargetTotals {
         let journal = Journal::new(cluster, lead, tenant, Fingerprint::of(tenant, request.target));
 
         cluster.confirm_leadership(lead).await?;
-        let version =
-            TotalsVersion { deletions: cluster.deletion_stamp(), is_exact: cluster.has_ingest_state() };
+        let version = TotalsVersion {
+            deletions: cluster.deletion_stamp(),
+            is_exact: cluster.has_ingest_state(),
+            term: writer.tenant.replication.as_ref().map_or(0, |state| state.term),
+        };
         self.require(version);
         self.write(writer).await?;
         let unknown = self.read(writer, &journal, &deltas).await?;
@@ -204,6 +216,10 @@ impl TargetTotals {
             let records = records.get(series).map_or(&[][..], Vec::as_slice);
             let mut total = Total::recover(samples, records, writer.ingest.clock.now_ms());
             total.time_ms = last_ms.map_or(total.time_ms, |last_ms| last_ms.max(total.time_ms));
+            if may_be_outdated(writer, total.time_ms) {
+                // Once those samples arrive, a continued total would fall slightly, and count again as a whole.
+                total.value = None;
+            }
             self.totals.insert(*series, (total, Instant::now()));
         }
         Ok(unknown.into_keys().collect())

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use saturn_api::Regions;
 use saturn_cluster::Serving;
 use saturn_model::{Exemplar, Labels, LimitedList, Matcher, MetricMetadata, Selection, TimestampMs};
+use saturn_promql::swap_source_label;
 use saturn_proto::convert;
 use saturn_proto::region::list_request::Kind;
 use saturn_proto::region::{Holding, ListRequest, ListResponse};
@@ -57,8 +58,12 @@ pub(crate) async fn list_regions(
     for source in Source::all(regions, &context.tenants, homes) {
         let request = ListRequest {
             home: source.home.clone(),
+            home_cluster: source.holders.home_cluster,
             kind: query.kind.into(),
-            name: query.name.clone(),
+            name: match query.kind {
+                Kind::LabelValues => swap_source_label(&query.name, &source.labels()),
+                _ => query.name.clone(),
+            },
             selectors: source.selectors(&query.selectors),
             start_ms: query.range.0.0,
             end_ms: query.range.1.0,
@@ -80,6 +85,7 @@ pub(crate) async fn list_regions(
         lists.metadata.extend(response.metadata.iter().map(convert::metadata_from_message));
         if query.kind == Kind::LabelNames && !response.items.is_empty() {
             lists.strings.extend(source.labels().into_iter().map(|(name, _)| name.to_owned()));
+            lists.strings.extend(response.items.iter().map(|name| swap_source_label(name, &source.labels())));
         }
         if matches!(query.kind, Kind::LabelNames | Kind::LabelValues) {
             lists.strings.extend(response.items);
@@ -111,7 +117,7 @@ pub(crate) async fn list_locally(
     read: LocalRead,
     request: ListRequest,
 ) -> Result<ListResponse, QueryError> {
-    let holding = regions.holding(&read.tenant, &request.home);
+    let holding = regions.holding(&read.tenant, &request.home, request.home_cluster);
     let mut response = ListResponse { holding: holding.into(), ..ListResponse::default() };
     if holding == Holding::Nothing {
         return Ok(response);

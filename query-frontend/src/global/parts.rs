@@ -57,7 +57,7 @@ pub(crate) async fn evaluate_parts(
     read: LocalRead,
     request: region::QueryRequest,
 ) -> Result<region::QueryResponse, QueryError> {
-    let holding = regions.holding(&read.tenant, &request.home);
+    let holding = regions.holding(&read.tenant, &request.home, request.home_cluster);
     let mut response = region::QueryResponse { holding: holding.into(), ..Default::default() };
     if holding == Holding::Nothing {
         return Ok(response);

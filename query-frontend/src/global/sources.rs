@@ -6,9 +6,9 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use futures::{StreamExt as _, stream};
 use prost::Message;
-use saturn_api::{REGION_LABEL, RegionCall, Regions, TENANT_LABEL, encode_message};
+use saturn_api::{Holders, REGION_LABEL, RegionCall, Regions, TENANT_LABEL, encode_message};
 use saturn_model::{Labels, Matcher, TenantId};
-use saturn_promql::without_source_labels;
+use saturn_promql::{swap_source_label, without_source_labels};
 use saturn_proto::convert;
 use saturn_proto::region::{Holding, Selector};
 use tracing::{Instrument as _, info_span};
@@ -16,8 +16,6 @@ use tracing::{Instrument as _, info_span};
 use crate::error::QueryError;
 use crate::tenants::with_tenant_label;
 
-/// The name of [`REGION_LABEL`] in results if a series already has it.
-const OWN_REGION_LABEL: &str = "original___region__";
 /// Number of sources that one request reads concurrently.
 const CONCURRENCY: usize = 64;
 
@@ -27,8 +25,8 @@ pub(super) struct Source {
     pub(super) tenant: TenantId,
     /// Whether the request has several tenants.
     is_federated: bool,
-    /// The regions that hold the data, in the order in which they are asked.
-    holders: Vec<String>,
+    /// Its regions are asked in turn.
+    pub(super) holders: Holders,
 }
 
 impl Source {
@@ -41,7 +39,7 @@ impl Source {
             is_federated: tenants.len() > 1,
             holders: regions.holders(tenant, home),
         };
-        pairs.map(source).filter(|source| !source.holders.is_empty()).collect()
+        pairs.map(source).filter(|source| !source.holders.regions.is_empty()).collect()
     }
 
     /// The labels that the source's series get.
@@ -54,7 +52,7 @@ impl Source {
     pub(super) fn label(&self, labels: &Labels) -> Labels {
         let mut builder = labels.to_builder();
         if let Some(own) = labels.get(REGION_LABEL) {
-            builder.set(OWN_REGION_LABEL, own);
+            builder.set(&swap_source_label(REGION_LABEL, &self.labels()), own);
         }
         let labels = builder.set(REGION_LABEL, &self.home).build();
         if self.is_federated { with_tenant_label(&labels, &self.tenant) } else { labels }
@@ -133,9 +131,11 @@ impl Reader<'_> {
         request: Q,
         local: &impl Fn(TenantId, Q) -> F,
     ) -> Result<R, SourceError> {
-        let (mut failures, mut copy) = (Vec::new(), None);
-        let timeout = self.timeout / u32::try_from(source.holders.len()).unwrap_or(1);
-        for region in &source.holders {
+        let mut failures = Vec::new();
+        let mut copy = None;
+        let mut empty = None;
+        let timeout = self.timeout / u32::try_from(source.holders.regions.len()).unwrap_or(1);
+        for region in &source.holders.regions {
             let outcome = if self.regions.name().is_ok_and(|own| own == region) {
                 let late = |_| Err(SourceError::Unavailable("no response in time".to_owned()));
                 let outcome =
@@ -155,8 +155,8 @@ impl Reader<'_> {
                     missing.iter_mut().for_each(|reason| *reason = format!("region {region}: {reason}"));
                     match holding {
                         Holding::Copy => copy = Some((region, response)),
-                        Holding::Nothing if !failures.is_empty() || copy.is_some() => {}
-                        Holding::Primary | Holding::Nothing => return Ok(response),
+                        Holding::Nothing => empty = Some(response),
+                        Holding::Primary => return Ok(response),
                     }
                 }
                 Err(SourceError::Unavailable(reason)) => failures.push(reason),
@@ -164,7 +164,9 @@ impl Reader<'_> {
             }
         }
         let Some((region, mut response)) = copy else {
-            return Err(SourceError::Unavailable(failures.join("; ")));
+            return empty
+                .filter(|_| failures.is_empty())
+                .ok_or_else(|| SourceError::Unavailable(failures.join("; ")));
         };
         let cause: String = failures.iter().map(|reason| format!(": {reason}")).collect();
         response.status().1.push(format!(

@@ -61,7 +61,7 @@ pub struct ShardRecord {
     pub missing: MissingRanges,
 }
 
-fn is_zero(number: &u64) -> bool {
+pub(super) fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 

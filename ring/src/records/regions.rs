@@ -8,6 +8,9 @@ use std::fmt;
 use saturn_model::{Selection, TenantId};
 use serde::{Deserialize, Serialize};
 
+use super::handover::Handover;
+use super::record::is_zero;
+
 /// The first metadata version with regions, replicated tenants and source tenants of rules.
 pub const REGIONS_VERSION: u32 = 11;
 /// Maximum number of deletions that the standby has not confirmed.
@@ -57,6 +60,9 @@ pub struct Promotion {
     pub received_ms: i64,
     /// The number of deletions that the copy had.
     pub deletions: u64,
+    /// Whether the former primary had sent all its samples, since metadata version 12.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not", with = "super::json_only")]
+    pub is_complete: bool,
 }
 
 /// One region's side of a tenant's replication.
@@ -90,6 +96,12 @@ pub struct Replication {
     pub deletions_done: u64,
     /// The last deletions, oldest first.
     pub recent_deletions: Vec<Vec<Selection>>,
+    /// The planned changes of roles in this term, since metadata version 12.
+    #[serde(default, skip_serializing_if = "Handover::is_unused", with = "super::json_only")]
+    pub handover: Handover,
+    /// Identifies the cluster that holds the peer's copy. It is 0 until both regions have metadata version 12.
+    #[serde(default, skip_serializing_if = "is_zero", with = "super::json_only")]
+    pub peer_cluster: u64,
 }
 
 impl Replication {
@@ -141,9 +153,25 @@ impl Replication {
             term: self.term + 1,
             since_ms: now_ms,
             is_returning: false,
-            promotion: Some(Promotion { at_ms: now_ms, received_ms, deletions: self.deletions }),
+            promotion: Some(Promotion {
+                at_ms: now_ms,
+                received_ms,
+                deletions: self.deletions,
+                is_complete: false,
+            }),
+            handover: Handover::default(),
             ..self.clone()
         }
+    }
+
+    pub(super) fn step_down(&mut self, now_ms: i64) {
+        if self.is_primary() {
+            self.is_returning = true;
+            self.since_ms = now_ms;
+            // It has applied its own deletions, and a promoting peer still fetches them.
+            self.deletions_done = self.deletions;
+        }
+        self.role = ReplicationRole::Standby;
     }
 
     /// The state of a new standby of `primary`, which is in the region `from`.
@@ -170,21 +198,23 @@ impl Replication {
         // If both regions promoted themselves at once, the home region wins.
         let is_replaced = peer.is_primary()
             && (peer.term > self.term || is_same_term && self.is_primary() && self.peer == self.home);
-        if is_replaced || is_same_term && self.is_primary() && peer.role == ReplicationRole::Promoting {
-            next.role = ReplicationRole::Standby;
-            if self.is_primary() {
-                // It has applied its own deletions, and a promoting peer still fetches them.
-                (next.is_returning, next.since_ms, next.deletions_done) = (true, now_ms, self.deletions);
-            }
+        if peer.id != self.peer_id && self.is_primary() {
+            next.handover = Handover::default();
         }
+
         if is_replaced {
+            next.step_down(now_ms);
+            next.handover = Handover::default();
             // The deletions that the new primary never received are lost.
             let shared = peer.promotion.map_or(0, |promotion| promotion.deletions);
             if shared != self.deletions {
                 next.recent_deletions.clear();
             }
             (next.term, next.deletions, next.deletions_done) = (peer.term, shared, shared);
+        } else if is_same_term {
+            next.follow_handover(peer, now_ms);
         }
+
         if next.term == peer.term && peer.deletions > next.deletions && !next.is_primary() {
             next.deletions = peer.deletions;
             next.recent_deletions.clone_from(&peer.recent_deletions);

@@ -4,6 +4,7 @@
 mod archive_model;
 mod cluster;
 mod deletion_model;
+mod handover_model;
 mod membership;
 mod model_checker;
 mod move_model;

@@ -151,8 +151,8 @@ async fn remove(State(this): Service, Path(Named { name, .. }): Path<Named>) -> 
     status(State(this)).await
 }
 
-/// `POST /api/v1/admin/replication/TENANT/ACTION`: `start` with `to`, `stop`, and `failover` or `failback` with
-/// `dry_run` and `force`.
+/// `POST /api/v1/admin/replication/TENANT/ACTION`: `start` with `to`, `stop`, `failover` or `failback` with
+/// `dry_run` and `force`, and `cancel`.
 async fn change_replication(
     State(this): Service,
     Path(Named { name, action }): Path<Named>,
@@ -169,6 +169,7 @@ async fn change_replication(
             .await?
         }
         "stop" => stop(&this, &tenant).await?,
+        "cancel" => this.cancel_handover(&tenant).await?,
         "failover" | "failback" => {
             let [is_dry_run, is_forced] = ["dry_run", "force"].map(|name| params.get(name) == Some("true"));
             let options = PromotionOptions { is_failback: action == "failback", is_dry_run, is_forced };
@@ -176,7 +177,7 @@ async fn change_replication(
         }
         other => {
             return Err(ApiError::not_found(format!(
-                "unknown action {other:?}: expected start, stop, failover or failback"
+                "unknown action {other:?}: expected start, stop, failover, failback or cancel"
             )));
         }
     }

@@ -16,18 +16,29 @@ use crate::state::{CALL_TIMEOUT, Replicator, call_members, open_store, random_id
 
 /// A write that was admitted before a primary stepped down is stored within this time.
 const WRITES_END_MS: i64 = 2000;
+/// Identifies the refusal of a home region that has stopped the replication.
+const STOPPED: &str = "err-saturn-region-stopped";
 
 /// The state of a tenant's peer.
 pub(crate) struct PeerState {
     pub(crate) replication: Option<Replication>,
     sent_ms: i64,
     received_ms: i64,
-    problem: String,
+    pub(crate) problem: String,
+    /// See [`saturn_cluster::Cluster::region_mark`].
+    cluster: u64,
+}
+
+impl PeerState {
+    /// The value of [`Replication::peer_cluster`].
+    fn peer_cluster(&self, serving: &Serving) -> u64 {
+        if serving.cluster.region_mark() == 0 { 0 } else { self.cluster }
+    }
 }
 
 /// Fetches the state of a tenant in another region.
 pub(crate) async fn fetch_state(link: &RegionLink, tenant: &TenantId) -> Result<PeerState> {
-    let State { replication, sent_ms, received_ms, problem } =
+    let State { replication, sent_ms, received_ms, problem, cluster } =
         link.call(RegionCall::get("state", tenant, CALL_TIMEOUT)).await?;
     let replication = replication.map(replication_from_message).transpose()?;
     let mut deleted = replication.iter().flat_map(|state| state.recent_deletions.iter().flatten());
@@ -36,7 +47,7 @@ pub(crate) async fn fetch_state(link: &RegionLink, tenant: &TenantId) -> Result<
             WireError::Invalid(format!("region {} sent a deletion of another tenant", link.name())).into()
         );
     }
-    Ok(PeerState { replication, sent_ms, received_ms, problem })
+    Ok(PeerState { replication, sent_ms, received_ms, problem, cluster })
 }
 
 /// Updates the state of a tenant, unless its replication was stopped or replaced since `before`.
@@ -64,11 +75,8 @@ impl Replicator {
             sent_ms: if state.peer_id == before.peer_id { sent_ms } else { 0 },
             received_ms: Received::read(serving, tenant, &state),
             replication: Some(replication_message(&state)),
-            problem: if state.is_primary() {
-                problem.unwrap_or_default()
-            } else {
-                self.pair(tenant).problem.lock().clone()
-            },
+            problem: problem.unwrap_or_else(|| self.pair(tenant).problem.lock().clone()),
+            cluster: serving.cluster.region_mark(),
         })
     }
 
@@ -91,23 +99,32 @@ impl Replicator {
         let name = self.name()?;
         // The primary takes this as a refusal, because this region has changed nothing.
         let fetching = async { fetch_state(&*self.regions.link(from)?, tenant).await };
-        let primary =
-            fetching.await.map_err(|error| ReplicationError::Conflict(error.to_string()))?.replication;
-        let primary =
-            primary.filter(|primary| primary.is_primary() && primary.peer == name).ok_or_else(|| {
-                ReplicationError::Conflict(format!(
-                    "region {from} does not replicate tenant {tenant} to region {name}"
-                ))
-            })?;
+        let fetched = fetching.await.map_err(|error| ReplicationError::Conflict(error.to_string()))?;
+        let peer_cluster = fetched.peer_cluster(serving);
+        let primary = fetched.replication.filter(|primary| primary.is_primary() && primary.peer == name);
+        let primary = primary.ok_or_else(|| {
+            ReplicationError::Conflict(format!(
+                "region {from} does not replicate tenant {tenant} to region {name}"
+            ))
+        })?;
+
         // A rebuilt home region may have received samples from clients again. It returns them to the primary.
         let is_home = primary.home == name;
-        if !is_home && self.has_data(serving, tenant).await? {
-            return Err(ReplicationError::Conflict(format!(
-                "tenant {tenant} has its own data here, which a copy would mix with: delete the tenant in region {name} first"
-            )));
+        let is_same_cluster =
+            primary.peer_cluster != 0 && primary.peer_cluster == serving.cluster.region_mark();
+        let is_rebuilt_home = is_home && !is_same_cluster;
+        if !is_rebuilt_home && self.has_data(serving, tenant).await? {
+            return Err(ReplicationError::Conflict(if is_home {
+                format!("the replication of the tenant was stopped here ({STOPPED})")
+            } else {
+                format!(
+                    "tenant {tenant} has its own data here, which a copy would mix with: delete the tenant in region {name} first"
+                )
+            }));
         }
+
         let standby = Replication::standby_of(&primary, from, random_id(), self.node.clock.now_ms());
-        let standby = Replication { is_returning: is_home, ..standby };
+        let standby = Replication { is_returning: is_home, peer_cluster, ..standby };
         serving
             .cluster
             .update_replication(tenant, |state| Ok(Some(state.unwrap_or(&standby).clone())))
@@ -139,86 +156,156 @@ impl Replicator {
         outcome.map(drop)
     }
 
-    /// Returns the problem of the senders or of the peer, if there is one.
+    /// Returns the problem of the senders, if there is one.
     async fn follow(&self, serving: &Serving, tenant: &TenantId) -> Result<String> {
         let store = open_store(serving, serving.tenant_shard(tenant)).await?;
-        let own = apply_deletions(serving, tenant, replication_of(serving, tenant)?).await?;
-        let (link, began_ms) = (self.regions.link(&own.peer)?, self.node.clock.now_ms());
-        let PeerState { replication, sent_ms, received_ms, problem } = fetch_state(&link, tenant).await?;
-        let Some(peer) = replication else {
-            if own.is_primary() {
-                return self.refresh_peer(&link, tenant).await.map(|()| String::new());
+        let own = self.end_overdue_handover(serving, tenant).await?;
+        let own = apply_deletions(serving, tenant, own).await?;
+
+        let link = self.regions.link(&own.peer)?;
+        let began_ms = self.node.clock.now_ms();
+        let fetched = fetch_state(&link, tenant).await?;
+        let of_peer =
+            (!fetched.problem.is_empty()).then(|| format!("region {}: {}", own.peer, fetched.problem));
+        *self.pair(tenant).peer_problem.lock() = of_peer.unwrap_or_default();
+        let Some(peer) = &fetched.replication else {
+            return self.follow_unpaired(serving, tenant, &own, &link).await.map(|()| String::new());
+        };
+
+        let state = self.adopt(serving, (tenant, &own), peer, fetched.peer_cluster(serving)).await?;
+        // The peer's times are about these two copies only once it has seen this one.
+        let is_in_step = (peer.term, peer.peer_id) == (state.term, state.id);
+        if state.is_primary() {
+            if is_in_step && !peer.is_primary() {
+                record_received(serving, &store, (tenant, &state), fetched.received_ms).await?;
             }
+            return Ok(self.sent(serving, tenant, &state).await?.1.unwrap_or_default());
+        }
+
+        let completes = state.may_complete_handover(peer, self.node.clock.now_ms());
+        if peer.term == state.term && peer.is_primary() || completes {
+            self.copy_documents(&store, tenant, &link).await?;
+        }
+        if is_in_step && peer.is_primary() && !state.is_returning {
+            record_received(serving, &store, (tenant, &state), fetched.sent_ms.min(began_ms)).await?;
+        }
+
+        if completes {
+            let received_ms = Received::read(serving, tenant, &state);
+            let complete = |state: &Replication, now_ms| {
+                state
+                    .may_complete_handover(peer, now_ms)
+                    .then(|| state.with_completed_handover(now_ms, received_ms))
+            };
+            self.promote(serving, (tenant, &state), complete).await?;
+        } else if state.is_returning && (peer.is_primary() || peer.role == ReplicationRole::Promoting) {
+            return self.end_return(serving, tenant, &state).await;
+        }
+        Ok(String::new())
+    }
+
+    /// Rolls back a handover whose deadline has passed. Returns the current state.
+    pub(crate) async fn end_overdue_handover(
+        &self,
+        serving: &Serving,
+        tenant: &TenantId,
+    ) -> Result<Replication> {
+        let own = replication_of(serving, tenant)?;
+        let now_ms = self.node.clock.now_ms();
+        if !own.is_handover_overdue(now_ms) {
+            return Ok(own);
+        }
+
+        tracing::info!(%tenant, "the handover of a tenant has timed out, and is rolled back");
+        let end = |state: &Replication| {
+            if state.is_handover_overdue(now_ms) { state.without_handover() } else { state.clone() }
+        };
+        update(serving, (tenant, &own), end).await
+    }
+
+    /// Follows a peer that does not replicate the tenant.
+    async fn follow_unpaired(
+        &self,
+        serving: &Serving,
+        tenant: &TenantId,
+        own: &Replication,
+        link: &RegionLink,
+    ) -> Result<()> {
+        if !own.is_primary() {
             return Err(ReplicationError::Conflict(format!(
                 "region {} no longer replicates the tenant: promote this copy with `saturnctl region failover`, or delete the tenant",
                 own.peer
             )));
-        };
+        }
+
+        let outcome = self.refresh_peer(link, tenant).await;
+        if !outcome.as_ref().is_err_and(|error| error.to_string().contains(STOPPED)) {
+            return outcome;
+        }
+        serving
+            .cluster
+            .update_replication(tenant, |state| Ok(state.filter(|state| state.id != own.id).cloned()))
+            .await?;
+        tracing::info!(%tenant, home = own.peer, "the home region has stopped the replication, so this copy is now independent");
+        Ok(())
+    }
+
+    /// Takes the role and the deletions that follow from the state of the peer. Returns the new state.
+    async fn adopt(
+        &self,
+        serving: &Serving,
+        (tenant, own): (&TenantId, &Replication),
+        peer: &Replication,
+        peer_cluster: u64,
+    ) -> Result<Replication> {
         if peer.pair_id != own.pair_id {
             return Err(ReplicationError::Conflict(format!(
                 "region {} has a copy from another replication of the tenant: delete the tenant in one region",
                 own.peer
             )));
         }
-        let state =
-            update(serving, (tenant, &own), |state| state.after_seeing(&peer, self.node.clock.now_ms()))
-                .await?;
+
+        let follow = |state: &Replication| Replication {
+            peer_cluster,
+            ..state.after_seeing(peer, self.node.clock.now_ms())
+        };
+        let state = update(serving, (tenant, own), follow).await?;
         if own.is_primary() && !state.is_primary() {
             tracing::info!(%tenant, primary = state.peer, "this region has stepped down to be the standby of a tenant");
+        } else if own.handover.is_yielding && state.is_primary() {
+            tracing::info!(%tenant, "a handover was rolled back, and this region is the primary of a tenant again");
         }
-        let state = apply_deletions(serving, tenant, state).await?;
-        // The peer's times are about these two copies only once it has seen this one.
-        let is_in_step = (peer.term, peer.peer_id) == (state.term, state.id);
-        if state.is_primary() {
-            if is_in_step && !peer.is_primary() {
-                record_received(serving, &store, (tenant, &state), received_ms).await?;
-            }
-            let of_peer = (!problem.is_empty()).then(|| format!("region {}: {problem}", state.peer));
-            return Ok(self.sent(serving, tenant, &state).await?.1.or(of_peer).unwrap_or_default());
-        }
-        let is_promoted = state.role == ReplicationRole::Promoting && !peer.is_primary();
-        if peer.term == state.term && (peer.is_primary() || is_promoted) {
-            self.copy_documents(&store, tenant, &link).await?;
-        }
-        if is_in_step && peer.is_primary() && !state.is_returning {
-            record_received(serving, &store, (tenant, &state), sent_ms.min(began_ms)).await?;
-        }
-        if is_promoted {
-            self.promote(serving, (tenant, &state), Received::read(serving, tenant, &state)).await?;
-        } else if state.is_returning && peer.is_primary() {
-            let (returned_ms, problem) = self.sent(serving, tenant, &state).await?;
-            if returned_ms >= state.since_ms + WRITES_END_MS {
-                update(serving, (tenant, &state), |state| Replication {
-                    is_returning: false,
-                    ..state.clone()
-                })
-                .await?;
-            }
-            return Ok(problem.unwrap_or_default());
-        }
-        Ok(String::new())
+        apply_deletions(serving, tenant, state).await
     }
 
-    /// Makes this region the primary, unless a promotion has happened since `before`.
+    /// Notes when a former primary has sent all its samples. Returns the problem of the senders, if there is one.
+    async fn end_return(&self, serving: &Serving, tenant: &TenantId, state: &Replication) -> Result<String> {
+        let (returned_ms, problem) = self.sent(serving, tenant, state).await?;
+        let end = |now: &Replication| {
+            let is_returning = now.is_returning && returned_ms < now.since_ms + WRITES_END_MS;
+            Replication { is_returning, ..now.clone() }
+        };
+        update(serving, (tenant, state), end).await?;
+        Ok(problem.unwrap_or_default())
+    }
+
+    /// Makes this region the primary with the state that `promoted` returns, unless a promotion has happened since `before`.
     pub(crate) async fn promote(
         &self,
         serving: &Serving,
         (tenant, before): (&TenantId, &Replication),
-        received_ms: i64,
+        promoted: impl Fn(&Replication, i64) -> Option<Replication>,
     ) -> Result<()> {
         let is_ready = |state: &Replication| {
             !state.is_primary() && state.term == before.term && state.deletions_done == state.deletions
         };
         let promote = |state: &Replication| {
-            if is_ready(state) {
-                state.promoted(self.node.clock.now_ms(), received_ms)
-            } else {
-                state.clone()
-            }
+            let next = promoted(state, self.node.clock.now_ms()).filter(|_| is_ready(state));
+            next.unwrap_or_else(|| state.clone())
         };
         if !update(serving, (tenant, before), promote).await?.is_primary() {
             return Err(ReplicationError::Unavailable(
-                "this region is still applying a deletion or a promotion: try again".into(),
+                "this region is still applying a deletion or a change of roles: try again".into(),
             ));
         }
         tracing::info!(%tenant, "this region is now the primary of a tenant");

@@ -1,25 +1,25 @@
 //! Failover and failback: both promote the standby of a tenant, in the region that receives the command.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use saturn_api::RegionLink;
-use saturn_cluster::Serving;
+use axum::http::StatusCode;
+use saturn_api::{RegionCall, RegionLink, encode_message};
+use saturn_cluster::{Intervals, Serving};
 use saturn_model::TenantId;
 use saturn_proto::region::node_request::Request;
-use saturn_proto::region::{Empty, Refresh, State};
-use saturn_proto::region_report::{LAG_SECONDS_MAX, PromotionReport};
+use saturn_proto::region::{Empty, Refresh, Samples, SamplesResponse, State};
+use saturn_proto::region_report::{LAG_SECONDS_MAX, PromotionReport, ReplicationReport};
 use saturn_ring::{Replication, ReplicationRole};
 use tokio::time::Instant;
 
 use crate::error::{ReplicationError, Result};
 use crate::pairing::{fetch_state, update};
 use crate::report::describe;
-use crate::state::{Replicator, call_tenant_leader, replication_of};
+use crate::state::{CALL_TIMEOUT, Replicator, call_tenant_leader, replication_of};
 
 /// How long the plan waits for the primary.
 const PRIMARY_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a promotion waits for the primary to step down.
-const HANDOVER_TIME_MAX: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How a promotion is requested.
@@ -46,40 +46,24 @@ impl Replicator {
                 "region {name} is {role} of tenant {tenant}: send the command to the region that is to become the primary"
             )));
         }
-        let primary = async {
-            let link = self.regions.link(&own.peer)?;
-            let late = |_| ReplicationError::Unavailable(format!("region {} does not respond", own.peer));
-            let state =
-                tokio::time::timeout(PRIMARY_TIMEOUT, fetch_state(&link, tenant)).await.map_err(late)??;
-            match state.replication.filter(|peer| peer.pair_id == own.pair_id) {
-                Some(_) => Ok(link),
-                None => Err(ReplicationError::Conflict(format!(
-                    "region {} no longer replicates the tenant",
-                    own.peer
-                ))),
-            }
+        if own.handover.is_yielding && !options.is_forced && !options.is_dry_run {
+            return Err(ReplicationError::Conflict(describe_yielding(&own)));
+        }
+
+        let primary = self.reach_primary(tenant, &own).await;
+        let obstacle = match &primary {
+            Ok(link) => self.find_obstacle(&serving, tenant, link).await,
+            Err(_) => None,
         };
-        let primary = primary.await;
         let State { received_ms, problem, .. } =
             call_tenant_leader(&serving, tenant, Request::State(Empty {})).await?;
         let replication = describe(tenant, &own, (received_ms, self.node.clock.now_ms()), &problem);
-        let mut risks = Vec::new();
-        if let Err(error) = &primary {
-            risks.push(format!(
-                "the primary cannot step down ({error}). What it acknowledged in the last {:.0}s may be missing here, and if it \
-                 still runs, it notifies too until it reaches this region again",
-                replication.lag_seconds.ceil()
-            ));
-        }
-        if replication.is_first_copy {
-            risks
-                .push("the first copy is not complete, so samples of any age may be missing here".to_owned());
-        } else if primary.is_ok() && replication.lag_seconds > LAG_SECONDS_MAX {
-            risks.push(format!(
-                "queries lack the last {:.0}s until the former primary has sent them",
-                replication.lag_seconds
-            ));
-        }
+
+        let mut risks = lag_risks(&replication, primary.as_ref().err());
+        risks.extend(obstacle.map(|obstacle| {
+            format!("the replication fails ({obstacle}). Samples and changes that are not copied may be lost")
+        }));
+        risks.extend(own.handover.is_yielding.then(|| describe_yielding(&own)));
         let report = PromotionReport { region: name.to_owned(), replication, risks };
         if options.is_dry_run {
             return Ok(report);
@@ -90,50 +74,183 @@ impl Replicator {
                 report.risks.join("; ")
             )));
         }
-        let Ok(link) = primary else {
-            self.promote(&serving, (tenant, &own), received_ms).await?;
-            return Ok(report);
-        };
-        self.hand_over(&serving, (tenant, &own), &link, options.is_forced.then_some(received_ms)).await?;
+
+        match primary.ok().filter(|_| !own.handover.is_yielding) {
+            Some(link) => {
+                self.hand_over(&serving, tenant, &link, options.is_forced.then_some(received_ms)).await?
+            }
+            None => {
+                let force = |state: &Replication, now_ms| Some(state.promoted(now_ms, received_ms));
+                let outcome = self.promote(&serving, (tenant, &own), force).await;
+                // The copy of a stopped replication becomes independent as soon as it is promoted.
+                outcome.or_else(|error| replication_of(&serving, tenant).map_or(Ok(()), |_| Err(error)))?;
+            }
+        }
         Ok(report)
     }
 
-    /// Lets the primary step down, and then promotes this region. If that takes too long, `forced_at` promotes it
-    /// anyway, with a copy that is complete up to that time.
+    /// Rolls back the handover of a tenant to this region.
+    pub(crate) async fn cancel_handover(&self, tenant: &TenantId) -> Result<()> {
+        let serving = self.node.state.serving()?;
+        let own = replication_of(&serving, tenant)?;
+        let state = update_attempt(&serving, tenant, &own, Replication::without_handover).await?;
+
+        let reason = match state.role {
+            ReplicationRole::Standby if !state.handover.is_yielding => {
+                // Otherwise, the primary resumes with its next poll.
+                let _ = self.refresh_peer(&*self.regions.link(&own.peer)?, tenant).await;
+                return Ok(());
+            }
+            ReplicationRole::Standby => describe_yielding(&state),
+            ReplicationRole::Primary => format!("this region is the primary of tenant {tenant}"),
+            ReplicationRole::Promoting => "it began before both regions were upgraded".to_owned(),
+        };
+        Err(ReplicationError::Conflict(format!("no handover can be cancelled: {reason}")))
+    }
+
+    async fn reach_primary(&self, tenant: &TenantId, own: &Replication) -> Result<Arc<RegionLink>> {
+        let link = self.regions.link(&own.peer)?;
+        let late = |_| ReplicationError::Unavailable(format!("region {} does not respond", own.peer));
+        let state =
+            tokio::time::timeout(PRIMARY_TIMEOUT, fetch_state(&link, tenant)).await.map_err(late)??;
+
+        if state.replication.is_none_or(|peer| peer.pair_id != own.pair_id) {
+            return Err(ReplicationError::Conflict(format!(
+                "region {} no longer replicates the tenant",
+                own.peer
+            )));
+        }
+        Ok(link)
+    }
+
+    /// The reason why a handover would fail. A problem that ends with the next polls is none.
+    async fn find_obstacle(&self, serving: &Serving, tenant: &TenantId, link: &RegionLink) -> Option<String> {
+        let deadline = Instant::now() + 2 * Intervals::get().region_poll;
+        loop {
+            let error = self.rehearse(serving, tenant, link).await.err()?;
+            if Instant::now() >= deadline {
+                return Some(error.to_string());
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Sends each request of a handover, and of the replication after it, without changing a role.
+    async fn rehearse(&self, serving: &Serving, tenant: &TenantId, link: &RegionLink) -> Result<()> {
+        self.exchange_states(serving, tenant, link).await?;
+
+        // The peer checks the key before it rejects a batch without a fence.
+        let batch = RegionCall::post("samples", tenant, encode_message(&Samples::default()), CALL_TIMEOUT);
+        match link.call::<SamplesResponse>(batch).await {
+            Err(error) if error.status == Some(StatusCode::FORBIDDEN) => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Lets the peer follow this region, and then this region its peer. Fails if either has a problem.
+    async fn exchange_states(&self, serving: &Serving, tenant: &TenantId, link: &RegionLink) -> Result<()> {
+        self.refresh_peer(link, tenant).await?;
+        let refresh = Request::Refresh(Refresh { from: link.name().to_owned() });
+        let Empty {} = call_tenant_leader(serving, tenant, refresh).await?;
+
+        let problem = fetch_state(link, tenant).await?.problem;
+        if problem.is_empty() {
+            return Ok(());
+        }
+        Err(ReplicationError::Unavailable(format!("region {}: {problem}", link.name())))
+    }
+
+    /// Lets the primary step down and send its last samples, and then promotes this region. If that takes too long,
+    /// `forced_at` promotes it anyway, with a copy that is complete up to that time.
     async fn hand_over(
         &self,
         serving: &Serving,
-        (tenant, own): (&TenantId, &Replication),
+        tenant: &TenantId,
         link: &RegionLink,
         forced_at: Option<i64>,
     ) -> Result<()> {
-        let promoting = |state: &Replication| Replication {
-            role: if state.is_primary() { state.role } else { ReplicationRole::Promoting },
-            ..state.clone()
-        };
-        update(serving, (tenant, own), promoting).await?;
+        let time_max = Intervals::get().handover;
         let began = Instant::now();
-        while !replication_of(serving, tenant)?.is_primary() {
-            let refresh = Request::Refresh(Refresh { from: own.peer.clone() });
-            let step = async {
-                self.refresh_peer(link, tenant).await?;
-                call_tenant_leader::<Empty>(serving, tenant, refresh).await
-            };
-            let outcome = step.await;
-            if began.elapsed() < HANDOVER_TIME_MAX {
+        let deadline_ms = self.node.clock.now_ms().saturating_add_unsigned(time_max.as_millis() as u64);
+        let own = replication_of(serving, tenant)?;
+        let mut state =
+            update_attempt(serving, tenant, &own, |state| state.with_handover(deadline_ms)).await?;
+
+        let mut cause = String::new();
+        while state.role == ReplicationRole::Promoting {
+            let exchanging = tokio::time::timeout(time_max / 4, self.exchange_states(serving, tenant, link));
+            if let Ok(Err(error)) = exchanging.await {
+                cause = format!(" ({error})");
+            }
+
+            if began.elapsed() < time_max / 2 {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             } else if let Some(received_ms) = forced_at {
-                self.promote(serving, (tenant, own), received_ms).await?;
-            } else {
-                let cause = outcome.err().map(|error| format!(" ({error})")).unwrap_or_default();
+                let force = |state: &Replication, now_ms| {
+                    (state.role == ReplicationRole::Promoting).then(|| state.promoted(now_ms, received_ms))
+                };
+                self.promote(serving, (tenant, &own), force).await?;
+            } else if state.handover.deadline_ms.is_none() {
                 return Err(ReplicationError::Unavailable(format!(
-                    "the handover has begun but is not complete{cause}. It continues in the background, and until then the tenant \
-                     may have no primary: repeat the command with --force to promote this region now"
+                    "the handover has begun but is not complete{cause}. It cannot be rolled back before both regions are \
+                     upgraded, so it continues in the background, and until then the tenant may have no primary: repeat \
+                     the command with --force to promote this region now"
                 )));
+            } else {
+                tokio::time::sleep(RETRY_INTERVAL).await;
+                self.end_overdue_handover(serving, tenant).await?;
             }
+            state = replication_of(serving, tenant)?;
         }
-        // The former primary can return its last samples once it knows the new term.
+
+        // The peer learns the outcome at once, if it can.
         let _ = self.refresh_peer(link, tenant).await;
-        Ok(())
+        if state.is_primary() {
+            return Ok(());
+        }
+        Err(ReplicationError::Unavailable(format!(
+            "the handover was cancelled or did not complete in time{cause}. It is rolled back, and region {} is the \
+             primary as soon as it can reach this one",
+            state.peer
+        )))
     }
+}
+
+/// Updates the state, unless a handover has begun since `before`. An update may be repeated, and must then not undo a later
+/// command.
+async fn update_attempt(
+    serving: &Serving,
+    tenant: &TenantId,
+    before: &Replication,
+    change: impl Fn(&Replication) -> Replication,
+) -> Result<Replication> {
+    let is_current =
+        |state: &Replication| (state.term, state.handover.number) == (before.term, before.handover.number);
+    update(serving, (tenant, before), |state| if is_current(state) { change(state) } else { state.clone() })
+        .await
+}
+
+fn describe_yielding(own: &Replication) -> String {
+    format!("this region has stepped down for a handover to region {}, which decides its outcome", own.peer)
+}
+
+/// The risks that follow from the lag. `unreachable` is the reason why the primary cannot step down, if any.
+fn lag_risks(replication: &ReplicationReport, unreachable: Option<&ReplicationError>) -> Vec<String> {
+    let mut risks = Vec::from_iter(unreachable.map(|error| {
+        format!(
+            "the primary cannot step down ({error}). What it acknowledged in the last {:.0}s may be missing here, and if it \
+             still runs, it notifies too until it reaches this region again",
+            replication.lag_seconds.ceil()
+        )
+    }));
+
+    if replication.is_first_copy {
+        risks.push("the first copy is not complete, so samples of any age may be missing here".to_owned());
+    } else if unreachable.is_none() && replication.lag_seconds > LAG_SECONDS_MAX {
+        risks.push(format!(
+            "queries lack the last {:.0}s until the former primary has sent them",
+            replication.lag_seconds
+        ));
+    }
+    risks
 }

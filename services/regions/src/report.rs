@@ -76,7 +76,7 @@ impl Replicator {
         let tenants = led.map(|(tenant, state)| node_report::Tenant {
             tenant: tenant.to_string(),
             received_ms: Received::read(serving, tenant, state),
-            problem: self.pair(tenant).problem.lock().clone(),
+            problem: self.pair(tenant).any_problem(),
         });
         NodeReport {
             region: self.name().unwrap_or_default().to_owned(),

@@ -57,7 +57,18 @@ pub struct Replicator {
 pub(crate) struct Pair {
     /// Held while the state of the peer is read and followed.
     pub(crate) following: tokio::sync::Mutex<()>,
+    /// Why this region does not advance.
     pub(crate) problem: Mutex<String>,
+    /// The same for the peer, as it has last reported it.
+    pub(crate) peer_problem: Mutex<String>,
+}
+
+impl Pair {
+    /// The problem of this region, or else that of its peer.
+    pub(crate) fn any_problem(&self) -> String {
+        let own = self.problem.lock().clone();
+        if own.is_empty() { self.peer_problem.lock().clone() } else { own }
+    }
 }
 
 /// The receiving end of a stream of batches.

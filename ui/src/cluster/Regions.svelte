@@ -1,6 +1,6 @@
 <!-- The other regions and the replicated tenants. Renders nothing if no region is registered. -->
 <script lang="ts">
-  import { get, describeError } from '../api/client';
+  import { get, post, describeError } from '../api/client';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
   import { session } from '../session.svelte';
@@ -13,6 +13,15 @@
   let status = $state.raw<RegionsStatus>();
   let errorMessage = $state('');
   let promotion = $state.raw<{ tenant: string; action: 'failover' | 'failback' }>();
+
+  async function cancel(tenant: string): Promise<void> {
+    try {
+      await post(`api/v1/admin/replication/${encodeURIComponent(tenant)}/cancel`, {});
+      await refresh();
+    } catch (error) {
+      errorMessage = describeError(error);
+    }
+  }
 
   async function refresh(): Promise<void> {
     try {
@@ -87,6 +96,9 @@
                     >
                       {home === peer ? 'Fail over' : 'Fail back'}
                     </button>
+                    {#if role === 'promoting'}
+                      <button onclick={() => cancel(tenant)}>Cancel handover</button>
+                    {/if}
                   {/if}
                 </td>
               </tr>

@@ -6,7 +6,7 @@ use saturn_model::{Selection, TenantSelector};
 use saturn_proto::convert;
 use saturn_proto::meta::cluster_command::{Change, SetRegion, SetReplication, SetRuleSources};
 use saturn_proto::meta::{self, replication};
-use saturn_ring::{Promotion, Region, RegionChange, Replication, ReplicationRole};
+use saturn_ring::{Handover, Promotion, Region, RegionChange, Replication, ReplicationRole};
 
 use super::format::{Result, invalid};
 
@@ -27,10 +27,11 @@ pub fn replication_message(state: &Replication) -> meta::Replication {
         ReplicationRole::Standby => replication::Role::Standby,
         ReplicationRole::Promoting => replication::Role::Promoting,
     };
-    let promotion = |Promotion { at_ms, received_ms, deletions }| replication::Promotion {
+    let promotion = |Promotion { at_ms, received_ms, deletions, is_complete }| replication::Promotion {
         at_ms,
         received_ms,
         deletions,
+        is_complete,
     };
     let deletion = |selections: &Vec<Selection>| replication::Deletion {
         selections: selections.iter().map(convert::selection_to_message).collect(),
@@ -50,6 +51,10 @@ pub fn replication_message(state: &Replication) -> meta::Replication {
         deletions: state.deletions,
         deletions_done: state.deletions_done,
         recent_deletions: state.recent_deletions.iter().map(deletion).collect(),
+        handover_number: state.handover.number,
+        handover_deadline_ms: state.handover.deadline_ms,
+        is_yielding: state.handover.is_yielding,
+        peer_cluster: state.peer_cluster,
     }
 }
 
@@ -64,10 +69,11 @@ pub fn replication_from_message(message: meta::Replication) -> Result<Replicatio
         replication::Role::Standby => ReplicationRole::Standby,
         replication::Role::Promoting => ReplicationRole::Promoting,
     };
-    let promotion = |replication::Promotion { at_ms, received_ms, deletions }| Promotion {
+    let promotion = |replication::Promotion { at_ms, received_ms, deletions, is_complete }| Promotion {
         at_ms,
         received_ms,
         deletions,
+        is_complete,
     };
     let deletion = |deletion: &replication::Deletion| {
         deletion.selections.iter().map(convert::selection_from_message).collect()
@@ -87,6 +93,12 @@ pub fn replication_from_message(message: meta::Replication) -> Result<Replicatio
         deletions: message.deletions,
         deletions_done: message.deletions_done.min(message.deletions),
         recent_deletions: message.recent_deletions.iter().map(deletion).collect::<Result<_>>()?,
+        handover: Handover {
+            number: message.handover_number,
+            deadline_ms: message.handover_deadline_ms,
+            is_yielding: message.is_yielding,
+        },
+        peer_cluster: message.peer_cluster,
     })
 }
 

@@ -1,0 +1,110 @@
+//! The rules of a planned change of a tenant's primary region. The code is pure.
+//!
+//! 1. The standby becomes [`ReplicationRole::Promoting`], with the number and the deadline of its attempt.
+//! 2. The primary sees that, *yields*, and sends its remaining samples.
+//! 3. The standby sees that, and promotes itself. Or it gives up, and the former primary resumes when it sees that.
+//!
+//! Only the standby decides the outcome. The numbers make an outdated view of the peer harmless. While a region runs
+//! release 0.3.0, an attempt has neither number nor deadline, and cannot be taken back.
+
+use serde::{Deserialize, Serialize};
+
+use super::regions::{Replication, ReplicationRole};
+
+/// One region's knowledge of the handovers of a term.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Handover {
+    /// The number of the latest attempt.
+    pub number: u64,
+    /// When this region gives up its attempt, in Unix milliseconds.
+    pub deadline_ms: Option<i64>,
+    /// Whether this region has stepped down for that attempt, and waits for its outcome.
+    pub is_yielding: bool,
+}
+
+impl Handover {
+    pub(super) fn is_unused(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl Replication {
+    /// Begins an attempt to become the primary, if this is a standby that takes part in none.
+    #[must_use]
+    pub fn with_handover(&self, deadline_ms: i64) -> Self {
+        if self.role != ReplicationRole::Standby || self.handover.is_yielding {
+            return self.clone();
+        }
+
+        let attempt =
+            Handover { number: self.handover.number + 1, deadline_ms: Some(deadline_ms), is_yielding: false };
+        let handover = if self.peer_cluster == 0 { self.handover } else { attempt };
+        Self { role: ReplicationRole::Promoting, handover, ..self.clone() }
+    }
+
+    /// Gives up this region's attempt, if it can be taken back.
+    #[must_use]
+    pub fn without_handover(&self) -> Self {
+        if self.handover.deadline_ms.is_none() {
+            return self.clone();
+        }
+
+        let handover = Handover { deadline_ms: None, ..self.handover };
+        Self { role: ReplicationRole::Standby, handover, ..self.clone() }
+    }
+
+    /// Whether this region's attempt has reached its deadline.
+    pub fn is_handover_overdue(&self, now_ms: i64) -> bool {
+        self.handover.deadline_ms.is_some_and(|deadline_ms| now_ms >= deadline_ms)
+    }
+
+    /// Whether this region's attempt may end with its promotion, once it has the documents of the peer.
+    pub fn may_complete_handover(&self, peer: &Self, now_ms: i64) -> bool {
+        let has_yielded = peer.handover.is_yielding && peer.handover.number == self.handover.number;
+        let is_prepared = has_yielded && !peer.is_returning && !self.is_handover_overdue(now_ms);
+
+        self.role == ReplicationRole::Promoting
+            && peer.term == self.term
+            && !peer.is_primary()
+            && self.deletions_done == self.deletions
+            && (is_prepared || self.handover.deadline_ms.is_none())
+    }
+
+    /// Makes this region the primary at the end of its attempt.
+    #[must_use]
+    pub fn with_completed_handover(&self, now_ms: i64, received_ms: i64) -> Self {
+        let mut next = self.promoted(now_ms, received_ms);
+        if let Some(promotion) = &mut next.promotion {
+            promotion.is_complete = self.handover.deadline_ms.is_some();
+        }
+        next
+    }
+
+    /// Follows a peer of the same term.
+    pub(super) fn follow_handover(&mut self, peer: &Self, now_ms: i64) {
+        let Handover { number, is_yielding, .. } = self.handover;
+        let has_lead = self.is_primary() || is_yielding;
+        let is_revocable = peer.handover.deadline_ms.is_some();
+
+        match peer.role {
+            ReplicationRole::Promoting if has_lead && (!is_revocable || peer.handover.number > number) => {
+                self.step_down(now_ms);
+                self.handover =
+                    Handover { number: peer.handover.number, deadline_ms: None, is_yielding: is_revocable };
+            }
+            ReplicationRole::Standby if is_yielding && peer.handover.number >= number => self.resume(peer),
+            // A standby that was restored from a snapshot has forgotten its attempts.
+            _ if !has_lead && self.role == ReplicationRole::Standby => {
+                self.handover.number = number.max(peer.handover.number);
+            }
+            _ => {}
+        }
+    }
+
+    fn resume(&mut self, peer: &Self) {
+        self.role = ReplicationRole::Primary;
+        self.handover = Handover { number: peer.handover.number, ..Handover::default() };
+        self.is_returning = false;
+        self.deletions_done = peer.deletions_done.min(self.deletions);
+    }
+}
