@@ -28,6 +28,7 @@ mod results_cache;
 mod routes;
 mod routing;
 mod scans;
+mod stored_series;
 mod tenants;
 
 pub use admission::QueryContext;
@@ -40,3 +41,4 @@ pub use label_usage::{LabelUsage, MetricUsage, SelectorUsage, selector_usages};
 pub use needs::RemovalCheck;
 pub use queried_metrics::{ReadTarget, has_label, selects_names};
 pub use query_log::QueryLogEntry;
+pub use stored_series::StoredSeries;

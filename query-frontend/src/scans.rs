@@ -11,6 +11,7 @@ pub(crate) mod owners;
 pub(crate) mod part;
 pub(crate) mod quorum;
 pub(crate) mod remote;
+mod retractions;
 pub(crate) mod window_cache;
 mod window_key;
 mod wire;

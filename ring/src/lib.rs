@@ -62,7 +62,6 @@ pub use records::cluster_meta::{
     ClusterChange, ClusterCommand, ClusterMeta, LARGE_CLUSTER_VERSION, MemberChange, MemberError,
     REPLICATION_FACTORS,
 };
-pub use records::handover::Handover;
 pub use records::missing::{
     ALL_TIME, HEALING_VERSION, LossCause, MissingChange, MissingRange, MissingRanges, TimeRanges,
 };
@@ -73,7 +72,7 @@ pub use records::record::{
 };
 pub use records::record_step::RecordStep;
 pub use records::region_changes::RegionChange;
-pub use records::regions::{Promotion, REGIONS_VERSION, Region, Replication, ReplicationRole};
+pub use records::regions::{Handover, Promotion, REGIONS_VERSION, Region, Replication, ReplicationRole};
 pub use records::repair::{ComparisonOutcome, RepairRound};
 pub use records::settings_log::{SettingsLog, SettingsRow};
 pub use records::shard_generations::{SHARDS_MAX, ShardCountError, ShardGeneration, ShardGenerations};

@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-use super::window::SavedWindow;
+use super::window::saved::SavedWindow;
 
 #[derive(Message)]
 pub(crate) struct AddInputs {

@@ -4,7 +4,7 @@
 //! order, and before their step is closed. Only the last sample of each input is kept: when a newer one replaces it, it
 //! is added to the open steps in between.
 
-mod saved;
+pub(super) mod saved;
 
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
@@ -16,8 +16,6 @@ use saturn_model::{
     is_stale_nan,
 };
 use saturn_promql::{histogram_difference, histogram_sum};
-
-pub(crate) use self::saved::SavedWindow;
 
 /// The approximate memory of an input series with floats, and of a group without its labels.
 pub(super) const INPUT_BYTES: usize = 48;

@@ -1,6 +1,5 @@
 //! The part of a scan that one node reads, and the way from its threads to its result.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -16,6 +15,7 @@ use crate::metrics::ScanMetrics;
 use crate::scans::comparison_cache::ComparisonCache;
 use crate::scans::job::{ScanError, ScanJob};
 use crate::scans::owners::Owners;
+use crate::scans::retractions::without_retractions;
 use crate::scans::window_cache::WindowCache;
 use crate::tenants::with_tenant_label;
 
@@ -136,15 +136,6 @@ impl Part {
     pub(crate) fn take_result(&self) -> Option<ScanResult> {
         self.result.lock().take()
     }
-}
-
-/// The samples of a series that a query sees.
-pub(super) fn without_retractions(series: &SeriesColumns) -> Cow<'_, SeriesColumns> {
-    let mut visible = Cow::Borrowed(series);
-    if series.has_retractions() {
-        visible.to_mut().remove_retractions();
-    }
-    visible
 }
 
 /// Passes the series that one thread reads to the result of a part. Its methods block.

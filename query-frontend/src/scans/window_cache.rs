@@ -20,7 +20,7 @@ use saturn_replication::{ReplicaPosition, ShardRejection};
 
 use crate::metrics::ScanMetrics;
 use crate::scans::job::ScanJob;
-use crate::scans::part::without_retractions;
+use crate::scans::retractions::without_retractions;
 use crate::scans::window_key::WindowKey;
 
 const MINUTE_MS: i64 = 60_000;

@@ -7,26 +7,7 @@
 //! Only the standby decides the outcome. The numbers make an outdated view of the peer harmless. While a region runs
 //! release 0.3.0, an attempt has neither number nor deadline, and cannot be taken back.
 
-use serde::{Deserialize, Serialize};
-
-use super::regions::{Replication, ReplicationRole};
-
-/// One region's knowledge of the handovers of a term.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Handover {
-    /// The number of the latest attempt.
-    pub number: u64,
-    /// When this region gives up its attempt, in Unix milliseconds.
-    pub deadline_ms: Option<i64>,
-    /// Whether this region has stepped down for that attempt, and waits for its outcome.
-    pub is_yielding: bool,
-}
-
-impl Handover {
-    pub(super) fn is_unused(&self) -> bool {
-        *self == Self::default()
-    }
-}
+use super::regions::{Handover, Replication, ReplicationRole};
 
 impl Replication {
     /// Begins an attempt to become the primary, if this is a standby that takes part in none.

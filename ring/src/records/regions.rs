@@ -8,7 +8,6 @@ use std::fmt;
 use saturn_model::{Selection, TenantId};
 use serde::{Deserialize, Serialize};
 
-use super::handover::Handover;
 use super::record::is_zero;
 
 /// The first metadata version with regions, replicated tenants and source tenants of rules.
@@ -63,6 +62,23 @@ pub struct Promotion {
     /// Whether the former primary had sent all its samples, since metadata version 12.
     #[serde(default, skip_serializing_if = "std::ops::Not::not", with = "super::json_only")]
     pub is_complete: bool,
+}
+
+/// One region's knowledge of the handovers of a term.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Handover {
+    /// The number of the latest attempt.
+    pub number: u64,
+    /// When this region gives up its attempt, in Unix milliseconds.
+    pub deadline_ms: Option<i64>,
+    /// Whether this region has stepped down for that attempt, and waits for its outcome.
+    pub is_yielding: bool,
+}
+
+impl Handover {
+    fn is_unused(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// One region's side of a tenant's replication.

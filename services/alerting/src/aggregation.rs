@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use saturn_aggregation::{AggregationRules, InputStorage, RETAINED_PREFIX};
 use saturn_api::ApiError;
 use saturn_cluster::Serving;
 use saturn_ingest::parse_settings;
 use saturn_model::{Selection, TenantId, TimestampMs};
 use saturn_ring::TenantConfigs;
-use saturn_ruler::aggregation::{GeneratedGroup, generated_group};
+use saturn_ruler::aggregation::{
+    AggregationRules, GeneratedGroup, generated_group, matched_metrics, rules_with_groups,
+};
 
 use crate::evaluator::context::EvaluationContext;
 use crate::leader::ShardLeader;
@@ -41,8 +42,7 @@ async fn generate(
     rules: &AggregationRules,
 ) -> Result<Vec<GeneratedGroup>, ApiError> {
     let mut groups = BTreeMap::new();
-    let stored = rules.all().iter().filter(|rule| rule.input != InputStorage::Dropped);
-    for rule in Vec::from_iter(stored) {
+    for rule in rules_with_groups(rules) {
         let mut metrics = Vec::from_iter(rule.metric.clone());
         if rule.metric.is_none() {
             let now = context.now();
@@ -56,11 +56,10 @@ async fn generate(
             // The listing also has the outputs.
             let names = context
                 .querier
-                .stored_metrics(&selection, (1 + rule.outputs.len()) * METRICS_MAX + 1)
+                .stored()
+                .metrics(&selection, (1 + rule.outputs.len()) * METRICS_MAX + 1)
                 .await?;
-            let prefix = if rule.input == InputStorage::Kept { "" } else { RETAINED_PREFIX };
-            metrics.extend(names.iter().filter_map(|name| name.strip_prefix(prefix)).map(str::to_owned));
-            metrics.retain(|metric| rules.of_metric(metric).iter().any(|own| own.id == rule.id));
+            metrics = matched_metrics(rules, rule, &names);
         }
         if metrics.len() > METRICS_MAX {
             return Err(ApiError::bad_data(format!(
@@ -121,10 +120,7 @@ impl Alerting {
                 let groups = generate(&context, &own, &rules).await.map_err(|error| error.into_plain().1)?;
                 let store = leader.tenant_store(&own).map_err(|error| error.to_string())?;
                 store.set_aggregation_groups(groups).await.map_err(|error| error.to_string())?;
-                Ok(rules
-                    .all()
-                    .iter()
-                    .any(|rule| rule.metric.is_none() && rule.input != InputStorage::Dropped))
+                Ok(rules_with_groups(&rules).iter().any(|rule| rule.metric.is_none()))
             };
             match self.evaluation.pool.run(&tenant, syncing).await {
                 Ok(false) => {}

@@ -43,7 +43,6 @@ use saturn_ruler::rules::{
 };
 
 use self::context::TenantShare;
-use self::derived::Derived;
 use super::rpc::GroupReport;
 use super::stored::{Event, EventKind, HistoryProgress, StoredGroup, event_entry};
 use crate::config::INTERVAL_MS;
@@ -69,7 +68,7 @@ pub(crate) struct Evaluator {
     /// The queries that do not read the group's own output.
     independent_queries: BTreeSet<String>,
     /// Set if the group's series are recomputed.
-    derived: Option<Derived>,
+    derived: Option<derived::Derived>,
     /// Held during an evaluation.
     pub(crate) evaluating: tokio::sync::Mutex<()>,
     status: Mutex<Status>,
@@ -143,7 +142,7 @@ impl Evaluator {
             .map(|name| RuleKey::output(&name))
             .collect();
         let independent_queries = group.prefetchable_queries().into_iter().map(str::to_owned).collect();
-        let derived = Derived::new(&stored, &group, schedule, backlog, context.now().0);
+        let derived = derived::Derived::new(&stored, &group, schedule, backlog, context.now().0);
         let group = context.index.register(IndexedGroup {
             name: name.clone(),
             rules: group,

@@ -37,7 +37,6 @@ mod sender;
 mod service;
 mod source_tenants;
 mod stored;
-mod stored_series;
 mod tenant_store;
 
 pub use config::{AlertingConfig, QuorumLossConfig};

@@ -9,6 +9,7 @@ use saturn_cluster::{NodeState, Serving};
 use saturn_model::{MemoryPool, TenantId, TenantSelector, TimestampMs};
 use saturn_query_frontend::{
     CacheMode, GlobalView, QueryContext, QueryError, QueryRequest, QueryResponse, QueryTime, ReadResolution,
+    StoredSeries,
 };
 use saturn_ruler::rules::{RuleGroup, RuleQueryResult};
 
@@ -63,6 +64,10 @@ pub(crate) struct Querier {
 }
 
 impl Querier {
+    pub(crate) fn stored(&self) -> StoredSeries<'_> {
+        StoredSeries { state: &self.state, memory: &self.memory }
+    }
+
     /// The tenants and regions that a group queries. Fails unless its tenant is allowed to query them.
     pub(crate) fn sources(
         &self,

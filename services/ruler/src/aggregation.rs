@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+pub use saturn_aggregation::AggregationRules;
 use saturn_aggregation::{AggregateOutput, AggregationRule, InputStorage, RETAINED_PREFIX};
 use saturn_model::{CounterResetHint, Labels, METRIC_NAME, Matcher};
 use saturn_promql::ast::{DurationSetting, Expr, ExprKind};
@@ -47,6 +48,19 @@ impl RetainedInput {
     pub fn may_be_output(&self, series: &Labels) -> bool {
         series.iter().all(|(name, _)| name == METRIC_NAME || self.labels.contains(name) == self.is_by)
     }
+}
+
+/// The rules that need groups, because their input is stored.
+pub fn rules_with_groups(rules: &AggregationRules) -> Vec<&AggregationRule> {
+    rules.all().iter().map(Arc::as_ref).filter(|rule| rule.input != InputStorage::Dropped).collect()
+}
+
+/// The metrics that a rule with a pattern applies to, among those that are stored under these names.
+pub fn matched_metrics(rules: &AggregationRules, rule: &AggregationRule, stored: &[String]) -> Vec<String> {
+    let prefix = if rule.input == InputStorage::Kept { "" } else { RETAINED_PREFIX };
+    let metrics = stored.iter().filter_map(|name| name.strip_prefix(prefix));
+    let applies = |metric: &&str| rules.of_metric(metric).iter().any(|own| own.id == rule.id);
+    metrics.filter(applies).map(str::to_owned).collect()
 }
 
 /// The group that computes the outputs of a rule for one of its metrics.

@@ -3,6 +3,10 @@
 use saturn_promql::{format_duration, parse_duration};
 use serde::{Deserialize, Serialize};
 
+pub(crate) const MINUTE_MS: i64 = 60_000;
+pub(crate) const HOUR_MS: i64 = 60 * MINUTE_MS;
+pub(crate) const DAY_MS: i64 = 24 * HOUR_MS;
+
 /// A duration in Prometheus's syntax, as milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(try_from = "String", into = "String")]

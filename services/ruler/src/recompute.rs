@@ -14,7 +14,7 @@ mod selectors;
 mod totals;
 
 pub use backlog::{Backlog, Change, FormerRule, RuleSteps};
-pub use plan::{Plan, PlannedRule, Role};
+pub use plan::{NEARBY_MS, Plan, PlannedRule, Role};
 pub use ranges::{Steps, TimeRanges};
 pub use revision::{Results, Revision, SeriesResults};
 pub use selectors::Selectors;

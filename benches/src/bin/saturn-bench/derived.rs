@@ -20,15 +20,17 @@ const WARM_UP: Duration = Duration::from_secs(30);
 const MEASURED: Duration = Duration::from_secs(60);
 const STEADY_RATIO_MAX: f64 = 1.2;
 const BACKLOG_MINUTES: [i64; 3] = [15, 30, 60];
+/// The backlogs arrive among the samples of all pods for this time.
+const HISTORY_MS: i64 = 3_600_000;
 /// A recomputation has ended if it has not advanced for this long.
-const QUIET: Duration = Duration::from_secs(20);
+const QUIET: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// The server binary of a build to compare with. It must have the same optimization level.
     old: PathBuf,
     /// Services, each with 200 series, an SLO and an aggregation rule.
-    #[arg(long, default_value_t = 20)]
+    #[arg(long, default_value_t = 5)]
     services: usize,
 }
 
@@ -42,7 +44,8 @@ struct Subject {
 #[tokio::main]
 pub(crate) async fn execute(Options { old, services }: Options) -> Result<()> {
     println!("{}.\n", describe_machine());
-    let new = |system| Subject { system, services, sent_until_ms: now_ms() };
+    let started_ms = now_ms();
+    let new = |system| Subject { system, services, sent_until_ms: started_ms };
     let mut own = new(SystemUnderTest::saturn(NODES).await?);
     let mut other = new(SystemUnderTest::other_build(NODES, &old).await?);
 
@@ -52,6 +55,8 @@ pub(crate) async fn execute(Options { old, services }: Options) -> Result<()> {
     println!("| Steady evaluation | This build | Other build | Ratio |\n|---|---|---|---|");
     println!("| CPU seconds per minute | {:.2} | {:.2} | {ratio:.2} |\n", 60.0 * own_cost, 60.0 * other_cost);
 
+    own.send(0..PODS, started_ms - HISTORY_MS..started_ms).await?;
+    own.wait_for_recomputation().await?;
     let usual = own.cpu_per_second(MEASURED / 2).await?;
     println!("| Backlog, minutes | Recomputed intervals | CPU seconds |\n|---|---|---|");
     for minutes in BACKLOG_MINUTES {
@@ -145,11 +150,16 @@ impl Subject {
         let pod = PODS + usize::try_from(minutes)?;
         self.send(pod..pod + 1, now_ms() - minutes * 60_000..now_ms()).await?;
 
+        self.wait_for_recomputation().await?;
+        Ok(self.system.cpu_seconds()? - before - usual * began.elapsed().as_secs_f64())
+    }
+
+    async fn wait_for_recomputation(&mut self) -> Result<()> {
         let mut intervals = f64::NAN;
         while std::mem::replace(&mut intervals, self.recomputed_intervals().await?) != intervals {
             self.cpu_per_second(QUIET).await?;
         }
-        Ok(self.system.cpu_seconds()? - before - usual * began.elapsed().as_secs_f64())
+        Ok(())
     }
 
     async fn recomputed_intervals(&self) -> Result<f64> {

@@ -8,6 +8,7 @@ use saturn_aggregation::read_aggregation_rules;
 use saturn_formats::yaml;
 use saturn_model::Buckets;
 
+use super::saved::SavedWindow;
 use super::*;
 
 const INTERVAL: i64 = 60_000;

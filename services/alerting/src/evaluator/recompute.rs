@@ -237,7 +237,7 @@ impl Evaluator {
         };
         let retained = derived.plan.retained.as_ref();
         let limit = if retained.is_some() { LISTED_SERIES_MAX } else { 1 };
-        let (series, has_more) = self.context.querier.stored_labels(&selection, limit).await?;
+        let (series, has_more) = self.context.querier.stored().labels(&selection, limit).await?;
         Ok(has_more || series.iter().any(|labels| retained.is_none_or(|input| input.may_be_output(labels))))
     }
 

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use saturn_aggregation::LOOKBACK_MS;
 use saturn_api::ApiError;
 use saturn_ingest::AppendError;
 use saturn_model::{
@@ -10,7 +9,7 @@ use saturn_model::{
 };
 use saturn_promql::VectorSample;
 use saturn_ruler::recompute::{
-    CONTINUATION_MS, PlannedRule, Results, Revision, Role, RuleSteps, SeriesResults, Steps,
+    CONTINUATION_MS, NEARBY_MS, PlannedRule, Results, Revision, Role, RuleSteps, SeriesResults, Steps,
 };
 use saturn_ruler::rules::Rule;
 
@@ -157,7 +156,7 @@ impl<'a> Reviser<'a> {
             Some(total) => self.add_results(rule, &total.step, steps, None, &mut results).await?,
             None => {
                 // The steps before show which series have ended, and whether the source of events still exists.
-                let earlier_ms = if planned.role == Role::SloEvents { LOOKBACK_MS } else { 1 };
+                let earlier_ms = if planned.role == Role::SloEvents { NEARBY_MS } else { 1 };
                 let extended =
                     Steps { first_ms: self.derived.plan.floor(steps.first_ms - earlier_ms), ..steps };
                 self.add_results(rule, &rule.query, extended, lookback_ms, &mut results).await?;
@@ -202,7 +201,7 @@ impl<'a> Reviser<'a> {
             end: TimestampMs(until_ms),
             windows: None,
         };
-        for stored in self.queries.context.querier.stored_samples(&selection, series).await? {
+        for stored in self.queries.context.querier.stored().samples(&selection, series).await? {
             revisions
                 .entry(stored.labels.clone())
                 .or_insert_with_key(|labels| Revision::new(labels.clone()))
@@ -311,9 +310,7 @@ impl<'a> Reviser<'a> {
             // The input of a user's backfill may have expired.
             (Priority::User(_), _) => false,
             // The source may have been deleted. If it has results nearby, its samples have only moved.
-            (_, Role::SloEvents) => {
-                results.range(step_ms - LOOKBACK_MS..=step_ms + LOOKBACK_MS).next().is_some()
-            }
+            (_, Role::SloEvents) => results.range(step_ms - NEARBY_MS..=step_ms + NEARBY_MS).next().is_some(),
             _ => true,
         }
     }

@@ -18,6 +18,9 @@ const COMPUTED_DURATION_MS: i64 = 24 * 3_600_000;
 /// The recorded ratios of an SLO are corrected this far back. Its state and its page are computed from its events.
 const RATIOS_AGE_MS_MAX: i64 = 3 * 3_600_000;
 
+/// A source of events that still exists has a sample within this time, even if it is an aggregate.
+pub const NEARBY_MS: i64 = LOOKBACK_MS;
+
 /// The purpose of a rule, which decides what a correction may remove.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {

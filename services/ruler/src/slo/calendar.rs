@@ -8,7 +8,7 @@ use jiff::{Span, ZonedDateTime};
 use saturn_promql::format_duration;
 use serde::{Deserialize, Serialize};
 
-use super::definition::{DAY_MS, HOUR_MS};
+use crate::duration::{DAY_MS, HOUR_MS};
 
 /// The calendar period of an SLO.
 #[derive(Clone, Debug, Deserialize, Serialize)]

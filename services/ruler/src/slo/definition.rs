@@ -7,11 +7,8 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::calendar::Calendar;
 use super::query::IndicatorQuery;
-use crate::duration::ConfigDuration;
+use crate::duration::{ConfigDuration, DAY_MS, HOUR_MS, MINUTE_MS};
 
-pub(super) const MINUTE_MS: i64 = 60_000;
-pub(super) const HOUR_MS: i64 = 60 * MINUTE_MS;
-pub(super) const DAY_MS: i64 = 24 * HOUR_MS;
 const NAME_BYTES_MAX: usize = 200;
 /// Bounds the samples that one evaluation reads. A year of minutes fits.
 const INTERVALS_PER_PERIOD_MAX: i64 = 600_000;

@@ -11,11 +11,10 @@ use serde::de::DeserializeOwned;
 use super::SloDocument;
 use super::calendar::{Calendar, CalendarSpec};
 use super::definition::{
-    Alerting, BurnRateAlert, Comparison, DAY_MS, DataAlert, Events, HOUR_MS, Indicator, MINUTE_MS, Name,
-    RawRatio, Slo, SloSpec,
+    Alerting, BurnRateAlert, Comparison, DataAlert, Events, Indicator, Name, RawRatio, Slo, SloSpec,
 };
 use super::query::IndicatorQuery;
-use crate::duration::ConfigDuration;
+use crate::duration::{ConfigDuration, DAY_MS, HOUR_MS, MINUTE_MS};
 
 type Result<T> = std::result::Result<T, String>;
 

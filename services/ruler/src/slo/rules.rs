@@ -9,9 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use saturn_model::METRIC_NAME;
 use saturn_promql::{format_duration, parse, quote};
 
-use super::definition::{DAY_MS, DataAlert, HOUR_MS, MINUTE_MS, Slo, StandardAlert};
+use super::definition::{DataAlert, Slo, StandardAlert};
 use super::measurement::{ERRORS, GOOD, Measurement, SLI_LABEL, TOTAL};
 use super::query::Increases;
+use crate::duration::{DAY_MS, HOUR_MS, MINUTE_MS};
 use crate::rules::{AlertingOptions, Rule, RuleGroup, RuleKind};
 
 const GOOD_IN_PERIOD: &str = "slo:sli_good:present_in_period";

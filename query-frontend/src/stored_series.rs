@@ -3,10 +3,19 @@
 use std::sync::Arc;
 
 use saturn_api::ApiError;
-use saturn_model::{Fingerprint, Labels, Limits, METRIC_NAME, SampleBudget, Selection, SeriesColumns};
+use saturn_cluster::NodeState;
+use saturn_model::{
+    Fingerprint, Labels, Limits, METRIC_NAME, MemoryPool, SampleBudget, Selection, SeriesColumns,
+};
 use saturn_replication::{Completeness, Freshness, ListBounds, ReadResult, Subset};
 
-use crate::querier::Querier;
+/// Reads from the replicas, within the node's memory for requests.
+pub struct StoredSeries<'a> {
+    /// The node.
+    pub state: &'a NodeState,
+    /// The pool that the results count against while they are read.
+    pub memory: &'a MemoryPool,
+}
 
 fn complete<T>(result: ReadResult<T>) -> Result<T, ApiError> {
     match result.completeness {
@@ -15,15 +24,19 @@ fn complete<T>(result: ReadResult<T>) -> Result<T, ApiError> {
     }
 }
 
-impl Querier {
+impl StoredSeries<'_> {
     /// The tenant's limits apply only to its queries.
     fn read_budget(&self) -> Arc<SampleBudget> {
         let limits = Limits::default();
-        Arc::new(SampleBudget::new(limits.query_samples_max, limits.query_memory_max, &self.memory))
+        Arc::new(SampleBudget::new(limits.query_samples_max, limits.query_memory_max, self.memory))
     }
 
     /// Reads all series of a selection, or only these, with their retraction markers.
-    pub(crate) async fn stored_samples(
+    ///
+    /// # Errors
+    ///
+    /// If the result would be incomplete or too large.
+    pub async fn samples(
         &self,
         selection: &Selection,
         series: Option<&[&Labels]>,
@@ -47,22 +60,22 @@ impl Querier {
     }
 
     /// Lists up to about `limit` series, and tells whether there are more.
-    pub(crate) async fn stored_labels(
-        &self,
-        selection: &Selection,
-        limit: usize,
-    ) -> Result<(Vec<Labels>, bool), ApiError> {
+    ///
+    /// # Errors
+    ///
+    /// If the result would be incomplete or too large.
+    pub async fn labels(&self, selection: &Selection, limit: usize) -> Result<(Vec<Labels>, bool), ApiError> {
         let bounds = ListBounds { limit, budget: &self.read_budget() };
         let listed = complete(self.state.serving()?.coordinator.series(selection, bounds).await?)?;
         Ok((listed.items, listed.truncated))
     }
 
     /// Lists up to about `limit` metrics.
-    pub(crate) async fn stored_metrics(
-        &self,
-        selection: &Selection,
-        limit: usize,
-    ) -> Result<Vec<String>, ApiError> {
+    ///
+    /// # Errors
+    ///
+    /// If the result would be incomplete or too large.
+    pub async fn metrics(&self, selection: &Selection, limit: usize) -> Result<Vec<String>, ApiError> {
         let bounds = ListBounds { limit, budget: &self.read_budget() };
         Ok(complete(self.state.serving()?.coordinator.label_values(selection, METRIC_NAME, bounds).await?)?
             .items)
