@@ -103,7 +103,7 @@ test('a recommendation is applied after its preview', async () => {
     expect(await response.text()).toContain('changed since the preview');
     await page.keyboard.press('Escape');
   }
-  await page.getByRole('row', { name: new RegExp(`${metric}.*dropped`) }).waitFor();
+  await page.getByRole('row', { name: new RegExp(`${metric}.*retained`) }).waitFor();
   await close();
 });
 

@@ -89,8 +89,20 @@ async fn import(endpoint: &Endpoint) -> Result<()> {
     Ok(())
 }
 
-async fn fill(endpoint: &Endpoint) -> Result<()> {
+/// Sends a sample to an aggregation rule that drops its input.
+async fn aggregate(cluster: &Cluster, tenant: &str) -> Result<()> {
+    let file = cluster.dir().join("ingest.yml");
+    std::fs::write(&file, "aggregation: [{match: input, by: [], outputs: [sum], keep_input: false}]")?;
+    cluster.saturnctl(0, &["tenant", "ingest", "--tenant", tenant, "--file", &file.display().to_string()])?;
+
+    let sample = Series::new(&[("__name__", "input")], &[(now_ms(), 1.0)]);
+    cluster.endpoint(0, tenant).write(&[sample]).await?.check(204, "")
+}
+
+async fn fill(cluster: &Cluster, tenant: &str) -> Result<()> {
+    let endpoint = &cluster.endpoint(0, tenant);
     import(endpoint).await?;
+    aggregate(cluster, tenant).await?;
 
     let requests = REQUESTS.map(|(request, ..)| (request, 1));
     for (request, version) in requests.into_iter().chain([("rules", 2), ("deltas", 1), ("deltas", 2)]) {
@@ -210,8 +222,8 @@ async fn every_family_goes_through_quotas_failover_deletion_and_restore() -> Res
     let mut us = start_standby(&eu).await?;
     us.tolerate(LogTolerance::Warnings);
     eu.saturnctl(0, &["tenant", "set", "--tenant", NEIGHBOR, "versions_bytes_max=0"])?;
-    fill(&eu.endpoint(0, TENANT)).await?;
-    fill(&eu.endpoint(0, NEIGHBOR)).await?;
+    fill(&eu, TENANT).await?;
+    fill(&eu, NEIGHBOR).await?;
     let inventory = [("add", "an object".to_owned())];
     Endpoint::plain(&eu.url(0))
         .with_header("Authorization", &authorization(LOOPBACK_SECRET))
