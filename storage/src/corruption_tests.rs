@@ -41,7 +41,7 @@ impl Random {
 }
 
 /// The kinds of files, as classified by their paths.
-const KINDS: [&str; 11] = [
+const KINDS: [&str; 12] = [
     "log segment",
     "position",
     "table with samples",
@@ -53,12 +53,13 @@ const KINDS: [&str; 11] = [
     "IDENTITY",
     "LOCK",
     "durable",
+    "backfills",
 ];
 
 fn kind_of(path: &Path, tables_with_samples: &[String]) -> &'static str {
     let name = path.file_name().and_then(|name| name.to_str()).expect("plain names");
     let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
-    let kinds = ["position", "CURRENT", "IDENTITY", "LOCK", "durable"];
+    let kinds = ["position", "CURRENT", "IDENTITY", "LOCK", "durable", "backfills"];
     match extension {
         "wal" => "log segment",
         "sst" if tables_with_samples.iter().any(|table| table == name) => "table with samples",
