@@ -154,8 +154,11 @@ impl Regions {
             None if known.iter().any(|(region, _)| region == home) => Vec::new(),
             None => vec![home.to_owned()],
         };
-        regions
-            .retain(|name| self.name.as_ref() == Some(name) || links.iter().any(|link| link.name() == name));
+        let is_registered =
+            |name: &str| self.name.as_deref() == Some(name) || links.iter().any(|link| link.name() == name);
+        // The data of a removed region counts only once another region has taken it over.
+        let is_included = is_registered(home) || latest.is_some_and(|(_, state)| state.is_primary);
+        regions.retain(|name| is_included && is_registered(name));
 
         let copies = of_home.filter(|(region, _)| region != home);
         Holders { regions, home_cluster: copies.map(|(_, state)| state.peer_cluster).max().unwrap_or(0) }

@@ -33,7 +33,7 @@ impl Side {
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 struct Pair {
     sides: [Side; 2],
-    /// What each region has last read of the other.
+    /// Each region's last view of its peer.
     views: [Option<Side>; 2],
     /// The remaining commands of the operator.
     handovers: u8,

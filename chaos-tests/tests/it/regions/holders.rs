@@ -32,8 +32,10 @@ async fn a_tenant_is_found_after_its_home_region_is_rebuilt_or_removed() -> Resu
         ensure!(copy.single()? == "100" && copy.warnings.concat().contains("its standby"), "{copy:?}");
     }
 
-    us.saturnctl(0, &["region", "failover", TENANT, "--yes", "--force"])?;
     ap.saturnctl(0, &["region", "remove", "eu"])?;
+    expect(&ap, &format!("absent({SUM})"), "1").await?;
+
+    us.saturnctl(0, &["region", "failover", TENANT, "--yes", "--force"])?;
     expect(&ap, SUM, "100").await?;
     tokio::try_join!(eu.finish(), us.finish(), ap.finish()).map(drop)
 }
