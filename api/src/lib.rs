@@ -58,8 +58,9 @@ pub use metering::is_simple;
 pub use params::{Params, UrlParams, form_routes};
 pub use pipeline::{AdminApi, Pipeline, RouteGroup};
 pub use regions::link::{RegionCall, RegionError, RegionLink};
+pub use regions::tenants::describe_replication;
 pub use regions::wire::{check_region_request, decode_message, encode_message, message_response};
-pub use regions::{Holders, REGION_LABEL, Regions, check_region_name, describe_replication};
+pub use regions::{Holder, Holders, REGION_LABEL, Regions, check_region_name};
 pub use response::{
     CHUNK_BYTES, ListFrame, Warnings, forwarded, success, success_of, success_streamed, to_json,
 };

@@ -68,6 +68,7 @@ pub struct RouteGroup {
     /// `None` if the handlers read their bodies themselves.
     body_bytes_max: Option<usize>,
     is_light: bool,
+    admits_suspended: bool,
 }
 
 impl RouteGroup {
@@ -79,6 +80,7 @@ impl RouteGroup {
             filtering,
             is_root_only: false,
             needs_admin_api: false,
+            admits_suspended: false,
             is_rate_limited: false,
             body_bytes_max: Some(FORM_BYTES_MAX),
             is_light: !matches!(permission, Permission::Tenant(_)),
@@ -96,6 +98,12 @@ impl RouteGroup {
     #[must_use]
     pub fn unmetered(self) -> Self {
         Self { body_bytes_max: None, ..self }
+    }
+
+    /// Passes the requests of suspended tenants to the handlers, which must not reveal or change their data.
+    #[must_use]
+    pub fn with_suspended_tenants(self) -> Self {
+        Self { admits_suspended: true, ..self }
     }
 
     /// Runs requests with simple parameters on the async threads. The handlers must move other work off them.
@@ -161,7 +169,11 @@ impl Pipeline {
 
     /// Wraps the routes of a group in its layers. The first layer sees a request first.
     pub fn with_layers(&self, group: RouteGroup) -> Router {
-        let guard = Guard { authenticator: Arc::clone(&self.authenticator), permission: group.permission };
+        let guard = Guard {
+            authenticator: Arc::clone(&self.authenticator),
+            permission: group.permission,
+            admits_suspended: group.admits_suspended,
+        };
         let is_protected = group.permission != Permission::Public;
         let is_audited = group.permission.is_administration();
         let is_disabled = group.needs_admin_api && self.admin_api == AdminApi::Disabled;

@@ -2,6 +2,7 @@
 //! hold a tenant's data.
 
 pub(crate) mod link;
+pub(crate) mod tenants;
 pub(crate) mod wire;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,9 +13,10 @@ use prometheus_client::registry::Registry;
 use saturn_cluster::{Intervals, NodeState};
 use saturn_model::TenantId;
 use saturn_proto::region::{Holding, ReplicatedTenant};
-use saturn_ring::{Region, Replication};
+use saturn_ring::{Region, TenantConfigs};
 
 use self::link::{LinkMetrics, RegionError, RegionLink};
+use self::tenants::{ReplicatedTenants, describe_replication, name_in_peer};
 use crate::error::ApiError;
 
 /// In a read of several regions, the label that names the region of a series.
@@ -40,10 +42,20 @@ pub fn check_region_name(name: &str) -> Result<(), String> {
     ))
 }
 
+/// One copy of a tenant's data.
+pub struct Holder {
+    /// Its region.
+    pub region: String,
+    /// The name of the tenant there.
+    pub tenant: TenantId,
+}
+
 /// The location of a tenant's data of one home region.
 pub struct Holders {
     /// The primary, and then its standby.
-    pub regions: Vec<String>,
+    pub copies: Vec<Holder>,
+    /// Whether any region reports a replication of the data.
+    pub is_replicated: bool,
     /// The cluster in the home region that the other copy is paired with, or 0. Any other cluster there lacks the data.
     pub home_cluster: u64,
 }
@@ -53,13 +65,21 @@ pub struct Regions {
     name: Option<String>,
     state: NodeState,
     links: Mutex<BTreeMap<String, Arc<RegionLink>>>,
+    /// This region's replicated tenants, and the settings in which they were found.
+    own_tenants: Mutex<(Arc<TenantConfigs>, ReplicatedTenants)>,
     metrics: LinkMetrics,
 }
 
 impl Regions {
     /// Creates the registry. `name` is the name of this region.
     pub fn new(name: Option<String>, state: NodeState, registry: &mut Registry) -> Self {
-        Self { name, state, links: Mutex::default(), metrics: LinkMetrics::new(registry) }
+        Self {
+            name,
+            state,
+            links: Mutex::default(),
+            own_tenants: Mutex::default(),
+            metrics: LinkMetrics::new(registry),
+        }
     }
 
     /// The name of this region.
@@ -136,32 +156,82 @@ impl Regions {
         Ok(selected)
     }
 
-    /// Finds a tenant's data of the region `home`.
-    pub fn holders(&self, tenant: &TenantId, home: &str) -> Holders {
+    /// The name of a tenant in queries across regions: that in its home region.
+    pub fn global_name(&self, tenant: &TenantId) -> TenantId {
         let configs = self.state.serving().ok().map(|serving| serving.coordinator.tenants());
-        let own = configs.as_ref().and_then(|configs| configs.replication(tenant));
-        let own = self.name.clone().zip(own.map(|own| describe_replication(tenant, own)));
-        let links = self.links();
-        let others = links.iter().filter_map(|link| Some((link.name().to_owned(), link.replicated(tenant)?)));
-        let known: Vec<(String, ReplicatedTenant)> = own.into_iter().chain(others).collect();
+        let state = configs.as_ref().and_then(|configs| configs.replication(tenant));
+        state.map_or(tenant, |state| state.home_tenant(tenant)).clone()
+    }
 
+    /// What each region reports about the replications of the tenant with this [global name](Self::global_name).
+    fn replications(&self, tenant: &TenantId) -> Vec<(String, ReplicatedTenant)> {
+        let (Some(name), Ok(serving)) = (&self.name, self.state.serving()) else { return Vec::new() };
+        let configs = serving.coordinator.tenants();
+        let mut own = self.own_tenants.lock();
+        if !Arc::ptr_eq(&own.0, &configs) {
+            let all = configs.replications().map(|(tenant, state)| describe_replication(tenant, state));
+            *own = (Arc::clone(&configs), ReplicatedTenants::new(name, all));
+        }
+        let mut known = Vec::from_iter(own.1.of(tenant).into_iter().map(|state| (name.clone(), state)));
+        drop(own);
+
+        for link in self.links() {
+            known.extend(link.replicated(tenant).into_iter().map(|state| (link.name().to_owned(), state)));
+        }
+        known
+    }
+
+    /// The warnings for the selected regions that have taken over a tenant from a home region that is not selected.
+    pub fn unselected_homes(&self, tenant: &TenantId, selected: &BTreeSet<String>) -> Vec<String> {
+        let mut promoted = self.replications(&self.global_name(tenant));
+        promoted.retain(|(region, state)| {
+            state.is_primary && selected.contains(region) && !selected.contains(&state.home)
+        });
+
+        let describe = |(region, ReplicatedTenant { home, .. })| {
+            format!(
+                "region {region} has taken over the tenant from region {home}, whose name its series keep: add {home} to the \
+                 regions to include them"
+            )
+        };
+        promoted.into_iter().map(describe).collect()
+    }
+
+    /// Finds the data of the region `home`, for the tenant with this [global name](Self::global_name).
+    pub fn holders(&self, tenant: &TenantId, home: &str) -> Holders {
+        let known = self.replications(tenant);
         let of_home = known.iter().filter(|(_, state)| state.home == home);
         let latest =
             of_home.clone().max_by_key(|(region, state)| (state.term, state.is_primary, region == home));
-        let mut regions = match latest {
-            Some((region, state)) if state.is_primary => vec![region.clone(), state.peer.clone()],
-            Some((region, state)) => vec![state.peer.clone(), region.clone()],
-            None if known.iter().any(|(region, _)| region == home) => Vec::new(),
-            None => vec![home.to_owned()],
+        let is_copy_of_other =
+            known.iter().any(|(region, state)| region == home && state.tenant == tenant.as_str());
+
+        let places = match latest {
+            Some((region, state)) => {
+                let own = (region.as_str(), state.tenant.as_str());
+                let peer = (state.peer.as_str(), name_in_peer(state));
+                if state.is_primary { vec![own, peer] } else { vec![peer, own] }
+            }
+            None if is_copy_of_other => Vec::new(),
+            None => vec![(home, tenant.as_str())],
         };
+
+        let links = self.links();
         let is_registered =
             |name: &str| self.name.as_deref() == Some(name) || links.iter().any(|link| link.name() == name);
         // The data of a removed region counts only once another region has taken it over.
         let is_included = is_registered(home) || latest.is_some_and(|(_, state)| state.is_primary);
-        regions.retain(|name| is_included && is_registered(name));
+        let included = places.into_iter().filter(|(region, _)| is_included && is_registered(region));
+        let holder = |(region, name): (&str, &str)| {
+            Some(Holder { region: region.to_owned(), tenant: TenantId::new(name).ok()? })
+        };
 
-        let copies = of_home.filter(|(region, _)| region != home);
-        Holders { regions, home_cluster: copies.map(|(_, state)| state.peer_cluster).max().unwrap_or(0) }
+        let elsewhere = of_home.filter(|(region, _)| region != home);
+        Holders {
+            copies: included.filter_map(holder).collect(),
+            is_replicated: latest.is_some(),
+            home_cluster: elsewhere.map(|(_, state)| state.peer_cluster).max().unwrap_or(0),
+        }
     }
 
     /// The role of this region for a tenant's data of the region `home`. See [`Holders::home_cluster`].
@@ -191,18 +261,6 @@ impl Regions {
             while checks.try_join_next().is_some() {}
             tokio::time::sleep(interval / 10).await;
         }
-    }
-}
-
-/// The entry of a replicated tenant in a region's status.
-pub fn describe_replication(tenant: &TenantId, state: &Replication) -> ReplicatedTenant {
-    ReplicatedTenant {
-        tenant: tenant.to_string(),
-        home: state.home.clone(),
-        peer: state.peer.clone(),
-        is_primary: state.is_primary(),
-        term: state.term,
-        peer_cluster: state.peer_cluster,
     }
 }
 

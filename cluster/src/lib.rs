@@ -62,7 +62,7 @@ pub use services::leader_map::{LeaderKey, LeaderMap, Locked};
 pub use services::leader_tasks::LeaderTask;
 pub use services::queries::{PeerQueryHandler, PeerResponse};
 pub use services::quota::OverQuota;
-pub use services::registry::{DocumentChanges, Services, StandbyDocuments};
+pub use services::registry::{DerivedMetric, DocumentChanges, Services, StandbyDocuments, StandbyService};
 pub use services::requests::{Decode, Json, Protobuf, Service, ServiceCall, ServiceError, ServiceResult};
 pub use services::{documents, families, imports, store, tenant_directory};
 pub use shards::healing::archive::{ArchiveSource, RestoreStep};

@@ -6,8 +6,8 @@ use futures::future::BoxFuture;
 use saturn_cluster::{Clock, NodeState, NotReady};
 use saturn_formats::prometheus::remote_write::SeriesContents;
 use saturn_model::{
-    Exemplar, FingerprintCache, Histogram, InvalidHistogram, Labels, Sample, SeriesColumns, TenantId,
-    TimestampMs, WireError,
+    Exemplar, FingerprintCache, Histogram, InvalidHistogram, Labels, MetricMetadata, Sample, SeriesColumns,
+    SeriesExemplars, TenantId, TimestampMs, WireError,
 };
 use saturn_promql::{SampleValue, VectorSample};
 use saturn_replication::{LabelSource, RejectedNewSeries, WriteError};
@@ -84,6 +84,33 @@ impl DecodedSeries for SeriesColumns {
     }
 }
 
+impl DecodedSeries for SeriesExemplars {
+    fn label_bytes(&self) -> Option<&[u8]> {
+        None
+    }
+
+    fn labels_into<'a>(&'a self, labels: &mut Vec<(&'a str, &'a str)>) -> Result<(), WireError> {
+        labels.extend(self.labels.iter());
+        Ok(())
+    }
+
+    fn walk_samples(&self, _: impl FnMut(Sample)) -> Result<SeriesContents, WireError> {
+        Ok(SeriesContents { histograms: 0, exemplars: self.exemplars.len() })
+    }
+
+    fn walk_histograms(
+        &self,
+        _: impl FnMut(TimestampMs, Result<Histogram, InvalidHistogram>),
+    ) -> Result<(), WireError> {
+        Ok(())
+    }
+
+    fn walk_exemplars(&self, mut visit: impl FnMut(Option<Exemplar>)) -> Result<(), WireError> {
+        self.exemplars.iter().for_each(|exemplar| visit(Some(exemplar.clone())));
+        Ok(())
+    }
+}
+
 /// Where the samples of a write were first accepted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Origin {
@@ -146,7 +173,7 @@ impl Appender {
         tenant: &'a TenantId,
         samples: &'a [VectorSample],
     ) -> BoxFuture<'a, Result<(), AppendError>> {
-        Box::pin(self.write(tenant, (samples, Origin::ThisRegion), |sample| &sample.labels))
+        Box::pin(self.write(tenant, samples, Vec::new(), Origin::ThisRegion, |sample| &sample.labels))
     }
 
     /// Like [`Appender::append`], with any number of samples for each series.
@@ -160,7 +187,7 @@ impl Appender {
         tenant: &'a TenantId,
         series: &'a [SeriesColumns],
     ) -> BoxFuture<'a, Result<(), AppendError>> {
-        Box::pin(self.write(tenant, (series, Origin::ThisRegion), |series| &series.labels))
+        Box::pin(self.write(tenant, series, Vec::new(), Origin::ThisRegion, |series| &series.labels))
     }
 
     /// Stores samples that the tenant's other region has accepted, however old they are. Samples of days that are
@@ -175,13 +202,30 @@ impl Appender {
         tenant: &'a TenantId,
         series: &'a [SeriesColumns],
     ) -> BoxFuture<'a, Result<(), AppendError>> {
-        Box::pin(self.write(tenant, (series, Origin::OtherRegion), |series| &series.labels))
+        Box::pin(self.write(tenant, series, Vec::new(), Origin::OtherRegion, |series| &series.labels))
+    }
+
+    /// Stores exemplars and metadata that the tenant's other region has accepted.
+    ///
+    /// # Errors
+    ///
+    /// If a series was rejected, or a shard has no quorum.
+    #[inline(never)]
+    pub fn append_replicated_auxiliary<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+        exemplars: &'a [SeriesExemplars],
+        metadata: Vec<MetricMetadata>,
+    ) -> BoxFuture<'a, Result<(), AppendError>> {
+        Box::pin(self.write(tenant, exemplars, metadata, Origin::OtherRegion, |series| &series.labels))
     }
 
     async fn write<S: DecodedSeries + Sync>(
         &self,
         tenant: &TenantId,
-        (all, origin): (&[S], Origin),
+        all: &[S],
+        metadata: Vec<MetricMetadata>,
+        origin: Origin,
         labels_of: fn(&S) -> &Labels,
     ) -> Result<(), AppendError> {
         let serving = self.state.serving()?;
@@ -203,6 +247,7 @@ impl Appender {
                     labels.push(labels_of(series).clone());
                 }
             }
+            metadata.into_iter().for_each(|metadata| builder.add_metadata(metadata));
             (builder.finish(), SampleLabels(labels))
         };
         let (written, new_series) = batches.write(&serving.coordinator, Arc::new(labels)).await?;

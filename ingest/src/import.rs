@@ -4,9 +4,11 @@
 //! these series, `reconcile.rs` removes that, and the rest is encoded once and stored on a quorum. A quorum decides what is
 //! new, because a replica that has missed a live sample would let an imported one take its place.
 //!
-//! `counts.rs` serves the verification, and `progress.rs` keeps the checkpoints of clients.
+//! `counts.rs` serves the verification, and `progress.rs` keeps the checkpoints of clients. `copied.rs` stores the history
+//! that a tenant's other region sends.
 
 mod batch;
+pub(crate) mod copied;
 mod counts;
 pub(crate) mod day_lease;
 pub(crate) mod progress;

@@ -48,6 +48,7 @@ mod zero_copy;
 
 pub use appender::{AppendError, Appender};
 pub use delays::{DelayHistogram, IngestDelays, add_delays, late_percent, rule_wait_ms};
+pub use import::copied::{CopiedHistory, PreparedHistory};
 pub use settings::{parse_settings, retained_inputs};
 pub use sources::Sources;
 pub use sources::config::SourcesConfig;

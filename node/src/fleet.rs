@@ -2,7 +2,7 @@
 //!
 //! `api.rs` forwards each request to the leader of the tenant's inventory, where `leader.rs` handles it. A large
 //! inventory has several partitions, which `primary.rs` coordinates, and `batches.rs` combines its heartbeats.
-//! `inventory.rs`, `rollout.rs` and `series.rs` hold the logic, without I/O.
+//! `inventory.rs`, `rollout.rs` and `series.rs` hold the logic, without I/O. `standby.rs` serves a standby region.
 
 pub(crate) mod api;
 mod batches;
@@ -12,6 +12,7 @@ mod partitions;
 mod primary;
 mod rollout;
 mod series;
+mod standby;
 mod wire;
 
 use std::collections::HashSet;
@@ -22,7 +23,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use saturn_alerting::{Outage, Outages};
 use saturn_cluster::families::{Backup, EntryKind, KeyFamily, Quota, Standby, family};
-use saturn_cluster::{LeaderMap, Leadership, NodeContext, ServiceCall, ServiceError, Serving};
+use saturn_cluster::{
+    LeaderMap, Leadership, NodeContext, ServiceCall, ServiceError, Serving, StandbyService,
+};
 use saturn_formats::fleet::Heartbeat;
 use saturn_ingest::Appender;
 use saturn_model::{Fingerprint, ShardId, TenantId};
@@ -38,7 +41,7 @@ use crate::fleet::wire::{SERVICE, decode_request, decode_response, encode_reques
 /// The prefix of the keys that list the tenants with a fleet.
 const FLEETS: &str = "fleets/";
 const ENTRIES: [KeyFamily; 2] = [
-    family("fleet/TENANT/**", Quota::Of(EntryKind::Agents), Backup::OnChange, Standby::Local),
+    family("fleet/TENANT/**", Quota::Of(EntryKind::Agents), Backup::OnChange, Standby::Exported),
     family("fleets/TENANT", Quota::BoundedBy("one entry for each shard"), Backup::OnChange, Standby::Local),
 ];
 
@@ -111,6 +114,7 @@ impl Fleet {
             batches: Batches::default(),
         });
         fleet.node.services.declare(&ENTRIES);
+        fleet.node.services.register_standby_documents(StandbyService::Agents, fleet.clone());
         fleet.node.services.register(SERVICE, &fleet, |fleet, body, call| async move {
             fleet.handle(body, call).await.map_err(ServiceError::unavailable)
         });

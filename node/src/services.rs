@@ -99,7 +99,7 @@ impl NodeServices {
         let canary = |tenant| Arc::new(Canary::new(tenant, state.clone(), appender.clone(), registry));
         let canary = config.canary.clone().map(canary);
         let replicator =
-            Replicator::new(context.clone(), regions, appender.clone(), Arc::clone(&limiter), registry);
+            Replicator::new(context.clone(), regions, ingest.clone(), Arc::clone(&limiter), registry);
         let admin = AdminState {
             replicator: Arc::new(replicator),
             alerting: Arc::clone(&alerting),

@@ -55,6 +55,38 @@ pub struct ReplicationReport {
     pub is_returning: bool,
     /// Why the replication does not advance.
     pub problem: Option<String>,
+    /// The name of the tenant in the other region, if it differs.
+    #[serde(default)]
+    pub peer_tenant: Option<String>,
+    /// Whether the standby adopts the settings, API keys and agent configurations of the primary.
+    #[serde(default)]
+    pub copies_settings: bool,
+    /// The comparison of the two copies. `None` until both regions are upgraded from 0.3.0.
+    #[serde(default)]
+    pub verification: Option<VerificationReport>,
+    /// In the standby, how the tenant's settings differ from those in the primary.
+    #[serde(default)]
+    pub differences: Vec<String>,
+}
+
+/// The state of the comparison of a tenant's two copies. All times are Unix milliseconds.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct VerificationReport {
+    /// The start of the verified time range. `None` if it includes the oldest sample.
+    pub from_ms: Option<i64>,
+    /// The end of that range. `None` if nothing is verified yet.
+    pub until_ms: Option<i64>,
+    /// The start of the last comparison of all samples that has ended in both regions.
+    pub last_began_ms: Option<i64>,
+    /// When an operator has last asked for a comparison.
+    pub requested_ms: Option<i64>,
+    /// Whether a comparison is due or running.
+    pub is_running: bool,
+    /// How often the last comparison has sent a time range of a series again.
+    pub repaired_series: u64,
+    /// Why the running comparison does not advance.
+    pub problem: Option<String>,
 }
 
 /// The plan or the result of a failover or failback.

@@ -4,6 +4,7 @@
 //! which shards it lacks, and the label endpoints use [`describe_missing`] to do the same.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,12 +18,12 @@ use saturn_model::{
 use saturn_promql::ScanResult;
 use saturn_replication::{Completeness, ListBounds, ReadPosition, ShardAssignment};
 use saturn_ring::NodeId;
-use saturn_ring::WidenedDeletion;
+use saturn_ring::{Replication, WidenedDeletion};
 use tracing::{Instrument as _, info_span};
 
 use crate::error::QueryError;
 use crate::evaluation::merge;
-use crate::frontend::SeriesSource;
+use crate::frontend::{Gap, SeriesSource};
 use crate::needs::RemovalCheck;
 use crate::scans::job::{ScanError, ScanJob, ScanOutcome};
 use crate::scans::owners::Owners;
@@ -54,10 +55,13 @@ impl SeriesSource for QuorumSource {
         serving.coordinator.begin_read(tenants, earlier).await
     }
 
-    fn deletion_warnings(&self, selection: &Selection) -> Vec<String> {
+    fn gaps(&self, selection: &Selection) -> Vec<Gap> {
         let Ok(serving) = self.state.serving() else { return Vec::new() };
         let tenant = serving.coordinator.tenant(&selection.tenant);
-        tenant.widened_deletions.iter().filter_map(|deletion| describe_widened(deletion, selection)).collect()
+        let widened =
+            tenant.widened_deletions.iter().filter_map(|deletion| describe_widened(deletion, selection));
+        let unverified = tenant.replication.iter().flat_map(|state| describe_unverified(state, selection));
+        widened.map(Gap::Unexpected).chain(unverified).collect()
     }
 
     fn is_comparable(position: &ReadPosition) -> bool {
@@ -318,6 +322,31 @@ fn describe_widened(deletion: &WidenedDeletion, selection: &Selection) -> Option
         "approximate result: a deletion in downsampled data may have removed more samples from {from:.0} to {to:.0} \
          than it selected"
     ))
+}
+
+/// The times of a selection in which a replicated tenant may lack samples of its other region.
+fn describe_unverified(state: &Replication, selection: &Selection) -> Vec<Gap> {
+    let time = |ms: i64| format!("{:.0}", jiff::Timestamp::from_millisecond(ms).unwrap_or_default());
+    let describe = |times: &Range<i64>| {
+        let when = match (times.start, times.end) {
+            (i64::MIN, i64::MAX) => "of any time".to_owned(),
+            (i64::MIN, end) => format!("before {}", time(end)),
+            (start, i64::MAX) => format!("after {}", time(start)),
+            (start, end) => format!("from {} to {}", time(start), time(end)),
+        };
+        let text = format!(
+            "this region may lack samples {when} that region {} has accepted: see `saturnctl region ls` \
+             (err-saturn-region-unverified)",
+            state.peer
+        );
+
+        // The plan of a forced failover names the lag.
+        let is_accepted = state.is_primary() && times.start > i64::MIN;
+        if is_accepted { Gap::Accepted(text) } else { Gap::Unexpected(text) }
+    };
+
+    let is_selected = |times: &&Range<i64>| times.start <= selection.end.0 && selection.start.0 < times.end;
+    state.copy.unverified.iter().filter(is_selected).map(describe).collect()
 }
 
 /// The warnings for the shards that a result lacks, one per reason. Empty if it is complete.

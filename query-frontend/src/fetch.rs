@@ -13,7 +13,7 @@ use tracing::{Instrument as _, info_span};
 
 use crate::error::QueryError;
 use crate::evaluation::{evaluate, merge, passes_of};
-use crate::frontend::{CacheMode, Evaluation, Frontend, ParsedQuery, QueryRequest, SeriesSource};
+use crate::frontend::{CacheMode, Evaluation, Frontend, Gap, ParsedQuery, QueryRequest, SeriesSource};
 use crate::scans::job::{ScanJob, ScanOutcome};
 use crate::tenants;
 
@@ -61,7 +61,7 @@ impl<S: SeriesSource> Frontend<S> {
         let mut results: Vec<ScanResult> = Vec::new();
         let mut missing = Vec::new();
         let mut scanning = Duration::ZERO;
-        let mut warnings = BTreeSet::new();
+        let mut gaps = BTreeSet::new();
         let mut result: QueryResult = loop {
             // A pinned row is repeated for all steps.
             let rows = execution.bytes() + results.iter().map(ScanResult::bytes).sum::<usize>();
@@ -82,7 +82,7 @@ impl<S: SeriesSource> Frontend<S> {
                 Progress::Done(result) => break result,
             };
             let selections = scans.iter().flat_map(|(selector, _)| selections(query.request, selector));
-            warnings.extend(selections.flat_map(|selection| self.source.deletion_warnings(&selection)));
+            gaps.extend(selections.flat_map(|selection| self.source.gaps(&selection)));
 
             let began = Instant::now();
             let reads = scans
@@ -102,8 +102,13 @@ impl<S: SeriesSource> Frontend<S> {
 
         missing.sort();
         missing.dedup();
-        warnings.iter().for_each(|warning| result.annotations.warn(query.expr.span, warning));
-        let is_approximate = execution.is_approximate() || !warnings.is_empty();
+        for gap in &gaps {
+            match gap {
+                Gap::Unexpected(text) => result.annotations.warn(query.expr.span, text),
+                Gap::Accepted(text) => result.annotations.info(query.expr.span, text),
+            }
+        }
+        let is_approximate = execution.is_approximate() || !gaps.is_empty();
         Ok(Evaluation { result, missing, is_approximate, scanning })
     }
 

@@ -39,6 +39,15 @@ pub(crate) const ANNOTATIONS_MAX: usize = 10;
 /// Samples younger than this are never downsampled, whatever the retention.
 const RAW_AGE_MIN_MS: i64 = 24 * 3_600_000;
 
+/// Describes samples that the storage may lack.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Gap {
+    /// Results get this warning.
+    Unexpected(String),
+    /// An operator has accepted the gap, so results only get this info.
+    Accepted(String),
+}
+
 /// The source of series for queries: the merged responses of the shards' replicas.
 pub trait SeriesSource: Send + Sync + 'static {
     /// The position at which a read began, which [`SeriesSource::begin`] compares with later reads.
@@ -73,8 +82,8 @@ pub trait SeriesSource: Send + Sync + 'static {
         async { Ok(None) }
     }
 
-    /// The warnings about deletions that have removed more of a selection than was asked.
-    fn deletion_warnings(&self, _selection: &Selection) -> Vec<String> {
+    /// The samples of a selection that the storage may lack, although all replicas respond.
+    fn gaps(&self, _selection: &Selection) -> Vec<Gap> {
         Vec::new()
     }
 

@@ -213,7 +213,13 @@ impl GlobalView {
             timeout,
             bytes_max: context.limits.query_memory_max,
         };
-        gathered.missing = reader.read_all(calls, local, add).await?;
+        let omissions = reader.read_all(calls, local, add).await?;
+
+        gathered.missing = omissions.missing;
+        gathered.warnings.extend(omissions.warnings);
+        gathered
+            .warnings
+            .extend(context.tenants.iter().flat_map(|tenant| self.regions.unselected_homes(tenant, regions)));
         Ok(gathered)
     }
 }

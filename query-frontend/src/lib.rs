@@ -35,7 +35,7 @@ pub use admission::QueryContext;
 pub use api::{QueryApi, QueryFrontend};
 pub use blocked::blocked_query;
 pub use error::QueryError;
-pub use frontend::{CacheMode, FrontendConfig, QueryRequest, QueryResponse, QueryTime, ReadResolution};
+pub use frontend::{CacheMode, FrontendConfig, Gap, QueryRequest, QueryResponse, QueryTime, ReadResolution};
 pub use global::GlobalView;
 pub use label_usage::{LabelUsage, MetricUsage, SelectorUsage, selector_usages};
 pub use needs::RemovalCheck;

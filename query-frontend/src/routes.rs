@@ -29,6 +29,7 @@ impl QueryApi {
                 .light(),
             RouteGroup::new(read, Filtering::Applied, of_regions.with_state(self.clone()))
                 .root_only()
+                .with_suspended_tenants()
                 .rate_limited(),
             RouteGroup::new(read, Filtering::Applied, form_routes(syntax)),
             RouteGroup::new(read, Filtering::Rejected, form_routes(report).with_state(self.clone()))

@@ -47,7 +47,7 @@ pub use ownership::placement::{MemberStatus, Placement, PlacementError, Placemen
 pub use ownership::plan::PlannedMove;
 pub use ownership::rebalance::RebalanceAction;
 pub use ownership::recovery::{RecoveryPlan, Survivor};
-pub use ownership::shuffle_sharding::{ShuffleShard, ShuffleShardSize, WriteShards};
+pub use ownership::shuffle_sharding::{SeriesClass, ShuffleShard, ShuffleShardSize, WriteShards};
 pub use ownership::update::PlacementUpdate;
 pub use reconciler::{
     ElectionEvent, GroupObservation, RaftReconciler, ReconcileAction, should_bootstrap_group,
@@ -72,7 +72,10 @@ pub use records::record::{
 };
 pub use records::record_step::RecordStep;
 pub use records::region_changes::RegionChange;
-pub use records::regions::{Handover, Promotion, REGIONS_VERSION, Region, Replication, ReplicationRole};
+pub use records::regions::{
+    CopyState, EventOrder, Handover, Promotion, REGIONS_VERSION, Region, Replication, ReplicationRole,
+    TimedDeletion,
+};
 pub use records::repair::{ComparisonOutcome, RepairRound};
 pub use records::settings_log::{SettingsLog, SettingsRow};
 pub use records::shard_generations::{SHARDS_MAX, ShardCountError, ShardGeneration, ShardGenerations};
@@ -80,8 +83,9 @@ pub use records::shard_meta::{RecordChange, SealedWindow, ShardCommand, ShardMet
 pub use records::tenant_controls::TenantControl;
 pub use records::tenant_settings::{
     CRITICAL, DELAY_WRITES, DURABILITY, FOREVER, KEY_SETTINGS, NAMING, PARQUET_EXPORT, RETENTION,
-    RETENTION_6H, RETENTION_30M, SETTINGS_OF_VERSION_12, SHARDS, SUSPENDED, SettingUnit,
-    TENANT_SETTING_ALIASES, TENANT_SETTINGS, TENANTS_MAX, TenantSetting, UNLIMITED, split_selector,
+    RETENTION_6H, RETENTION_30M, SETTINGS_OF_VERSION_12, SHARDS, STANDBY_VERIFY_INTERVAL, SUSPENDED,
+    SettingUnit, TENANT_SETTING_ALIASES, TENANT_SETTINGS, TENANTS_MAX, TenantSetting, UNLIMITED,
+    split_selector,
 };
 pub use records::tenants::{
     BlockedQuery, EarlierShardSize, TenantChanges, TenantConfigs, TenantRecord, TenantShardSize,

@@ -11,6 +11,7 @@ pub(crate) mod moves;
 pub(crate) mod record;
 pub(crate) mod record_step;
 pub(crate) mod region_changes;
+mod region_deletions;
 pub(crate) mod regions;
 pub(crate) mod repair;
 pub(crate) mod settings_log;

@@ -24,6 +24,7 @@ mod replicas;
 pub(crate) mod signals;
 pub(crate) mod start;
 pub(crate) mod store;
+mod tenant_copy;
 pub(crate) mod watches;
 
 use std::collections::{BTreeSet, HashSet};

@@ -12,4 +12,5 @@ pub(crate) mod export_format;
 pub(crate) mod hash;
 pub(crate) mod import;
 pub(crate) mod snapshot;
+pub(crate) mod tenant_copy;
 pub(crate) mod verification;

@@ -4,6 +4,7 @@
 
 pub(crate) mod batch;
 pub(crate) mod columns;
+pub(crate) mod downsampled;
 pub(crate) mod known_series;
 pub(crate) mod lookup;
 pub(crate) mod segments;

@@ -92,10 +92,12 @@ pub use exchange::import::{ImportStats, Importer};
 pub use exchange::snapshot::{
     ExportChunk, ExportCursor, ExportScope, ExportedSeries, ShardExport, ShardSnapshot,
 };
+pub use exchange::tenant_copy::{CopyScope, RetentionHorizon, SeriesDigest, StoredPeriod};
 pub use group_log::{GroupLog, GroupLogChange, KeyValue, SyncMode};
 pub use head::series_quota::{SeriesLimit, SeriesLimits};
 pub use history::batch::{HISTORY_SERIES_WEIGHT_MAX, HistoryRecord, SourceResolution};
 pub use history::columns::ColumnCodec;
+pub use history::downsampled::DownsampledRecord;
 pub use history::lookup::{HistoryKey, HistoryLookup, StoredHistory, StoredSeries};
 pub use history::segments::HistoryEncoder;
 pub use read::SeriesStream;

@@ -140,6 +140,11 @@ impl<'a> Scan<'a> {
         Self { label_names: Some(&[]), ..self }
     }
 
+    /// Sets whether the segments that have only downsampled data are ignored.
+    pub(crate) fn with_raw_only(self, is_raw_only: bool) -> Self {
+        Self { is_raw_only, ..self }
+    }
+
     /// Sets the windows that the query evaluates, which allows reading downsampled data.
     fn with_windows(self, windows: Option<QueryWindows>) -> Self {
         Self { hints: ReadHints::of(windows), ..self }
@@ -531,15 +536,6 @@ impl Iterator for SeriesStream<'_> {
 }
 
 impl SeriesStream<'_> {
-    /// Limits a new stream to the raw samples on this node.
-    #[must_use]
-    pub fn raw_only(mut self) -> Self {
-        if let Some(scan) = &mut self.scan {
-            scan.is_raw_only = true;
-        }
-        self
-    }
-
     /// Replaces `columns` with the next series. After `None` or an error, the stream is finished.
     fn next_into(&mut self, columns: &mut SeriesColumns) -> Result<Option<Fingerprint>, StorageError> {
         let Some(scan) = &mut self.scan else {

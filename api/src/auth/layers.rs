@@ -25,6 +25,7 @@ use crate::form::FormUsed;
 pub(crate) struct Guard {
     pub(crate) authenticator: Arc<Authenticator>,
     pub(crate) permission: Permission,
+    pub(crate) admits_suspended: bool,
 }
 
 /// The outcome of [`authenticate`], which [`resolve_tenants`] takes from the request's extensions.
@@ -53,7 +54,7 @@ pub(crate) async fn authenticate(State(guard): State<Guard>, request: Request, n
 
 /// Adds the caller and the tenants to the request, for the extractors of the handlers.
 pub(crate) async fn resolve_tenants(
-    State(Guard { authenticator, permission }): State<Guard>,
+    State(Guard { authenticator, permission, admits_suspended }): State<Guard>,
     request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
@@ -66,7 +67,8 @@ pub(crate) async fn resolve_tenants(
     }
 
     let count = |error: &ApiError| authenticator.count_unverified(permission, error);
-    let names = tenant::requested_names(&mut parts, &grant, user_tenant).await;
+    let copy_of = |name: &_| tenant::granted_copy(&authenticator.state, &grant, name);
+    let names = tenant::requested_names(&mut parts, &grant, user_tenant, copy_of).await;
     if names.is_err() && permission.is_write() {
         authenticator.freshness.confirm_grant(&caller).await.inspect_err(count)?;
     }
@@ -77,7 +79,8 @@ pub(crate) async fn resolve_tenants(
     }
 
     // Operators can still work with suspended tenants, and a tenant label may choose others.
-    let may_be_suspended = caller.authentication == Authentication::Secret
+    let may_be_suspended = admits_suspended
+        || caller.authentication == Authentication::Secret
         || permission.scope() == Some(AccessScope::Admin)
         || (permission.is_write() && grant.tenant_label.is_some());
     let mut tenants = tenant::resolve(&names, &grant, &authenticator.state, may_be_suspended).await;

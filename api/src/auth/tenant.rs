@@ -147,11 +147,12 @@ pub(crate) fn only_one_tenant() -> ApiError {
 }
 
 /// Returns the tenant names and patterns of a request, after checking that the grant covers the names. An empty set means the
-/// default tenant.
+/// default tenant. `copy_of` finds the granted tenant that stands for another name.
 pub(crate) async fn requested_names(
     parts: &mut Parts,
     grant: &Grant,
     from_user: Option<String>,
+    copy_of: impl Fn(&TenantId) -> Option<TenantId>,
 ) -> Result<BTreeSet<TenantSelector>, ApiError> {
     let path = RawPathParams::from_request_parts(parts, &()).await.ok();
     let in_path = |wanted| path.as_ref()?.iter().find(|(name, _)| *name == wanted).map(|(_, value)| value);
@@ -185,6 +186,12 @@ pub(crate) async fn requested_names(
     let forbidden = names.iter().filter_map(TenantSelector::name).find(|name| !grant.covers(name));
     match forbidden.cloned() {
         None => Ok(names),
+        Some(other)
+            if names.len() == 1
+                && let Some(copy) = copy_of(&other) =>
+        {
+            Ok([TenantSelector::Name(copy)].into())
+        }
         Some(other) if names.len() > 1 => Err(ApiError::bad_data(format!(
             "credentials are not valid for tenant {other} (err-saturn-tenant-forbidden)"
         ))),
@@ -192,6 +199,14 @@ pub(crate) async fn requested_names(
             "credentials are not valid for tenant {other} (err-saturn-tenant-forbidden)"
         ))),
     }
+}
+
+/// The only tenant of a grant, if it is the copy of a tenant that is called `name` in its home region. After a failover, the
+/// clients of that region still send this name.
+pub(crate) fn granted_copy(state: &NodeState, grant: &Grant, name: &TenantId) -> Option<TenantId> {
+    let only = grant.tenants.as_ref().filter(|tenants| tenants.len() == 1)?.first()?;
+    let tenant = state.serving().ok()?.coordinator.tenant(only);
+    (tenant.replication.as_ref()?.home_tenant(only) == name).then(|| only.clone())
 }
 
 fn check_count(tenants: usize) -> Result<(), ApiError> {
@@ -349,7 +364,7 @@ mod tests {
                 request.headers_mut().insert("x-scope-orgid", header.parse().expect("text"));
             }
             let mut parts = request.into_parts().0;
-            requested_names(&mut parts, &grant, None).await.map_err(|error| error.into_plain().0)
+            requested_names(&mut parts, &grant, None, |_| None).await.map_err(|error| error.into_plain().0)
         };
         assert_eq!(ask(None, None).await, Ok(names(&[])));
         assert_eq!(ask(None, Some("b|a|b")).await, Ok(names(&["a", "b"])));

@@ -1,6 +1,6 @@
 //! The HTTP client for one other region. It tries the region's URLs in turn, and remembers whether it responds.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -21,6 +21,7 @@ use saturn_proto::region_report::RegionReport;
 use saturn_ring::Region;
 use saturn_tls::{ClientOptions, Trust};
 
+use super::tenants::ReplicatedTenants;
 use super::wire::{MEDIA_TYPE, PROTOCOL_VERSION, decode_message};
 use crate::error::ApiError;
 
@@ -136,7 +137,7 @@ struct Health {
     round_trip: Option<Duration>,
     version: Option<String>,
     /// The replicated tenants that the region last reported, and their hash.
-    tenants: HashMap<String, ReplicatedTenant>,
+    tenants: ReplicatedTenants,
     tenants_hash: Option<u64>,
     homes: BTreeSet<String>,
 }
@@ -180,9 +181,9 @@ impl RegionLink {
         Duration::from_millis(self.config.timeout_ms)
     }
 
-    /// The state of a tenant's replication, as the region last reported it.
-    pub(super) fn replicated(&self, tenant: &TenantId) -> Option<ReplicatedTenant> {
-        self.health.lock().tenants.get(tenant.as_str()).cloned()
+    /// The replications of the tenants with this name in their home regions, as the region last reported them.
+    pub(super) fn replicated(&self, tenant: &TenantId) -> Vec<ReplicatedTenant> {
+        self.health.lock().tenants.of(tenant)
     }
 
     /// The home regions of the tenants that the region has last reported.
@@ -245,8 +246,7 @@ impl RegionLink {
         if let Ok(status) = &outcome {
             (health.round_trip, health.version) = (Some(began.elapsed()), Some(status.version.clone()));
             if known != Some(status.tenants_hash) {
-                health.tenants =
-                    status.tenants.iter().map(|state| (state.tenant.clone(), state.clone())).collect();
+                health.tenants = ReplicatedTenants::new(&self.name, status.tenants.iter().cloned());
                 health.homes = status.tenants.iter().map(|state| state.home.clone()).collect();
                 health.tenants_hash = Some(status.tenants_hash);
             }

@@ -70,7 +70,7 @@ mod tests {
 
     #[test]
     fn decoding_is_bounded() {
-        let message = Refresh { from: "a".repeat(100_000) };
+        let message = Refresh { from: "a".repeat(100_000), tenant: String::new() };
         let bytes = encode_message(&message);
         assert_eq!(decode_message::<Refresh>(&bytes, 200_000).ok(), Some(message));
         assert!(bytes.len() < 100 && decode_message::<Refresh>(&bytes, 99_999).is_err());

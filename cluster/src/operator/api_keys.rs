@@ -144,7 +144,7 @@ impl Cluster {
         Ok(Some(key).filter(|key| keys.get(id) != Some(key)))
     }
 
-    /// Stores the result of [`Self::changed_key`].
+    /// Stores the result of [`Self::changed_key`], or a key of another region.
     ///
     /// # Errors
     ///

@@ -42,6 +42,8 @@ pub struct Intervals {
     pub region_poll: Duration,
     /// Between two rounds in which a shard sends its new samples to a standby.
     pub replication: Duration,
+    /// The queries of a standby warn about its latest samples once its lag exceeds this.
+    pub standby_lag: Duration,
     /// A planned failover rolls back after this time.
     pub handover: Duration,
     /// After a failover, firing alerts do not resolve for this long.
@@ -65,6 +67,7 @@ impl Intervals {
         shards_backdating: Duration::ZERO,
         region_poll: Duration::from_secs(5),
         replication: Duration::from_secs(20),
+        standby_lag: Duration::from_secs(60),
         handover: Duration::from_secs(60),
         failover_hold: Duration::from_secs(300),
         quorum_loss: Duration::from_secs(120),
@@ -100,6 +103,7 @@ impl Intervals {
                 "shards_backdating" => &mut intervals.shards_backdating,
                 "region_poll" => &mut intervals.region_poll,
                 "replication" => &mut intervals.replication,
+                "standby_lag" => &mut intervals.standby_lag,
                 "handover" => &mut intervals.handover,
                 "failover_hold" => &mut intervals.failover_hold,
                 "quorum_loss" => &mut intervals.quorum_loss,

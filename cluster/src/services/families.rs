@@ -69,12 +69,12 @@ pub enum Backup {
     NotForDrills,
 }
 
-/// How an entry gets to the standby region of its tenant. Only [documents](crate::documents) can.
+/// How an entry gets to the standby region of its tenant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standby {
     /// It does not: each region has its own entries.
     Local,
-    /// It is copied as it is stored.
+    /// It is copied as it is stored. Only [documents](crate::documents) can be.
     Copied,
     /// [`StandbyDocuments`](crate::StandbyDocuments) converts it.
     Exported,

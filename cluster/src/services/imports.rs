@@ -4,8 +4,8 @@ use saturn_model::TenantId;
 pub use saturn_proto::import as protocol;
 use saturn_ring::HEALING_VERSION;
 pub use saturn_storage::{
-    ColumnCodec, HISTORY_SERIES_WEIGHT_MAX, HistoryEncoder, HistoryKey, HistoryRecord, SourceResolution,
-    StoredSeries,
+    ColumnCodec, DownsampledRecord, HISTORY_SERIES_WEIGHT_MAX, HistoryEncoder, HistoryKey, HistoryRecord,
+    SourceResolution, StoredSeries,
 };
 
 use crate::handle::{Cluster, ClusterError};

@@ -26,8 +26,39 @@ const INLINE_BYTES_MAX: usize = 64 << 10;
 /// The paths and new contents of documents. `None` removes one.
 pub type DocumentChanges = Vec<(String, Option<String>)>;
 
+/// A metric that a service computes in the primary region of a tenant.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DerivedMetric {
+    /// Its name.
+    pub name: String,
+    /// The time between two of its samples.
+    pub interval_ms: i64,
+    /// The offset of their timestamps from a multiple of the interval.
+    pub phase_ms: i64,
+}
+
+/// A service that has entries for a standby region.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum StandbyService {
+    /// Rules, silences and notifications.
+    Alerting,
+    /// The configurations and tags of agents.
+    Agents,
+}
+
 /// Converts the entries with [`Standby::Exported`](crate::families::Standby::Exported), on the leader of a tenant's shard.
 pub trait StandbyDocuments: Send + Sync + 'static {
+    /// Returns the metrics that the service writes for the tenant.
+    fn derived_metrics<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+    ) -> BoxFuture<'a, ServiceResult<Vec<DerivedMetric>>>;
+
+    /// Whether the document with this path follows from the tenant's settings.
+    fn is_generated(&self, _path: &str) -> bool {
+        false
+    }
+
     /// Returns the tenant's documents by their paths.
     fn export<'a>(&'a self, tenant: &'a TenantId) -> BoxFuture<'a, ServiceResult<BTreeMap<String, String>>>;
 
@@ -53,7 +84,7 @@ struct Registry {
     handlers: RwLock<BTreeMap<&'static str, (Service, Handler)>>,
     query_handler: OnceLock<Arc<dyn PeerQueryHandler>>,
     families: RwLock<Arc<KeyFamilies>>,
-    standby_documents: OnceLock<Arc<dyn StandbyDocuments>>,
+    standby_documents: RwLock<BTreeMap<StandbyService, Arc<dyn StandbyDocuments>>>,
     leader_states: RwLock<Vec<Box<dyn LeaderState>>>,
     deletion_hooks: RwLock<Vec<DeletionHook>>,
     task_failures: Family<[(&'static str, &'static str); 1], Counter>,
@@ -70,7 +101,7 @@ impl Services {
             handlers: RwLock::default(),
             query_handler: OnceLock::new(),
             families: RwLock::default(),
-            standby_documents: OnceLock::new(),
+            standby_documents: RwLock::default(),
             leader_states: RwLock::default(),
             deletion_hooks: RwLock::default(),
             task_failures: Family::default(),
@@ -122,13 +153,19 @@ impl Services {
         Arc::clone(&self.0.families.read())
     }
 
-    /// Sets the service that converts documents for a standby region. Only the first call has an effect.
-    pub fn register_standby_documents(&self, documents: Arc<dyn StandbyDocuments>) {
-        self.0.standby_documents.get_or_init(|| documents);
+    /// Sets the converter of a service's documents for a standby region.
+    pub fn register_standby_documents(&self, service: StandbyService, documents: Arc<dyn StandbyDocuments>) {
+        self.0.standby_documents.write().insert(service, documents);
     }
 
-    pub(crate) fn standby_documents(&self) -> ServiceResult<&Arc<dyn StandbyDocuments>> {
-        self.0.standby_documents.get().ok_or_else(|| ServiceError::unavailable("the services are starting"))
+    /// The converter of a service's documents for a standby region.
+    ///
+    /// # Errors
+    ///
+    /// Until it is registered.
+    pub fn standby_documents(&self, service: StandbyService) -> ServiceResult<Arc<dyn StandbyDocuments>> {
+        let documents = self.0.standby_documents.read().get(&service).cloned();
+        documents.ok_or_else(|| ServiceError::unavailable("the services are starting"))
     }
 
     /// Creates a holder of leader state.

@@ -2,15 +2,27 @@
 
 use std::collections::BTreeMap;
 
-use saturn_model::TenantId;
+use saturn_model::{MemoryPool, SampleBudget, Selection, TenantId};
+use saturn_replication::{Completeness, ListBounds};
 
 use crate::metadata::raft::StoreEntry;
-use crate::node_state::NodeContext;
+use crate::node_state::{NodeContext, Serving};
 use crate::services::documents::key_prefix;
 use crate::services::families::Standby;
-use crate::services::registry::DocumentChanges;
+use crate::services::registry::{DocumentChanges, StandbyService};
 use crate::services::requests::ServiceResult;
 use crate::services::store::ShardStore;
+
+impl Serving {
+    /// Whether a tenant has any series in this region. `None` while some shards have no quorum.
+    pub async fn has_series(&self, tenant: &TenantId) -> Option<bool> {
+        let budget = SampleBudget::new(usize::MAX, usize::MAX, &MemoryPool::unlimited()).into();
+        let everything = Selection::whole_tenant(tenant.clone());
+        let series =
+            self.coordinator.series(&everything, ListBounds { limit: 1, budget: &budget }).await.ok()?;
+        matches!(series.completeness, Completeness::Complete).then_some(!series.value.items.is_empty())
+    }
+}
 
 impl NodeContext {
     /// Returns a tenant's replicated documents by their paths. `store` is that of the tenant's shard.
@@ -24,7 +36,7 @@ impl NodeContext {
         tenant: &TenantId,
     ) -> ServiceResult<BTreeMap<String, String>> {
         let root = key_prefix(tenant);
-        let mut documents = self.services.standby_documents()?.export(tenant).await?;
+        let mut documents = self.services.standby_documents(StandbyService::Alerting)?.export(tenant).await?;
         documents.retain(|path, _| self.standby_of(&root, path) == Some(Standby::Exported));
 
         for family in self.services.families().0.iter().filter(|family| family.standby == Standby::Copied) {
@@ -51,7 +63,8 @@ impl NodeContext {
             changes.into_iter().partition(|(path, _)| self.standby_of(&root, path) == Some(Standby::Copied));
 
         // This comes first, because it fails if this region has been promoted meanwhile.
-        let imported = self.services.standby_documents()?.import(tenant, converted).await;
+        let imported =
+            self.services.standby_documents(StandbyService::Alerting)?.import(tenant, converted).await;
         if imported.is_ok() || self.state.serving()?.coordinator.tenant(tenant).standby_error().is_some() {
             let entries = copied.into_iter().map(|(path, content)| StoreEntry {
                 key: format!("{root}{path}").into(),

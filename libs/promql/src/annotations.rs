@@ -59,7 +59,7 @@ impl Annotations {
     }
 
     /// Adds an info. `text` excludes the `PromQL info:` prefix.
-    pub(crate) fn info(&mut self, span: Span, text: &str) {
+    pub fn info(&mut self, span: Span, text: &str) {
         add(&mut self.infos, Annotation::new(format!("PromQL info: {text}"), span));
     }
 

@@ -109,6 +109,11 @@ async fn heartbeat(fleet: State<Arc<Fleet>>, tenant: Tenant, body: String) -> Ap
             "invalid heartbeat: the agent name must be 1 to {NAME_BYTES_MAX} bytes long"
         )));
     }
+
+    // Its response could withdraw a configuration that it has not got yet. The agent tries its next endpoint.
+    if let Some(error) = tenant.0.standby_error() {
+        return Err(ApiError::unavailable(error));
+    }
     forward(fleet, tenant, FleetRequest::Heartbeat(Box::new(heartbeat))).await
 }
 

@@ -6,6 +6,7 @@
 //! all other agents as just seen, so an outage of the cluster does not make hosts look down.
 
 mod handover;
+mod standby;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -17,6 +18,7 @@ use saturn_ruler::rules::CATCH_UP_MS_MAX;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use self::standby::TaggedAgent;
 use super::partitions::{PartitionRequest, PartitionStatus, Partitions};
 use super::rollout::{Rollout, RolloutSpec, Version, selects};
 use super::series;
@@ -50,6 +52,10 @@ pub(crate) enum FleetRequest {
     Clear,
     /// A request from the primary partition to another one, since metadata version 10.
     Partition(PartitionRequest),
+    /// Returns the documents for a standby region. This and the following ones exist since metadata version 12.
+    Export,
+    CopyConfig(String, Option<Box<Rollout>>),
+    CopyAgent(String, Option<TaggedAgent>),
 }
 
 impl FleetRequest {
@@ -57,7 +63,7 @@ impl FleetRequest {
     pub(crate) fn agent(&self) -> Option<&str> {
         match self {
             Self::Heartbeat(heartbeat) => Some(&heartbeat.name),
-            Self::Tag(name, _) | Self::Retire(name) => Some(name),
+            Self::Tag(name, _) | Self::Retire(name) | Self::CopyAgent(name, _) => Some(name),
             _ => None,
         }
     }
@@ -72,6 +78,7 @@ pub(crate) enum FleetResponse {
     Config { id: String, text: String },
     ConfigStored { id: String },
     Status(PartitionStatus),
+    Documents(BTreeMap<String, String>),
     Done {},
 }
 
@@ -171,7 +178,9 @@ impl Inventory {
                 !heartbeat.retires && !self.agents.contains_key(&heartbeat.name)
             }
             FleetRequest::Tag(_, tags) => tags.values().any(|value| !value.is_empty()),
-            FleetRequest::SetConfig(..) => true,
+            FleetRequest::SetConfig(..)
+            | FleetRequest::CopyConfig(_, Some(_))
+            | FleetRequest::CopyAgent(_, Some(_)) => true,
             _ => false,
         }
     }
@@ -227,6 +236,9 @@ impl Inventory {
                 self.configs.insert(name, Rollout::new(Version { id: id.clone(), spec }, before, now_ms));
                 return Ok(FleetResponse::ConfigStored { id });
             }
+            FleetRequest::Export => return Ok(FleetResponse::Documents(self.export())),
+            FleetRequest::CopyConfig(name, rollout) => self.copy_config(name, rollout),
+            FleetRequest::CopyAgent(name, agent) => self.copy_agent(name, agent, now_ms)?,
             FleetRequest::Clear => {
                 self.remove_agents(|_| true);
                 self.confirm_ended(&self.ended());

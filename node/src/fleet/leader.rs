@@ -160,6 +160,13 @@ impl Fleet {
         if serving.coordinator.tenant(tenant).is_suspended {
             return Ok(());
         }
+        if serving.coordinator.tenant(tenant).standby_error().is_some() {
+            fleet.inventory.stand_by(self.node.clock.now_ms());
+            let is_primary = fleet.inventory.partitions.is_primary();
+            fleet.keep();
+            return if is_primary { self.coordinate(serving, tenant, leadership).await } else { Ok(()) };
+        }
+
         let (timestamp, mut agents) = (TimestampMs(self.node.clock.now_ms()), None);
         let outage =
             self.outages.recent(tenant, leadership.shard).filter(|outage| fleet.bridged != Some(*outage));

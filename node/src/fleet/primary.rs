@@ -92,6 +92,19 @@ impl Fleet {
                 }
                 Ok(response)
             }
+            FleetRequest::Export => {
+                let export = |inventory: &mut Inventory| {
+                    (inventory.handle(FleetRequest::Export, 0, 0), handed_over(inventory))
+                };
+                let (mut response, others) = self.with_inventory(tenant, leadership, export).await?;
+
+                let ask = |partition| self.ask::<BTreeMap<String, String>>(tenant, partition, &request);
+                let others = try_join_all(others.into_iter().map(ask)).await?;
+                if let Ok(FleetResponse::Documents(all)) = &mut response {
+                    all.extend(others.into_iter().flatten().flatten());
+                }
+                Ok(response)
+            }
             FleetRequest::Clear => {
                 let _coordinating = self.coordinating.lock_or_create(leadership, tenant.clone(), || ()).await;
                 let others = self.with_inventory(tenant, leadership, handed_over).await?.into_iter();
@@ -99,7 +112,7 @@ impl Fleet {
                     .await?;
                 self.handle_as_leader(tenant, leadership, request).await
             }
-            FleetRequest::SetConfig(..) | FleetRequest::DeleteConfig(_) => {
+            FleetRequest::SetConfig(..) | FleetRequest::DeleteConfig(_) | FleetRequest::CopyConfig(..) => {
                 let response = self.handle_as_leader(tenant, leadership, request).await?;
                 self.send_configs(tenant, leadership, |_, _| true).await?;
                 Ok(response)
@@ -156,7 +169,9 @@ impl Fleet {
                     }
                 }
             }
-            inventory.advance_rollouts(&statuses, self.node.clock.now_ms());
+            if serving.coordinator.tenant(tenant).standby_error().is_none() {
+                inventory.advance_rollouts(&statuses, self.node.clock.now_ms());
+            }
             inventory.due_handovers()
         };
         let due = self.with_inventory(tenant, leadership, advance).await?;

@@ -7,6 +7,9 @@ use saturn_formats::fleet::AgentReport;
 use saturn_model::{Labels, LabelsBuilder, METRIC_NAME, STALE_NAN_BITS, SeriesColumns};
 
 const LAST_SEEN: &str = "saturn_agent_last_seen_timestamp_seconds";
+const CLOCK_OFFSET: &str = "saturn_agent_clock_offset_seconds";
+const INFO: &str = "saturn_agent_info";
+pub(super) const METRICS: [&str; 3] = [LAST_SEEN, CLOCK_OFFSET, INFO];
 /// From this number of agents on, an agent whose report has not changed is left out of some writes.
 const LARGE_AGENTS_MIN: usize = 1000;
 /// How many writes in a row leave out such an agent.
@@ -39,10 +42,10 @@ impl SeriesOfAgent {
         let (mut labels, facts) = (labels_of(report), &report.heartbeat.facts);
         let last_seen = labels.set(METRIC_NAME, LAST_SEEN).build();
         let details = (!report.is_silent && !facts.is_empty()).then(|| {
-            let offset = labels.set(METRIC_NAME, "saturn_agent_clock_offset_seconds").build();
+            let offset = labels.set(METRIC_NAME, CLOCK_OFFSET).build();
             let facts = ["version", "os", "kernel", "arch"].map(|name| facts.get_key_value(name));
             facts.into_iter().flatten().for_each(|(name, value)| _ = labels.set(name, value));
-            (offset, labels.set(METRIC_NAME, "saturn_agent_info").build())
+            (offset, labels.set(METRIC_NAME, INFO).build())
         });
         Self { last_seen, details, report: Arc::clone(report), skipped_writes: 0 }
     }

@@ -7,8 +7,10 @@ use axum::response::Response;
 use bytes::Bytes;
 use saturn_api::{
     ApiError, Params, Tenant, Tenants, UrlParams, check_region_request, decode_message, message_response,
+    suspension_message,
 };
 use saturn_model::work;
+use saturn_proto::region::{Holding, ListResponse, QueryResponse};
 
 use super::QueryApi;
 use super::partial::PartialResponse;
@@ -47,18 +49,30 @@ pub(crate) async fn list(
     }
     let serving = api.state.serving()?;
     let local = (&*serving, &*api.frontend, &*api.view.regions);
-    let lists = list_regions(local, (&context, &homes), query()?).await?;
+    let mut lists = list_regions(local, (&context, &homes), query()?).await?;
     PartialResponse::of(tenants, params).check(&lists.missing)?;
+    lists.missing.append(&mut lists.warnings);
     Ok(Some(lists))
 }
 
-fn local_read(
+/// Returns `None` for a suspended tenant without any series, which is what the deletion of a tenant leaves.
+async fn local_read(
     api: &QueryApi,
     (Tenant(tenant), tenants): (Tenant, &Tenants),
     params: &Params,
-) -> Result<LocalRead, ApiError> {
+) -> Result<Option<LocalRead>, ApiError> {
     check_region_request(params, api.view.regions.name()?)?;
-    Ok(LocalRead::new(tenant, &QueryContext::of_request(tenants), params.filters()?))
+    if !tenant.is_suspended {
+        return Ok(Some(LocalRead::new(tenant, &QueryContext::of_request(tenants), params.filters()?)));
+    }
+
+    let serving = api.state.serving()?;
+    let configs = serving.coordinator.tenants();
+    let was_deleted = configs.deleted_at_ms(&tenant.id).is_some();
+    if configs.is_deleting(&tenant.id) || was_deleted && serving.has_series(&tenant.id).await == Some(false) {
+        return Ok(None);
+    }
+    Err(ApiError::forbidden(suspension_message(&tenant.id)))
 }
 
 /// `POST /api/v1/region/query`
@@ -68,7 +82,14 @@ pub(crate) async fn serve_query(
     UrlParams(params): UrlParams,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let (id, read) = (tenant.0.id.clone(), local_read(&api, (tenant, &tenants), &params)?);
+    let id = tenant.0.id.clone();
+    let Some(read) = local_read(&api, (tenant, &tenants), &params).await? else {
+        return Ok(message_response(&QueryResponse {
+            holding: Holding::Nothing.into(),
+            ..Default::default()
+        }));
+    };
+
     let response =
         evaluate_parts((&api.frontend, &api.view.regions), read, decode_message(&body, REQUEST_BYTES_MAX)?)
             .await?;
@@ -84,7 +105,14 @@ pub(crate) async fn serve_list(
     UrlParams(params): UrlParams,
     body: Bytes,
 ) -> Result<Response, ApiError> {
-    let (serving, read) = (api.state.serving()?, local_read(&api, (tenant, &tenants), &params)?);
+    let Some(read) = local_read(&api, (tenant, &tenants), &params).await? else {
+        return Ok(message_response(&ListResponse {
+            holding: Holding::Nothing.into(),
+            ..Default::default()
+        }));
+    };
+
+    let serving = api.state.serving()?;
     let local = (&*serving, &*api.frontend, &*api.view.regions);
     Ok(message_response(&list_locally(local, read, decode_message(&body, REQUEST_BYTES_MAX)?).await?))
 }

@@ -38,6 +38,8 @@ pub(crate) struct Lists {
     pub(crate) metadata: Vec<MetricMetadata>,
     pub(crate) is_truncated: bool,
     pub(crate) missing: Vec<String>,
+    /// Omissions that do not make the lists incomplete.
+    pub(crate) warnings: Vec<String>,
 }
 
 impl Reply for ListResponse {
@@ -107,7 +109,11 @@ pub(crate) async fn list_regions(
         Ok(list_locally(local, read, request).await?)
     };
     let (timeout, bytes_max) = (context.limits.query_timeout, context.limits.query_memory_max);
-    lists.missing = Reader { regions, path: "list", timeout, bytes_max }.read_all(calls, list, add).await?;
+    let omissions = Reader { regions, path: "list", timeout, bytes_max }.read_all(calls, list, add).await?;
+
+    lists.missing = omissions.missing;
+    lists.warnings.extend(omissions.warnings);
+    lists.warnings.extend(context.tenants.iter().flat_map(|tenant| regions.unselected_homes(tenant, homes)));
     Ok(lists)
 }
 

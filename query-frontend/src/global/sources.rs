@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use futures::{StreamExt as _, stream};
 use prost::Message;
-use saturn_api::{Holders, REGION_LABEL, RegionCall, Regions, TENANT_LABEL, encode_message};
+use saturn_api::{Holder, Holders, REGION_LABEL, RegionCall, Regions, TENANT_LABEL, encode_message};
 use saturn_model::{Labels, Matcher, TenantId};
 use saturn_promql::{swap_source_label, without_source_labels};
 use saturn_proto::convert;
@@ -18,6 +18,8 @@ use crate::tenants::with_tenant_label;
 
 /// Number of sources that one request reads concurrently.
 const CONCURRENCY: usize = 64;
+/// Identifies the response to a key that is limited to other tenants.
+const TENANT_FORBIDDEN: &str = "err-saturn-tenant-forbidden";
 
 /// One tenant's data of one region.
 pub(super) struct Source {
@@ -32,14 +34,16 @@ pub(super) struct Source {
 impl Source {
     /// The sources of these tenants in the regions `homes`.
     pub(super) fn all(regions: &Regions, tenants: &[TenantId], homes: &BTreeSet<String>) -> Vec<Self> {
-        let pairs = homes.iter().flat_map(|home| tenants.iter().map(move |tenant| (home, tenant)));
+        // A tenant and its copy from another region have one name.
+        let names = BTreeSet::from_iter(tenants.iter().map(|tenant| regions.global_name(tenant)));
+        let pairs = homes.iter().flat_map(|home| names.iter().map(move |tenant| (home, tenant)));
         let source = |(home, tenant): (&String, &TenantId)| Self {
             home: home.clone(),
             tenant: tenant.clone(),
             is_federated: tenants.len() > 1,
             holders: regions.holders(tenant, home),
         };
-        pairs.map(source).filter(|source| !source.holders.regions.is_empty()).collect()
+        pairs.map(source).filter(|source| !source.holders.copies.is_empty()).collect()
     }
 
     /// The labels that the source's series get.
@@ -70,8 +74,18 @@ impl Source {
 pub(super) enum SourceError {
     /// The result lacks the source, unless its standby answers.
     Unavailable(String),
+    /// The region's operator does not share the tenant.
+    NotShared(String),
     /// The whole request fails.
     Failed(QueryError),
+}
+
+/// What the responses of the sources lack.
+pub(super) struct Omissions {
+    /// Why they are incomplete.
+    pub(super) missing: Vec<String>,
+    /// The regions that do not share a tenant.
+    pub(super) warnings: BTreeSet<String>,
 }
 
 /// A region's response to a read.
@@ -90,13 +104,13 @@ pub(super) struct Reader<'a> {
 
 impl Reader<'_> {
     /// Sends each source its request, and passes the responses to `add` in the same order. `local` serves the
-    /// requests for this region. Returns the reasons why the responses are incomplete.
+    /// requests for this region.
     pub(super) async fn read_all<Q: Message + Clone, R: Reply, T, F>(
         &self,
         calls: Vec<(Source, Q, T)>,
         local: impl Fn(TenantId, Q) -> F,
         mut add: impl FnMut(&Source, T, R) -> Result<(), QueryError>,
-    ) -> Result<Vec<String>, QueryError>
+    ) -> Result<Omissions, QueryError>
     where
         F: Future<Output = Result<R, SourceError>>,
     {
@@ -107,6 +121,7 @@ impl Reader<'_> {
         });
         let (mut reads, mut missing) =
             (stream::iter(reads.collect::<Vec<_>>()).buffered(CONCURRENCY), BTreeSet::new());
+        let mut warnings = BTreeSet::new();
         while let Some((outcome, source, extra)) = reads.next().await {
             match outcome {
                 Ok(mut response) => {
@@ -117,11 +132,19 @@ impl Reader<'_> {
                 Err(SourceError::Unavailable(reason)) => {
                     missing.insert(format!("incomplete result: {reason} (err-saturn-region-unavailable)"));
                 }
+                Err(SourceError::NotShared(reason)) => {
+                    warnings.insert(format!(
+                        "the result omits a region that does not share the tenant: {reason}"
+                    ));
+                }
                 Err(SourceError::Failed(error)) => return Err(error),
             }
         }
         let missing = Vec::from_iter(missing);
-        if is_any_available { Ok(missing) } else { Err(QueryError::Unavailable(missing.join("; "))) }
+        if is_any_available {
+            return Ok(Omissions { missing, warnings });
+        }
+        Err(QueryError::Unavailable(Vec::from_iter(missing.into_iter().chain(warnings)).join("; ")))
     }
 
     /// Asks the holders of a source in turn. A copy counts only if no primary answers.
@@ -134,20 +157,19 @@ impl Reader<'_> {
         let mut failures = Vec::new();
         let mut copy = None;
         let mut empty = None;
-        let timeout = self.timeout / u32::try_from(source.holders.regions.len()).unwrap_or(1);
-        for region in &source.holders.regions {
+        let timeout = self.timeout / u32::try_from(source.holders.copies.len()).unwrap_or(1);
+        for Holder { region, tenant } in &source.holders.copies {
             let outcome = if self.regions.name().is_ok_and(|own| own == region) {
                 let late = |_| Err(SourceError::Unavailable("no response in time".to_owned()));
-                let outcome =
-                    tokio::time::timeout(timeout, local(source.tenant.clone(), request.clone())).await;
+                let outcome = tokio::time::timeout(timeout, local(tenant.clone(), request.clone())).await;
                 outcome.unwrap_or_else(late).map_err(|error| match error {
                     SourceError::Unavailable(reason) => {
                         SourceError::Unavailable(format!("region {region}: {reason}"))
                     }
-                    failed @ SourceError::Failed(_) => failed,
+                    other => other,
                 })
             } else {
-                self.call(region, &source.tenant, &request, timeout).await
+                self.call(region, tenant, &request, timeout).await
             };
             match outcome {
                 Ok(mut response) => {
@@ -160,6 +182,7 @@ impl Reader<'_> {
                     }
                 }
                 Err(SourceError::Unavailable(reason)) => failures.push(reason),
+                Err(SourceError::NotShared(reason)) if source.holders.is_replicated => failures.push(reason),
                 Err(failed) => return Err(failed),
             }
         }
@@ -193,6 +216,9 @@ impl Reader<'_> {
         calling.await.map_err(|error| match error.status {
             Some(StatusCode::UNPROCESSABLE_ENTITY) => {
                 SourceError::Failed(QueryError::Execution(error.to_string()))
+            }
+            Some(StatusCode::FORBIDDEN) if error.to_string().contains(TENANT_FORBIDDEN) => {
+                SourceError::NotShared(error.to_string())
             }
             _ => SourceError::Unavailable(error.to_string()),
         })

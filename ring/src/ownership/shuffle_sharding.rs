@@ -37,6 +37,31 @@ pub struct ShuffleShard {
     selected: Option<Vec<ShardId>>,
 }
 
+/// The series that go to one shard, in terms that do not depend on the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SeriesClass {
+    /// The number of shards over which the series are spread. At least 1.
+    pub shards: u16,
+    /// The position of the shard among them.
+    pub position: u16,
+    /// Whether these are only some of the cluster's shards.
+    pub is_subset: bool,
+}
+
+impl SeriesClass {
+    /// The class of all series.
+    pub const ALL: Self = Self { shards: 1, position: 0, is_subset: false };
+
+    /// Whether a series belongs to the class.
+    pub fn contains(self, fingerprint: Fingerprint) -> bool {
+        if self.is_subset {
+            jump_hash(low_half(fingerprint), self.shards.into()) == usize::from(self.position)
+        } else {
+            fingerprint.shard(self.shards).0 == self.position
+        }
+    }
+}
+
 /// The shards to which a tenant's samples go, by sample time.
 #[derive(Clone, Debug)]
 pub struct WriteShards(Vec<(RangeInclusive<i64>, ShuffleShard)>);
@@ -120,6 +145,30 @@ impl ShuffleShard {
         }
     }
 
+    /// The series that go to a shard. `None` if it is not in the set.
+    pub fn class_of(&self, shard: ShardId) -> Option<SeriesClass> {
+        let Some(selected) = &self.selected else {
+            let class = SeriesClass { shards: self.shards, position: shard.0, is_subset: false };
+            return self.contains(shard).then_some(class);
+        };
+
+        let position = selected.iter().position(|own| *own == shard)?;
+        let shards = u16::try_from(selected.len()).ok()?;
+        Some(SeriesClass { shards, position: u16::try_from(position).ok()?, is_subset: true })
+    }
+
+    /// The shards that may get series of a class.
+    pub fn shards_with(&self, class: SeriesClass) -> Vec<ShardId> {
+        let overlaps = |own: SeriesClass| match (own.is_subset, class.is_subset) {
+            (false, false) => {
+                own.position.abs_diff(class.position).is_multiple_of(gcd(own.shards, class.shards))
+            }
+            (true, true) if own.shards == class.shards => own.position == class.position,
+            _ => true,
+        };
+        self.ids().into_iter().filter(|shard| self.class_of(*shard).is_some_and(overlaps)).collect()
+    }
+
     /// Returns the number of shards in the cluster.
     pub fn cluster_shards(&self) -> u16 {
         self.shards
@@ -173,6 +222,10 @@ fn jump_hash(mut key: u64, buckets: usize) -> usize {
     usize::try_from(bucket).expect("it is below a usize")
 }
 
+fn gcd(one: u16, other: u16) -> u16 {
+    if other == 0 { one } else { gcd(other, one % other) }
+}
+
 #[cfg(test)]
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
@@ -183,6 +236,19 @@ mod tests {
 
     fn tenant(name: &str) -> TenantId {
         TenantId::new(name).expect("valid")
+    }
+
+    proptest! {
+        #[test]
+        fn a_series_is_found_in_any_other_cluster(sizes in [0_u16..6, 0..6], shards in [1_u16..70, 1..70], series: u128) {
+            let series = Fingerprint(series);
+            let [own, other] = [0, 1].map(|at| ShuffleShard::for_tenant(&tenant("a"), sizes[at], shards[at]));
+            for shard in own.ids() {
+                let class = own.class_of(shard).expect("it is in the set");
+                prop_assert_eq!(class.contains(series), own.shard_of(series) == shard);
+                prop_assert!(!class.contains(series) || other.shards_with(class).contains(&other.shard_of(series)));
+            }
+        }
     }
 
     fn ids(subset: &ShuffleShard) -> BTreeSet<u16> {

@@ -19,7 +19,7 @@ impl Replication {
 
         let attempt =
             Handover { number: self.handover.number + 1, deadline_ms: Some(deadline_ms), is_yielding: false };
-        let handover = if self.peer_cluster == 0 { self.handover } else { attempt };
+        let handover = if self.is_upgraded() { attempt } else { self.handover };
         Self { role: ReplicationRole::Promoting, handover, ..self.clone() }
     }
 
@@ -48,6 +48,7 @@ impl Replication {
             && peer.term == self.term
             && !peer.is_primary()
             && self.deletions_done == self.deletions
+            && self.order.superseded_ms.is_none()
             && (is_prepared || self.handover.deadline_ms.is_none())
     }
 
@@ -58,6 +59,8 @@ impl Replication {
         if let Some(promotion) = &mut next.promotion {
             promotion.is_complete = self.handover.deadline_ms.is_some();
         }
+        next.order.is_contested = false;
+        next.copy.unverified.clear();
         next
     }
 
@@ -86,6 +89,7 @@ impl Replication {
         self.role = ReplicationRole::Primary;
         self.handover = Handover { number: peer.handover.number, ..Handover::default() };
         self.is_returning = false;
+        self.copy.unverified.clear();
         self.deletions_done = peer.deletions_done.min(self.deletions);
     }
 }

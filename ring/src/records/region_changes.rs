@@ -100,7 +100,7 @@ mod tests {
     fn the_history_names_a_role_only_when_it_changes() {
         let standby = Replication { peer: "eu".to_owned(), ..Replication::default() };
         assert_eq!(describe(None, Some(&standby)), "has its primary in region eu");
-        let deleting = standby.with_deletion(Vec::new());
+        let deleting = Replication { deletions: 1, ..standby.clone() };
         assert_eq!(describe(Some(&standby), Some(&deleting)), "has replicated 0 of 1 deletions");
         let promoting = Replication { role: ReplicationRole::Promoting, ..standby.clone() };
         assert_eq!(describe(Some(&standby), Some(&promoting)), "is failing over from region eu");

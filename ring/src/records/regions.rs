@@ -4,6 +4,7 @@
 //! promotion starts a new term, and a primary that sees a later term becomes the standby.
 
 use std::fmt;
+use std::ops::Range;
 
 use saturn_model::{Selection, TenantId};
 use serde::{Deserialize, Serialize};
@@ -12,10 +13,8 @@ use super::record::is_zero;
 
 /// The first metadata version with regions, replicated tenants and source tenants of rules.
 pub const REGIONS_VERSION: u32 = 11;
-/// Maximum number of deletions that the standby has not confirmed.
-const PENDING_DELETIONS_MAX: u64 = 100;
-/// Number of confirmed deletions that are kept for the shards that have not seen them yet.
-const CONFIRMED_DELETIONS_KEPT: u64 = 10;
+/// A new primary evaluates its rules again for at most this time before its promotion.
+const RULES_CATCH_UP_MS: i64 = 3_600_000;
 
 /// How to reach another region.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,6 +80,63 @@ impl Handover {
     }
 }
 
+/// What a region's copy consists of, and how far it can be trusted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CopyState {
+    /// The name of the tenant in the other region, if it differs.
+    pub peer_tenant: Option<TenantId>,
+    /// Whether the standby adopts the settings, the API keys and the agent configurations of the primary.
+    pub copies_settings: bool,
+    /// Changes when this copy may have lost samples that the peer has sent.
+    pub epoch: u64,
+    /// The epoch that the peer has last reported.
+    pub peer_epoch: u64,
+    /// When an operator has last asked for a verification in either region, in Unix milliseconds.
+    pub verify_ms: i64,
+    /// The sample times in which this copy may lack something that the peer has.
+    pub unverified: Vec<Range<i64>>,
+}
+
+impl CopyState {
+    fn is_unused(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// A deletion of series.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TimedDeletion {
+    /// Its time in Unix milliseconds, which also identifies it. 0 if it is unknown.
+    pub at_ms: i64,
+    /// What it deletes.
+    pub selections: Vec<Selection>,
+}
+
+/// Orders the events of two regions that have both been the primary. All times are Unix milliseconds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct EventOrder {
+    /// The times of the last of [`Replication::recent_deletions`].
+    pub deletion_times: Vec<i64>,
+    /// The deletions that this standby has applied, but the primary has not.
+    pub unshared_deletions: Vec<TimedDeletion>,
+    /// The deadlines of the deletions that this primary is applying. It accepts no samples from its peer meanwhile.
+    pub running_deletions: Vec<i64>,
+    /// From this time on, the rule results in this copy are those of a superseded primary.
+    pub superseded_ms: Option<i64>,
+    /// Whether this region was promoted by force, and the former primary may still run.
+    pub is_contested: bool,
+    /// When this primary has last seen the end of such a period.
+    pub reunited_ms: i64,
+}
+
+impl EventOrder {
+    fn is_unused(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
 /// One region's side of a tenant's replication.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replication {
@@ -118,6 +174,12 @@ pub struct Replication {
     /// Identifies the cluster that holds the peer's copy. It is 0 until both regions have metadata version 12.
     #[serde(default, skip_serializing_if = "is_zero", with = "super::json_only")]
     pub peer_cluster: u64,
+    /// Since metadata version 12.
+    #[serde(default, skip_serializing_if = "CopyState::is_unused", with = "super::json_only")]
+    pub copy: CopyState,
+    /// Since metadata version 12 in both regions.
+    #[serde(default, skip_serializing_if = "EventOrder::is_unused", with = "super::json_only")]
+    pub order: EventOrder,
 }
 
 impl Replication {
@@ -126,9 +188,24 @@ impl Replication {
         self.role == ReplicationRole::Primary
     }
 
+    /// Whether both regions have metadata version 12.
+    pub fn is_upgraded(&self) -> bool {
+        self.peer_cluster != 0
+    }
+
     /// Whether this region has samples to send to its peer now.
     pub fn is_sending(&self) -> bool {
-        (self.is_primary() || self.is_returning) && self.peer_id != 0 && self.deletions == self.deletions_done
+        (self.is_primary() || self.is_returning) && self.peer_id != 0 && self.shares_all_deletions()
+    }
+
+    /// The name in the other region of the tenant that is called `own` in this one.
+    pub fn peer_tenant<'a>(&'a self, own: &'a TenantId) -> &'a TenantId {
+        self.copy.peer_tenant.as_ref().unwrap_or(own)
+    }
+
+    /// The name in the home region of the tenant that is called `own` in this one.
+    pub fn home_tenant<'a>(&'a self, own: &'a TenantId) -> &'a TenantId {
+        if self.peer == self.home { self.peer_tenant(own) } else { own }
     }
 
     /// The error for a change that only the primary accepts. `None` in the primary.
@@ -142,29 +219,11 @@ impl Replication {
         })
     }
 
-    /// The deletions after the first `count`, or `None` if some of them are no longer kept.
-    pub fn deletions_after(&self, count: u64) -> Option<&[Vec<Selection>]> {
-        let wanted = usize::try_from(self.deletions.checked_sub(count)?).ok()?;
-        self.recent_deletions.get(self.recent_deletions.len().checked_sub(wanted)?..)
-    }
-
-    /// Whether another deletion can wait for the standby.
-    pub fn has_room_for_deletion(&self) -> bool {
-        self.deletions - self.deletions_done < PENDING_DELETIONS_MAX
-    }
-
-    /// Records a deletion that this primary has applied.
-    #[must_use]
-    pub fn with_deletion(&self, selections: Vec<Selection>) -> Self {
-        let kept = self.deletions_after(self.deletions_done.saturating_sub(CONFIRMED_DELETIONS_KEPT));
-        let recent_deletions = [kept.unwrap_or(&self.recent_deletions), &[selections]].concat();
-        Self { deletions: self.deletions + 1, recent_deletions, ..self.clone() }
-    }
-
-    /// Makes this region the primary of a new term.
+    /// Makes this region the primary of a new term, while the former one may still run. The copy is complete up to
+    /// `received_ms`, unless that is 0.
     #[must_use]
     pub fn promoted(&self, now_ms: i64, received_ms: i64) -> Self {
-        Self {
+        let mut next = Self {
             role: ReplicationRole::Primary,
             term: self.term + 1,
             since_ms: now_ms,
@@ -177,7 +236,17 @@ impl Replication {
             }),
             handover: Handover::default(),
             ..self.clone()
+        };
+
+        next.order.superseded_ms = None;
+        next.order.is_contested = self.is_upgraded();
+        let lag = if received_ms == 0 { i64::MIN } else { received_ms }..now_ms;
+        next.copy.unverified = Vec::from_iter(self.is_upgraded().then_some(lag));
+
+        for deletion in std::mem::take(&mut next.order.unshared_deletions) {
+            next = next.with_deletion(deletion.for_other_writer());
         }
+        next
     }
 
     pub(super) fn step_down(&mut self, now_ms: i64) {
@@ -202,6 +271,7 @@ impl Replication {
             since_ms: now_ms,
             deletions: primary.deletions,
             deletions_done: primary.deletions,
+            copy: CopyState { copies_settings: primary.copy.copies_settings, ..CopyState::default() },
             ..Self::default()
         }
     }
@@ -216,106 +286,53 @@ impl Replication {
             && (peer.term > self.term || is_same_term && self.is_primary() && self.peer == self.home);
         if peer.id != self.peer_id && self.is_primary() {
             next.handover = Handover::default();
+            next.order.is_contested = false;
         }
 
         if is_replaced {
-            next.step_down(now_ms);
-            next.handover = Handover::default();
-            // The deletions that the new primary never received are lost.
-            let shared = peer.promotion.map_or(0, |promotion| promotion.deletions);
-            if shared != self.deletions {
-                next.recent_deletions.clear();
-            }
-            (next.term, next.deletions, next.deletions_done) = (peer.term, shared, shared);
+            next.yield_to_later_term(peer, now_ms);
         } else if is_same_term {
             next.follow_handover(peer, now_ms);
         }
 
-        if next.term == peer.term && peer.deletions > next.deletions && !next.is_primary() {
-            next.deletions = peer.deletions;
-            next.recent_deletions.clone_from(&peer.recent_deletions);
-        }
-        if next.term == peer.term && next.is_primary() && !peer.is_primary() {
-            next.deletions_done = next.deletions_done.max(peer.deletions_done.min(next.deletions));
+        if next.term == peer.term {
+            next.follow_deletions(peer);
+            next.follow_copy(peer, now_ms);
         }
         next
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use saturn_model::TimestampMs;
-
-    use super::*;
-
-    fn deletion(number: i64) -> Vec<Selection> {
-        let tenant = TenantId::new("shop").expect("valid");
-        vec![Selection { start: TimestampMs(number), ..Selection::whole_tenant(tenant) }]
-    }
-
-    /// The primary in `eu` and the standby in `us`.
-    fn pair() -> (Replication, Replication) {
-        let (home, peer) = ("eu".to_owned(), "us".to_owned());
-        let eu = Replication { id: 1, home, peer, role: ReplicationRole::Primary, ..Replication::default() };
-        let us = Replication::standby_of(&eu, "eu", 2, 0);
-        (eu.after_seeing(&us, 0), us)
-    }
-
-    fn applied(standby: Replication) -> Replication {
-        Replication { deletions_done: standby.deletions, ..standby }
-    }
-
-    #[test]
-    fn samples_wait_until_the_standby_has_applied_a_deletion() {
-        let (eu, us) = pair();
-        assert!(eu.is_sending() && !us.is_sending());
-        let eu = eu.with_deletion(deletion(1)).with_deletion(deletion(2));
-        let us = us.after_seeing(&eu, 0);
-        assert_eq!(us.deletions_after(us.deletions_done), Some(&[deletion(1), deletion(2)][..]));
-        assert!(!eu.after_seeing(&us, 0).is_sending());
-        assert!(eu.after_seeing(&applied(us), 0).is_sending());
-    }
-
-    #[test]
-    fn all_unconfirmed_deletions_are_kept_up_to_a_limit() {
-        let (mut eu, _) = pair();
-        (eu.deletions, eu.deletions_done) = (50, 50);
-        while eu.has_room_for_deletion() {
-            eu = eu.with_deletion(deletion(0));
+    fn yield_to_later_term(&mut self, peer: &Self, now_ms: i64) {
+        let promotion = peer.promotion.unwrap_or_default();
+        if self.is_primary() && self.is_upgraded() {
+            let received_ms = if promotion.received_ms > 0 { promotion.received_ms } else { promotion.at_ms };
+            self.order.superseded_ms = Some(received_ms.max(promotion.at_ms - RULES_CATCH_UP_MS));
+            self.order.is_contested = false;
         }
-        assert_eq!(eu.deletions_after(50).map(<[_]>::len), Some(100));
-        eu.deletions_done = 150;
-        let eu = eu.with_deletion(deletion(0));
-        assert_eq!((eu.recent_deletions.len(), eu.deletions_after(139)), (11, None));
+
+        self.step_down(now_ms);
+        self.handover = Handover::default();
+        self.term = peer.term;
+        self.keep_first_deletions(promotion.deletions);
     }
 
-    #[test]
-    fn a_planned_failover_never_has_two_primaries_and_keeps_pending_deletions() {
-        let (eu, us) = pair();
-        let us = Replication { role: ReplicationRole::Promoting, ..us };
-        let eu = eu.with_deletion(deletion(1)).after_seeing(&us, 5);
-        assert!(!eu.is_primary() && eu.is_returning);
-        let us = applied(us.after_seeing(&eu, 6)).promoted(7, 3);
-        let eu = eu.after_seeing(&us, 8);
-        assert_eq!((eu.term, eu.deletions, eu.since_ms, eu.is_sending()), (us.term, 1, 5, true));
-        assert_eq!(us.after_seeing(&eu, 9), us);
-    }
+    fn follow_copy(&mut self, peer: &Self, now_ms: i64) {
+        if !self.is_upgraded() {
+            return;
+        }
 
-    #[test]
-    fn a_replaced_primary_applies_the_deletions_of_the_new_one_before_it_returns_samples() {
-        let (eu, us) = pair();
-        let (eu, us) = (eu.with_deletion(deletion(1)), us.promoted(5, 3).with_deletion(deletion(2)));
-        assert_eq!(us.after_seeing(&eu, 6), us, "the old term has no effect");
-        let eu = eu.after_seeing(&us, 6);
-        assert!(!eu.is_primary() && !eu.is_sending());
-        assert_eq!(eu.deletions_after(eu.deletions_done), Some(&[deletion(2)][..]));
-        assert!(applied(eu).is_sending());
-    }
+        self.copy.verify_ms = self.copy.verify_ms.max(peer.copy.verify_ms);
+        if peer.is_primary() && !self.is_primary() {
+            self.copy.copies_settings = peer.copy.copies_settings;
+        }
 
-    #[test]
-    fn the_home_region_wins_a_tie() {
-        let (eu, us) = pair();
-        let (eu, us) = (eu.promoted(1, 0), us.promoted(1, 0));
-        assert!(eu.after_seeing(&us, 2).is_primary() && !us.after_seeing(&eu, 2).is_primary());
+        if self.is_primary() && !peer.is_primary() {
+            if std::mem::take(&mut self.order.is_contested) {
+                self.order.reunited_ms = now_ms;
+            }
+            if !peer.is_returning {
+                self.copy.unverified.clear();
+            }
+        }
     }
 }

@@ -30,6 +30,8 @@ pub const DELAY_WRITES: &str = "delay_writes";
 pub const PARQUET_EXPORT: &str = "open_table";
 /// Name of the setting that says whose conventions the names of ingested series follow.
 pub const NAMING: &str = "naming";
+/// Name of the setting for the time between two verifications of a tenant's copy in another region.
+pub const STANDBY_VERIFY_INTERVAL: &str = "standby_verify_interval";
 /// The settings that change results, and that nodes before metadata version 12 would ignore.
 pub const SETTINGS_OF_VERSION_12: [&str; 4] =
     [NAMING, "dedup_interval", "query_lookback", "partial_response"];
@@ -138,6 +140,13 @@ pub const TENANT_SETTINGS: &[TenantSetting] = &[
         max: 1,
         help: "The system whose metric and label names the ingestion protocols produce: prometheus or \
                victoriametrics.",
+    },
+    TenantSetting {
+        name: STANDBY_VERIFY_INTERVAL,
+        unit: SettingUnit::Duration,
+        min: 0,
+        max: 365 * DAY_MS,
+        help: "How often all samples of a replicated tenant are compared with those in its other region. 0s: only on command.",
     },
     TenantSetting {
         name: "dedup_interval",
@@ -550,6 +559,7 @@ impl TenantSetting {
             None if self.name == RETENTION => 30 * DAY_MS,
             None if self.name == RETENTION_30M => 90 * DAY_MS,
             None if self.name == RETENTION_6H => 730 * DAY_MS,
+            None if self.name == STANDBY_VERIFY_INTERVAL => 7 * DAY_MS,
             None => 0,
         }
     }

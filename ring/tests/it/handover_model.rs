@@ -3,7 +3,7 @@
 //! A region acts on a view of its peer that can be of any age, which covers partitions and changes of leader. A crash loses
 //! that view. No step has to happen, which covers rejected documents and samples.
 
-use saturn_ring::{Handover, Replication, ReplicationRole};
+use saturn_ring::{EventOrder, Handover, Replication, ReplicationRole};
 
 use crate::model_checker::explore;
 
@@ -20,13 +20,21 @@ struct Side {
     role: usize,
     term: u64,
     is_returning: bool,
+    is_superseded: bool,
     handover: Handover,
 }
 
 impl Side {
     fn of(state: &Replication) -> Self {
         let role = ROLES.iter().position(|role| *role == state.role).expect("all are listed");
-        Self { role, term: state.term, is_returning: state.is_returning, handover: state.handover }
+        let is_superseded = state.order.superseded_ms.is_some();
+        Self {
+            role,
+            term: state.term,
+            is_returning: state.is_returning,
+            is_superseded,
+            handover: state.handover,
+        }
     }
 }
 
@@ -67,6 +75,10 @@ impl Pair {
             is_returning: side.is_returning,
             handover: side.handover,
             peer_cluster: self.is_upgraded.into(),
+            order: EventOrder {
+                superseded_ms: side.is_superseded.then_some(NOW_MS),
+                ..EventOrder::default()
+            },
             ..Replication::default()
         }
     }
@@ -92,11 +104,12 @@ impl Pair {
     /// The steps that a region takes by itself.
     fn steps(&self, region: usize) -> Vec<(Self, &'static str)> {
         let own = self.own(region);
+        let returned = Replication { is_returning: false, order: EventOrder::default(), ..own.clone() };
         let mut steps = vec![
             (self.with_view(region, Some(self.sides[1 - region])), "reads its peer"),
             (self.with_view(region, None), "crashes"),
             (self.with(region, &own.without_handover()), "gives up"),
-            (self.with(region, &Replication { is_returning: false, ..own.clone() }), "has sent all samples"),
+            (self.with(region, &returned), "has sent all samples"),
         ];
 
         let Some(view) = self.views[region] else { return steps };

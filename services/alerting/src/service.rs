@@ -12,8 +12,9 @@ use saturn_api::{FairQueue, Limiter, QueueLimits, WorkPool};
 use saturn_cluster::documents::RequestError;
 use saturn_cluster::store::{StoreError, key, read};
 use saturn_cluster::{
-    Cluster, DocumentChanges, Json, LeaderTask, Leadership, NodeContext, Rejection, Reply, ServiceCall,
-    ServiceError, ServiceResult, Services, Serving, StandbyDocuments, encode_json,
+    Cluster, DerivedMetric, DocumentChanges, Json, LeaderTask, Leadership, NodeContext, Rejection, Reply,
+    ServiceCall, ServiceError, ServiceResult, Services, Serving, StandbyDocuments, StandbyService,
+    encode_json,
 };
 use saturn_ingest::{Ingest, IngestDelays, rule_wait_ms};
 use saturn_model::{ShardId, TenantId, TimestampMs};
@@ -171,7 +172,7 @@ impl Alerting {
     pub fn register(self: &Arc<Self>, services: &Services) {
         services.declare(&stored::ENTRIES);
         services.register(SERVICE, self, Self::handle);
-        services.register_standby_documents(Arc::clone(self) as _);
+        services.register_standby_documents(StandbyService::Alerting, Arc::clone(self) as _);
         let shards = Arc::clone(&self.led_shards);
         services
             .on_tenant_deletion(move |tenant| shards.all().iter().for_each(|leader| leader.forget(tenant)));
@@ -412,6 +413,20 @@ impl Alerting {
 }
 
 impl StandbyDocuments for Alerting {
+    fn derived_metrics<'a>(
+        &'a self,
+        tenant: &'a TenantId,
+    ) -> BoxFuture<'a, ServiceResult<Vec<DerivedMetric>>> {
+        Box::pin(async {
+            let store = self.own_tenant_store(tenant)?;
+            Ok(self.evaluation.pool.run(tenant, async move { store.derived_metrics().await }).await)
+        })
+    }
+
+    fn is_generated(&self, path: &str) -> bool {
+        TenantStore::is_generated(path)
+    }
+
     fn export<'a>(&'a self, tenant: &'a TenantId) -> BoxFuture<'a, ServiceResult<BTreeMap<String, String>>> {
         Box::pin(async { Ok(self.own_tenant_store(tenant)?.export().await) })
     }

@@ -14,14 +14,14 @@ use saturn_api::{
 use saturn_cluster::ClusterError;
 use saturn_model::TenantId;
 use saturn_proto::region_report::RegionSettings;
-use saturn_ring::{AccessScope, Region, Replication, ReplicationRole};
+use saturn_ring::{AccessScope, CopyState, Region, Replication, ReplicationRole};
 use serde::Deserialize;
 use url::Url;
 
 use crate::error::ReplicationError;
-use crate::pairing::fetch_state;
+use crate::peer::Peer;
 use crate::promotion::PromotionOptions;
-use crate::state::{Replicator, random_id};
+use crate::state::{Replicator, random_id, replication_of, update};
 
 const REGIONS_MAX: usize = 64;
 const URLS_MAX: usize = 16;
@@ -151,8 +151,8 @@ async fn remove(State(this): Service, Path(Named { name, .. }): Path<Named>) -> 
     status(State(this)).await
 }
 
-/// `POST /api/v1/admin/replication/TENANT/ACTION`: `start` with `to`, `stop`, `failover` or `failback` with
-/// `dry_run` and `force`, and `cancel`.
+/// `POST /api/v1/admin/replication/TENANT/ACTION`: `start` with `to`, `as` and `copy_settings`, `stop`, `verify`,
+/// `failover` or `failback` with `dry_run` and `force`, and `cancel`.
 async fn change_replication(
     State(this): Service,
     Path(Named { name, action }): Path<Named>,
@@ -160,14 +160,8 @@ async fn change_replication(
 ) -> Result<Response, ApiError> {
     let tenant = TenantId::new(&name).map_err(|error| ApiError::bad_data(error.to_string()))?;
     match action.as_str() {
-        "start" => {
-            start(
-                &this,
-                &tenant,
-                params.get("to").ok_or_else(|| ApiError::parameter("to", "a region is required"))?,
-            )
-            .await?
-        }
+        "start" => start(&this, &tenant, &StartOptions::of(&params, &tenant)?).await?,
+        "verify" => verify(&this, &tenant).await?,
         "stop" => stop(&this, &tenant).await?,
         "cancel" => this.cancel_handover(&tenant).await?,
         "failover" | "failback" => {
@@ -177,52 +171,91 @@ async fn change_replication(
         }
         other => {
             return Err(ApiError::not_found(format!(
-                "unknown action {other:?}: expected start, stop, failover, failback or cancel"
+                "unknown action {other:?}: expected start, stop, verify, failover, failback or cancel"
             )));
         }
     }
     status(State(this)).await
 }
 
-/// Makes the region `to` the standby of a tenant. If it refuses, nothing changes.
-async fn start(this: &Replicator, tenant: &TenantId, to: &str) -> Result<(), ReplicationError> {
+/// How a replication is requested.
+struct StartOptions<'a> {
+    to: &'a str,
+    /// The name of the copy.
+    peer_tenant: TenantId,
+    /// `None` for the default.
+    copies_settings: Option<bool>,
+}
+
+impl<'a> StartOptions<'a> {
+    fn of(params: &'a Params, tenant: &TenantId) -> Result<Self, ApiError> {
+        let to = params.get("to").ok_or_else(|| ApiError::parameter("to", "a region is required"))?;
+        let peer_tenant = params.get("as").map(TenantId::new).transpose();
+        let peer_tenant = peer_tenant.map_err(|error| ApiError::parameter("as", &error.to_string()))?;
+        let copies_settings = params.get("copy_settings").map(str::parse).transpose();
+        let copies_settings =
+            copies_settings.map_err(|_| ApiError::parameter("copy_settings", "expected true or false"))?;
+        Ok(Self { to, peer_tenant: peer_tenant.unwrap_or_else(|| tenant.clone()), copies_settings })
+    }
+}
+
+fn not_upgraded(what: &str) -> ReplicationError {
+    ReplicationError::Conflict(format!(
+        "{what} until both regions run this version of saturn (err-saturn-upgrade-incomplete)"
+    ))
+}
+
+/// Makes another region the standby of a tenant. If it refuses, nothing changes.
+async fn start(
+    this: &Replicator,
+    tenant: &TenantId,
+    options: &StartOptions<'_>,
+) -> Result<(), ReplicationError> {
+    let StartOptions { to, peer_tenant, copies_settings } = options;
     let (serving, name) = (this.node.state.serving()?, this.name()?);
-    let conflict = |text: String| Err(ReplicationError::Conflict(text));
-    match &serving.coordinator.tenant(tenant).replication {
-        _ if to == name => {
-            return conflict(format!("a tenant cannot be replicated to its own region {name}"));
-        }
-        Some(state) if state.is_primary() && state.peer == to => return Ok(()),
-        Some(state) if state.is_primary() => {
-            return conflict(format!("tenant {tenant} already has its standby in region {}", state.peer));
-        }
-        Some(state) => {
-            return conflict(format!(
-                "this region is the standby of tenant {tenant} for region {}, and replicating a copy could form a loop",
-                state.peer
-            ));
-        }
-        None => {}
+    if *to == name {
+        return Err(ReplicationError::Conflict(format!(
+            "a tenant cannot be replicated to its own region {name}"
+        )));
     }
+    if let Ok(state) = replication_of(&serving, tenant) {
+        return change_started(this, tenant, &state, options).await;
+    }
+
     let link = this.regions.link(to).map_err(|error| ReplicationError::Conflict(error.to_string()))?;
-    if let Some(peer) = fetch_state(&link, tenant).await?.replication {
-        let role = if peer.is_primary() { "the primary" } else { "a standby" };
-        return conflict(format!(
-            "region {to} is already {role} of tenant {tenant}, paired with region {}: to start anew, delete the tenant in {to}",
-            peer.peer
-        ));
+    let peer = Peer { link, own_tenant: tenant.clone(), tenant: peer_tenant.clone() };
+    let fetched = peer.state().await?;
+    if let Some(theirs) = fetched.replication {
+        let role = if theirs.is_primary() { "the primary" } else { "a standby" };
+        return Err(ReplicationError::Conflict(format!(
+            "region {to} is already {role} of tenant {peer_tenant}, paired with region {}: give the copy another name with \
+             --as, or delete the tenant in {to} to start anew",
+            theirs.peer
+        )));
     }
+    let is_upgraded = fetched.cluster != 0 && serving.cluster.region_mark() != 0;
+    if !is_upgraded && (peer_tenant != tenant || *copies_settings == Some(true)) {
+        return Err(not_upgraded("--as and --copy-settings are not available"));
+    }
+
+    let copy = CopyState {
+        peer_tenant: Some(peer_tenant.clone()).filter(|name| name != tenant),
+        copies_settings: copies_settings.unwrap_or(is_upgraded),
+        ..CopyState::default()
+    };
     let new = Replication {
         pair_id: random_id(),
         id: random_id(),
         home: name.to_owned(),
-        peer: to.to_owned(),
+        peer: (*to).to_owned(),
         role: ReplicationRole::Primary,
         since_ms: this.node.clock.now_ms(),
+        copy,
         ..Replication::default()
     };
     serving.cluster.update_replication(tenant, |state| Ok(Some(state.unwrap_or(&new).clone()))).await?;
-    let outcome = this.refresh_peer(&link, tenant).await;
+
+    let outcome = peer.refresh(name).await;
     // Without a response, the standby may have accepted. The replication then stays, and keeps trying.
     if outcome.as_ref().is_err_and(|error| error.status().is_client_error()) {
         serving
@@ -231,6 +264,55 @@ async fn start(this: &Replicator, tenant: &TenantId, to: &str) -> Result<(), Rep
             .await?;
     }
     outcome
+}
+
+/// Repeats the start of a replication, which can change whether it copies settings.
+async fn change_started(
+    this: &Replicator,
+    tenant: &TenantId,
+    state: &Replication,
+    options: &StartOptions<'_>,
+) -> Result<(), ReplicationError> {
+    if !state.is_primary() {
+        return Err(ReplicationError::Conflict(format!(
+            "this region is the standby of tenant {tenant} for region {}, and replicating a copy could form a loop",
+            state.peer
+        )));
+    }
+    if state.peer != options.to || *state.peer_tenant(tenant) != options.peer_tenant {
+        let name =
+            state.copy.peer_tenant.as_ref().map(|name| format!(", as tenant {name}")).unwrap_or_default();
+        return Err(ReplicationError::Conflict(format!(
+            "tenant {tenant} already has its standby in region {}{name}",
+            state.peer
+        )));
+    }
+
+    let Some(copies_settings) = options.copies_settings else { return Ok(()) };
+    if copies_settings && !state.is_upgraded() {
+        return Err(not_upgraded("settings cannot be copied"));
+    }
+    let change = |state: &Replication| Replication {
+        copy: CopyState { copies_settings, ..state.copy.clone() },
+        ..state.clone()
+    };
+    update(&*this.node.state.serving()?, tenant, state, change).await.map(drop)
+}
+
+/// Begins a verification in both regions.
+async fn verify(this: &Replicator, tenant: &TenantId) -> Result<(), ReplicationError> {
+    let serving = this.node.state.serving()?;
+    let state = replication_of(&serving, tenant)?;
+    if !state.is_upgraded() {
+        return Err(not_upgraded("the copies cannot be verified"));
+    }
+
+    let now_ms = this.node.clock.now_ms();
+    let request = |state: &Replication| {
+        let verify_ms = now_ms.max(state.copy.verify_ms);
+        Replication { copy: CopyState { verify_ms, ..state.copy.clone() }, ..state.clone() }
+    };
+    update(&serving, tenant, &state, request).await.map(drop)
 }
 
 /// Ends the replication in the primary. The standby keeps its read-only copy.

@@ -3,29 +3,33 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::body::Body;
-use axum::extract::{FromRequestParts, State};
+use axum::extract::{FromRequest, FromRequestParts, State};
 use axum::http::request::Parts;
 use axum::response::Response;
 use axum::routing::{get, post};
 use bytes::Bytes;
-use prost::Message as _;
+use prost::Message;
 use saturn_api::{
     ApiError, Caller, Charge, Filtering, Params, Permission, Resource, RouteGroup, Tenant, UrlParams,
     check_region_request, decode_message, describe_replication, message_response, read_body,
 };
-use saturn_model::ShardId;
+use saturn_cluster::Serving;
+use saturn_model::{MemoryReservation, ShardId, TenantId};
 use saturn_proto::region::node_request::Request;
-use saturn_proto::region::{self, Documents, Empty, Samples, SamplesResponse, Status, Sums, SumsRequest};
+use saturn_proto::region::{
+    self, Auxiliary, DigestsRequest, Documents, Empty, History, Samples, SamplesResponse, Status, Sums,
+    SumsRequest,
+};
 use saturn_ring::{AccessScope, SHARDS_MAX};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::digests::{digests_of_region, sums_of_region};
 use crate::state::{Replicator, call_leader, call_tenant_leader};
 
 /// Maximum size of a batch of samples, compressed or not.
 const BATCH_BYTES_MAX: usize = 32 << 20;
 /// Maximum size of the other requests.
-const REQUEST_BYTES_MAX: usize = 4 << 10;
+const REQUEST_BYTES_MAX: usize = 16 << 10;
 
 type Service = State<Arc<Replicator>>;
 
@@ -48,11 +52,31 @@ pub(crate) fn routes(replicator: &Arc<Replicator>) -> Vec<RouteGroup> {
         RouteGroup::new(permission, Filtering::Rejected, routes.with_state(Arc::clone(replicator)))
             .root_only()
     };
-    let reads =
-        Router::new().route("/api/v1/region/state", get(state)).route("/api/v1/region/sums", post(sums));
+    let set = |request: fn(Sums) -> Request| {
+        get(move |this, tenant, params| documents(this, tenant, params, request))
+    };
+    // Otherwise a key for rules could read what only agents and administrators may.
+    let private_set = |request: fn(Sums) -> Request| {
+        get(async move |this, tenant, caller: Caller, params| {
+            caller.check(Permission::Tenant(AccessScope::Write))?;
+            documents(this, tenant, params, request).await
+        })
+    };
+
+    let reads = Router::new()
+        .route("/api/v1/region/state", get(state))
+        .route("/api/v1/region/sums", post(sums))
+        .route("/api/v1/region/digests", post(digests));
     let rules = Router::new()
-        .route("/api/v1/region/documents", get(documents))
+        .route("/api/v1/region/documents", set(Request::Documents))
+        .route("/api/v1/region/deletions", set(Request::Deletions))
+        .route("/api/v1/region/settings", private_set(Request::Settings))
+        .route("/api/v1/region/agents", private_set(Request::Agents))
         .route("/api/v1/region/refresh", post(refresh));
+    let writes = Router::new()
+        .route("/api/v1/region/samples", post(samples))
+        .route("/api/v1/region/history", post(history))
+        .route("/api/v1/region/auxiliary", post(auxiliary));
     vec![
         group(
             Permission::AnyTenant(AccessScope::Read),
@@ -60,11 +84,7 @@ pub(crate) fn routes(replicator: &Arc<Replicator>) -> Vec<RouteGroup> {
         ),
         group(Permission::Tenant(AccessScope::Read), reads),
         group(Permission::Tenant(AccessScope::Rules), rules),
-        group(
-            Permission::Tenant(AccessScope::Write),
-            Router::new().route("/api/v1/region/samples", post(samples)),
-        )
-        .unmetered(),
+        group(Permission::Tenant(AccessScope::Write), writes).unmetered(),
     ]
 }
 
@@ -99,6 +119,7 @@ async fn documents(
     State(this): Service,
     Tenant(tenant): Tenant,
     RegionParams(params): RegionParams,
+    request: fn(Sums) -> Request,
 ) -> Result<Response, ApiError> {
     let hashes =
         params.get("hashes").unwrap_or_default().split('-').map(|hash| u64::from_str_radix(hash, 16));
@@ -106,8 +127,7 @@ async fn documents(
         .collect::<Result<_, _>>()
         .map_err(|error| ApiError::parameter("hashes", &error.to_string()))?;
     let documents: Documents =
-        call_tenant_leader(&*this.node.state.serving()?, &tenant.id, Request::Documents(Sums { sums }))
-            .await?;
+        call_tenant_leader(&*this.node.state.serving()?, &tenant.id, request(Sums { sums })).await?;
     Ok(message_response(&documents))
 }
 
@@ -129,40 +149,100 @@ async fn sums(
     _: RegionParams,
     body: Bytes,
 ) -> Result<Response, ApiError> {
+    let serving = this.node.state.serving()?;
     let request: SumsRequest = decode_message(&body, REQUEST_BYTES_MAX)?;
-    let sums = match tenant.read_shards.ids().into_iter().find(|shard| u32::from(shard.0) == request.shard) {
-        Some(shard) => {
-            call_leader(&*this.node.state.serving()?, (&tenant.id, shard), Request::Sums(request)).await?
-        }
-        None => Sums::default(),
-    };
-    Ok(message_response(&sums))
+    this.check_fence(&serving, &tenant.id, request.fence)?;
+    Ok(message_response(&sums_of_region(&serving, &tenant, request).await?))
 }
 
-async fn samples(
+async fn digests(
     State(this): Service,
     Tenant(tenant): Tenant,
-    caller: Caller,
     _: RegionParams,
-    body: Body,
+    body: Bytes,
 ) -> Result<Response, ApiError> {
     let serving = this.node.state.serving()?;
-    // Otherwise a tenant could bypass its rate limit with its own key.
-    let is_limited = caller.check(Permission::Cluster(AccessScope::Write)).is_err();
-    let charge = is_limited.then(|| Charge::new(&tenant, &caller, Resource::Samples));
-    charge.iter().try_for_each(|charge| this.limiter.admit(charge))?;
-    let (body, memory) = read_body(body, BATCH_BYTES_MAX, &this.node.memory).await?;
-    memory.grow(BATCH_BYTES_MAX.min(20 * body.len()))?;
-    let decoding = tokio::task::spawn_blocking(move || decode_message::<Samples>(&body, BATCH_BYTES_MAX));
-    let batch = decoding.await.map_err(|error| ApiError::internal(error.to_string()))??;
-    let shard = u16::try_from(batch.shard)
+    let request: DigestsRequest = decode_message(&body, REQUEST_BYTES_MAX)?;
+    this.check_fence(&serving, &tenant.id, request.fence)?;
+    Ok(message_response(&digests_of_region(&serving, &tenant, request).await?))
+}
+
+/// Extractor for the body of a request that stores something.
+struct Batch<M> {
+    tenant: TenantId,
+    message: M,
+    /// The rate limits that apply.
+    charge: Option<Charge>,
+    memory: MemoryReservation,
+}
+
+impl<M: Message + Default + 'static> FromRequest<Arc<Replicator>> for Batch<M> {
+    type Rejection = ApiError;
+
+    async fn from_request(request: axum::extract::Request, this: &Arc<Replicator>) -> Result<Self, ApiError> {
+        let (mut parts, body) = request.into_parts();
+        let Tenant(tenant) = Tenant::from_request_parts(&mut parts, this).await?;
+        let caller = Caller::from_request_parts(&mut parts, this).await?;
+        RegionParams::from_request_parts(&mut parts, this).await?;
+
+        // Otherwise a tenant could bypass its rate limit with its own key.
+        let is_limited = caller.check(Permission::Cluster(AccessScope::Write)).is_err();
+        let charge = is_limited.then(|| Charge::new(&tenant, &caller, Resource::Samples));
+        charge.iter().try_for_each(|charge| this.limiter.admit(charge))?;
+
+        let (body, memory) = read_body(body, BATCH_BYTES_MAX, &this.node.memory).await?;
+        memory.grow(BATCH_BYTES_MAX.min(20 * body.len()))?;
+        let decoding = tokio::task::spawn_blocking(move || decode_message(&body, BATCH_BYTES_MAX));
+        let message = decoding.await.map_err(|error| ApiError::internal(error.to_string()))??;
+        Ok(Self { tenant: tenant.id.clone(), message, charge, memory })
+    }
+}
+
+async fn samples(State(this): Service, batch: Batch<Samples>) -> Result<Response, ApiError> {
+    let serving = this.node.state.serving()?;
+    let shard = u16::try_from(batch.message.shard)
         .ok()
         .filter(|shard| *shard < SHARDS_MAX)
         .ok_or_else(|| ApiError::bad_data("invalid shard"))?;
-    let shard = ShardId(shard % serving.initial_shard_count(&tenant.id));
-    let count = batch.timestamps.len();
+    let shard = ShardId(shard % serving.initial_shard_count(&batch.tenant));
+
+    let count = batch.message.timestamps.len();
     let response: SamplesResponse =
-        call_leader(&serving, (&tenant.id, shard), Request::Samples(batch)).await?;
-    charge.iter().for_each(|charge| this.limiter.charge_rate(charge, count));
+        call_leader(&serving, (&batch.tenant, shard), Request::Samples(batch.message)).await?;
+    batch.charge.iter().for_each(|charge| this.limiter.charge_rate(charge, count));
     Ok(message_response(&response))
+}
+
+async fn history(State(this): Service, batch: Batch<History>) -> Result<Response, ApiError> {
+    store(this, batch, async |this, serving, tenant, message| {
+        this.receive_history(&serving, &tenant, message).await
+    })
+    .await
+}
+
+async fn auxiliary(State(this): Service, batch: Batch<Auxiliary>) -> Result<Response, ApiError> {
+    store(this, batch, async |this, serving, tenant, message| {
+        this.receive_auxiliary(&serving, &tenant, message).await
+    })
+    .await
+}
+
+/// Stores a batch on this node. That ends even if the peer is gone, so that a deletion can wait for it.
+async fn store<M, F>(
+    this: Arc<Replicator>,
+    batch: Batch<M>,
+    receive: impl FnOnce(Arc<Replicator>, Arc<Serving>, TenantId, M) -> F,
+) -> Result<Response, ApiError>
+where
+    F: Future<Output = crate::error::Result<usize>> + Send + 'static,
+{
+    let Batch { tenant, message, charge, memory } = batch;
+    let receiving = receive(Arc::clone(&this), this.node.state.serving()?, tenant, message);
+    let storing = tokio::spawn(async move {
+        let _memory = memory;
+        let count = receiving.await?;
+        charge.iter().for_each(|charge| this.limiter.charge_rate(charge, count));
+        Ok(message_response(&Empty {}))
+    });
+    storing.await.map_err(|error| ApiError::internal(error.to_string()))?
 }

@@ -1,10 +1,29 @@
-//! Deletes series of a tenant that may be replicated.
+//! Deletes series of a replicated tenant in both regions. `saturn_ring` has the rules for their order.
+//!
+//! The state of the replication has only the last deletions. Both regions also keep a log of them, for a copy that is
+//! restored from a backup.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use saturn_api::ApiError;
-use saturn_cluster::ClusterError;
-use saturn_model::{Selection, TenantId};
+use saturn_cluster::store::{ShardStore, key, put, remove};
+use saturn_cluster::{ClusterError, Serving};
+use saturn_model::{Selection, TenantId, WireError};
+use saturn_proto::region::Empty;
+use saturn_proto::region::node_request::Request;
+use saturn_ring::{Replication, TimedDeletion};
 
-use crate::state::Replicator;
+use crate::coverage::begin_epoch;
+use crate::documents::{DocumentHashes, fetch_changes};
+use crate::error::{ReplicationError, Result};
+use crate::peer::Peer;
+use crate::state::{KEY_ROOT, Replicator, call_members, replication_of, update};
+
+/// Maximum number of deletions in the log.
+const LOGGED_MAX: usize = 10_000;
+/// A primary accepts samples of its peer again after this time, if the node that was deleting has failed.
+const RUNNING_MS_MAX: i64 = 120_000;
 
 impl Replicator {
     /// Deletes samples of a tenant, and records the deletion for its standby.
@@ -12,7 +31,11 @@ impl Replicator {
     /// # Errors
     ///
     /// If this region is the standby, or the deletion is not complete. The caller can repeat it.
-    pub async fn delete_series(&self, tenant: &TenantId, selections: &[Selection]) -> Result<(), ApiError> {
+    pub async fn delete_series(
+        self: &Arc<Self>,
+        tenant: &TenantId,
+        selections: &[Selection],
+    ) -> std::result::Result<(), ApiError> {
         let serving = self.node.state.serving()?;
         if let Some(state) = &serving.coordinator.tenant(tenant).replication {
             if let Some(error) = state.standby_error(tenant) {
@@ -25,26 +48,199 @@ impl Replicator {
                 )));
             }
         }
-        let selections = selections.to_vec();
+
+        let deletion = TimedDeletion { at_ms: self.unique_time_ms(), selections: selections.to_vec() };
+        let this = Arc::clone(self);
         let tenant = tenant.clone();
         // The deletion is recorded even if the client disconnects.
-        let deleting = tokio::spawn(async move {
-            let deleted = serving.cluster.delete_series(&selections).await;
-            // After a partial deletion, the senders restore in the standby what is left here.
-            if !matches!(deleted, Err(ClusterError::Invalid(_))) {
-                let recording = serving.cluster.update_replication(&tenant, |state| match state {
-                    Some(state) if state.is_primary() => Ok(Some(state.with_deletion(selections.clone()))),
-                    Some(state) => {
-                        Err(ClusterError::Unsafe(state.standby_error(&tenant).unwrap_or_default()))
-                    }
-                    None => Ok(None),
-                });
-                if serving.coordinator.tenant(&tenant).replication.is_some() {
-                    recording.await?;
-                }
-            }
-            deleted
-        });
+        let deleting = tokio::spawn(async move { this.delete_as_primary(&serving, &tenant, deletion).await });
         Ok(deleting.await.map_err(|error| ApiError::internal(error.to_string()))??)
     }
+
+    /// The current time, but later than that of this node's last deletion.
+    fn unique_time_ms(&self) -> i64 {
+        let mut last_ms = self.last_deletion_ms.lock();
+        *last_ms = self.node.clock.now_ms().max(*last_ms + 1);
+        *last_ms
+    }
+
+    async fn delete_as_primary(
+        &self,
+        serving: &Serving,
+        tenant: &TenantId,
+        deletion: TimedDeletion,
+    ) -> std::result::Result<(), ClusterError> {
+        let deadline_ms = self.unique_time_ms() + RUNNING_MS_MAX;
+        if let Some(state) = replication_of(serving, tenant).ok().filter(Replication::is_upgraded) {
+            refuse_samples(serving, tenant, &state, deadline_ms).await?;
+        }
+
+        let deleted = if deletion.selections.is_empty() {
+            Ok(())
+        } else {
+            serving.cluster.delete_series(&deletion.selections).await
+        };
+        // After a partial deletion, the senders restore in the standby what is left here.
+        let has_begun = !matches!(deleted, Err(ClusterError::Invalid(_)));
+        let record = |state: Option<&Replication>| {
+            let Some(state) = state else { return Ok(None) };
+            if let Some(error) = state.standby_error(tenant) {
+                return Err(ClusterError::Unsafe(error));
+            }
+
+            let is_recorded = state.kept_deletions().contains(&deletion);
+            let mut next =
+                if has_begun && !is_recorded { state.with_deletion(deletion.clone()) } else { state.clone() };
+            next.order.running_deletions.retain(|running_ms| *running_ms != deadline_ms);
+            Ok(Some(next))
+        };
+        if replication_of(serving, tenant).is_ok() {
+            serving.cluster.update_replication(tenant, record).await?;
+        }
+        deleted
+    }
+
+    /// In a primary, applies the deletions that only the standby has.
+    pub(crate) async fn repeat_deletions(
+        &self,
+        serving: &Serving,
+        tenant: &TenantId,
+        own: &Replication,
+        standby: &Replication,
+    ) -> Result<()> {
+        for deletion in own.deletions_to_repeat(standby) {
+            // It is recorded even if it fails, and would then not be repeated.
+            delete_locally(serving, &deletion.selections).await?;
+            self.delete_as_primary(serving, tenant, deletion).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Keeps the peer from returning samples between a deletion and its record.
+async fn refuse_samples(
+    serving: &Serving,
+    tenant: &TenantId,
+    own: &Replication,
+    deadline_ms: i64,
+) -> std::result::Result<(), ClusterError> {
+    let mark = |state: &Replication| {
+        let mut next = state.clone();
+        let running = &mut next.order.running_deletions;
+        running.retain(|running_ms| *running_ms != deadline_ms && *running_ms > deadline_ms - RUNNING_MS_MAX);
+        running.push(deadline_ms);
+        next
+    };
+    serving.cluster.update_replication(tenant, |state| Ok(state.map(mark))).await?;
+
+    // A node that does not respond cannot hold up the deletion.
+    let _ = call_members::<Empty>(serving, Some(tenant), Request::Drain(own.deletions)).await;
+    Ok(())
+}
+
+/// Deletes any number of selections in this region only.
+pub(crate) async fn delete_locally(serving: &Serving, mut selections: &[Selection]) -> Result<()> {
+    let mut count = selections.len();
+    while !selections.is_empty() {
+        let (some, rest) = selections.split_at(count.min(selections.len()));
+        match serving.cluster.delete_series(some).await {
+            Ok(()) => selections = rest,
+            Err(ClusterError::Invalid(_)) if some.len() > 1 => count = some.len() / 2,
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
+}
+
+/// In a standby, applies the deletions that it has learned of. Returns the new state.
+pub(crate) async fn apply_deletions(
+    serving: &Serving,
+    store: &ShardStore,
+    peer: &Peer,
+    state: Replication,
+) -> Result<Replication> {
+    let tenant = &peer.own_tenant;
+    add_to_log(store, tenant, state.kept_deletions()).await?;
+    if state.is_primary() || state.deletions_done == state.deletions {
+        return Ok(state);
+    }
+
+    for drained in call_members::<Empty>(serving, Some(tenant), Request::Drain(state.deletions)).await? {
+        drained?;
+    }
+    let pending = state.deletions_after(state.deletions_done);
+    if pending.is_none() && !state.is_upgraded() {
+        return Err(ReplicationError::Conflict(
+            "this copy has missed deletions: delete the tenant here to copy it again".into(),
+        ));
+    }
+    if pending.is_none() {
+        copy_log(store, peer).await?;
+        delete_locally(serving, &logged_selections(store, tenant)?).await?;
+        begin_epoch(serving, tenant, &state).await?;
+    }
+    for deletion in pending.unwrap_or_default() {
+        delete_locally(serving, &state.selections_to_apply(deletion)).await?;
+    }
+
+    let done = |now: &Replication| {
+        if now.term == state.term { now.with_deletions_done(state.deletions) } else { now.clone() }
+    };
+    update(serving, tenant, &state, done).await
+}
+
+fn log_prefix(tenant: &TenantId) -> String {
+    key([KEY_ROOT, tenant.as_str(), "deletions", ""])
+}
+
+pub(crate) async fn add_to_log(
+    store: &ShardStore,
+    tenant: &TenantId,
+    deletions: Vec<TimedDeletion>,
+) -> Result<()> {
+    let prefix = log_prefix(tenant);
+    let mut entries = Vec::new();
+    for deletion in deletions.into_iter().filter(|deletion| deletion.at_ms > 0) {
+        let key = format!("{prefix}{:020}", deletion.at_ms);
+        if store.scan(&key)?.is_empty() {
+            entries.push(put(key, &deletion));
+        }
+    }
+    if entries.is_empty() {
+        return Ok(());
+    }
+
+    let logged = store.scan(&prefix)?;
+    let surplus = (logged.len() + entries.len()).saturating_sub(LOGGED_MAX);
+    entries.extend(logged.into_iter().take(surplus).map(|(key, _)| remove(key)));
+    Ok(store.commit(entries).await?)
+}
+
+/// The log as documents for the peer.
+pub(crate) fn export_log(store: &ShardStore, tenant: &TenantId) -> Result<BTreeMap<String, String>> {
+    let prefix = log_prefix(tenant);
+    let document = |(key, value): (String, Vec<u8>)| {
+        (key[prefix.len()..].to_owned(), String::from_utf8_lossy(&value).into_owned())
+    };
+    Ok(store.scan(&prefix)?.into_iter().map(document).collect())
+}
+
+/// Adds the peer's log to that of this region.
+pub(crate) async fn copy_log(store: &ShardStore, peer: &Peer) -> Result<()> {
+    let mut deletions = Vec::new();
+    for (_, content) in fetch_changes(peer, "deletions", DocumentHashes::new()).await? {
+        let invalid =
+            |error| WireError::Invalid(format!("region {} sent an invalid deletion: {error}", peer.name()));
+        let mut deletion: TimedDeletion =
+            serde_json::from_str(&content.unwrap_or_default()).map_err(invalid)?;
+        peer.localize(&mut deletion.selections)?;
+        deletions.push(deletion);
+    }
+    add_to_log(store, &peer.own_tenant, deletions).await
+}
+
+/// What the deletions in the log have removed, as far as another copy can tell.
+pub(crate) fn logged_selections(store: &ShardStore, tenant: &TenantId) -> Result<Vec<Selection>> {
+    let logged: Vec<TimedDeletion> = store.values(&log_prefix(tenant))?;
+    Ok(logged.into_iter().flat_map(|deletion| deletion.for_other_writer().selections).collect())
 }

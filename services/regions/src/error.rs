@@ -43,6 +43,9 @@ impl ReplicationError {
                 StatusCode::CONFLICT
             }
             Self::Invalid(_) | Self::Cluster(ClusterError::Invalid(_)) => StatusCode::BAD_REQUEST,
+            Self::Service(ServiceError::Rejected(rejection)) if rejection.status < 500 => {
+                StatusCode::BAD_REQUEST
+            }
             _ => StatusCode::SERVICE_UNAVAILABLE,
         }
     }

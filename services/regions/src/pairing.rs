@@ -1,130 +1,149 @@
 //! Keeps the two regions of a replicated tenant in step. In each of them, the leader of the tenant's shard reads the
 //! state of the peer and follows it. `Replication::after_seeing` has the rules for roles and terms.
 
-use saturn_api::{RegionCall, RegionLink, encode_message};
-use saturn_cluster::store::{ShardStore, put};
-use saturn_cluster::{ClusterError, Serving, replication_from_message, replication_message};
-use saturn_model::{MemoryPool, SampleBudget, Selection, TenantId, WireError};
-use saturn_proto::region::node_request::Request;
-use saturn_proto::region::{Empty, Refresh, State};
-use saturn_replication::{Completeness, ListBounds};
+use saturn_cluster::store::ShardStore;
+use saturn_cluster::{Serving, StandbyService, replication_message};
+use saturn_model::TenantId;
+use saturn_proto::convert;
+use saturn_proto::region::{Refresh, SenderContext, State};
 use saturn_ring::{Replication, ReplicationRole};
 
+use crate::coverage::{Coverage, own_epoch};
+use crate::deletion::{add_to_log, apply_deletions, copy_log, delete_locally, logged_selections};
 use crate::error::{ReplicationError, Result};
-use crate::report::Received;
-use crate::state::{CALL_TIMEOUT, Replicator, call_members, open_store, random_id, replication_of};
+use crate::horizons::horizon_message;
+use crate::peer::{Peer, PeerState};
+use crate::state::{Replicator, open_store, progress_id, random_id, replication_of, update};
 
 /// A write that was admitted before a primary stepped down is stored within this time.
 const WRITES_END_MS: i64 = 2000;
 /// Identifies the refusal of a home region that has stopped the replication.
 const STOPPED: &str = "err-saturn-region-stopped";
 
-/// The state of a tenant's peer.
-pub(crate) struct PeerState {
-    pub(crate) replication: Option<Replication>,
-    sent_ms: i64,
-    received_ms: i64,
-    pub(crate) problem: String,
-    /// See [`saturn_cluster::Cluster::region_mark`].
-    cluster: u64,
+/// One exchange with the peer of a tenant.
+struct Poll<'a> {
+    serving: &'a Serving,
+    store: ShardStore,
+    tenant: &'a TenantId,
+    peer: Peer,
+    began_ms: i64,
+    fetched: PeerState,
 }
 
-impl PeerState {
-    /// The value of [`Replication::peer_cluster`].
-    fn peer_cluster(&self, serving: &Serving) -> u64 {
-        if serving.cluster.region_mark() == 0 { 0 } else { self.cluster }
-    }
-}
-
-/// Fetches the state of a tenant in another region.
-pub(crate) async fn fetch_state(link: &RegionLink, tenant: &TenantId) -> Result<PeerState> {
-    let State { replication, sent_ms, received_ms, problem, cluster } =
-        link.call(RegionCall::get("state", tenant, CALL_TIMEOUT)).await?;
-    let replication = replication.map(replication_from_message).transpose()?;
-    let mut deleted = replication.iter().flat_map(|state| state.recent_deletions.iter().flatten());
-    if deleted.any(|selection| selection.tenant != *tenant) {
-        return Err(
-            WireError::Invalid(format!("region {} sent a deletion of another tenant", link.name())).into()
-        );
-    }
-    Ok(PeerState { replication, sent_ms, received_ms, problem, cluster })
-}
-
-/// Updates the state of a tenant, unless its replication was stopped or replaced since `before`.
-pub(crate) async fn update(
-    serving: &Serving,
-    (tenant, before): (&TenantId, &Replication),
-    change: impl Fn(&Replication) -> Replication,
-) -> Result<Replication> {
-    let updated = serving.cluster.update_replication(tenant, |state| match state {
-        Some(state) if state.id == before.id => Ok(Some(change(state))),
-        _ => Err(ClusterError::Unsafe(format!("the replication of tenant {tenant} was stopped"))),
-    });
-    Ok(updated.await?.expect("the update keeps the state"))
+/// The value of [`Replication::peer_cluster`].
+fn peer_cluster(serving: &Serving, fetched: &PeerState) -> u64 {
+    if serving.cluster.region_mark() == 0 { 0 } else { fetched.cluster }
 }
 
 impl Replicator {
     /// This region's state of a tenant whose shard this node leads.
     pub(crate) async fn state(&self, serving: &Serving, tenant: &TenantId) -> Result<State> {
-        let Ok(before) = replication_of(serving, tenant) else { return Ok(State::default()) };
-        let (sent_ms, problem) =
-            if before.is_primary() { self.sent(serving, tenant, &before).await? } else { (0, None) };
+        let Ok(before) = replication_of(serving, tenant) else {
+            return Ok(State { cluster: serving.cluster.region_mark(), ..State::default() });
+        };
+        let sent = self.sent(serving, tenant, &before).await?;
+
         // Read afterwards, the state includes all deletions up to `sent_ms`.
         let state = replication_of(serving, tenant)?;
+        let is_vouched = before.is_primary() && progress_id(&state) == progress_id(&before);
+        let problem = sent.problem.filter(|_| before.is_primary());
         Ok(State {
-            sent_ms: if state.peer_id == before.peer_id { sent_ms } else { 0 },
-            received_ms: Received::read(serving, tenant, &state),
+            sent_ms: if is_vouched { sent.before_ms } else { 0 },
+            received_ms: Coverage::read(serving, tenant, &state).received_ms,
             replication: Some(replication_message(&state)),
             problem: problem.unwrap_or_else(|| self.pair(tenant).problem.lock().clone()),
             cluster: serving.cluster.region_mark(),
+            epoch: own_epoch(serving, tenant, &state),
+            horizons: serving.engine.retention_horizons(tenant).iter().map(horizon_message).collect(),
+            verification: Some(sent.verification),
         })
     }
 
-    /// Asks the peer to read this region's state now.
-    pub(crate) async fn refresh_peer(&self, link: &RegionLink, tenant: &TenantId) -> Result<()> {
-        let body = encode_message(&Refresh { from: self.name()?.to_owned() });
-        let Empty {} = link.call(RegionCall::post("refresh", tenant, body, CALL_TIMEOUT)).await?;
-        Ok(())
-    }
+    /// What the senders of a tenant whose shard this node leads must know.
+    pub(crate) async fn sender_context(&self, serving: &Serving, tenant: &TenantId) -> Result<SenderContext> {
+        let state = replication_of(serving, tenant)?;
+        let (peer_epoch, horizons) = self.pair(tenant).peer_horizons.lock().clone();
+        let received_ms = Coverage::read(serving, tenant, &state).received_ms;
+        let mut context = SenderContext { peer_epoch, horizons, received_ms, ..SenderContext::default() };
 
-    /// Reads the state of the region `from` now. If the tenant is not replicated here, this region becomes its standby.
-    pub(crate) async fn refresh(&self, serving: &Serving, tenant: &TenantId, from: &str) -> Result<()> {
-        if replication_of(serving, tenant).is_err() {
-            return self.become_standby(serving, tenant, from).await;
+        if state.order.superseded_ms.is_some() {
+            context.superseded = self.derived_metrics(tenant).await?;
         }
-        self.follow_peer(serving, tenant).await
+        if !state.is_primary() && !state.is_returning {
+            let store = open_store(serving, serving.tenant_shard(tenant)).await?;
+            context.deleted =
+                logged_selections(&store, tenant)?.iter().map(convert::selection_to_message).collect();
+        }
+        Ok(context)
     }
 
-    async fn become_standby(&self, serving: &Serving, tenant: &TenantId, from: &str) -> Result<()> {
+    /// Reads the state of the region that asks for it now. If the tenant is not replicated here, this region becomes its standby.
+    pub(crate) async fn refresh(
+        &self,
+        serving: &Serving,
+        tenant: &TenantId,
+        request: &Refresh,
+    ) -> Result<()> {
+        if replication_of(serving, tenant).is_ok() {
+            return self.follow_peer(serving, tenant).await;
+        }
+
+        let link = self
+            .regions
+            .link(&request.from)
+            .map_err(|error| ReplicationError::Conflict(error.to_string()))?;
+        let peer_tenant = if request.tenant.is_empty() {
+            tenant.clone()
+        } else {
+            convert::tenant_from_text(&request.tenant)?
+        };
+        let pair = self.pair(tenant);
+        let _following = pair.following.lock().await;
+        if replication_of(serving, tenant).is_ok() {
+            return Ok(());
+        }
+        self.become_standby(serving, &Peer { link, own_tenant: tenant.clone(), tenant: peer_tenant }).await
+    }
+
+    async fn become_standby(&self, serving: &Serving, peer: &Peer) -> Result<()> {
         let name = self.name()?;
+        let from = peer.name();
+        let tenant = &peer.own_tenant;
+
         // The primary takes this as a refusal, because this region has changed nothing.
-        let fetching = async { fetch_state(&*self.regions.link(from)?, tenant).await };
-        let fetched = fetching.await.map_err(|error| ReplicationError::Conflict(error.to_string()))?;
-        let peer_cluster = fetched.peer_cluster(serving);
-        let primary = fetched.replication.filter(|primary| primary.is_primary() && primary.peer == name);
-        let primary = primary.ok_or_else(|| {
+        let fetched = peer.state().await.map_err(|error| ReplicationError::Conflict(error.to_string()))?;
+        let peer_cluster = peer_cluster(serving, &fetched);
+        let is_meant = |primary: &Replication| {
+            primary.is_primary() && primary.peer == name && primary.peer_tenant(&peer.tenant) == tenant
+        };
+        let primary = fetched.replication.filter(is_meant).ok_or_else(|| {
             ReplicationError::Conflict(format!(
-                "region {from} does not replicate tenant {tenant} to region {name}"
+                "region {from} does not replicate tenant {} to region {name}",
+                peer.tenant
             ))
         })?;
-
-        // A rebuilt home region may have received samples from clients again. It returns them to the primary.
-        let is_home = primary.home == name;
-        let is_same_cluster =
-            primary.peer_cluster != 0 && primary.peer_cluster == serving.cluster.region_mark();
-        let is_rebuilt_home = is_home && !is_same_cluster;
-        if !is_rebuilt_home && self.has_data(serving, tenant).await? {
-            return Err(ReplicationError::Conflict(if is_home {
-                format!("the replication of the tenant was stopped here ({STOPPED})")
-            } else {
-                format!(
-                    "tenant {tenant} has its own data here, which a copy would mix with: delete the tenant in region {name} first"
-                )
-            }));
+        if peer_cluster == 0 && peer.tenant != *tenant {
+            return Err(ReplicationError::Conflict(
+                "a copy with another name needs both regions to be upgraded".into(),
+            ));
         }
 
-        let standby = Replication::standby_of(&primary, from, random_id(), self.node.clock.now_ms());
-        let standby = Replication { is_returning: is_home, peer_cluster, ..standby };
+        let store = open_store(serving, serving.tenant_shard(tenant)).await?;
+        let has_data = self.check_data(serving, &store, tenant, &primary).await?;
+        if peer_cluster != 0 {
+            copy_log(&store, peer).await?;
+            add_to_log(&store, tenant, primary.kept_deletions()).await?;
+        }
+        if has_data {
+            delete_locally(serving, &logged_selections(&store, tenant)?).await?;
+        }
+
+        let mut standby = Replication::standby_of(&primary, from, random_id(), self.node.clock.now_ms());
+        standby.is_returning = primary.home == name;
+        standby.peer_cluster = peer_cluster;
+        standby.copy.peer_tenant = Some(peer.tenant.clone()).filter(|name| name != tenant);
+        standby.copy.copies_settings &= peer_cluster != 0;
+        standby.copy.unverified.extend((serving.cluster.region_mark() != 0).then_some(i64::MIN..i64::MAX));
         serving
             .cluster
             .update_replication(tenant, |state| Ok(Some(state.unwrap_or(&standby).clone())))
@@ -133,15 +152,38 @@ impl Replicator {
         Ok(())
     }
 
-    async fn has_data(&self, serving: &Serving, tenant: &TenantId) -> Result<bool> {
-        let budget = SampleBudget::new(usize::MAX, usize::MAX, &MemoryPool::unlimited()).into();
-        let everything = Selection::whole_tenant(tenant.clone());
-        let series = serving.coordinator.series(&everything, ListBounds { limit: 1, budget: &budget }).await;
-        let series = series.ok().filter(|series| matches!(series.completeness, Completeness::Complete));
-        let series =
-            series.ok_or_else(|| ReplicationError::Unavailable("some shards have no quorum".into()))?;
-        let store = open_store(serving, serving.tenant_shard(tenant)).await?;
-        Ok(!series.value.items.is_empty() || !self.node.export_documents(&store, tenant).await?.is_empty())
+    /// Returns whether a new standby has data already. Only a rebuilt home region may, from its archive or from clients. It
+    /// returns that to the primary.
+    async fn check_data(
+        &self,
+        serving: &Serving,
+        store: &ShardStore,
+        tenant: &TenantId,
+        primary: &Replication,
+    ) -> Result<bool> {
+        let has_series = serving.has_series(tenant).await.filter(|_| serving.cluster.restoring_ranges() == 0);
+        let has_series = has_series.ok_or_else(|| {
+            ReplicationError::Unavailable("some shards have no quorum, or are being restored".into())
+        })?;
+        let alerting = self.node.services.standby_documents(StandbyService::Alerting)?;
+        let documents = self.node.export_documents(store, tenant).await?;
+        if !has_series && documents.keys().all(|path| alerting.is_generated(path)) {
+            return Ok(false);
+        }
+
+        let name = self.name()?;
+        if primary.home != name {
+            return Err(ReplicationError::Conflict(format!(
+                "tenant {tenant} has its own data here, which a copy would mix with: give the copy another name with --as, \
+                 or delete the tenant in region {name} first"
+            )));
+        }
+        if primary.is_upgraded() && primary.peer_cluster == serving.cluster.region_mark() {
+            return Err(ReplicationError::Conflict(format!(
+                "the replication of the tenant was stopped here ({STOPPED})"
+            )));
+        }
+        Ok(true)
     }
 
     /// Reads the state of a tenant's peer, follows it, and records any problem.
@@ -149,6 +191,9 @@ impl Replicator {
         let pair = self.pair(tenant);
         let _following = pair.following.lock().await;
         let outcome = self.follow(serving, tenant).await;
+        // The next poll tries again.
+        let _ = self.publish_gaps(serving, tenant).await;
+
         let problem = outcome.as_ref().map_or_else(ToString::to_string, Clone::clone);
         if std::mem::replace(&mut *pair.problem.lock(), problem.clone()).is_empty() && !problem.is_empty() {
             tracing::info!(%tenant, problem, "the replication of a tenant is held up; retrying");
@@ -160,48 +205,119 @@ impl Replicator {
     async fn follow(&self, serving: &Serving, tenant: &TenantId) -> Result<String> {
         let store = open_store(serving, serving.tenant_shard(tenant)).await?;
         let own = self.end_overdue_handover(serving, tenant).await?;
-        let own = apply_deletions(serving, tenant, own).await?;
+        let own = self.notice_restart(serving, &store, tenant, own).await?;
+        let peer = self.peer(tenant, &own)?;
+        let own = apply_deletions(serving, &store, &peer, own).await?;
 
-        let link = self.regions.link(&own.peer)?;
         let began_ms = self.node.clock.now_ms();
-        let fetched = fetch_state(&link, tenant).await?;
+        let mut fetched = peer.state().await?;
         let of_peer =
             (!fetched.problem.is_empty()).then(|| format!("region {}: {}", own.peer, fetched.problem));
         *self.pair(tenant).peer_problem.lock() = of_peer.unwrap_or_default();
-        let Some(peer) = &fetched.replication else {
-            return self.follow_unpaired(serving, tenant, &own, &link).await.map(|()| String::new());
+        let Some(theirs) = fetched.replication.take() else {
+            return self.follow_unpaired(serving, &own, &peer).await.map(|()| String::new());
         };
 
-        let state = self.adopt(serving, (tenant, &own), peer, fetched.peer_cluster(serving)).await?;
-        // The peer's times are about these two copies only once it has seen this one.
-        let is_in_step = (peer.term, peer.peer_id) == (state.term, state.id);
+        let poll = Poll { serving, store, tenant, peer, began_ms, fetched };
+        let state = self.adopt(&poll, &own, &theirs).await?;
         if state.is_primary() {
-            if is_in_step && !peer.is_primary() {
-                record_received(serving, &store, (tenant, &state), fetched.received_ms).await?;
+            self.follow_as_primary(&poll, &state, &theirs).await
+        } else {
+            self.follow_as_standby(&poll, &state, &theirs).await
+        }
+    }
+
+    async fn follow_as_primary(
+        &self,
+        poll: &Poll<'_>,
+        state: &Replication,
+        theirs: &Replication,
+    ) -> Result<String> {
+        let Poll { serving, store, tenant, peer, fetched, .. } = poll;
+        // The peer's times are about these two copies only once it has seen this one.
+        if (theirs.term, theirs.peer_id) == (state.term, state.id) && !theirs.is_primary() {
+            self.repeat_deletions(serving, tenant, state, theirs).await?;
+            self.record_coverage(poll, state, fetched.received_ms).await?;
+            if state.is_upgraded() {
+                // It needs the mirror only after a failover.
+                let _ = self.follow_settings(serving, store, peer, state, false).await;
             }
-            return Ok(self.sent(serving, tenant, &state).await?.1.unwrap_or_default());
+        }
+        Ok(self.sent(serving, tenant, state).await?.problem.unwrap_or_default())
+    }
+
+    async fn follow_as_standby(
+        &self,
+        poll: &Poll<'_>,
+        state: &Replication,
+        theirs: &Replication,
+    ) -> Result<String> {
+        let Poll { serving, tenant, fetched, began_ms, .. } = poll;
+        let is_superseded = state.order.superseded_ms.is_some();
+        let completes = state.may_complete_handover(theirs, self.node.clock.now_ms());
+        if theirs.term == state.term && theirs.is_primary() && !is_superseded || completes {
+            self.copy_all_documents(poll, state, completes).await?;
         }
 
-        let completes = state.may_complete_handover(peer, self.node.clock.now_ms());
-        if peer.term == state.term && peer.is_primary() || completes {
-            self.copy_documents(&store, tenant, &link).await?;
-        }
-        if is_in_step && peer.is_primary() && !state.is_returning {
-            record_received(serving, &store, (tenant, &state), fetched.sent_ms.min(began_ms)).await?;
+        let knows_epoch = !state.is_upgraded() || theirs.copy.peer_epoch == own_epoch(serving, tenant, state);
+        let is_in_step = (theirs.term, theirs.peer_id) == (state.term, state.id) && knows_epoch;
+        if is_in_step && theirs.is_primary() && !state.is_returning {
+            self.record_coverage(poll, state, fetched.sent_ms.min(*began_ms)).await?;
         }
 
         if completes {
-            let received_ms = Received::read(serving, tenant, &state);
+            let received_ms = Coverage::read(serving, tenant, state).received_ms;
             let complete = |state: &Replication, now_ms| {
                 state
-                    .may_complete_handover(peer, now_ms)
+                    .may_complete_handover(theirs, now_ms)
                     .then(|| state.with_completed_handover(now_ms, received_ms))
             };
-            self.promote(serving, (tenant, &state), complete).await?;
-        } else if state.is_returning && (peer.is_primary() || peer.role == ReplicationRole::Promoting) {
-            return self.end_return(serving, tenant, &state).await;
+            self.promote(serving, tenant, state, complete).await?;
+        } else if state.is_returning && (is_superseded || theirs.role != ReplicationRole::Standby) {
+            return self.end_return(serving, tenant, state).await;
         }
         Ok(String::new())
+    }
+
+    /// The settings come first, because they may allow the rules.
+    async fn copy_all_documents(&self, poll: &Poll<'_>, state: &Replication, is_last: bool) -> Result<()> {
+        let Poll { serving, store, tenant, peer, .. } = poll;
+        let settings = if state.is_upgraded() {
+            self.follow_settings(serving, store, peer, state, is_last).await
+        } else {
+            Ok(())
+        };
+        self.copy_documents(store, tenant, peer).await?;
+        if state.copy.copies_settings { settings } else { Ok(()) }
+    }
+
+    /// Stores the time before which the standby has everything, and the last verification of both regions.
+    async fn record_coverage(&self, poll: &Poll<'_>, state: &Replication, received_ms: i64) -> Result<()> {
+        let Poll { serving, store, tenant, fetched, .. } = poll;
+        let before = Coverage::read(serving, tenant, state);
+        let mut coverage = before;
+
+        if received_ms > before.received_ms {
+            let own_ms = serving.engine.retention_horizons(tenant).last().map(|horizon| horizon.from_ms);
+            let peer_ms = fetched.horizons.last().map(|horizon| horizon.from_ms);
+            let (standby_ms, primary_ms) =
+                if state.is_primary() { (peer_ms, own_ms) } else { (own_ms, peer_ms) };
+            coverage.received_ms = received_ms;
+            coverage.from_ms =
+                standby_ms.filter(|from_ms| primary_ms.is_some_and(|primary_ms| primary_ms < *from_ms));
+        }
+
+        let own = self.sent(serving, tenant, state).await?.verification;
+        let theirs = &fetched.verification;
+        if own.began_ms.min(theirs.began_ms) > before.verified_ms {
+            coverage.verified_ms = own.began_ms.min(theirs.began_ms);
+            coverage.repaired_series = own.repaired_series + theirs.repaired_series;
+        }
+        let of_peer =
+            (!theirs.problem.is_empty()).then(|| format!("region {}: {}", state.peer, theirs.problem));
+        *self.pair(tenant).verification_problem.lock() = of_peer.unwrap_or(own.problem);
+
+        if coverage == before { Ok(()) } else { coverage.save(store, tenant).await }
     }
 
     /// Rolls back a handover whose deadline has passed. Returns the current state.
@@ -220,17 +336,12 @@ impl Replicator {
         let end = |state: &Replication| {
             if state.is_handover_overdue(now_ms) { state.without_handover() } else { state.clone() }
         };
-        update(serving, (tenant, &own), end).await
+        update(serving, tenant, &own, end).await
     }
 
     /// Follows a peer that does not replicate the tenant.
-    async fn follow_unpaired(
-        &self,
-        serving: &Serving,
-        tenant: &TenantId,
-        own: &Replication,
-        link: &RegionLink,
-    ) -> Result<()> {
+    async fn follow_unpaired(&self, serving: &Serving, own: &Replication, peer: &Peer) -> Result<()> {
+        let tenant = &peer.own_tenant;
         if !own.is_primary() {
             return Err(ReplicationError::Conflict(format!(
                 "region {} no longer replicates the tenant: promote this copy with `saturnctl region failover`, or delete the tenant",
@@ -238,7 +349,7 @@ impl Replicator {
             )));
         }
 
-        let outcome = self.refresh_peer(link, tenant).await;
+        let outcome = peer.refresh(self.name()?).await;
         if !outcome.as_ref().is_err_and(|error| error.to_string().contains(STOPPED)) {
             return outcome;
         }
@@ -251,49 +362,69 @@ impl Replicator {
     }
 
     /// Takes the role and the deletions that follow from the state of the peer. Returns the new state.
-    async fn adopt(
-        &self,
-        serving: &Serving,
-        (tenant, own): (&TenantId, &Replication),
-        peer: &Replication,
-        peer_cluster: u64,
-    ) -> Result<Replication> {
-        if peer.pair_id != own.pair_id {
+    async fn adopt(&self, poll: &Poll<'_>, own: &Replication, theirs: &Replication) -> Result<Replication> {
+        let Poll { serving, store, tenant, peer, fetched, .. } = poll;
+        if theirs.pair_id != own.pair_id {
             return Err(ReplicationError::Conflict(format!(
                 "region {} has a copy from another replication of the tenant: delete the tenant in one region",
                 own.peer
             )));
         }
 
-        let follow = |state: &Replication| Replication {
-            peer_cluster,
-            ..state.after_seeing(peer, self.node.clock.now_ms())
+        // A node that has just started does not know its cluster's version yet.
+        let is_same_copy = theirs.id == own.peer_id;
+        let known_cluster = if is_same_copy { own.peer_cluster } else { 0 };
+        let peer_cluster =
+            Some(peer_cluster(serving, fetched)).filter(|mark| *mark != 0).unwrap_or(known_cluster);
+        let peer_epoch = if peer_cluster == 0 { 0 } else { fetched.epoch };
+        *self.pair(tenant).peer_horizons.lock() = (peer_epoch, fetched.horizons.clone());
+
+        let follow = |state: &Replication| {
+            let mut next = Replication { peer_cluster, ..state.clone() };
+            next.copy.peer_epoch = peer_epoch;
+            next.after_seeing(theirs, self.node.clock.now_ms())
         };
-        let state = update(serving, (tenant, own), follow).await?;
+        let state = update(serving, tenant, own, follow).await?;
         if own.is_primary() && !state.is_primary() {
             tracing::info!(%tenant, primary = state.peer, "this region has stepped down to be the standby of a tenant");
         } else if own.handover.is_yielding && state.is_primary() {
             tracing::info!(%tenant, "a handover was rolled back, and this region is the primary of a tenant again");
         }
-        apply_deletions(serving, tenant, state).await
+        apply_deletions(serving, store, peer, state).await
     }
 
     /// Notes when a former primary has sent all its samples. Returns the problem of the senders, if there is one.
     async fn end_return(&self, serving: &Serving, tenant: &TenantId, state: &Replication) -> Result<String> {
-        let (returned_ms, problem) = self.sent(serving, tenant, state).await?;
+        let sent = self.sent(serving, tenant, state).await?;
+        let writes_end_ms = state.since_ms + WRITES_END_MS;
+        if sent.before_ms < writes_end_ms || !state.shares_all_deletions() {
+            return Ok(sent.problem.unwrap_or_default());
+        }
+
+        let mut epoch = state.copy.epoch;
+        if let Some(from_ms) = state.order.superseded_ms {
+            self.delete_superseded(serving, tenant, from_ms..=writes_end_ms).await?;
+            epoch = random_id();
+        }
         let end = |now: &Replication| {
-            let is_returning = now.is_returning && returned_ms < now.since_ms + WRITES_END_MS;
-            Replication { is_returning, ..now.clone() }
+            let mut next = now.clone();
+            next.copy.epoch = epoch;
+            if now.since_ms == state.since_ms {
+                next.is_returning = false;
+                next.order.superseded_ms = None;
+            }
+            next
         };
-        update(serving, (tenant, state), end).await?;
-        Ok(problem.unwrap_or_default())
+        update(serving, tenant, state, end).await?;
+        Ok(String::new())
     }
 
     /// Makes this region the primary with the state that `promoted` returns, unless a promotion has happened since `before`.
     pub(crate) async fn promote(
         &self,
         serving: &Serving,
-        (tenant, before): (&TenantId, &Replication),
+        tenant: &TenantId,
+        before: &Replication,
         promoted: impl Fn(&Replication, i64) -> Option<Replication>,
     ) -> Result<()> {
         let is_ready = |state: &Replication| {
@@ -303,7 +434,7 @@ impl Replicator {
             let next = promoted(state, self.node.clock.now_ms()).filter(|_| is_ready(state));
             next.unwrap_or_else(|| state.clone())
         };
-        if !update(serving, (tenant, before), promote).await?.is_primary() {
+        if !update(serving, tenant, before, promote).await?.is_primary() {
             return Err(ReplicationError::Unavailable(
                 "this region is still applying a deletion or a change of roles: try again".into(),
             ));
@@ -311,40 +442,4 @@ impl Replicator {
         tracing::info!(%tenant, "this region is now the primary of a tenant");
         Ok(())
     }
-}
-
-/// In a standby, applies the deletions that it has learned of. Returns the new state.
-async fn apply_deletions(serving: &Serving, tenant: &TenantId, state: Replication) -> Result<Replication> {
-    if state.is_primary() || state.deletions_done == state.deletions {
-        return Ok(state);
-    }
-    let pending = state.deletions_after(state.deletions_done).ok_or_else(|| {
-        ReplicationError::Conflict(
-            "this copy has missed deletions: delete the tenant here to copy it again".into(),
-        )
-    })?;
-    for drained in call_members::<Empty>(serving, Some(tenant), Request::Drain(state.deletions)).await? {
-        drained?;
-    }
-    for selections in pending {
-        serving.cluster.delete_series(selections).await?;
-    }
-    let done = |now: &Replication| {
-        let deletions_done = if now.term == state.term { state.deletions } else { now.deletions_done };
-        Replication { deletions_done, ..now.clone() }
-    };
-    update(serving, (tenant, &state), done).await
-}
-
-async fn record_received(
-    serving: &Serving,
-    store: &ShardStore,
-    (tenant, state): (&TenantId, &Replication),
-    at_ms: i64,
-) -> Result<()> {
-    if at_ms > Received::read(serving, tenant, state) {
-        let received = Received { of: (state.id, state.peer_id), at_ms };
-        store.commit(vec![put(Received::key(tenant), &received)]).await?;
-    }
-    Ok(())
 }

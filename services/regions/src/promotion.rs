@@ -1,22 +1,19 @@
 //! Failover and failback: both promote the standby of a tenant, in the region that receives the command.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use saturn_api::{RegionCall, RegionLink, encode_message};
 use saturn_cluster::{Intervals, Serving};
 use saturn_model::TenantId;
 use saturn_proto::region::node_request::Request;
-use saturn_proto::region::{Empty, Refresh, Samples, SamplesResponse, State};
+use saturn_proto::region::{Differences, Empty, Refresh, Samples, SamplesResponse, State, node_report};
 use saturn_proto::region_report::{LAG_SECONDS_MAX, PromotionReport, ReplicationReport};
 use saturn_ring::{Replication, ReplicationRole};
 use tokio::time::Instant;
 
 use crate::error::{ReplicationError, Result};
-use crate::pairing::{fetch_state, update};
-use crate::report::describe;
-use crate::state::{CALL_TIMEOUT, Replicator, call_tenant_leader, replication_of};
+use crate::peer::Peer;
+use crate::state::{Replicator, call_tenant_leader, replication_of, update};
 
 /// How long the plan waits for the primary.
 const PRIMARY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -51,20 +48,7 @@ impl Replicator {
         }
 
         let primary = self.reach_primary(tenant, &own).await;
-        let obstacle = match &primary {
-            Ok(link) => self.find_obstacle(&serving, tenant, link).await,
-            Err(_) => None,
-        };
-        let State { received_ms, problem, .. } =
-            call_tenant_leader(&serving, tenant, Request::State(Empty {})).await?;
-        let replication = describe(tenant, &own, (received_ms, self.node.clock.now_ms()), &problem);
-
-        let mut risks = lag_risks(&replication, primary.as_ref().err());
-        risks.extend(obstacle.map(|obstacle| {
-            format!("the replication fails ({obstacle}). Samples and changes that are not copied may be lost")
-        }));
-        risks.extend(own.handover.is_yielding.then(|| describe_yielding(&own)));
-        let report = PromotionReport { region: name.to_owned(), replication, risks };
+        let (report, received_ms) = self.plan(&serving, tenant, &primary).await?;
         if options.is_dry_run {
             return Ok(report);
         }
@@ -76,17 +60,56 @@ impl Replicator {
         }
 
         match primary.ok().filter(|_| !own.handover.is_yielding) {
-            Some(link) => {
-                self.hand_over(&serving, tenant, &link, options.is_forced.then_some(received_ms)).await?
+            Some(peer) => {
+                self.hand_over(&serving, tenant, &peer, options.is_forced.then_some(received_ms)).await?
             }
             None => {
                 let force = |state: &Replication, now_ms| Some(state.promoted(now_ms, received_ms));
-                let outcome = self.promote(&serving, (tenant, &own), force).await;
+                let outcome = self.promote(&serving, tenant, &own, force).await;
                 // The copy of a stopped replication becomes independent as soon as it is promoted.
                 outcome.or_else(|error| replication_of(&serving, tenant).map_or(Ok(()), |_| Err(error)))?;
             }
         }
         Ok(report)
+    }
+
+    /// Rehearses a promotion. Also returns the time up to which the copy is complete.
+    async fn plan(
+        &self,
+        serving: &Serving,
+        tenant: &TenantId,
+        primary: &Result<Peer>,
+    ) -> Result<(PromotionReport, i64)> {
+        let obstacle = match primary {
+            Ok(peer) => self.find_obstacle(serving, tenant, peer).await,
+            Err(_) => None,
+        };
+        let own = replication_of(serving, tenant)?;
+        let led = self.led_tenant(serving, tenant).await?;
+        let mut replication = self.describe(serving, tenant, &own, &led);
+
+        let mut risks = lag_risks(&replication, primary.as_ref().err());
+        risks.extend(obstacle.map(|obstacle| {
+            format!("the replication fails ({obstacle}). Samples and changes that are not copied may be lost")
+        }));
+        risks.extend(own.handover.is_yielding.then(|| describe_yielding(&own)));
+
+        if serving.cluster.region_mark() != 0 {
+            let differences: Differences =
+                call_tenant_leader(serving, tenant, Request::Differences(Empty {})).await?;
+            risks.extend(differences.risks);
+            replication.differences = differences.notes;
+        }
+        Ok((PromotionReport { region: self.name()?.to_owned(), replication, risks }, led.received_ms))
+    }
+
+    /// The current report of the leader of a tenant's shard.
+    async fn led_tenant(&self, serving: &Serving, tenant: &TenantId) -> Result<node_report::Tenant> {
+        let State { received_ms, problem, .. } =
+            call_tenant_leader(serving, tenant, Request::State(Empty {})).await?;
+        let reports = self.node_reports(serving).await?;
+        let cached = reports.iter().flat_map(|node| &node.tenants).find(|led| led.tenant == tenant.as_str());
+        Ok(node_report::Tenant { received_ms, problem, ..cached.cloned().unwrap_or_default() })
     }
 
     /// Rolls back the handover of a tenant to this region.
@@ -98,7 +121,7 @@ impl Replicator {
         let reason = match state.role {
             ReplicationRole::Standby if !state.handover.is_yielding => {
                 // Otherwise, the primary resumes with its next poll.
-                let _ = self.refresh_peer(&*self.regions.link(&own.peer)?, tenant).await;
+                let _ = self.peer(tenant, &own)?.refresh(self.name()?).await;
                 return Ok(());
             }
             ReplicationRole::Standby => describe_yielding(&state),
@@ -108,26 +131,25 @@ impl Replicator {
         Err(ReplicationError::Conflict(format!("no handover can be cancelled: {reason}")))
     }
 
-    async fn reach_primary(&self, tenant: &TenantId, own: &Replication) -> Result<Arc<RegionLink>> {
-        let link = self.regions.link(&own.peer)?;
+    async fn reach_primary(&self, tenant: &TenantId, own: &Replication) -> Result<Peer> {
+        let peer = self.peer(tenant, own)?;
         let late = |_| ReplicationError::Unavailable(format!("region {} does not respond", own.peer));
-        let state =
-            tokio::time::timeout(PRIMARY_TIMEOUT, fetch_state(&link, tenant)).await.map_err(late)??;
+        let state = tokio::time::timeout(PRIMARY_TIMEOUT, peer.state()).await.map_err(late)??;
 
-        if state.replication.is_none_or(|peer| peer.pair_id != own.pair_id) {
+        if state.replication.is_none_or(|theirs| theirs.pair_id != own.pair_id) {
             return Err(ReplicationError::Conflict(format!(
                 "region {} no longer replicates the tenant",
                 own.peer
             )));
         }
-        Ok(link)
+        Ok(peer)
     }
 
     /// The reason why a handover would fail. A problem that ends with the next polls is none.
-    async fn find_obstacle(&self, serving: &Serving, tenant: &TenantId, link: &RegionLink) -> Option<String> {
+    async fn find_obstacle(&self, serving: &Serving, tenant: &TenantId, peer: &Peer) -> Option<String> {
         let deadline = Instant::now() + 2 * Intervals::get().region_poll;
         loop {
-            let error = self.rehearse(serving, tenant, link).await.err()?;
+            let error = self.rehearse(serving, tenant, peer).await.err()?;
             if Instant::now() >= deadline {
                 return Some(error.to_string());
             }
@@ -136,28 +158,29 @@ impl Replicator {
     }
 
     /// Sends each request of a handover, and of the replication after it, without changing a role.
-    async fn rehearse(&self, serving: &Serving, tenant: &TenantId, link: &RegionLink) -> Result<()> {
-        self.exchange_states(serving, tenant, link).await?;
+    async fn rehearse(&self, serving: &Serving, tenant: &TenantId, peer: &Peer) -> Result<()> {
+        self.exchange_states(serving, tenant, peer).await?;
 
         // The peer checks the key before it rejects a batch without a fence.
-        let batch = RegionCall::post("samples", tenant, encode_message(&Samples::default()), CALL_TIMEOUT);
-        match link.call::<SamplesResponse>(batch).await {
-            Err(error) if error.status == Some(StatusCode::FORBIDDEN) => Err(error.into()),
+        match peer.post::<SamplesResponse>("samples", &Samples::default()).await {
+            Err(ReplicationError::Region(error)) if error.status == Some(StatusCode::FORBIDDEN) => {
+                Err(error.into())
+            }
             _ => Ok(()),
         }
     }
 
     /// Lets the peer follow this region, and then this region its peer. Fails if either has a problem.
-    async fn exchange_states(&self, serving: &Serving, tenant: &TenantId, link: &RegionLink) -> Result<()> {
-        self.refresh_peer(link, tenant).await?;
-        let refresh = Request::Refresh(Refresh { from: link.name().to_owned() });
+    async fn exchange_states(&self, serving: &Serving, tenant: &TenantId, peer: &Peer) -> Result<()> {
+        peer.refresh(self.name()?).await?;
+        let refresh = Request::Refresh(Refresh { from: peer.name().to_owned(), tenant: String::new() });
         let Empty {} = call_tenant_leader(serving, tenant, refresh).await?;
 
-        let problem = fetch_state(link, tenant).await?.problem;
+        let problem = peer.state().await?.problem;
         if problem.is_empty() {
             return Ok(());
         }
-        Err(ReplicationError::Unavailable(format!("region {}: {problem}", link.name())))
+        Err(ReplicationError::Unavailable(format!("region {}: {problem}", peer.name())))
     }
 
     /// Lets the primary step down and send its last samples, and then promotes this region. If that takes too long,
@@ -166,7 +189,7 @@ impl Replicator {
         &self,
         serving: &Serving,
         tenant: &TenantId,
-        link: &RegionLink,
+        peer: &Peer,
         forced_at: Option<i64>,
     ) -> Result<()> {
         let time_max = Intervals::get().handover;
@@ -178,7 +201,7 @@ impl Replicator {
 
         let mut cause = String::new();
         while state.role == ReplicationRole::Promoting {
-            let exchanging = tokio::time::timeout(time_max / 4, self.exchange_states(serving, tenant, link));
+            let exchanging = tokio::time::timeout(time_max / 4, self.exchange_states(serving, tenant, peer));
             if let Ok(Err(error)) = exchanging.await {
                 cause = format!(" ({error})");
             }
@@ -189,7 +212,7 @@ impl Replicator {
                 let force = |state: &Replication, now_ms| {
                     (state.role == ReplicationRole::Promoting).then(|| state.promoted(now_ms, received_ms))
                 };
-                self.promote(serving, (tenant, &own), force).await?;
+                self.promote(serving, tenant, &own, force).await?;
             } else if state.handover.deadline_ms.is_none() {
                 return Err(ReplicationError::Unavailable(format!(
                     "the handover has begun but is not complete{cause}. It cannot be rolled back before both regions are \
@@ -204,7 +227,7 @@ impl Replicator {
         }
 
         // The peer learns the outcome at once, if it can.
-        let _ = self.refresh_peer(link, tenant).await;
+        let _ = peer.refresh(self.name()?).await;
         if state.is_primary() {
             return Ok(());
         }
@@ -226,7 +249,7 @@ async fn update_attempt(
 ) -> Result<Replication> {
     let is_current =
         |state: &Replication| (state.term, state.handover.number) == (before.term, before.handover.number);
-    update(serving, (tenant, before), |state| if is_current(state) { change(state) } else { state.clone() })
+    update(serving, tenant, before, |state| if is_current(state) { change(state) } else { state.clone() })
         .await
 }
 

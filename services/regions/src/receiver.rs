@@ -1,16 +1,17 @@
-//! Stores the samples that the peer of a tenant sends, and answers its requests for checksums.
+//! Stores the samples, exemplars and metadata that the peer of a tenant sends.
 
 use std::time::Duration;
 
 use saturn_cluster::Serving;
-use saturn_ingest::AppendError;
-use saturn_model::{SeriesColumns, ShardId, TenantId, WINDOW_MS, WireError};
-use saturn_proto::region::{Fence, Samples, SamplesResponse, Sums, SumsRequest};
+use saturn_ingest::{AppendError, CopiedHistory};
+use saturn_model::{SeriesColumns, SeriesExemplars, TenantId, WireError};
+use saturn_proto::convert;
+use saturn_proto::region::{Auxiliary, Fence, History, Samples, SamplesResponse};
 use tokio::time::Instant;
 
 use crate::codec::Decoder;
 use crate::error::{ReplicationError, Result};
-use crate::scan::{MINUTE_MS, Scan, in_background};
+use crate::scan::in_background;
 use crate::state::{Replicator, Session, replication_of};
 
 /// An unused session is dropped after this time.
@@ -20,19 +21,77 @@ const SAMPLE_BYTES: usize = 150;
 /// How long a node waits to learn of a deletion.
 const DELETION_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Rejects a request whose sender has read its samples in another term, or before a deletion.
-fn check_fence(serving: &Serving, tenant: &TenantId, fence: Option<Fence>) -> Result<()> {
-    let state = replication_of(serving, tenant)?;
-    let own = Fence { receiver_id: state.id, term: state.term, deletions: state.deletions };
-    if fence == Some(own) && (state.is_primary() || state.deletions_done == state.deletions) {
-        return Ok(());
-    }
-    Err(ReplicationError::Conflict(format!(
-        "the regions are still exchanging a promotion or deletion of tenant {tenant}"
-    )))
-}
-
 impl Replicator {
+    /// Rejects a request whose sender has read its samples in another term, or before a deletion.
+    pub(crate) fn check_fence(
+        &self,
+        serving: &Serving,
+        tenant: &TenantId,
+        fence: Option<Fence>,
+    ) -> Result<()> {
+        let state = replication_of(serving, tenant)?;
+        let own = Fence { receiver_id: state.id, term: state.term, deletions: state.deletions };
+        let now_ms = self.node.clock.now_ms();
+        let is_deleting = if state.is_primary() {
+            state.order.running_deletions.iter().any(|deadline_ms| now_ms < *deadline_ms)
+        } else {
+            !state.shares_all_deletions()
+        };
+
+        if fence == Some(own) && !is_deleting {
+            return Ok(());
+        }
+        Err(ReplicationError::Conflict(format!(
+            "the regions are still exchanging a promotion or deletion of tenant {tenant}"
+        )))
+    }
+
+    /// Stores history as a bulk import does. Returns the number of samples.
+    pub(crate) async fn receive_history(
+        &self,
+        serving: &Serving,
+        tenant: &TenantId,
+        batch: History,
+    ) -> Result<usize> {
+        let History { fence, day_ms, raw, downsampled } = batch;
+        self.check_fence(serving, tenant, fence)?;
+        let prepared =
+            self.ingest.prepare_history(tenant, CopiedHistory { day_ms, raw, downsampled }).await?;
+        let samples = prepared.samples;
+
+        let _receiving = self.receiving.read().await;
+        self.check_fence(serving, tenant, fence)?;
+        prepared.store().await?;
+        self.metrics.received_samples.inc_by(samples as u64);
+        Ok(samples)
+    }
+
+    /// Stores exemplars and metadata, within this region's limits. Returns their number.
+    pub(crate) async fn receive_auxiliary(
+        &self,
+        serving: &Serving,
+        tenant: &TenantId,
+        batch: Auxiliary,
+    ) -> Result<usize> {
+        let mut series = Vec::new();
+        for text in &batch.labels {
+            series.push(SeriesExemplars { labels: convert::labels_from_text(text)?, exemplars: Vec::new() });
+        }
+        for message in &batch.exemplars {
+            let own = series.get_mut(message.series as usize);
+            let own = own.ok_or_else(|| WireError::Invalid("an exemplar has no series".into()))?;
+            own.exemplars.push(convert::exemplar_from_message(message)?);
+        }
+        let metadata = batch.metadata.iter().map(convert::metadata_from_message).collect();
+
+        let _receiving = self.receiving.read().await;
+        self.check_fence(serving, tenant, batch.fence)?;
+        match self.ingest.appender().append_replicated_auxiliary(tenant, &series, metadata).await {
+            Ok(()) | Err(AppendError::Rejected(_)) => Ok(batch.exemplars.len() + batch.metadata.len()),
+            Err(error) => Err(ReplicationError::Unavailable(error.to_string())),
+        }
+    }
+
     /// Stores a batch. A session has only one node, which is the leader of a shard.
     pub(crate) async fn receive(
         &self,
@@ -41,7 +100,7 @@ impl Replicator {
         batch: Samples,
     ) -> Result<SamplesResponse> {
         let _receiving = self.receiving.read().await;
-        check_fence(serving, tenant, batch.fence)?;
+        self.check_fence(serving, tenant, batch.fence)?;
         let key = (tenant.clone(), batch.shard);
         let known = self.sessions.lock().remove(&key);
         let mut session = match known
@@ -75,7 +134,7 @@ impl Replicator {
             Ok((session, series))
         });
         let (session, series) = decoding.await?;
-        let rejection = match self.appender.append_replicated(tenant, &series).await {
+        let rejection = match self.ingest.appender().append_replicated(tenant, &series).await {
             Ok(()) => String::new(),
             Err(AppendError::Rejected(reason)) => reason,
             Err(error) => return Err(ReplicationError::Unavailable(error.to_string())),
@@ -107,19 +166,4 @@ impl Replicator {
         drop(self.receiving.write().await);
         Ok(())
     }
-}
-
-/// The checksums of a shard that this node leads. If the regions shard the tenant differently, they never match,
-/// and the sender sends the samples.
-pub(crate) async fn sums(
-    serving: &Serving,
-    (tenant, shard): (&TenantId, ShardId),
-    request: SumsRequest,
-) -> Result<Sums> {
-    check_fence(serving, tenant, request.fence)?;
-    let (start, length) = (request.start_ms, i64::from(request.minutes) * MINUTE_MS);
-    let end = start.checked_add(length).filter(|_| (1..=WINDOW_MS).contains(&length));
-    let range = start..end.ok_or_else(|| WireError::Invalid("invalid range of checksums".into()))?;
-    let scan = Scan { engine: serving.engine.clone(), tenant: tenant.clone(), shard, range };
-    Ok(Sums { sums: scan.sums().await? })
 }

@@ -3,90 +3,110 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use saturn_cluster::store::{key, read};
 use saturn_cluster::{Intervals, Serving};
 use saturn_model::TenantId;
 use saturn_proto::region::node_request::Request;
-use saturn_proto::region::{Empty, NodeReport, node_report};
-use saturn_proto::region_report::{RegionsReport, ReplicationReport};
+use saturn_proto::region::{Empty, NodeReport, Verification, node_report};
+use saturn_proto::region_report::{RegionsReport, ReplicationReport, VerificationReport};
 use saturn_ring::{Replication, ReplicationRole};
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
+use crate::coverage::{Coverage, verification_due_ms};
 use crate::error::Result;
-use crate::state::{KEY_ROOT, Replicator, call_members, progress_id};
+use crate::state::{Replicator, call_members, progress_id};
 
-/// The stored time before which both regions have everything that either acknowledged, so it outlasts a promotion.
-/// Both keep it, so that each knows the lag while the other is down.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Received {
-    /// The ids of the two copies.
-    pub(crate) of: (u64, u64),
-    pub(crate) at_ms: i64,
-}
-
-impl Received {
-    pub(crate) fn key(tenant: &TenantId) -> String {
-        key([KEY_ROOT, tenant.as_str(), "received"])
-    }
-
-    /// Reads the time from the local replica of the tenant's shard. It is 0 until the first copy is complete.
-    pub(crate) fn read(serving: &Serving, tenant: &TenantId, state: &Replication) -> i64 {
-        let entries = serving
-            .cluster
-            .read_entries(serving.tenant_shard(tenant), &Self::key(tenant))
-            .unwrap_or_default();
-        let stored = entries.first().and_then(|(_, value)| read::<Self>("", value).ok());
-        stored.filter(|stored| stored.of == (state.id, state.peer_id)).map_or(0, |stored| stored.at_ms)
-    }
-}
-
-/// The report of a tenant whose standby is complete up to `received_ms`.
-pub(crate) fn describe(
-    tenant: &TenantId,
-    state: &Replication,
-    (received_ms, now_ms): (i64, i64),
-    problem: &str,
-) -> ReplicationReport {
-    let role = match state.role {
-        ReplicationRole::Primary => "primary",
-        ReplicationRole::Standby => "standby",
-        ReplicationRole::Promoting => "promoting",
-    };
-    let since_ms = if received_ms > 0 { received_ms } else { state.since_ms };
-    ReplicationReport {
-        tenant: tenant.to_string(),
-        role: role.to_owned(),
-        peer: state.peer.clone(),
-        home: state.home.clone(),
-        lag_seconds: (now_ms - since_ms).max(0) as f64 / 1000.0,
-        is_first_copy: received_ms == 0,
-        is_returning: state.is_returning,
-        problem: (!problem.is_empty()).then(|| problem.to_owned()),
-    }
+/// The progress of all senders of a tenant.
+pub(crate) struct Sent {
+    /// The peer has all samples that this region acknowledged before this time. 0 if that is unknown.
+    pub(crate) before_ms: i64,
+    /// Why a shard cannot send its samples.
+    pub(crate) problem: Option<String>,
+    pub(crate) verification: Verification,
 }
 
 impl Replicator {
+    /// The report of a tenant, from that of the leader of its shard.
+    pub(crate) fn describe(
+        &self,
+        serving: &Serving,
+        tenant: &TenantId,
+        state: &Replication,
+        led: &node_report::Tenant,
+    ) -> ReplicationReport {
+        let role = match state.role {
+            ReplicationRole::Primary => "primary",
+            ReplicationRole::Standby => "standby",
+            ReplicationRole::Promoting => "promoting",
+        };
+        let now_ms = self.node.clock.now_ms();
+        let received_ms = Some(led.received_ms).filter(|at_ms| *at_ms > 0);
+        let text = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+
+        let last = led.verification.clone().unwrap_or_default();
+        let verification = VerificationReport {
+            from_ms: led.from_ms,
+            until_ms: received_ms,
+            last_began_ms: Some(last.began_ms).filter(|at_ms| *at_ms > 0),
+            requested_ms: Some(state.copy.verify_ms).filter(|at_ms| *at_ms > 0),
+            is_running: last.began_ms < state.copy.verify_ms
+                || verification_due_ms(serving, tenant, state, last.began_ms) <= now_ms,
+            repaired_series: last.repaired_series,
+            problem: text(&last.problem),
+        };
+        ReplicationReport {
+            tenant: tenant.to_string(),
+            role: role.to_owned(),
+            peer: state.peer.clone(),
+            home: state.home.clone(),
+            lag_seconds: (now_ms - received_ms.unwrap_or(state.since_ms)).max(0) as f64 / 1000.0,
+            is_first_copy: received_ms.is_none(),
+            is_returning: state.is_returning,
+            problem: text(&led.problem),
+            peer_tenant: state.copy.peer_tenant.as_ref().map(ToString::to_string),
+            copies_settings: state.copy.copies_settings,
+            verification: state.is_upgraded().then_some(verification),
+            differences: if state.is_primary() { Vec::new() } else { led.differences.clone() },
+        }
+    }
+
+    /// The report of a tenant whose shard this node leads.
+    fn tenant_report(
+        &self,
+        serving: &Serving,
+        tenant: &TenantId,
+        state: &Replication,
+    ) -> node_report::Tenant {
+        let Coverage { received_ms, from_ms, verified_ms, repaired_series, .. } =
+            Coverage::read(serving, tenant, state);
+        let pair = self.pair(tenant);
+        let problem = pair.verification_problem.lock().clone();
+        let differences = pair.differences.lock().values().flatten().cloned().collect();
+        node_report::Tenant {
+            tenant: tenant.to_string(),
+            received_ms,
+            problem: pair.any_problem(),
+            from_ms,
+            verification: Some(Verification { began_ms: verified_ms, repaired_series, problem }),
+            differences,
+        }
+    }
+
     /// The progress of the shards and tenants that this node leads.
     pub(crate) fn node_report(&self, serving: &Serving) -> NodeReport {
         let configs = serving.coordinator.tenants();
         let led = configs
             .replications()
             .filter(|(tenant, _)| serving.cluster.leadership(serving.tenant_shard(tenant)).is_some());
-        let tenants = led.map(|(tenant, state)| node_report::Tenant {
-            tenant: tenant.to_string(),
-            received_ms: Received::read(serving, tenant, state),
-            problem: self.pair(tenant).any_problem(),
-        });
         NodeReport {
             region: self.name().unwrap_or_default().to_owned(),
-            tenants: tenants.collect(),
+            tenants: led.map(|(tenant, state)| self.tenant_report(serving, tenant, state)).collect(),
             senders: self.senders.lock().values().cloned().collect(),
+            started_ms: self.started_ms,
         }
     }
 
     /// The reports of the members that respond. All tenants share them for a short time.
-    async fn node_reports(&self, serving: &Serving) -> Result<Arc<[NodeReport]>> {
+    pub(crate) async fn node_reports(&self, serving: &Serving) -> Result<Arc<[NodeReport]>> {
         let mut cached = self.reports.lock().await;
         if let Some((_, reports)) =
             cached.as_ref().filter(|(at, _)| at.elapsed() < Intervals::get().region_poll / 5)
@@ -97,26 +117,40 @@ impl Replicator {
         Ok(Arc::clone(&cached.insert((Instant::now(), reports.into_iter().flatten().collect())).1))
     }
 
-    /// The time before which the peer has all samples of this region, or 0 if that is unknown. Also returns why a shard
-    /// cannot send its samples.
     pub(crate) async fn sent(
         &self,
         serving: &Serving,
         tenant: &TenantId,
         state: &Replication,
-    ) -> Result<(i64, Option<String>)> {
+    ) -> Result<Sent> {
         let reports = self.node_reports(serving).await?;
         let senders = reports.iter().flat_map(|report| &report.senders);
         let own: Vec<_> = senders
             .filter(|sender| sender.tenant == tenant.as_str() && sender.progress_id == progress_id(state))
             .collect();
-        let of_shard =
-            |shard: u32| own.iter().filter(|sender| sender.shard == shard).map(|sender| sender.sent_ms).max();
-        let shards = serving.coordinator.tenant(tenant).read_shards.ids();
-        let sent_ms =
-            shards.into_iter().map(|shard| of_shard(shard.0.into()).unwrap_or(0)).min().unwrap_or(0);
+
+        let mut sent = Sent {
+            before_ms: i64::MAX,
+            problem: None,
+            verification: Verification { began_ms: i64::MAX, ..Verification::default() },
+        };
+        for shard in serving.coordinator.tenant(tenant).read_shards.ids() {
+            // A former leader may still report the shard.
+            let of_shard = || own.iter().filter(|sender| sender.shard == u32::from(shard.0));
+            let verifications = of_shard().filter_map(|sender| sender.verification.clone());
+            let last = verifications.max_by_key(|verification| verification.began_ms).unwrap_or_default();
+
+            sent.before_ms = sent.before_ms.min(of_shard().map(|sender| sender.sent_ms).max().unwrap_or(0));
+            sent.verification.began_ms = sent.verification.began_ms.min(last.began_ms);
+            sent.verification.repaired_series += last.repaired_series;
+            if !last.problem.is_empty() {
+                sent.verification.problem = format!("shard {shard}: {}", last.problem);
+            }
+        }
+
         let failing = own.iter().find(|sender| !sender.problem.is_empty());
-        Ok((sent_ms, failing.map(|sender| format!("shard {}: {}", sender.shard, sender.problem))))
+        sent.problem = failing.map(|sender| format!("shard {}: {}", sender.shard, sender.problem));
+        Ok(sent)
     }
 
     /// The status of the regions and of all replicated tenants.
@@ -128,7 +162,7 @@ impl Replicator {
             return Ok(report);
         }
         report.regions = links.iter().map(|link| link.report()).collect();
-        let (nodes, now_ms) = (self.node_reports(&serving).await?, self.node.clock.now_ms());
+        let nodes = self.node_reports(&serving).await?;
         let names: BTreeSet<&str> = nodes.iter().map(|node| node.region.as_str()).collect();
         if names.len() > 1 || name.is_none() {
             report.problems.push(format!(
@@ -145,24 +179,37 @@ impl Replicator {
                 .flat_map(|node| &node.tenants)
                 .find(|led| led.tenant == tenant.as_str())
                 .unwrap_or(&unknown);
-            report.tenants.push(describe(tenant, state, (led.received_ms, now_ms), &led.problem));
+            report.tenants.push(self.describe(&serving, tenant, state, led));
         }
         Ok(report)
     }
 
-    /// Updates the lag metric of the tenants whose shards this node leads.
-    pub(crate) fn measure_lag(&self, serving: &Serving) {
-        let (configs, now_ms) = (serving.coordinator.tenants(), self.node.clock.now_ms());
+    /// Updates the metrics of the tenants whose shards this node leads.
+    pub(crate) fn measure(&self, serving: &Serving) {
+        let configs = serving.coordinator.tenants();
         let led = configs
             .replications()
             .filter(|(tenant, _)| serving.cluster.leadership(serving.tenant_shard(tenant)).is_some());
-        let reports: Vec<_> = led
-            .map(|(tenant, state)| {
-                describe(tenant, state, (Received::read(serving, tenant, state), now_ms), "")
-            })
-            .collect();
+        let measure = |(tenant, state): (&TenantId, &Replication)| {
+            let report = self.describe(serving, tenant, state, &self.tenant_report(serving, tenant, state));
+            let last_ms =
+                report.verification.as_ref().map(|verification| verification.last_began_ms.unwrap_or(0));
+            (report, last_ms.map(|last_ms| verification_due_ms(serving, tenant, state, last_ms)))
+        };
+        let reports = Vec::from_iter(led.map(measure));
+
+        let now_ms = self.node.clock.now_ms();
         self.metrics.lag_seconds.clear();
-        for ReplicationReport { tenant, peer, role, lag_seconds, .. } in reports {
+        self.metrics.verification_overdue_seconds.clear();
+        for (ReplicationReport { tenant, peer, role, lag_seconds, .. }, due_ms) in reports {
+            if let Some(due_ms) = due_ms {
+                let labels = [("tenant", tenant.clone()), ("peer", peer.clone())];
+                let overdue_ms = now_ms.saturating_sub(due_ms).max(0);
+                self.metrics
+                    .verification_overdue_seconds
+                    .get_or_create(&labels)
+                    .set(overdue_ms as f64 / 1000.0);
+            }
             self.metrics
                 .lag_seconds
                 .get_or_create(&[("tenant", tenant), ("peer", peer), ("role", role)])

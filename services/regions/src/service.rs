@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use prost::Message as _;
 use saturn_cluster::families::{Backup, KeyFamily, Quota, Standby, family};
+use saturn_cluster::store::ShardStore;
 use saturn_cluster::{Intervals, LeaderTask, Leadership, Protobuf, ServiceCall, ServiceResult, Serving};
 use saturn_model::{ShardId, TenantId, WireError};
 use saturn_proto::convert;
@@ -15,12 +16,13 @@ use tokio::time::Instant;
 
 use crate::error::Result;
 use crate::sender::{Round, ShardSender};
+use crate::settings::SettingsSet;
 use crate::state::{Replicator, SERVICE, open_store, progress_id, random_id, replication_of};
-use crate::{documents, receiver};
+use crate::{deletion, digests, documents};
 
-const PROGRESS: KeyFamily = family(
-    "standby/TENANT/*",
-    Quota::BoundedBy("two entries for each shard"),
+const ENTRIES: KeyFamily = family(
+    "standby/TENANT/**",
+    Quota::BoundedBy("the number of shards, 10,000 deletions, and the peer's keys and agents"),
     Backup::Deferred,
     Standby::Local,
 );
@@ -38,7 +40,7 @@ impl Replicator {
     /// Lets the service handle the requests of other nodes.
     pub fn register(self: &Arc<Self>) {
         let services = &self.node.services;
-        services.declare(&[PROGRESS]);
+        services.declare(&[ENTRIES]);
         services.register(SERVICE, self, Self::handle);
         let this = Arc::clone(self);
         services.on_tenant_deletion(move |tenant| this.sessions.lock().retain(|(own, _), _| own != tenant));
@@ -52,7 +54,7 @@ impl Replicator {
             let jobs = jobs(serving, leaderships);
             self.drop_reports_without_job(serving, &jobs.iter().collect());
             self.drop_idle_sessions();
-            self.measure_lag(serving);
+            self.measure(serving);
             jobs
         };
         self.node.while_leading(task, list, |serving, job| Arc::clone(&self).run_job(serving, job)).await;
@@ -103,7 +105,10 @@ impl Replicator {
                 }
                 Ok(Round::Backlog) => Duration::ZERO,
                 Ok(Round::Paused) | Err(_) => region_poll,
+                Ok(Round::Idle) => interval,
             };
+            let pause = if sender.is_verifying() { pause.min(region_poll) } else { pause };
+            report.verification = Some(sender.verification());
             self.senders.lock().insert((tenant.clone(), shard), report.clone());
             // A change of the state, such as a promotion, ends the pause.
             let is_unchanged =
@@ -128,37 +133,71 @@ impl Replicator {
 
     /// Returns the encoded message of the response.
     async fn execute(&self, request: NodeRequest, call: ServiceCall) -> Result<Vec<u8>> {
-        let NodeRequest { tenant, request } = request;
-        let (serving, tenant) = (&*self.node.state.serving()?, || convert::tenant_from_text(&tenant));
-        Ok(
-            match request.ok_or_else(|| {
-                WireError::Invalid("unknown request; a newer version of saturn may have sent it".into())
-            })? {
-                Request::Report(_) => self.node_report(serving).encode_to_vec(),
-                Request::State(_) => self.state(serving, &tenant()?).await?.encode_to_vec(),
-                Request::Samples(batch) => self.receive(serving, &tenant()?, batch).await?.encode_to_vec(),
-                Request::Sums(request) => {
-                    receiver::sums(serving, (&tenant()?, call.leadership()?.shard), request)
-                        .await?
-                        .encode_to_vec()
-                }
-                Request::Documents(hashes) => {
-                    let tenant = tenant()?;
-                    let store = open_store(serving, call.leadership()?.shard).await?;
-                    // A region that was rebuilt has no documents, and must not make its standby delete them.
-                    replication_of(serving, &tenant)?;
-                    documents::differing(self.node.export_documents(&store, &tenant).await?, &hashes.sums)
-                        .encode_to_vec()
-                }
-                Request::Refresh(refresh) => {
-                    self.refresh(serving, &tenant()?, &refresh.from).await.map(|()| Vec::new())?
-                }
-                Request::Drain(number) => {
-                    self.drain(serving, &tenant()?, number).await.map(|()| Vec::new())?
-                }
-            },
-        )
+        let serving = &*self.node.state.serving()?;
+        let unknown =
+            || WireError::Invalid("unknown request; a newer version of saturn may have sent it".into());
+        let tenant = || convert::tenant_from_text(&request.tenant);
+
+        Ok(match request.request.ok_or_else(unknown)? {
+            Request::Report(_) => self.node_report(serving).encode_to_vec(),
+            Request::State(_) => self.state(serving, &tenant()?).await?.encode_to_vec(),
+            Request::Context(_) => self.sender_context(serving, &tenant()?).await?.encode_to_vec(),
+            Request::Samples(batch) => self.receive(serving, &tenant()?, batch).await?.encode_to_vec(),
+            Request::Sums(request) => {
+                digests::sums_of_shard(serving, &tenant()?, call.leadership()?.shard, request)
+                    .await?
+                    .encode_to_vec()
+            }
+            Request::Digests(request) => {
+                digests::digests_of_shard(serving, &tenant()?, call.leadership()?.shard, request)
+                    .await?
+                    .encode_to_vec()
+            }
+            Request::Documents(hashes) => {
+                let store = open_replicated(serving, &tenant()?).await?;
+                documents::differing(self.node.export_documents(&store, &tenant()?).await?, &hashes.sums)
+                    .encode_to_vec()
+            }
+            Request::Deletions(hashes) => {
+                let store = open_replicated(serving, &tenant()?).await?;
+                documents::differing(deletion::export_log(&store, &tenant()?)?, &hashes.sums).encode_to_vec()
+            }
+            Request::Settings(hashes) => {
+                self.serve_settings(serving, &tenant()?, SettingsSet::Record, &hashes.sums).await?
+            }
+            Request::Agents(hashes) => {
+                self.serve_settings(serving, &tenant()?, SettingsSet::Agents, &hashes.sums).await?
+            }
+            Request::Differences(_) => {
+                let store = open_replicated(serving, &tenant()?).await?;
+                self.differences(serving, &store, &tenant()?, &replication_of(serving, &tenant()?)?)
+                    .await?
+                    .encode_to_vec()
+            }
+            Request::Refresh(refresh) => {
+                self.refresh(serving, &tenant()?, &refresh).await.map(|()| Vec::new())?
+            }
+            Request::Drain(number) => self.drain(serving, &tenant()?, number).await.map(|()| Vec::new())?,
+        })
     }
+
+    async fn serve_settings(
+        &self,
+        serving: &Serving,
+        tenant: &TenantId,
+        set: SettingsSet,
+        hashes: &[u64],
+    ) -> Result<Vec<u8>> {
+        replication_of(serving, tenant)?;
+        Ok(documents::differing(self.export_settings(serving, tenant, set).await?, hashes).encode_to_vec())
+    }
+}
+
+/// Opens the store of a replicated tenant. A region that was rebuilt has no documents, and must not make its standby delete them.
+async fn open_replicated(serving: &Serving, tenant: &TenantId) -> Result<ShardStore> {
+    let store = open_store(serving, serving.tenant_shard(tenant)).await?;
+    replication_of(serving, tenant)?;
+    Ok(store)
 }
 
 /// The tasks that this node must run.
@@ -171,7 +210,9 @@ fn jobs(serving: &Serving, leaderships: &[Leadership]) -> Vec<Job> {
             if leadership.shard == serving.tenant_shard(tenant) {
                 jobs.push(Job::Pair(tenant.clone(), *leadership));
             }
-            if (state.is_primary() || state.is_returning) && shards.contains(&leadership.shard) {
+            if (state.is_primary() || state.is_returning || state.is_upgraded())
+                && shards.contains(&leadership.shard)
+            {
                 jobs.push(Job::Send(tenant.clone(), *leadership));
             }
         }

@@ -1,20 +1,19 @@
 //! The state that the parts of the replication service share, and its requests to other nodes.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use prost::Message;
 use saturn_api::{Limiter, Regions};
 use saturn_cluster::store::ShardStore;
-use saturn_cluster::{NodeContext, Service, ServiceError, Serving};
-use saturn_ingest::Appender;
+use saturn_cluster::{ClusterError, NodeContext, Service, ServiceError, Serving};
+use saturn_ingest::Ingest;
 use saturn_model::{MemoryReservation, ShardId, TenantId, WireError};
 use saturn_proto::region::node_request::Request;
-use saturn_proto::region::{NodeReport, NodeRequest, NodeResponse, node_report};
-use saturn_ring::Replication;
+use saturn_proto::region::{Horizon, NodeReport, NodeRequest, NodeResponse, node_report};
+use saturn_ring::{ApiKeys, Replication};
 use tokio::sync::{RwLock, Semaphore};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -23,12 +22,11 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::codec::Decoder;
 use crate::error::{ReplicationError, Result};
 use crate::metrics::Metrics;
+use crate::peer::Peer;
 
 pub(crate) const SERVICE: Service = Service::new("regions").with_prefix(b"regions 1\n");
 /// The first segment of the keys of the service's entries in the shard stores.
 pub(crate) const KEY_ROOT: &str = "standby";
-/// The timeout of a request to the peer of a tenant.
-pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// Number of shards from which a node sends samples concurrently.
 const SENDING_MAX: usize = 8;
 
@@ -36,9 +34,13 @@ const SENDING_MAX: usize = 8;
 pub struct Replicator {
     pub(crate) node: NodeContext,
     pub(crate) regions: Arc<Regions>,
-    pub(crate) appender: Appender,
+    pub(crate) ingest: Ingest,
     pub(crate) limiter: Arc<Limiter>,
     pub(crate) metrics: Metrics,
+    pub(crate) started_ms: i64,
+    /// The time of the last deletion that this node has received.
+    pub(crate) last_deletion_ms: Mutex<i64>,
+    pub(crate) key_index: Mutex<KeyIndex>,
     pub(crate) sending: Semaphore,
     /// The progress of the shards that this node sends.
     pub(crate) senders: Mutex<HashMap<(TenantId, ShardId), node_report::Sender>>,
@@ -52,6 +54,14 @@ pub struct Replicator {
     pub(crate) reports: tokio::sync::Mutex<Option<(Instant, Arc<[NodeReport]>)>>,
 }
 
+/// The ids of each tenant's API keys.
+#[derive(Default)]
+pub(crate) struct KeyIndex {
+    /// The keys in which they were found.
+    pub(crate) keys: Arc<ApiKeys>,
+    pub(crate) by_tenant: HashMap<TenantId, Vec<String>>,
+}
+
 /// The state of a tenant's replication on the leader of its shard.
 #[derive(Default)]
 pub(crate) struct Pair {
@@ -61,6 +71,14 @@ pub(crate) struct Pair {
     pub(crate) problem: Mutex<String>,
     /// The same for the peer, as it has last reported it.
     pub(crate) peer_problem: Mutex<String>,
+    /// The peer's last epoch, with its retention at that time.
+    pub(crate) peer_horizons: Mutex<(u64, Vec<Horizon>)>,
+    /// Why a verification in either region does not advance.
+    pub(crate) verification_problem: Mutex<String>,
+    /// In a standby, how each set of settings differs from that of the primary.
+    pub(crate) differences: Mutex<BTreeMap<&'static str, Vec<String>>>,
+    /// When the documents of the peer's agents were last fetched.
+    pub(crate) agents_fetched: Mutex<Option<Instant>>,
 }
 
 impl Pair {
@@ -84,11 +102,12 @@ pub(crate) fn random_id() -> u64 {
     Uuid::new_v4().as_u64_pair().0
 }
 
-/// Identifies what a sender knows about its peer. That knowledge is void once either copy is replaced, or once this
-/// region was promoted and may have samples that the former primary has deleted.
+/// Identifies what a sender knows about its peer. That knowledge is void once either copy is replaced, once the
+/// peer may have lost samples, or once this region was promoted and may have samples that the former primary has deleted.
 pub(crate) fn progress_id(state: &Replication) -> u64 {
     let promoted_ms = state.promotion.map_or(0, |promotion| promotion.at_ms.cast_unsigned());
     xxh3_64([state.id, state.peer_id, promoted_ms].map(u64::to_le_bytes).as_flattened())
+        ^ state.copy.peer_epoch
 }
 
 /// The state of a tenant that must be replicated.
@@ -97,6 +116,20 @@ pub(crate) fn replication_of(serving: &Serving, tenant: &TenantId) -> Result<Rep
     state.ok_or_else(|| {
         ReplicationError::Conflict(format!("tenant {tenant} is not replicated in this region"))
     })
+}
+
+/// Updates the state of a tenant, unless its replication was stopped or replaced since `before`.
+pub(crate) async fn update(
+    serving: &Serving,
+    tenant: &TenantId,
+    before: &Replication,
+    change: impl Fn(&Replication) -> Replication,
+) -> Result<Replication> {
+    let updated = serving.cluster.update_replication(tenant, |state| match state {
+        Some(state) if state.id == before.id => Ok(Some(change(state))),
+        _ => Err(ClusterError::Unsafe(format!("the replication of tenant {tenant} was stopped"))),
+    });
+    Ok(updated.await?.expect("the update keeps the state"))
 }
 
 /// Opens the store of a shard that this node leads.
@@ -153,17 +186,20 @@ impl Replicator {
     pub fn new(
         node: NodeContext,
         regions: Arc<Regions>,
-        appender: Appender,
+        ingest: Ingest,
         limiter: Arc<Limiter>,
         registry: &mut Registry,
     ) -> Self {
         Self {
+            started_ms: node.clock.now_ms(),
             node,
             regions,
-            appender,
+            ingest,
             limiter,
             metrics: Metrics::new(registry),
             sending: Semaphore::new(SENDING_MAX),
+            last_deletion_ms: Mutex::default(),
+            key_index: Mutex::default(),
             senders: Mutex::default(),
             pairs: Mutex::default(),
             sessions: Mutex::default(),
@@ -175,6 +211,12 @@ impl Replicator {
     /// The name of this region.
     pub(crate) fn name(&self) -> Result<&str> {
         self.regions.name().map_err(|error| ReplicationError::Conflict(error.into_plain().1))
+    }
+
+    /// The other region of a replicated tenant.
+    pub(crate) fn peer(&self, tenant: &TenantId, state: &Replication) -> Result<Peer> {
+        let link = self.regions.link(&state.peer)?;
+        Ok(Peer { link, own_tenant: tenant.clone(), tenant: state.peer_tenant(tenant).clone() })
     }
 
     pub(crate) fn pair(&self, tenant: &TenantId) -> Arc<Pair> {

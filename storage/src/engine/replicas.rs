@@ -80,15 +80,7 @@ impl Engine {
         windows.into_iter().try_fold(0_u64, |sum, window| Some(sum.wrapping_add(window?)))
     }
 
-    /// The windows and compacted days in which the shard has samples on this node, in ascending order. Each has a
-    /// sum that changes when samples are added. Unlike a checksum, it is always known, and may ignore deletions.
-    /// Reads no samples.
-    pub fn change_sums(&self, shard: ShardId) -> Vec<(Range<i64>, u64)> {
-        let shard = self.inner.store.existing_shard(shard);
-        shard.map(|shard| shard.head.lock().change_sums()).unwrap_or_default()
-    }
-
-    /// Like [`Engine::change_sums`], for each minute of a window. Returns `None` if these are not known.
+    /// The sum of [`Engine::stored_periods`] for each minute of a window. Returns `None` if these are not known.
     pub fn change_sums_by_minute(&self, shard: ShardId, window_start: TimestampMs) -> Option<Vec<u64>> {
         let (window, shard) = (window_at(window_start).ok()?, self.inner.store.existing_shard(shard)?);
         shard.head.lock().change_sums_by_minute(window)

@@ -59,7 +59,7 @@ pub(crate) fn compute(store: &Store, shard: ShardId, day: TimestampMs) -> Result
     Ok(digest)
 }
 
-fn counts_hash(hash: SeriesHash, times: &[i64], omitted: &OmittedSamples) -> u64 {
+pub(crate) fn counts_hash(hash: SeriesHash, times: &[i64], omitted: &OmittedSamples) -> u64 {
     let (mut sum, mut from) = (0_u64, 0);
     while let Some(first) = times.get(from) {
         let (_, end) = Tier::SixHours.layout().around(*first, *first);

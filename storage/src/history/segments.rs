@@ -19,6 +19,7 @@ use crate::exchange::downsampled_days;
 use crate::exchange::snapshot::{ExportChunk, ExportCursor, ExportedSeries};
 use crate::history::batch::SourceResolution;
 use crate::history::columns::put_bytes;
+use crate::history::downsampled::DownsampledRecord;
 use crate::history::lookup::{HistoryKey, day_at};
 use crate::segments::compaction::plan::is_closed;
 use crate::segments::downsampling::Tier;
@@ -115,10 +116,16 @@ impl HistoryEncoder {
     pub fn push_downsampled(&mut self, shard: ShardId, series: &SeriesColumns, resolution: SourceResolution) {
         let has_all_tiers = self.has_five_minute_tier && resolution < SourceResolution::OneHour;
         let tiers = if has_all_tiers { &Tier::ALL[..] } else { &Tier::STANDARD };
+        let chunks = DownsampledDay::chunks_of_raw(series, tiers);
+        self.push_record(shard, DownsampledRecord { labels: series.labels.clone(), chunks });
+    }
+
+    /// Adds downsampled data as it is. The keys of a shard must be strictly ascending.
+    pub fn push_record(&mut self, shard: ShardId, record: DownsampledRecord) {
         let exported = ExportedSeries {
             tenant: self.tenant.clone(),
-            columns: SeriesColumns { labels: series.labels.clone(), ..SeriesColumns::default() },
-            tier_data: DownsampledDay::chunks_of_raw(series, tiers),
+            columns: SeriesColumns { labels: record.labels, ..SeriesColumns::default() },
+            tier_data: record.chunks,
         };
 
         let window_start = TimestampMs(self.day.window.start());

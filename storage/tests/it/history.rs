@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use saturn_model::{SeriesColumns, ShardId, TimestampMs};
 use saturn_storage::{
-    ColumnCodec, Engine, HistoryKey, HistoryLookup, HistoryRecord, PerTenant, ReadLimits, Retention,
+    ColumnCodec, CopyScope, Engine, HistoryKey, HistoryLookup, HistoryRecord, PerTenant, Retention,
     SeriesLimits, ShardHistory, SourceResolution, StorageError, StoredSeries,
 };
 
@@ -77,7 +77,10 @@ fn imported_days_equal_written_ones_and_share_their_series() {
 
     let imported = open_for_history(dirs[1].path());
     for is_compacted in [false, true] {
-        assert_eq!(imported.change_sums(SHARD), written.change_sums(SHARD));
+        let sums = |engine: &Engine| {
+            Vec::from_iter(engine.stored_periods(SHARD).into_iter().map(|period| (period.times, period.sum)))
+        };
+        assert_eq!(sums(&imported), sums(&written));
         assert_eq!(imported.estimate(SHARD, &everything(&tenant("t"))).unwrap().series, 3);
         assert!(imported.days(SHARD).iter().all(|day| day.is_compacted == is_compacted));
         compact_days(&imported);
@@ -121,8 +124,15 @@ fn downsampled_imports_count_once_and_become_one_segment() {
     assert_eq!(count(&engine), 12 * SAMPLES);
     assert_eq!(engine.stats().flushed_segments, 1);
 
-    let limits = ReadLimits { series_max: usize::MAX, bytes_max: u64::MAX };
-    assert_eq!(engine.select_stream(SHARD, &everything(&tenant("t")), limits).unwrap().raw_only().count(), 0);
+    let tenant = tenant("t");
+    let scope = CopyScope {
+        shard: SHARD,
+        tenant: &tenant,
+        keyed_as: &tenant,
+        times: &(0..i64::MAX),
+        is_selected: &|_| true,
+    };
+    engine.scan_copy(scope, true, &mut |_, series| panic!("{series:?} has raw samples")).unwrap();
 }
 
 #[test]

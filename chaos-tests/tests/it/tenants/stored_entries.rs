@@ -109,7 +109,7 @@ async fn fill(cluster: &Cluster, tenant: &str) -> Result<()> {
         let response = send(endpoint, request, version).await?;
         ensure!(response.status < 300, "{request}: {response:?}");
     }
-    Ok(())
+    cluster.saturnctl(0, &["agents", "tag", "host", "role=db", "--tenant", tenant]).map(drop)
 }
 
 /// Leaves the tenant `limited` no room, and checks the rejections of all nodes.

@@ -1,12 +1,16 @@
 //! Converts regions and the state of replicated tenants to and from their messages in `proto/schema/meta.proto`.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use saturn_model::{Selection, TenantSelector};
 use saturn_proto::convert;
 use saturn_proto::meta::cluster_command::{Change, SetRegion, SetReplication, SetRuleSources};
 use saturn_proto::meta::{self, replication};
-use saturn_ring::{Handover, Promotion, Region, RegionChange, Replication, ReplicationRole};
+use saturn_ring::{
+    CopyState, EventOrder, Handover, Promotion, Region, RegionChange, Replication, ReplicationRole,
+    TimedDeletion,
+};
 
 use super::format::{Result, invalid};
 
@@ -36,6 +40,12 @@ pub fn replication_message(state: &Replication) -> meta::Replication {
     let deletion = |selections: &Vec<Selection>| replication::Deletion {
         selections: selections.iter().map(convert::selection_to_message).collect(),
     };
+    let timed = |deletion: &TimedDeletion| replication::TimedDeletion {
+        at_ms: deletion.at_ms,
+        selections: deletion.selections.iter().map(convert::selection_to_message).collect(),
+    };
+    let times = |times: &Range<i64>| replication::Times { start_ms: times.start, end_ms: times.end };
+
     meta::Replication {
         revision: state.revision,
         pair_id: state.pair_id,
@@ -55,6 +65,18 @@ pub fn replication_message(state: &Replication) -> meta::Replication {
         handover_deadline_ms: state.handover.deadline_ms,
         is_yielding: state.handover.is_yielding,
         peer_cluster: state.peer_cluster,
+        peer_tenant: state.copy.peer_tenant.as_ref().map(ToString::to_string).unwrap_or_default(),
+        copies_settings: state.copy.copies_settings,
+        epoch: state.copy.epoch,
+        peer_epoch: state.copy.peer_epoch,
+        verify_ms: state.copy.verify_ms,
+        unverified: state.copy.unverified.iter().map(times).collect(),
+        deletion_times: state.order.deletion_times.clone(),
+        unshared_deletions: state.order.unshared_deletions.iter().map(timed).collect(),
+        running_deletions: state.order.running_deletions.clone(),
+        superseded_ms: state.order.superseded_ms,
+        is_contested: state.order.is_contested,
+        reunited_ms: state.order.reunited_ms,
     }
 }
 
@@ -79,6 +101,8 @@ pub fn replication_from_message(message: meta::Replication) -> Result<Replicatio
         deletion.selections.iter().map(convert::selection_from_message).collect()
     };
     Ok(Replication {
+        copy: copy_state(&message)?,
+        order: event_order(&message)?,
         revision: message.revision,
         pair_id: message.pair_id,
         id: message.id,
@@ -99,6 +123,33 @@ pub fn replication_from_message(message: meta::Replication) -> Result<Replicatio
             is_yielding: message.is_yielding,
         },
         peer_cluster: message.peer_cluster,
+    })
+}
+
+fn copy_state(message: &meta::Replication) -> Result<CopyState> {
+    let peer_tenant = Some(message.peer_tenant.as_str()).filter(|name| !name.is_empty());
+    Ok(CopyState {
+        peer_tenant: peer_tenant.map(convert::tenant_from_text).transpose()?,
+        copies_settings: message.copies_settings,
+        epoch: message.epoch,
+        peer_epoch: message.peer_epoch,
+        verify_ms: message.verify_ms,
+        unverified: message.unverified.iter().map(|times| times.start_ms..times.end_ms).collect(),
+    })
+}
+
+fn event_order(message: &meta::Replication) -> Result<EventOrder> {
+    let timed = |deletion: &replication::TimedDeletion| {
+        let selections = deletion.selections.iter().map(convert::selection_from_message);
+        Ok(TimedDeletion { at_ms: deletion.at_ms, selections: selections.collect::<Result<_>>()? })
+    };
+    Ok(EventOrder {
+        deletion_times: message.deletion_times.clone(),
+        unshared_deletions: message.unshared_deletions.iter().map(timed).collect::<Result<_>>()?,
+        running_deletions: message.running_deletions.clone(),
+        superseded_ms: message.superseded_ms,
+        is_contested: message.is_contested,
+        reunited_ms: message.reunited_ms,
     })
 }
 

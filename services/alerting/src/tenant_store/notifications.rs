@@ -10,6 +10,7 @@ use saturn_cluster::store::StoreError;
 use saturn_cluster::{failpoints, tasks};
 use saturn_model::TimestampMs;
 use saturn_model::work::WorkLimits;
+use saturn_ring::Replication;
 use saturn_ruler::alertmanager::notifier::DeliveryOutcome;
 use saturn_ruler::alertmanager::payloads::RenderContext;
 use saturn_ruler::alertmanager::state::{Delivery, NotificationReason};
@@ -31,6 +32,7 @@ impl TenantStore {
     /// Sends notifications when they are due. Returns when this node no longer leads the shard.
     pub(super) async fn notify(self: &Arc<Self>) {
         let mut has_taken_over = false;
+        let mut reunited_ms = 0;
         loop {
             if self.standby_error().is_some() {
                 has_taken_over = false;
@@ -52,7 +54,8 @@ impl TenantStore {
                 () = sleep => {}
                 () = self.notifier_changed.notified() => {}
             }
-            if let Err(error) = self.flush().await {
+            let repeated = self.repeat_after_reunion(&mut reunited_ms).await;
+            if let Err(error) = repeated.and(self.flush().await) {
                 tracing::debug!(
                     tenant = %self.tenant, %error,
                     "this node stopped sending notifications for a tenant"
@@ -72,6 +75,21 @@ impl TenantStore {
         }
         // This node's settings may differ from those of the previous leader.
         let changes = state.notifier.regroup(self.context.now());
+        self.change(&mut state, changes, Vec::new()).await
+    }
+
+    /// Notifies of firing alerts again, because a former primary without input may have reported them as resolved.
+    /// `handled_ms` is the last end of a period with two primaries for which that was done.
+    async fn repeat_after_reunion(&self, handled_ms: &mut i64) -> Result<(), StoreError> {
+        let primary = self.replication().filter(Replication::is_primary);
+        let reunited_ms = primary.map_or(0, |replication| replication.order.reunited_ms);
+        if reunited_ms <= *handled_ms {
+            return Ok(());
+        }
+
+        let mut state = self.state.lock().await;
+        let changes = state.notifier.repeat_notifications(TimestampMs(reunited_ms));
+        *handled_ms = reunited_ms;
         self.change(&mut state, changes, Vec::new()).await
     }
 

@@ -2,16 +2,20 @@
 //! the notifier's records, which include silences. Their contents have no version numbers, because each region
 //! keeps its own history.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use saturn_cluster::DerivedMetric;
 use saturn_cluster::documents::RequestError;
 use saturn_cluster::store::{key, parts};
 use saturn_ring::Replication;
+use saturn_ruler::aggregation::AGGREGATION_NAMESPACE;
 use saturn_ruler::alertmanager::state::{NotifierRecord, StateChange};
+use saturn_ruler::rules::{Rule, Schedule, parse_group};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{TenantState, TenantStore, rules};
+use crate::config::INTERVAL_MS;
 use crate::rpc::TenantRequest;
 use crate::stored::CONFIGURATION_PATH;
 
@@ -51,6 +55,28 @@ impl TenantStore {
             _ => return Ok(()),
         };
         self.standby_error().map_or(Ok(()), |error| Err(RequestError::rejected(status, error)))
+    }
+
+    /// See [`saturn_cluster::StandbyDocuments::is_generated`].
+    pub(crate) fn is_generated(path: &str) -> bool {
+        path.starts_with(&rules::rules_path(AGGREGATION_NAMESPACE, ""))
+    }
+
+    /// See [`saturn_cluster::StandbyDocuments::derived_metrics`].
+    pub(crate) async fn derived_metrics(&self) -> Vec<DerivedMetric> {
+        let documents = self.state.lock().await.rules.clone();
+
+        let mut metrics = BTreeSet::new();
+        for ((namespace, _), document) in documents {
+            let Some(group) = document.text.and_then(|text| parse_group(&text).ok()) else { continue };
+            let Schedule { interval_ms, phase_ms } =
+                Schedule::of(&self.tenant, &namespace, &group, INTERVAL_MS);
+            let phase_ms = phase_ms - group.offset_ms().unwrap_or(0);
+
+            let names = group.rules.iter().flat_map(Rule::written_metrics);
+            metrics.extend(names.map(|name| DerivedMetric { name: name.to_owned(), interval_ms, phase_ms }));
+        }
+        Vec::from_iter(metrics)
     }
 
     /// See [`saturn_cluster::StandbyDocuments::export`].

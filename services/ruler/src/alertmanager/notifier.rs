@@ -298,6 +298,20 @@ impl Notifier {
         extended.map(|alert| StateChange::Put(NotifierRecord::Alert(alert))).collect()
     }
 
+    /// Makes the next flush of each group repeat its notifications about firing alerts that were sent before `time`.
+    pub fn repeat_notifications(&self, time: TimestampMs) -> Vec<StateChange> {
+        const LONG_AGO: TimestampMs = TimestampMs(0);
+        let overdue = self.state.records().filter_map(|record| match record {
+            NotifierRecord::LogEntry(entry)
+                if !entry.firing.is_empty() && LONG_AGO < entry.at && entry.at < time =>
+            {
+                Some(NotificationLogEntry { at: LONG_AGO, ..entry.clone() })
+            }
+            _ => None,
+        });
+        overdue.map(|entry| StateChange::Put(NotifierRecord::LogEntry(entry))).collect()
+    }
+
     fn alert_from_posted(&self, posted: PostedAlert, now: TimestampMs) -> StoredAlert {
         let timeout = TimestampMs(now.0.saturating_add(self.config.global.resolve_timeout_ms));
         StoredAlert {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use saturn_model::{Labels, METRIC_NAME, TimestampMs};
 use serde::{Deserialize, Serialize};
 
-use super::group::AlertingOptions;
+use super::group::{AlertingOptions, Rule, RuleKind};
 use super::serial;
 
 /// How long a resolved alert is retained, so that Alertmanagers that were unreachable still learn of the
@@ -24,6 +24,16 @@ const OUTAGE_MS_MAX: i64 = 3_600_000;
 pub(super) const ALERTS: &str = "ALERTS";
 /// The metric that records when each alert became active.
 pub(super) const ALERTS_FOR_STATE: &str = "ALERTS_FOR_STATE";
+
+impl Rule {
+    /// The names of the metrics that the rule writes.
+    pub fn written_metrics(&self) -> Vec<&str> {
+        match self.kind {
+            RuleKind::Recording => vec![&self.name],
+            RuleKind::Alerting(_) => vec![ALERTS, ALERTS_FOR_STATE],
+        }
+    }
+}
 
 /// One alert of a rule.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -136,7 +136,7 @@ impl Head {
         self.recent_writes.between(start_ms, end_ms)
     }
 
-    /// See `Engine::change_sums`.
+    /// The windows and compacted days that have samples, each with a sum that changes when samples are added.
     pub(crate) fn change_sums(&self) -> Vec<(Range<i64>, u64)> {
         let mut periods: BTreeMap<i64, (i64, u64)> = BTreeMap::new();
         let of_segments = self.segments.iter().map(|segment| {

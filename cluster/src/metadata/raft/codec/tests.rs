@@ -111,7 +111,8 @@ fn replication() -> Option<Box<Replication>> {
     let standby =
         Replication { revision: 2, pair_id: 3, id: 4, peer_id: 5, home, peer, ..Replication::default() };
     let deleted = saturn_model::Selection::whole_tenant(tenants().default_tenant?);
-    Some(Box::new(Replication { is_returning: true, ..standby.promoted(7, 6).with_deletion(vec![deleted]) }))
+    let deletion = saturn_ring::TimedDeletion { at_ms: 8, selections: vec![deleted] };
+    Some(Box::new(Replication { is_returning: true, ..standby.promoted(7, 6).with_deletion(deletion) }))
 }
 
 fn shard_generation() -> saturn_ring::ShardGeneration {
