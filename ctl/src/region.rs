@@ -1,5 +1,7 @@
 //! `saturnctl region`: registers other regions, replicates tenants to them, and promotes a standby.
 
+mod verification;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -8,6 +10,7 @@ use reqwest::Method;
 use saturn_model::{TenantId, format_duration};
 use saturn_proto::region_report::{PromotionReport, RegionSettings, RegionsReport, ReplicationReport};
 
+pub(crate) use self::verification::describe_verified;
 use crate::api::ApiClient;
 use crate::terminal::exit::{Exit, UsageError};
 use crate::terminal::output::{Output, confirm, print_error, print_stderr};
@@ -35,6 +38,7 @@ Example:
     #[command(after_help = "\
 Examples:
   saturnctl region replicate payments --to us
+  saturnctl region replicate payments --to us --as payments.eu
   saturnctl region replicate payments --stop")]
     Replicate {
         /// Name of the tenant.
@@ -43,9 +47,25 @@ Examples:
         /// The standby region. Both regions must have registered each other.
         #[arg(long, value_name = "NAME", required_unless_present = "stop")]
         to: Option<String>,
+        /// Name of the copy, if the standby region has its own tenant of this name.
+        #[arg(long = "as", value_name = "TENANT", conflicts_with = "stop")]
+        copy: Option<String>,
+        /// Whether the standby adopts the tenant's settings, API keys and agent configurations. Defaults to true for a new
+        /// replication. Repeat the command to change it.
+        #[arg(long, value_name = "BOOL", conflicts_with = "stop")]
+        copy_settings: Option<bool>,
         /// Stop the replication. The standby keeps its read-only copy until you delete the tenant there.
         #[arg(long, conflicts_with = "to")]
         stop: bool,
+    },
+    /// Compare all samples of a replicated tenant in its two regions, and repair both copies. Run it in either region.
+    Verify {
+        /// Name of the tenant.
+        #[arg(value_name = "TENANT")]
+        tenant: String,
+        /// Return at once. `saturnctl region ls` shows the result.
+        #[arg(long)]
+        no_wait: bool,
     },
     /// Make the standby of a tenant its primary. Run it in the standby region.
     #[command(after_help = "\
@@ -121,8 +141,18 @@ pub(crate) async fn run(api: &ApiClient, command: &RegionCommand, output: Output
             change_region(api, Method::POST, &args.name, serde_json::to_string(&settings)?).await?
         }
         RegionCommand::Remove { name } => change_region(api, Method::DELETE, name, String::new()).await?,
-        RegionCommand::Replicate { tenant, to: Some(to), .. } => {
-            api.admin_post(&replication_path(tenant, "start")?, &[("to", to.clone())]).await?
+        RegionCommand::Replicate { tenant, to: Some(to), copy, copy_settings, .. } => {
+            let mut params = vec![("to", to.clone())];
+            params.extend(copy.clone().map(|name| ("as", name)));
+            params.extend(copy_settings.map(|is_on| ("copy_settings", is_on.to_string())));
+            api.admin_post(&replication_path(tenant, "start")?, &params).await?
+        }
+        RegionCommand::Verify { tenant, no_wait } => {
+            let started = api.admin_post(&replication_path(tenant, "verify")?, &[]).await?;
+            if !no_wait {
+                return verification::wait(api, STATUS, tenant, output).await;
+            }
+            started
         }
         RegionCommand::Replicate { tenant, .. } => {
             api.admin_post(&replication_path(tenant, "stop")?, &[]).await?
@@ -189,11 +219,27 @@ pub(crate) fn describe_lag(tenant: &ReplicationReport) -> String {
 fn describe_plan(PromotionReport { region, replication, risks }: &PromotionReport) -> String {
     let ReplicationReport { tenant, peer, .. } = replication;
     let risks: String = risks.iter().map(|risk| format!("Risk: {risk}.\n")).collect();
+    let differences: String =
+        replication.differences.iter().map(|note| format!("Difference: {note}.\n")).collect();
     format!(
         "Tenant {tenant}: the primary moves from region {peer} to region {region}.\nLag of the standby: {}.\n\
-         Region {peer} becomes the standby once it is reachable, and then sends the samples that are missing here.\n{risks}",
+         Region {peer} becomes the standby once it is reachable, and then sends the samples that are missing here.\n{differences}{risks}",
         describe_lag(replication)
     )
+}
+
+fn describe_copy(tenant: &ReplicationReport) -> String {
+    let mut lines = Vec::from_iter(
+        tenant.peer_tenant.iter().map(|name| format!("Its name in region {} is {name}.", tenant.peer)),
+    );
+    lines
+        .extend(tenant.verification.iter().map(|report| format!("Verified: {}.", describe_verified(report))));
+    lines.extend(
+        (!tenant.copies_settings)
+            .then(|| "Settings, API keys and agent configurations are not copied.".to_owned()),
+    );
+    lines.extend(tenant.differences.iter().map(|note| format!("Difference: {note}.")));
+    format!("\nTenant {}:\n  {}\n", tenant.tenant, lines.join("\n  "))
 }
 
 fn describe(report: &RegionsReport) -> String {
@@ -227,6 +273,7 @@ fn describe(report: &RegionsReport) -> String {
     ] {
         text.extend((!rows.is_empty()).then(|| format!("\n{}", format_table(&header, &rows))));
     }
+    text.extend(report.tenants.iter().map(describe_copy));
     text.extend(report.problems.iter().map(|problem| format!("\nProblem: {problem}\n")));
     text
 }

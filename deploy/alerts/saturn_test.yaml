@@ -603,6 +603,17 @@ tests:
           - {labels: 'ALERTS{alertname="SaturnRegionUnreachable", alertstate="firing", severity="page", job="s", peer="us"}', value: 1}
           - {labels: 'ALERTS{alertname="SaturnStandbyLagging", alertstate="firing", severity="ticket", job="s", peer="us", tenant="t"}', value: 1}
 
+  - name: SaturnStandbyNotVerified gives a comparison a day
+    interval: 1m
+    input_series:
+      - {series: 'saturn_region_verification_overdue_seconds{job="s", instance="a", tenant="t", peer="us"}', values: '86400+60x20'}
+      - {series: 'saturn_region_verification_overdue_seconds{job="s", instance="a", tenant="u", peer="us"}', values: '0+60x20'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 20m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnStandbyNotVerified", alertstate="firing", severity="ticket", job="s", peer="us", tenant="t"}', value: 1}
+
   - name: SaturnFlagIgnored waits for a change to be applied
     interval: 1m
     input_series:

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use saturn_model::format_duration;
-use saturn_proto::region_report::{LAG_SECONDS_MAX, RegionsReport};
+use saturn_proto::region_report::{LAG_SECONDS_MAX, RegionsReport, ReplicationReport};
 use saturn_proto::report::{
     ArchiveNodeReport, ArchiveReport, BlockedReport, MemberReport, MissingRangeReport, MissingState,
     NodeReport, RingReport, ShardReport,
@@ -145,7 +145,19 @@ fn region_findings(report: &RegionsReport) -> Vec<Finding> {
         );
         finding(verdict, &format!("tenant {}", tenant.tenant), "standby", detail)
     });
-    problems.chain(regions).chain(tenants).collect()
+    problems.chain(regions).chain(tenants).chain(report.tenants.iter().flat_map(copy_findings)).collect()
+}
+
+/// Findings about the verification of a tenant's copy, and about the settings of a standby.
+fn copy_findings(tenant: &ReplicationReport) -> Vec<Finding> {
+    let subject = format!("tenant {}", tenant.tenant);
+    let verified = tenant.verification.iter().map(|report| {
+        let verdict = if report.problem.is_some() { Severity::Warn } else { Severity::Ok };
+        finding(verdict, &subject, "verified copy", region::describe_verified(report))
+    });
+    let differences =
+        tenant.differences.iter().map(|note| finding(Severity::Warn, &subject, "standby settings", note));
+    verified.chain(differences).collect()
 }
 
 /// Findings about a node's archiving: lost objects, failed uploads, and a restore that is not done.

@@ -604,6 +604,15 @@ groups:
           description: A failover of tenant {{ $labels.tenant }} would lose the last {{ $value | humanizeDuration }} of its data.
           runbook_url: docs/alerts.md#saturnstandbylagging
 
+      - alert: SaturnStandbyNotVerified
+        expr: max by (cluster, namespace, job, tenant, peer) (saturn_region_verification_overdue_seconds) > 86400
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: The standby of tenant {{ $labels.tenant }} is not verified
+          description: The comparison of the two copies of tenant {{ $labels.tenant }} was due {{ $value | humanizeDuration }} ago, and has not ended.
+          runbook_url: docs/alerts.md#saturnstandbynotverified
+
       - alert: SaturnFlagIgnored
         expr: max by (cluster, namespace, job) (saturn_node_ignored_flags) > 0
         for: 1h
