@@ -28,6 +28,9 @@
         {formatDuration(Math.ceil(replication.lagSeconds))}. The former primary sends the missing samples once
         it is reachable.
       </p>
+      {#each replication.differences as difference (difference)}
+        <Notice kind="warn">Difference: {difference}.</Notice>
+      {/each}
       {#each risks as risk (risk)}<Notice kind="bad">Risk: {risk}.</Notice>{/each}
       {#if risks.length}<label class="row">
           <input type="checkbox" bind:checked={acceptsRisks} /> Accept these risks

@@ -7,6 +7,7 @@
   import { formatDuration, poll } from '../time.svelte';
   import PromotionDialog from './PromotionDialog.svelte';
   import type { RegionsStatus } from './status';
+  import VerifiedRange from './VerifiedRange.svelte';
 
   const POLL_INTERVAL_MS = 5000;
 
@@ -14,9 +15,9 @@
   let errorMessage = $state('');
   let promotion = $state.raw<{ tenant: string; action: 'failover' | 'failback' }>();
 
-  async function cancel(tenant: string): Promise<void> {
+  async function run(tenant: string, action: 'cancel' | 'verify'): Promise<void> {
     try {
-      await post(`api/v1/admin/replication/${encodeURIComponent(tenant)}/cancel`, {});
+      await post(`api/v1/admin/replication/${encodeURIComponent(tenant)}/${action}`, {});
       await refresh();
     } catch (error) {
       errorMessage = describeError(error);
@@ -72,23 +73,29 @@
         <table>
           <thead>
             <tr>
-              <th>Tenant</th><th>Role here</th><th>Peer</th><th class="number">Lag</th><th>State</th><th>
-                Action
-              </th>
+              <th>Tenant</th><th>Role here</th><th>Peer</th><th class="number">Lag</th><th>Verified</th><th>
+                State
+              </th><th> Action </th>
             </tr>
           </thead>
           <tbody>
-            {#each status.tenants as { tenant, role, peer, home, lagSeconds, isFirstCopy, isReturning, problem } (tenant)}
+            {#each status.tenants as { tenant, role, peer, home, lagSeconds, isFirstCopy, isReturning, problem, peerTenant, verification } (tenant)}
               <tr>
                 <td>{tenant}</td>
                 <td>{role}</td>
-                <td>{peer}</td>
+                <td>{peerTenant ? `${peer}, as ${peerTenant}` : peer}</td>
                 <td class="number">{formatDuration(Math.ceil(lagSeconds))}</td>
+                <td><VerifiedRange {verification} /></td>
                 <td class={{ bad: problem }}>
                   {problem ??
                     (isReturning ? 'Sending its last samples' : isFirstCopy ? 'First copy' : 'Replicating')}
                 </td>
                 <td>
+                  {#if verification && session.caller?.operates}
+                    <button disabled={verification.isRunning} onclick={() => run(tenant, 'verify')}>
+                      Verify
+                    </button>
+                  {/if}
                   {#if role !== 'primary' && session.caller?.operates}
                     <button
                       onclick={() =>
@@ -97,7 +104,7 @@
                       {home === peer ? 'Fail over' : 'Fail back'}
                     </button>
                     {#if role === 'promoting'}
-                      <button onclick={() => cancel(tenant)}>Cancel handover</button>
+                      <button onclick={() => run(tenant, 'cancel')}>Cancel handover</button>
                     {/if}
                   {/if}
                 </td>
@@ -106,6 +113,14 @@
           </tbody>
         </table>
       </ScrollArea>
+      {#each status.tenants.filter(({ differences }) => differences.length) as { tenant, differences } (tenant)}
+        <details>
+          <summary>The settings of {tenant} differ from those of its primary</summary>
+          <ul>
+            {#each differences as difference (difference)}<li>{difference}</li>{/each}
+          </ul>
+        </details>
+      {/each}
     {/if}
   </section>
 {/if}

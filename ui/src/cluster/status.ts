@@ -85,6 +85,19 @@ export interface ReplicatedTenant {
   isFirstCopy: boolean;
   isReturning: boolean;
   problem: string | null;
+  peerTenant: string | null;
+  verification: Verification | null;
+  differences: string[];
+}
+
+/** The comparison of a tenant's two copies. */
+export interface Verification {
+  fromMs: number | null;
+  untilMs: number | null;
+  lastBeganMs: number | null;
+  isRunning: boolean;
+  repairedSeries: number;
+  problem: string | null;
 }
 
 export interface RegionsStatus {
