@@ -212,6 +212,10 @@ healing: test-binaries ### run 200 sequences of damaged files, snapshots, moves 
 recomputation: test-binaries ### compare SLOs and aggregates with a direct calculation in 20 runs with backlogs and faults (SEQUENCES=n, SATURN_SEED=n)
 	SATURN_SEEDS=$(or $(SEQUENCES),20) $(LONG_TEST) -E 'test(system::recomputation::)'
 
+.PHONY: region-drill
+region-drill: test-binaries ### compare two regions with an oracle through 12 failovers, snapshots and destructions (STEPS=n, SATURN_SEED=n)
+	SATURN_STEPS=$(or $(STEPS),12) $(LONG_TEST) -E 'test(regions::system::drill::)'
+
 SEEDS ?= 10000
 .PHONY: simulate
 simulate: rocksdb ### simulate 10,000 clusters with faults and shard moves (SEEDS=n; SATURN_SEED=n SATURN_TRACE=1 repeats one)

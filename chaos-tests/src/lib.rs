@@ -63,5 +63,6 @@ pub use servers::process::{Process, Signal, cpu_time, peak_bytes, reset_peak, re
 pub use servers::reference::{
     Alertmanager, NodeExporter, Prometheus, PrometheusOptions, VictoriaMetrics, external_binary, search_path,
 };
+pub use servers::region_proxy::RegionProxy;
 pub use servers::regions::{REGION_NAMES, TwoRegions};
 pub use wait::{eventually, now_ms};

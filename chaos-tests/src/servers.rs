@@ -9,4 +9,5 @@ pub(crate) mod logs;
 pub(crate) mod object_store;
 pub(crate) mod process;
 pub(crate) mod reference;
+pub(crate) mod region_proxy;
 pub(crate) mod regions;

@@ -1,6 +1,6 @@
 //! Tests of missing ranges: damaged files, snapshots and restores.
 
-mod damage;
+pub(crate) mod damage;
 mod deployment;
 mod model;
 mod restores;

@@ -2,10 +2,16 @@
 
 mod access;
 mod handover;
+mod history;
 mod holders;
+mod mutual;
+mod order;
+pub(crate) mod pair;
 mod rules;
+mod settings;
 mod standby;
 mod system;
+mod verification;
 
 use std::time::Duration;
 
@@ -15,11 +21,11 @@ use saturn_chaos_tests::{
     Cluster, ClusterOptions, Endpoint, LogTolerance, QueryResponse, SeriesOrder, compare, eventually, now_ms,
 };
 
-const LIMIT: Duration = Duration::from_secs(90);
+pub(crate) const LIMIT: Duration = Duration::from_secs(90);
 const TENANT: &str = "shop";
 const EVERYTHING: &str = r#"{__name__=~".+"}"#;
 
-fn options() -> ClusterOptions {
+pub(crate) fn options() -> ClusterOptions {
     let intervals = [("region_poll", 500), ("replication", 1000), ("failover_hold", 15_000)];
     let intervals = intervals.map(|(name, ms)| (name, Duration::from_millis(ms))).into();
     ClusterOptions { intervals, ..ClusterOptions::default() }

@@ -12,6 +12,7 @@ use saturn_cluster::{
 };
 use saturn_formats::decoders::Point;
 use saturn_model::{Fingerprint, METRIC_NAME, STALE_NAN_BITS, TenantId, decode_label_pairs};
+use saturn_replication::Tenant;
 
 use super::messages::{GroupChange, GroupChanged, Replaces};
 use crate::batch_builder::WriteSummary;
@@ -50,6 +51,13 @@ impl GroupChange {
     }
 }
 
+/// Whether a group was pushed before this region became the tenant's primary again. The other region may have replaced or
+/// deleted it meanwhile.
+fn is_outdated(tenant: &Tenant, group: &Group) -> bool {
+    let promotion = tenant.replication.as_ref().and_then(|state| state.promotion);
+    promotion.is_some_and(|promotion| group.stored.at < promotion.at_ms)
+}
+
 pub(crate) async fn change_group(
     ingest: Ingest,
     Protobuf(change): Protobuf<GroupChange>,
@@ -76,6 +84,11 @@ async fn apply(
     cluster.confirm_leadership(lead).await?;
     let key = format!("{KEY_PREFIX}{}/{:032x}", tenant.id, Fingerprint::of(&tenant.id, &change.group).0);
     let group = groups.entry(tenant.id.clone()).or_default().entry(key.clone()).or_default();
+    if is_outdated(tenant, group) && !group.stored.series.is_empty() {
+        cluster.write_entries(lead, vec![store::remove(key.clone())]).await?;
+        group.stored = StoredGroup::default();
+    }
+
     // Of two samples with one timestamp, the earlier one might win.
     let (time_ms, keeps_values) =
         (change.time_ms.max(group.written_ms + 1), !tenant.limits.push_keep_alive.is_zero());
@@ -160,7 +173,8 @@ async fn refresh(ingest: Ingest, serving: Arc<Serving>, lead: Leadership) -> Ser
         let is_kept = |group: &Group| interval_ms > 0 && group.stored.series.values().any(Option::is_some);
         groups.retain(|_, group| !group.stored.series.is_empty() || group.written_ms >= now_ms - 1000);
         let is_expired = |_: &String, group: &mut Group| {
-            !is_kept(group) && now_ms - group.stored.at > EXPIRY_MS && now_ms > group.written_ms + 1000
+            let is_old = !is_kept(group) && now_ms - group.stored.at > EXPIRY_MS;
+            is_old && now_ms > group.written_ms + 1000 || is_kept(group) && is_outdated(&writer.tenant, group)
         };
         expired.extend(groups.extract_if(is_expired).map(|(key, _)| store::remove(key)));
         let mut due: Vec<&mut Group> = groups

@@ -123,23 +123,48 @@ impl Replication {
         self.deletions_done = self.deletions_done.min(count);
     }
 
+    /// The time of the deletion with this number, which counts from 1. `None` if it is unknown.
+    pub fn deletion_time(&self, number: u64) -> Option<i64> {
+        let from_end = usize::try_from(self.deletions.checked_sub(number)?).ok()?;
+        self.order.deletion_times.iter().rev().nth(from_end).copied().filter(|at_ms| *at_ms != 0)
+    }
+
+    /// Whether this standby has a deletion that the primary has lost, as by a snapshot. It may have reused the number.
+    fn has_diverged(&self, primary: &Self) -> bool {
+        let times = self.deletion_time(self.deletions).zip(primary.deletion_time(self.deletions));
+        self.is_upgraded()
+            && (self.deletions > primary.deletions || times.is_some_and(|(own, theirs)| own != theirs))
+    }
+
     /// Follows a peer of the same term.
     pub(super) fn follow_deletions(&mut self, peer: &Self) {
         if self.is_primary() {
-            if !peer.is_primary() {
+            if !peer.is_primary() && !peer.has_diverged(self) {
                 self.deletions_done = self.deletions_done.max(peer.deletions_done.min(self.deletions));
             }
             return;
         }
 
+        if peer.is_primary() && self.has_diverged(peer) {
+            let forgotten = peer.deletions.saturating_sub(peer.recent_deletions.len() as u64);
+            let is_shared = |number: &u64| {
+                self.deletion_time(*number).is_some_and(|at_ms| peer.deletion_time(*number) == Some(at_ms))
+            };
+            self.keep_first_deletions((forgotten..=peer.deletions).rfind(is_shared).unwrap_or(forgotten));
+        }
         if peer.deletions > self.deletions {
             self.deletions = peer.deletions;
             self.set_kept_deletions(peer.kept_deletions());
-        } else if peer.is_primary() && self.is_upgraded() {
-            // The primary may have been restored from a snapshot.
-            self.keep_first_deletions(peer.deletions);
         }
         self.forget_shared_deletions(&peer.order.deletion_times);
+    }
+
+    /// Adds deletions that this standby has applied long ago, and that the primary may lack.
+    pub fn add_unshared_deletions(&mut self, deletions: &[TimedDeletion]) {
+        let unshared = &mut self.order.unshared_deletions;
+        unshared.extend_from_slice(deletions);
+        unshared.sort_by_key(|deletion| deletion.at_ms);
+        unshared.dedup_by_key(|deletion| deletion.at_ms);
     }
 }
 
@@ -232,7 +257,7 @@ mod tests {
         assert_eq!(us.after_seeing(&eu, 30), us, "the old term has no effect");
 
         let eu = eu.after_seeing(&us, 30);
-        assert_eq!((pending_ends(&eu), eu.order.superseded_ms), (vec![Some(20)], Some(3)));
+        assert_eq!((pending_ends(&eu), eu.order.superseded_ms), (vec![Some(20)], Some(3 - 60_000)));
         let eu = applied(&eu);
         assert!(!eu.is_sending(), "the new primary lacks a deletion");
 
@@ -255,6 +280,19 @@ mod tests {
         let us = us.after_seeing(&snapshot, 30);
         assert_eq!((us.deletions, snapshot.deletions_to_repeat(&us).len()), (0, 1));
         assert_eq!(us.promoted(40, 0).kept_deletions()[0].selections[0].end.0, 10);
+    }
+
+    #[test]
+    fn a_number_that_a_restored_primary_uses_again_hides_no_deletion() {
+        let (eu, us) = pair();
+        let snapshot = eu.with_deletion(deletion(5));
+        let us = applied(&us.after_seeing(&snapshot.with_deletion(deletion(10)), 20));
+        let eu = snapshot.with_deletion(deletion(30));
+        assert!(!eu.after_seeing(&us, 40).is_sending());
+
+        let us = us.after_seeing(&eu, 40);
+        assert_eq!(pending_ends(&us), [Some(i64::MAX)]);
+        assert_eq!(eu.deletions_to_repeat(&us), [deletion(10).for_other_writer()]);
     }
 
     #[test]

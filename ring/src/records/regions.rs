@@ -15,6 +15,8 @@ use super::record::is_zero;
 pub const REGIONS_VERSION: u32 = 11;
 /// A new primary evaluates its rules again for at most this time before its promotion.
 const RULES_CATCH_UP_MS: i64 = 3_600_000;
+/// Rules wait for late samples, so their results are up to about this old when they are written.
+const RULES_DELAY_MS: i64 = 60_000;
 
 /// How to reach another region.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -271,6 +273,11 @@ impl Replication {
             since_ms: now_ms,
             deletions: primary.deletions,
             deletions_done: primary.deletions,
+            recent_deletions: primary.recent_deletions.clone(),
+            order: EventOrder {
+                deletion_times: primary.order.deletion_times.clone(),
+                ..EventOrder::default()
+            },
             copy: CopyState { copies_settings: primary.copy.copies_settings, ..CopyState::default() },
             ..Self::default()
         }
@@ -293,6 +300,8 @@ impl Replication {
             next.yield_to_later_term(peer, now_ms);
         } else if is_same_term {
             next.follow_handover(peer, now_ms);
+        } else if peer.term > self.term {
+            next.recover_term(peer, now_ms);
         }
 
         if next.term == peer.term {
@@ -306,7 +315,8 @@ impl Replication {
         let promotion = peer.promotion.unwrap_or_default();
         if self.is_primary() && self.is_upgraded() {
             let received_ms = if promotion.received_ms > 0 { promotion.received_ms } else { promotion.at_ms };
-            self.order.superseded_ms = Some(received_ms.max(promotion.at_ms - RULES_CATCH_UP_MS));
+            self.order.superseded_ms =
+                Some((received_ms - RULES_DELAY_MS).max(promotion.at_ms - RULES_CATCH_UP_MS));
             self.order.is_contested = false;
         }
 
@@ -314,6 +324,19 @@ impl Replication {
         self.handover = Handover::default();
         self.term = peer.term;
         self.keep_first_deletions(promotion.deletions);
+    }
+
+    /// A standby has a later term only if this region was restored from a snapshot. It takes its role of that term again.
+    fn recover_term(&mut self, standby: &Self, now_ms: i64) {
+        if standby.handover.is_yielding {
+            self.step_down(now_ms);
+            self.handover = Handover { number: standby.handover.number, ..Handover::default() };
+        } else if self.is_primary() || self.deletions_done == self.deletions {
+            *self = self.promoted(now_ms, now_ms);
+        } else {
+            return;
+        }
+        self.term = standby.term;
     }
 
     fn follow_copy(&mut self, peer: &Self, now_ms: i64) {

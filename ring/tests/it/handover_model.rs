@@ -132,6 +132,11 @@ impl Pair {
             let next = self.with(region, &own.with_handover(DEADLINE_MS));
             commands.push((Self { handovers: self.handovers - 1, ..next }, "begins a handover"));
         }
+        if self.forced > 0 {
+            let mut next = Self { forced: self.forced - 1, was_forced: true, ..self.with_view(region, None) };
+            next.sides[region] = Self::new(0, 0, self.is_upgraded).sides[region];
+            commands.extend(self.is_upgraded.then_some((next, "is restored from its first snapshot")));
+        }
         if self.forced > 0 && !own.is_primary() {
             let next = self.with(region, &own.promoted(NOW_MS, 0));
             commands.push((Self { forced: self.forced - 1, was_forced: true, ..next }, "is forced"));

@@ -3,7 +3,7 @@
 //! The state of the replication has only the last deletions. Both regions also keep a log of them, for a copy that is
 //! restored from a backup.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use saturn_api::ApiError;
@@ -227,6 +227,27 @@ pub(crate) fn export_log(store: &ShardStore, tenant: &TenantId) -> Result<BTreeM
 
 /// Adds the peer's log to that of this region.
 pub(crate) async fn copy_log(store: &ShardStore, peer: &Peer) -> Result<()> {
+    add_to_log(store, &peer.own_tenant, fetch_log(peer).await?).await
+}
+
+/// The deletions in this region's log that a primary with the state `theirs` lacks, or may announce again.
+pub(crate) async fn unshared_in_log(
+    store: &ShardStore,
+    peer: &Peer,
+    theirs: &Replication,
+) -> Result<Vec<TimedDeletion>> {
+    let shared = BTreeSet::from_iter(fetch_log(peer).await?.into_iter().map(|deletion| deletion.at_ms));
+    let forgotten_ms = shared.first().copied().filter(|_| shared.len() >= LOGGED_MAX).unwrap_or(0);
+
+    let mut own: Vec<TimedDeletion> = store.values(&log_prefix(&peer.own_tenant))?;
+    own.retain(|own| {
+        theirs.order.deletion_times.contains(&own.at_ms)
+            || own.at_ms > forgotten_ms && !shared.contains(&own.at_ms)
+    });
+    Ok(own)
+}
+
+async fn fetch_log(peer: &Peer) -> Result<Vec<TimedDeletion>> {
     let mut deletions = Vec::new();
     for (_, content) in fetch_changes(peer, "deletions", DocumentHashes::new()).await? {
         let invalid =
@@ -236,7 +257,7 @@ pub(crate) async fn copy_log(store: &ShardStore, peer: &Peer) -> Result<()> {
         peer.localize(&mut deletion.selections)?;
         deletions.push(deletion);
     }
-    add_to_log(store, &peer.own_tenant, deletions).await
+    Ok(deletions)
 }
 
 /// What the deletions in the log have removed, as far as another copy can tell.

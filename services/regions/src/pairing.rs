@@ -6,10 +6,12 @@ use saturn_cluster::{Serving, StandbyService, replication_message};
 use saturn_model::TenantId;
 use saturn_proto::convert;
 use saturn_proto::region::{Refresh, SenderContext, State};
-use saturn_ring::{Replication, ReplicationRole};
+use saturn_ring::{EventOrder, Replication, ReplicationRole};
 
 use crate::coverage::{Coverage, own_epoch};
-use crate::deletion::{add_to_log, apply_deletions, copy_log, delete_locally, logged_selections};
+use crate::deletion::{
+    add_to_log, apply_deletions, copy_log, delete_locally, logged_selections, unshared_in_log,
+};
 use crate::error::{ReplicationError, Result};
 use crate::horizons::horizon_message;
 use crate::peer::{Peer, PeerState};
@@ -142,7 +144,10 @@ impl Replicator {
         standby.is_returning = primary.home == name;
         standby.peer_cluster = peer_cluster;
         standby.copy.peer_tenant = Some(peer.tenant.clone()).filter(|name| name != tenant);
-        standby.copy.copies_settings &= peer_cluster != 0;
+        if peer_cluster == 0 {
+            standby.copy.copies_settings = false;
+            standby.order = EventOrder::default();
+        }
         standby.copy.unverified.extend((serving.cluster.region_mark() != 0).then_some(i64::MIN..i64::MAX));
         serving
             .cluster
@@ -384,9 +389,22 @@ impl Replicator {
             next.copy.peer_epoch = peer_epoch;
             next.after_seeing(theirs, self.node.clock.now_ms())
         };
-        let state = update(serving, tenant, own, follow).await?;
+        // The state has only the last deletions, and the primary may have lost more.
+        let goes_back = peer_cluster != 0 && follow(own).deletions_done < own.deletions_done;
+        let unshared = if goes_back { unshared_in_log(store, peer, theirs).await? } else { Vec::new() };
+        let follow_with_log = |state: &Replication| {
+            let mut next = follow(state);
+            if !next.is_primary() {
+                next.add_unshared_deletions(&unshared);
+            }
+            next
+        };
+
+        let state = update(serving, tenant, own, follow_with_log).await?;
         if own.is_primary() && !state.is_primary() {
             tracing::info!(%tenant, primary = state.peer, "this region has stepped down to be the standby of a tenant");
+        } else if state.term > own.term && state.is_primary() {
+            tracing::warn!(%tenant, "this region was restored from a snapshot, and is the primary of a tenant again");
         } else if own.handover.is_yielding && state.is_primary() {
             tracing::info!(%tenant, "a handover was rolled back, and this region is the primary of a tenant again");
         }

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use crate::codec::Decoder;
 use crate::error::{ReplicationError, Result};
 use crate::scan::in_background;
-use crate::state::{Replicator, Session, replication_of};
+use crate::state::{Replicator, Session, fence_of, replication_of};
 
 /// An unused session is dropped after this time.
 const SESSION_IDLE_MAX: Duration = Duration::from_secs(300);
@@ -30,7 +30,16 @@ impl Replicator {
         fence: Option<Fence>,
     ) -> Result<()> {
         let state = replication_of(serving, tenant)?;
-        let own = Fence { receiver_id: state.id, term: state.term, deletions: state.deletions };
+        let own = fence_of(&state);
+        let is_current = |fence: Fence| {
+            let is_time_known = fence.last_deletion_ms != 0 && own.last_deletion_ms != 0;
+            if is_time_known {
+                fence == own
+            } else {
+                Fence { last_deletion_ms: own.last_deletion_ms, ..fence } == own
+            }
+        };
+
         let now_ms = self.node.clock.now_ms();
         let is_deleting = if state.is_primary() {
             state.order.running_deletions.iter().any(|deadline_ms| now_ms < *deadline_ms)
@@ -38,7 +47,7 @@ impl Replicator {
             !state.shares_all_deletions()
         };
 
-        if fence == Some(own) && !is_deleting {
+        if fence.is_some_and(is_current) && !is_deleting {
             return Ok(());
         }
         Err(ReplicationError::Conflict(format!(

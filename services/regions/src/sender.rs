@@ -36,7 +36,9 @@ use self::transfer::Transfer;
 use crate::error::{ReplicationError, Result};
 use crate::horizons::Wanted;
 use crate::scan::{Scan, in_background};
-use crate::state::{KEY_ROOT, Replicator, call_tenant_leader, open_store, progress_id, replication_of};
+use crate::state::{
+    KEY_ROOT, Replicator, call_tenant_leader, fence_of, open_store, progress_id, replication_of,
+};
 use crate::superseded::Superseded;
 
 /// A replica may store a write this much later than its quorum.
@@ -139,7 +141,8 @@ impl ShardSender {
         self.begin_due_verification(state, began_ms);
 
         let outcome = if is_idle_standby {
-            self.verify_as_standby(state, began_ms).await.map(|()| Round::Idle)
+            self.verify_as_standby(state, began_ms).await;
+            Ok(Round::Idle)
         } else {
             self.send(state, began_ms).await
         };
@@ -213,7 +216,7 @@ impl ShardSender {
             replicator: Arc::clone(&self.replicator),
             tenant: self.serving.coordinator.tenant(&self.tenant),
             peer: self.replicator.peer(&self.tenant, state)?,
-            fence: Fence { receiver_id: state.peer_id, term: state.term, deletions: state.deletions },
+            fence: Fence { receiver_id: state.peer_id, ..fence_of(state) },
             is_upgraded: state.is_upgraded(),
             began_ms,
             shard,

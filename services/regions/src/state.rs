@@ -12,7 +12,7 @@ use saturn_cluster::{ClusterError, NodeContext, Service, ServiceError, Serving};
 use saturn_ingest::Ingest;
 use saturn_model::{MemoryReservation, ShardId, TenantId, WireError};
 use saturn_proto::region::node_request::Request;
-use saturn_proto::region::{Horizon, NodeReport, NodeRequest, NodeResponse, node_report};
+use saturn_proto::region::{Fence, Horizon, NodeReport, NodeRequest, NodeResponse, node_report};
 use saturn_ring::{ApiKeys, Replication};
 use tokio::sync::{RwLock, Semaphore};
 use tokio::time::Instant;
@@ -108,6 +108,12 @@ pub(crate) fn progress_id(state: &Replication) -> u64 {
     let promoted_ms = state.promotion.map_or(0, |promotion| promotion.at_ms.cast_unsigned());
     xxh3_64([state.id, state.peer_id, promoted_ms].map(u64::to_le_bytes).as_flattened())
         ^ state.copy.peer_epoch
+}
+
+/// What a sender must have known for this region to accept its samples.
+pub(crate) fn fence_of(state: &Replication) -> Fence {
+    let last_deletion_ms = state.deletion_time(state.deletions).unwrap_or(0);
+    Fence { receiver_id: state.id, term: state.term, deletions: state.deletions, last_deletion_ms }
 }
 
 /// The state of a tenant that must be replicated.

@@ -87,7 +87,7 @@ pub(super) fn damage(file: &Path, rng: &mut Rng) -> Result<String> {
 }
 
 /// Makes `to` a copy of the directory `from`.
-pub(super) fn copy_dir(from: &Path, to: &Path) -> Result<()> {
+pub(crate) fn copy_dir(from: &Path, to: &Path) -> Result<()> {
     if to.exists() {
         fs::remove_dir_all(to)?;
     }

@@ -35,26 +35,27 @@ impl ShardSender {
         self.known.auxiliary = AuxiliarySender::default();
     }
 
-    pub(super) async fn verify_as_standby(&mut self, state: &Replication, began_ms: i64) -> Result<()> {
-        if !self.is_verifying() {
-            return Ok(());
-        }
+    pub(super) async fn verify_as_standby(&mut self, state: &Replication, began_ms: i64) {
+        let Some(pass) = self.progress.running else { return };
 
         let verifying = async {
+            // Until then, the copies differ by the lag.
+            if self.known.unverified.is_none() && self.context(state).await?.received_ms < pass.began_ms {
+                return Ok(());
+            }
             self.catch_up().await?;
             let transfer = self.transfer(state, began_ms).await?;
             self.verify(&transfer, state).await
         };
         let outcome = verifying.await;
         self.verification_problem = outcome.err().map(|error| error.to_string()).unwrap_or_default();
-        Ok(())
     }
 
     /// Continues the running verification for a while.
     pub(super) async fn verify(&mut self, transfer: &Transfer, state: &Replication) -> Result<()> {
         let Some(pass) = self.progress.running else { return Ok(()) };
         if self.known.unverified.is_none() {
-            self.known.unverified = self.plan(transfer, state, pass).await?;
+            self.known.unverified = Some(self.plan(transfer, state, pass).await?);
         }
         let (Some(comparison), Some(pass)) = (&mut self.known.unverified, &mut self.progress.running) else {
             return Ok(());
@@ -77,19 +78,15 @@ impl ShardSender {
         Ok(())
     }
 
-    /// The periods that a verification has left. `None` while this standby is still to receive some of their samples.
-    async fn plan(&self, transfer: &Transfer, state: &Replication, pass: Pass) -> Result<Option<Comparison>> {
-        let context = self.context(state).await?;
-        if !state.is_primary() && context.received_ms < pass.began_ms {
-            return Ok(None);
-        }
-
+    /// The periods that a verification has left.
+    async fn plan(&self, transfer: &Transfer, state: &Replication, pass: Pass) -> Result<Comparison> {
+        let wanted = Wanted::of(&self.context(state).await?)?;
         let periods = self.serving.engine.stored_periods(self.shard).into_iter().rev();
         let left = periods.filter(|period| period.times.start < pass.before_ms);
         let clip = |period: StoredPeriod| StoredPeriod {
             times: period.times.start..period.times.end.min(pass.before_ms),
             ..period
         };
-        Ok(Some(Comparison::new(transfer, Wanted::of(&context)?, left.map(clip))))
+        Ok(Comparison::new(transfer, wanted, left.map(clip)))
     }
 }

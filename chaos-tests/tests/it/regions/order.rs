@@ -1,0 +1,171 @@
+//! Tests the order of deletions, rule results and notifications of two regions that have both been the primary.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use saturn_chaos_tests::remote_write::Series;
+use saturn_chaos_tests::workload::HOUR_MS;
+use saturn_chaos_tests::{ClusterOptions, eventually, now_ms};
+
+use super::pair::{Pair, Region, day, minutes};
+use super::{LIMIT, options};
+use crate::alerting::{WebhookReceiver, configure, set_rules};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deletions_of_both_primaries_apply_to_what_was_stored_before() -> Result<()> {
+    let pair = Pair::start().await?;
+    let Pair { eu, us } = &pair;
+    for name in ["first", "second"] {
+        eu.write(minutes(name, now_ms() - HOUR_MS, 10)).await?;
+    }
+    pair.replicate().await?;
+
+    pair.split().await?;
+    us.delete("first").await?;
+    eu.delete("second").await?;
+    eu.write_now("first").await?;
+    us.write_now("second").await?;
+    pair.set_cut(false);
+
+    eu.catch_up().await?;
+    eu.verify().await?;
+    for region in [eu, us] {
+        let counts = [region.count("first").await?, region.count("second").await?];
+        ensure!(counts == [1, 1], "{}: {counts:?}", region.name);
+    }
+    pair.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_home_region_from_the_archive_returns_no_deleted_series() -> Result<()> {
+    let archive = tempfile::tempdir()?;
+    let archived = || {
+        let mut options = ClusterOptions {
+            extra_args: vec![format!("--archive.url={}", archive.path().display())],
+            ..options()
+        };
+        options.intervals.push(("archive", Duration::from_secs(1)));
+        options
+    };
+    let (eu, us) =
+        tokio::try_join!(Region::start("eu", archived(), None), Region::start("us", options(), None))?;
+    let pair = Pair::connect(eu, us).await?;
+    for name in ["private", "load"] {
+        pair.eu.write(minutes(name, day(2), 100)).await?;
+    }
+    pair.replicate().await?;
+    eventually("the samples are archived", LIMIT, async || {
+        pair.eu.cluster.flush_and_compact().await?;
+        pair.eu.run("archive save").await?;
+        let status: saturn_proto::report::ArchiveReport =
+            serde_json::from_str(&pair.eu.run("-o json archive status").await?)?;
+        Ok((status.nodes[0].samples == 200).then_some(()))
+    })
+    .await?;
+
+    let Pair { eu, us } = pair;
+    eu.cluster.finish().await?;
+    us.run("region failover shop --yes --force").await?;
+    us.delete("private").await?;
+    let eu = Region::start("eu", archived(), None).await?;
+    eu.run("archive restore --yes").await?;
+    eu.wait_for_count("private", 100).await?;
+
+    let pair = Pair::connect(eu, us).await?;
+    pair.eu.catch_up().await?;
+    for region in [&pair.eu, &pair.us] {
+        ensure!([region.count("private").await?, region.count("load").await?] == [0, 100], "{}", region.name);
+    }
+    pair.finish().await
+}
+
+const RULES: &str = "{name: g, interval: 1s, rules: [\
+    {record: down, expr: 'absent_over_time(beat[5s]) or vector(0)'}, {alert: Beating, expr: 'max_over_time(beat[5s])'}]}";
+
+/// Writes `beat` for the next minutes, so that the rules see it however late they run.
+async fn beat(region: &Region, seconds: std::ops::Range<i64>) -> Result<()> {
+    let samples = Vec::from_iter(seconds.map(|second| (now_ms() + second * 1000, 1.0)));
+    region.write(Series::new(&[("__name__", "beat")], &samples)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_superseded_primary_overrides_no_result_and_no_notification() -> Result<()> {
+    let pair = Pair::start().await?;
+    let Pair { eu, us } = &pair;
+    let webhook = WebhookReceiver::start().await?;
+    eu.set("rule_interval_min=1s").await?;
+    configure(&eu.endpoint(), &webhook.config()).await?;
+    beat(eu, -10..500).await?;
+    set_rules(&eu.endpoint(), "shop", RULES).await?;
+    let wait_for_notification = async |is_firing: bool| {
+        let is_last = async || Ok(webhook.received().pop().filter(|alert| alert.is_firing == is_firing));
+        eventually("the last notification is the expected one", LIMIT, is_last).await
+    };
+    wait_for_notification(true).await?;
+    pair.replicate().await?;
+
+    // The former primary loses its input, but not by a deletion that it would pass on.
+    pair.split().await?;
+    let split_ms = now_ms();
+    set_rules(&eu.endpoint(), "shop", &RULES.replace("beat[", "lost[")).await?;
+    eu.write(Series::new(
+        &[("__name__", "down"), ("from", "client")],
+        &Vec::from_iter((0..20).map(|at| (split_ms + at * 20, 7.0))),
+    ))
+    .await?;
+    wait_for_notification(false).await?;
+    let downtime = async |region: &Region| {
+        let query = r#"max_over_time(down{from=""}[10m])"#;
+        anyhow::Ok(region.endpoint().query(query, now_ms()).await?.single()?.to_owned())
+    };
+    eventually("the former primary records a downtime", LIMIT, async || {
+        Ok((downtime(eu).await? == "1").then_some(()))
+    })
+    .await?;
+
+    pair.set_cut(false);
+    eu.catch_up().await?;
+    eu.verify().await?;
+    for region in [eu, us] {
+        let recorded = region.endpoint().query(r#"down{from=""}[10m]"#, now_ms()).await?.result;
+        ensure!(
+            downtime(region).await? == "0",
+            "{} has superseded results since {split_ms}: {recorded}",
+            region.name
+        );
+        // One of them may have the timestamp of an evaluation.
+        ensure!(
+            region.count(r#"down{from="client"}"#).await? >= 19,
+            "{} lacks a client's samples",
+            region.name
+        );
+    }
+    wait_for_notification(true).await?;
+    pair.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failback_revives_no_pushed_group() -> Result<()> {
+    let pair = Pair::start().await?;
+    let Pair { eu, us } = &pair;
+    let push = async |region: &Region, job: &str, value: u32| {
+        let endpoint = region.endpoint();
+        let request =
+            endpoint.request("PUT", &format!("/metrics/job/{job}"))?.body(format!("done {value}\n"));
+        endpoint.send(request).await?.check(200, "")
+    };
+    eu.set("push_keep_alive=1s").await?;
+    push(eu, "backup", 100).await?;
+    pair.replicate().await?;
+
+    us.run("region failover shop --yes").await?;
+    push(us, "backup", 200).await?;
+    eu.catch_up().await?;
+    eu.run("region failback shop --yes").await?;
+
+    push(eu, "control", 1).await?;
+    let is_kept_alive = async || Ok((eu.count(r#"done{job="control"}"#).await? > 3).then_some(()));
+    eventually("groups are kept alive", LIMIT, is_kept_alive).await?;
+    ensure!(eu.endpoint().query(r#"done{job="backup"}"#, now_ms()).await?.single()? == "200");
+    pair.finish().await
+}
