@@ -203,8 +203,12 @@ impl Regions {
         let of_home = known.iter().filter(|(_, state)| state.home == home);
         let latest =
             of_home.clone().max_by_key(|(region, state)| (state.term, state.is_primary, region == home));
-        let is_copy_of_other =
-            known.iter().any(|(region, state)| region == home && state.tenant == tenant.as_str());
+        // A standby that was restored from its archive does not know its role until it is registered again.
+        let is_copy_of_other = known.iter().any(|(region, state)| {
+            let is_its_primary = state.is_primary && state.peer == home && state.peer_cluster != 0;
+            region == home && state.tenant == tenant.as_str()
+                || is_its_primary && name_in_peer(state) == tenant.as_str()
+        });
 
         let places = match latest {
             Some((region, state)) => {

@@ -230,11 +230,15 @@ impl Appender {
     ) -> Result<(), AppendError> {
         let serving = self.state.serving()?;
         let _in_flight = serving.cluster.client_write();
+        let check_role = || {
+            let error =
+                serving.coordinator.tenant(tenant).standby_error().filter(|_| origin == Origin::ThisRegion);
+            error.map_or(Ok(()), |error| Err(AppendError::Standby(error)))
+        };
+        check_role()?;
+
         let (batches, labels) = {
             let tenant = serving.coordinator.tenant(tenant);
-            if let Some(error) = tenant.standby_error().filter(|_| origin == Origin::ThisRegion) {
-                return Err(AppendError::Standby(error));
-            }
             let latest_ms = self.clock.latest_ms();
             let cache = self.fingerprints.for_tenant(&tenant.id, &tenant.limits);
             let mut builder = BatchBuilder::new(&tenant, &cache, latest_ms, all.len() * SAMPLE_BYTES);
@@ -251,6 +255,8 @@ impl Appender {
             (builder.finish(), SampleLabels(labels))
         };
         let (written, new_series) = batches.write(&serving.coordinator, Arc::new(labels)).await?;
+        check_role()?;
+
         let is_skipped = |rejected: &&RejectedNewSeries| {
             origin == Origin::OtherRegion && rejected.limit == RejectedNewSeries::DOWNSAMPLED
         };

@@ -71,14 +71,19 @@ impl TenantWriter {
 
     /// Rejects a tenant or API key that is over its rate or storage limit, and a tenant whose standby this is.
     pub(crate) fn admit(&self, charge: &Charge) -> Result<(), IngestError> {
-        if let Some(error) = self.tenant.standby_error() {
-            return Err(IngestError::unavailable(error));
-        }
+        self.check_role(&self.tenant.id)?;
         let limits = &self.ingest.limits;
         limits
             .admit(charge)
             .and_then(|()| limits.check_stored(&self.tenant))
             .map_err(|error| self.over_limit(&error))
+    }
+
+    /// Fails if this region is a tenant's standby now. A request can outlast a handover, after which the samples that it stores
+    /// would not reach the new primary.
+    pub(crate) fn check_role(&self, tenant: &TenantId) -> Result<(), IngestError> {
+        let error = self.serving.coordinator.tenant(tenant).standby_error();
+        error.map_or(Ok(()), |error| Err(IngestError::unavailable(error)))
     }
 
     /// The error for a request that a limit has rejected.
@@ -224,7 +229,10 @@ impl TenantWriter {
         labels: Arc<dyn LabelSource>,
     ) -> Result<WriteSummary, IngestError> {
         let _in_flight = self.serving.cluster.client_write();
-        if !batches.is_shared() && !self.aggregation.is_empty() {
+        let own = (!batches.is_shared()).then_some(&self.tenant.id);
+        own.map_or(Ok(()), |tenant| self.check_role(tenant))?;
+
+        if own.is_some() && !self.aggregation.is_empty() {
             let router = InputRouter {
                 aggregator: &self.ingest.aggregator,
                 serving: &self.serving,
@@ -240,6 +248,9 @@ impl TenantWriter {
         let (written, rejected) =
             batches.write(&self.serving.coordinator, labels).await.map_err(IngestError::unavailable)?;
         self.ingest.imports.pace.observe_write(started.elapsed());
+        own.into_iter()
+            .chain(written.samples_by_tenant.keys())
+            .try_for_each(|tenant| self.check_role(tenant))?;
 
         self.ingest.limits.count_rejected_series(&self.tenant.id, &rejected);
         Ok(written)

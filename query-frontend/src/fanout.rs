@@ -327,7 +327,7 @@ fn describe_widened(deletion: &WidenedDeletion, selection: &Selection) -> Option
 /// The times of a selection in which a replicated tenant may lack samples of its other region.
 fn describe_unverified(state: &Replication, selection: &Selection) -> Vec<Gap> {
     let time = |ms: i64| format!("{:.0}", jiff::Timestamp::from_millisecond(ms).unwrap_or_default());
-    let describe = |times: &Range<i64>| {
+    let describe = |times: Range<i64>| {
         let when = match (times.start, times.end) {
             (i64::MIN, i64::MAX) => "of any time".to_owned(),
             (i64::MIN, end) => format!("before {}", time(end)),
@@ -345,8 +345,8 @@ fn describe_unverified(state: &Replication, selection: &Selection) -> Vec<Gap> {
         if is_accepted { Gap::Accepted(text) } else { Gap::Unexpected(text) }
     };
 
-    let is_selected = |times: &&Range<i64>| times.start <= selection.end.0 && selection.start.0 < times.end;
-    state.copy.unverified.iter().filter(is_selected).map(describe).collect()
+    let is_selected = |times: &Range<i64>| times.start <= selection.end.0 && selection.start.0 < times.end;
+    state.incomplete_times().filter(is_selected).map(describe).collect()
 }
 
 /// The warnings for the shards that a result lacks, one per reason. Empty if it is complete.

@@ -7,6 +7,7 @@ mod holders;
 mod mutual;
 mod order;
 pub(crate) mod pair;
+mod restore;
 mod rules;
 mod settings;
 mod standby;

@@ -172,6 +172,7 @@ async fn store_times(
 
     if !segments.is_empty() {
         // The request may have waited for a long time.
+        writer.check_role(&writer.tenant.id)?;
         if TenantWriter::new(&writer.ingest, &writer.tenant.id)?.is_closed() {
             return Err(IngestError::new(
                 StatusCode::FORBIDDEN,
@@ -182,6 +183,7 @@ async fn store_times(
             lease.check()?;
         }
         history.store(&selection, segments).await?;
+        writer.check_role(&writer.tenant.id)?;
     }
 
     tier_marks::set(&writer.serving.cluster, with_tiers, parameters.day).await?;

@@ -229,7 +229,9 @@ impl Import {
     async fn store(&mut self) -> Result<(), IngestError> {
         let (batch, deadline) = (Bytes::from(std::mem::take(&mut self.batch)), self.retry_deadline());
         let written = loop {
-            if self.has_begun && TenantWriter::new(&self.ingest, &self.tenant)?.is_closed() {
+            let writer = TenantWriter::new(&self.ingest, &self.tenant)?;
+            writer.check_role(&self.tenant)?;
+            if self.has_begun && writer.is_closed() {
                 let message = format!(
                     "tenant {} was suspended during the import (err-saturn-tenant-suspended)",
                     self.tenant

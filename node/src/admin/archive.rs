@@ -59,7 +59,10 @@ async fn report(admin: &AdminState, request: ArchiveRequest) -> Result<Response,
 /// `tenant`, `match[]`, `start` and `end` limit it to some samples.
 pub(crate) async fn restore(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
     let (archiver, serving) = (archiver(&admin)?, admin.state.serving()?);
-    archiver.start_restore(&serving, restore_options(&params)?).await.map_err(cannot_restore)?;
+    let options = restore_options(&params)?;
+
+    admin.replicator.announce_archive_restore(&serving).await?;
+    archiver.start_restore(&serving, options).await.map_err(cannot_restore)?;
     Ok(success_of(&(), &Warnings::default()))
 }
 

@@ -65,6 +65,14 @@ pub struct Promotion {
     pub is_complete: bool,
 }
 
+impl Promotion {
+    /// The time from which the rule results of this primary replace those of a former one that ran on.
+    fn superseding_ms(self) -> i64 {
+        let received_ms = if self.received_ms > 0 { self.received_ms } else { self.at_ms };
+        (received_ms - RULES_DELAY_MS).max(self.at_ms - RULES_CATCH_UP_MS)
+    }
+}
+
 /// One region's knowledge of the handovers of a term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Handover {
@@ -98,6 +106,10 @@ pub struct CopyState {
     pub verify_ms: i64,
     /// The sample times in which this copy may lack something that the peer has.
     pub unverified: Vec<Range<i64>>,
+    /// Before this time, the peer keeps samples that are beyond this region's retention.
+    pub expired_ms: Option<i64>,
+    /// Set from a restart of the whole region until it has reached its peer: the last time at which it is known to have run.
+    pub recovering_from_ms: Option<i64>,
 }
 
 impl CopyState {
@@ -210,6 +222,25 @@ impl Replication {
         if self.peer == self.home { self.peer_tenant(own) } else { own }
     }
 
+    /// The sample times in which queries may lack something that the peer has. The retention of the home region is the
+    /// tenant's, for as long as that is the primary.
+    pub fn incomplete_times(&self) -> impl Iterator<Item = Range<i64>> {
+        let expired_ms = self.copy.expired_ms.filter(|_| !self.is_primary_at_home());
+        expired_ms.map(|end| i64::MIN..end).into_iter().chain(self.copy.unverified.iter().cloned())
+    }
+
+    /// The period in which this primary has evaluated rules without the samples of the former one, once it has them.
+    pub fn contested_times(&self) -> Option<Range<i64>> {
+        let promotion = self.promotion.filter(|promotion| promotion.at_ms <= self.order.reunited_ms)?;
+        let has_all = self.is_primary() && self.copy.unverified.is_empty();
+        has_all.then(|| promotion.superseding_ms()..self.order.reunited_ms)
+    }
+
+    /// Whether this is the home region, and the primary.
+    pub fn is_primary_at_home(&self) -> bool {
+        self.is_primary() && self.peer != self.home
+    }
+
     /// The error for a change that only the primary accepts. `None` in the primary.
     pub fn standby_error(&self, tenant: &TenantId) -> Option<String> {
         (!self.is_primary()).then(|| {
@@ -298,10 +329,10 @@ impl Replication {
 
         if is_replaced {
             next.yield_to_later_term(peer, now_ms);
+        } else if peer.term > self.term || is_same_term && self.has_lost_primary(peer) {
+            next.recover_term(peer, now_ms);
         } else if is_same_term {
             next.follow_handover(peer, now_ms);
-        } else if peer.term > self.term {
-            next.recover_term(peer, now_ms);
         }
 
         if next.term == peer.term {
@@ -314,9 +345,7 @@ impl Replication {
     fn yield_to_later_term(&mut self, peer: &Self, now_ms: i64) {
         let promotion = peer.promotion.unwrap_or_default();
         if self.is_primary() && self.is_upgraded() {
-            let received_ms = if promotion.received_ms > 0 { promotion.received_ms } else { promotion.at_ms };
-            self.order.superseded_ms =
-                Some((received_ms - RULES_DELAY_MS).max(promotion.at_ms - RULES_CATCH_UP_MS));
+            self.order.superseded_ms = Some(promotion.superseding_ms());
             self.order.is_contested = false;
         }
 
@@ -326,7 +355,13 @@ impl Replication {
         self.keep_first_deletions(promotion.deletions);
     }
 
-    /// A standby has a later term only if this region was restored from a snapshot. It takes its role of that term again.
+    /// Whether this is the home region, and both regions wait for the other one as their primary.
+    fn has_lost_primary(&self, peer: &Self) -> bool {
+        let waits = |state: &Self| state.role == ReplicationRole::Standby && !state.handover.is_yielding;
+        self.is_upgraded() && self.peer != self.home && waits(self) && waits(peer)
+    }
+
+    /// A standby has a term without a primary only after a restore from a snapshot. This region takes its role in it again.
     fn recover_term(&mut self, standby: &Self, now_ms: i64) {
         if standby.handover.is_yielding {
             self.step_down(now_ms);
@@ -354,7 +389,8 @@ impl Replication {
                 self.order.reunited_ms = now_ms;
             }
             if !peer.is_returning {
-                self.copy.unverified.clear();
+                // A gap without a start lasts until the standby has verified this copy.
+                self.copy.unverified.retain(|times| times.start == i64::MIN);
             }
         }
     }

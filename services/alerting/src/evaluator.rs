@@ -1,7 +1,7 @@
 //! Evaluates a rule group at each of its scheduled times. State changes are committed before alerts are sent.
 //!
 //! `scheduler` decides when, `recovery` bridges the time after an outage, and `handover` continues rules that
-//! come from other groups. `failover` continues those of another region. `derived` corrects earlier
+//! come from other groups. `failover` continues those of another region. `derived` and `reunion` correct earlier
 //! results, and `slo_history` backfills an SLO.
 
 pub(crate) mod backfill;
@@ -16,6 +16,7 @@ pub(crate) mod quarantine;
 mod recompute;
 mod recovery;
 mod restore;
+mod reunion;
 mod revise;
 mod rule_health;
 mod scheduler;
@@ -68,7 +69,7 @@ pub(crate) struct Evaluator {
     /// The queries that do not read the group's own output.
     independent_queries: BTreeSet<String>,
     /// Set if the group's series are recomputed.
-    derived: Option<derived::Derived>,
+    derived: Option<Arc<derived::Derived>>,
     /// Held during an evaluation.
     pub(crate) evaluating: tokio::sync::Mutex<()>,
     status: Mutex<Status>,
@@ -142,7 +143,8 @@ impl Evaluator {
             .map(|name| RuleKey::output(&name))
             .collect();
         let independent_queries = group.prefetchable_queries().into_iter().map(str::to_owned).collect();
-        let derived = derived::Derived::new(&stored, &group, schedule, backlog, context.now().0);
+        let derived =
+            derived::Derived::new(&stored, &group, schedule, backlog, context.now().0).map(Arc::new);
         let group = context.index.register(IndexedGroup {
             name: name.clone(),
             rules: group,

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use futures::future::{join_all, join3};
+use futures::future::{join_all, join4};
 use parking_lot::Mutex;
 use saturn_cluster::store::{ShardStore, parts, put, read, remove};
 use saturn_cluster::tasks::TaskGuard;
@@ -383,7 +383,12 @@ impl ShardLeader {
         let mut groups = self.groups.lock();
         if !self.is_stopped.load(Ordering::Relaxed) && !self.store.is_deleting(&name.tenant) {
             let own = || Arc::clone(&evaluator);
-            let work = join3(own().run(), own().recompute(), own().backfill_history(history));
+            let work = join4(
+                own().run(),
+                own().recompute(),
+                own().backfill_history(history),
+                own().follow_reunions(),
+            );
             let task = TaskGuard::spawn("rule evaluation", work.map(drop));
             groups.insert(name, AssignedGroup { version, work: Some((evaluator, task)) });
         }

@@ -78,6 +78,11 @@ impl Querier {
         let tenants: Result<BTreeSet<_>, _> =
             group.source_tenants.iter().map(|text| TenantSelector::new(text)).collect();
         let mut tenants = tenants.map_err(|error| format!("source_tenants: {error}"))?;
+        // The rules of a copy with another name come from its home region.
+        if tenants.remove(&TenantSelector::Name(self.view.regions.global_name(tenant))) {
+            tenants.insert(TenantSelector::Name(tenant.clone()));
+        }
+
         let configs = serving.coordinator.tenants();
         let is_allowed = |source: &TenantSelector| {
             source.name() == Some(tenant)

@@ -21,7 +21,7 @@ pub(crate) struct Coverage {
     /// Both regions have everything that either acknowledged before this time. 0 until the first copy is complete.
     #[serde(rename = "at_ms")]
     pub(crate) received_ms: i64,
-    /// The exception: the standby does not keep the samples that the primary has before this time.
+    /// The exception: one region does not keep the samples that the other has before this time.
     pub(crate) from_ms: Option<i64>,
     /// The start of the last verification that has ended in both regions, or 0.
     pub(crate) verified_ms: i64,
@@ -48,15 +48,14 @@ impl Coverage {
         Ok(store.commit(vec![put(Self::key(tenant), &self)]).await?)
     }
 
-    /// The sample times of which a standby may lack something.
+    /// The sample times of which a standby may not have received everything.
     fn gaps(self, now_ms: i64) -> Vec<Range<i64>> {
         if self.received_ms == 0 {
             return Vec::from_iter(std::iter::once(i64::MIN..i64::MAX));
         }
 
         let is_behind = now_ms - self.received_ms > Intervals::get().standby_lag.as_millis() as i64;
-        let expired = self.from_ms.map(|from_ms| i64::MIN..from_ms);
-        expired.into_iter().chain(is_behind.then_some(self.received_ms..i64::MAX)).collect()
+        Vec::from_iter(is_behind.then_some(self.received_ms..i64::MAX))
     }
 }
 
@@ -97,33 +96,6 @@ pub(crate) async fn begin_epoch(
 }
 
 impl Replicator {
-    /// Begins a new epoch if all nodes were down at once, because their disks may have been restored from snapshots.
-    pub(crate) async fn notice_restart(
-        &self,
-        serving: &Serving,
-        store: &ShardStore,
-        tenant: &TenantId,
-        own: Replication,
-    ) -> Result<Replication> {
-        if !own.is_upgraded() {
-            return Ok(own);
-        }
-
-        let key = key([KEY_ROOT, tenant.as_str(), "running"]);
-        let running_ms: Option<i64> = store.values(&key)?.pop();
-        let started_ms = self.node_reports(serving).await?.iter().map(|report| report.started_ms).min();
-        let has_restarted =
-            started_ms.is_some_and(|started_ms| started_ms > running_ms.unwrap_or(own.since_ms));
-        let own = if has_restarted { begin_epoch(serving, tenant, &own).await? } else { own };
-
-        let now_ms = self.node.clock.now_ms();
-        let interval_ms = Intervals::get().replication.as_millis() as i64;
-        if has_restarted || running_ms.is_none_or(|running_ms| now_ms - running_ms >= interval_ms) {
-            store.commit(vec![put(key, &now_ms)]).await?;
-        }
-        Ok(own)
-    }
-
     /// In a standby, tells all nodes in which time ranges their queries must warn.
     pub(crate) async fn publish_gaps(&self, serving: &Serving, tenant: &TenantId) -> Result<()> {
         let own = replication_of(serving, tenant)?;

@@ -4,6 +4,7 @@
 //! restored from a backup.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeBounds;
 use std::sync::Arc;
 
 use saturn_api::ApiError;
@@ -176,7 +177,7 @@ pub(crate) async fn apply_deletions(
     }
     if pending.is_none() {
         copy_log(store, peer).await?;
-        delete_locally(serving, &logged_selections(store, tenant)?).await?;
+        delete_locally(serving, &logged_selections(store, tenant, ..)?).await?;
         begin_epoch(serving, tenant, &state).await?;
     }
     for deletion in pending.unwrap_or_default() {
@@ -260,8 +261,13 @@ async fn fetch_log(peer: &Peer) -> Result<Vec<TimedDeletion>> {
     Ok(deletions)
 }
 
-/// What the deletions in the log have removed, as far as another copy can tell.
-pub(crate) fn logged_selections(store: &ShardStore, tenant: &TenantId) -> Result<Vec<Selection>> {
-    let logged: Vec<TimedDeletion> = store.values(&log_prefix(tenant))?;
+/// What the logged deletions of a period have removed, as far as another copy can tell.
+pub(crate) fn logged_selections(
+    store: &ShardStore,
+    tenant: &TenantId,
+    period: impl RangeBounds<i64>,
+) -> Result<Vec<Selection>> {
+    let mut logged: Vec<TimedDeletion> = store.values(&log_prefix(tenant))?;
+    logged.retain(|deletion| period.contains(&deletion.at_ms));
     Ok(logged.into_iter().flat_map(|deletion| deletion.for_other_writer().selections).collect())
 }

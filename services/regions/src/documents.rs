@@ -9,7 +9,7 @@ use saturn_model::TenantId;
 use saturn_proto::region::Documents;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::error::Result;
+use crate::error::{Result, unless_rejected};
 use crate::peer::Peer;
 use crate::state::Replicator;
 
@@ -108,6 +108,18 @@ impl Replicator {
         let own = hashes_of(&self.node.export_documents(store, tenant).await?);
         let changes = fetch_changes(peer, "documents", own).await?;
         Ok(self.node.import_documents(store, tenant, changes).await?)
+    }
+
+    /// In a restored primary, stores the documents of the standby. Those that it lacks may be new, so they stay.
+    pub(crate) async fn take_back_documents(&self, store: &ShardStore, peer: &Peer) -> Result<()> {
+        let own = hashes_of(&self.node.export_documents(store, &peer.own_tenant).await?);
+        let changes = fetch_changes(peer, "documents", own).await?;
+
+        for change in changes.into_iter().filter(|(_, content)| content.is_some()) {
+            let imported = self.node.import_documents(store, &peer.own_tenant, vec![change]).await;
+            unless_rejected(imported.map_err(Into::into))?;
+        }
+        Ok(())
     }
 }
 

@@ -65,3 +65,8 @@ impl From<ReplicationError> for ApiError {
         Rejection { status: error.status().as_u16(), message: error.to_string() }.into()
     }
 }
+
+/// Ignores that this region rejects a document of its peer.
+pub(crate) fn unless_rejected(outcome: Result<()>) -> Result<()> {
+    outcome.or_else(|error| if error.status() == StatusCode::BAD_REQUEST { Ok(()) } else { Err(error) })
+}

@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use saturn_model::{Labels, Matcher, Selection};
+use saturn_cluster::Serving;
+use saturn_model::{Labels, Matcher, Selection, TenantId};
 use saturn_proto::convert;
 use saturn_proto::region::{Horizon, SenderContext};
 use saturn_storage::RetentionHorizon;
@@ -14,7 +15,11 @@ pub(crate) fn satisfies(labels: &Labels, matchers: &[Matcher]) -> bool {
     matchers.iter().all(|matcher| matcher.matches(labels.get(matcher.name()).unwrap_or_default()))
 }
 
-pub(crate) fn horizon_message(horizon: &RetentionHorizon) -> Horizon {
+pub(crate) fn own_horizons(serving: &Serving, tenant: &TenantId) -> Vec<Horizon> {
+    serving.engine.retention_horizons(tenant).iter().map(horizon_message).collect()
+}
+
+fn horizon_message(horizon: &RetentionHorizon) -> Horizon {
     Horizon {
         matchers: horizon.matchers.iter().map(convert::matcher_to_message).collect(),
         from_ms: horizon.from_ms,
@@ -28,12 +33,25 @@ pub(crate) fn retention_hash(horizons: &[RetentionHorizon]) -> u64 {
     xxh3_64(horizons.iter().map(describe).collect::<String>().as_bytes())
 }
 
+/// The time before which a region with the horizons `own` no longer keeps some series that its peer does.
+pub(crate) fn expired_before(own: &[Horizon], peer: &[Horizon]) -> Option<i64> {
+    let from_ms = |all: &[Horizon], selected: &Horizon| {
+        let applied = all.iter().find(|horizon| horizon.matchers == selected.matchers).or(all.last());
+        applied.map(|horizon| horizon.from_ms)
+    };
+    let expired = |selected| {
+        let (own_ms, peer_ms) = from_ms(own, selected).zip(from_ms(peer, selected))?;
+        (peer_ms < own_ms).then_some(own_ms)
+    };
+    own.iter().chain(peer).filter_map(expired).max()
+}
+
 /// The series that a peer wants. The default is all of them.
 #[derive(Default)]
 pub(crate) struct Wanted {
     /// The time from which it keeps the matching series. The first match applies.
     horizons: Vec<(Vec<Matcher>, i64)>,
-    /// What it has deleted. A standby has such samples only if they were written again, or restored from an archive.
+    /// What it has deleted, but this standby may have restored from its archive.
     deleted: Vec<Selection>,
 }
 

@@ -5,7 +5,7 @@
 //!   verifies the peer's copy. `digests.rs` answers its comparisons, and `receiver.rs` stores what it sends.
 //! - `pairing.rs`: the leader of a tenant's shard reads the state of the peer (`peer.rs`), and follows it. In the standby
 //!   it applies deletions (`deletion.rs`), copies `documents.rs` and `settings.rs`, and removes the rule results of a
-//!   `superseded.rs` primary. `coverage.rs` records how complete the copy is.
+//!   `superseded.rs` primary. `coverage.rs` records how complete the copy is, and `recovery.rs` handles restores.
 //! - `api.rs`: the endpoints for other regions. `admin.rs`, `promotion.rs` and `report.rs`: operator commands.
 //! - `service.rs`: the background tasks, and the requests between the nodes of a region.
 //!
@@ -26,6 +26,7 @@ mod pairing;
 mod peer;
 mod promotion;
 mod receiver;
+mod recovery;
 mod report;
 mod scan;
 mod sender;

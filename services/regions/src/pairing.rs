@@ -13,11 +13,12 @@ use crate::deletion::{
     add_to_log, apply_deletions, copy_log, delete_locally, logged_selections, unshared_in_log,
 };
 use crate::error::{ReplicationError, Result};
-use crate::horizons::horizon_message;
+use crate::horizons::{expired_before, own_horizons};
 use crate::peer::{Peer, PeerState};
+use crate::recovery::{ArchiveRestores, end_warnings};
 use crate::state::{Replicator, open_store, progress_id, random_id, replication_of, update};
 
-/// A write that was admitted before a primary stepped down is stored within this time.
+/// All nodes learn within this time that their region has stepped down. They then acknowledge no write.
 const WRITES_END_MS: i64 = 2000;
 /// Identifies the refusal of a home region that has stopped the replication.
 const STOPPED: &str = "err-saturn-region-stopped";
@@ -44,20 +45,27 @@ impl Replicator {
             return Ok(State { cluster: serving.cluster.region_mark(), ..State::default() });
         };
         let sent = self.sent(serving, tenant, &before).await?;
+        let uptime = self.uptime(serving, tenant, &before).await?;
 
         // Read afterwards, the state includes all deletions up to `sent_ms`.
-        let state = replication_of(serving, tenant)?;
-        let is_vouched = before.is_primary() && progress_id(&state) == progress_id(&before);
+        let mut state = replication_of(serving, tenant)?;
+        let is_current = progress_id(&state) == progress_id(&before);
+        let mut sent_ms = if before.is_primary() && is_current { sent.before_ms } else { 0 };
+        if let Some(uptime) = uptime {
+            sent_ms = sent_ms.min(uptime.running_ms);
+            state.copy.recovering_from_ms = uptime.recovering_from_ms(&state);
+        }
+
         let problem = sent.problem.filter(|_| before.is_primary());
         Ok(State {
-            sent_ms: if is_vouched { sent.before_ms } else { 0 },
+            sent_ms,
             received_ms: Coverage::read(serving, tenant, &state).received_ms,
             replication: Some(replication_message(&state)),
             problem: problem.unwrap_or_else(|| self.pair(tenant).problem.lock().clone()),
             cluster: serving.cluster.region_mark(),
             epoch: own_epoch(serving, tenant, &state),
-            horizons: serving.engine.retention_horizons(tenant).iter().map(horizon_message).collect(),
-            verification: Some(sent.verification),
+            horizons: own_horizons(serving, tenant),
+            verification: is_current.then_some(sent.verification),
         })
     }
 
@@ -73,8 +81,9 @@ impl Replicator {
         }
         if !state.is_primary() && !state.is_returning {
             let store = open_store(serving, serving.tenant_shard(tenant)).await?;
-            context.deleted =
-                logged_selections(&store, tenant)?.iter().map(convert::selection_to_message).collect();
+            let undone =
+                logged_selections(&store, tenant, ..ArchiveRestores::read(&store, tenant)?.as_standby_ms)?;
+            context.deleted = undone.iter().map(convert::selection_to_message).collect();
         }
         Ok(context)
     }
@@ -137,11 +146,12 @@ impl Replicator {
             add_to_log(&store, tenant, primary.kept_deletions()).await?;
         }
         if has_data {
-            delete_locally(serving, &logged_selections(&store, tenant)?).await?;
+            let restored_ms = ArchiveRestores::read(&store, tenant)?.as_primary_ms;
+            delete_locally(serving, &logged_selections(&store, tenant, restored_ms..)?).await?;
         }
 
         let mut standby = Replication::standby_of(&primary, from, random_id(), self.node.clock.now_ms());
-        standby.is_returning = primary.home == name;
+        standby.is_returning = primary.home == name || has_data;
         standby.peer_cluster = peer_cluster;
         standby.copy.peer_tenant = Some(peer.tenant.clone()).filter(|name| name != tenant);
         if peer_cluster == 0 {
@@ -157,8 +167,8 @@ impl Replicator {
         Ok(())
     }
 
-    /// Returns whether a new standby has data already. Only a rebuilt home region may, from its archive or from clients. It
-    /// returns that to the primary.
+    /// Returns whether a new standby has data already. Only a rebuilt region may, from its archive or from clients. It returns
+    /// that to the primary.
     async fn check_data(
         &self,
         serving: &Serving,
@@ -177,13 +187,14 @@ impl Replicator {
         }
 
         let name = self.name()?;
-        if primary.home != name {
+        let is_rebuilt = primary.is_upgraded() && primary.peer_cluster != serving.cluster.region_mark();
+        if primary.home != name && !is_rebuilt {
             return Err(ReplicationError::Conflict(format!(
                 "tenant {tenant} has its own data here, which a copy would mix with: give the copy another name with --as, \
                  or delete the tenant in region {name} first"
             )));
         }
-        if primary.is_upgraded() && primary.peer_cluster == serving.cluster.region_mark() {
+        if primary.is_upgraded() && !is_rebuilt {
             return Err(ReplicationError::Conflict(format!(
                 "the replication of the tenant was stopped here ({STOPPED})"
             )));
@@ -223,6 +234,7 @@ impl Replicator {
             return self.follow_unpaired(serving, &own, &peer).await.map(|()| String::new());
         };
 
+        let own = self.recover(serving, &peer, own, &theirs, fetched.received_ms).await?;
         let poll = Poll { serving, store, tenant, peer, began_ms, fetched };
         let state = self.adopt(&poll, &own, &theirs).await?;
         if state.is_primary() {
@@ -243,8 +255,9 @@ impl Replicator {
         if (theirs.term, theirs.peer_id) == (state.term, state.id) && !theirs.is_primary() {
             self.repeat_deletions(serving, tenant, state, theirs).await?;
             self.record_coverage(poll, state, fetched.received_ms).await?;
-            if state.is_upgraded() {
-                // It needs the mirror only after a failover.
+            end_warnings(serving, tenant, state, theirs, fetched).await?;
+            if state.is_upgraded() && state.copy.recovering_from_ms.is_none() {
+                // It needs the mirror only after a failover or a restore.
                 let _ = self.follow_settings(serving, store, peer, state, false).await;
             }
         }
@@ -258,6 +271,13 @@ impl Replicator {
         theirs: &Replication,
     ) -> Result<String> {
         let Poll { serving, tenant, fetched, began_ms, .. } = poll;
+        if theirs.copy.recovering_from_ms.is_some() {
+            return Ok(format!(
+                "region {} has restarted, and has not compared its state with this one yet",
+                state.peer
+            ));
+        }
+
         let is_superseded = state.order.superseded_ms.is_some();
         let completes = state.may_complete_handover(theirs, self.node.clock.now_ms());
         if theirs.term == state.term && theirs.is_primary() && !is_superseded || completes {
@@ -303,13 +323,11 @@ impl Replicator {
         let mut coverage = before;
 
         if received_ms > before.received_ms {
-            let own_ms = serving.engine.retention_horizons(tenant).last().map(|horizon| horizon.from_ms);
-            let peer_ms = fetched.horizons.last().map(|horizon| horizon.from_ms);
-            let (standby_ms, primary_ms) =
-                if state.is_primary() { (peer_ms, own_ms) } else { (own_ms, peer_ms) };
+            let of_peer = expired_before(&fetched.horizons, &own_horizons(serving, tenant));
+            let is_peer_leading = !state.is_primary() && state.peer == state.home;
+            let own = state.copy.expired_ms.filter(|_| !state.is_primary_at_home());
             coverage.received_ms = received_ms;
-            coverage.from_ms =
-                standby_ms.filter(|from_ms| primary_ms.is_some_and(|primary_ms| primary_ms < *from_ms));
+            coverage.from_ms = own.max(of_peer.filter(|_| !is_peer_leading));
         }
 
         let own = self.sent(serving, tenant, state).await?.verification;
@@ -384,8 +402,10 @@ impl Replicator {
         let peer_epoch = if peer_cluster == 0 { 0 } else { fetched.epoch };
         *self.pair(tenant).peer_horizons.lock() = (peer_epoch, fetched.horizons.clone());
 
+        let expired_ms = expired_before(&own_horizons(serving, tenant), &fetched.horizons);
         let follow = |state: &Replication| {
             let mut next = Replication { peer_cluster, ..state.clone() };
+            next.copy.expired_ms = expired_ms.filter(|_| peer_cluster != 0);
             next.copy.peer_epoch = peer_epoch;
             next.after_seeing(theirs, self.node.clock.now_ms())
         };

@@ -20,12 +20,21 @@ use crate::settings::SettingsSet;
 use crate::state::{Replicator, SERVICE, open_store, progress_id, random_id, replication_of};
 use crate::{deletion, digests, documents};
 
-const ENTRIES: KeyFamily = family(
-    "standby/TENANT/**",
-    Quota::BoundedBy("the number of shards, 10,000 deletions, and the peer's keys and agents"),
-    Backup::Deferred,
-    Standby::Local,
-);
+const ENTRIES: [KeyFamily; 3] = [
+    family(
+        "standby/TENANT/peer/**",
+        Quota::BoundedBy("the peer's keys and agents"),
+        Backup::OnChange,
+        Standby::Local,
+    ),
+    family("standby/TENANT/restores", Quota::BoundedBy("one entry"), Backup::OnChange, Standby::Local),
+    family(
+        "standby/TENANT/**",
+        Quota::BoundedBy("the number of shards, and 10,000 deletions"),
+        Backup::Deferred,
+        Standby::Local,
+    ),
+];
 
 /// A background task for a tenant.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -40,7 +49,7 @@ impl Replicator {
     /// Lets the service handle the requests of other nodes.
     pub fn register(self: &Arc<Self>) {
         let services = &self.node.services;
-        services.declare(&[ENTRIES]);
+        services.declare(&ENTRIES);
         services.register(SERVICE, self, Self::handle);
         let this = Arc::clone(self);
         services.on_tenant_deletion(move |tenant| this.sessions.lock().retain(|(own, _), _| own != tenant));
@@ -173,6 +182,10 @@ impl Replicator {
                 self.differences(serving, &store, &tenant()?, &replication_of(serving, &tenant()?)?)
                     .await?
                     .encode_to_vec()
+            }
+            Request::Restoring(_) => {
+                let store = open_replicated(serving, &tenant()?).await?;
+                self.record_archive_restore(serving, &store, &tenant()?).await.map(|()| Vec::new())?
             }
             Request::Refresh(refresh) => {
                 self.refresh(serving, &tenant()?, &refresh).await.map(|()| Vec::new())?

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::documents::{DocumentHashes, document_hash, fetch_changes, hashes_of};
-use crate::error::{ReplicationError, Result};
+use crate::error::{ReplicationError, Result, unless_rejected};
 use crate::peer::Peer;
 use crate::state::{KEY_ROOT, Replicator};
 
@@ -65,7 +65,7 @@ impl Mirror {
     /// A restored copy, and one that begins to copy settings, must not take what it lacks for its operator's choice. So
     /// they have a new mirror.
     fn of(tenant: &TenantId, state: &Replication, set: SettingsSet) -> Self {
-        let generation = format!("{:x}-{}", state.id, state.copy.copies_settings);
+        let generation = format!("{}-{:x}", state.copy.copies_settings, state.id);
         Self { prefix: key([KEY_ROOT, tenant.as_str(), "peer", set.name(), &generation, ""]) }
     }
 
@@ -73,16 +73,14 @@ impl Mirror {
         Ok(store.values(&self.prefix)?)
     }
 
-    fn entry(&self, path: &str, content: Option<&str>) -> StoreEntry {
-        let key = format!("{}{:x}", self.prefix, xxh3_128(path.as_bytes()));
-        let Some(content) = content else { return remove(key) };
-        let summary = differences::summary(path, content);
-        put(key, &Mirrored { path: path.to_owned(), hash: document_hash(path, content), summary })
+    fn key(&self, path: &str) -> String {
+        format!("{}{:x}", self.prefix, xxh3_128(path.as_bytes()))
     }
 
-    async fn remove_earlier(store: &ShardStore, tenant: &TenantId, set: SettingsSet) -> Result<()> {
-        let entries = store.scan(&key([KEY_ROOT, tenant.as_str(), "peer", set.name(), ""]))?;
-        Ok(store.commit(entries.into_iter().map(|(key, _)| remove(key)).collect()).await?)
+    fn entry(&self, path: &str, content: Option<&str>) -> StoreEntry {
+        let Some(content) = content else { return remove(self.key(path)) };
+        let summary = differences::summary(path, content);
+        put(self.key(path), &Mirrored { path: path.to_owned(), hash: document_hash(path, content), summary })
     }
 }
 
@@ -110,7 +108,8 @@ impl Replicator {
         }
     }
 
-    /// Updates the mirrors, and adopts the changes of a primary. Agents are many, so they wait unless it `is_urgent`.
+    /// Updates the mirrors. A standby and a recovering primary also adopt the changes. Agents are many, so they wait unless it
+    /// `is_urgent`.
     pub(crate) async fn follow_settings(
         &self,
         serving: &Serving,
@@ -130,6 +129,36 @@ impl Replicator {
         Ok(())
     }
 
+    /// The hashes in a mirror. A new one takes over what the earlier one has about this region's documents, so that a restored
+    /// key or setting follows the changes that it has missed.
+    async fn mirrored_hashes(
+        &self,
+        serving: &Serving,
+        store: &ShardStore,
+        tenant: &TenantId,
+        set: SettingsSet,
+        mirror: &Mirror,
+    ) -> Result<DocumentHashes> {
+        let mut mirrored = mirror.read(store)?;
+        let prefix = key([KEY_ROOT, tenant.as_str(), "peer", set.name(), ""]);
+        let earlier = if mirrored.is_empty() { store.scan(&prefix)? } else { Vec::new() };
+
+        if !earlier.is_empty() {
+            let own = self.export_settings(serving, tenant, set).await?;
+            mirrored = store.values(&prefix)?;
+            // Where settings were copied, one that only the peer had is its operator's choice.
+            let was_copied = !store.scan(&format!("{prefix}true-"))?.is_empty();
+            mirrored.retain(|known| {
+                own.contains_key(&known.path) || was_copied && known.path.starts_with(record::LIMITS)
+            });
+
+            let removals = earlier.into_iter().map(|(key, _)| remove(key));
+            let inherited = mirrored.iter().map(|known| put(mirror.key(&known.path), known));
+            store.commit(removals.chain(inherited).collect()).await?;
+        }
+        Ok(mirrored.into_iter().map(|known| (known.path, known.hash)).collect())
+    }
+
     async fn follow_set(
         &self,
         serving: &Serving,
@@ -140,14 +169,11 @@ impl Replicator {
     ) -> Result<()> {
         let tenant = &peer.own_tenant;
         let mirror = Mirror::of(tenant, state, set);
-        let before =
-            DocumentHashes::from_iter(mirror.read(store)?.into_iter().map(|known| (known.path, known.hash)));
-        if before.is_empty() {
-            Mirror::remove_earlier(store, tenant, set).await?;
-        }
+        let before = self.mirrored_hashes(serving, store, tenant, set, &mirror).await?;
 
         let changes = fetch_changes(peer, set.name(), before.clone()).await?;
-        let adopts = !state.is_primary() && state.copy.copies_settings && !changes.is_empty();
+        let is_behind = !state.is_primary() || state.copy.recovering_from_ms.is_some();
+        let adopts = is_behind && state.copy.copies_settings && !changes.is_empty();
         let own = if adopts {
             hashes_of(&self.export_settings(serving, tenant, set).await?)
         } else {
@@ -196,7 +222,7 @@ impl Replicator {
 
         let agents = self.node.services.standby_documents(StandbyService::Agents)?;
         for change in changes {
-            record::unless_rejected(agents.import(tenant, vec![change]).await.map_err(Into::into))?;
+            unless_rejected(agents.import(tenant, vec![change]).await.map_err(Into::into))?;
         }
         Ok(())
     }

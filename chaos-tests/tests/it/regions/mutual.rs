@@ -3,10 +3,11 @@
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::workload::HOUR_MS;
-use saturn_chaos_tests::{Endpoint, QueryResponse, now_ms};
+use saturn_chaos_tests::{Endpoint, QueryResponse, eventually, now_ms};
 
 use super::pair::{Pair, minutes};
-use super::query_all;
+use super::{LIMIT, query_all};
+use crate::alerting::set_rules;
 
 /// The number of samples of `load` by region, without any warning.
 async fn counts(endpoint: &Endpoint) -> Result<Vec<String>> {
@@ -27,6 +28,10 @@ async fn each_region_is_the_standby_of_the_other_and_nothing_counts_twice() -> R
     pair.us.write(minutes("load", now_ms() - 9 * HOUR_MS, 20)).await?;
     let refused = pair.eu.run("region replicate shop --to us").await;
     ensure!(refused.is_err_and(|error| format!("{error:#}").contains("--as")));
+
+    let group = "{name: g, interval: 5s, source_tenants: [shop], rules: [{record: total, expr: 'sum(count_over_time(load[1d]))'}]}";
+    pair.eu.set("rule_interval_min=1s").await?;
+    set_rules(&pair.eu.endpoint(), "shop", group).await?;
 
     pair.eu.run("region replicate shop --to us --as shop.eu").await?;
     pair.us.run("region replicate shop --to eu --as shop.us").await?;
@@ -50,6 +55,11 @@ async fn each_region_is_the_standby_of_the_other_and_nothing_counts_twice() -> R
         ensure!(counts(view).await? == ["eu=12", "us=20"]);
     }
 
+    eventually("the rules of the copy read the copy", LIMIT, async || {
+        Ok((client.query("total", now_ms()).await?.single()? == "12").then_some(()))
+    })
+    .await?;
+
     let only_us = views[1].get("/api/v1/query", &[("query", "load"), ("regions", "us")]).await?;
     ensure!(
         QueryResponse::parse(&only_us.text)?.warnings.concat().contains("add eu to the regions"),
@@ -66,7 +76,7 @@ async fn a_region_that_has_deleted_the_tenant_contributes_nothing() -> Result<()
     pair.replicate().await?;
     eu.run("region replicate shop --stop").await?;
     us.run("tenant delete shop --yes").await?;
-    saturn_chaos_tests::eventually("the global view is complete", super::LIMIT, async || {
+    eventually("the global view is complete", LIMIT, async || {
         Ok((counts(&eu.endpoint()).await? == ["eu=1"]).then_some(()))
     })
     .await?;

@@ -1,14 +1,14 @@
 //! Tests the order of deletions, rule results and notifications of two regions that have both been the primary.
 
-use std::time::Duration;
-
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::workload::HOUR_MS;
-use saturn_chaos_tests::{ClusterOptions, eventually, now_ms};
+use saturn_chaos_tests::{eventually, now_ms};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
 
-use super::pair::{Pair, Region, day, minutes};
-use super::{LIMIT, options};
+use super::LIMIT;
+use super::pair::{Pair, Region, day, minutes, spiky_day, spiky_totals, wait_until_downsampled};
 use crate::alerting::{WebhookReceiver, configure, set_rules};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -37,45 +37,44 @@ async fn deletions_of_both_primaries_apply_to_what_was_stored_before() -> Result
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_home_region_from_the_archive_returns_no_deleted_series() -> Result<()> {
-    let archive = tempfile::tempdir()?;
-    let archived = || {
-        let mut options = ClusterOptions {
-            extra_args: vec![format!("--archive.url={}", archive.path().display())],
-            ..options()
-        };
-        options.intervals.push(("archive", Duration::from_secs(1)));
-        options
-    };
-    let (eu, us) =
-        tokio::try_join!(Region::start("eu", archived(), None), Region::start("us", options(), None))?;
-    let pair = Pair::connect(eu, us).await?;
-    for name in ["private", "load"] {
-        pair.eu.write(minutes(name, day(2), 100)).await?;
-    }
+async fn equally_many_late_samples_of_both_primaries_reach_a_downsampled_day() -> Result<()> {
+    let pair = Pair::start().await?;
+    let Pair { eu, us } = &pair;
+    let old = day(10);
+    eu.set("retention=3d retention_30m=90d").await?;
+    eu.write(spiky_day(old)).await?;
+    wait_until_downsampled(&eu.cluster, &eu.endpoint(), old).await?;
     pair.replicate().await?;
-    eventually("the samples are archived", LIMIT, async || {
-        pair.eu.cluster.flush_and_compact().await?;
-        pair.eu.run("archive save").await?;
-        let status: saturn_proto::report::ArchiveReport =
-            serde_json::from_str(&pair.eu.run("-o json archive status").await?)?;
-        Ok((status.nodes[0].samples == 200).then_some(()))
-    })
-    .await?;
 
-    let Pair { eu, us } = pair;
-    eu.cluster.finish().await?;
-    us.run("region failover shop --yes --force").await?;
-    us.delete("private").await?;
-    let eu = Region::start("eu", archived(), None).await?;
-    eu.run("archive restore --yes").await?;
-    eu.wait_for_count("private", 100).await?;
-
-    let pair = Pair::connect(eu, us).await?;
-    pair.eu.catch_up().await?;
-    for region in [&pair.eu, &pair.us] {
-        ensure!([region.count("private").await?, region.count("load").await?] == [0, 100], "{}", region.name);
+    pair.split().await?;
+    for (region, offset_ms, value) in [(eu, 1, 3.0), (us, 2, 7.0)] {
+        let samples = [0, 15_000].map(|ms| (old + 5 * HOUR_MS + ms + offset_ms, value));
+        region.write(Series::new(&[("__name__", "orders")], &samples)).await?;
+        region.cluster.flush_and_compact().await?;
     }
+    pair.set_cut(false);
+    eu.catch_up().await?;
+
+    for region in [eu, us] {
+        let totals = spiky_totals(&region.endpoint(), old).await?;
+        ensure!(totals == ["5764", "24788"], "{}: {totals:?}", region.name);
+    }
+    pair.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_outlasts_a_handover_is_not_acknowledged() -> Result<()> {
+    let pair = Pair::start().await?;
+    pair.replicate().await?;
+    let mut stream = TcpStream::connect(pair.eu.cluster.http_address(0)).await?;
+    let head = "POST /api/v1/import/prometheus HTTP/1.1\r\nHost: eu\r\nX-Scope-OrgID: shop\r\nContent-Length: 7\r\n\r\n";
+    stream.write_all(format!("{head}load").as_bytes()).await?;
+
+    pair.us.run("region failover shop --yes").await?;
+    stream.write_all(b" 1\n").await?;
+    let mut status = String::new();
+    BufReader::new(stream).read_line(&mut status).await?;
+    ensure!(status.contains("503"), "{status}");
     pair.finish().await
 }
 
@@ -86,6 +85,41 @@ const RULES: &str = "{name: g, interval: 1s, rules: [\
 async fn beat(region: &Region, seconds: std::ops::Range<i64>) -> Result<()> {
     let samples = Vec::from_iter(seconds.map(|second| (now_ms() + second * 1000, 1.0)));
     region.write(Series::new(&[("__name__", "beat")], &samples)).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rules_are_recomputed_if_the_clients_have_stayed_with_the_former_primary() -> Result<()> {
+    let pair = Pair::start().await?;
+    let Pair { eu, us } = &pair;
+    let reader = "{name: reader, interval: 1s, rules: [{record: 'down:copy', expr: 'down + 0'}]}";
+    let recomputed = "{name: late, interval: 1s, recompute: true, \
+        rules: [{record: 'down:late', expr: 'absent_over_time(beat[5s]) or vector(0)'}]}";
+    eu.set("rule_interval_min=1s").await?;
+    for group in [RULES, reader, recomputed] {
+        set_rules(&eu.endpoint(), "shop", group).await?;
+    }
+    pair.replicate().await?;
+
+    pair.split().await?;
+    let split_ms = now_ms();
+    beat(eu, -5..500).await?;
+    let wait_for_downtime = async |region: &Region, expected: &str| {
+        eventually("the region has the expected results", LIMIT, async || {
+            for name in ["down", "down:copy", "down:late"] {
+                let response =
+                    region.endpoint().query(&format!("max_over_time({name}[3s])"), split_ms + 6000).await?;
+                ensure!(response.single()? == expected, "{name} in {}: {response:?}", region.name);
+            }
+            Ok(Some(()))
+        })
+        .await
+    };
+    wait_for_downtime(us, "1").await?;
+
+    pair.set_cut(false);
+    wait_for_downtime(us, "0").await?;
+    wait_for_downtime(eu, "0").await?;
+    pair.finish().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -11,7 +11,7 @@ use super::pair::{Pair, Region};
 const INGEST: &str = "metric_relabel_configs: [{regex: email, action: labeldrop}]\n\
     aggregation: [{match: load, without: [pod], outputs: [sum], keep_input: true}]";
 
-async fn create_key(region: &Region, name: &str, tenants: &str) -> Result<String> {
+pub(super) async fn create_key(region: &Region, name: &str, tenants: &str) -> Result<String> {
     Ok(region
         .run(&format!("key create {name} --scope=read --scope=write {tenants}"))
         .await?
@@ -19,7 +19,11 @@ async fn create_key(region: &Region, name: &str, tenants: &str) -> Result<String
         .to_owned())
 }
 
-async fn status_of(endpoint: Endpoint, key: &str) -> Result<u16> {
+pub(super) async fn revoke(region: &Region, key: &str) -> Result<()> {
+    region.run(&format!("key revoke {}", key.split('_').nth(1).unwrap_or_default())).await.map(drop)
+}
+
+pub(super) async fn status_of(endpoint: Endpoint, key: &str) -> Result<u16> {
     Ok(endpoint.with_key(key).get("/api/v1/labels", &[]).await?.status)
 }
 
@@ -62,7 +66,7 @@ async fn the_promoted_standby_serves_the_same_clients() -> Result<()> {
     ensure!(status_of(us.cluster.endpoint(0, "bank"), &own).await? == 403);
     heartbeat(us).await?.check(503, "err-saturn-region-standby")?;
 
-    eu.run(&format!("key revoke {}", revoked.split('_').nth(1).unwrap_or_default())).await?;
+    revoke(eu, &revoked).await?;
     eu.set("series_max=6000 hosts_max=80").await?;
     eu.run("tenant rule-sources shop --add bank").await?;
     us.catch_up().await?;

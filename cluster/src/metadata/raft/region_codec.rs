@@ -71,6 +71,8 @@ pub fn replication_message(state: &Replication) -> meta::Replication {
         peer_epoch: state.copy.peer_epoch,
         verify_ms: state.copy.verify_ms,
         unverified: state.copy.unverified.iter().map(times).collect(),
+        expired_ms: state.copy.expired_ms,
+        recovering_from_ms: state.copy.recovering_from_ms,
         deletion_times: state.order.deletion_times.clone(),
         unshared_deletions: state.order.unshared_deletions.iter().map(timed).collect(),
         running_deletions: state.order.running_deletions.clone(),
@@ -135,6 +137,8 @@ fn copy_state(message: &meta::Replication) -> Result<CopyState> {
         peer_epoch: message.peer_epoch,
         verify_ms: message.verify_ms,
         unverified: message.unverified.iter().map(|times| times.start_ms..times.end_ms).collect(),
+        expired_ms: message.expired_ms,
+        recovering_from_ms: message.recovering_from_ms,
     })
 }
 

@@ -3,6 +3,7 @@
 //! `changes.rs` adds steps to its backlog, `recompute.rs` works that off, and `revise.rs` corrects the stored series.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use saturn_cluster::StoreEntry;
@@ -62,9 +63,12 @@ impl Derived {
         let plan = Plan::of(&stored.name.namespace, document.text.as_deref()?, group, schedule)?;
         let mut backlog = backlog.unwrap_or_default();
         backlog.follow(&plan, group, document.version, document.at.0);
+        Some(Self::of_plan(plan, backlog, now_ms))
+    }
 
+    pub(super) fn of_plan(plan: Plan, backlog: Backlog, now_ms: i64) -> Self {
         let progress = Mutex::new(Progress { backlog, ..Progress::default() });
-        Some(Self { plan, started_ms: now_ms, progress, has_work: Notify::new(), has_history: Notify::new() })
+        Self { plan, started_ms: now_ms, progress, has_work: Notify::new(), has_history: Notify::new() }
     }
 
     pub(super) fn begin_evaluation(&self, step_ms: i64, now_ms: i64) {
@@ -81,7 +85,7 @@ impl Derived {
 
 impl Evaluator {
     /// The state of the recomputation, once all nodes can read its results.
-    pub(super) fn derived(&self) -> Option<&Derived> {
+    pub(super) fn derived(&self) -> Option<&Arc<Derived>> {
         let is_upgraded =
             || self.context.client.state.cluster().is_ok_and(|cluster| cluster.has_recomputation());
         self.derived.as_ref().filter(|_| is_upgraded())

@@ -20,7 +20,7 @@ use crate::config::RETRY_INTERVAL;
 use crate::error::AlertingError;
 
 /// Steps wait at most this long for their input to settle.
-const HOLD_MAX: Duration = Duration::from_secs(120);
+pub(super) const HOLD_MAX: Duration = Duration::from_secs(120);
 /// The pause after an error that only a change of the data or the limits can end.
 const FAILURE_PAUSE: Duration = Duration::from_secs(15);
 pub(super) const SAVE_INTERVAL: Duration = Duration::from_secs(10);
@@ -57,14 +57,15 @@ impl Evaluator {
     }
 
     /// Recomputes one batch. Returns the pause before the next, or `None` if no steps are ready.
-    async fn work(self: &Arc<Self>, derived: &Derived, worker: &mut Worker) -> Option<Duration> {
+    async fn work(self: &Arc<Self>, derived: &Arc<Derived>, worker: &mut Worker) -> Option<Duration> {
         if self.is_standby() || self.quarantine_reason().is_some() {
             return None;
         }
         let batch = self.take_batch(derived, worker).await?;
 
         let began = Instant::now();
-        let outcome = self.run_batch(batch.clone(), Priority::Background, &self.context.recomputing).await;
+        let outcome =
+            self.run_batch(derived, batch.clone(), Priority::Background, &self.context.recomputing).await;
         let steps = batch.iter().map(|own| own.steps.count()).max().unwrap_or(1);
         let mut pause = Duration::ZERO;
         {
@@ -136,7 +137,7 @@ impl Evaluator {
     }
 
     /// Adds the intervals whose input other groups are about to correct.
-    async fn hold_for_writers(&self, derived: &Derived, held: &mut TimeRanges) {
+    pub(super) async fn hold_for_writers(&self, derived: &Derived, held: &mut TimeRanges) {
         let Ok(limits) = self.store.limits(self.tenant()) else { return };
         let inputs = derived.plan.inputs();
         let keys = inputs.iter().map(|metric| RuleKey::output(metric)).collect();
@@ -245,6 +246,7 @@ impl Evaluator {
     /// wait.
     pub(super) async fn run_batch(
         self: &Arc<Self>,
+        derived: &Arc<Derived>,
         batch: Vec<RuleSteps>,
         priority: Priority<'static>,
         turn: &tokio::sync::Mutex<()>,
@@ -261,7 +263,8 @@ impl Evaluator {
         }
 
         let this = Arc::clone(self);
-        let revising = async move { this.revise(&batch, priority).await };
+        let derived = Arc::clone(derived);
+        let revising = async move { this.revise(&derived, &batch, priority).await };
         let (samples, written) = context.pool.run(&tenant.id, revising).await?;
         context.limiter.charge(&queries, samples.len());
         context.limiter.charge(&writes, written);
@@ -295,10 +298,14 @@ impl Evaluator {
     /// Recomputes the steps of one stage. Returns the number of results of each rule, and that of written samples.
     async fn revise(
         &self,
+        derived: &Derived,
         batch: &[RuleSteps],
         priority: Priority<'_>,
     ) -> Result<(Vec<usize>, usize), ApiError> {
-        let derived = self.derived().ok_or_else(|| ApiError::unavailable("the group is not recomputed"))?;
+        if !self.context.client.state.serving()?.cluster.has_recomputation() {
+            return Err(ApiError::unavailable("not all nodes can read recomputed results"));
+        }
+
         let limits =
             self.store.limits(self.tenant()).map_err(|error| ApiError::unavailable(error.to_string()))?;
         let mut reviser = Reviser::new(self, derived, priority, limits.work_memory_max);
@@ -360,7 +367,8 @@ impl Evaluator {
         let mut samples = Vec::new();
         for stage in plan.stages(steps) {
             let this = Arc::clone(&self);
-            let revising = async move { this.revise(&stage, Priority::User(None)).await };
+            let derived = Arc::clone(derived);
+            let revising = async move { this.revise(&derived, &stage, Priority::User(None)).await };
             samples.extend(self.context.pool.run(self.tenant(), revising).await?.0);
         }
         self.publish_pending();

@@ -129,7 +129,8 @@ impl Evaluator {
                 let events =
                     derived.plan.rules.iter().enumerate().filter(|(_, rule)| rule.role == Role::SloEvents);
                 let batch = events.map(|(rule, _)| RuleSteps { rule, steps }).collect();
-                let samples = self.run_batch(batch, Priority::Background, &self.context.backfilling).await?;
+                let samples =
+                    self.run_batch(derived, batch, Priority::Background, &self.context.backfilling).await?;
                 let done = |samples| Batch::Done(TimestampMs(steps.previous_ms()), samples);
                 return Ok(samples.map_or(Batch::Waits(RETRY_INTERVAL), done));
             }

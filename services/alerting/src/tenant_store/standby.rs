@@ -101,7 +101,10 @@ impl TenantStore {
     /// See [`saturn_cluster::StandbyDocuments::import`]. A document that is rejected does not hold up the others.
     pub(crate) async fn import(&self, changes: Vec<(String, Option<String>)>) -> Result<(), RequestError> {
         let state = &mut *self.state.lock().await;
-        if self.standby_error().is_none() {
+        if self
+            .replication()
+            .is_none_or(|state| state.is_primary() && state.copy.recovering_from_ms.is_none())
+        {
             return Err(RequestError::rejected(409, "this region is no longer the standby"));
         }
         let (mut records, mut outcome) = (Vec::new(), Ok(()));

@@ -231,6 +231,9 @@ async fn ask(transfer: &Transfer, parts: &[&Part], lists_series: bool) -> Result
 
 /// Sends the series of a part that the peer lacks, and returns their number. `theirs` is its digest of the part.
 async fn repair(transfer: &Transfer, part: &Part, theirs: Digest) -> Result<u64> {
+    // If both regions have accepted writes, downsampled data can differ with equal counts.
+    let is_contested = transfer.shard.superseded.from_ms.is_some();
+    let covers = |theirs: Digest, own: Digest| covers(theirs, own) && (!is_contested || own.downsampled == 0);
     if covers(theirs, part.sum) {
         return Ok(0);
     }

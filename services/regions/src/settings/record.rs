@@ -13,7 +13,6 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use axum::http::StatusCode;
 use saturn_api::check_selectors;
 use saturn_cluster::{DocumentChanges, Serving};
 use saturn_ingest::parse_settings;
@@ -22,7 +21,7 @@ use saturn_ring::{ApiKey, BlockedQuery, SHARDS, SUSPENDED, TENANT_SETTINGS, Tena
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use crate::error::Result;
+use crate::error::{Result, unless_rejected};
 use crate::state::{KeyIndex, Replicator};
 
 pub(super) const LIMITS: &str = "limits/";
@@ -100,11 +99,6 @@ impl Replicator {
         };
         Ok(index.by_tenant.get(tenant).into_iter().flatten().map(document).collect())
     }
-}
-
-/// Ignores a document that this region rejects. It then shows as a difference.
-pub(super) fn unless_rejected(outcome: Result<()>) -> Result<()> {
-    outcome.or_else(|error| if error.status() == StatusCode::BAD_REQUEST { Ok(()) } else { Err(error) })
 }
 
 fn decode<T: DeserializeOwned>(content: &str) -> Result<T> {

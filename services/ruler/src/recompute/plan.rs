@@ -91,7 +91,22 @@ impl Plan {
         if !is_aggregation && group.recomputation_obstacle().is_some() {
             return None;
         }
+        Self::new(text, group, schedule, slo, is_aggregation)
+    }
 
+    /// The plan for recomputing an ordinary group once. `None` if its rules must run step by step.
+    pub fn of_ordinary_group(group: &RuleGroup, schedule: Schedule) -> Option<Self> {
+        Self::new("", group, schedule, None, false)
+            .filter(|_| !group.is_shadow && group.can_backfill_by_range())
+    }
+
+    fn new(
+        text: &str,
+        group: &RuleGroup,
+        schedule: Schedule,
+        slo: Option<Slo>,
+        is_aggregation: bool,
+    ) -> Option<Self> {
         let phase_ms = (schedule.phase_ms - group.offset_ms().unwrap_or(0)).rem_euclid(schedule.interval_ms);
         let mut plan = Self {
             rules: Vec::new(),

@@ -337,7 +337,6 @@ async fn run_drill(network: &PrivateNetwork, seed: u64, steps: usize) -> Result<
         events.extend(round.into_iter().chain([Event::Destruction]));
     }
     for (number, event) in events.into_iter().take(steps).enumerate() {
-        println!("seed {seed}, step {number}: {event:?}");
         drill.step(event).await.with_context(|| format!("seed {seed}, step {number}: {event:?}"))?;
         if matches!(event, Event::Destruction) {
             // The rebuilt region has other ports.
