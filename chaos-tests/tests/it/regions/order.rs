@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
-use saturn_chaos_tests::workload::HOUR_MS;
+use saturn_chaos_tests::workload::{DAY_MS, HOUR_MS};
 use saturn_chaos_tests::{eventually, now_ms};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
@@ -48,7 +48,7 @@ async fn equally_many_late_samples_of_both_primaries_reach_a_downsampled_day() -
 
     pair.split().await?;
     for (region, offset_ms, value) in [(eu, 1, 3.0), (us, 2, 7.0)] {
-        let samples = [0, 15_000].map(|ms| (old + 5 * HOUR_MS + ms + offset_ms, value));
+        let samples = [4000, 2000].map(|ms| (old + DAY_MS - ms + offset_ms, value));
         region.write(Series::new(&[("__name__", "orders")], &samples)).await?;
         region.cluster.flush_and_compact().await?;
     }
@@ -67,7 +67,7 @@ async fn a_write_that_outlasts_a_handover_is_not_acknowledged() -> Result<()> {
     let pair = Pair::start().await?;
     pair.replicate().await?;
     let mut stream = TcpStream::connect(pair.eu.cluster.http_address(0)).await?;
-    let head = "POST /api/v1/import/prometheus HTTP/1.1\r\nHost: eu\r\nX-Scope-OrgID: shop\r\nContent-Length: 7\r\n\r\n";
+    let head = "POST /api/v1/import/prometheus HTTP/1.1\r\nHost: localhost\r\nX-Scope-OrgID: shop\r\nContent-Length: 7\r\n\r\n";
     stream.write_all(format!("{head}load").as_bytes()).await?;
 
     pair.us.run("region failover shop --yes").await?;
