@@ -492,6 +492,25 @@ mod tests {
     }
 
     #[test]
+    fn an_agent_that_reports_to_the_other_region_stops_no_rollout() {
+        let mut inventory = Inventory::default();
+        let spec = RolloutSpec {
+            text: "t".into(),
+            selector: Pairs::new(),
+            by: "me".into(),
+            step_ms: 120_000,
+            is_at_once: true,
+        };
+        inventory.handle(FleetRequest::SetConfig("c".into(), spec), 0, 0).expect("room");
+        assert!(inventory.heartbeat(heartbeat(0), 1, 0).expect("room").offer.is_some());
+
+        inventory.stand_by(1000);
+        inventory.expire(600_000);
+        inventory.advance_rollouts(&BTreeMap::new(), 600_000);
+        assert!(inventory.heartbeat(heartbeat(0), 1, 600_000).expect("room").offer.is_some());
+    }
+
+    #[test]
     fn the_next_leader_remembers_silent_agents_for_a_week() {
         let (mut first, mut next) = <(Inventory, Inventory)>::default();
         for (number, now_ms) in [(0, 5000), (1, 200_000)] {

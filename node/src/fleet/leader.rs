@@ -162,6 +162,7 @@ impl Fleet {
         }
         if serving.coordinator.tenant(tenant).standby_error().is_some() {
             fleet.inventory.stand_by(self.node.clock.now_ms());
+            fleet.save(cluster, tenant).await?;
             let is_primary = fleet.inventory.partitions.is_primary();
             fleet.keep();
             return if is_primary { self.coordinate(serving, tenant, leadership).await } else { Ok(()) };

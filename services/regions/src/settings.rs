@@ -28,6 +28,8 @@ use crate::state::{KEY_ROOT, Replicator};
 const ADOPTION_TIME: Duration = Duration::from_secs(4);
 /// The number of changes after which the mirror is saved.
 const CHANGES_PER_COMMIT: usize = 16;
+/// The start of the paths of agent configurations.
+const CONFIGS: &str = "configs/";
 
 /// A set of documents.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -84,6 +86,17 @@ impl Mirror {
     }
 }
 
+/// The hashes of this region's documents. A rollout that has only advanced while this was the primary counts as unchanged.
+fn own_hashes(documents: &BTreeMap<String, String>, mirrored: &[Mirrored]) -> DocumentHashes {
+    let mut hashes = hashes_of(documents);
+    for Mirrored { path, hash, summary } in mirrored.iter().filter(|known| known.path.starts_with(CONFIGS)) {
+        if documents.get(path).is_some_and(|content| differences::summary(path, content) == *summary) {
+            hashes.insert(path.clone(), *hash);
+        }
+    }
+    hashes
+}
+
 /// Whether a standby adopts a change of the primary. `own` is the hash of its document, and `before` that of the primary's
 /// earlier one.
 fn follows(path: &str, content: Option<&str>, own: Option<u64>, before: Option<u64>) -> bool {
@@ -129,16 +142,16 @@ impl Replicator {
         Ok(())
     }
 
-    /// The hashes in a mirror. A new one takes over what the earlier one has about this region's documents, so that a restored
+    /// Reads a mirror. A new one takes over what the earlier one has about this region's documents, so that a restored
     /// key or setting follows the changes that it has missed.
-    async fn mirrored_hashes(
+    async fn read_mirror(
         &self,
         serving: &Serving,
         store: &ShardStore,
         tenant: &TenantId,
         set: SettingsSet,
         mirror: &Mirror,
-    ) -> Result<DocumentHashes> {
+    ) -> Result<Vec<Mirrored>> {
         let mut mirrored = mirror.read(store)?;
         let prefix = key([KEY_ROOT, tenant.as_str(), "peer", set.name(), ""]);
         let earlier = if mirrored.is_empty() { store.scan(&prefix)? } else { Vec::new() };
@@ -156,7 +169,7 @@ impl Replicator {
             let inherited = mirrored.iter().map(|known| put(mirror.key(&known.path), known));
             store.commit(removals.chain(inherited).collect()).await?;
         }
-        Ok(mirrored.into_iter().map(|known| (known.path, known.hash)).collect())
+        Ok(mirrored)
     }
 
     async fn follow_set(
@@ -169,13 +182,14 @@ impl Replicator {
     ) -> Result<()> {
         let tenant = &peer.own_tenant;
         let mirror = Mirror::of(tenant, state, set);
-        let before = self.mirrored_hashes(serving, store, tenant, set, &mirror).await?;
+        let mirrored = self.read_mirror(serving, store, tenant, set, &mirror).await?;
+        let before = DocumentHashes::from_iter(mirrored.iter().map(|known| (known.path.clone(), known.hash)));
 
         let changes = fetch_changes(peer, set.name(), before.clone()).await?;
         let is_behind = !state.is_primary() || state.copy.recovering_from_ms.is_some();
         let adopts = is_behind && state.copy.copies_settings && !changes.is_empty();
         let own = if adopts {
-            hashes_of(&self.export_settings(serving, tenant, set).await?)
+            own_hashes(&self.export_settings(serving, tenant, set).await?, &mirrored)
         } else {
             DocumentHashes::new()
         };
@@ -270,6 +284,18 @@ impl Replicator {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_progress_of_a_rollout_is_no_choice_of_the_operator() {
+        let rollout = |id, state| serde_json::json!({"latest": {"id": id}, "state": state}).to_string();
+        let (path, copied) = ("configs/db".to_owned(), rollout("db@1", "Rolling"));
+        let hash = document_hash(&path, &copied);
+        let mirrored = [Mirrored { summary: differences::summary(&path, &copied), path: path.clone(), hash }];
+
+        let is_unchanged = |own| own_hashes(&[(path.clone(), own)].into(), &mirrored)[&path] == hash;
+        assert!(is_unchanged(rollout("db@1", "Stopped")));
+        assert!(!is_unchanged(rollout("db@2", "Rolling")));
+    }
 
     #[test]
     fn a_standby_follows_unless_its_operator_has_changed_the_document() {

@@ -1,6 +1,7 @@
 //! The documents of an inventory that a standby region gets: `configs/NAME` and, for agents with tags, `tags/NAME`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use saturn_formats::fleet::{AgentReport, Heartbeat};
 use serde::{Deserialize, Serialize};
@@ -71,8 +72,13 @@ impl Inventory {
         self.put(AgentReport { heartbeat, tags, last_seen_ms: now_ms, is_silent: false, offered: None })
     }
 
-    /// Treats the agents as just seen, because their heartbeats go to the primary region.
+    /// Treats the agents as just seen, because their heartbeats go to the primary region. After a failover, those that still
+    /// report there must not stop a rollout by their silence, so they count as not reached.
     pub(crate) fn stand_by(&mut self, now_ms: i64) {
         self.bridge(now_ms..now_ms);
+        for agent in self.agents.values_mut().filter(|agent| agent.report.offered.is_some()) {
+            Arc::make_mut(&mut agent.report).offered = None;
+            self.changed.insert(format!("agents/{}", agent.report.heartbeat.name));
+        }
     }
 }

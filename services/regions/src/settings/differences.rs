@@ -11,7 +11,7 @@ use crate::documents::document_hash;
 /// Maximum number of differences that are named.
 const NOTES_MAX: usize = 50;
 
-/// The value of a setting, or the name of a key.
+/// The value of a setting, the name of a key, or a hash of the latest version of an agent configuration.
 pub(super) fn summary(path: &str, content: &str) -> String {
     let summary = match path.split_once('/') {
         Some(("limits" | "effective", name)) => TenantSetting::by_name(name)
@@ -20,6 +20,9 @@ pub(super) fn summary(path: &str, content: &str) -> String {
         Some(("keys" | "shared-keys", _)) => serde_json::from_str::<Value>(content)
             .ok()
             .and_then(|key| Some(format!("{:.100}", key["name"].as_str()?))),
+        Some(("configs", _)) => serde_json::from_str::<Value>(content)
+            .ok()
+            .map(|rollout| document_hash(path, &rollout["latest"].to_string()).to_string()),
         _ => None,
     };
     summary.unwrap_or_default()
