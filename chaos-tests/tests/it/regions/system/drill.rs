@@ -272,13 +272,24 @@ impl Drill {
         Ok(())
     }
 
-    /// Starts an agent with the key of the senders, and gives it a remote configuration.
+    /// Starts an agent with the key of the senders, and rolls out a remote configuration. A restart would reject that
+    /// during its trial period.
     async fn start_agent(&self) -> Result<Agent> {
         let config = self.dir.path().join("remote.yml");
         std::fs::write(&config, "scrape_configs: []")?;
-        let command = format!("agents config set --tenant shop --at-once everywhere {}", config.display());
+        let command =
+            format!("agents config set --tenant shop --at-once --step=1s everywhere {}", config.display());
         run(&self.regions.clusters[0], &command).await?;
-        Agent::start(self.agent_config())
+        let agent = Agent::start(self.agent_config())?;
+
+        let client = &self.clients(0)[0];
+        eventually("the rollout is done", LIMIT, async || {
+            let report = client.data("/api/v1/agents", &[]).await?;
+            ensure!(report["configs"][0]["state"] == "done", "{report}");
+            Ok(Some(()))
+        })
+        .await?;
+        Ok(agent)
     }
 
     fn agent_config(&self) -> serde_json::Value {
@@ -290,6 +301,7 @@ impl Drill {
             "interval": "2s",
             "heartbeat_interval": "2s",
             "host": {"profile": "off"},
+            "remote": {"probation": "5s"},
         }})
     }
 
