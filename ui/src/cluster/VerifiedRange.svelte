@@ -12,7 +12,7 @@
 {#if !verification}
   Needs both regions upgraded
 {:else}
-  {@const { fromMs, untilMs, lastBeganMs, isRunning, repairedSeries, problem } = verification}
+  {const { fromMs, untilMs, lastBeganMs, isRunning, repairedSeries, problem } = $derived(verification)}
   {#if untilMs === null}
     Nothing yet
   {:else}
