@@ -18,7 +18,6 @@ use saturn_ruler::rules::CATCH_UP_MS_MAX;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use self::standby::TaggedAgent;
 use super::partitions::{PartitionRequest, PartitionStatus, Partitions};
 use super::rollout::{Rollout, RolloutSpec, Version, selects};
 use super::series;
@@ -56,6 +55,13 @@ pub(crate) enum FleetRequest {
     Export,
     CopyConfig(String, Option<Box<Rollout>>),
     CopyAgent(String, Option<TaggedAgent>),
+}
+
+/// What a standby knows of an agent.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct TaggedAgent {
+    labels: Pairs,
+    tags: Pairs,
 }
 
 impl FleetRequest {

@@ -4,18 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use saturn_formats::fleet::{AgentReport, Heartbeat};
-use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{FleetRequest, INTERVAL_MS, Inventory, InventoryError, Pairs};
+use super::{FleetRequest, INTERVAL_MS, Inventory, InventoryError, TaggedAgent};
 use crate::fleet::rollout::Rollout;
-
-/// What a standby knows of an agent.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct TaggedAgent {
-    labels: Pairs,
-    tags: Pairs,
-}
 
 impl FleetRequest {
     /// The request that stores or removes a document. `None` if it is invalid.
