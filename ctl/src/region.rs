@@ -48,11 +48,11 @@ Examples:
         #[arg(long, value_name = "NAME", required_unless_present = "stop")]
         to: Option<String>,
         /// Name of the copy, if the standby region has its own tenant of this name.
-        #[arg(long = "as", value_name = "TENANT", conflicts_with = "stop")]
+        #[arg(long = "as", value_name = "NAME", conflicts_with = "stop")]
         copy: Option<String>,
         /// Whether the standby adopts the tenant's settings, API keys and agent configurations. Defaults to true for a new
         /// replication. Repeat the command to change it.
-        #[arg(long, value_name = "BOOL", conflicts_with = "stop")]
+        #[arg(long, value_name = "WHEN", conflicts_with = "stop")]
         copy_settings: Option<bool>,
         /// Stop the replication. The standby keeps its read-only copy until you delete the tenant there.
         #[arg(long, conflicts_with = "to")]
