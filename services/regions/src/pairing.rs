@@ -15,7 +15,7 @@ use crate::deletion::{
 use crate::error::{ReplicationError, Result};
 use crate::horizons::{expired_before, own_horizons};
 use crate::peer::{Peer, PeerState};
-use crate::recovery::{ArchiveRestores, end_warnings};
+use crate::recovery::{ArchiveRestores, Uptime, end_warnings};
 use crate::state::{Replicator, open_store, progress_id, random_id, replication_of, update};
 
 /// All nodes learn within this time that their region has stepped down. They then acknowledge no write.
@@ -401,6 +401,10 @@ impl Replicator {
             Some(peer_cluster(serving, fetched)).filter(|mark| *mark != 0).unwrap_or(known_cluster);
         let peer_epoch = if peer_cluster == 0 { 0 } else { fetched.epoch };
         *self.pair(tenant).peer_horizons.lock() = (peer_epoch, fetched.horizons.clone());
+        if peer_cluster != 0 && !own.is_upgraded() {
+            // Earlier releases store no time, so the restart of the upgrade would look like a restored snapshot.
+            Uptime::save(store, tenant, self.node.clock.now_ms()).await?;
+        }
 
         let expired_ms = expired_before(&own_horizons(serving, tenant), &fetched.horizons);
         let follow = |state: &Replication| {

@@ -49,6 +49,10 @@ impl Uptime {
         key([KEY_ROOT, tenant.as_str(), "running"])
     }
 
+    pub(crate) async fn save(store: &ShardStore, tenant: &TenantId, now_ms: i64) -> Result<()> {
+        Ok(store.commit(vec![put(Self::key(tenant), &now_ms)]).await?)
+    }
+
     /// The value of `CopyState::recovering_from_ms`.
     pub(crate) fn recovering_from_ms(&self, state: &Replication) -> Option<i64> {
         state.copy.recovering_from_ms.or(self.has_restarted.then_some(self.running_ms))
@@ -125,7 +129,7 @@ impl Replicator {
         let now_ms = self.node.clock.now_ms();
         let interval_ms = Intervals::get().replication.as_millis() as i64;
         if own.is_primary() || uptime.has_restarted || now_ms - uptime.running_ms >= interval_ms {
-            store.commit(vec![put(Uptime::key(tenant), &now_ms)]).await?;
+            Uptime::save(store, tenant, now_ms).await?;
         }
         Ok(own)
     }
