@@ -7,6 +7,7 @@ const PAGES: [string, string][] = [
   ['home', ''],
   ['explore', 'explore'],
   ['graph', 'explore?q=sum by (service) (rate(http_requests_total[1m]))'],
+  ['metrics', 'explore/metrics?search=http_requests'],
   ['table', 'explore?q=up&view=table'],
   ['cost', 'explore?q=up&view=cost'],
   ['tree', 'explore?q=sum by (job) (up) > 0&view=tree'],

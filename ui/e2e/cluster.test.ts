@@ -5,7 +5,8 @@ import { newSession, type BrowserSession } from './browser';
 async function signIn({ page }: BrowserSession, key: string): Promise<void> {
   await page.getByLabel('API key or password').fill(key);
   await page.getByRole('button', { name: 'Sign in', exact: true }).click();
-  await page.getByRole('link', { name: 'Explore' }).waitFor();
+  if (!key.endsWith('_wrong'))
+    await page.getByRole('heading', { name: 'Sign in' }).waitFor({ state: 'detached' });
 }
 
 test('a read-only key shows data and hides the controls that need other scopes', async () => {

@@ -1,8 +1,7 @@
 /** End-to-end tests of the Explore page. */
-import { createServer, request } from 'node:http';
-import type { AddressInfo } from 'node:net';
 import { expect, test } from 'vitest';
-import { BASE_URL, newSession } from './browser';
+import { newSession } from './browser';
+import { startProxy } from './servers';
 
 test('a user graphs a query, zooms in and shares the link', async () => {
   const { page, open, close } = await newSession();
@@ -114,28 +113,15 @@ test('a keyboard user finds a metric and graphs it', async () => {
 });
 
 test('the web UI works behind a proxy with a path prefix', async () => {
-  const proxy = createServer((incoming, outgoing) => {
-    const path = incoming.url?.replace(/^\/metrics-of\/us\//, '/') ?? '/';
-    const upstreamRequest = request(
-      new URL(path, BASE_URL),
-      { method: incoming.method, headers: incoming.headers },
-      (upstreamResponse) => {
-        outgoing.writeHead(upstreamResponse.statusCode ?? 500, upstreamResponse.headers);
-        upstreamResponse.pipe(outgoing);
-      },
-    );
-    incoming.pipe(upstreamRequest);
-  });
-  await new Promise<void>((resolve) => proxy.listen(0, '127.0.0.1', resolve));
+  const proxy = await startProxy('/metrics-of/us');
   const { page } = await newSession();
   const failedUrls: string[] = [];
   page.on('response', (response) => response.status() >= 400 && failedUrls.push(response.url()));
-  const address = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}/metrics-of/us/`;
+  const address = `${proxy.url}/metrics-of/us/`;
   await page.goto(`${address}graph?g0.expr=up&g0.range_input=15m`);
   await page.getByRole('img', { name: /Graph of \d+ series/ }).waitFor();
-  expect(page.url()).toBe(`${address}#/explore?q=up&from=now-15m`);
+  expect(page.url()).toBe(`${address}#/explore?q=up&from=now-15m&tenant=demo`);
   expect(failedUrls).toEqual([]);
-  proxy.close();
 });
 
 test('a user sets the step, the time zone and a date, and has a query explained and corrected', async () => {

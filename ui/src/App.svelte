@@ -3,17 +3,21 @@
   import Search from '@lucide/svelte/icons/search';
   import { describeError } from './api/client';
   import icon from './icon.svg';
-  import { PAGES, shortcuts } from './pages';
+  import { pageAt, PAGES, shortcuts } from './pages';
   import Loading from './components/Loading.svelte';
   import CommandPalette from './components/CommandPalette.svelte';
+  import NoAccess from './components/NoAccess.svelte';
   import Notice from './components/Notice.svelte';
   import SessionMenu from './components/SessionMenu.svelte';
   import Shortcuts from './components/Shortcuts.svelte';
   import SignIn from './components/SignIn.svelte';
   import { navigate, link, route } from './router.svelte';
-  import { isGlobal, loadCaller, queriedTenants, session } from './session.svelte';
+  import { forbiddenTenant, isGlobal, queriedTenants, session } from './session.svelte';
+  import { access, loadCaller } from './sign-in.svelte';
 
-  const page = $derived(PAGES.find(({ path }) => path === route.page) ?? PAGES[0]!);
+  const page = $derived(pageAt(route.page));
+  const scope = $derived(`${queriedTenants()}${isGlobal() ? ', all regions' : ''}`);
+  const forbidden = $derived(forbiddenTenant());
   const pageModule = $derived(page.load());
   let openDialog = $state<'palette' | 'shortcuts' | 'sign-in'>();
   let afterG = false;
@@ -21,7 +25,8 @@
   const callerLoaded = loadCaller();
 
   $effect(() => {
-    document.title = page.path ? `${page.name} – Saturn` : 'Saturn';
+    const parts = [page.path && page.name, session.caller?.name && scope, 'Saturn'];
+    document.title = parts.filter(Boolean).join(' – ');
   });
 
   function isTyping(target: EventTarget | null): boolean {
@@ -90,13 +95,16 @@
     {:then}
       {#if !session.caller?.name}
         <SignIn />
+      {:else if forbidden}
+        <NoAccess tenant={forbidden} onsignin={() => (openDialog = 'sign-in')} />
       {:else}
+        <p class="tenant quiet">Tenant <b>{scope}</b></p>
         <!-- Keyed, so that the outgoing page is destroyed before it sees the route of the next page. -->
         {#key page.path}
           {#await pageModule}
             <Loading />
           {:then { default: Content }}
-            {#key `${queriedTenants()} ${session.credential} ${isGlobal()}`}<Content />{/key}
+            {#key `${scope} ${access.generation}`}<Content />{/key}
           {:catch error}
             <Notice kind="bad">
               Failed to load this page: {describeError(error)}. Saturn may have been upgraded. Reload the
@@ -112,7 +120,9 @@
 </div>
 {#if openDialog === 'palette'}<CommandPalette onclose={() => (openDialog = undefined)} />{/if}
 {#if openDialog === 'shortcuts'}<Shortcuts onclose={() => (openDialog = undefined)} />{/if}
-{#if openDialog === 'sign-in'}<SignIn onclose={() => (openDialog = undefined)} />{/if}
+{#if openDialog === 'sign-in' || (access.hasEnded && session.caller?.name)}
+  <SignIn onclose={() => ((openDialog = undefined), (access.hasEnded = false))} />
+{/if}
 
 <style>
   .skip {
@@ -205,7 +215,20 @@
     padding: 18px 22px 40px;
     outline: none;
   }
+  /* On large screens, the navigation names the tenant. */
+  .tenant {
+    display: none;
+  }
   @media (max-width: 820px) {
+    .tenant {
+      display: block;
+      margin-bottom: 8px;
+      font-size: 12.5px;
+      overflow-wrap: anywhere;
+    }
+    .tenant b {
+      color: var(--text);
+    }
     .frame {
       grid-template-columns: minmax(0, 1fr);
       padding-bottom: 58px;

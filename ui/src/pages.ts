@@ -13,13 +13,17 @@ import { canViewCluster, hasScope, session } from './session.svelte';
 export interface Page {
   path: string;
   name: string;
-  /** Shortcut key, pressed after `g`. */
-  key: string;
-  icon: Component<{ size?: number }>;
   load: () => Promise<{ default: Component }>;
 }
 
-export const PAGES: Page[] = [
+/** A page in the main navigation. */
+interface ListedPage extends Page {
+  /** Shortcut key, pressed after `g`. */
+  key: string;
+  icon: Component<{ size?: number }>;
+}
+
+export const PAGES: ListedPage[] = [
   { path: '', name: 'Home', key: 'h', icon: House, load: () => import('./home/Home.svelte') },
   {
     path: 'explore',
@@ -47,6 +51,21 @@ export const PAGES: Page[] = [
   { path: 'cluster', name: 'Cluster', key: 'c', icon: Orbit, load: () => import('./cluster/Cluster.svelte') },
   { path: 'tenants', name: 'Tenants', key: 't', icon: Users, load: () => import('./tenants/Tenants.svelte') },
 ];
+
+/** The pages that only links lead to. */
+const UNLISTED_PAGES: Page[] = [
+  { path: 'changes', name: 'What changed?', load: () => import('./changes/Changes.svelte') },
+];
+
+const NOT_FOUND: Page = {
+  path: '404',
+  name: 'Page not found',
+  load: () => import('./components/NotFound.svelte'),
+};
+
+export function pageAt(path: string): Page {
+  return [...PAGES, ...UNLISTED_PAGES].find((page) => page.path === path) ?? NOT_FOUND;
+}
 
 /** Tabs that the main navigation links to directly, if the caller may open them. */
 export function shortcuts(): { path: string; name: string }[] {

@@ -1,9 +1,11 @@
 /** Session state: the caller's identity and scopes, the selected tenant and the theme. */
+import { readCredential } from './credential';
+import { route, updateQuery } from './router.svelte';
 
 export type Scope = 'read' | 'write' | 'rules' | 'admin';
 
 /** The caller's identity, as returned by `-/whoami`. */
-interface Caller {
+export interface Caller {
   name: string | null;
   /** The tenants for which the caller has each scope. `null` means all tenants. */
   scopes: Partial<Record<Scope, string[] | null>>;
@@ -14,6 +16,10 @@ interface Caller {
   hasRegions: boolean;
   /** Whether single sign-on is available. */
   canSignIn: boolean;
+  /** Whether the browser's single sign-on has expired, and the provider may renew it. */
+  canRenew?: boolean;
+  /** Whether clients need credentials. */
+  needsCredentials?: boolean;
   version: string;
 }
 
@@ -25,44 +31,47 @@ export const session = $state({
   caller: undefined as Caller | undefined,
   /** Whether this is `saturn demo`. */
   isDemo: false,
-  /** Value of the `Authorization` header. It is kept in session storage, so it ends with the browser tab. */
-  credential: sessionStorage.getItem('saturn.credential') ?? '',
-  /** Selected tenant. If empty, the server uses its default tenant. */
-  tenant: storedSetting('tenant'),
-  /** Further tenants and tenant patterns that queries cover, separated by `|`. */
-  otherTenants: storedSetting('otherTenants'),
-  /** Whether queries cover all regions. */
-  readsAllRegions: storedSetting('regions') === '*',
+  /** Value of the `Authorization` header. */
+  credential: readCredential(),
   theme: (storedSetting('theme') || 'system') as Theme,
 });
 
-/** Fetches the caller's identity and selects a tenant that the caller can access. */
-export async function loadCaller(): Promise<void> {
-  const headers: Record<string, string> = session.credential ? { Authorization: session.credential } : {};
-  const response = await fetch(new URL('-/whoami', new URL('.', document.baseURI)), { headers });
-  if (!response.ok) throw new Error((await response.text()) || response.statusText);
-  session.isDemo = response.headers.has('saturn-demo');
-  session.caller = ((await response.json()) as { data: Caller }).data;
-  const allowedTenants = session.caller.scopes.read ?? session.caller.scopes.write;
-  if (allowedTenants && !allowedTenants.includes(session.tenant)) session.tenant = allowedTenants[0] ?? '';
+/** The URL holds the tenant, followed by the further tenants and patterns that queries cover: `a|b|~c*`. */
+const selected = $derived(route.query.get('tenant') ?? '');
+const readsAllRegions = $derived(route.query.get('regions') === '*');
+
+/** Resolves a path of the server. Paths are relative to the page, so they work behind a proxy with a path prefix. */
+export const apiUrl = (path: string): URL => new URL(path, new URL('.', document.baseURI));
+
+const joinTenants = (...names: string[]) => names.filter(Boolean).join('|');
+
+/** Returns the first of these tenants to which the caller has no access. */
+function firstForbidden(caller: Caller, tenants: string): string | undefined {
+  const covers = (granted: string[] | null | undefined, name: string) =>
+    /^[!-~]+$/.test(name) && (granted === null || granted?.includes(name));
+  const [first = '', ...others] = tenants.split('|');
+  if (first && !Object.values(caller.scopes).some((granted) => covers(granted, first))) return first;
+  return others.find((name) => !name.startsWith('~') && !covers(caller.scopes.read, name));
 }
 
-/** Signs in with a credential. Returns false if the server does not accept it. */
-export async function signIn(credential: string): Promise<boolean> {
-  const previous = session.credential;
-  session.credential = credential;
-  await loadCaller();
-  if (!session.caller?.name) {
-    session.credential = previous;
-    return false;
-  }
-  sessionStorage.setItem('saturn.credential', credential);
-  return true;
+/** Returns a tenant of the URL to which the caller has no access. */
+export function forbiddenTenant(): string | undefined {
+  return session.caller && firstForbidden(session.caller, selected);
 }
 
-export function signOut(): void {
-  sessionStorage.removeItem('saturn.credential');
-  location.reload();
+/** Returns the URL parameters of the last selection in this browser, if the caller has access to it. */
+export function preferredScope(caller: Caller): Record<string, string> | undefined {
+  const tenant = joinTenants(storedSetting('tenant'), storedSetting('otherTenants'));
+  if (!storedSetting('tenant') || firstForbidden(caller, tenant)) return undefined;
+  return { tenant, regions: storedSetting('regions') };
+}
+
+/** Changes the URL. The selection also becomes the default for URLs without a tenant. */
+function selectScope(tenants: string, regions: string): void {
+  updateQuery({ tenant: tenants, regions }, true);
+  localStorage.setItem('saturn.tenant', currentTenant());
+  localStorage.setItem('saturn.otherTenants', otherTenants());
+  localStorage.setItem('saturn.regions', regions);
 }
 
 /** Returns whether the caller has the scope for the current tenant. */
@@ -77,37 +86,35 @@ export function canViewCluster(): boolean {
 }
 
 export function currentTenant(): string {
-  return session.tenant || (session.caller?.defaultTenant ?? '');
+  return selected.split('|')[0] || (session.caller?.defaultTenant ?? '');
 }
 
-export function selectTenant(tenant: string): void {
-  session.tenant = tenant;
-  localStorage.setItem('saturn.tenant', tenant);
-  selectOtherTenants('');
+/** Returns the further tenants and tenant patterns that queries cover, separated by `|`. */
+export function otherTenants(): string {
+  return joinTenants(...selected.split('|').slice(1));
 }
 
 /** Returns the tenant header for queries. */
 export function queriedTenants(): string {
-  return [currentTenant(), session.otherTenants].filter(Boolean).join('|');
-}
-
-/** Takes names and patterns with any separator that neither can contain. */
-export function selectOtherTenants(text: string): void {
-  session.otherTenants = text
-    .split(/[\s,;|]+/)
-    .filter(Boolean)
-    .join('|');
-  localStorage.setItem('saturn.otherTenants', session.otherTenants);
+  return joinTenants(currentTenant(), otherTenants());
 }
 
 /** Returns whether queries cover all regions instead of only this one. */
 export function isGlobal(): boolean {
-  return session.readsAllRegions && (session.caller?.hasRegions ?? false);
+  return readsAllRegions && (session.caller?.hasRegions ?? false);
 }
 
-export function selectRegions(readsAllRegions: boolean): void {
-  session.readsAllRegions = readsAllRegions;
-  localStorage.setItem('saturn.regions', readsAllRegions ? '*' : '');
+export function selectTenant(tenant: string): void {
+  selectScope(tenant || (session.caller?.defaultTenant ?? ''), isGlobal() ? '*' : '');
+}
+
+/** Takes names and patterns with any separator that neither can contain. */
+export function selectOtherTenants(text: string): void {
+  selectTenant(joinTenants(currentTenant(), ...text.split(/[\s,;|]+/)));
+}
+
+export function selectRegions(areAllRead: boolean): void {
+  selectScope(queriedTenants(), areAllRead ? '*' : '');
 }
 
 export function selectTheme(theme: Theme): void {

@@ -1,6 +1,10 @@
 /** The selected time range, and helpers to parse and format times and durations. */
+import { untrack } from 'svelte';
+import { parseDuration, SECONDS } from './duration';
 import { updateQuery, route } from './router.svelte';
 import { fromWallClock, wallClock } from './zone.svelte';
+
+export { formatDuration, parseDuration } from './duration';
 
 export interface TimeRange {
   /** Unix time in seconds. */
@@ -8,24 +12,24 @@ export interface TimeRange {
   end: number;
 }
 
-const SECONDS: Record<string, number> = {
-  s: 1,
-  m: 60,
-  h: 3600,
-  d: 86_400,
-  w: 604_800,
-  M: 2_592_000,
-  y: 31_536_000,
-};
 export const DEFAULT_FROM = 'now-1h';
 
-/** Parses `now`, `now-15m`, `now/d`, Unix milliseconds or a date. Returns Unix seconds. */
-export function parseTime(text: string, now = Date.now() / 1000): number | undefined {
-  const relative = /^now(?:([+-])(\d+)([smhdwMy]))?(?:\/([smhdwMy]))?$/.exec(text);
+/**
+ * Parses `now`, `now-15m`, `now/d`, Unix milliseconds or a date. Returns Unix seconds. As the end of a range,
+ * `now/d` is the last moment of the day.
+ */
+export function parseTime(
+  text: string,
+  now = Date.now() / 1000,
+  edge: 'start' | 'end' = 'start',
+): number | undefined {
+  const relative = /^now(?:([+-]\d+)([smhdwMy]))?(?:\/([smhdwMy]))?$/.exec(text);
   if (relative) {
-    const [, sign, count, unit, rounded] = relative;
-    const moved = now + (sign === '-' ? -1 : 1) * Number(count ?? 0) * (SECONDS[unit ?? 's'] ?? 0);
-    return rounded ? startOf(rounded, moved) : moved;
+    const [, count = 0, unit = 's', rounded] = relative;
+    if (!rounded) return now + Number(count) * (SECONDS[unit] ?? 0);
+
+    const start = startOf(rounded, shift(now, Number(count), unit));
+    return edge === 'start' ? start : shift(start, 1, rounded) - 0.001;
   }
   if (/^\d{10,}$/.test(text)) return Number(text) / 1000;
   const [, day, clock = '00:00'] =
@@ -33,6 +37,21 @@ export function parseTime(text: string, now = Date.now() / 1000): number | undef
   const time = Date.parse(day ? `${day}T${clock}Z` : text);
   if (Number.isNaN(time)) return undefined;
   return day ? fromWallClock(time) : time / 1000;
+}
+
+/** Moves a time by the calendar of the selected time zone, in which days and months differ in length. */
+function shift(time: number, count: number, unit: string): number {
+  const seconds = count * (SECONDS[unit] ?? 0);
+  if ('smh'.includes(unit)) return time + seconds;
+
+  const date = wallClock(time);
+  if ('dw'.includes(unit)) return fromWallClock(date.getTime() + seconds * 1000);
+
+  const day = date.getUTCDate();
+  date.setUTCMonth(date.getUTCMonth() + (unit === 'y' ? 12 * count : count));
+  // A day that the month lacks becomes its last day.
+  if (date.getUTCDate() !== day) date.setUTCDate(0);
+  return fromWallClock(date.getTime());
 }
 
 /** Rounds a time down to the start of its day, month or other unit, in the selected time zone. */
@@ -47,28 +66,12 @@ function startOf(unit: string, time: number): number {
   return Math.floor(time / seconds) * seconds;
 }
 
-/** Parses a duration such as `1m30s` into seconds. */
-export function parseDuration(text: string): number | undefined {
-  const parts = [...text.matchAll(/(\d+(?:\.\d+)?)(ms|[smhdwy])/g)];
-  if (parts.map((part) => part[0]).join('') !== text || text === '') return undefined;
-  const seconds = (unit: string) => (unit === 'ms' ? 0.001 : (SECONDS[unit] ?? 0));
-  return parts.reduce((sum, [, count, unit]) => sum + Number(count) * seconds(unit ?? 's'), 0);
-}
-
-/** Formats a duration, such as `1h30m`. */
-export function formatDuration(seconds: number): string {
-  if (seconds < 1) return `${Math.round(seconds * 1000)}ms`;
-  let rest = Math.round(seconds);
-  let text = '';
-  for (const unit of ['d', 'h', 'm', 's']) {
-    const size = SECONDS[unit] ?? 1;
-    if (rest >= size) text += `${Math.floor(rest / size)}${unit}`;
-    rest %= size;
-  }
-  return text;
-}
-
-let now = $state(Date.now() / 1000);
+let ticks = $state(0);
+/** The time of the last refresh or change of the URL, so that every action shows current data. */
+const now = $derived.by(() => {
+  void [ticks, route.query];
+  return Date.now() / 1000;
+});
 
 export const time = {
   get from() {
@@ -82,18 +85,24 @@ export const time = {
     return parseDuration(route.query.get('refresh') ?? '') ?? 0;
   },
   get range(): TimeRange {
-    const [start, end] = [parseTime(this.from, now) ?? now - 3600, parseTime(this.to, now) ?? now];
+    const start = parseTime(this.from, now) ?? now - 3600;
+    const end = parseTime(this.to, now, 'end') ?? now;
     return { start, end: Math.max(end, start + 1) };
+  },
+  /** The URL parameters that pass the time range on to another page. */
+  get parameters(): Record<string, string | undefined> {
+    return Object.fromEntries(['from', 'to', 'tz'].map((name) => [name, route.query.get(name) ?? undefined]));
+  },
+  /** Whether `range` is the range that the URL asks for. */
+  get isValid() {
+    return (parseTime(this.from, now) ?? NaN) <= (parseTime(this.to, now, 'end') ?? NaN);
   },
 };
 
 /** Updates the current time, which moves relative ranges forward. */
 export function tick(): void {
-  now = Date.now() / 1000;
+  ticks = untrack(() => ticks) + 1;
 }
-
-// Navigating to another page shows current data.
-addEventListener('hashchange', tick);
 
 export function setRange(from: string, to: string): void {
   tick();
@@ -115,7 +124,9 @@ export function localTime(seconds: number, separator = ' '): string {
 
 /** Formats the time elapsed since `time` in its largest unit, such as `5m`. */
 export function ago(time: string | number): string {
-  const seconds = now - (typeof time === 'number' ? time : Date.parse(time) / 1000);
+  // Pages that poll do not move `now`.
+  const seconds =
+    Math.max(now, Date.now() / 1000) - (typeof time === 'number' ? time : Date.parse(time) / 1000);
   if (seconds < 1) return 'now';
   const unit = ['y', 'd', 'h', 'm', 's'].find((unit) => seconds >= (SECONDS[unit] ?? 1)) ?? 's';
   return `${Math.floor(seconds / (SECONDS[unit] ?? 1))}${unit}`;

@@ -1,7 +1,7 @@
 /** Asks before unsaved changes are lost. */
 
 const guards = new Set<() => boolean>();
-const hasChanges = () => [...guards].some((isChanged) => isChanged());
+export const hasChanges = () => [...guards].some((isChanged) => isChanged());
 
 addEventListener('beforeunload', (event) => hasChanges() && event.preventDefault());
 

@@ -3,6 +3,8 @@ import type { Annotation } from '../charts/overlays';
 import type { TimeRange } from '../time.svelte';
 import { get } from './client';
 
+export const ANNOTATIONS_MAX = 100;
+
 interface AnnotationEvent {
   time: string;
   detail: string;
@@ -15,7 +17,7 @@ export async function fetchAnnotations(
   try {
     const { data } = await get<{ events: AnnotationEvent[] }>(
       'api/v1/marks',
-      { start, end, limit: 100 },
+      { start, end, limit: ANNOTATIONS_MAX },
       signal,
     );
     return data.events.map(({ time, detail }) => ({ time: Date.parse(time) / 1000, text: detail }));

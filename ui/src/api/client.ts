@@ -1,5 +1,6 @@
 /** HTTP client for the Saturn API. It adds the session's credential and tenant to every request. */
-import { isGlobal, queriedTenants, session } from '../session.svelte';
+import { apiUrl, currentTenant, isGlobal, queriedTenants, session } from '../session.svelte';
+import { checkSession } from '../sign-in.svelte';
 
 /** Response data with its warnings and trace. */
 export interface ApiResponse<T> {
@@ -52,14 +53,14 @@ const GLOBAL_PATHS =
 /** The other endpoints that queries across tenants need. */
 const FEDERATED_PATHS = /^api\/v1\/(explain_query|search\/)/;
 
-/** Sends a request. Paths are relative to the page, so they work behind a proxy with a path prefix. */
+/** Sends a request. A response other than 2xx is thrown as an `ApiError`. */
 export async function send(path: string, options: RequestInit = {}): Promise<Response> {
   const headers = new Headers(options.headers);
-  const isFederated = session.otherTenants && (GLOBAL_PATHS.test(path) || FEDERATED_PATHS.test(path));
-  const tenants = isFederated ? queriedTenants() : session.tenant;
+  const isFederated = GLOBAL_PATHS.test(path) || FEDERATED_PATHS.test(path);
+  const tenants = isFederated ? queriedTenants() : currentTenant();
   if (tenants) headers.set('X-Scope-OrgID', tenants);
   if (session.credential) headers.set('Authorization', session.credential);
-  const url = new URL(path, new URL('.', document.baseURI));
+  const url = apiUrl(path);
   if (isGlobal() && GLOBAL_PATHS.test(path)) url.searchParams.set('regions', '*');
   let response: Response;
   try {
@@ -69,6 +70,11 @@ export async function send(path: string, options: RequestInit = {}): Promise<Res
     throw new ApiError(0, 'Cannot reach Saturn. Check that the server is running.');
   }
   if (response.ok) return response;
+  if (response.status === 401) {
+    checkSession();
+    throw new ApiError(401, 'Your session has ended. Sign in again.');
+  }
+
   const text = await response.text();
   throw new ApiError(response.status, parseErrorMessage(text) || `${response.status} ${response.statusText}`);
 }

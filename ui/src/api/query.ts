@@ -2,8 +2,14 @@
 import type { Series } from '../charts/series';
 import { formatDuration, type TimeRange } from '../time.svelte';
 import { type ApiResponse, post } from './client';
+import { INTERVAL_MIN, scrapeInterval } from './scrape-interval';
 
-export interface Matrix extends ApiResponse<{ resultType: string; result: Series[] }> {
+export interface QueryResult extends ApiResponse<{ resultType: string; result: Series[] }> {
+  /** The query as it was sent, without variables. */
+  query: string;
+}
+
+export interface Matrix extends QueryResult {
   start: number;
   end: number;
   step: number;
@@ -17,14 +23,22 @@ export function stepFor({ start, end }: TimeRange, points: number): number {
   return STEPS.find((step) => step >= stepMin) ?? Math.ceil(stepMin / 86_400) * 86_400;
 }
 
-/** Expands Grafana's built-in variables for the step and time range, such as `$__rate_interval`. */
-export function expandTimeVariables(query: string, step: number, { start, end }: TimeRange): string {
+/**
+ * Expands Grafana's built-in variables for the step and time range. Where the window of `$__rate_interval`
+ * matters, use `expandQuery`, which measures the scrape interval.
+ */
+export function expandTimeVariables(
+  query: string,
+  step: number,
+  { start, end }: TimeRange,
+  interval = INTERVAL_MIN,
+): string {
   const range = Math.round(end - start);
   const values: Record<string, string> = {
     __interval: formatDuration(step),
     __interval_ms: String(step * 1000),
     // A rate needs a window of at least four scrapes, regardless of the step.
-    __rate_interval: formatDuration(Math.max(step + 15, 60)),
+    __rate_interval: formatDuration(Math.max(step + interval, 4 * interval)),
     __range: `${range}s`,
     __range_s: String(range),
     __range_ms: String(range * 1000),
@@ -37,6 +51,28 @@ export function expandTimeVariables(query: string, step: number, { start, end }:
   );
 }
 
+/** Returns the longest scrape interval of the series that the query reads over `$__rate_interval`. */
+async function intervalOf(query: string, range: TimeRange): Promise<number> {
+  if (!/\$\{?__rate_interval/.test(query)) return INTERVAL_MIN;
+
+  const selectors = (await import('../explore/syntax')).rateSelectors(query);
+  const intervals = await Promise.all(selectors.map((selector) => scrapeInterval(selector, range)));
+  return Math.max(INTERVAL_MIN, ...intervals);
+}
+
+/** Expands the built-in variables, with a `$__rate_interval` that suits the data in the range. */
+export async function expandQuery(query: string, step: number, range: TimeRange): Promise<string> {
+  return expandTimeVariables(query, step, range, await intervalOf(query, range));
+}
+
+/** Expands the built-in variables for a rule. Their windows cover at least four scrapes. */
+export function expandForRule(query: string): Promise<string> {
+  const end = Date.now() / 1000;
+  // A rule has no step.
+  const withoutStep = query.replace(/\[\s*\$(__interval|\{__interval\})\s*\]/g, () => '[$__rate_interval]');
+  return expandQuery(withoutStep, 60, { start: end - 3600, end });
+}
+
 /** Runs a range query. Steps are aligned to the Unix epoch, so that a refresh hits the results cache. */
 export async function queryRange(
   query: string,
@@ -47,21 +83,22 @@ export async function queryRange(
 ): Promise<Matrix> {
   const [start, end] = [Math.ceil(range.start / step) * step, Math.floor(range.end / step) * step];
   const parameters = {
-    query: expandTimeVariables(query, step, range),
+    query: await expandQuery(query, step, range),
     start,
     end: Math.max(start, end),
     step,
     ...extraParameters,
   };
   const response = await post<Matrix['data']>('api/v1/query_range', parameters, signal);
-  return { ...response, start, end: Math.max(start, end), step };
+  return { ...response, query: parameters.query, start, end: Math.max(start, end), step };
 }
 
-export function queryInstant(
+export async function queryInstant(
   query: string,
   range: TimeRange,
   signal?: AbortSignal,
-): Promise<ApiResponse<Matrix['data']>> {
-  const expanded = expandTimeVariables(query, stepFor(range, 300), range);
-  return post('api/v1/query', { query: expanded, time: range.end }, signal);
+): Promise<QueryResult> {
+  const parameters = { query: await expandQuery(query, stepFor(range, 300), range), time: range.end };
+  const response = await post<Matrix['data']>('api/v1/query', parameters, signal);
+  return { ...response, query: parameters.query };
 }

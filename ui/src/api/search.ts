@@ -1,5 +1,6 @@
 /** Searches metric names, label names and label values on the server, since there may be a million. */
 import { get, getLines, type Parameters } from './client';
+import { selector } from './promql';
 
 type SearchTarget = 'metric_names' | 'label_names' | 'label_values';
 const RESULTS_MAX = 100;
@@ -50,7 +51,7 @@ export async function search(
 /** Returns the metric names that are the most similar to `name`, or only `name` if it exists. */
 export async function similarMetrics(name: string): Promise<string[]> {
   const exact = await get<string[]>('api/v1/label/__name__/values', {
-    'match[]': `{__name__=${JSON.stringify(name)}}`,
+    'match[]': selector(name),
   });
   if (exact.data.length) return exact.data;
   return requestMatches('metric_names', name, {

@@ -33,8 +33,15 @@
   let width = $state(0);
   const isBeside = $derived(Boolean(legend.isRight) && totalWidth >= BESIDE_WIDTH_MIN);
   let availableHeight = $state(0);
-  /** Indexes of the series selected in the legend. If empty, all series are shown. */
-  let selected = $state<Set<number>>(new Set());
+  /** The series selected in the legend. Their positions may change with each refresh. */
+  let selectedKeys = $state.raw(new Set<string>());
+  const keyOf = (index: number) => JSON.stringify([data.columns[index]?.name, data.columns[index]?.labels]);
+  /** Their indexes. If empty, all series are shown. */
+  const selected = $derived(
+    new Set(
+      selectedKeys.size ? [...data.columns.keys()].filter((index) => selectedKeys.has(keyOf(index))) : [],
+    ),
+  );
   const isShown = (index: number) =>
     selected.size ? selected.has(index) : !options.columns?.[index]?.isHidden;
 
@@ -119,7 +126,7 @@
     const next = new Set(isAdditive ? selected : []);
     if (selected.has(index) && (isAdditive || selected.size === 1)) next.delete(index);
     else next.add(index);
-    selected = next;
+    selectedKeys = new Set([...next].map(keyOf));
   }
 </script>
 

@@ -1,10 +1,11 @@
 <!-- Command palette: searches pages, actions, dashboards and metrics by name. -->
 <script lang="ts">
   import { get } from '../api/client';
+  import { selector } from '../api/promql';
   import { search } from '../api/search';
   import { PAGES, shortcuts } from '../pages';
-  import { navigate, link } from '../router.svelte';
-  import { selectTheme, isDark, hasScope } from '../session.svelte';
+  import { navigate } from '../router.svelte';
+  import { selectTheme, isDark, hasScope, session } from '../session.svelte';
   import { matchesFilter } from './filter';
 
   let { onclose }: { onclose: () => void } = $props();
@@ -28,6 +29,11 @@
       kind: 'page',
       run: () => navigate(path),
     })),
+    { name: 'Browse metrics', kind: 'page', run: () => navigate('explore/metrics') },
+    { name: 'Where are my samples?', kind: 'page', run: () => navigate('tenants/rejections') },
+    ...(session.caller?.operates
+      ? [{ name: 'Audit log', kind: 'page', run: () => navigate('tenants/audit') }]
+      : []),
     { name: 'Alert history', kind: 'page', run: () => navigate('alerts/history') },
     { name: 'Receivers', kind: 'page', run: () => navigate('alerts/receivers') },
     { name: 'Silences', kind: 'page', run: () => navigate('alerts/silences') },
@@ -51,7 +57,7 @@
     const metricCommands = metrics.map((name) => ({
       name,
       kind: 'metric',
-      run: () => (location.hash = link('explore', { q: name })),
+      run: () => navigate('explore', { q: selector(name) }),
     }));
     return [...matching, ...metricCommands].slice(0, 40);
   });

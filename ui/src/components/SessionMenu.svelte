@@ -5,7 +5,9 @@
   import { shortcuts } from '../pages';
   import { link } from '../router.svelte';
   import {
+    forbiddenTenant,
     isGlobal,
+    otherTenants,
     queriedTenants,
     selectOtherTenants,
     selectRegions,
@@ -14,9 +16,9 @@
     currentTenant,
     canViewCluster,
     session,
-    signOut,
     type Theme,
   } from '../session.svelte';
+  import { signOut } from '../sign-in.svelte';
   import { mayLeave } from '../unsaved';
   import Menu from './Menu.svelte';
 
@@ -35,7 +37,7 @@
 
   /** Loads the recently active tenants, if the caller may read all tenants. */
   async function loadTenants(): Promise<void> {
-    if (!canViewCluster()) return;
+    if (!canViewCluster() || forbiddenTenant()) return;
     try {
       const { data } = await get<{ tenant: string }[]>('api/v1/status/usage');
       activeTenants = data.map(({ tenant }) => tenant);
@@ -80,9 +82,9 @@
         Also query
         <input
           placeholder="payments, ~team-*"
-          value={session.otherTenants}
+          value={otherTenants()}
           onchange={({ currentTarget: input }) =>
-            mayLeave() ? selectOtherTenants(input.value) : (input.value = session.otherTenants)}
+            mayLeave() ? selectOtherTenants(input.value) : (input.value = otherTenants())}
         />
       </label>
       {#if session.caller?.hasRegions}
@@ -101,11 +103,9 @@
           {#each THEMES as [theme, name] (theme)}<option value={theme}>{name}</option>{/each}
         </select>
       </label>
-      {#if session.credential}
+      {#if !session.credential}<button onclick={onsignin}>Sign in with an API key</button>{/if}
+      {#if session.credential || (session.caller?.name && session.caller.canSignIn)}
         <button onclick={signOut}>Sign out</button>
-      {:else}
-        <button onclick={onsignin}>Sign in with an API key</button>
-        {#if session.caller?.canSignIn}<a class="button" href="-/sign-out">Sign out</a>{/if}
       {/if}
       <p class="quiet">Saturn {session.caller?.version}</p>
     </div>

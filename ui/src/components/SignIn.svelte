@@ -4,7 +4,9 @@
 -->
 <script lang="ts">
   import { describeError } from '../api/client';
-  import { session, signIn } from '../session.svelte';
+  import { session } from '../session.svelte';
+  import { access, signIn, singleSignOnUrl } from '../sign-in.svelte';
+  import { hasChanges } from '../unsaved';
   import Dialog from './Dialog.svelte';
   import Notice from './Notice.svelte';
 
@@ -16,15 +18,15 @@
 
   async function submit(event: SubmitEvent): Promise<void> {
     event.preventDefault();
+    // A password manager may fill in a name beside an API key.
+    const isKey = !name || /^saturn_[0-9a-z]{8}_/i.test(secret.trim());
     // Encode as UTF-8 first, because `btoa` accepts only bytes and names may contain any character.
     const bytes = String.fromCharCode(...new TextEncoder().encode(`${name}:${secret}`));
-    const credential = name ? `Basic ${btoa(bytes)}` : `Bearer ${secret.trim()}`;
+    const credential = isKey ? `Bearer ${secret.trim()}` : `Basic ${btoa(bytes)}`;
     try {
       if (await signIn(credential)) onclose?.();
-      else
-        errorMessage = name
-          ? 'Invalid username or password.'
-          : 'Invalid API key. It may have expired or been revoked.';
+      else if (isKey) errorMessage = 'Invalid API key. It may have expired or been revoked.';
+      else errorMessage = 'Invalid username or password.';
     } catch (error) {
       errorMessage = describeError(error);
     }
@@ -33,20 +35,26 @@
 
 {#snippet form()}
   <form class="stack" onsubmit={submit}>
-    {#if session.caller?.canSignIn}<a class="button primary" href="-/sign-in"> Sign in with SSO </a>{/if}
+    {#if access.hasEnded}<Notice kind="warn">Your session has ended. Sign in again to continue.</Notice>{/if}
+    {#if session.caller?.canSignIn}
+      <!-- Leaving the page would discard unsaved changes. -->
+      <a class="button primary" href={singleSignOnUrl()} target={hasChanges() ? '_blank' : undefined}>
+        Sign in with SSO
+      </a>
+    {/if}
+    <label class="field">
+      Username (leave empty for an API key)
+      <input bind:value={name} autocomplete="username" autocapitalize="off" />
+    </label>
     <label class="field">
       API key or password
       <input type="password" bind:value={secret} required autocomplete="current-password" />
-    </label>
-    <label class="field">
-      Username (leave empty for an API key)
-      <input bind:value={name} autocomplete="username" />
     </label>
     {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
     <button class="primary">Sign in</button>
     <p class="quiet">
       Administrators create API keys with <code>saturnctl key create</code> or on the API keys page. Your credentials
-      are kept until you close this tab.
+      are kept until you sign out or close the browser.
     </p>
   </form>
 {/snippet}

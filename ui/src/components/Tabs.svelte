@@ -1,7 +1,7 @@
 <!-- Tabs of a page. Each tab has its own URL. -->
 <script lang="ts" module>
   import type { Component } from 'svelte';
-  import { link, route } from '../router.svelte';
+  import { link, type QueryParameters, route } from '../router.svelte';
 
   export interface Tab {
     /** Path segment after the page name. Empty for the default tab. */
@@ -14,13 +14,24 @@
 </script>
 
 <script lang="ts">
-  let { page, label, tabs }: { page: string; label: string; tabs: Tab[] } = $props();
+  interface Props {
+    page: string;
+    label: string;
+    tabs: Tab[];
+    /** The URL parameters that the tabs share. */
+    query?: QueryParameters;
+  }
+  let { page, label, tabs, query }: Props = $props();
+
   const current = $derived(currentTab(tabs));
 </script>
 
 <nav aria-label={label}>
   {#each tabs as { path, name } (path)}
-    <a href={link(path ? `${page}/${path}` : page)} aria-current={path === current.path ? 'page' : undefined}>
+    <a
+      href={link(path ? `${page}/${path}` : page, query)}
+      aria-current={path === current.path ? 'page' : undefined}
+    >
       {name}
     </a>
   {/each}

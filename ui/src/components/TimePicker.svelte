@@ -54,7 +54,7 @@
   }
 
   function applyCustomRange(close: () => void): void {
-    const [start, end] = [parseTime(from), parseTime(to || 'now')];
+    const [start, end] = [parseTime(from), parseTime(to || 'now', undefined, 'end')];
     if (start === undefined || end === undefined || start >= end) {
       errorMessage = 'Invalid time range. Use times such as now-2h or 2026-12-24 18:00, with From before To.';
       return;
@@ -74,6 +74,9 @@
 </script>
 
 <div class="row picker">
+  {#if !time.isValid}<span class="tag warn" role="status">
+      Invalid time range: {time.from} to {time.to}
+    </span>{/if}
   <button class="icon" aria-label="Earlier" title="Earlier" onclick={() => move(-1)}>
     <ChevronLeft size={16} />
   </button>

@@ -1,18 +1,15 @@
-<!-- Explore page: runs ad hoc PromQL queries, each in its own panel. -->
+<!-- Explore page: runs ad hoc PromQL queries, and browses metrics without PromQL. -->
 <script lang="ts">
-  import Plus from '@lucide/svelte/icons/plus';
+  import Tabs from '../components/Tabs.svelte';
   import TimePicker from '../components/TimePicker.svelte';
-  import { updateQuery, route } from '../router.svelte';
-  import Panel from './Panel.svelte';
+  import { time } from '../time.svelte';
+  import Browser from './browse/Browser.svelte';
+  import Queries from './Queries.svelte';
 
-  /** The URL holds the queries in `q`, `q2`, `q3` and likewise their `view` and `step`. */
-  const suffix = (index: number) => (index === 0 ? '' : String(index + 1));
-  const panelIndexes = $derived.by(() => {
-    const used = [...route.query.keys()]
-      .flatMap((name) => /^q(\d*)$/.exec(name)?.[1] ?? [])
-      .map((text) => Number(text || 1) - 1);
-    return used.length ? used.sort((a, b) => a - b) : [0];
-  });
+  const TABS = [
+    { path: '', name: 'Query', content: Queries },
+    { path: 'metrics', name: 'Browse metrics', content: Browser },
+  ];
 </script>
 
 <div class="stack">
@@ -20,26 +17,5 @@
     <h1>Explore</h1>
     <TimePicker />
   </div>
-  {#each panelIndexes as panelIndex (panelIndex)}
-    <Panel
-      query={route.query.get(`q${suffix(panelIndex)}`) ?? ''}
-      view={route.query.get(`view${suffix(panelIndex)}`) ?? 'graph'}
-      step={route.query.get(`step${suffix(panelIndex)}`) ?? ''}
-      onstep={(step) => updateQuery({ [`step${suffix(panelIndex)}`]: step })}
-      onquery={(text) => updateQuery({ [`q${suffix(panelIndex)}`]: text || ' ' }, true)}
-      onview={(view) => updateQuery({ [`view${suffix(panelIndex)}`]: view === 'graph' ? undefined : view })}
-      onremove={panelIndexes.length > 1
-        ? () =>
-            updateQuery(
-              Object.fromEntries(['q', 'view', 'step'].map((name) => [name + suffix(panelIndex), undefined])),
-              true,
-            )
-        : undefined}
-    />
-  {/each}
-  <div>
-    <button onclick={() => updateQuery({ [`q${suffix((panelIndexes.at(-1) ?? 0) + 1)}`]: ' ' })}>
-      <Plus size={16} /> Add query
-    </button>
-  </div>
+  <Tabs page="explore" label="Ways to query" tabs={TABS} query={time.parameters} />
 </div>

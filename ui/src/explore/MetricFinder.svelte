@@ -1,27 +1,22 @@
 <!-- Searches metrics by name, shows their help text and suggests queries that suit their type. -->
 <script lang="ts">
-  import { get, describeError } from '../api/client';
+  import { describeError } from '../api/client';
   import { search } from '../api/search';
   import Notice from '../components/Notice.svelte';
+  import { link } from '../router.svelte';
+  import { describeMetric, fetchMetadata, type MetadataByName, suggestedQueries } from './metrics';
 
   let { text = '', onselect }: { text?: string; onselect: (query: string) => void } = $props();
 
-  interface Metadata {
-    type: string;
-    help: string;
-  }
   const DEBOUNCE_MS = 120;
   const RESULTS_MAX = 30;
 
   let input = $derived(text);
   let names = $state<string[]>();
-  let metadataByName = $state.raw<Record<string, Metadata[]>>({});
+  let metadataByName = $state.raw<MetadataByName>({});
   let errorMessage = $state('');
 
-  void get<Record<string, Metadata[]>>('api/v1/metadata', { limit: 5000 }).then(
-    ({ data }) => (metadataByName = data),
-    () => {},
-  );
+  void fetchMetadata().then((all) => (metadataByName = all));
 
   $effect(() => {
     const controller = new AbortController();
@@ -29,7 +24,7 @@
     const timer = setTimeout(() => {
       search('metric_names', term, {}, controller.signal).then(
         (matches) => ([names, errorMessage] = [matches, '']),
-        (error) => controller.signal.aborted || (errorMessage = describeError(error)),
+        (error) => controller.signal.aborted || ([names, errorMessage] = [undefined, describeError(error)]),
       );
     }, DEBOUNCE_MS);
     return () => {
@@ -37,33 +32,6 @@
       controller.abort();
     };
   });
-
-  const baseOf = (name: string) => name.replace(/_(bucket|count|sum|total)$/, '');
-  const metadata = (name: string) => metadataByName[name]?.[0] ?? metadataByName[baseOf(name)]?.[0];
-
-  /** Returns the suggested queries for a metric as pairs of title and query. */
-  function suggestedQueries(name: string): [string, string][] {
-    const type = metadata(name)?.type;
-    if (name.endsWith('_bucket')) {
-      const rate = `sum by (le) (rate(${name}[$__rate_interval]))`;
-      return [
-        ['p99', `histogram_quantile(0.99, ${rate})`],
-        ['heatmap', rate],
-      ];
-    }
-    if (type === 'histogram' && !/_(count|sum)$/.test(name))
-      return [['heatmap', `sum(rate(${name}[$__rate_interval]))`]];
-    if (type === 'counter' || /_(total|count|sum)$/.test(name)) {
-      return [
-        ['rate', `rate(${name}[$__rate_interval])`],
-        ['sum of rates', `sum(rate(${name}[$__rate_interval]))`],
-      ];
-    }
-    return [
-      ['value', name],
-      ['sum', `sum(${name})`],
-    ];
-  }
 </script>
 
 <label class="field">
@@ -74,7 +42,8 @@
 {#if names?.length}
   <ul>
     {#each names.slice(0, RESULTS_MAX) as name (name)}
-      {const info = $derived(metadata(name))}
+      {const metric = $derived(describeMetric(name, metadataByName))}
+      {const info = $derived(metric.metadata)}
       <li>
         <div>
           <b class="mono">{name}</b>
@@ -82,7 +51,7 @@
           <div class="quiet">{info?.help ?? ''}</div>
         </div>
         <div class="row">
-          {#each suggestedQueries(name) as [title, query] (title)}
+          {#each suggestedQueries(metric) as { title, query } (title)}
             <button class="small" aria-label="{title} of {name}" onclick={() => onselect(query)}>
               {title}
             </button>
@@ -91,6 +60,12 @@
       </li>
     {/each}
   </ul>
+  {#if names.length > RESULTS_MAX}
+    <p class="quiet">
+      More metrics match. Type more of the name, or
+      <a href={link('explore/metrics', { search: input.trim() })}>browse them as graphs</a>.
+    </p>
+  {/if}
 {:else if names}
   <Notice>
     {input.trim()

@@ -1,251 +1,242 @@
-<!-- One query with its result, shown as a graph, a heatmap, a table or statistics. -->
+<!-- One query, or several overlaid ones, with their result and actions. -->
 <script lang="ts">
   import BellPlus from '@lucide/svelte/icons/bell-plus';
   import Copy from '@lucide/svelte/icons/copy';
-  import History from '@lucide/svelte/icons/history';
   import LayoutDashboard from '@lucide/svelte/icons/layout-dashboard';
-  import Play from '@lucide/svelte/icons/play';
-  import Trash2 from '@lucide/svelte/icons/trash-2';
+  import { untrack } from 'svelte';
   import CreateAlertDialog from '../alerts/CreateAlertDialog.svelte';
-  import { get, describeError } from '../api/client';
   import { fetchAnnotations } from '../api/annotations';
+  import { describeError } from '../api/client';
   import { fetchExemplars } from '../api/exemplars';
-  import { type Matrix, queryInstant, queryRange, stepFor } from '../api/query';
+  import { stepFor } from '../api/query';
   import type { Exemplar } from '../charts/exemplars';
-  import Graph from '../charts/Graph.svelte';
-  import Heatmap from '../charts/Heatmap.svelte';
   import type { Annotation } from '../charts/overlays';
-  import {
-    heatmapFromBuckets,
-    heatmapFromHistograms,
-    shortNames,
-    toColumns,
-    type Series,
-  } from '../charts/series';
   import { inferUnit } from '../charts/units';
   import Loading from '../components/Loading.svelte';
   import Menu from '../components/Menu.svelte';
   import Notice from '../components/Notice.svelte';
+  import { linkWith, route, updateQuery } from '../router.svelte';
   import { hasScope } from '../session.svelte';
-  import { formatDuration, parseDuration, time, zoom } from '../time.svelte';
+  import { formatDuration, parseDuration, tick, time, type TimeRange } from '../time.svelte';
+  import { formatQuery } from './format';
   import MetricFinder from './MetricFinder.svelte';
-  import QueryField from './QueryField.svelte';
+  import QueryRow from './QueryRow.svelte';
   import QueryTree from './QueryTree.svelte';
-  import ResultTable from './ResultTable.svelte';
+  import { asCsv, gridOf, type Outcome, type Query, run } from './result';
+  import ResultView from './ResultView.svelte';
+  import { addToHistory, asCurl, copy, download } from './share';
   import Statistics from './Statistics.svelte';
-  import Suggestions from './Suggestions.svelte';
-  import { asCurl, asCsv, copy, download, addToHistory, queryHistory } from './share';
 
   interface Props {
-    query: string;
-    view: string;
-    /** The step that the user has entered. If empty, it follows from the time range. */
-    step: string;
-    onstep: (step: string) => void;
-    onquery: (text: string) => void;
-    onview: (view: string) => void;
-    onremove?: () => void;
+    /** The suffixes of the queries' URL parameters, such as `2` for `q2`. The first also has the view's options. */
+    suffixes: string[];
+    onremove?: (suffix: string) => void;
   }
-  let { query, view, step, onstep, onquery, onview, onremove }: Props = $props();
+  let { suffixes, onremove }: Props = $props();
 
-  const VIEWS = [
-    ['graph', 'Graph'],
-    ['heatmap', 'Heatmap'],
-    ['table', 'Table'],
-    ['tree', 'Explain'],
-    ['cost', 'Query stats'],
-  ];
-  /** More lines make a graph slow and unreadable. */
-  const LINES_MAX = 500;
+  const VIEWS = { graph: 'Graph', heatmap: 'Heatmap', table: 'Table', tree: 'Explain', cost: 'Query stats' };
+  const OVERLAY_VIEWS = { graph: 'Graph', table: 'Table' };
 
-  const expr = $derived(query.trim());
+  const option = (name: string) => route.query.get(name + suffixes[0]) ?? '';
+  const setOption = (name: string, value?: string) => updateQuery({ [name + suffixes[0]]: value });
+
+  const isOverlay = $derived(suffixes.length > 1);
+  const views = $derived(isOverlay ? OVERLAY_VIEWS : VIEWS);
+  const view = $derived(Object.hasOwn(views, option('view')) ? option('view') : 'graph');
+  const step = $derived(option('step'));
+  const isStacked = $derived(option('stacked') === '1');
+  const rows = $derived(
+    suffixes.map((suffix, index) => ({
+      suffix,
+      label: isOverlay ? String.fromCharCode(65 + index) : '',
+      text: (route.query.get(`q${suffix}`) ?? '').trim(),
+    })),
+  );
+  const queries = $derived(rows.filter(({ text }) => text));
+  const expr = $derived(queries[0]?.text ?? '');
   const hasResult = $derived(view !== 'cost' && view !== 'tree');
   const stepSeconds = $derived(parseDuration(step) ?? Number(step));
-  let field: QueryField;
+  const isStepInvalid = $derived(view !== 'table' && step !== '' && !(stepSeconds > 0));
+  /** Identifies what is asked. A result stays visible only while the time range changes. */
+  const question = $derived(JSON.stringify([queries, view === 'table']));
+
   let width = $state(0);
-  let isStacked = $state(false);
+  const hasWidth = $derived(width > 0);
   let isCreatingAlert = $state(false);
   let isAddingPanel = $state(false);
   let isBusy = $state(false);
-  let seconds = $state(0);
-  let errorMessage = $state('');
-  let matrix = $state.raw<Matrix>();
-  let vector = $state.raw<Series[]>();
-  let warnings = $state.raw<string[]>([]);
-  let annotations = $state.raw<Annotation[]>([]);
+  let formatError = $state('');
+  let answer = $state.raw<{
+    question: string;
+    outcomes: Outcome[];
+    annotations: Annotation[];
+    seconds: number;
+  }>();
   let exemplars = $state.raw<Exemplar[]>([]);
+
+  const result = $derived(answer?.question === question && !isStepInvalid ? answer : undefined);
+  const outcomes = $derived(result?.outcomes ?? []);
+  const series = $derived(outcomes.flatMap(({ series }) => series));
+  const grid = $derived(gridOf(outcomes));
+  const isComplete = $derived(hasResult && !isBusy && result && outcomes.every(({ response }) => response));
+  const hasHistograms = $derived(!isOverlay && series.some(({ histograms }) => histograms));
+  const shownView = $derived(view === 'graph' && hasHistograms ? 'heatmap' : view);
 
   $effect(() => {
     const range = time.range;
-    if (!expr || !hasResult || width === 0) return;
+    isBusy = queries.length > 0 && hasResult && hasWidth && !isStepInvalid;
+    if (!untrack(() => isBusy)) return;
+
     const controller = new AbortController();
-    void runQuery(range, controller.signal);
+    const points = Math.min(1000, untrack(() => width) / 2);
+    const chosenStep = view === 'table' ? undefined : stepSeconds || stepFor(range, points);
+    void load(queries, range, chosenStep, controller.signal);
     return () => controller.abort();
   });
 
-  async function runQuery(range: { start: number; end: number }, signal: AbortSignal): Promise<void> {
-    isBusy = true;
+  async function load(asked: Query[], range: TimeRange, step: number | undefined, signal: AbortSignal) {
     const startedAt = performance.now();
+    const [outcomes, annotations] = await Promise.all([
+      Promise.all(asked.map((query) => run(query, range, step, signal))),
+      step ? fetchAnnotations(range, signal) : [],
+    ]);
+    if (signal.aborted) return;
+
+    if (answer?.question !== question) exemplars = [];
+    answer = { question, outcomes, annotations, seconds: (performance.now() - startedAt) / 1000 };
+    isBusy = false;
+
+    const succeeded = outcomes.filter(({ response }) => response);
+    for (const { text } of succeeded) addToHistory(text);
+    // Exemplars are drawn against the axis of the first query.
+    const loaded = step && succeeded[0] ? await fetchExemplars(succeeded[0].text, range, signal) : [];
+    if (!signal.aborted) exemplars = loaded;
+  }
+
+  function setQuery(suffix: string, text: string): void {
+    formatError = '';
+    updateQuery({ [`q${suffix}`]: text || ' ' }, true);
+    tick();
+  }
+
+  async function format(): Promise<void> {
     try {
-      if (view === 'table') {
-        const response = await queryInstant(expr, range, signal);
-        const { resultType, result } = response.data;
-        vector =
-          resultType === 'vector' || resultType === 'matrix'
-            ? result
-            : [{ metric: {}, value: result as unknown as [number, string] }];
-        warnings = response.warnings;
-      } else {
-        if (step && !(stepSeconds > 0))
-          throw new Error(`Invalid step "${step}". Use a duration such as 30s or 5m.`);
-        const [response, loadedAnnotations] = await Promise.all([
-          queryRange(expr, range, stepSeconds || stepFor(range, Math.min(1000, width / 2)), signal),
-          fetchAnnotations(range, signal),
-        ]);
-        [matrix, annotations, warnings] = [response, loadedAnnotations, response.warnings];
-        void fetchExemplars(expr, range, signal).then((loaded) => signal.aborted || (exemplars = loaded));
+      for (const { suffix, text } of queries) {
+        const formatted = await formatQuery(text);
+        // The user may have moved on meanwhile.
+        if (route.query.get(`q${suffix}`)?.trim() === text) setQuery(suffix, formatted);
       }
-      seconds = (performance.now() - startedAt) / 1000;
-      errorMessage = '';
-      addToHistory(expr);
     } catch (error) {
-      if (signal.aborted) return;
-      errorMessage = describeError(error);
-    } finally {
-      if (!signal.aborted) isBusy = false;
+      formatError = describeError(error);
     }
   }
 
-  const series = $derived(matrix?.data.result ?? []);
-  const columns = $derived.by(() => {
-    if (!matrix) return { times: [], columns: [] };
-    const shown = series.slice(0, LINES_MAX);
-    return toColumns(
-      shown,
-      matrix.start,
-      matrix.end,
-      matrix.step,
-      shortNames(
-        shown.map(({ metric }) => metric),
-        expr,
-      ),
+  function copyFixedLink(): void {
+    const [from, to] = [time.range.start, time.range.end].map((seconds) =>
+      new Date(seconds * 1000).toISOString(),
     );
-  });
-  const hasHistograms = $derived(series.some(({ histograms }) => histograms));
-  const hasBuckets = $derived(series.length > 1 && series.every(({ metric }) => 'le' in metric));
-  const heatmap = $derived(
-    matrix && (hasHistograms || hasBuckets)
-      ? hasHistograms
-        ? heatmapFromHistograms(series, matrix.start, matrix.end, matrix.step)
-        : heatmapFromBuckets(columns)
-      : undefined,
-  );
-  const shownView = $derived(view === 'graph' && hasHistograms ? 'heatmap' : view);
-  const graphOptions = $derived({
-    unit: inferUnit(expr),
-    annotations,
-    isIncomplete: matrix?.isIncomplete,
-    columns: isStacked ? columns.columns.map(() => ({ stack: 'all', fill: 0.35 })) : undefined,
-  });
+    copy(new URL(linkWith({ from, to, refresh: undefined }), location.href).href);
+  }
+
+  function copyAsCurl(): void {
+    const commands = outcomes.flatMap(({ response }) => (response ? asCurl(response, time.range.end) : []));
+    copy(commands.join('\n'));
+  }
 
   /** The current view as a dashboard panel. */
   const panel = $derived({
     type: shownView === 'heatmap' || shownView === 'table' ? shownView : 'timeseries',
-    targets: [
-      {
-        refId: 'A',
-        expr,
-        interval: step || undefined,
-        ...(shownView === 'table' && { instant: true, format: 'table' }),
-      },
-    ],
+    targets: queries.map(({ label, text }) => ({
+      refId: label || 'A',
+      expr: text,
+      interval: step || undefined,
+      ...(shownView === 'table' && { instant: true, format: 'table' }),
+    })),
     fieldConfig: {
       defaults: {
-        unit: inferUnit(expr),
+        unit: queries.every(({ text }) => inferUnit(text) === inferUnit(expr)) ? inferUnit(expr) : '',
         ...(isStacked ? { custom: { stacking: { mode: 'normal' }, fillOpacity: 35 } } : {}),
       },
     },
   });
-
-  async function format(): Promise<void> {
-    try {
-      onquery((await get<string>('api/v1/format_query', { query: expr })).data);
-    } catch (error) {
-      errorMessage = describeError(error);
-    }
-  }
 </script>
 
-<section class="card panel stack" bind:clientWidth={width} aria-label="Query panel">
-  <div class="row query">
-    <QueryField bind:this={field} text={expr} onrun={onquery} />
-    <button class="primary" onclick={() => field.run()}><Play size={15} /> Run</button>
-    <Menu label="Query history" side="right" kind="icon">
-      {#snippet button()}<History size={16} />{/snippet}
-      {#snippet children(close)}
-        <div class="history">
-          {#each queryHistory() as pastQuery (pastQuery)}
-            <button class="item mono" onclick={() => (onquery(pastQuery), close())}>{pastQuery}</button>
-          {:else}<p class="quiet">No queries yet.</p>{/each}
-        </div>
-      {/snippet}
-    </Menu>
-    {#if onremove}<button class="icon" aria-label="Remove query" onclick={onremove}>
-        <Trash2 size={16} />
-      </button>{/if}
-  </div>
+<section
+  class="card panel stack"
+  bind:clientWidth={width}
+  aria-label="Query panel{suffixes[0] && ` ${suffixes[0]}`}"
+>
+  {#each rows as { suffix, label, text } (suffix)}
+    <QueryRow
+      {label}
+      {text}
+      onrun={(text) => setQuery(suffix, text)}
+      onremove={onremove && (() => onremove(suffix))}
+    />
+  {/each}
 
   {#if !expr}
-    <MetricFinder onselect={onquery} />
+    <MetricFinder onselect={(text) => setQuery(suffixes[0]!, text)} />
   {:else}
     <div class="row spread">
       <div class="row tabs" role="group" aria-label="View">
-        {#each VIEWS as [name, title] (name)}
-          <button class="small" aria-pressed={shownView === name} onclick={() => onview(name!)}>
+        {#each Object.entries(views) as [name, title] (name)}
+          <button
+            class="small"
+            aria-pressed={shownView === name}
+            onclick={() => setOption('view', name === 'graph' ? undefined : name)}
+          >
             {title}
           </button>
         {/each}
-        {#if shownView === 'graph'}<button
+        {#if shownView === 'graph'}
+          <button
             class="small"
             aria-pressed={isStacked}
-            onclick={() => (isStacked = !isStacked)}
+            onclick={() => setOption('stacked', isStacked ? undefined : '1')}
           >
             Stacked
-          </button>{/if}
+          </button>
+        {/if}
         {#if shownView === 'graph' || shownView === 'heatmap'}
           <label class="row step">
             Step <input
               value={step}
-              placeholder={matrix && !step ? formatDuration(matrix.step) : 'auto'}
-              onchange={(event) => onstep(event.currentTarget.value.trim())}
+              placeholder={grid && !step ? formatDuration(grid.step) : 'auto'}
+              onchange={(event) => setOption('step', event.currentTarget.value.trim())}
             />
           </label>
         {/if}
       </div>
       <div class="row">
         <span class="quiet" role="status">
-          {#if isBusy && hasResult}<Loading />{:else if hasResult && !errorMessage}{view === 'table'
-              ? (vector?.length ?? 0)
-              : series.length} series in {seconds.toFixed(2)} s{/if}
+          {#if isBusy}<Loading />{:else if isComplete}{series.length} series in {result?.seconds.toFixed(2)} s{/if}
         </span>
         <button class="small" onclick={format}>Format</button>
-        {#if hasScope('rules')}<button class="small" onclick={() => (isCreatingAlert = true)}>
-            <BellPlus size={14} /> Create alert rule
-          </button>
+        {#if hasScope('rules')}
+          {#if !isOverlay}
+            <button class="small" onclick={() => (isCreatingAlert = true)}>
+              <BellPlus size={14} /> Create alert rule
+            </button>
+          {/if}
           <button class="small" onclick={() => (isAddingPanel = true)}>
             <LayoutDashboard size={14} /> Add to dashboard
-          </button>{/if}
+          </button>
+        {/if}
         <Menu label="Share" side="right" kind="small">
           {#snippet button()}<Copy size={14} /> Share{/snippet}
           {#snippet children(close)}
             <button class="item" onclick={() => (copy(location.href), close())}>Copy link</button>
-            <button class="item" onclick={() => (copy(asCurl(expr, time.range)), close())}>
+            <button class="item" onclick={() => (copyFixedLink(), close())}>
+              Copy link with absolute time
+            </button>
+            <button class="item" disabled={!isComplete} onclick={() => (copyAsCurl(), close())}>
               Copy as curl
             </button>
             <button
               class="item"
-              disabled={!matrix}
-              onclick={() => (download('query.csv', asCsv(columns)), close())}
+              disabled={!isComplete}
+              onclick={() => (download('query.csv', asCsv(outcomes)), close())}
             >
               Download as CSV
             </button>
@@ -253,37 +244,22 @@
         </Menu>
       </div>
     </div>
-    {#if errorMessage && hasResult}<Notice kind="bad">{errorMessage}</Notice>{/if}
-    {#each warnings as warning (warning)}<Notice kind="warn">{warning}</Notice>{/each}
+    {#if formatError}<Notice kind="bad">{formatError}</Notice>{/if}
     {#if view === 'cost'}
       <Statistics query={expr} />
     {:else if view === 'tree'}
       <QueryTree query={expr} />
-    {:else if !errorMessage && !isBusy && (view === 'table' ? vector?.length === 0 : matrix && !series.length)}
-      <Suggestions query={expr} onselect={onquery} />
-    {:else if shownView === 'table'}
-      {#if vector}<ResultTable series={vector} />{/if}
-    {:else if shownView === 'heatmap'}
-      {#if heatmap}
-        <Heatmap
-          {heatmap}
-          height={340}
-          unit={inferUnit(expr) || (expr.includes('_seconds') ? 's' : '')}
-          onzoom={zoom}
-        />
-      {:else if matrix}
-        <Notice>
-          A heatmap requires histogram buckets, for example <code>
-            sum by (le) (rate(http_request_duration_seconds_bucket[5m]))
-          </code>.
-        </Notice>
-      {/if}
-    {:else if matrix && series.length}
-      {#if series.length > LINES_MAX}<Notice>
-          The graph shows the first {LINES_MAX} of {series.length} series. Use <code>topk(10, …)</code> to select
-          the largest.
-        </Notice>{/if}
-      <Graph data={columns} options={graphOptions} {exemplars} height={300} onzoom={zoom} />
+    {:else if isStepInvalid}
+      <Notice kind="bad">Invalid step "{step}". Use a duration such as 30s or 5m.</Notice>
+    {:else if result}
+      <ResultView
+        {outcomes}
+        view={shownView}
+        {isStacked}
+        annotations={result.annotations}
+        {exemplars}
+        onquery={(text) => setQuery(suffixes[0]!, text)}
+      />
     {/if}
   {/if}
 </section>
@@ -298,25 +274,6 @@
 <style>
   .panel {
     padding: 12px;
-  }
-  .query {
-    flex-wrap: nowrap;
-    align-items: flex-start;
-  }
-  .query button {
-    min-height: 38px;
-  }
-  .query :global(.menu button) {
-    min-height: 38px;
-  }
-  .history {
-    width: min(560px, 80vw);
-    max-height: 50vh;
-    overflow: auto;
-  }
-  .history .item {
-    white-space: normal;
-    overflow-wrap: anywhere;
   }
   .step {
     margin-left: 8px;

@@ -11,7 +11,9 @@
   }
   let { text, label = 'PromQL query', runsOnBlur = false, onrun }: Props = $props();
 
-  let draft = $derived(text);
+  /** Only another text replaces the draft, not each update of the parent. */
+  const applied = $derived(text);
+  let draft = $derived(applied);
   let host: HTMLDivElement;
   let textarea = $state<HTMLTextAreaElement>();
   let editor = $state.raw<Editor>();

@@ -1,30 +1,35 @@
 <!-- Explains a query as a tree of subexpressions, each with the series that it returns at the end of the range. -->
 <script lang="ts">
   import { describeError, post } from '../api/client';
-  import { expandTimeVariables, stepFor } from '../api/query';
+  import { expandQuery, stepFor } from '../api/query';
   import type { Series } from '../charts/series';
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import { link } from '../router.svelte';
-  import { time } from '../time.svelte';
+  import { time, type TimeRange } from '../time.svelte';
   import type { Expression } from './syntax';
 
   let { query }: { query: string } = $props();
 
   const SERIES_MAX = 1000;
 
-  const expand = (text: string) => expandTimeVariables(text, stepFor(time.range, 300), time.range);
-  const tree = $derived(
-    Promise.all([import('./syntax'), post('api/v1/format_query', { query: expand(query) })]).then(
-      ([{ explain }]) => explain(query),
-    ),
-  );
+  const tree = $derived(load(query, time.range));
+
+  /** The parts of the query get the windows of the whole. */
+  async function load(query: string, range: TimeRange): Promise<Expression | undefined> {
+    const expanded = await expandQuery(query, stepFor(range, 300), range);
+    const [{ explain }] = await Promise.all([
+      import('./syntax'),
+      post('api/v1/format_query', { query: expanded }),
+    ]);
+    return explain(expanded);
+  }
 
   /** Returns the number of series, and how many values each of their labels has. */
   async function inspect(
     text: string,
   ): Promise<{ summary: string; isEmpty: boolean; labels: [string, number][] }> {
-    const parameters = { query: expand(text), time: time.range.end, limit: SERIES_MAX + 1 };
+    const parameters = { query: text, time: time.range.end, limit: SERIES_MAX + 1 };
     const { resultType, result } = (
       await post<{ resultType: string; result: Series[] }>('api/v1/query', parameters)
     ).data;

@@ -1,7 +1,7 @@
 <!-- Query statistics: the data that a query reads, its timings, and its trace across nodes. -->
 <script lang="ts">
   import { post, describeError, type Span } from '../api/client';
-  import { queryRange, stepFor, expandTimeVariables } from '../api/query';
+  import { queryRange, stepFor, expandQuery } from '../api/query';
   import { formatNumber, formatValue } from '../charts/units';
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
@@ -32,7 +32,7 @@
   async function loadStatistics(query: string, range: { start: number; end: number }) {
     const step = stepFor(range, 300);
     const parameters = {
-      query: expandTimeVariables(query, step, range),
+      query: await expandQuery(query, step, range),
       start: range.start,
       end: range.end,
       step,

@@ -10,7 +10,8 @@
   const METRICS_MAX = 5;
 
   async function check(query: string) {
-    const metrics = (await import('./syntax')).metricNames(query).slice(0, METRICS_MAX);
+    const { metricNames, renameMetric } = await import('./syntax');
+    const metrics = metricNames(query).slice(0, METRICS_MAX);
     const checked = await Promise.all(
       metrics.map(async (metric) => ({
         ...metric,
@@ -18,6 +19,7 @@
       })),
     );
     return {
+      renameMetric,
       first: metrics[0]?.name,
       misspelt: checked.filter(({ name, similar }) => similar.length && !similar.includes(name)),
     };
@@ -26,16 +28,13 @@
 
 {#await check(query)}
   <Loading />
-{:then { first, misspelt }}
+{:then { first, misspelt, renameMetric }}
   {#each misspelt as { name, from, similar } (from)}
     <Notice kind="warn">
       <div class="row">
         <span>There is no metric <code>{name}</code>. Did you mean</span>
         {#each similar as other (other)}
-          <button
-            class="small mono"
-            onclick={() => onselect(query.slice(0, from) + other + query.slice(from + name.length))}
-          >
+          <button class="small mono" onclick={() => onselect(renameMetric(query, from, other))}>
             {other}
           </button>
         {/each}

@@ -9,11 +9,13 @@ import {
   closeBrackets,
   closeBracketsKeymap,
   closeCompletion,
+  type Completion,
   completionKeymap,
+  insertCompletionText,
 } from '@codemirror/autocomplete';
 import { defaultKeymap, history, historyKeymap } from '@codemirror/commands';
 import { bracketMatching, HighlightStyle, syntaxHighlighting } from '@codemirror/language';
-import { lintKeymap } from '@codemirror/lint';
+import { type Diagnostic, linter, lintKeymap } from '@codemirror/lint';
 import { EditorState, Prec } from '@codemirror/state';
 import { EditorView, keymap, placeholder } from '@codemirror/view';
 import { tags } from '@lezer/highlight';
@@ -23,33 +25,39 @@ import {
   type CompleteStrategy,
   type PrometheusClient,
 } from '@prometheus-io/codemirror-promql';
-import { get } from '../api/client';
+import { labelName, selector } from '../api/promql';
 import { search } from '../api/search';
+import { fetchMetadata } from './metrics';
 
 type Metadata = Record<string, { type: string; help: string }[]>;
 type Matcher = { name: string; value: string; type: string | number };
+
+const matching = (metric?: string) => ({ 'match[]': metric ? selector(metric) : undefined });
 
 /** Completion source that searches on the server for the typed text, so it scales to any number of names. */
 class CompletionClient implements PrometheusClient {
   /** The word before the cursor. */
   prefix = '';
+  /** The names of the latest search, each in the form that a query needs. */
+  spellings = new Map<string, string>();
   #metadata: Promise<Metadata> | undefined;
 
-  metricNames = () => search('metric_names', this.prefix);
-  labelNames = (metric?: string) =>
-    search('label_names', this.prefix, metric ? { 'match[]': `{__name__="${metric}"}` } : {});
+  metricNames = async () => this.#spell(await search('metric_names', this.prefix), selector);
+  labelNames = async (metric?: string) =>
+    this.#spell(await search('label_names', this.prefix, matching(metric)), labelName);
 
   labelValues(label: string, metric?: string, _matchers?: Matcher[]): Promise<string[]> {
-    const selector = metric ? `{__name__="${metric}"}` : undefined;
-    return search('label_values', this.prefix, { label, 'match[]': selector });
+    return search('label_values', this.prefix, { label, ...matching(metric) });
   }
 
   metricMetadata(): Promise<Metadata> {
-    this.#metadata ??= get<Metadata>('api/v1/metadata', { limit: 5000 }).then(
-      ({ data }) => data,
-      () => ({}),
-    );
+    this.#metadata ??= fetchMetadata() as Promise<Metadata>;
     return this.#metadata;
+  }
+
+  #spell(names: string[], spell: (name: string) => string): string[] {
+    this.spellings = new Map(names.map((name) => [name, spell(name)]));
+    return names;
   }
 
   series = () => Promise.resolve([]);
@@ -62,11 +70,33 @@ function completion(): CompleteStrategy {
   const strategy = newCompleteStrategy({ remote: client });
   return {
     async promQL(context) {
-      client.prefix = context.matchBefore(/[\w:.-]+$/)?.text ?? '';
+      const word = context.matchBefore(/[\w:.-]+$/);
+      client.prefix = word?.text ?? '';
       const result = await strategy.promQL(context);
-      return result && { ...result, validFor: undefined };
+      if (!result) return result;
+
+      const before = context.state.sliceDoc(0, result.from);
+      const isQuoted =
+        /["'`]$/.test(before) || /["'`]/.test(context.state.sliceDoc(result.from, context.pos));
+      const respell = (option: Completion): Completion => {
+        const spelling = option.type === 'constant' && !isQuoted && client.spellings.get(option.label);
+        if (!spelling || spelling === option.label) return option;
+
+        // The parser ends a name at its first dot, so the typed part may begin earlier.
+        const typed = word && option.label.startsWith(word.text) ? word.from : result.from;
+        const apply: Completion['apply'] = (view, _, from, to) =>
+          view.dispatch(insertCompletionText(view.state, spelling, Math.min(typed, from), to));
+        return { ...option, apply };
+      };
+      return { ...result, options: result.options.map(respell), validFor: undefined };
     },
   };
+}
+
+/** The linter takes variables, such as `$__rate_interval`, for syntax errors. */
+function unlessVariables(diagnostics: readonly Diagnostic[], state: EditorState): Diagnostic[] {
+  const withoutStrings = state.doc.toString().replace(/"(\\.|[^"\\])*"/g, '');
+  return withoutStrings.includes('$') ? [] : [...diagnostics];
 }
 
 const highlighting = HighlightStyle.define([
@@ -148,6 +178,7 @@ export function openEditor(
         autocompletion({ icons: false, activateOnTypingDelay: 80 }),
         syntaxHighlighting(highlighting),
         promql.asExtension(),
+        linter(null, { markerFilter: unlessVariables }),
         EditorView.lineWrapping,
         placeholder('rate(http_requests_total[5m])'),
         EditorView.contentAttributes.of({ 'aria-label': options.label }),

@@ -1,7 +1,6 @@
 /** Query history, and export of queries and results to the clipboard and to files. */
-import type { Columns } from '../charts/series';
-import { queriedTenants } from '../session.svelte';
-import type { TimeRange } from '../time.svelte';
+import type { Matrix, QueryResult } from '../api/query';
+import { apiUrl, isGlobal, queriedTenants, session } from '../session.svelte';
 
 const HISTORY_MAX = 50;
 const HISTORY_KEY = 'saturn.questions';
@@ -20,32 +19,35 @@ export function addToHistory(query: string): void {
 }
 
 export function copy(text: string): void {
-  void navigator.clipboard.writeText(text);
+  if (navigator.clipboard) {
+    void navigator.clipboard.writeText(text);
+    return;
+  }
+
+  // Browsers offer the clipboard API only with HTTPS and on loopback addresses.
+  const write = (event: ClipboardEvent) => {
+    event.clipboardData?.setData('text/plain', text);
+    event.preventDefault();
+  };
+  document.addEventListener('copy', write);
+  document.execCommand('copy');
+  document.removeEventListener('copy', write);
 }
 
-export function asCurl(query: string, { start, end }: TimeRange): string {
-  const url = new URL('api/v1/query_range', new URL('.', document.baseURI));
+/** Returns the command that repeats a query. `time` is that of an instant query. */
+export function asCurl(result: QueryResult | Matrix, time: number): string {
   const quote = (text: string) => `'${text.replaceAll("'", "'\\''")}'`;
-  const step = Math.max(1, Math.round((end - start) / 300));
-  return (
-    `curl ${quote(url.href)} -H ${quote(`X-Scope-OrgID: ${queriedTenants()}`)} --data-urlencode ${quote(`query=${query}`)} ` +
-    `-d start=${Math.round(start)} -d end=${Math.round(end)} -d step=${step}`
-  );
-}
+  const isRange = 'step' in result;
+  const url = apiUrl(isRange ? 'api/v1/query_range' : 'api/v1/query');
+  if (isGlobal()) url.searchParams.set('regions', '*');
 
-/** Formats the data as CSV, with a column for each series and a row for each step. */
-export function asCsv({ times, columns }: Columns): string {
-  // Spreadsheets run text with these first characters as a formula, unless an apostrophe precedes it.
-  const asText = (text: string) => (/^\s*[=+\-@]|^[\t\r]/.test(text) ? `'${text}` : text);
-  const quoted = (text: string) => (/[",;\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text);
-  const number = (value?: number | null) =>
-    Number.isFinite(value) ? String(value) : asText(String(value ?? ''));
-  const header = ['time', ...columns.map(({ name }) => quoted(asText(name)))];
-  const rows = times.map((time, step) => [
-    new Date(time * 1000).toISOString(),
-    ...columns.map(({ values }) => number(values[step])),
-  ]);
-  return [header, ...rows].map((cells) => `${cells.join(',')}\n`).join('');
+  const words = ['curl', quote(url.href), '-H', quote(`X-Scope-OrgID: ${queriedTenants()}`)];
+  if (session.caller?.needsCredentials) words.push('-H', '"Authorization: Bearer $SATURN_API_KEY"');
+  words.push('--data-urlencode', quote(`query=${result.query}`));
+  words.push(
+    isRange ? `-d start=${result.start} -d end=${result.end} -d step=${result.step}` : `-d time=${time}`,
+  );
+  return words.join(' ');
 }
 
 export function download(name: string, text: string): void {

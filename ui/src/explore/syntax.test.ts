@@ -1,7 +1,6 @@
-/** Tests the analysis of queries, and the CSV export. */
+/** Tests the analysis of queries. */
 import { expect, it } from 'vitest';
-import { asCsv } from './share';
-import { addMatchers, explain, type Expression, metricNames } from './syntax';
+import { addMatchers, explain, type Expression, metricNames, rateSelectors, renameMetric } from './syntax';
 
 const QUERY =
   'sum by (job) (rate(errors{code="5{x}"}[$__rate_interval] offset 1h)) / on (job) (up{} > 0) or {a="b"} or total';
@@ -29,13 +28,17 @@ it('explains a query as a tree', () => {
   expect(tree.children[0]?.description).toBe('Aggregates with sum, in groups by (job).');
 });
 
-it('exports no CSV cell that a spreadsheet takes for a formula', () => {
-  const columns = ['=1+1', '@a,b', '-x', '\t=1', 'up'].map((name, index) => ({
-    name,
-    labels: {},
-    values: [index ? -1 : -Infinity],
-  }));
-  expect(asCsv({ times: [0], columns })).toBe(
-    `time,'=1+1,"'@a,b",'-x,'\t=1,up\n1970-01-01T00:00:00.000Z,'-Infinity,-1,-1,-1,-1\n`,
-  );
+it('finds the selectors whose window depends on the scrape interval', () => {
+  const query =
+    'rate({"a.b"}[${__rate_interval}]) / rate(c[5m]) + max_over_time((d + e{f="g"})[$__rate_interval:])';
+  expect(rateSelectors(query)).toEqual(['{"a.b"}', 'd', 'e{f="g"}']);
+  expect(rateSelectors(QUERY)).toEqual(['errors{code="5{x}"}']);
+});
+
+it('renames a metric, with quotes where the name needs them', () => {
+  const rename = (query: string, name: string) => renameMetric(query, metricNames(query)[0]!.from, name);
+  expect(rename('sum(a{b="c"})', 'x')).toBe('sum(x{b="c"})');
+  expect(rename('sum(a{b="c"})', 'x.y')).toBe('sum({"x.y", b="c"})');
+  expect(rename('rate(a{}[5m])', 'x.y')).toBe('rate({"x.y"}[5m])');
+  expect(rename('{"a.b", c="d"}', 'x.y')).toBe('{"x.y", c="d"}');
 });

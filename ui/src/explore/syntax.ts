@@ -2,6 +2,7 @@
 
 import type { SyntaxNode } from '@lezer/common';
 import { parser } from '@prometheus-io/lezer-promql';
+import { isPlainMetricName, quote } from '../api/promql';
 
 /** A subexpression. */
 export interface Expression {
@@ -25,10 +26,42 @@ function selectorsOf(query: string): SyntaxNode[] {
   return selectors;
 }
 
+/** Returns the distinct selectors whose window depends on `$__rate_interval`. */
+export function rateSelectors(query: string): string[] {
+  const hasVariable = (node: SyntaxNode | null): boolean => {
+    if (!node) return false;
+    const window = /^(Matrix|Subquery)/.test(node.name) ? query.slice(node.firstChild?.to, node.to) : '';
+    return window.includes('__rate_interval') || hasVariable(node.parent);
+  };
+  const selectors = selectorsOf(query).filter(hasVariable);
+  return [...new Set(selectors.map(({ from, to }) => query.slice(from, to)))];
+}
+
+const nameOf = (selector: SyntaxNode) =>
+  selector.getChild('Identifier') ?? selector.getChild('LabelMatchers')?.getChild('QuotedLabelName');
+
 /** Returns the metric names with their positions. */
 export function metricNames(query: string): { name: string; from: number }[] {
-  const names = selectorsOf(query).flatMap((selector) => selector.getChild('Identifier') ?? []);
-  return names.map(({ from, to }) => ({ name: query.slice(from, to), from }));
+  const names = selectorsOf(query).flatMap((selector) => nameOf(selector) ?? []);
+  return names.map(({ name, from, to }) => ({
+    name: name === 'Identifier' ? query.slice(from, to) : query.slice(from + 1, to - 1),
+    from,
+  }));
+}
+
+/** Replaces the metric name at a position that `metricNames` has returned. */
+export function renameMetric(query: string, position: number, name: string): string {
+  const selector = selectorsOf(query).find((selector) => nameOf(selector)?.from === position);
+  const old = selector && nameOf(selector);
+  if (!old) return query;
+
+  const replace = (to: number, text: string) => query.slice(0, old.from) + text + query.slice(to);
+  if (old.name !== 'Identifier') return replace(old.to, quote(name));
+  if (isPlainMetricName(name)) return replace(old.to, name);
+
+  const matchers = selector.getChild('LabelMatchers');
+  if (!matchers?.firstChild) return replace(selector.to, `{${quote(name)}}`);
+  return replace(matchers.from + 1, `{${quote(name)}, `);
 }
 
 /** Adds label matchers to every selector. */

@@ -1,30 +1,45 @@
 <!-- Configuration snippets for sending metrics to this server. -->
 <script lang="ts">
-  import { currentTenant } from '../session.svelte';
-
-  const url = new URL('.', document.baseURI).href.replace(/\/$/, '');
-  const tenantUrl = $derived(`${url}/t/${encodeURIComponent(currentTenant())}`);
-  const target = $derived(`${tenantUrl}/api/v1/write`);
+  import { link } from '../router.svelte';
+  import { session } from '../session.svelte';
+  import AgentSetup from './AgentSetup.svelte';
+  import Snippet from './Snippet.svelte';
+  import {
+    keyCommand,
+    needsCredentials,
+    prometheusConfig,
+    tenantUrl,
+    usesTls,
+    vmagentFlags,
+  } from './snippets';
 </script>
 
 <div class="stack senders">
+  {#if needsCredentials()}
+    <p>
+      Clients need an API key. An administrator creates one with
+      <code>{keyCommand('prometheus', 'write')}</code>{#if session.caller?.operates}, or on the page
+        <a href={link('tenants/keys')}>API keys</a>{/if}. Save it in the file that the configuration names.
+    </p>
+  {/if}
   <p>Add this to your Prometheus configuration:</p>
-  <pre class="card">{`remote_write:
-  - url: ${target}`}</pre>
-  <p>To collect host metrics, run <code>saturn-agent --endpoint {tenantUrl}</code> on the host.</p>
-  <p>For vmagent, set <code>-remoteWrite.url={target}</code></p>
+  <Snippet text={prometheusConfig()} />
+  <AgentSetup />
+  <p>For vmagent, set:</p>
+  <Snippet text={vmagentFlags()} />
   <p>
-    In Grafana, add a Prometheus data source with the URL <code>{url}</code>. Grafana's rule editor and alert
-    list use the same URL.
+    In Grafana, add a Prometheus data source with the URL <code>{tenantUrl()}</code>.
+    {#if needsCredentials()}
+      Add the header <code>Authorization: Bearer KEY</code>, with a key of the scope <code>read</code>.
+    {/if}
+    {#if usesTls()}If a private CA signed the certificate, add its certificate under TLS settings.{/if}
+    Grafana's rule editor and alert list use the same URL.
   </p>
 </div>
 
 <style>
   .senders {
     margin-top: 10px;
-  }
-  .card {
-    padding: 10px 12px;
   }
   p {
     overflow-wrap: anywhere;

@@ -18,19 +18,23 @@
   let series = $state<number>();
   let dashboards = $state.raw<DashboardSummary[]>([]);
   let errorMessage = $state('');
+  let ringError = $state('');
 
   /** Loads each statistic independently, so that one failed request does not hide the others. */
   function refresh(): void {
-    const showError = (error: unknown) => (errorMessage = describeError(error));
     fetchActiveAlerts().then(
       ({ data }) => ([alerts, errorMessage] = [data.alerts.filter(({ state }) => state === 'firing'), '']),
-      (error) => ((alerts = undefined), showError(error)),
+      (error) => ([alerts, errorMessage] = [undefined, describeError(error)]),
     );
     get<{ series: number }>('api/v1/cardinality/metrics', { limit: 1 }).then(
       ({ data }) => (series = data.series),
       () => (series = undefined),
     );
-    if (canViewCluster()) get<RingStatus>('api/v1/status/ring').then(({ data }) => (ring = data), showError);
+    if (!canViewCluster()) return;
+    get<RingStatus>('api/v1/status/ring').then(
+      ({ data }) => ([ring, ringError] = [data, '']),
+      (error) => ([ring, ringError] = [undefined, describeError(error)]),
+    );
   }
 
   $effect(() => {
@@ -54,7 +58,7 @@
   {:else}
     <h1>Saturn</h1>
   {/if}
-  {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
+  {#if errorMessage || ringError}<Notice kind="bad">{errorMessage || ringError}</Notice>{/if}
   <div class="facts">
     {#if ring}
       <a class="card" href={link('cluster')}>
@@ -86,6 +90,7 @@
     </a>
   </div>
   {#if series === 0}
+    <p>This tenant has no active series. <a href={link('tenants/rejections')}>Where are my samples?</a></p>
     <ClientSetup />
   {:else}
     <section class="card next" aria-label="Dashboards">

@@ -44,6 +44,7 @@
       annotations = await fetchAnnotations(range);
       errorMessage = '';
     } catch (error) {
+      errors = undefined;
       errorMessage = describeError(error);
     }
   }
