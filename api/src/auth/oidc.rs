@@ -44,6 +44,8 @@ fn default_scopes() -> Vec<String> {
 pub(crate) struct OidcProvider {
     settings: SignInSettings,
     secret: Option<String>,
+    /// The path of the external URL, which a proxy strips. It has no trailing slash.
+    pub(crate) path_prefix: String,
     pub(crate) issuer: Issuer,
 }
 
@@ -53,6 +55,9 @@ pub(crate) struct SignInAttempt {
     pub(crate) state: String,
     nonce: String,
     verifier: String,
+    /// Whether it renews a session without the user. The cookies of older releases lack it.
+    #[serde(default)]
+    pub(crate) is_renewal: bool,
 }
 
 /// The additional field of the token response that identifies the user.
@@ -88,7 +93,13 @@ impl OidcProvider {
             keys_url: None,
             groups_claim: settings.groups_claim.clone(),
         };
-        Ok(Self { issuer: Issuer::new(issuer, None)?, settings, secret })
+        let path = Url::parse(&settings.url).map(|url| url.path().trim_end_matches('/').to_owned());
+        Ok(Self {
+            issuer: Issuer::new(issuer, None)?,
+            settings,
+            secret,
+            path_prefix: path.unwrap_or_default(),
+        })
     }
 
     /// Whether browsers connect with TLS.
@@ -120,19 +131,27 @@ impl OidcProvider {
             .set_redirect_uri(RedirectUrl::new(callback)?))
     }
 
-    /// Starts a sign-in. Returns the provider's URL for the browser.
-    pub(crate) fn begin(&self) -> Result<(Url, SignInAttempt), ProviderError> {
+    /// Starts a sign-in. Returns the provider's URL for the browser. For a renewal, the provider returns an
+    /// error instead of asking the user anything.
+    pub(crate) fn begin(&self, is_renewal: bool) -> Result<(Url, SignInAttempt), ProviderError> {
         let client = self.client(&self.endpoints()?)?;
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
         let nonce = CsrfToken::new_random().into_secret();
         let scopes = std::iter::once("openid".to_owned()).chain(self.settings.scopes.iter().cloned());
-        let (url, state) = client
+        let mut request = client
             .authorize_url(CsrfToken::new_random)
             .add_scopes(scopes.map(Scope::new))
             .add_extra_param("nonce", &nonce)
-            .set_pkce_challenge(challenge)
-            .url();
-        Ok((url, SignInAttempt { state: state.into_secret(), nonce, verifier: verifier.into_secret() }))
+            .set_pkce_challenge(challenge);
+        if is_renewal {
+            request = request.add_extra_param("prompt", "none");
+        }
+
+        let (url, state) = request.url();
+        Ok((
+            url,
+            SignInAttempt { state: state.into_secret(), nonce, verifier: verifier.into_secret(), is_renewal },
+        ))
     }
 
     /// Completes a sign-in with the authorization code from the callback. `has_role` says whether a subject

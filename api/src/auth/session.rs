@@ -1,5 +1,6 @@
 //! Browser sessions, stored in signed cookies.
 
+use std::borrow::Cow;
 use std::collections::HashSet;
 use std::time::Duration;
 
@@ -15,18 +16,28 @@ use super::signed_token::SigningKeys;
 use crate::auth::signed_token::{sign_token, verify_token};
 
 /// The session cookie. Users keep their groups until it expires and they sign in again.
-pub(crate) const SESSION: Cookie = Cookie { name: "saturn_session", lifetime: Duration::from_secs(8 * 3600) };
-/// The cookie of a sign-in in progress. It lasts long enough to type a password.
-pub(crate) const ATTEMPT: Cookie = Cookie { name: "saturn_sign_in", lifetime: Duration::from_secs(600) };
+pub(crate) const SESSION: Cookie = Cookie::new("saturn_session", Duration::from_secs(8 * 3600));
+/// The cookie of the latest sign-in in progress, which nodes of older releases read. It lasts long enough to type
+/// a password.
+pub(crate) const ATTEMPT: Cookie = Cookie::new("saturn_sign_in", Duration::from_secs(600));
+/// Marks a browser whose user has not signed out, so that the web UI asks the provider for a new session. It grants
+/// nothing.
+pub(crate) const RENEWAL: Cookie = Cookie::new("saturn_renewal", Duration::from_secs(7 * 86_400));
+
+/// Each sign-in in progress also has a cookie of its own, because several tabs may sign in at once.
+const ATTEMPT_PREFIX: &str = "saturn_sign_in_";
+/// The number of those cookies per browser. Proxies limit the size of headers.
+const ATTEMPTS_MAX: usize = 4;
 
 /// Browsers drop a cookie above 4,096 bytes. The groups may take this much before the cookie is encoded.
 const GROUPS_BYTES_MAX: usize = 2400;
 const DIGEST_BYTES: usize = 8;
 const NAME_BYTES_MAX: usize = 100;
 
-/// The name and lifetime of a cookie.
+/// The name, path and lifetime of a cookie.
 pub(crate) struct Cookie {
-    name: &'static str,
+    name: Cow<'static, str>,
+    path: Cow<'static, str>,
     lifetime: Duration,
 }
 
@@ -96,10 +107,44 @@ impl SessionUser {
     }
 }
 
+/// The names and values of a request's cookies. Browsers send those with the same path in the order of their creation.
+fn cookies(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
+    let lists = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
+    lists.flat_map(|text| text.split(';')).filter_map(|pair| pair.trim().split_once('='))
+}
+
 impl Cookie {
+    const fn new(name: &'static str, lifetime: Duration) -> Self {
+        Self { name: Cow::Borrowed(name), path: Cow::Borrowed("/"), lifetime }
+    }
+
+    fn attempt_named(name: String, path_prefix: &str) -> Self {
+        Self {
+            name: name.into(),
+            path: format!("{path_prefix}/-/sign-in").into(),
+            lifetime: ATTEMPT.lifetime,
+        }
+    }
+
+    /// The cookie of the sign-in with this `state` parameter.
+    pub(crate) fn of_attempt(state: &str, path_prefix: &str) -> Self {
+        Self::attempt_named(
+            format!("{ATTEMPT_PREFIX}{:016x}", u64::from_be_bytes(digest(state))),
+            path_prefix,
+        )
+    }
+
+    /// The cookies of the oldest sign-ins in progress, which must make room for a new one.
+    pub(crate) fn of_excess_attempts(headers: &HeaderMap, path_prefix: &str) -> Vec<Self> {
+        let mut names: Vec<&str> =
+            cookies(headers).map(|(name, _)| name).filter(|name| name.starts_with(ATTEMPT_PREFIX)).collect();
+        names.truncate(names.len().saturating_sub(ATTEMPTS_MAX - 1));
+        names.into_iter().map(|name| Self::attempt_named(name.to_owned(), path_prefix)).collect()
+    }
+
     /// The `Set-Cookie` value that stores `content`.
     pub(crate) fn set<T: Serialize>(&self, content: T, keys: &SigningKeys, is_secure: bool) -> HeaderValue {
-        self.header(&sign_token(self.name, content, self.lifetime, keys), self.lifetime, is_secure)
+        self.header(&sign_token(&self.name, content, self.lifetime, keys), self.lifetime, is_secure)
     }
 
     /// The `Set-Cookie` value that removes the cookie.
@@ -108,19 +153,17 @@ impl Cookie {
     }
 
     fn header(&self, value: &str, lifetime: Duration, is_secure: bool) -> HeaderValue {
-        let (name, age) = (self.name, lifetime.as_secs());
+        let Self { name, path, .. } = self;
+        let age = lifetime.as_secs();
         let secure = if is_secure { "; Secure" } else { "" };
-        let text = format!("{name}={value}; Path=/; Max-Age={age}; HttpOnly; SameSite=Lax{secure}");
-        text.parse().expect("tokens are plain text")
+        let text = format!("{name}={value}; Path={path}; Max-Age={age}; HttpOnly; SameSite=Lax{secure}");
+        text.parse().expect("names, paths and tokens are plain text")
     }
 
     /// Returns the content of the cookie if its signature is valid and it has not expired.
     pub(crate) fn read<T: DeserializeOwned>(&self, headers: &HeaderMap, keys: &SigningKeys) -> Option<T> {
-        let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
-        let mut pairs =
-            cookies.flat_map(|text| text.split(';')).filter_map(|pair| pair.trim().split_once('='));
-        let (_, token) = pairs.find(|(name, _)| *name == self.name)?;
-        verify_token(self.name, token, keys)
+        let (_, token) = cookies(headers).find(|(name, _)| *name == self.name)?;
+        verify_token(&self.name, token, keys)
     }
 }
 
@@ -136,7 +179,7 @@ mod tests {
         // The request headers of a browser that received this cookie.
         let sent = |kept: HeaderValue| {
             let pair = kept.to_str().expect("plain").split(';').next().expect("a pair").to_owned();
-            let text = format!("other=1; {pair}").replace(ATTEMPT.name, SESSION.name);
+            let text = format!("other=1; {pair}").replace("saturn_sign_in", "saturn_session");
             HeaderMap::from_iter([(COOKIE, text.parse::<HeaderValue>().expect("plain"))])
         };
         let headers = sent(SESSION.set(user(), &old, true));
@@ -150,7 +193,7 @@ mod tests {
         assert!(read(&sent(ATTEMPT.set(user(), &old, true)), &old).is_none());
         assert!(read(&sent(SESSION.clear(true)), &old).is_none());
         assert!(read(&HeaderMap::new(), &old).is_none());
-        let past = Cookie { name: SESSION.name, lifetime: Duration::ZERO };
+        let past = Cookie::new("saturn_session", Duration::ZERO);
         let headers = sent(past.set(user(), &old, true));
         std::thread::sleep(Duration::from_millis(1100));
         assert!(read(&headers, &old).is_none());

@@ -6,8 +6,8 @@ use axum::Router;
 use axum::extract::{Query, Request, State};
 use axum::http::header::{ACCEPT, CACHE_CONTROL, SET_COOKIE};
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, Method};
-use axum::response::{IntoResponse as _, Redirect, Response};
+use axum::http::{HeaderMap, HeaderValue, Method};
+use axum::response::{AppendHeaders, IntoResponse as _, Redirect, Response};
 use axum::routing::get;
 use saturn_proto::audit::AuditEntry;
 use serde::Deserialize;
@@ -16,12 +16,16 @@ use super::authenticator::Authenticator;
 use super::caller::Caller;
 use super::oidc::{OidcProvider, SignInAttempt};
 use super::roles::Principal;
-use super::session::{ATTEMPT, SESSION, SessionUser};
+use super::session::{ATTEMPT, Cookie, RENEWAL, SESSION, SessionUser};
+use super::signed_token::SigningKeys;
 use super::web_config::ActiveWebConfig;
 use crate::auth::permission::Permission;
 use crate::client::client_address;
 use crate::error::ApiError;
 use crate::response::{Warnings, success_of};
+
+/// A longer link to return to would not fit into a cookie.
+const LINK_BYTES_MAX: usize = 2500;
 
 /// The routes of the sign-in flow, and `/-/whoami`.
 pub(crate) fn routes(authenticator: Arc<Authenticator>) -> Router {
@@ -37,12 +41,21 @@ pub(crate) fn routes(authenticator: Arc<Authenticator>) -> Router {
 pub(crate) fn redirect(authenticator: &Authenticator, request: &Parts) -> Option<Redirect> {
     let accepts = request.headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
     let is_page = request.method == Method::GET && accepts.contains("text/html");
-    let is_possible = is_page && authenticator.web.current().provider.is_some();
-    is_possible.then(|| {
-        let to = request.uri.path_and_query().map_or("/", |path| path.as_str());
-        let to: String = form_urlencoded::byte_serialize(to.as_bytes()).collect();
-        Redirect::to(&format!("/-/sign-in?to={to}"))
-    })
+    let web = authenticator.web.current();
+    let provider = web.provider.as_ref().filter(|_| is_page)?;
+
+    let to = request.uri.path_and_query().map_or("/", |path| path.as_str());
+    let to: String = form_urlencoded::byte_serialize(to.as_bytes()).collect();
+    Some(Redirect::to(&format!("{}/-/sign-in?to={to}", provider.path_prefix)))
+}
+
+/// A redirect that sets cookies.
+fn redirect_with(link: &str, cookies: impl IntoIterator<Item = HeaderValue>) -> Response {
+    let mut response = Redirect::to(link).into_response();
+    for cookie in cookies {
+        response.headers_mut().append(SET_COOKIE, cookie);
+    }
+    response
 }
 
 fn configured(web: &ActiveWebConfig) -> Result<&OidcProvider, ApiError> {
@@ -60,20 +73,51 @@ fn is_local_link(link: &str) -> bool {
 
 #[derive(Deserialize)]
 struct BeginParams {
+    /// The link to return to, without the path prefix.
     to: Option<String>,
+    #[serde(default)]
+    renew: bool,
 }
 
 /// `GET /-/sign-in`: redirects to the provider.
 async fn begin(
     State(authenticator): State<Arc<Authenticator>>,
     Query(params): Query<BeginParams>,
+    headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     let web = authenticator.web.current();
     let provider = configured(&web)?;
-    let (url, attempt) = provider.begin().map_err(|error| ApiError::unavailable(error.to_string()))?;
-    let to = params.to.filter(|to| is_local_link(to)).unwrap_or_else(|| "/".to_owned());
-    let cookie = ATTEMPT.set((attempt, to), &authenticator.cookie_keys()?, provider.is_secure());
-    Ok(([(SET_COOKIE, cookie)], Redirect::to(url.as_str())).into_response())
+    let prefix = &provider.path_prefix;
+    let to = params.to.filter(|to| is_local_link(to) && to.len() <= LINK_BYTES_MAX);
+    let to = format!("{prefix}{}", to.as_deref().unwrap_or("/"));
+    let is_secure = provider.is_secure();
+
+    // A renewal is tried only once, so that a failing one cannot loop.
+    let mut cookies = vec![RENEWAL.clear(is_secure)];
+    let (url, attempt) = match provider.begin(params.renew) {
+        Ok(begun) => begun,
+        Err(_) if params.renew => return Ok(redirect_with(&to, cookies)),
+        Err(error) => return Err(ApiError::unavailable(error.to_string())),
+    };
+
+    let keys = authenticator.cookie_keys()?;
+    cookies.extend(Cookie::of_excess_attempts(&headers, prefix).iter().map(|cookie| cookie.clear(is_secure)));
+    for cookie in [ATTEMPT, Cookie::of_attempt(&attempt.state, prefix)] {
+        cookies.push(cookie.set((&attempt, &to), &keys, is_secure));
+    }
+    Ok(redirect_with(url.as_str(), cookies))
+}
+
+/// Returns the sign-in that this browser has begun with `state`, and the link to return to.
+fn find_attempt(
+    state: &str,
+    headers: &HeaderMap,
+    keys: &SigningKeys,
+    path_prefix: &str,
+) -> Option<(SignInAttempt, String)> {
+    let begun: Option<(SignInAttempt, String)> =
+        Cookie::of_attempt(state, path_prefix).read(headers, keys).or_else(|| ATTEMPT.read(headers, keys));
+    begun.filter(|(attempt, _)| attempt.state == state)
 }
 
 #[derive(Deserialize)]
@@ -93,18 +137,31 @@ async fn finish(
     let (parts, _) = request.into_parts();
     let web = authenticator.web.current();
     let provider = configured(&web)?;
-    let denied = |reason: String| ApiError::forbidden(format!("{reason}; start again at /-/sign-in"));
+    let prefix = &provider.path_prefix;
+    let issuer = provider.issuer.name();
+    let is_secure = provider.is_secure();
+    let keys = authenticator.cookie_keys()?;
+    let denied = |reason: String| ApiError::forbidden(format!("{reason}; start again at {prefix}/-/sign-in"));
+
+    let state = params.state.unwrap_or_default();
+    let begun = find_attempt(&state, &parts.headers, &keys, prefix);
+    let mut cookies = vec![Cookie::of_attempt(&state, prefix).clear(is_secure)];
     if let Some(error) = params.error {
+        // The provider's own session has ended. The page offers to sign in.
+        if let Some((_, to)) = begun.filter(|(attempt, _)| attempt.is_renewal) {
+            return Ok(redirect_with(&to, cookies));
+        }
         let reason = params.error_description.unwrap_or_default();
         return Err(denied(format!("the provider rejected the sign-in: {error} {reason}")));
     }
-    let keys = authenticator.cookie_keys()?;
-    let begun: Option<(SignInAttempt, String)> = ATTEMPT.read(&parts.headers, &keys);
-    let begun = begun.filter(|(attempt, _)| params.state.as_ref() == Some(&attempt.state));
     let (Some((attempt, to)), Some(code)) = (begun, params.code) else {
+        // Another tab may have signed in meanwhile.
+        if SessionUser::from_cookie(&parts.headers, &keys, issuer).is_some() {
+            return Ok(redirect_with(&format!("{prefix}/"), cookies));
+        }
         return Err(denied("sign-in was started in another browser or more than 10 minutes ago".to_owned()));
     };
-    let issuer = provider.issuer.name();
+
     let has_role = |subject: &str| !web.roles.grants([Principal::subject(issuer, subject)]).is_empty();
     let user = provider.finish(attempt, code, has_role).await.map_err(|error| denied(error.to_string()))?;
     let has_role = !web.roles.grants(user.principals(issuer, &web.roles)).is_empty();
@@ -118,13 +175,11 @@ async fn finish(
     if !has_role {
         return Err(no_role(&user));
     }
-    let mut response = Redirect::to(&to).into_response();
-    let is_secure = provider.is_secure();
-    response
-        .headers_mut()
-        .append(SET_COOKIE, SESSION.set(user.compact(issuer, &web.roles), &keys, is_secure));
-    response.headers_mut().append(SET_COOKIE, ATTEMPT.clear(is_secure));
-    Ok(response)
+
+    cookies.push(SESSION.set(user.compact(issuer, &web.roles), &keys, is_secure));
+    cookies.push(RENEWAL.set(true, &keys, is_secure));
+    cookies.push(ATTEMPT.clear(is_secure));
+    Ok(redirect_with(&to, cookies))
 }
 
 fn no_role(user: &SessionUser) -> ApiError {
@@ -151,6 +206,11 @@ async fn whoami(
         Err(error) if error.is_unauthorized() => None,
         Err(error) => return Err(error),
     };
+    let web = authenticator.web.current();
+    let can_renew = web.provider.is_some()
+        && authenticator
+            .cookie_keys()
+            .is_ok_and(|keys| RENEWAL.read::<bool>(&parts.headers, &keys).is_some());
     let identity = serde_json::json!({
         "name": caller.as_ref().map(|caller| &caller.name),
         // The tenants of each scope; null means all tenants.
@@ -158,7 +218,9 @@ async fn whoami(
         "operates": caller.as_ref().is_some_and(|caller| caller.check(Permission::Operate).is_ok()),
         "defaultTenant": authenticator.state.serving().ok().and_then(|serving| serving.coordinator.tenants().default_tenant.clone()),
         "hasRegions": caller.is_some() && authenticator.state.serving().is_ok_and(|serving| !serving.coordinator.tenants().regions.is_empty()),
-        "canSignIn": authenticator.web.current().provider.is_some(),
+        "canSignIn": web.provider.is_some(),
+        "canRenew": can_renew,
+        "needsCredentials": !web.is_open(authenticator.allows_anonymous),
         "version": env!("CARGO_PKG_VERSION"),
     });
     let mut response = success_of(&identity, &Warnings::default());
@@ -166,11 +228,12 @@ async fn whoami(
     Ok(response)
 }
 
-/// `GET /-/sign-out`: removes the session cookie.
+/// `GET /-/sign-out`: removes the session cookie, and stops its renewal.
 async fn sign_out(State(authenticator): State<Arc<Authenticator>>) -> Result<Response, ApiError> {
     let web = authenticator.web.current();
-    let cookie = SESSION.clear(configured(&web)?.is_secure());
-    Ok(([(SET_COOKIE, cookie)], "You are signed out.\n").into_response())
+    let is_secure = configured(&web)?.is_secure();
+    let cookies = [SESSION, RENEWAL].map(|cookie| (SET_COOKIE, cookie.clear(is_secure)));
+    Ok((AppendHeaders(cookies), "You are signed out.\n").into_response())
 }
 
 #[cfg(test)]
