@@ -29,6 +29,8 @@ const PAGES: [string, string][] = [
   ['cluster', 'cluster'],
   ['fleet', 'fleet'],
   ['usage', 'tenants'],
+  ['rejections', 'tenants/rejections'],
+  ['audit', 'tenants/audit'],
   ['series', 'tenants/series'],
   ['tenants', 'tenants/all'],
   ['queries', 'tenants/queries'],

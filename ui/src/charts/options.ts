@@ -212,7 +212,9 @@ function valueScale({ min, max, softMin, softMax, isCentered, isLog }: AxisOptio
     if ((min ?? least) === null || (max ?? most) === null) return [0, 1];
     let [low, high] = [min ?? Math.min(least, softMin ?? least), max ?? Math.max(most, softMax ?? most)];
     if (isCentered) [low, high] = [-Math.max(-low, high), Math.max(-low, high)];
-    if (low >= high) [low, high] = low === 0 ? [0, 1] : [Math.min(0, low * 1.5), Math.max(0, low * 1.5)];
+    // Rounding errors must not look like a change.
+    const isFlat = high - low <= Math.abs(high) * 1e-12;
+    if (isFlat) [low, high] = low === 0 ? [0, 1] : [Math.min(0, low * 1.5), Math.max(0, low * 1.5)];
     // Start the axis at zero if the data comes close to it.
     if (min === undefined && low > 0 && low < high * 0.6) low = 0;
     const padding = (high - low) * 0.06;

@@ -45,7 +45,7 @@ it('overlays queries, with an axis for a second unit', () => {
   expect(data.columns.map(({ name }) => name)).toEqual([
     'A: {host="0"}',
     'A: {host="1"}',
-    'B: sum(lag_seconds)',
+    'B: sum(lag_seconds) (right axis)',
   ]);
   expect(options.columns?.map(({ isRight }) => isRight)).toEqual([false, false, true]);
   expect([options.unit, options.right?.unit]).toEqual(['bytes', 's']);

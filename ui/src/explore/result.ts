@@ -60,7 +60,7 @@ export function toGraph(outcomes: Outcome[], linesMax: number): { data: Columns;
   const units = [...new Set(lines.map(({ unit }) => unit))];
   const [left, ...others] = units;
   const series = lines.map(({ series }) => series);
-  const names = lines.map(({ name }) => name);
+  const names = lines.map(({ name, unit }) => (unit === left ? name : `${name} (right axis)`));
   return {
     data: toColumns(series, start, end, step, names),
     options: {

@@ -1,6 +1,7 @@
 <!-- Home page: status overview and links to dashboards. In the demo, it also shows the tour. -->
 <script lang="ts">
   import { type ActiveAlert, fetchActiveAlerts } from '../alerts/alerts';
+  import FailingDeliveries from '../alerts/FailingDeliveries.svelte';
   import { get, describeError } from '../api/client';
   import { formatValue } from '../charts/units';
   import type { RingStatus } from '../cluster/status';
@@ -59,6 +60,7 @@
     <h1>Saturn</h1>
   {/if}
   {#if errorMessage || ringError}<Notice kind="bad">{errorMessage || ringError}</Notice>{/if}
+  <FailingDeliveries />
   <div class="facts">
     {#if ring}
       <a class="card" href={link('cluster')}>
