@@ -25,7 +25,6 @@ use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use saturn_alerting::AlertingConfig;
 use saturn_api::{AdminApi, CorsPolicy, SitePolicy, WebConfig};
@@ -195,7 +194,14 @@ pub(crate) enum ConfigError {
 
 /// The command line of the server, to which the binary adds its subcommands.
 pub(crate) fn command() -> Command {
-    let args = SETTINGS.iter().map(|setting| {
+    Command::new("saturn")
+        .version(env!("CARGO_PKG_VERSION"))
+        .about("A distributed, Prometheus-compatible metrics database")
+        .args(setting_flags())
+}
+
+fn setting_flags() -> impl Iterator<Item = Arg> {
+    SETTINGS.iter().map(|setting| {
         let arg = Arg::new(setting.flag);
         // `--flag` alone is `--flag=true`, as in Prometheus.
         let arg = match setting.kind {
@@ -208,11 +214,7 @@ pub(crate) fn command() -> Command {
             .action(ArgAction::Set)
             .allow_hyphen_values(matches!(setting.kind, settings::Kind::Integer))
             .help(setting.help_text())
-    });
-    Command::new("saturn")
-        .version(env!("CARGO_PKG_VERSION"))
-        .about("A distributed, Prometheus-compatible metrics database")
-        .args(args)
+    })
 }
 
 impl Config {
@@ -496,11 +498,11 @@ impl RawSettings {
     fn collect(matches: &ArgMatches, env: &dyn Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
         let mut set = HashMap::new();
         for setting in SETTINGS {
-            let flag = matches.get_one::<String>(setting.flag);
-            let from_flag = matches.value_source(setting.flag) == Some(ValueSource::CommandLine);
+            let mut places = matches.subcommand_matches(check::NAME).into_iter().chain([matches]);
+            let flag = places.find_map(|place| place.get_one::<String>(setting.flag));
             let is_set = |name: String| Some((env(&name).filter(|text| !text.is_empty())?, name));
             let value = match (flag, setting.env_names().find_map(is_set)) {
-                (Some(text), _) if from_flag => Some((text.clone(), Origin::Flag)),
+                (Some(text), _) => Some((text.clone(), Origin::Flag)),
                 (_, Some((text, name))) => Some((text, Origin::Environment(name))),
                 _ => None,
             };

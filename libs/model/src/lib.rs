@@ -75,6 +75,6 @@ pub use series::{
 };
 pub use tenant::{InvalidTenant, TenantId};
 pub use tenant_selector::TenantSelector;
-pub use units::{format_bytes, format_duration, shorten_message};
+pub use units::{format_bytes, format_duration, parse_bytes, shorten_message};
 pub use watch::{ANY_METRIC, GAP_MS_MAX, LateSamples, MetricWatch, WatchReport};
 pub use wire_error::WireError;

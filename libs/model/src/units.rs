@@ -1,4 +1,4 @@
-//! Formats sizes and durations for messages that users read.
+//! Formats sizes and durations for messages that users read, and parses sizes.
 
 use std::time::Duration;
 
@@ -31,6 +31,28 @@ pub fn format_bytes(bytes: u64) -> String {
         0 => format!("{whole} {unit}"),
         tenth => format!("{whole}.{tenth} {unit}"),
     }
+}
+
+/// Parses a size such as `4096`, `4GiB`, `1.5 GiB` or `4Gi`. As in Prometheus, `GB` means the same as `GiB`. A
+/// fraction of a byte is dropped.
+pub fn parse_bytes(text: &str) -> Option<u64> {
+    let text = text.trim();
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+
+    let unit = unit.to_ascii_lowercase();
+    let power = match unit.strip_suffix('b').unwrap_or(&unit) {
+        "" => return number.trim_end().parse().ok(),
+        prefix => {
+            let letter = prefix.strip_suffix('i').unwrap_or(prefix);
+            1 + ["k", "m", "g", "t", "p", "e"].iter().position(|known| *known == letter)?
+        }
+    };
+
+    let number = number.trim_end();
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
+    let divisor = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;
+    u64::try_from(digits.checked_mul(1 << (10 * power))? / divisor).ok()
 }
 
 /// Formats a duration as Prometheus does: `250ms`, `15s`, `1h30m`, `1y`.
@@ -81,6 +103,17 @@ mod tests {
             (u64::MAX, "16 EiB"),
         ] {
             assert_eq!(format_bytes(bytes), expected);
+        }
+    }
+
+    #[test]
+    fn sizes_are_parsed_with_and_without_a_unit() {
+        for text in ["4294967296", "4294967296 B", "4GiB", " 4 GiB ", "4\u{a0}GiB", "4Gi", "4gb", "4096.0M"] {
+            assert_eq!(parse_bytes(text), Some(4 << 30), "{text}");
+        }
+        assert_eq!(parse_bytes("1.5 KiB"), Some(1536));
+        for text in ["", "GiB", "1.5", "1,5 GiB", "-1KiB", "1.2.3KiB", "4 iB", "4 GiBs", "1e3", "16 EiB"] {
+            assert_eq!(parse_bytes(text), None, "{text}");
         }
     }
 

@@ -5,12 +5,12 @@ use saturn_api::WebConfig;
 
 use super::settings::{
     ALERTING_CONFIG_FILE, ALERTING_QUORUM_LOSS_RECEIVER, ALERTING_QUORUM_LOSS_TENANT, ARCHIVE_URL,
-    CLUSTER_JOIN, CLUSTER_TLS_DIR, DATA_DIR, SETTINGS, WEB_CONFIG_FILE,
+    CLUSTER_JOIN, CLUSTER_TLS_DIR, CONFIG_FILE, DATA_DIR, SETTINGS, WEB_CONFIG_FILE,
 };
 use super::value::Value;
 use super::{ArchiveConfig, ConfigError, RawSettings, StorageConfig, alerting, sites, sources, tenants};
 
-const NAME: &str = "check";
+pub(super) const NAME: &str = "check";
 const FILES: &str = "files";
 const CONFLICTS: &str = "conflicts";
 
@@ -22,11 +22,17 @@ pub(crate) fn command() -> Command {
         .long(CONFLICTS)
         .action(ArgAction::SetTrue)
         .help("Also check that the settings fit together. Pass all settings of the node");
+    // The settings may come before or after the subcommand. `saturn --help` lists them.
+    let settings = super::setting_flags().map(|flag| {
+        let is_hidden = flag.get_id() != CONFIG_FILE;
+        flag.hide(is_hidden)
+    });
     Command::new(NAME)
         .about(
             "Check the keys and values of the settings, and exit. The hosts that they name are not checked",
         )
         .args([files, conflicts])
+        .args(settings)
 }
 
 /// `matches` are those of the whole command line.

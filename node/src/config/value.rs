@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ipnet::IpNet;
-use saturn_model::TenantId;
+use saturn_model::{TenantId, parse_bytes};
 
 use super::ConfigError;
 use super::settings::{Kind, Setting};
@@ -156,10 +156,26 @@ impl Value {
     }
 
     pub(super) fn integer<T: TryFrom<u64>>(&self) -> Result<T, ConfigError> {
-        let number: Option<u64> = self.text.parse().ok().filter(|number| self.within(*number));
+        let number = self.text.parse().ok().or_else(|| self.size()).filter(|number| self.within(*number));
         number
             .and_then(|number| T::try_from(number).ok())
             .ok_or_else(|| self.invalid(self.setting.expected()))
+    }
+
+    /// A size such as `4GiB`, in the unit of the setting. It is rounded up, because 0 often means no limit.
+    fn size(&self) -> Option<u64> {
+        let (unit, text) = match self.setting.unit.strip_suffix("/s") {
+            Some(unit) => (unit, self.text.strip_suffix("/s").unwrap_or(&self.text)),
+            None => (self.setting.unit, self.text.as_str()),
+        };
+        let unit_bytes = match unit {
+            "MiB" => 1 << 20,
+            "bytes" => 1,
+            _ => return None,
+        };
+
+        let has_unit = text.contains(char::is_alphabetic);
+        Some(parse_bytes(text).filter(|_| has_unit)?.div_ceil(unit_bytes))
     }
 
     pub(super) fn choice(&self) -> Result<&'static str, ConfigError> {
@@ -297,6 +313,17 @@ mod tests {
             );
             assert_eq!(error, expected);
         }
+    }
+
+    #[test]
+    fn sizes_may_have_a_unit() {
+        let read = |flag, text: &str| value(flag, text).integer::<u64>().ok();
+        assert_eq!(read(settings::MEMORY_MAX, "4096"), Some(4096));
+        assert_eq!(read(settings::MEMORY_MAX, "4 GiB"), Some(4096));
+        assert_eq!(read(settings::SCRUB_RATE, "512KiB/s"), Some(1));
+        assert_eq!(read(settings::MOVES_RATE, "1MiB/s"), Some(1 << 20));
+        assert_eq!(read(settings::MEMORY_MAX, "4096 "), None);
+        assert_eq!(read(settings::CLUSTER_SHARDS, "1KiB"), None);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The settings that tenants and API keys can have, with their units, bounds and defaults.
 
-use saturn_model::Limits;
+use saturn_model::{Limits, parse_bytes};
 
 pub(crate) const DAY_MS: u64 = 24 * 3_600_000;
 /// The value of a [`SettingUnit::Retention`] setting that means forever.
@@ -497,7 +497,8 @@ impl SettingUnit {
         let duration = || duration_ms(text).and_then(|ms| u64::try_from(ms).ok());
         match (self, text) {
             (Self::Count | Self::Bytes, "unlimited") => Ok(UNLIMITED),
-            (Self::Count | Self::Bytes, _) => text.parse().map_err(|_| "a whole number"),
+            (Self::Count, _) => text.parse().map_err(|_| "a whole number"),
+            (Self::Bytes, _) => parse_bytes(text).ok_or("a whole number of bytes, or a size such as 4GiB"),
             (Self::Retention, "forever") => Ok(FOREVER),
             (Self::Retention, _) => duration().ok_or("a duration such as 30d, or forever"),
             (Self::Duration, _) => duration().ok_or("a duration such as 10m"),
