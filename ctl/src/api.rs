@@ -82,6 +82,14 @@ pub(crate) struct Credentials {
     pub(crate) headers: HeaderMap,
     /// The server certificates to accept.
     pub(crate) trust: Trust,
+    /// The certificate for nodes that require mutual TLS.
+    pub(crate) certificate: Option<ClientCertificate>,
+}
+
+/// A certificate chain and its private key, in PEM format.
+pub(crate) struct ClientCertificate {
+    pub(crate) chain: String,
+    pub(crate) key: String,
 }
 
 /// HTTP client for one node.
@@ -185,7 +193,11 @@ impl ApiClient {
             value.set_sensitive(true);
             headers.insert(AUTHORIZATION, value);
         }
-        let tls = ClientOptions { trust: credentials.trust.clone(), ..ClientOptions::default() };
+        let identity = credentials.certificate.as_ref().map(|ClientCertificate { chain, key }| {
+            saturn_tls::identity(saturn_tls::certificates(chain)?, key)
+        });
+        let identity = identity.transpose().context("invalid --client-cert-file or --client-key-file")?;
+        let tls = ClientOptions { trust: credentials.trust.clone(), identity, ..ClientOptions::default() };
         let http = reqwest::Client::builder()
             .timeout(TIMEOUT)
             .connect_timeout(CONNECT_TIMEOUT)
@@ -390,6 +402,8 @@ impl ApiClient {
         let mut cause = anyhow::Error::new(error).root_cause().to_string();
         if cause.contains("UnknownIssuer") {
             cause.push_str(": pass the CA certificate with --ca-file");
+        } else if cause.contains("CertificateRequired") {
+            cause.push_str(": pass a client certificate with --client-cert-file and --client-key-file");
         }
         let address = &self.address;
         let hint = if self.is_own { " (set the address with --address or SATURN_ADDRESS)" } else { "" };

@@ -31,13 +31,18 @@ const HINTS: &[(&str, &str)] = &[
     ("alerts query", "saturnctl alerts ls"),
     ("alert", "saturnctl alerts ls"),
     ("config routes", "saturnctl alerts config route FILE LABEL=VALUE"),
+    ("config get-contexts", "saturnctl profile ls"),
+    ("config use-context", "saturnctl profile use NAME"),
+    ("context", "saturnctl profile ls, or saturnctl profile use NAME"),
     ("config", "saturnctl alerts config get"),
     ("status", "saturnctl ring status, or saturnctl doctor"),
     ("cluster", "saturnctl ring status"),
     ("version", "saturnctl --version"),
 ];
 /// Flags of other tools, and their names here.
-const FLAGS: [(&str, &str); 3] = [
+const FLAGS: [(&str, &str); 5] = [
+    ("--cacert", "--ca-file"),
+    ("--cert", "--client-cert-file"),
     ("--url", "--address"),
     ("--alertmanager.url", "--address"),
     ("--http.config.file", "--key-file or --user"),

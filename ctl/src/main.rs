@@ -1,6 +1,6 @@
 //! `saturnctl`: the command-line tool for operators.
 //!
-//! It uses the HTTP API of any one node. `storage` and `audit` read a data directory instead, and `rules`,
+//! It uses the HTTP API of any one node. `storage` and `audit verify` read a data directory instead, and `rules`,
 //! `promql test` and `promql expand` need neither. Output and exit codes are in [`terminal`];
 //! `docs/reference/commands.md` shows every command.
 
@@ -37,13 +37,13 @@ use saturn_proto::report::ReloadReport;
 
 use crate::access::{audit, certificate, key};
 use crate::alerting::{alerts, rules};
-use crate::api::{ApiClient, Credentials, NodeArg};
+use crate::api::{ApiClient, ClientCertificate, Credentials, NodeArg};
 use crate::cluster::{archive, clock, doctor, maintenance, ring, shard, storage};
 use crate::profile::Profile;
 use crate::profile::overrides::confirm_overrides;
 use crate::query::series;
 use crate::tenant::metrics;
-use crate::terminal::exit::{self, Exit};
+use crate::terminal::exit::{self, Exit, UsageError};
 use crate::terminal::output::{self, Output};
 
 /// The help heading of the flags that all commands have.
@@ -85,6 +85,12 @@ struct Cli {
     /// PEM file with the CA certificate of the nodes, if the system does not trust it.
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE", env = "SATURN_CA_FILE")]
     ca_file: Option<PathBuf>,
+    /// PEM file with a client certificate, for nodes that require mutual TLS.
+    #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE", env = "SATURN_CLIENT_CERT_FILE")]
+    client_cert_file: Option<PathBuf>,
+    /// PEM file with the private key of the client certificate, unless the same file has both.
+    #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE", env = "SATURN_CLIENT_KEY_FILE")]
+    client_key_file: Option<PathBuf>,
     /// Extra `Name: value` header to send with each request, for example for a proxy. Repeatable.
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "HEADER", value_parser = api::parse_header)]
     header: Vec<(HeaderName, HeaderValue)>,
@@ -145,7 +151,7 @@ enum Command {
     /// Create TLS certificates for the nodes of a cluster.
     #[command(subcommand)]
     Certificate(certificate::CertificateCommand),
-    /// Verify the audit log of a node.
+    /// Search and verify the audit logs of the nodes.
     #[command(subcommand)]
     Audit(audit::AuditCommand),
     /// Inspect and verify the data directory of a stopped node.
@@ -184,6 +190,9 @@ enum Command {
     /// Run the tasks of the Helm chart in a Kubernetes pod.
     #[command(subcommand)]
     Kubernetes(kubernetes::KubernetesCommand),
+    /// List the profiles, and select the default one.
+    #[command(subcommand)]
+    Profile(profile::commands::ProfileCommand),
     /// Print the completion script for a shell.
     #[command(after_help = "\
 Example:
@@ -262,7 +271,27 @@ fn credentials(cli: &Cli, profile: &Profile) -> anyhow::Result<Credentials> {
         tenant: profile.tenant.clone(),
         headers: cli.header.iter().cloned().collect(),
         trust: trust.transpose()?.unwrap_or_default(),
+        certificate: client_certificate(cli, profile)?,
     })
+}
+
+/// Loads the client certificate. One on the command line never uses the key of the profile.
+fn client_certificate(cli: &Cli, profile: &Profile) -> anyhow::Result<Option<ClientCertificate>> {
+    let (chain_file, key_file) = match &cli.client_cert_file {
+        Some(file) => (Some(file), cli.client_key_file.as_ref()),
+        None => (
+            profile.client_cert_file.as_ref(),
+            cli.client_key_file.as_ref().or(profile.client_key_file.as_ref()),
+        ),
+    };
+
+    match (chain_file, key_file) {
+        (None, None) => Ok(None),
+        (None, Some(_)) => Err(UsageError("--client-key-file requires --client-cert-file".to_owned()).into()),
+        (Some(file), key_file) => {
+            Ok(Some(ClientCertificate { chain: read(file)?, key: read(key_file.unwrap_or(file))? }))
+        }
+    }
 }
 
 /// Reads a secret as the nodes do: the first line, trimmed. A second line exists during a rotation.
@@ -290,6 +319,11 @@ fn read_secrets(file: &Path) -> anyhow::Result<Vec<Vec<u8>>> {
 
 async fn run(matches: &ArgMatches) -> anyhow::Result<Exit> {
     let cli = Cli::from_arg_matches(matches)?;
+    // These commands must work when the default profile does not exist.
+    if let Command::Profile(command) = &cli.command {
+        return profile::commands::run(command, cli.profile.as_deref(), cli.output);
+    }
+
     let profile = Profile::read(cli.profile.as_deref())?;
     if let Some(name) = &cli.profile
         && !confirm_overrides(name, &profile, matches)?
@@ -316,7 +350,7 @@ async fn run(matches: &ArgMatches) -> anyhow::Result<Exit> {
         Command::Tenant(command) => tenant::run(&api?, &command, cli.output).await,
         Command::Key(command) => key::run(&api?, &command, cli.output).await,
         Command::Apply(args) => apply::run(api, &args, cli.output).await,
-        Command::Kubernetes(_) => unreachable!("it is handled above"),
+        Command::Kubernetes(_) | Command::Profile(_) => unreachable!("it is handled above"),
         Command::Completion { shell } => completion(shell),
         Command::Doctor => doctor::run(&api?, cli.output).await,
         Command::Repair(args) => shard::repair(&api?, &args, cli.output).await,
@@ -325,7 +359,7 @@ async fn run(matches: &ArgMatches) -> anyhow::Result<Exit> {
         Command::Reload(node) => reload(&node.select(&api?), cli.output).await,
         Command::Clock(command) => clock::run(&api?, &command, cli.output).await,
         Command::Certificate(command) => certificate::run(&command, cli.output),
-        Command::Audit(command) => audit::run(&command, cli.output),
+        Command::Audit(command) => audit::run(api, &command, cli.output).await,
         Command::Storage(command) => storage::run(&command, cli.output),
         Command::Alerts(command) => alerts::run(&api?, &command, cli.output).await,
         Command::Agents(args) => agents::run(&api?, &args, cli.output).await,

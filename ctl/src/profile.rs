@@ -3,6 +3,7 @@
 //! The file is `~/.config/saturn/saturnctl.yaml`, or the one that `SATURNCTL_CONFIG` names. Flags and
 //! environment variables take precedence.
 
+pub(crate) mod commands;
 pub(crate) mod overrides;
 
 use std::collections::BTreeMap;
@@ -33,6 +34,26 @@ pub(crate) struct Profile {
     pub(crate) user: Option<String>,
     pub(crate) password_file: Option<PathBuf>,
     pub(crate) ca_file: Option<PathBuf>,
+    pub(crate) client_cert_file: Option<PathBuf>,
+    pub(crate) client_key_file: Option<PathBuf>,
+}
+
+impl Profiles {
+    fn parse(text: &str, path: &Path) -> anyhow::Result<Self> {
+        saturn_formats::yaml::from_str(text)
+            .with_context(|| format!("invalid profiles file {}", path.display()))
+    }
+
+    fn named(&self, name: &str, path: &Path) -> Result<&Profile, UsageError> {
+        self.profiles.get(name).ok_or_else(|| {
+            let known: Vec<&str> = self.profiles.keys().map(String::as_str).collect();
+            UsageError(format!(
+                "no profile {name:?} in {}: expected one of {}",
+                path.display(),
+                known.join(", ")
+            ))
+        })
+    }
 }
 
 impl Profile {
@@ -49,15 +70,10 @@ impl Profile {
     }
 
     fn find(text: &str, path: &Path, name: Option<&str>) -> anyhow::Result<Self> {
-        let file = path.display();
-        let profiles: Profiles =
-            saturn_formats::yaml::from_str(text).with_context(|| format!("invalid profiles file {file}"))?;
+        let profiles = Profiles::parse(text, path)?;
         let Some(name) = name.or(profiles.default.as_deref()) else { return Ok(Self::default()) };
-        let Some(profile) = profiles.profiles.get(name) else {
-            let known: Vec<&str> = profiles.profiles.keys().map(String::as_str).collect();
-            let text = format!("no profile {name:?} in {file}: expected one of {}", known.join(", "));
-            return Err(UsageError(text).into());
-        };
+        let profile = profiles.named(name, path)?;
+
         let dir = path.parent().unwrap_or(Path::new("."));
         let resolve = |file: &Option<PathBuf>| file.as_ref().map(|file| dir.join(file));
         Ok(Self {
@@ -65,6 +81,8 @@ impl Profile {
             key_file: resolve(&profile.key_file),
             password_file: resolve(&profile.password_file),
             ca_file: resolve(&profile.ca_file),
+            client_cert_file: resolve(&profile.client_cert_file),
+            client_key_file: resolve(&profile.client_key_file),
             ..profile.clone()
         })
     }

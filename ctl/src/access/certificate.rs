@@ -29,7 +29,7 @@ pub(crate) enum CertificateCommand {
     /// Create one TLS certificate for all nodes, for connections between nodes and from clients.
     ///
     /// Writes ca.crt, ca.key, tls.crt and tls.key. If ca.crt and ca.key exist, they are kept and sign the new
-    /// certificate.
+    /// certificate. Without --host, it keeps the names of an existing tls.crt.
     #[command(after_help = "\
 Example:
   saturnctl certificate create certificates --host saturn.example.com --host 10.0.0.1 --host 10.0.0.2")]
@@ -59,7 +59,15 @@ struct CreatedCertificate {
 pub(crate) fn run(command: &CertificateCommand, output: Output) -> anyhow::Result<Exit> {
     let CertificateCommand::Create { dir, host, expires } = command;
     fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-    let created = create(dir, host, *expires)?;
+    let former = former_names(&dir.join("tls.crt"));
+    let created = if host.is_empty() {
+        create(dir, &former.context("cannot keep the names of the certificate: pass --host")?, *expires)?
+    } else {
+        let created = create(dir, host, *expires)?;
+        warn_of_dropped_names(former.unwrap_or_default(), &created.names);
+        created
+    };
+
     output.print(&created, |created| {
         format!(
             "{} is valid until {} for {}\n",
@@ -76,6 +84,25 @@ pub(crate) fn run(command: &CertificateCommand, output: Output) -> anyhow::Resul
         ));
     }
     Ok(Exit::Success)
+}
+
+/// The names of the certificate that is being renewed, if there is one.
+fn former_names(file: &Path) -> anyhow::Result<Vec<String>> {
+    if !file.exists() {
+        return Ok(Vec::new());
+    }
+    saturn_tls::host_names(&read(file)?).with_context(|| format!("{} is invalid", file.display()))
+}
+
+fn warn_of_dropped_names(mut former: Vec<String>, names: &[String]) {
+    former.retain(|name| !names.contains(name));
+    if !former.is_empty() {
+        print_stderr(&format!(
+            "warning: the certificate is no longer valid for {}: if clients use these names, repeat the command \
+             with a --host for each\n",
+            former.join(", ")
+        ));
+    }
 }
 
 fn create(dir: &Path, hosts: &[String], expires: Duration) -> anyhow::Result<CreatedCertificate> {

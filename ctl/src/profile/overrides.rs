@@ -40,6 +40,12 @@ pub(crate) fn confirm_overrides(name: &str, profile: &Profile, matches: &ArgMatc
         }
     }
 
+    if let Some((value, own)) = from_environment("client_cert_file").zip(profile.client_cert_file.as_deref())
+        && Path::new(value) != own
+    {
+        warn("SATURN_CLIENT_CERT_FILE", value, "the client certificate");
+    }
+
     let Some((value, own)) = from_environment("address").zip(profile.address.as_deref()) else {
         return Ok(true);
     };

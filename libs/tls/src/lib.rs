@@ -5,12 +5,14 @@
 //!
 //! - [`ClientOptions`] builds a client configuration. `verifier.rs` lists the certificates that it trusts.
 //! - [`identity`] pairs a certificate of any X.509 version with its private key.
+//! - [`host_names`] lists the names that a certificate is valid for.
 
 mod verifier;
 
 #[cfg(test)]
 mod tests;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use rustls::ClientConfig;
@@ -19,6 +21,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
+use x509_parser::extensions::GeneralName;
 
 use verifier::Verifier;
 
@@ -73,6 +76,33 @@ pub fn identity(chain: Vec<CertificateDer<'static>>, key: &str) -> Result<Arc<Si
         return Err(TlsError::KeyMismatch);
     }
     Ok(Arc::new(CertifiedKey::new(chain, key).into()))
+}
+
+/// Returns the DNS names and IP addresses of the first certificate in a PEM file.
+///
+/// # Errors
+///
+/// If there is no valid certificate.
+pub fn host_names(pem: &str) -> Result<Vec<String>, TlsError> {
+    let chain = certificates(pem)?;
+    let (_, leaf) =
+        x509_parser::parse_x509_certificate(&chain[0]).map_err(|_| TlsError::InvalidCertificate)?;
+    let extension = leaf.subject_alternative_name().map_err(|_| TlsError::InvalidCertificate)?;
+    let Some(extension) = extension else { return Ok(Vec::new()) };
+
+    Ok(extension.value.general_names.iter().filter_map(host_name).collect())
+}
+
+fn host_name(name: &GeneralName<'_>) -> Option<String> {
+    match name {
+        GeneralName::DNSName(name) => Some((*name).to_owned()),
+        GeneralName::IPAddress(bytes) => {
+            let v4 = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
+            let address = v4.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from));
+            Some(address.ok()?.to_string())
+        }
+        _ => None,
+    }
 }
 
 /// The certificates that a client trusts.
