@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
 use reqwest::{Method, Url};
 use saturn_formats::fleet::{AgentReport, ConfigReport, FleetReport};
+use serde::Deserialize;
 use serde_json::Value;
 
 use crate::api::ApiClient;
@@ -32,13 +33,25 @@ struct AgentFilter {
     labels: Vec<String>,
 }
 
+#[derive(Default, Args)]
+struct ListArgs {
+    #[command(flatten)]
+    filter: AgentFilter,
+    /// Select only agents whose name contains this text, ignoring case.
+    #[arg(long, value_name = "TEXT")]
+    search: Option<String>,
+    /// List all agents instead of the first 1,000.
+    #[arg(long)]
+    all: bool,
+}
+
 #[derive(Subcommand)]
 enum AgentsCommand {
     /// List the agents, unhealthy ones first. This is the default command.
     #[command(alias = "list")]
-    Ls(AgentFilter),
+    Ls(ListArgs),
     /// List the agents that have missed two heartbeats.
-    Silent(AgentFilter),
+    Silent(ListArgs),
     /// Show the details of an agent.
     Show {
         /// Name of the agent, which is the `instance` label of its host.
@@ -96,6 +109,14 @@ Example:
         /// Name of the configuration.
         name: String,
     },
+}
+
+/// A listing, and the cursor of its next page.
+#[derive(Deserialize)]
+struct Page {
+    #[serde(flatten)]
+    report: FleetReport,
+    next: Option<String>,
 }
 
 impl AgentFilter {
@@ -161,7 +182,7 @@ fn list(FleetReport { agents, total, silent, .. }: &FleetReport) -> String {
         })
         .collect();
     let cut = if agents.len() < *total {
-        format!("; showing {}, filter with --label", agents.len())
+        format!("; showing {}, filter with --label or --search, or pass --all", agents.len())
     } else {
         String::new()
     };
@@ -199,6 +220,33 @@ fn configs(all: &[ConfigReport]) -> String {
     format_table(&header, &all.iter().map(row).collect::<Vec<_>>()) + &reasons
 }
 
+/// Fetches the first page of a listing, or all pages.
+async fn fetch(
+    api: &ApiClient,
+    tenant: Option<&str>,
+    args: &ListArgs,
+    more: &[(&'static str, &str)],
+) -> anyhow::Result<FleetReport> {
+    let mut parameters = args.filter.with(more);
+    parameters.extend(args.search.clone().map(|text| ("search", text)));
+
+    let mut first: Page = api.report_with("/api/v1/agents", tenant, &parameters).await?;
+    while let Some(cursor) = first.next.take().filter(|_| args.all) {
+        let parameters = [&parameters[..], &[("after", cursor)]].concat();
+        let page: Page = api.report_with("/api/v1/agents", tenant, &parameters).await?;
+        first.report.agents.extend(page.report.agents);
+        first.next = page.next;
+    }
+
+    // An older release ignores the parameter.
+    let search = args.search.as_deref().unwrap_or_default().to_ascii_lowercase();
+    ensure!(
+        first.report.agents.iter().all(|agent| agent.heartbeat.name.to_ascii_lowercase().contains(&search)),
+        "--search needs a newer version of saturn"
+    );
+    Ok(first.report)
+}
+
 /// Removes an agent from the fleet.
 pub(crate) async fn retire(api: &ApiClient, tenant: Option<&str>, name: &str) -> anyhow::Result<()> {
     api.request_plain((Method::DELETE, &path("hosts", name, &[])), tenant, String::new()).await.map(drop)
@@ -214,10 +262,10 @@ pub(crate) async fn run(api: &ApiClient, args: &AgentsArgs, output: Output) -> a
     let send = async |method, path: String, body| {
         anyhow::Ok(serde_json::from_str::<Value>(&api.request_plain((method, &path), tenant, body).await?)?)
     };
-    match args.command.as_ref().unwrap_or(&AgentsCommand::Ls(AgentFilter::default())) {
-        AgentsCommand::Ls(filter) => output.print(&report(&filter.with(&[])).await?, list)?,
-        AgentsCommand::Silent(filter) => {
-            output.print(&report(&filter.with(&[("silent", "true")])).await?, list)?
+    match args.command.as_ref().unwrap_or(&AgentsCommand::Ls(ListArgs::default())) {
+        AgentsCommand::Ls(args) => output.print(&fetch(api, tenant, args, &[]).await?, list)?,
+        AgentsCommand::Silent(args) => {
+            output.print(&fetch(api, tenant, args, &[("silent", "true")]).await?, list)?
         }
         AgentsCommand::Show { name } => {
             let found = report(&[("label", format!("instance={name}"))]).await?.agents.pop();

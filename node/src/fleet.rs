@@ -2,12 +2,14 @@
 //!
 //! `api.rs` forwards each request to the leader of the tenant's inventory, where `leader.rs` handles it. A large
 //! inventory has several partitions, which `primary.rs` coordinates, and `batches.rs` combines its heartbeats.
-//! `inventory.rs`, `rollout.rs` and `series.rs` hold the logic, without I/O. `standby.rs` serves a standby region.
+//! `inventory.rs`, `listing.rs`, `rollout.rs` and `series.rs` hold the logic, without I/O. `standby.rs` serves a
+//! standby region.
 
 pub(crate) mod api;
 mod batches;
 mod inventory;
 mod leader;
+mod listing;
 mod partitions;
 mod primary;
 mod rollout;

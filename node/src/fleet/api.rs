@@ -13,12 +13,14 @@ use saturn_api::{
 };
 use saturn_formats::fleet::{HEARTBEAT_PATH, Heartbeat};
 use saturn_formats::prometheus::exposition::is_legacy_name;
-use saturn_model::format_bytes;
+use saturn_model::{TenantId, format_bytes};
 use saturn_ring::AccessScope;
 use serde::Deserialize;
+use serde_json::value::RawValue;
 
 use super::Fleet;
 use super::inventory::{FleetRequest, InventoryError};
+use super::listing::{Listing, Page, parse_cursor};
 use super::rollout::RolloutSpec;
 
 const HEARTBEAT_BYTES_MAX: usize = 8 << 10;
@@ -78,9 +80,13 @@ async fn forward(
     Tenant(tenant): Tenant,
     request: FleetRequest,
 ) -> ApiResult {
-    let response = fleet.call_leader(&tenant.id, &request).await;
+    Ok(success_of(&call(&fleet, &tenant.id, &request).await?, &Warnings::default()))
+}
+
+async fn call(fleet: &Fleet, tenant: &TenantId, request: &FleetRequest) -> Result<Box<RawValue>, ApiError> {
+    let response = fleet.call_leader(tenant, request).await;
     match response.map_err(|error| ApiError::unavailable(error.to_string()))? {
-        Ok(data) => Ok(success_of(&data, &Warnings::default())),
+        Ok(data) => Ok(data),
         Err(InventoryError::NotFound(text)) => Err(ApiError::not_found(text)),
         Err(InventoryError::OverLimit(text)) => Err(ApiError::too_many(text)),
         Err(InventoryError::Moved) => unreachable!("`call_leader` follows moved agents"),
@@ -117,15 +123,29 @@ async fn heartbeat(fleet: State<Arc<Fleet>>, tenant: Tenant, body: String) -> Ap
     forward(fleet, tenant, FleetRequest::Heartbeat(Box::new(heartbeat))).await
 }
 
-async fn list(fleet: State<Arc<Fleet>>, tenant: Tenant, params: Params) -> ApiResult {
-    let (selector, limit) =
-        (pairs(&params, "label")?, params.limit()?.unwrap_or(DEFAULT_LIMIT).min(LIMIT_MAX));
-    forward(
-        fleet,
-        tenant,
-        FleetRequest::List { selector, only_silent: params.get("silent") == Some("true"), limit },
-    )
-    .await
+async fn list(State(fleet): State<Arc<Fleet>>, Tenant(tenant): Tenant, params: Params) -> ApiResult {
+    let limit = params.limit()?.unwrap_or(DEFAULT_LIMIT).min(LIMIT_MAX);
+    let after = params.get("after").map(|cursor| {
+        parse_cursor(cursor)
+            .ok_or_else(|| ApiError::parameter("after", "expected the field next of a listing"))
+    });
+    let listing = Listing {
+        selector: pairs(&params, "label")?,
+        only_silent: params.get("silent") == Some("true"),
+        // One more agent shows whether there is a next page.
+        limit: limit + 1,
+        search: params.get("search").unwrap_or_default().to_ascii_lowercase(),
+        after: after.transpose()?,
+    };
+
+    // Leaders of earlier releases would ignore both.
+    if !listing.search.is_empty() || listing.after.is_some() {
+        fleet.node.state.cluster()?.require_setting("the parameters search and after")?;
+    }
+
+    let report = call(&fleet, &tenant.id, &FleetRequest::List(listing)).await?;
+    let report = serde_json::from_str(report.get()).map_err(|error| ApiError::internal(error.to_string()))?;
+    Ok(success_of(&Page::new(report, limit), &Warnings::default()))
 }
 
 async fn tag(

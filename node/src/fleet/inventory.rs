@@ -18,8 +18,9 @@ use saturn_ruler::rules::CATCH_UP_MS_MAX;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::listing::Listing;
 use super::partitions::{PartitionRequest, PartitionStatus, Partitions};
-use super::rollout::{Rollout, RolloutSpec, Version, selects};
+use super::rollout::{Rollout, RolloutSpec, Version};
 use super::series;
 
 const FORGOTTEN_AFTER_MS: i64 = 7 * 86_400_000;
@@ -36,11 +37,7 @@ type Pairs = BTreeMap<String, String>;
 pub(crate) enum FleetRequest {
     #[serde(rename = "Hear")]
     Heartbeat(Box<Heartbeat>),
-    List {
-        selector: Pairs,
-        only_silent: bool,
-        limit: usize,
-    },
+    List(Listing),
     /// An empty value removes a tag.
     Tag(String, Pairs),
     Retire(String),
@@ -112,12 +109,6 @@ fn decode_agent(name: &str, entry: &[u8], now_ms: i64) -> serde_json::Result<Arc
         Heartbeat { name: name.to_owned(), labels, interval_ms: INTERVAL_MS, ..Heartbeat::default() };
     let (is_silent, last_seen_ms) = (last_seen_ms.is_some(), last_seen_ms.unwrap_or(now_ms));
     Ok(AgentReport { heartbeat, tags, is_silent, last_seen_ms, offered: None }.into())
-}
-
-/// The order of listings: agents that need attention come first.
-pub(crate) fn listing_order(agent: &AgentReport) -> (bool, bool, bool, &str) {
-    let Heartbeat { problems, refused, name, .. } = &agent.heartbeat;
-    (!agent.is_silent, problems.is_empty(), refused.is_none(), name)
 }
 
 #[derive(Default)]
@@ -206,14 +197,7 @@ impl Inventory {
             FleetRequest::Heartbeat(heartbeat) => {
                 return Ok(FleetResponse::Heartbeat(self.heartbeat(*heartbeat, agents_max, now_ms)?));
             }
-            FleetRequest::List { selector, only_silent, limit } => {
-                return Ok(FleetResponse::List(
-                    self.report(
-                        |agent| selects(&selector, agent) && (agent.is_silent || !only_silent),
-                        limit,
-                    ),
-                ));
-            }
+            FleetRequest::List(listing) => return Ok(FleetResponse::List(self.report(&listing))),
             FleetRequest::GetConfig(name) => {
                 let Version { id, spec } =
                     &self.configs.get(&name).ok_or_else(|| missing("configuration", &name))?.latest;
@@ -376,13 +360,12 @@ impl Inventory {
         self.put(report).map(|()| HeartbeatResponse { now_ms, offer })
     }
 
-    fn report(&self, is_wanted: impl Fn(&AgentReport) -> bool, limit: usize) -> FleetReport {
-        let mut agents: Vec<_> = self.reports().filter(|agent| is_wanted(agent)).collect();
-        agents.sort_by_key(|agent| listing_order(agent));
+    fn report(&self, listing: &Listing) -> FleetReport {
+        let agents: Vec<_> = self.reports().filter(|agent| listing.matches(agent)).collect();
         FleetReport {
             total: agents.len(),
             silent: agents.iter().filter(|agent| agent.is_silent).count(),
-            agents: agents.into_iter().take(limit).cloned().collect(),
+            agents: listing.page(agents),
             configs: self.configs.values().map(|rollout| rollout.report(self.reports())).collect(),
         }
     }
@@ -493,7 +476,7 @@ mod tests {
         assert!(matches!(counts[..], [1, 3..25, 70..130, 1000]), "{counts:?}");
         assert_eq!(roll_out(&mut inventory, &mut agents, 2), [1, 2, 0]);
         assert!(agents.iter().all(|agent| agent.running.as_deref() == Some("c@1")));
-        let report = &inventory.report(|_| true, 0).configs[0];
+        let report = &inventory.report(&Listing::default()).configs[0];
         assert!(report.state == "stopped" && report.failed < 25, "{report:?}");
     }
 
@@ -591,6 +574,6 @@ mod tests {
             inventory.bridge(200_000..350_000).into_iter().map(|series| series.values).collect();
         assert_eq!(values, [[5.0, 5.0, 5.0], [200.0, 260.0, 320.0]]);
         inventory.expire(355_000);
-        assert_eq!(inventory.report(|_| true, 0).silent, 1);
+        assert_eq!(inventory.report(&Listing::default()).silent, 1);
     }
 }

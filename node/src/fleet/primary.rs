@@ -12,7 +12,8 @@ use saturn_model::TenantId;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::{Fleet, PartitionShards};
-use crate::fleet::inventory::{FleetRequest, FleetResponse, Inventory, InventoryError, listing_order};
+use crate::fleet::inventory::{FleetRequest, FleetResponse, Inventory, InventoryError};
+use crate::fleet::listing::position;
 use crate::fleet::partitions::PartitionStatus;
 
 /// How long another partition may take to respond.
@@ -23,7 +24,7 @@ fn merge(all: &mut FleetReport, other: FleetReport, limit: usize) {
     all.total += other.total;
     all.silent += other.silent;
     all.agents.extend(other.agents);
-    all.agents.sort_by(|a, b| listing_order(a).cmp(&listing_order(b)));
+    all.agents.sort_by(|a, b| position(a).cmp(&position(b)));
     all.agents.truncate(limit);
     for counted in other.configs {
         if let Some(config) = all.configs.iter_mut().find(|config| config.id == counted.id) {
@@ -75,20 +76,16 @@ impl Fleet {
     ) -> Result<Result<FleetResponse, InventoryError>> {
         let handed_over = |inventory: &mut Inventory| Vec::from_iter(inventory.partitions.handed_over());
         match &request {
-            FleetRequest::List { selector, only_silent, limit } => {
+            FleetRequest::List(listing) => {
                 // Both are read at once, so that a handover neither hides nor repeats agents.
-                let own = FleetRequest::List {
-                    selector: selector.clone(),
-                    only_silent: *only_silent,
-                    limit: *limit,
-                };
+                let own = FleetRequest::List(listing.clone());
                 let list = |inventory: &mut Inventory| (inventory.handle(own, 0, 0), handed_over(inventory));
                 let (mut response, others) = self.with_inventory(tenant, leadership, list).await?;
                 let others =
                     try_join_all(others.into_iter().map(|partition| self.ask(tenant, partition, &request)))
                         .await?;
                 if let Ok(FleetResponse::List(all)) = &mut response {
-                    others.into_iter().flatten().for_each(|other| merge(all, other, *limit));
+                    others.into_iter().flatten().for_each(|other| merge(all, other, listing.limit));
                 }
                 Ok(response)
             }

@@ -3,57 +3,82 @@
   import { get, describeError } from '../api/client';
   import { formatValue } from '../charts/units';
   import LabelTags from '../components/LabelTags.svelte';
+  import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
-  import { link } from '../router.svelte';
-  import { currentTenant } from '../session.svelte';
-  import { ago, poll } from '../time.svelte';
-  import { type FleetStatus, formatProblems } from './status';
+  import AgentSetup from '../home/AgentSetup.svelte';
+  import { link, linkWith, route, updateQuery } from '../router.svelte';
+  import { ago, localTime, poll } from '../time.svelte';
+  import { type FleetStatus, formatProblems, parseFilter } from './status';
 
   const POLL_INTERVAL_MS = 5000;
-  const AGENTS_MAX = 200;
+  const PAGE_SIZE = 200;
 
   let fleet = $state.raw<FleetStatus>();
+  let loadedAt = $state(0);
   let errorMessage = $state('');
-  let filter = $state('');
 
-  const endpoint = $derived(new URL(`t/${encodeURIComponent(currentTenant())}`, document.baseURI).href);
-
-  async function refresh(): Promise<void> {
-    const label = filter
-      .split(/[\s,]+/)
-      .filter(Boolean)
-      .map((word) => (word.includes('=') ? word : `instance=${word}`));
-    try {
-      [fleet, errorMessage] = [
-        (await get<FleetStatus>('api/v1/agents', { label, limit: AGENTS_MAX })).data,
-        '',
-      ];
-    } catch (error) {
-      errorMessage = describeError(error);
-    }
-  }
+  const filter = $derived(route.query.get('filter') ?? '');
+  const onlySilent = $derived(route.query.get('silent') === 'true');
+  const after = $derived(route.query.get('after') ?? undefined);
+  const count = (number: number) => number.toLocaleString('en');
 
   $effect(() => {
+    const parameters = { ...parseFilter(filter), silent: String(onlySilent), after, limit: PAGE_SIZE };
+    const controller = new AbortController();
+    let isLoading = false;
+
+    async function refresh(): Promise<void> {
+      if (isLoading) return;
+      isLoading = true;
+      try {
+        fleet = (await get<FleetStatus>('api/v1/agents', parameters, controller.signal)).data;
+        loadedAt = Date.now() / 1000;
+        errorMessage = '';
+      } catch (error) {
+        if (!controller.signal.aborted) errorMessage = describeError(error);
+      }
+      isLoading = false;
+    }
+
+    fleet = undefined;
+    errorMessage = '';
     void refresh();
-    return poll(refresh, POLL_INTERVAL_MS);
+    const stopPolling = poll(refresh, POLL_INTERVAL_MS);
+    return () => (stopPolling(), controller.abort());
   });
+
+  const search = (query: Record<string, string>) => updateQuery({ ...query, after: undefined }, true);
 </script>
 
 <div class="stack">
   <div class="row spread">
     <h1>Fleet</h1>
-    <input
-      type="search"
-      aria-label="Filter"
-      placeholder="Host name or role=db"
-      onchange={(event) => (filter = event.currentTarget.value)}
-    />
+    <div class="row">
+      <label class="row">
+        <input
+          type="checkbox"
+          checked={onlySilent}
+          onchange={(event) => search({ silent: event.currentTarget.checked ? 'true' : '' })}
+        /> Only hosts that do not report
+      </label>
+      <input
+        type="search"
+        aria-label="Filter"
+        placeholder="Part of a name, or role=db"
+        value={filter}
+        onchange={(event) => search({ filter: event.currentTarget.value })}
+      />
+    </div>
   </div>
-  {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
+  {#if errorMessage}
+    <Notice kind="bad">
+      {errorMessage}{fleet ? `\nThe hosts are shown as of ${localTime(loadedAt)}.` : ''}
+    </Notice>
+  {:else if !fleet}<Loading />{/if}
   {#if fleet}
     {#if fleet.silent}
-      <Notice kind="bad">{fleet.silent} of {fleet.total} hosts are not reporting.</Notice>
+      <Notice kind="bad">{count(fleet.silent)} of {count(fleet.total)} hosts are not reporting.</Notice>
     {/if}
     {#each fleet.configs.filter((config) => config.reason) as config (config.id)}
       <Notice kind="warn">The rollout of {config.id} stopped because of {config.reason}</Notice>
@@ -130,16 +155,23 @@
                 <td class="problems"></td><td colspan="7" class="quiet problems">{formatProblems(agent)}</td>
               </tr>{/if}
           {:else}<tr>
-              <td colspan="8">{filter ? 'No host matches.' : 'No agent has reported yet.'}</td>
+              <td colspan="8">
+                {filter || onlySilent || after ? 'No host matches.' : 'No agent has reported yet.'}
+              </td>
             </tr>{/each}
         </tbody>
       </table>
     </ScrollArea>
-    <p class="quiet">
-      {#if fleet.total > fleet.agents.length}Showing {fleet.agents.length} of {fleet.total} hosts, unhealthy hosts
-        first.{/if}
-      To add a host, run <code>saturn-agent --endpoint {endpoint}</code> on it.
-    </p>
+    {#if after || fleet.next}
+      <nav class="row" aria-label="Pages of hosts">
+        <span class="quiet">
+          Showing {fleet.agents.length} of {count(fleet.total)} hosts, unhealthy hosts first.
+        </span>
+        {#if after}<a class="button" href={linkWith({ after: undefined })}>First page</a>{/if}
+        {#if fleet.next}<a class="button" href={linkWith({ after: fleet.next })}>Next page</a>{/if}
+      </nav>
+    {/if}
+    <AgentSetup />
   {/if}
 </div>
 
@@ -151,9 +183,6 @@
     padding-top: 0;
     border-top: 0;
     white-space: pre-line;
-  }
-  p,
-  .problems {
     overflow-wrap: anywhere;
   }
 </style>

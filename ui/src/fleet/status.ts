@@ -34,6 +34,15 @@ export interface FleetStatus {
   total: number;
   silent: number;
   configs: RemoteConfig[];
+  /** The cursor of the next page, if there is one. */
+  next?: string;
+}
+
+/** Splits a filter such as `db role=replica` into the parameters for labels and for a part of the name. */
+export function parseFilter(filter: string): { label: string[]; search?: string } {
+  const words = filter.split(/[\s,]+/).filter(Boolean);
+  const search = words.filter((word) => !word.includes('=')).join(' ');
+  return { label: words.filter((word) => word.includes('=')), search: search || undefined };
 }
 
 /** Formats an agent's problems, one on each line. */

@@ -151,6 +151,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::fleet::listing::Listing;
     use crate::fleet::rollout::RolloutSpec;
 
     const AGENTS: usize = SPLIT_AT_AGENTS;
@@ -277,7 +278,7 @@ mod tests {
             counts.push(agents.iter().filter(|agent| agent.running.is_some()).count());
         }
         counts.dedup();
-        (counts, json!(all[0].report(|_| true, 0).configs[0].state).to_string())
+        (counts, json!(all[0].report(&Listing::default()).configs[0].state).to_string())
     }
 
     #[test]
