@@ -54,11 +54,24 @@ pub(crate) fn routes(dashboards: &Arc<Dashboards>) -> Vec<RouteGroup> {
     ]
 }
 
-/// `GET /api/v1/dashboards`: all dashboards, without their JSON.
-async fn list(State(dashboards): State<Arc<Dashboards>>, tenant: Tenant) -> Result<Response, ApiError> {
-    let (reply, warnings) = dashboards.read(&tenant.0.id, DashboardRequest::List).await?;
+/// `GET /api/v1/dashboards`: all dashboards, without their JSON. With `deleted=true`, the deleted ones instead.
+async fn list(
+    State(dashboards): State<Arc<Dashboards>>,
+    tenant: Tenant,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let lists_deleted = params.get("deleted") == Some("true");
+    let request = if lists_deleted {
+        dashboards.node.state.cluster()?.require_setting("the parameter deleted")?;
+        DashboardRequest::ListDeleted
+    } else {
+        DashboardRequest::List
+    };
+    let (reply, warnings) = dashboards.read(&tenant.0.id, request).await?;
     let own: Vec<Dashboard> = reply.0?;
-    let built_in = BUILT_IN.iter().filter(|built_in| own.iter().all(|own| own.uid != built_in.uid));
+
+    let built_in =
+        BUILT_IN.iter().filter(|built_in| !lists_deleted && own.iter().all(|own| own.uid != built_in.uid));
     let built_in = built_in.map(|built_in| {
         let BuiltInDashboard { uid, title, tags, needs, .. } = built_in;
         json!({"uid": uid, "title": title, "tags": tags, "folder": "", "version": 0, "needs": needs})
@@ -161,7 +174,7 @@ async fn check(TextBody(body): TextBody) -> Result<Response, ApiError> {
 }
 
 /// `POST /api/v1/dashboards`: stores a dashboard, and returns its import report. With the parameter `version`, the
-/// request fails if the dashboard has changed since that version.
+/// request fails if the dashboard has changed since that version. With `copy=true`, it gets a new uid and title.
 async fn set(
     State(dashboards): State<Arc<Dashboards>>,
     tenant: Tenant,
@@ -170,6 +183,12 @@ async fn set(
     TextBody(body): TextBody,
 ) -> Result<Response, ApiError> {
     let mut json = parse(&body)?;
+    if params.get("copy") == Some("true") {
+        json["title"] = Value::String(format!("{} (copy)", json["title"].as_str().unwrap_or_default()));
+        json["uid"] = Value::Null;
+        json["id"] = Value::Null;
+    }
+
     let (uid, title, tags) = summary(&json);
     let uid = uid.unwrap_or_else(|| Uuid::new_v4().simple().to_string());
     let folder = json["folder"].as_str().unwrap_or_default().to_owned();

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::State;
-use axum::http::header::CONTENT_TYPE;
+use axum::http::header::{CONTENT_TYPE, ETAG};
 use axum::response::{IntoResponse as _, Response};
-use saturn_api::{ApiError, Caller, Params, Tenant, TextBody, Warnings, success_of};
+use saturn_api::{
+    ApiError, Caller, Params, Precondition, Tenant, TextBody, Warnings, entity_tag, success_of,
+};
 use saturn_dashboards::{LINKS_BYTES_MAX, LinkTemplates};
 use saturn_model::{TenantId, format_bytes};
 use serde_json::json;
@@ -35,13 +37,21 @@ impl Dashboards {
         tenant: &TenantId,
         text: Option<String>,
         by: String,
+        condition: Precondition,
     ) -> Result<Response, ApiError> {
-        if !self.node.state.cluster()?.has_aggregation() {
+        let cluster = self.node.state.cluster()?;
+        if !cluster.has_aggregation() {
             let text = "link templates require that all nodes are upgraded (err-saturn-upgrade-incomplete)";
             return Err(ApiError::unavailable(text));
         }
-        self.call::<()>(tenant, DashboardRequest::SetLinks { text, by }).await?;
-        Ok(success_of(&json!({}), &Warnings::default()))
+        // Leaders of earlier releases would ignore it.
+        if !condition.is_none() {
+            cluster.require_setting("a condition for link templates")?;
+        }
+
+        let tag = text.as_deref().map(|text| [(ETAG, entity_tag(text))]);
+        self.call::<()>(tenant, DashboardRequest::SetLinks { text, by, condition }).await?;
+        Ok((tag, success_of(&json!({}), &Warnings::default())).into_response())
     }
 }
 
@@ -53,7 +63,7 @@ pub(super) async fn show(
     let text = dashboards.link_templates(&tenant.id).await?;
     let text =
         text.ok_or_else(|| ApiError::not_found(format!("tenant {} has no link templates", tenant.id)))?;
-    Ok(([(CONTENT_TYPE, "application/yaml")], text).into_response())
+    Ok(([(CONTENT_TYPE, "application/yaml")], [(ETAG, entity_tag(&text))], text).into_response())
 }
 
 /// `POST /api/v1/link_templates`
@@ -61,6 +71,7 @@ pub(super) async fn set(
     State(dashboards): State<Arc<Dashboards>>,
     Tenant(tenant): Tenant,
     caller: Caller,
+    condition: Precondition,
     TextBody(text): TextBody,
 ) -> Result<Response, ApiError> {
     if text.len() > LINKS_BYTES_MAX {
@@ -68,7 +79,7 @@ pub(super) async fn set(
         return Err(ApiError::bad_data(format!("the link templates exceed the limit of {limit}")));
     }
     parse(&text)?;
-    dashboards.set_link_templates(&tenant.id, Some(text), caller.name).await
+    dashboards.set_link_templates(&tenant.id, Some(text), caller.name, condition).await
 }
 
 /// `DELETE /api/v1/link_templates`
@@ -76,8 +87,9 @@ pub(super) async fn delete(
     State(dashboards): State<Arc<Dashboards>>,
     Tenant(tenant): Tenant,
     caller: Caller,
+    condition: Precondition,
 ) -> Result<Response, ApiError> {
-    dashboards.set_link_templates(&tenant.id, None, caller.name).await
+    dashboards.set_link_templates(&tenant.id, None, caller.name, condition).await
 }
 
 /// `GET /api/v1/links`: the links for each `label=NAME=VALUE`, and the time from `start` to `end`.

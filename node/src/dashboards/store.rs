@@ -1,9 +1,12 @@
 //! Storage of a tenant's dashboards, as versioned documents with the path `dashboards/UID`. They are read on
 //! demand, because most are rarely viewed.
 
+use std::cmp::Reverse;
+
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use saturn_api::{Precondition, entity_tag};
 use saturn_cluster::documents::{Document, Documents, RequestError, encode_reply};
 use saturn_cluster::families::{Backup, EntryKind, KeyFamily, Quota, Standby, family};
 use saturn_cluster::store::{StoreError, key};
@@ -13,6 +16,8 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum number of dashboards per tenant.
 const DASHBOARDS_MAX: usize = 1000;
+/// How much of its title a deleted dashboard keeps.
+const DELETED_TITLE_BYTES_MAX: usize = 200;
 /// The path of the link templates.
 const LINKS_PATH: &str = "links";
 /// The zstd level of dashboards, which are rarely written.
@@ -56,8 +61,15 @@ pub(super) enum DashboardRequest {
     Versions(String),
     /// Returns the link templates, if there are any.
     Links,
-    /// Stores or deletes the link templates.
-    SetLinks { text: Option<String>, by: String },
+    /// Stores or deletes the link templates. The condition exists since metadata version 12.
+    SetLinks {
+        text: Option<String>,
+        by: String,
+        #[serde(default, skip_serializing_if = "Precondition::is_none")]
+        condition: Precondition,
+    },
+    /// Returns the dashboards that were deleted last. It exists since metadata version 12.
+    ListDeleted,
 }
 
 /// The dashboards of one tenant. The caller must not change them concurrently.
@@ -88,7 +100,10 @@ impl DashboardStore<'_> {
             DashboardRequest::Delete { uid, by } => encode_reply(self.delete(&uid, by, now).await),
             DashboardRequest::Versions(uid) => encode_reply(self.versions(&uid)),
             DashboardRequest::Links => encode_reply(Ok(self.links()?.and_then(|document| document.text))),
-            DashboardRequest::SetLinks { text, by } => encode_reply(self.set_links(text, by, now).await),
+            DashboardRequest::SetLinks { text, by, condition } => {
+                encode_reply(self.set_links(text, by, condition, now).await)
+            }
+            DashboardRequest::ListDeleted => encode_reply(self.list_deleted()),
         }
     }
 
@@ -96,11 +111,27 @@ impl DashboardStore<'_> {
         Ok(self.0.current(LINKS_PATH)?.pop())
     }
 
-    async fn set_links(self, text: Option<String>, by: String, at: TimestampMs) -> Result<(), RequestError> {
+    async fn set_links(
+        self,
+        text: Option<String>,
+        by: String,
+        condition: Precondition,
+        at: TimestampMs,
+    ) -> Result<(), RequestError> {
         let old = self.links()?;
-        if old.as_ref().and_then(|old| old.text.as_ref()) == text.as_ref() {
+        let old_text = old.as_ref().and_then(|old| old.text.as_deref());
+        if old_text == text.as_deref() {
             return Ok(());
         }
+
+        if !condition.holds(old_text.map(entity_tag).as_deref()) {
+            let author = old.as_ref().map_or("someone else", |old| old.by.as_str());
+            let text = format!(
+                "the link templates were changed by {author} since you read them (err-saturn-edit-conflict)"
+            );
+            return Err(RequestError::rejected(412, text));
+        }
+
         let new = Document { version: old.as_ref().map_or(0, |old| old.version) + 1, at, by, text };
         self.0.replace(LINKS_PATH, &new, &new, old.as_ref()).await
     }
@@ -108,6 +139,14 @@ impl DashboardStore<'_> {
     fn list(self) -> Result<Vec<Dashboard>, RequestError> {
         let mut dashboards: Vec<Dashboard> = self.0.current(&path(""))?;
         dashboards.retain_mut(|dashboard| dashboard.document.text.take().is_some());
+        Ok(dashboards)
+    }
+
+    fn list_deleted(self) -> Result<Vec<Dashboard>, RequestError> {
+        let mut dashboards: Vec<Dashboard> = self.0.current(&path(""))?;
+        dashboards.retain(|dashboard| dashboard.document.text.is_none());
+        dashboards.sort_by_key(|dashboard| Reverse(dashboard.document.at));
+        dashboards.truncate(DASHBOARDS_MAX);
         Ok(dashboards)
     }
 
@@ -171,7 +210,9 @@ impl DashboardStore<'_> {
         let mut dashboard = self.show(uid, None)?;
         let old =
             std::mem::replace(&mut dashboard.document, Document { version: 0, at: now, by, text: None });
-        (dashboard.title, dashboard.tags, dashboard.folder) = Default::default();
+        // A deletion needs no room, so it keeps only enough to be found again.
+        dashboard.title.truncate(dashboard.title.floor_char_boundary(DELETED_TITLE_BYTES_MAX));
+        (dashboard.tags, dashboard.folder) = Default::default();
         self.store(dashboard, Some(old)).await
     }
 
