@@ -35,7 +35,7 @@
         ? await fetchDashboard(target)
         : { dashboard: newDashboard(newTitle), version: 0 };
       const panels = nestCollapsedRows(withPanel(expandRows(asList(dashboard.panels)), { ...panel, title }));
-      const { uid } = await saveDashboard({ ...dashboard, panels }, version || undefined);
+      const { uid } = await saveDashboard({ ...dashboard, panels }, version);
       navigate(`dashboards/${encodeURIComponent(uid)}`, { from: time.from, to: time.to });
     } catch (error) {
       errorMessage = describeError(error);

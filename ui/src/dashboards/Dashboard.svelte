@@ -1,15 +1,14 @@
 <!-- Dashboard viewer and editor. Changes are kept in a draft until they are saved. -->
 <script lang="ts">
-  import ChevronDown from '@lucide/svelte/icons/chevron-down';
   import Pencil from '@lucide/svelte/icons/pencil';
   import Plus from '@lucide/svelte/icons/plus';
+  import Redo from '@lucide/svelte/icons/redo-2';
   import Settings from '@lucide/svelte/icons/settings';
+  import Undo from '@lucide/svelte/icons/undo-2';
   import { untrack } from 'svelte';
-  import { describeError } from '../api/client';
+  import { ApiError, describeError } from '../api/client';
   import type { Annotation } from '../charts/overlays';
-  import { download } from '../explore/share';
   import Loading from '../components/Loading.svelte';
-  import Menu from '../components/Menu.svelte';
   import Notice from '../components/Notice.svelte';
   import TimePicker from '../components/TimePicker.svelte';
   import { updateQuery, navigate, route } from '../router.svelte';
@@ -17,6 +16,8 @@
   import { localTime, time } from '../time.svelte';
   import { guardChanges, mayLeave } from '../unsaved';
   import { timeZone } from '../zone.svelte';
+  import Conflict from './Conflict.svelte';
+  import DashboardMenu from './DashboardMenu.svelte';
   import { loadAnnotations } from './data/annotations';
   import PanelEditor from './editor/PanelEditor.svelte';
   import RowEditor from './editor/RowEditor.svelte';
@@ -24,38 +25,45 @@
   import Grid from './Grid.svelte';
   import Links from './Links.svelte';
   import {
+    conflictOf,
     fetchDashboard,
-    fetchOriginal,
-    deleteDashboard,
+    saveCopy,
     saveDashboard,
     type DashboardVersion,
     fetchVersions,
     type StoredDashboard,
   } from './model/api';
+  import { Draft } from './model/draft.svelte';
   import { asList, type DashboardJson, type PanelJson } from './model/grafana';
-  import { expandRows, nestCollapsedRows, withPanel } from './model/layout';
-  import { resolveVariables, type VariableValues } from './model/variables';
+  import { withPanel } from './model/layout';
+  import { parametersOfDefaults, resolveVariables } from './model/selection';
+  import { listsAll, type Variable, type VariableValues } from './model/variables';
   import VariableBar from './VariableBar.svelte';
+  import VariableNotices from './VariableNotices.svelte';
+  import Versions from './Versions.svelte';
+  import ZoomedPanel from './ZoomedPanel.svelte';
 
   let { uid }: { uid: string } = $props();
 
   let saved = $state.raw<StoredDashboard>();
-  let draft = $state.raw<DashboardJson>();
-  let isChanged = $state(false);
+  let draft = $state.raw<Draft>();
+  /** The version that someone else has saved while the draft was edited. */
+  let conflict = $state.raw<DashboardVersion>();
+  /** The history of a dashboard that is deleted. */
+  let deletedVersions = $state.raw<DashboardVersion[]>();
   let values = $state.raw<VariableValues>();
   let annotations = $state.raw<Annotation[]>([]);
-  let history = $state.raw<DashboardVersion[]>([]);
   /** The panel or row in the editor. A new one has no id. */
   let edited = $state.raw<PanelJson>();
   let hasSettingsOpen = $state(false);
   let errorMessage = $state('');
 
-  const dashboard = $derived(draft ?? saved?.dashboard);
+  const dashboard = $derived(draft?.dashboard ?? saved?.dashboard);
   const panels = $derived(asList(dashboard?.panels));
   const isEditing = $derived(draft !== undefined);
-  const isStored = $derived((saved?.version ?? 0) > 0);
+  const zoomedId = $derived(isEditing ? null : route.query.get('viewPanel'));
 
-  $effect(() => guardChanges(() => isChanged));
+  $effect(() => guardChanges(() => draft?.isChanged ?? false));
 
   async function attempt(action: () => Promise<unknown>): Promise<void> {
     try {
@@ -66,8 +74,20 @@
     }
   }
 
+  async function fetchUnlessDeleted(): Promise<StoredDashboard | undefined> {
+    try {
+      return await fetchDashboard(uid);
+    } catch (error) {
+      const versions = error instanceof ApiError && error.status === 404 ? await fetchVersions(uid) : [];
+      if (!versions.length) throw error;
+      deletedVersions = versions;
+    }
+  }
+
   void attempt(async () => {
-    const opened = await fetchDashboard(uid);
+    const opened = await fetchUnlessDeleted();
+    if (!opened) return;
+
     const { time, refresh, timezone } = opened.dashboard;
     if (!route.query.has('from') && time?.from)
       updateQuery({ from: time.from, to: time.to === 'now' ? undefined : time.to });
@@ -75,25 +95,52 @@
     if (!timeZone() && typeof timezone === 'string' && timezone !== 'browser')
       updateQuery({ tz: timezone.replace(/^utc$/, 'UTC') });
     saved = opened;
-    if (route.query.has('edit') && hasScope('rules')) startEditing(opened.dashboard);
+    if (route.query.has('edit') && hasScope('rules')) draft = new Draft(opened.dashboard);
   });
 
   const hasDashboard = $derived(dashboard !== undefined);
   const variables = $derived(dashboard?.templating?.list);
   const annotationConfig = $derived(dashboard?.annotations);
-  // Variables are resolved again when their selection or the time range changes, not on every refresh.
+  const fromUrl = (name: string) => route.query.getAll(`var-${name}`);
   const variablesKey = $derived(
-    `${time.from} ${time.to} ${route.query.toString().replace(/(^|&)(from|to|refresh|edit|tz)=[^&]*/g, '')}`,
+    JSON.stringify([time.from, time.to, [...route.query].filter(([name]) => name.startsWith('var-'))]),
   );
+  /** Counts the refreshes after which the options must be loaded again. */
+  let reloads = $state(0);
+  let isResolving = false;
+
+  const dependsOnTime = (variable: Variable) =>
+    variable.json.type === 'query' &&
+    Boolean(
+      listsAll(variable) ||
+      variable.error ||
+      variable.isIncomplete ||
+      variable.missing?.length ||
+      !variable.selected.length,
+    );
+
   $effect(() => {
-    void variablesKey;
+    void [variablesKey, reloads];
     if (!hasDashboard) return;
+
     let isStale = false;
     const list = asList(variables);
-    void untrack(() => resolveVariables(list, time.range, (name) => route.query.getAll(`var-${name}`))).then(
-      (result) => isStale || (values = result),
-    );
+    isResolving = true;
+    void untrack(() => resolveVariables(list, time.range, fromUrl)).then((result) => {
+      if (isStale) return;
+      isResolving = false;
+      // In a draft, the values of the URL would hide the effect of a change to a variable.
+      if (!isEditing) updateQuery(parametersOfDefaults(result, fromUrl));
+      // Panels repeat their queries for each new object.
+      if (signatureOf(result) !== signatureOf(values)) values = result;
+    });
     return () => (isStale = true);
+  });
+  $effect(() => {
+    void time.range;
+    untrack(() => {
+      if (!isResolving && Object.values(values ?? {}).some(dependsOnTime)) reloads += 1;
+    });
   });
   $effect(() => {
     if (!values) return;
@@ -104,23 +151,19 @@
     return () => (isStale = true);
   });
 
-  function startEditing(from: DashboardJson): void {
-    draft = { ...from, panels: expandRows(asList(from.panels)) };
-  }
+  const signatureOf = (all?: VariableValues) =>
+    JSON.stringify(all, (key, value) => (key === 'missing' && !value?.length ? undefined : value));
 
   function stopEditing(): void {
-    [draft, isChanged] = [undefined, false];
+    draft = undefined;
+    conflict = undefined;
     updateQuery({ edit: undefined });
-  }
-
-  function change(changes: DashboardJson): void {
-    [draft, isChanged] = [{ ...draft, ...changes }, true];
   }
 
   function applyPanel(panel: PanelJson): void {
     const { id, gridPos } = edited ?? {};
     edited = undefined;
-    change({
+    draft?.change({
       panels:
         id === undefined
           ? withPanel(panels, panel)
@@ -128,25 +171,48 @@
     });
   }
 
-  async function save(): Promise<void> {
-    await saveDashboard({ ...draft, panels: nestCollapsedRows(panels), uid }, saved?.version || undefined);
+  function applySettings(changes: DashboardJson): void {
+    const replaced = asList(variables).filter((json) => changes.templating?.list?.includes(json) === false);
+    draft?.change(changes);
+    hasSettingsOpen = false;
+    updateQuery(Object.fromEntries(replaced.map(({ name }) => [`var-${name}`, undefined])));
+  }
+
+  async function save(basedOn = saved?.version ?? 0): Promise<void> {
+    try {
+      await saveDashboard({ ...draft?.json, uid }, basedOn);
+    } catch (error) {
+      conflict = await conflictOf(error, uid, basedOn);
+      return;
+    }
+
     saved = await fetchDashboard(uid);
+    deletedVersions = undefined;
     stopEditing();
   }
 
-  async function restore(version: number): Promise<void> {
-    startEditing((await fetchDashboard(uid, version)).dashboard);
-    isChanged = true;
+  async function duplicate(): Promise<void> {
+    const copy = await saveCopy(draft?.json ?? dashboard ?? {});
+    stopEditing();
+    navigate(`dashboards/${copy.uid}`);
   }
 
-  async function confirmDelete(): Promise<void> {
-    if (!confirm(`Delete the dashboard ${dashboard?.title}? Its version history is kept.`)) return;
-    await deleteDashboard(uid);
-    navigate('dashboards');
-  }
+  const restore = (version: number) =>
+    attempt(async () => (draft = new Draft((await fetchDashboard(uid, version)).dashboard, true)));
 
-  const exportJson = async () => download(`${uid}.json`, JSON.stringify(await fetchOriginal(uid), null, 2));
+  function handleKeydown(event: KeyboardEvent): void {
+    // Text fields have their own history.
+    const isInField = (event.target as Element).closest('input, textarea, dialog');
+    const key = event.key?.toLowerCase();
+    if (!draft || isInField || !(event.ctrlKey || event.metaKey) || !['z', 'y'].includes(key)) return;
+
+    event.preventDefault();
+    if (key === 'y' || event.shiftKey) draft.redo();
+    else draft.undo();
+  }
 </script>
+
+<svelte:window onkeydown={handleKeydown} />
 
 <div class="stack">
   <div class="row spread">
@@ -155,13 +221,33 @@
         <span class="hidden">Edit dashboard</span><input
           aria-label="Title"
           value={dashboard?.title}
-          oninput={(event) => change({ title: event.currentTarget.value })}
+          oninput={(event) => draft?.change({ title: event.currentTarget.value }, 'title')}
         />
       </h1>
-    {:else}<h1 title={dashboard?.description}>{dashboard?.title ?? ''}</h1>{/if}
+    {:else}<h1 title={dashboard?.description}>
+        {dashboard?.title ?? (deletedVersions ? 'Deleted dashboard' : '')}
+      </h1>{/if}
     <div class="row">
-      <TimePicker />
-      {#if isEditing}
+      {#if !deletedVersions || draft}<TimePicker />{/if}
+      {#if draft}
+        <button
+          class="icon"
+          aria-label="Undo"
+          title="Undo (Ctrl Z)"
+          disabled={!draft.canUndo}
+          onclick={() => draft?.undo()}
+        >
+          <Undo size={16} />
+        </button>
+        <button
+          class="icon"
+          aria-label="Redo"
+          title="Redo (Ctrl Shift Z)"
+          disabled={!draft.canRedo}
+          onclick={() => draft?.redo()}
+        >
+          <Redo size={16} />
+        </button>
         <button onclick={() => (edited = { type: 'timeseries', targets: [{ refId: 'A', expr: '' }] })}>
           <Plus size={16} /> Add panel
         </button>
@@ -171,56 +257,46 @@
         </button>
         <button class="primary" onclick={() => attempt(save)}>Save</button>
         <button onclick={() => mayLeave() && stopEditing()}>Cancel</button>
-      {:else if dashboard}
-        {#if hasScope('rules')}<button onclick={() => startEditing(dashboard)}>
+      {:else if saved}
+        {const stored = $derived(saved.dashboard)}
+        {#if hasScope('rules')}<button onclick={() => (draft = new Draft(stored))}>
             <Pencil size={15} /> Edit
           </button>{/if}
-        <Menu label="More dashboard actions" side="right">
-          {#snippet button()}More <ChevronDown size={14} />{/snippet}
-          {#snippet children(close)}
-            <button class="item" onclick={() => (void attempt(exportJson), close())}>
-              Export as Grafana JSON
-            </button>
-            {#if isStored}
-              <button class="item" onclick={() => attempt(async () => (history = await fetchVersions(uid)))}>
-                Versions …
-              </button>
-              {#each history as { version, time, by, isDeleted } (version)}
-                <button
-                  class="item"
-                  disabled={isDeleted || version === saved?.version}
-                  onclick={() => (void attempt(() => restore(version)), close())}
-                >
-                  {localTime(Date.parse(time) / 1000)} by {by}
-                </button>
-              {/each}
-              {#if hasScope('rules')}<button class="item" onclick={() => attempt(confirmDelete)}>
-                  Delete …
-                </button>{/if}
-            {/if}
-          {/snippet}
-        </Menu>
+        <DashboardMenu {uid} {saved} {attempt} onduplicate={() => attempt(duplicate)} onrestore={restore} />
       {/if}
     </div>
   </div>
   {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
+  {#if conflict}
+    {const { version, time, by } = $derived(conflict)}
+    <Conflict oncopy={() => attempt(duplicate)} onoverwrite={() => attempt(() => save(version))}>
+      Your changes are not saved yet, because {by} saved another version at {localTime(
+        Date.parse(time) / 1000,
+      )}.
+    </Conflict>
+  {/if}
   {#if isEditing}<p class="quiet">
       Drag a panel by its handle, or move it with the arrow keys. Hold Shift to resize it.
     </p>{/if}
-  {#if values}
+  {#if deletedVersions && !draft}
+    <Notice>This dashboard was deleted. To restore it, open a version and click Save.</Notice>
+    <div class="row"><Versions versions={deletedVersions} onopen={restore} /></div>
+  {:else if values}
     <div class="row spread">
       <VariableBar {values} />
       <Links links={asList(dashboard?.links)} {values} />
     </div>
+    <VariableNotices {values} {panels} />
     {#if !panels.length && !isEditing}<Notice>This dashboard has no panels yet.</Notice>{/if}
-    <Grid
-      {panels}
-      {values}
-      {annotations}
-      {isEditing}
-      onchange={(panels) => change({ panels })}
-      onedit={(panel) => (edited = panel)}
-    />
+    {#if zoomedId !== null}<ZoomedPanel id={zoomedId} {panels} {values} {annotations} />{:else}
+      <Grid
+        {panels}
+        {values}
+        {annotations}
+        {isEditing}
+        onchange={(panels) => draft?.change({ panels })}
+        onedit={(panel) => (edited = panel)}
+      />{/if}
   {:else if !errorMessage}<Loading />{/if}
 </div>
 
@@ -230,8 +306,8 @@
 {/if}
 {#if hasSettingsOpen && draft}
   <SettingsEditor
-    dashboard={draft}
-    onsave={(changes) => (change(changes), (hasSettingsOpen = false))}
+    dashboard={draft.dashboard}
+    onsave={applySettings}
     onclose={() => (hasSettingsOpen = false)}
   />
 {/if}

@@ -5,10 +5,13 @@
   import Grip from '@lucide/svelte/icons/grip';
   import { SvelteSet } from 'svelte/reactivity';
   import type { Annotation } from '../charts/overlays';
+  import { updateQuery } from '../router.svelte';
   import { asList, type GridPos, kindOf, type PanelJson } from './model/grafana';
-  import { arrange, type LayoutItem, layout, gridPosOf } from './model/layout';
+  import { arrange, type LayoutItem, layout, gridPosOf, withCopy } from './model/layout';
   import { interpolate, type VariableValues } from './model/variables';
+  import { zoomParameters } from './model/zoom';
   import Panel from './Panel.svelte';
+  import type { PanelActions } from './PanelMenu.svelte';
 
   interface Props {
     panels: PanelJson[];
@@ -38,6 +41,15 @@
   const isSmall = ({ panel, position }: LayoutItem) =>
     position.w <= 8 && ['stat', 'gauge'].includes(kindOf(panel));
   const remove = (panel: PanelJson) => onchange(panels.filter((other) => other !== panel));
+
+  function actionsOf(item: LayoutItem): PanelActions {
+    if (!isEditing) return { view: () => updateQuery(zoomParameters(item, values), true) };
+    return {
+      edit: () => onedit(item.panel),
+      duplicate: () => onchange(withCopy(panels, item.panel)),
+      remove: () => remove(item.panel),
+    };
+  }
 
   function move(item: LayoutItem, target: GridPos): void {
     const index = panels.indexOf(item.panel);
@@ -121,13 +133,7 @@
           </button>
         {/if}
       {:else}
-        <Panel
-          {panel}
-          values={item.values}
-          {annotations}
-          onedit={isEditing ? () => onedit(panel) : undefined}
-          onremove={isEditing ? () => remove(panel) : undefined}
-        />
+        <Panel {panel} values={item.values} {annotations} actions={actionsOf(item)} />
       {/if}
       {#if isEditing}
         <button

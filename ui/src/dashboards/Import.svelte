@@ -6,13 +6,24 @@
   import Notice from '../components/Notice.svelte';
   import { link } from '../router.svelte';
   import { hasScope } from '../session.svelte';
-  import { checkFile, importFile, type ImportReport } from './model/api';
+  import { localTime } from '../time.svelte';
+  import Conflict from './Conflict.svelte';
+  import {
+    checkFile,
+    conflictOf,
+    type DashboardVersion,
+    importCopy,
+    importFile,
+    type ImportReport,
+  } from './model/api';
 
   interface ImportItem {
     name: string;
     file: Blob;
     report?: ImportReport & { title: string };
     errorMessage?: string;
+    /** The stored version of a dashboard with the same uid. */
+    conflict?: DashboardVersion;
     /** Set once the dashboard is saved. */
     uid?: string;
   }
@@ -43,10 +54,18 @@
     for (const file of [...(files ?? [])]) await check(file.name, file);
   }
 
-  const save = (item: ImportItem) =>
+  function save(item: ImportItem, basedOn = 0): Promise<void> {
+    const request = importFile(item.file, basedOn).then(
+      ({ uid }) => ({ uid }),
+      async (error) => ({ conflict: await conflictOf(error, item.report?.uid ?? '', basedOn) }),
+    );
+    return update(item, request);
+  }
+
+  const saveCopy = (item: ImportItem) =>
     update(
       item,
-      importFile(item.file).then(({ uid }) => ({ uid })),
+      importCopy(item.file).then(({ uid }) => ({ uid })),
     );
 </script>
 
@@ -91,10 +110,20 @@
           {#if item.uid}<a class="button primary" href={link(`dashboards/${encodeURIComponent(item.uid)}`)}>
               Open
             </a>
-          {:else}<button class="primary" disabled={!hasScope('rules')} onclick={() => save(item)}>
+          {:else if !item.conflict}<button
+              class="primary"
+              disabled={!hasScope('rules')}
+              onclick={() => save(item)}
+            >
               Save
             </button>{/if}
         </div>
+        {#if item.conflict && !item.uid}
+          {const { version, time, by } = $derived(item.conflict)}
+          <Conflict oncopy={() => saveCopy(item)} onoverwrite={() => save(item, version)}>
+            A dashboard with the same uid exists. {by} saved it at {localTime(Date.parse(time) / 1000)}.
+          </Conflict>
+        {/if}
         {#if item.report.issues.length}
           <p>
             This dashboard differs from Grafana in the following ways. The file is stored unchanged, so

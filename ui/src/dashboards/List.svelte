@@ -9,6 +9,7 @@
   import { navigate, link, route } from '../router.svelte';
   import { hasScope } from '../session.svelte';
   import { ago } from '../time.svelte';
+  import DeletedList from './DeletedList.svelte';
   import { type DashboardSummary, fetchDashboardGroups, newDashboard, saveDashboard } from './model/api';
 
   let errorMessage = $state('');
@@ -80,6 +81,7 @@
         {@render entries('Built-in dashboards without data', others)}
       </details>
     {/if}
+    <DeletedList />
   {:catch error}
     <Notice kind="bad">{describeError(error)}</Notice>
   {/await}

@@ -1,24 +1,20 @@
 <!-- Dashboard panel. It runs its queries while it is visible and renders the view for its type. -->
 <script lang="ts">
-  import Ellipsis from '@lucide/svelte/icons/ellipsis';
   import Info from '@lucide/svelte/icons/info';
   import TriangleAlert from '@lucide/svelte/icons/triangle-alert';
-  import { describeError } from '../api/client';
-  import { expandTimeVariables } from '../api/query';
+  import { untrack } from 'svelte';
   import Graph from '../charts/Graph.svelte';
   import Heatmap from '../charts/Heatmap.svelte';
   import type { Annotation } from '../charts/overlays';
   import Loading from '../components/Loading.svelte';
-  import Menu from '../components/Menu.svelte';
-  import { navigate } from '../router.svelte';
-  import { hasScope } from '../session.svelte';
-  import { time, zoom } from '../time.svelte';
-  import { loadPanelData, type PanelData } from './data/data';
-  import { asList, atPath, isKnownType, type Json, kindOf, type PanelJson } from './model/grafana';
-  import { resolveLink } from './model/links';
+  import { localTime, time, zoom } from '../time.svelte';
+  import { loadPanelData } from './data/data';
+  import { PanelLoader } from './data/loader.svelte';
+  import { asList, atPath, isKnownType, kindOf, type PanelJson } from './model/grafana';
   import { displayValue } from './data/fields';
   import { graphOf } from './data/graph';
   import { interpolate, type VariableValues } from './model/variables';
+  import PanelMenu, { type PanelActions } from './PanelMenu.svelte';
   import Alerts from './views/Alerts.svelte';
   import Bars from './views/Bars.svelte';
   import DashboardLinks from './views/DashboardLinks.svelte';
@@ -35,33 +31,33 @@
     panel: PanelJson;
     values: VariableValues;
     annotations: Annotation[];
-    onedit?: () => void;
-    onremove?: () => void;
+    actions?: PanelActions;
   }
-  let { panel, values, annotations, onedit, onremove }: Props = $props();
+  let { panel, values, annotations, actions = {} }: Props = $props();
 
   const PRELOAD_MARGIN = '300px';
+  /** More series would block the browser. */
+  const SERIES_MAX = 1000;
   const kind = $derived(kindOf(panel));
   const title = $derived(interpolate(panel.title ?? '', values, 'text'));
   const targets = $derived(asList(panel.targets).filter(({ expr, hide }) => expr && !hide));
   let width = $state(0);
   let isVisible = $state(false);
   let isTable = $state(false);
-  let isLoading = $state(false);
-  let data = $state.raw<PanelData>();
-  let errorMessage = $state('');
+  /** The query for which an alert rule is being created. */
+  let alertQuery = $state<string>();
+
+  const loader = new PanelLoader();
+  const { data, errorMessage, isLoading, isOutdated } = $derived(loader);
 
   $effect(() => {
     const range = time.range;
-    if (!isVisible || width === 0 || !targets.length) return;
-    const controller = new AbortController();
-    isLoading = true;
-    loadPanelData(panel, values, range, width, controller.signal).then(
-      (loaded) => ([data, errorMessage, isLoading] = [loaded, '', false]),
-      (error) => controller.signal.aborted || ([errorMessage, isLoading] = [describeError(error), false]),
-    );
-    return () => controller.abort();
+    if (!isVisible || width === 0 || !targets.length) return loader.stop();
+
+    const inputs = [panel, values, width, time.from, time.to];
+    void untrack(() => loader.load(inputs, (signal) => loadPanelData(panel, values, range, width, signal)));
   });
+  $effect(() => () => loader.stop());
 
   function observeVisibility(node: HTMLElement): () => void {
     const observer = new IntersectionObserver(
@@ -77,9 +73,10 @@
       !data.frames.some(({ fields }) => fields.some(({ values }) => values.length)) &&
       !data.heatmap?.bounds.length,
   );
-  const graph = $derived(data && kind === 'graph' ? graphOf(data.frames, panel) : undefined);
+  const graph = $derived(
+    data && kind === 'graph' ? graphOf(data.frames.slice(0, SERIES_MAX), panel) : undefined,
+  );
   const unit = $derived(atPath(panel, 'options.yAxis.unit') ?? atPath(panel, 'fieldConfig.defaults.unit'));
-  const links = $derived(asList(panel.links as Json[]).flatMap((json) => resolveLink(json, values) ?? []));
   const ownTime = $derived(
     [panel.timeFrom && `Last ${panel.timeFrom}`, panel.timeShift && `${panel.timeShift} earlier`]
       .filter(Boolean)
@@ -95,18 +92,6 @@
       config: { ...panel.fieldConfig?.defaults, noValue: panel.fieldConfig?.defaults?.noValue || 'No data' },
     }).text,
   );
-
-  let isCreatingAlert = $state(false);
-  const expandQuery = (expr = '') => expandTimeVariables(interpolate(expr, values), 60, time.range);
-
-  function explore(): void {
-    const queries = targets.map(({ expr }, index) => [index ? `q${index + 1}` : 'q', expandQuery(expr)]);
-    navigate('explore', {
-      ...Object.fromEntries(queries),
-      from: time.from,
-      to: time.to === 'now' ? undefined : time.to,
-    });
-  }
 </script>
 
 <section
@@ -136,26 +121,22 @@
     {#if data?.warnings.length}<span class="warned" title={data.warnings.join('\n')}>
         <TriangleAlert size={14} /><span class="hidden">{data.warnings.join(' ')}</span>
       </span>{/if}
-    <Menu label="Actions for {title || 'this panel'}" side="right" kind="plain small icon more">
-      {#snippet button()}<Ellipsis size={15} />{/snippet}
-      {#snippet children(close)}
-        {#if targets.length}
-          <button class="item" onclick={explore}>Explore</button>
-          {#if hasScope('rules')}<button class="item" onclick={() => (close(), (isCreatingAlert = true))}>
-              Create alert rule
-            </button>{/if}
-          {#if kind !== 'table'}<button class="item" onclick={() => ((isTable = !isTable), close())}>
-              {isTable ? 'Show visualization' : 'Show as table'}
-            </button>{/if}
-        {/if}
-        {#each links as { title, href, target }, index (index)}<a class="button item" {href} {target}>
-            {title}
-          </a>{/each}
-        {#if onedit}<button class="item" onclick={() => (close(), onedit())}>Edit</button>{/if}
-        {#if onremove}<button class="item" onclick={() => (close(), onremove())}>Remove</button>{/if}
-      {/snippet}
-    </Menu>
+    <PanelMenu
+      {panel}
+      {title}
+      {targets}
+      {values}
+      {data}
+      {actions}
+      bind:isTable
+      oncreatealert={(query) => (alertQuery = query)}
+    />
   </header>
+  {#if isOutdated && data}
+    <span class="tag warn caveat" role="status">
+      Still loading. This is the result of {localTime(data.range.end)}.
+    </span>
+  {/if}
   <div class="body">
     {#if kind === 'text'}<Text {panel} {values} />
     {:else if kind === 'alerts'}<Alerts />
@@ -197,13 +178,16 @@
       />
     {/if}
   </div>
+  {#if graph && !isTable && data && data.frames.length > SERIES_MAX}
+    <span class="tag warn caveat">Showing the first {SERIES_MAX} of {data.frames.length} series.</span>
+  {/if}
   {#if !isKnownType(panel) && kind === 'graph'}<p class="quiet note">
       Panel type {panel.type} is shown as a graph.
     </p>{/if}
 </section>
-{#if isCreatingAlert}
+{#if alertQuery !== undefined}
   {#await import('../alerts/CreateAlertDialog.svelte') then { default: CreateAlertDialog }}
-    <CreateAlertDialog query={expandQuery(targets[0]?.expr)} onclose={() => (isCreatingAlert = false)} />
+    <CreateAlertDialog query={alertQuery} onclose={() => (alertQuery = undefined)} />
   {/await}
 {/if}
 
@@ -261,6 +245,10 @@
   }
   .warned {
     color: var(--warn);
+  }
+  .caveat {
+    flex: none;
+    white-space: normal;
   }
   .body {
     flex: 1;

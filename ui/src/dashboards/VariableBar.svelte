@@ -2,27 +2,38 @@
 <script lang="ts">
   import ChevronDown from '@lucide/svelte/icons/chevron-down';
   import Menu from '../components/Menu.svelte';
-  import { updateQuery } from '../router.svelte';
-  import Notice from '../components/Notice.svelte';
+  import { route, updateQuery } from '../router.svelte';
+  import { time } from '../time.svelte';
   import FilterBar from './FilterBar.svelte';
-  import { ALL, isFixed, type VariableValues, type Variable } from './model/variables';
+  import { parametersOfChoice } from './model/selection';
+  import { ALL, isFixed, textOf, type VariableValues, type Variable } from './model/variables';
+  import VariableMenu from './VariableMenu.svelte';
 
   let { values }: { values: VariableValues } = $props();
 
-  const OPTIONS_MAX = 200;
-  let filter = $state('');
+  /** Longer lists can be searched. */
+  const PLAIN_OPTIONS_MAX = 200;
+  let choices = 0;
+
   const shown = $derived(Object.values(values).filter((variable) => !isFixed(variable)));
   const title = ({ json }: Variable) => (json.hide === 1 ? '' : json.label || json.name);
 
-  function select({ json }: Variable, selected: string[]): void {
-    updateQuery({ [`var-${json.name}`]: selected }, true);
+  async function select({ json: { name } }: Variable, selected: string[]): Promise<void> {
+    const choice = ++choices;
+    const page = route.path.join('/');
+    const list = Object.values(values).map(({ json }) => json);
+    const fromUrl = (name: string) => route.query.getAll(`var-${name}`);
+
+    const parameters = await parametersOfChoice(list, time.range, fromUrl, { name, selected });
+    if (choice === choices && page === route.path.join('/')) updateQuery(parameters, true);
   }
+
   function toggle(variable: Variable, value: string): void {
     const { selected } = variable;
-    if (value === ALL) select(variable, [ALL]);
+    if (value === ALL || !variable.json.multi) void select(variable, [value]);
     else {
       const others = selected.filter((other) => other !== ALL && other !== value);
-      select(variable, selected.includes(value) && others.length ? others : [...others, value]);
+      void select(variable, selected.includes(value) && others.length ? others : [...others, value]);
     }
   }
 </script>
@@ -30,7 +41,7 @@
 <div class="row bar">
   {#each shown as variable (variable.json.name)}
     {const { json, options, selected } = $derived(variable)}
-    {const textOf = (value: string) => (value === ALL ? 'All' : (variable.texts?.get(value) ?? value))}
+    {const summary = $derived(selected.map((value) => textOf(variable, value)).join(', '))}
     <div class="row variable" title={json.description ? String(json.description) : undefined}>
       {#if json.type === 'adhoc'}
         <FilterBar
@@ -46,27 +57,17 @@
             onchange={(event) => select(variable, [event.currentTarget.value])}
           />
         </label>
-      {:else if json.multi}
+      {:else if json.multi || variable.isTruncated || options.length > PLAIN_OPTIONS_MAX}
         <span>{title(variable)}</span>
-        <Menu label="{json.label || json.name}: {selected.map(textOf).join(', ')}">
-          {#snippet button()}<span class="selected">{selected.map(textOf).join(', ') || '–'}</span>
+        <Menu label="{json.label || json.name}: {summary}">
+          {#snippet button()}<span class="selected">{summary || '–'}</span>
             <ChevronDown size={14} />{/snippet}
-          {#snippet children()}
-            <div class="options">
-              <input bind:value={filter} placeholder="Filter" aria-label="Filter the options" />
-              {#each [...(json.includeAll ? [ALL] : []), ...options]
-                .filter((option) => textOf(option).toLowerCase().includes(filter.toLowerCase()))
-                .slice(0, OPTIONS_MAX) as option (option)}
-                <label class="row">
-                  <input
-                    type="checkbox"
-                    checked={selected.includes(option)}
-                    onchange={() => toggle(variable, option)}
-                  />
-                  {textOf(option)}
-                </label>
-              {/each}
-            </div>
+          {#snippet children(close)}
+            <VariableMenu
+              {variable}
+              {values}
+              onchoose={(value) => (toggle(variable, value), json.multi || close())}
+            />
           {/snippet}
         </Menu>
       {:else}
@@ -77,17 +78,14 @@
             value={selected[0]}
             onchange={(event) => select(variable, [event.currentTarget.value])}
           >
-            {#each [...(json.includeAll ? [ALL] : []), ...options] as option (option)}<option value={option}>
-                {textOf(option)}
-              </option>{/each}
+            {#each new Set([...(json.includeAll ? [ALL] : []), ...options, ...selected]) as option (option)}
+              <option value={option}>{textOf(variable, option)}</option>
+            {/each}
           </select>
         </label>
       {/if}
     </div>
   {/each}
-  {#each Object.values(values).filter(({ error }) => error) as { json, error } (json.name)}<Notice kind="bad">
-      Variable {json.name}: {error}
-    </Notice>{/each}
 </div>
 
 <style>
@@ -104,17 +102,5 @@
     max-width: 220px;
     overflow: hidden;
     text-overflow: ellipsis;
-  }
-  .options {
-    display: flex;
-    flex-direction: column;
-    gap: 4px;
-    max-height: 340px;
-    padding: 4px;
-    overflow: auto;
-  }
-  .options label {
-    flex-wrap: nowrap;
-    font-weight: 400;
   }
 </style>

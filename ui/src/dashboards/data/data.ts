@@ -10,13 +10,15 @@ import { type Frame, framesOfSeries, tableOfSeries } from './frames';
 import { asList, kindOf, type PanelJson, type Target } from '../model/grafana';
 import { applyFilters, decodeFilters } from '../model/filters';
 import { transform } from './transform';
-import { interpolate, type VariableValues } from '../model/variables';
+import { describeWildcard, interpolate, wildcardsOf, type VariableValues } from '../model/variables';
 
 export interface PanelData {
   frames: Frame[];
   heatmap?: HeatmapData;
   exemplars: Exemplar[];
   range: TimeRange;
+  /** The queries as they were sent. */
+  queries: string[];
   warnings: string[];
   isIncomplete: boolean;
 }
@@ -32,6 +34,14 @@ export function rangeOf(panel: PanelJson, values: VariableValues, { start, end }
 }
 
 const isEnabled = (target: Target) => Boolean(target.expr) && !target.hide;
+
+/** Returns a target's query with the dashboard's variables and ad hoc filters. Built-in variables remain. */
+export function queryOf({ expr = '' }: Target, values: VariableValues): Promise<string> {
+  const filters = decodeFilters(
+    Object.values(values).flatMap(({ json, selected }) => (json.type === 'adhoc' ? selected : [])),
+  );
+  return applyFilters(interpolate(expr, values), filters);
+}
 
 export async function loadPanelData(
   panel: PanelJson,
@@ -50,13 +60,12 @@ export async function loadPanelData(
   const targets = allTargets.filter(isEnabled);
   const tables = targets.filter(({ format }) => format === 'table');
   const warnings: string[] = [];
+  const queries: string[] = [];
   const exemplars: Promise<Exemplar[]>[] = [];
-  const filters = decodeFilters(
-    Object.values(values).flatMap(({ json, selected }) => (json.type === 'adhoc' ? selected : [])),
-  );
   let [isIncomplete, heatmap]: [boolean, HeatmapData | undefined] = [false, undefined];
-  const requests = targets.map(async (target): Promise<Frame[]> => {
-    const expr = await applyFilters(interpolate(target.expr ?? '', values), filters);
+  const requests = targets.map(async (target, index): Promise<Frame[]> => {
+    const expr = await queryOf(target, values);
+    warnings.push(...wildcardsOf(target.expr ?? '', values).map(describeWildcard));
     const interpolated = {
       ...target,
       expr,
@@ -75,6 +84,7 @@ export async function loadPanelData(
     const response = isInstant
       ? await queryInstant(expr, range, signal)
       : await queryRange(expr, range, step, signal);
+    queries[index] = response.query;
     warnings.push(...response.warnings);
     isIncomplete ||= response.isIncomplete;
     const { result, resultType } = response.data;
@@ -98,6 +108,7 @@ export async function loadPanelData(
     heatmap,
     exemplars: (await Promise.all(exemplars)).flat(),
     range,
+    queries,
     warnings: [...new Set(warnings)],
     isIncomplete,
   };

@@ -5,7 +5,8 @@ import { framesOfSeries, reduce, tableOfSeries, titleOf } from './frames';
 import { graphOf } from './graph';
 import { dataLink, resolveLink } from '../model/links';
 import { transform } from './transform';
-import { filterOptions, interpolate, type VariableValues } from '../model/variables';
+import { filterOptions } from '../model/options';
+import { interpolate, type VariableValues } from '../model/variables';
 
 const series = (metric: Record<string, string>, value: string) => ({
   metric,

@@ -3,7 +3,8 @@
   import Trash2 from '@lucide/svelte/icons/trash-2';
   import { time } from '../../time.svelte';
   import type { VariableJson } from '../model/grafana';
-  import { parseVariableQuery, queryText, resolveVariables } from '../model/variables';
+  import { parseVariableQuery, queryText } from '../model/options';
+  import { resolveVariables } from '../model/selection';
 
   interface Props {
     variable: VariableJson;
@@ -126,7 +127,7 @@
       Use it as <code>${variable.name}</code> in queries.
       {#await preview then resolved}
         {resolved?.error ??
-          `${resolved?.options.length} values: ${resolved?.options.slice(0, PREVIEW_MAX).join(', ')}`}
+          `${resolved?.isTruncated ? 'Over ' : ''}${resolved?.options.length} values: ${resolved?.options.slice(0, PREVIEW_MAX).join(', ')}`}
       {/await}
     </p>
   {/if}

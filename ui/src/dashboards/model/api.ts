@@ -1,5 +1,5 @@
 /** API calls for the tenant's stored dashboards and the built-in ones. */
-import { get, send, sendJson } from '../../api/client';
+import { ApiError, get, send, sendJson } from '../../api/client';
 import type { DashboardJson } from './grafana';
 
 export interface DashboardSummary {
@@ -36,6 +36,10 @@ export async function listDashboards(): Promise<DashboardSummary[]> {
   const { dashboards } = (await get<{ dashboards: DashboardSummary[] }>('api/v1/dashboards')).data;
   return dashboards.sort((a, b) => a.title.localeCompare(b.title, 'en', { numeric: true }));
 }
+
+/** Returns the deleted dashboards, the most recent first. */
+export const listDeletedDashboards = async (): Promise<DashboardSummary[]> =>
+  (await get<{ dashboards: DashboardSummary[] }>('api/v1/dashboards', { deleted: 'true' })).data.dashboards;
 
 /** Groups the dashboards into the tenant's own, built-in ones that have data, and built-in ones that do not. */
 export async function fetchDashboardGroups(): Promise<
@@ -76,20 +80,38 @@ async function postFile<T>(path: string, body: Blob): Promise<T> {
 export const checkFile = (file: Blob) =>
   postFile<ImportReport & { title: string }>('api/v1/check_dashboard', file);
 
-export const importFile = (file: Blob) => postFile<ImportReport & { uid: string }>('api/v1/dashboards', file);
+/** Stores a file. `basedOn` is as for `saveDashboard`. */
+export const importFile = (file: Blob, basedOn: number) =>
+  postFile<{ uid: string }>(`api/v1/dashboards?version=${basedOn}`, file);
+
+/** Stores a file under a new uid. */
+export const importCopy = (file: Blob) => postFile<{ uid: string }>('api/v1/dashboards?copy=true', file);
 
 export const fetchVersions = async (uid: string) =>
   (await get<{ versions: DashboardVersion[] }>(`${path(uid)}/versions`)).data.versions;
 
-/** Saves a dashboard. The server rejects it if the dashboard has changed since version `basedOn`. */
+/**
+ * Saves a dashboard. The server rejects it if another version than `basedOn` is stored. With 0, it rejects it if
+ * any is.
+ */
 export async function saveDashboard(
   dashboard: DashboardJson,
-  basedOn?: number,
+  basedOn = 0,
 ): Promise<{ uid: string; version: number }> {
-  const query = basedOn === undefined ? '' : `?version=${basedOn}`;
-  return (
-    await sendJson<{ data: { uid: string; version: number } }>('POST', `api/v1/dashboards${query}`, dashboard)
-  ).data;
+  const url = `api/v1/dashboards?version=${basedOn}`;
+  return (await sendJson<{ data: { uid: string; version: number } }>('POST', url, dashboard)).data;
+}
+
+/** Saves a dashboard under a new uid. */
+export const saveCopy = (dashboard: DashboardJson) => importCopy(new Blob([JSON.stringify(dashboard)]));
+
+/** Returns the version that someone else has saved since `basedOn`, if that caused the error. Else throws it. */
+export async function conflictOf(error: unknown, uid: string, basedOn: number): Promise<DashboardVersion> {
+  if (!(error instanceof ApiError) || error.status !== 409) throw error;
+
+  const [current] = await fetchVersions(uid);
+  if (!current || current.isDeleted || current.version === basedOn) throw error;
+  return current;
 }
 
 export const newDashboard = (title: string): DashboardJson => ({

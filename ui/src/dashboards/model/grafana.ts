@@ -2,6 +2,7 @@
  * Types of Grafana's dashboard JSON, as the server converts it. `services/dashboards/supported-options.txt` lists the options
  * that the web UI renders, and the import report relies on that list.
  */
+import { escapeRegex } from '../../api/promql';
 
 export type Json = Record<string, unknown>;
 
@@ -148,7 +149,8 @@ export const asObject = (value: unknown): Json =>
 export const asNumber = (value: unknown): number | undefined =>
   typeof value === 'number' ? value : undefined;
 
-export const escapeRegex = (text: string): string => text.replace(/[\\^$*+?.()|[\]{}]/g, '\\$&');
+export const asStrings = (value: unknown): string[] =>
+  (Array.isArray(value) ? value : value === undefined || value === null ? [] : [value]).map(String);
 
 /**
  * Parses a Grafana regular expression, either `/a.b/i` or a plain pattern. A plain pattern is anchored if

@@ -1,8 +1,10 @@
 /** Dashboard grid layout: collapsible rows, repeated panels and moving panels. */
 import { asList, type PanelJson, type GridPos } from './grafana';
-import { ALL, type VariableValues } from './variables';
+import { ALL, type Variable, type VariableValues } from './variables';
 
 export const COLUMNS = 24;
+/** How often a panel or a row is repeated at most. */
+export const REPEATS_MAX = 500;
 
 export interface LayoutItem {
   key: string;
@@ -33,13 +35,25 @@ function sectionsOf(panels: PanelJson[]): Section[] {
   return sections;
 }
 
+const repeatsOf = ({ selected, options }: Variable) => (selected.includes(ALL) ? options : selected);
+
 /** Returns one set of variable values for each selected value of the repeat variable `name`. */
 function repeatValues(values: VariableValues, name: string | null | undefined): VariableValues[] {
   const variable = name ? values[name] : undefined;
   if (!name || !variable) return [values];
-  const selected = variable.selected.includes(ALL) ? variable.options : variable.selected;
+  const selected = repeatsOf(variable).slice(0, REPEATS_MAX);
   if (!selected.length) return [values];
   return selected.map((value) => ({ ...values, [name]: { ...variable, selected: [value] } }));
+}
+
+/** The names of the variables with more values than their panels or rows are repeated for. */
+export function truncatedRepeats(panels: PanelJson[], values: VariableValues): string[] {
+  const names = new Set(
+    panels.flatMap((panel) => [panel, ...asList(panel.panels)]).map(({ repeat }) => repeat),
+  );
+  const isTruncated = (variable: Variable) =>
+    repeatsOf(variable).length > REPEATS_MAX || (variable.isTruncated && variable.selected.includes(ALL));
+  return Object.keys(values).filter((name) => names.has(name) && isTruncated(values[name]!));
 }
 
 /** Positions the panels. `toggled` has the keys of the rows that the user has toggled, or is null to open all. */
@@ -110,12 +124,27 @@ export const nestCollapsedRows = (panels: PanelJson[]): PanelJson[] =>
     row?.collapsed ? [{ ...row, panels }] : [...(row ? [row] : []), ...panels],
   );
 
+const unusedId = (panels: PanelJson[]) => Math.max(0, ...panels.map(({ id }) => id ?? 0)) + 1;
+
 /** Adds a panel or a row at the bottom of expanded panels. */
 export function withPanel(panels: PanelJson[], panel: PanelJson): PanelJson[] {
   const y = Math.max(0, ...panels.map(gridPosOf).map(({ y, h }) => y + h));
-  const id = Math.max(0, ...panels.map(({ id }) => id ?? 0)) + 1;
   const size = panel.type === 'row' ? { w: COLUMNS, h: 1 } : { w: 12, h: 8 };
-  return [...panels, { ...panel, id, gridPos: { x: 0, y, ...size } }];
+  return [...panels, { ...panel, id: unusedId(panels), gridPos: { x: 0, y, ...size } }];
+}
+
+/** Adds a copy of a panel directly below it. */
+export function withCopy(panels: PanelJson[], panel: PanelJson): PanelJson[] {
+  const position = gridPosOf(panel);
+  const y = position.y + position.h;
+  // Everything below moves together, so that each panel stays in its row.
+  const shifted = panels.map((other) => {
+    const gridPos = gridPosOf(other);
+    return gridPos.y < y ? other : { ...other, gridPos: { ...gridPos, y: gridPos.y + position.h } };
+  });
+
+  const title = panel.title && `${panel.title} (copy)`;
+  return [...shifted, { ...panel, id: unusedId(panels), title, gridPos: { ...position, y } }];
 }
 
 const overlap = (a: GridPos, b: GridPos) =>

@@ -1,6 +1,6 @@
 /** Resolves the links of dashboards, panels and values. */
 
-import { route } from '../../router.svelte';
+import { route, withTenant } from '../../router.svelte';
 import type { Cell, Field, Frame } from '../data/frames';
 import { fieldNamed, titleOf } from '../data/frames';
 import { asList, type Json } from './grafana';
@@ -29,21 +29,41 @@ const variableParameters = (values: VariableValues) =>
 export const parametersOf = ({ keepTime, includeVars }: Json, values: VariableValues): string =>
   [keepTime && timeParameters(), includeVars && variableParameters(values)].filter(Boolean).join('&');
 
+/** Keeps a value in the path of a URL from starting its query, its fragment or another host. */
+const escapeInPath = (value: string) => value.replace(/[?#@\\\s]/g, encodeURIComponent);
+
+/** Writes `var-a=$b` as one parameter for each selected value. */
+function passVariables(query: string, values: VariableValues): string {
+  return query.replace(/(var-\w+)=\$\{?(\w+)\}?(?=&|$)/g, (match, parameter: string, name: string) => {
+    const pairs = values[name]?.selected?.map((value) => `${parameter}=${encodeURIComponent(value)}`);
+    return pairs?.join('&') ?? match;
+  });
+}
+
+function expandUrl(template: string, values: VariableValues): string {
+  // A variable at the start holds the address itself.
+  const [, address = '', path = '', query = ''] =
+    /^(\$\w+|\$\{.*?\}|\[\[.*?\]\])?([^?]*)(.*)$/s.exec(template) ?? [];
+  return (
+    interpolate(address, values, 'raw') +
+    interpolate(path, values, 'raw', escapeInPath) +
+    interpolate(passVariables(query, values), values, 'percentencode')
+  );
+}
+
 /** Returns nothing for a link that leads neither to a dashboard nor to a web page. */
 export function resolveLink(json: Json, values: VariableValues): Link | undefined {
   const template = String(json.url ?? '')
     .replace(/\$\{?__url_time_range\}?/g, timeParameters)
     .replace(/\$\{?__all_variables\}?/g, () => variableParameters(values));
-  // A variable at the start holds the address itself.
-  const [, start = '', rest = ''] = /^([^?]*)(.*)$/s.exec(template) ?? [];
-  const url = interpolate(start, values, 'raw') + interpolate(rest, values, 'percentencode');
+  const url = expandUrl(template, values);
   const parameters = parametersOf(json, values);
   const full = parameters ? `${url}${url.includes('?') ? '&' : '?'}${parameters}` : url;
   const [, uid, query = ''] = /^\.?\/?(?:\w+\/)?d\/([^/?]+)[^?]*(\?.*)?$/s.exec(full) ?? [];
   if (!uid && !/^https?:\/\//i.test(full)) return undefined;
   return {
-    title: interpolate(String(json.title || url), values, 'text'),
-    href: uid ? `#/dashboards/${uid}${query}` : full,
+    title: json.title ? interpolate(String(json.title), values, 'text') : url,
+    href: uid ? withTenant(`#/dashboards/${uid}${query}`) : full,
     tooltip: json.tooltip ? String(json.tooltip) : undefined,
     target: json.targetBlank ? '_blank' : undefined,
   };

@@ -1,9 +1,10 @@
 <!-- Alert list panel. -->
 <script lang="ts">
   import { fetchActiveAlerts } from '../../alerts/alerts';
+  import FailingDeliveries from '../../alerts/FailingDeliveries.svelte';
+  import { alertLink } from '../../alerts/link';
   import { describeError } from '../../api/client';
   import LabelTags from '../../components/LabelTags.svelte';
-  import { link } from '../../router.svelte';
   import { time } from '../../time.svelte';
 
   const request = $derived.by(() => {
@@ -12,25 +13,30 @@
   });
 </script>
 
-{#await request then { data }}
-  <ul>
-    {#each data.alerts as { labels, annotations, state }, index (index)}
-      <li>
-        <span class="tag {state === 'firing' ? 'bad' : 'warn'}">{state}</span>
-        <a href={link('alerts')}>{labels.alertname}</a>
-        {annotations.summary ?? ''}
-        <LabelTags {labels} without={['alertname']} />
-      </li>
-    {:else}<li class="quiet">No alerts are firing.</li>{/each}
-  </ul>
-{:catch error}<p class="quiet">{describeError(error)}</p>{/await}
+<div class="alerts">
+  <FailingDeliveries />
+  {#await request then { data }}
+    <ul>
+      {#each data.alerts as { labels, annotations, state }, index (index)}
+        <li>
+          <span class="tag {state === 'firing' ? 'bad' : 'warn'}">{state}</span>
+          <a href={alertLink(labels)}>{labels.alertname}</a>
+          {annotations.summary ?? ''}
+          <LabelTags {labels} without={['alertname']} />
+        </li>
+      {:else}<li class="quiet">No alerts are firing.</li>{/each}
+    </ul>
+  {:catch error}<p class="quiet">{describeError(error)}</p>{/await}
+</div>
 
 <style>
-  ul {
+  .alerts {
     height: 100%;
+    overflow: auto;
+  }
+  ul {
     margin: 0;
     padding: 0;
-    overflow: auto;
     list-style: none;
   }
   li {

@@ -38,6 +38,9 @@
       <b class={{ hidden: options.valueMode === 'hidden' }}>{stat.text}</b>
     </li>
   {/each}
+  {#if statValues.length > BARS_MAX}<li>
+      <span class="title quiet">and {statValues.length - BARS_MAX} more</span>
+    </li>{/if}
 </ul>
 
 <style>

@@ -3,7 +3,7 @@
   import { describeError } from '../../api/client';
   import { matchesFilter } from '../../components/filter';
   import Loading from '../../components/Loading.svelte';
-  import { link, route } from '../../router.svelte';
+  import { route, withTenant } from '../../router.svelte';
   import { type DashboardSummary, listDashboards } from '../model/api';
   import { asList, asNumber, type Json } from '../model/grafana';
   import { parametersOf } from '../model/links';
@@ -25,7 +25,7 @@
   {:then all}
     {#each all.filter(isListed).slice(0, asNumber(options.maxItems)) as { uid, title } (uid)}
       <a
-        href="{link(`dashboards/${encodeURIComponent(uid)}`)}?{parametersOf(options, values)}"
+        href={withTenant(`#/dashboards/${encodeURIComponent(uid)}?${parametersOf(options, values)}`)}
         target={options.targetBlank ? '_blank' : undefined}
       >
         {title}

@@ -1,22 +1,15 @@
 <!-- Text panel. Scripts, styles and images are removed from its HTML. -->
 <script lang="ts">
   import { asObject, type PanelJson } from '../model/grafana';
+  import { renderText } from '../model/markup';
   import { interpolate, type VariableValues } from '../model/variables';
 
   let { panel, values }: { panel: PanelJson; values: VariableValues } = $props();
 
   const options = $derived(asObject(panel.options));
-  const text = $derived(interpolate(String(options.content ?? ''), values, 'text'));
-  const html = $derived(render(text, String(options.mode ?? 'markdown')));
-
-  async function render(text: string, mode: string): Promise<string> {
-    const [{ marked }, { default: purify }] = await Promise.all([import('marked'), import('dompurify')]);
-    const html = mode === 'html' ? text : await marked.parse(text);
-    return purify.sanitize(html, {
-      FORBID_TAGS: ['style', 'img', 'iframe', 'form', 'input', 'svg'],
-      FORBID_ATTR: ['style', 'id'],
-    });
-  }
+  const content = $derived(String(options.content ?? ''));
+  const text = $derived(interpolate(content, values, 'text'));
+  const html = $derived(renderText(content, String(options.mode ?? 'markdown'), values));
 </script>
 
 {#if options.mode === 'code'}

@@ -1,0 +1,199 @@
+/** End-to-end tests of dashboards, link templates and the Fleet page, on a node without data. */
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Locator, Page } from 'playwright-core';
+import { expect, test } from 'vitest';
+import { BASE_URL, newSession } from './browser';
+
+async function api(path: string, body?: unknown): Promise<string> {
+  const text = typeof body === 'string' ? body : JSON.stringify(body);
+  const response = await fetch(`${BASE_URL}api/v1/${path}`, { method: text ? 'POST' : 'GET', body: text });
+  const result = await response.text();
+  expect(response.ok, result).toBe(true);
+  return result;
+}
+
+const button = (where: Page | Locator, name: string) => where.getByRole('button', { name, exact: true });
+
+async function choose(page: Page, panel: string, item: string): Promise<void> {
+  await button(page, `Actions for ${panel}`).click();
+  await button(page.getByRole('group', { name: panel, exact: true }), item).click();
+}
+
+async function csvOf(page: Page, panel: string): Promise<string[][]> {
+  const download = page.waitForEvent('download');
+  await choose(page, panel, 'Download CSV');
+  const lines = readFileSync(await (await download).path(), 'utf8')
+    .trim()
+    .split('\n');
+  return lines.map((line) => line.split(','));
+}
+
+const stat = (expr: string) => ({
+  type: 'stat',
+  title: 'Sum',
+  gridPos: { x: 0, y: 0, w: 12, h: 5 },
+  targets: [{ expr, instant: true }],
+});
+
+test('rates are drawn without gaps at 5-second, 60-second and mixed scrape intervals', async () => {
+  const now = Date.now();
+  const lines: string[] = [];
+  for (const [instance, interval] of Object.entries({ fast: 5, slow: 60 })) {
+    const labels = `job="node",instance="${instance}"`;
+    for (let second = 0; second <= 1500; second += interval) {
+      const time = now - (1500 - second) * 1000;
+      lines.push(`node_cpu_seconds_total{${labels},cpu="0",mode="idle"} ${second * 0.75} ${time}\n`);
+      lines.push(`node_uname_info{${labels},nodename="${instance}"} 1 ${time}\n`);
+    }
+  }
+  await api('import/prometheus', lines.join(''));
+  const file = join(process.env.GRAFANA_DASHBOARDS ?? '', 'node-exporter-full.json');
+  await api('dashboards', readFileSync(file, 'utf8'));
+
+  const { page, open, close } = await newSession();
+  for (const [view, panel, expected] of [
+    ['hosts?var-instance=fast&viewPanel=6', 'CPU usage', [0.25]],
+    ['hosts?var-instance=slow&viewPanel=6', 'CPU usage', [0.25]],
+    ['hosts?viewPanel=6', 'CPU usage', [0.25, 0.25]],
+    ['rYdddlPWk?var-nodename=fast&viewPanel=77', 'CPU Basic', [0.75]],
+    ['rYdddlPWk?var-nodename=slow&viewPanel=77', 'CPU Basic', [0.75]],
+  ] as const) {
+    await open('fleet');
+    await open(`dashboards/${view}&from=${now - 900_000}&to=${now}`);
+    await page.getByRole('img', { name: /Graph of/ }).waitFor();
+
+    const [, ...rows] = await csvOf(page, panel);
+    const steps = rows.slice(1).map(([time], index) => Date.parse(time!) - Date.parse(rows[index]![0]!));
+    expect(new Set(steps).size, view).toBe(1);
+    expect(steps[0]! * rows.length).toBeGreaterThan(850_000);
+    for (const [, ...cells] of rows)
+      expect(
+        cells.map((cell) => +(+cell).toFixed(3)),
+        view,
+      ).toEqual(expected);
+  }
+
+  await button(page, 'Actions for CPU Basic').click();
+  const href = await page.getByRole('link', { name: 'What changed?' }).last().getAttribute('href');
+  const parameters = new URLSearchParams(href!.split('?')[1]);
+  expect(parameters.get('q')).toMatch(/instance="slow",job="node", mode="idle"}\[4m\]/);
+  expect(Number(parameters.get('end')) - Number(parameters.get('start'))).toBe(900);
+
+  await button(page, 'Back to dashboard').click();
+  await page.getByRole('group', { name: 'CPU Busy' }).getByText('25.0 %').waitFor();
+  await close();
+});
+
+test('variables cover and search 6,000 hosts, and keep a host that has stopped reporting', async () => {
+  const hosts = Array.from({ length: 6000 }, (_, number) => `size{pool="a",host="h${number}"} 1\n`);
+  await api('import/prometheus', `${hosts.join('')}size{pool="b",host="other"} 77\n`);
+  const query = 'label_values(size{pool="$pool"}, host)';
+  const list = [
+    { name: 'pool', type: 'query', query: 'label_values(size, pool)' },
+    { name: 'host', type: 'query', query, includeAll: true },
+  ];
+  const panels = [stat('sum(size{pool="$pool", host=~"$host"})')];
+  await api('dashboards', { uid: 'many', title: 'Many', schemaVersion: 39, templating: { list }, panels });
+
+  const { page, open, close, accessibilityViolations } = await newSession();
+  const shows = (text: string) =>
+    page.getByRole('group', { name: 'Sum' }).getByText(text, { exact: true }).waitFor();
+  await open('dashboards/many');
+  await shows('6 k');
+  await page.getByText('Variable host has too many values').first().waitFor();
+  expect(page.url()).toContain('var-pool=a');
+
+  await button(page, 'host: All').click();
+  await page.getByLabel('Filter the options').fill('H999');
+  await button(page, 'h999').waitFor();
+  expect(await accessibilityViolations(['light', 'dark'])).toEqual([]);
+  await button(page, 'h999').click();
+  await shows('1');
+  expect(await page.getByText('was not found').count()).toBe(0);
+
+  await page.getByRole('combobox', { name: 'pool' }).selectOption('b');
+  await shows('77');
+  await open('dashboards/many?var-pool=b&var-host=db-1');
+  await page.getByText('db-1 was not found in this time range').waitFor();
+  await shows('No data');
+  await close();
+});
+
+test('a draft survives undo and conflicts, and a deleted dashboard is restored', async () => {
+  const dashboard = { uid: 'shop', title: 'Shop', schemaVersion: 39, panels: [stat('vector(1)')] };
+  await api('dashboards', dashboard);
+  // Conflicts are logged as console errors, so the session is not checked for these.
+  const { page, open, accessibilityViolations } = await newSession();
+  const copiedPanel = page.getByRole('group', { name: 'Sum (copy)' });
+  const saveAfter = async (title: string) => {
+    await api('dashboards', { ...dashboard, title });
+    await button(page, 'Save').click();
+  };
+
+  await open('dashboards/shop?edit=yes');
+  await choose(page, 'Sum', 'Duplicate');
+  await copiedPanel.waitFor();
+  await page.keyboard.press('Control+z');
+  await copiedPanel.waitFor({ state: 'detached' });
+  await button(page, 'Redo').click();
+  await saveAfter('Theirs');
+  await button(page, 'Save as a copy').waitFor();
+  expect(await accessibilityViolations(['light', 'dark'])).toEqual([]);
+  await button(page, 'Save as a copy').click();
+  await page.getByRole('heading', { name: 'Shop (copy)' }).waitFor();
+  await copiedPanel.waitFor();
+  expect(await api('dashboards/shop')).toContain('Theirs');
+
+  await open('dashboards/shop?edit=yes');
+  await page.getByRole('textbox', { name: 'Title' }).fill('Mine');
+  await saveAfter('Theirs again');
+  await button(page, 'Overwrite').click();
+  await button(page, 'More dashboard actions').click();
+  page.once('dialog', (question) => question.accept());
+  await button(page, 'Delete …').click();
+  await page.getByText('Deleted dashboards').click();
+  await page.getByRole('link', { name: 'Mine' }).click();
+  await page.getByRole('button', { name: / by /, disabled: false }).first().click();
+  await button(page, 'Save').click();
+  await page.getByRole('heading', { name: 'Mine', exact: true }).waitFor();
+
+  await open('dashboards/import');
+  const buffer = Buffer.from(JSON.stringify(dashboard));
+  await page.locator('input[type=file]').setInputFiles({ name: 'shop.json', mimeType: 'text/plain', buffer });
+  await button(page, 'Save').click();
+  await button(page, 'Save as a copy').click();
+  await page.getByRole('link', { name: 'Open' }).waitFor();
+  expect(await api('dashboards/shop')).toContain('Mine');
+
+  const templates = (name: string) => `links: [{name: ${name}, url: 'https://wiki.example.com'}]`;
+  await open('services/links');
+  await page.getByLabel('Link templates (YAML)').fill(templates('Mine'));
+  await api('link_templates', templates('Theirs'));
+  await button(page, 'Save').click();
+  await page.getByLabel('Overwrite this version').check();
+  expect(await api('link_templates')).toBe(templates('Theirs'));
+  await button(page, 'Save').click();
+  await page.getByText('Saved', { exact: true }).waitFor();
+  expect(await api('link_templates')).toBe(templates('Mine'));
+});
+
+test('the Fleet page is paged and searched, and dates its hosts when a refresh fails', async () => {
+  const names = Array.from({ length: 205 }, (_, number) => `web-${1000 + number}`);
+  await Promise.all(names.map((name) => api('agents/heartbeat', { name, intervalMs: 60_000 })));
+
+  const { page, open } = await newSession();
+  const hosts = page.getByRole('link', { name: /^web-/ });
+  await open('fleet');
+  await page.getByRole('link', { name: 'Next page' }).click();
+  await page.getByText('Showing 5 of 205 hosts').waitFor();
+  expect(await hosts.allInnerTexts()).toEqual(names.slice(200));
+
+  await page.getByLabel('Filter').fill('B-101');
+  await page.keyboard.press('Enter');
+  await page.getByRole('link', { name: 'web-1010' }).waitFor();
+  expect(await hosts.allInnerTexts()).toEqual(names.slice(10, 20));
+
+  await page.route('**/api/v1/agents?*', (route) => route.abort());
+  await page.getByText('The hosts are shown as of').waitFor();
+});

@@ -1,0 +1,20 @@
+<!-- The version history of a dashboard. -->
+<script lang="ts">
+  import { localTime } from '../time.svelte';
+  import type { DashboardVersion } from './model/api';
+
+  interface Props {
+    versions: DashboardVersion[];
+    /** The class of the buttons. */
+    kind?: string;
+    onopen: (version: number) => void;
+  }
+  let { versions, kind, onopen }: Props = $props();
+</script>
+
+{#each versions as { version, time, by, isDeleted }, index (version)}
+  <button class={kind} disabled={isDeleted || index === 0} onclick={() => onopen(version)}>
+    {localTime(Date.parse(time) / 1000)}
+    {isDeleted ? 'deleted' : ''} by {by}
+  </button>
+{:else}<button class={kind} disabled>No saved versions</button>{/each}
