@@ -5,6 +5,11 @@ import type { Locator, Page } from 'playwright-core';
 import { expect, test } from 'vitest';
 import { BASE_URL, newSession } from './browser';
 
+/** `make hosts` sets the variable. Otherwise there are just more hosts than a variable loads, and than a page lists. */
+const IS_FULL_SIZE = Boolean(process.env.SATURN_TEST_FULL_SIZE);
+const HOSTS = IS_FULL_SIZE ? 100_000 : 6000;
+const AGENTS = IS_FULL_SIZE ? 100_000 : 205;
+
 async function api(path: string, body?: unknown): Promise<string> {
   const text = typeof body === 'string' ? body : JSON.stringify(body);
   const response = await fetch(`${BASE_URL}api/v1/${path}`, { method: text ? 'POST' : 'GET', body: text });
@@ -85,8 +90,8 @@ test('rates are drawn without gaps at 5-second, 60-second and mixed scrape inter
   await close();
 });
 
-test('variables cover and search 6,000 hosts, and keep a host that has stopped reporting', async () => {
-  const hosts = Array.from({ length: 6000 }, (_, number) => `size{pool="a",host="h${number}"} 1\n`);
+test('variables cover and search all hosts, and keep a host that has stopped reporting', async () => {
+  const hosts = Array.from({ length: HOSTS }, (_, number) => `size{pool="a",host="h${number}"} 1\n`);
   await api('import/prometheus', `${hosts.join('')}size{pool="b",host="other"} 77\n`);
   const query = 'label_values(size{pool="$pool"}, host)';
   const list = [
@@ -100,7 +105,7 @@ test('variables cover and search 6,000 hosts, and keep a host that has stopped r
   const shows = (text: string) =>
     page.getByRole('group', { name: 'Sum' }).getByText(text, { exact: true }).waitFor();
   await open('dashboards/many');
-  await shows('6 k');
+  await shows(`${HOSTS / 1000} k`);
   await page.getByText('Variable host has too many values').first().waitFor();
   expect(page.url()).toContain('var-pool=a');
 
@@ -178,20 +183,24 @@ test('a draft survives undo and conflicts, and a deleted dashboard is restored',
   expect(await api('link_templates')).toBe(templates('Mine'));
 });
 
-test('the Fleet page is paged and searched, and dates its hosts when a refresh fails', async () => {
-  const names = Array.from({ length: 205 }, (_, number) => `web-${1000 + number}`);
-  await Promise.all(names.map((name) => api('agents/heartbeat', { name, intervalMs: 60_000 })));
+test('the Fleet page is paged and searched, and dates stale hosts', { timeout: 600_000 }, async () => {
+  const names = Array.from({ length: AGENTS }, (_, number) => `web-${100_000 + number}`);
+  for (let first = 0; first < AGENTS; first += 50) {
+    const batch = names.slice(first, first + 50);
+    await Promise.all(batch.map((name) => api('agents/heartbeat', { name, intervalMs: 600_000 })));
+  }
 
   const { page, open } = await newSession();
   const hosts = page.getByRole('link', { name: /^web-/ });
   await open('fleet');
   await page.getByRole('link', { name: 'Next page' }).click();
-  await page.getByText('Showing 5 of 205 hosts').waitFor();
-  expect(await hosts.allInnerTexts()).toEqual(names.slice(200));
+  await page.getByRole('link', { name: 'web-100200' }).waitFor();
+  await page.getByText(`of ${AGENTS.toLocaleString('en')} hosts`).waitFor();
+  expect(await hosts.allInnerTexts()).toEqual(names.slice(200, 400));
 
-  await page.getByLabel('Filter').fill('B-101');
+  await page.getByLabel('Filter').fill('B-10001');
   await page.keyboard.press('Enter');
-  await page.getByRole('link', { name: 'web-1010' }).waitFor();
+  await page.getByRole('link', { name: 'web-100010' }).waitFor();
   expect(await hosts.allInnerTexts()).toEqual(names.slice(10, 20));
 
   await page.route('**/api/v1/agents?*', (route) => route.abort());

@@ -5,7 +5,7 @@
   import Notice from '../components/Notice.svelte';
   import { type Alert, selectorOf } from './alerts';
 
-  let { alert, onclose }: { alert: Alert; onclose: () => void } = $props();
+  let { alert, onclose }: { alert: Pick<Alert, 'labels'>; onclose: () => void } = $props();
   let comment = $state('');
   let by = $state('');
   let duration = $state('4h');

@@ -1,100 +1,116 @@
-<!-- Table of active alerts, with actions to explain, acknowledge and silence them. -->
+<!-- Table of active alerts. The parameter `receiver` narrows it to the alerts of a notification. -->
 <script lang="ts">
-  import BellOff from '@lucide/svelte/icons/bell-off';
   import CircleCheckBig from '@lucide/svelte/icons/circle-check-big';
-  import HandHelping from '@lucide/svelte/icons/hand-helping';
-  import { get, describeError } from '../api/client';
-  import { type Matrix, queryRange, stepFor } from '../api/query';
-  import { canvasColours } from '../charts/colours';
-  import { seriesName, toColumns } from '../charts/series';
-  import StateTimeline, { spansOf, type TimelineRow } from '../charts/StateTimeline.svelte';
+  import { describeError } from '../api/client';
+  import { type Labels, seriesName } from '../charts/series';
   import { matchesFilter } from '../components/filter';
   import LabelTags from '../components/LabelTags.svelte';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
-  import LinksDialog from '../links/LinksDialog.svelte';
-  import { sloLink } from '../services/slos';
-  import { hasScope } from '../session.svelte';
+  import { link, linkWith, route, updateQuery } from '../router.svelte';
   import { ago, poll, time } from '../time.svelte';
+  import AlertActions from './AlertActions.svelte';
   import {
+    type Acknowledgement,
     type Alert,
+    type AlertState,
+    type Failure,
+    fetchAlert,
     fetchAlerts,
-    labelsEqual,
+    fetchNotificationStatus,
     fetchRuleGroups,
     type RuleGroup,
-    type HistoryEvent,
+    type RuleName,
+    STATE_CLASSES,
   } from './alerts';
-  import AcknowledgeDialog from './AcknowledgeDialog.svelte';
-  import SilenceDialog from './SilenceDialog.svelte';
-  import ExplainDialog from './ExplainDialog.svelte';
+  import AlertTimeline from './AlertTimeline.svelte';
+  import { fingerprintOf } from './link';
 
   interface AlertRow {
-    alert: Alert;
-    state: 'pending' | 'firing' | 'silenced' | 'inhibited' | 'muted';
-    acknowledgement?: HistoryEvent;
+    fingerprint: string;
+    labels: Labels;
+    annotations: Labels;
+    state: AlertState;
+    since: string;
+    receivers: string[];
   }
-  const STATE_CLASSES = { firing: 'bad', pending: 'warn', silenced: '', inhibited: '', muted: '' };
   const POLL_INTERVAL_MS = 10_000;
-  /** The links of an alert begin this many seconds before it. */
-  const LEAD_SECONDS = 900;
+  const ROWS_MAX = 500;
 
   let rows = $state.raw<AlertRow[]>();
-  let rules = $state.raw<RuleGroup[]>([]);
-  let timeline = $state.raw<TimelineRow[]>([]);
+  let ruleNames = $state.raw(new Set<string>());
+  let status = $state.raw<{ failures: Failure[]; acknowledgements: Acknowledgement[] }>();
   let warnings = $state.raw<string[]>([]);
   let errorMessage = $state('');
-  let filter = $state('');
-  let dialog = $state.raw<{ kind: 'silence' | 'acknowledge' | 'explain' | 'links'; alert: Alert }>();
+  let filter = $derived(route.query.get('filter') ?? '');
+  const receiver = $derived(route.query.get('receiver'));
 
   async function refresh(): Promise<void> {
     try {
-      const [alerts, response, { data }] = await Promise.all([
+      const [alerts, rules, notifications] = await Promise.all([
         fetchAlerts(),
         fetchRuleGroups(),
-        get<{ events: HistoryEvent[] }>('api/v1/alerts/history', { limit: 2000 }),
+        fetchNotificationStatus(),
       ]);
-      rules = response.data.groups;
-      warnings = response.warnings;
-      const firingRows = alerts.map((alert) => toAlertRow(alert, data.events));
-      // Pending alerts are reported only by the rules API.
-      const pending = rules
-        .filter(({ shadow }) => !shadow)
-        .flatMap(({ rules }) => rules)
-        .flatMap(({ alerts = [] }) => alerts.filter(({ state }) => state === 'pending'));
-      const pendingRows = pending.map(({ labels, annotations, activeAt }): AlertRow => {
-        const status = { state: 'pending', silencedBy: [], inhibitedBy: [], mutedBy: [] };
-        const alert = {
-          fingerprint: seriesName(labels),
-          labels,
-          annotations,
-          startsAt: activeAt,
-          generatorURL: '',
-          receivers: [],
-          status,
-        };
-        return { alert, state: 'pending' };
-      });
-      rows = [...firingRows, ...pendingRows];
+      // Two rules can have the same alert.
+      const all = [...unsentRows(rules.data.groups, alerts), ...alerts.map(toRow)];
+      const unique = [...new Map(all.map((row) => [row.fingerprint, row])).values()];
+      rows = unique.sort((a, b) => Number(a.state === 'pending') - Number(b.state === 'pending'));
+      ruleNames = new Set(rules.data.groups.flatMap((group) => group.rules.map(({ name }) => name)));
+      status = notifications.data;
+      warnings = [...rules.warnings, ...notifications.warnings];
       errorMessage = '';
     } catch (error) {
-      errorMessage = describeError(error);
+      errorMessage = `${describeError(error)}${rows ? ' The list below is out of date.' : ''}`;
     }
   }
 
-  function toAlertRow(alert: Alert, events: HistoryEvent[]): AlertRow {
-    const { silencedBy, inhibitedBy, mutedBy } = alert.status;
-    const state = silencedBy.length
-      ? 'silenced'
-      : inhibitedBy.length
-        ? 'inhibited'
-        : mutedBy.length
-          ? 'muted'
-          : 'firing';
-    const acknowledgement = events.find(
-      ({ event, labels, time }) =>
-        event === 'acknowledged' && time >= alert.startsAt && labelsEqual(labels, alert.labels),
-    );
-    return { alert, state, acknowledgement };
+  function toRow({ fingerprint, labels, annotations, startsAt, receivers, status }: Alert): AlertRow {
+    let state: AlertState = 'firing';
+    if (status.silencedBy.length) state = 'silenced';
+    else if (status.inhibitedBy.length) state = 'inhibited';
+    else if (status.mutedBy.length) state = 'muted';
+    return {
+      fingerprint,
+      labels,
+      annotations,
+      state,
+      since: startsAt,
+      receivers: receivers.map(({ name }) => name),
+    };
+  }
+
+  /** The alerts that only their rules know: pending ones, and those that go to external Alertmanagers. */
+  function unsentRows(groups: RuleGroup[], sent: Alert[]): AlertRow[] {
+    const sentNames = new Set(sent.map(({ labels }) => labels.alertname));
+    return groups.flatMap(({ shadow, alertRelabelConfigs, rules }) => {
+      const alerts = shadow ? [] : rules.flatMap(({ alerts = [] }) => alerts);
+      const isUnsent = (labels: Labels) => !alertRelabelConfigs && !sentNames.has(labels.alertname);
+      return alerts
+        .filter(({ state, labels }) => state === 'pending' || isUnsent(labels))
+        .map(({ labels, annotations, state, activeAt }) => {
+          const fingerprint = fingerprintOf(labels);
+          return {
+            fingerprint,
+            labels,
+            annotations,
+            state: state as AlertState,
+            since: activeAt,
+            receivers: [],
+          };
+        });
+    });
+  }
+
+  async function findRule(fingerprint: string): Promise<RuleName | undefined> {
+    try {
+      const { rule } = (await fetchAlert(fingerprint)).data;
+      if (!rule) errorMessage = 'This alert does not come from a rule of this tenant.';
+      return rule ?? undefined;
+    } catch (error) {
+      errorMessage = describeError(error);
+      return undefined;
+    }
   }
 
   $effect(() => {
@@ -103,49 +119,35 @@
     return poll(refresh, POLL_INTERVAL_MS);
   });
 
-  $effect(() => {
-    const range = time.range;
-    const controller = new AbortController();
-    queryRange(
-      'max without (alertstate) ((ALERTS{alertstate="firing"} * 2) or ALERTS)',
-      range,
-      stepFor(range, 300),
-      controller.signal,
-    ).then(
-      (response) => (timeline = toTimelineRows(response)),
-      () => {},
-    );
-    return () => controller.abort();
-  });
-
-  function toTimelineRows({ data, start, end, step }: Matrix): TimelineRow[] {
-    const names = data.result.map(({ metric: { alertname = '', alertstate: _, __name__: __, ...rest } }) =>
-      seriesName({ __name__: alertname, ...rest }),
-    );
-    const { times, columns } = toColumns(data.result.slice(0, 30), start, end, step, names);
-    const { bad, warn } = canvasColours();
-    const state = (value: number) =>
-      value > 1 ? { colour: bad, text: 'firing' } : { colour: warn, text: 'pending' };
-    return columns.map(({ name, values }) => ({ name, spans: spansOf(times, values, state) }));
-  }
-
+  /** Alertmanager's links escape the receiver as a regular expression. */
+  const isOfReceiver = ({ receivers }: AlertRow) =>
+    !receiver || receivers.some((name) => name === receiver || name === receiver.replace(/\\(.)/g, '$1'));
   const visibleRows = $derived(
-    (rows ?? []).filter(({ alert, state }) =>
-      matchesFilter(`${state} ${seriesName(alert.labels)} ${alert.annotations.summary ?? ''}`, filter),
-    ),
+    (rows ?? [])
+      .filter(isOfReceiver)
+      .filter(({ state, labels, annotations }) =>
+        matchesFilter(`${state} ${seriesName(labels)} ${annotations.summary ?? ''}`, filter),
+      ),
   );
-  const ruleOf = ({ labels }: Alert) =>
-    rules
-      .flatMap((group) => group.rules.map((rule) => ({ group, rule })))
-      .find(({ rule }) => rule.name === labels.alertname);
+  const undelivered = $derived(new Set(status?.failures.flatMap(({ alerts }) => alerts)));
+  const acknowledgements = $derived(new Map(status?.acknowledgements.map((one) => [one.fingerprint, one])));
 </script>
 
 {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
 {#each warnings as warning (warning)}<Notice kind="warn">{warning}</Notice>{/each}
 {#if rows?.length}
   <div class="row">
-    <input bind:value={filter} placeholder="Filter" aria-label="Filter the alerts" />
+    <input
+      bind:value={filter}
+      onchange={() => updateQuery({ filter })}
+      placeholder="Filter"
+      aria-label="Filter the alerts"
+    />
     <span class="quiet">{visibleRows.length} of {rows.length}</span>
+    {#if receiver}
+      <span>Only alerts for <b>{receiver}</b>.</span>
+      <a href={linkWith({ receiver: undefined })}>Show all</a>
+    {/if}
   </div>
   <ScrollArea label="Alerts" isCard>
     <table>
@@ -157,49 +159,33 @@
         </tr>
       </thead>
       <tbody>
-        {#each visibleRows as { alert, state, acknowledgement } (alert.fingerprint)}
+        {#each visibleRows.slice(0, ROWS_MAX) as { fingerprint, labels, annotations, state, since } (fingerprint)}
+          {const acknowledgement = $derived(acknowledgements.get(fingerprint))}
           <tr>
             <td>
-              <span class="tag {STATE_CLASSES[state]}">{state}</span>
-              {#if acknowledgement}<div class="quiet acknowledged" title={acknowledgement.detail}>
+              <span class="tag {STATE_CLASSES[state] ?? ''}">{state}</span>
+              {#if undelivered.has(fingerprint)}<span class="tag bad">not delivered</span>{/if}
+              {#if acknowledgement}<div class="quiet acknowledged" title={acknowledgement.comment}>
                   <CircleCheckBig size={13} />
                   {acknowledgement.by}
                 </div>{/if}
             </td>
             <td>
-              <b>{alert.labels.alertname}</b>
-              <div>{alert.annotations.summary ?? alert.annotations.description ?? ''}</div>
+              <a href={link(`alerts/alert/${fingerprint}`)}><b>{labels.alertname ?? fingerprint}</b></a>
+              <div>{annotations.summary ?? annotations.description ?? ''}</div>
             </td>
-            <td><LabelTags labels={alert.labels} without={['alertname']} /></td>
-            <td class="since" title={alert.startsAt}>{ago(alert.startsAt)}</td>
+            <td><LabelTags {labels} without={['alertname']} /></td>
+            <td class="since" title={since}>{ago(since)}</td>
             <td>
               <div class="row actions">
-                {#if alert.labels.sloth_service && alert.labels.sloth_slo}
-                  <a
-                    class="button small"
-                    href={sloLink(
-                      { service: alert.labels.sloth_service, name: alert.labels.sloth_slo },
-                      { from: 'now-6h' },
-                    )}
-                  >
-                    SLO
-                  </a>
-                {/if}
-                <button class="small" onclick={() => (dialog = { kind: 'links', alert })}>Links</button>
-                {#if ruleOf(alert)}<button
-                    class="small"
-                    onclick={() => (dialog = { kind: 'explain', alert })}
-                  >
-                    Explain
-                  </button>{/if}
-                {#if hasScope('rules') && state !== 'pending'}
-                  <button class="small" onclick={() => (dialog = { kind: 'acknowledge', alert })}>
-                    <HandHelping size={14} /> Acknowledge
-                  </button>
-                  <button class="small" onclick={() => (dialog = { kind: 'silence', alert })}>
-                    <BellOff size={14} /> Silence
-                  </button>
-                {/if}
+                <AlertActions
+                  {labels}
+                  {state}
+                  activeAt={since}
+                  findRule={ruleNames.has(labels.alertname ?? '') ? () => findRule(fingerprint) : undefined}
+                  isSmall
+                  onchange={refresh}
+                />
               </div>
             </td>
           </tr>
@@ -207,44 +193,19 @@
       </tbody>
     </table>
   </ScrollArea>
-{:else if rows}
-  <Notice kind="good">
-    No alerts are firing. {rules.length
-      ? ''
-      : 'There are no rules yet. Create one from a graph in Explore, or load a rule file with saturnctl rules load.'}
+  {#if visibleRows.length > ROWS_MAX}<p class="quiet">
+      and {visibleRows.length - ROWS_MAX} more. Use the filter.
+    </p>{/if}
+{:else if rows && !errorMessage}
+  <Notice kind={warnings.length ? 'info' : 'good'}>
+    No alerts are firing. {#if receiver}Those of the notification have resolved: see the
+      <a href={link('alerts/history', { from: 'now-24h' })}>history</a>.{:else if !ruleNames.size}There are no
+      rules yet. Create one from a graph in Explore, or load a rule file with saturnctl rules load.{/if}
   </Notice>
 {/if}
-{#if timeline.length}
-  <section class="card stack when" aria-label="Alert timeline">
-    <h2>Timeline</h2>
-    <StateTimeline rows={timeline} range={time.range} />
-  </section>
-{/if}
-
-{#if dialog?.kind === 'silence'}
-  <SilenceDialog labels={dialog.alert.labels} onclose={() => ((dialog = undefined), void refresh())} />
-{:else if dialog?.kind === 'acknowledge'}
-  <AcknowledgeDialog alert={dialog.alert} onclose={() => ((dialog = undefined), void refresh())} />
-{:else if dialog?.kind === 'links'}
-  <LinksDialog
-    title="Links"
-    labels={dialog.alert.labels}
-    range={{ start: Date.parse(dialog.alert.startsAt) / 1000 - LEAD_SECONDS, end: Date.now() / 1000 }}
-    onclose={() => (dialog = undefined)}
-  />
-{:else if dialog?.kind === 'explain'}
-  {const match = $derived(ruleOf(dialog.alert))}
-  {#if match}<ExplainDialog
-      group={match.group}
-      rule={match.rule.name}
-      onclose={() => (dialog = undefined)}
-    />{/if}
-{/if}
+<AlertTimeline />
 
 <style>
-  .when {
-    padding: 12px;
-  }
   .since {
     white-space: nowrap;
   }

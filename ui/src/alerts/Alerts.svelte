@@ -2,8 +2,10 @@
 <script lang="ts">
   import Tabs, { currentTab } from '../components/Tabs.svelte';
   import TimePicker from '../components/TimePicker.svelte';
+  import { route } from '../router.svelte';
   import AlertTable from './AlertTable.svelte';
   import AlertHistory from './AlertHistory.svelte';
+  import FailingDeliveries from './FailingDeliveries.svelte';
   import NoReceiverNotice from './NoReceiverNotice.svelte';
   import Receivers from './Receivers.svelte';
   import Routes from './Routes.svelte';
@@ -19,13 +21,21 @@
     { path: 'routes', name: 'Routing', content: Routes },
   ];
   const tab = $derived(currentTab(TABS));
+  const fingerprint = $derived(route.path[1] === 'alert' ? route.path[2] : undefined);
 </script>
 
-<div class="stack">
-  <div class="row spread">
-    <h1>Alerts</h1>
-    {#if ['', 'rules', 'history'].includes(tab.path)}<TimePicker />{/if}
+{#if fingerprint}
+  {#await import('./AlertPage.svelte') then { default: AlertPage }}
+    {#key fingerprint}<AlertPage {fingerprint} />{/key}
+  {/await}
+{:else}
+  <div class="stack">
+    <div class="row spread">
+      <h1>Alerts</h1>
+      {#if ['', 'rules', 'history'].includes(tab.path)}<TimePicker />{/if}
+    </div>
+    {#if tab.path !== 'receivers'}<NoReceiverNotice />{/if}
+    <FailingDeliveries />
+    <Tabs page="alerts" label="Alerts" tabs={TABS} />
   </div>
-  {#if tab.path !== 'receivers'}<NoReceiverNotice />{/if}
-  <Tabs page="alerts" label="Alerts" tabs={TABS} />
-</div>
+{/if}

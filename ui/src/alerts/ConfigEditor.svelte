@@ -7,7 +7,16 @@
   import Notice from '../components/Notice.svelte';
   import { localTime } from '../time.svelte';
   import { type Bundle, decodeBundle, encodeBundle } from './config';
-  import { checkConfig, type ConfigVersion, fetchConfigVersions, saveConfig } from './receivers';
+  import { isConflict, type Tagged } from './conditional';
+  import ConflictNotice from './ConflictNotice.svelte';
+  import {
+    checkConfig,
+    type ConfigVersion,
+    fetchConfig,
+    fetchConfigVersions,
+    saveConfig,
+    taggedVersion,
+  } from './receivers';
 
   let { onclose }: { onclose: () => void } = $props();
 
@@ -18,6 +27,7 @@
   let loadedText = $state('');
   let outcome = $state.raw<{ warnings: string[] } | { error: string }>();
   let errorMessage = $state('');
+  let conflicting = $state.raw<Tagged>();
 
   const text = $derived(bundle ? encodeBundle($state.snapshot(bundle)) : '');
 
@@ -40,15 +50,13 @@
     return () => clearTimeout(timer);
   });
 
-  async function save(): Promise<void> {
+  async function save(replaced: Tagged): Promise<void> {
     try {
-      const [current] = await fetchConfigVersions();
-      if (current?.version !== versions[0]?.version)
-        throw new Error(`${current?.by} has changed the configuration. Copy your changes and open it again.`);
-      await saveConfig(text);
+      await saveConfig({ text, tag: replaced.tag });
       onclose();
     } catch (error) {
       errorMessage = describeError(error);
+      if (isConflict(error)) conflicting = await fetchConfig().catch(() => undefined);
     }
   }
 
@@ -87,7 +95,13 @@
       {/if}
       <div class="row spread">
         <div class="row">
-          <button class="primary" disabled={outcome && 'error' in outcome} onclick={save}>Save</button>
+          <button
+            class="primary"
+            disabled={outcome && 'error' in outcome}
+            onclick={() => save(taggedVersion(versions[0]))}
+          >
+            Save
+          </button>
           <button onclick={() => addTemplate(files)}><Plus size={16} /> Add template</button>
         </div>
         {#if versions.length > 1}
@@ -107,5 +121,6 @@
       </div>
     {:else if !errorMessage}<Loading />{/if}
     {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
+    {#if conflicting}<ConflictNotice stored={conflicting.text} onoverwrite={() => save(conflicting!)} />{/if}
   </div>
 </Dialog>

@@ -2,8 +2,8 @@
   Dialog that creates an alerting rule from a query and previews when it would have fired in the last week.
 -->
 <script lang="ts">
-  import { get, describeError, send } from '../api/client';
-  import { queryRange, expandTimeVariables } from '../api/query';
+  import { describeError } from '../api/client';
+  import { expandForRule, queryRange } from '../api/query';
   import { canvasColours } from '../charts/colours';
   import { shortNames, toColumns, type Columns } from '../charts/series';
   import StateTimeline, { type TimelineRow } from '../charts/StateTimeline.svelte';
@@ -12,7 +12,8 @@
   import Notice from '../components/Notice.svelte';
   import { navigate } from '../router.svelte';
   import { formatDuration, parseDuration, type TimeRange } from '../time.svelte';
-  import type { RuleGroup } from './alerts';
+  import { isConflict, writeIf } from './conditional';
+  import { joinCondition, OPERATORS, splitCondition } from './condition';
   import NoReceiverNotice from './NoReceiverNotice.svelte';
 
   let { query, onclose }: { query: string; onclose: () => void } = $props();
@@ -23,11 +24,7 @@
   const ROWS_MAX = 12;
 
   // svelte-ignore state_referenced_locally (the dialog keeps the query that it was opened with)
-  const condition = /^(.*\S)\s*(>=|<=|==|!=|>|<)\s*(-?[\d.]+(?:e-?\d+)?)$/s.exec(query.trim());
-  // svelte-ignore state_referenced_locally (as above)
-  const operand = condition?.[1] ?? query.trim();
-  let operator = $state(condition?.[2] ?? '>');
-  let threshold = $state(condition?.[3] ?? '');
+  const condition = $state(splitCondition(query));
   let duration = $state('5m');
   let name = $state('');
   let severity = $state('warning');
@@ -35,26 +32,39 @@
   let errorMessage = $state('');
   let preview = $state.raw<{ rows: TimelineRow[]; range: TimeRange; times: number; seconds: number }>();
 
-  const expression = $derived(
-    `${expandTimeVariables(operand, 60, { start: 0, end: 3600 })} ${operator} ${threshold}`,
-  );
+  /** The expression of the rule, with its variables expanded. */
+  let expression = $state('');
+
+  const expand = async () => expandForRule(joinCondition(condition));
+
+  function pendingSeconds(): number {
+    const seconds = parseDuration(duration.trim());
+    if (seconds === undefined)
+      throw new Error(`Invalid pending period "${duration}". Use a value such as 0s or 5m.`);
+    return seconds;
+  }
 
   $effect(() => {
-    const [expr, seconds] = [expression, parseDuration(duration) ?? 0];
+    void [condition.operator, duration];
     preview = undefined;
-    if (threshold === '') return;
+    expression = errorMessage = '';
+    if (condition.threshold === '') return;
     const controller = new AbortController();
-    const timer = setTimeout(() => void loadPreview(expr, seconds, controller.signal), DEBOUNCE_MS);
+    const timer = setTimeout(() => void loadPreview(controller.signal), DEBOUNCE_MS);
     return () => {
       clearTimeout(timer);
       controller.abort();
     };
   });
 
-  async function loadPreview(expr: string, seconds: number, signal: AbortSignal): Promise<void> {
+  async function loadPreview(signal: AbortSignal): Promise<void> {
     const end = Date.now() / 1000;
     const range = { start: end - WEEK, end };
     try {
+      const seconds = pendingSeconds();
+      const expr = await expand();
+      if (signal.aborted) return;
+      expression = expr;
       const response = await queryRange(expr, range, STEP, signal);
       const series = response.data.result;
       const names = shortNames(
@@ -98,39 +108,38 @@
   async function save(event: SubmitEvent): Promise<void> {
     event.preventDefault();
     try {
-      const { data } = await get<{ groups: RuleGroup[] }>('api/v1/rules');
-      if (data.groups.some((group) => group.file === 'alerts' && group.name === name)) {
-        errorMessage = `An alert rule named ${name} already exists. Choose another name, or edit the rule under Alerts > Rules.`;
-        return;
-      }
       const annotations = summary ? { summary } : {};
-      const rule = { alert: name, expr: expression, for: duration, labels: { severity }, annotations };
+      const rule = {
+        alert: name,
+        expr: await expand(),
+        for: duration.trim(),
+        labels: { severity },
+        annotations,
+      };
       // JSON is valid YAML.
       const body = JSON.stringify({ name, interval: '30s', rules: [rule] });
-      await send('config/v1/rules/alerts', {
-        method: 'POST',
-        body,
-        headers: { 'Content-Type': 'application/yaml' },
-      });
+      await writeIf('config/v1/rules/alerts', undefined, body);
       onclose();
       navigate('alerts/rules');
     } catch (error) {
-      errorMessage = describeError(error);
+      errorMessage = isConflict(error)
+        ? `An alert rule named ${name} already exists. Choose another name, or edit the rule under Alerts > Rules.`
+        : describeError(error);
     }
   }
 </script>
 
 <Dialog title="Create alert rule" isWide {onclose}>
   <form class="stack" onsubmit={save}>
-    <pre class="card query">{operand}</pre>
+    <pre class="card query">{expression || condition.operand}</pre>
     <div class="row">
       <label class="field">
-        Condition <select bind:value={operator}>
-          {#each ['>', '>=', '<', '<=', '==', '!='] as option (option)}<option>{option}</option>{/each}
+        Condition <select bind:value={condition.operator}>
+          {#each OPERATORS as option (option)}<option>{option}</option>{/each}
         </select>
       </label>
       <label class="field">
-        Threshold <input bind:value={threshold} inputmode="decimal" required size="10" />
+        Threshold <input bind:value={condition.threshold} inputmode="decimal" required size="10" />
       </label>
       <label class="field">Pending period <input bind:value={duration} size="6" required /></label>
       <label class="field">
@@ -140,8 +149,10 @@
       </label>
     </div>
     <section class="preview" aria-label="Preview of the last week">
-      {#if threshold === ''}<p class="quiet">Enter a threshold to preview when the alert would have fired.</p>
-      {:else if !preview}<Loading text="Evaluating the last week" />
+      {#if condition.threshold === ''}<p class="quiet">
+          Enter a threshold to preview when the alert would have fired.
+        </p>
+      {:else if !preview}{#if !errorMessage}<Loading text="Evaluating the last week" />{/if}
       {:else}
         <p role="status">
           {#if preview.times}It would have fired {preview.times === 1 ? 'once' : `${preview.times} times`} in the
@@ -152,6 +163,9 @@
             rows={preview.rows.slice(0, ROWS_MAX)}
             range={preview.range}
           />{/if}
+        {#if preview.rows.length > ROWS_MAX}<p class="quiet">
+            and {preview.rows.length - ROWS_MAX} more series
+          </p>{/if}
       {/if}
     </section>
     <label class="field">

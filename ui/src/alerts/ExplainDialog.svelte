@@ -9,9 +9,9 @@
   import Dialog from '../components/Dialog.svelte';
   import Notice from '../components/Notice.svelte';
   import { localTime, time } from '../time.svelte';
-  import type { RuleGroup } from './alerts';
+  import { type RuleName, STATE_CLASSES } from './alerts';
 
-  let { group, rule, onclose }: { group: RuleGroup; rule: string; onclose: () => void } = $props();
+  let { rule, onclose }: { rule: RuleName; onclose: () => void } = $props();
 
   interface Evaluation {
     /** Evaluation timestamp in milliseconds. */
@@ -21,28 +21,27 @@
     value: string;
     reason: string;
   }
-  const STATE_CLASSES: Record<string, string> = { firing: 'bad', pending: 'warn', resolved: 'good' };
   /** Limit on the explained time range. The server repeats every evaluation, so a long range is slow. */
   const SECONDS_MAX = 3 * 3600;
 
-  // The list behind this dialog replaces its objects on refresh. Depend only on the names, so that a refresh
-  // does not repeat the request.
-  const namespace = $derived(group.file);
-  const groupName = $derived(group.name);
-  const ruleName = $derived(rule);
+  // The page behind this dialog refreshes its objects and its time. That must not repeat the request.
+  // svelte-ignore state_referenced_locally
+  const { namespace, group, index, name } = rule;
+  const { start, end } = time.range;
+  const request = load();
 
-  const request = $derived.by(async () => {
-    const { end, start } = time.range;
+  async function load() {
     const parameters = {
       namespace,
-      group: groupName,
-      rule: ruleName,
+      group,
+      index,
+      rule: name,
       start: Math.max(start, end - SECONDS_MAX),
       end,
     };
     const { data } = await get<{ slots: Evaluation[] }>('api/v1/alerts/why', parameters);
     return mergeInactive(data.slots);
-  });
+  }
 
   function mergeInactive(evaluations: Evaluation[]): (Evaluation & { until: number })[] {
     const rows: (Evaluation & { until: number })[] = [];
@@ -59,10 +58,11 @@
   const formatClock = (ms: number) => localTime(ms / 1000).slice(11);
 </script>
 
-<Dialog title="Evaluations of {rule}" isWide {onclose}>
+<Dialog title="Evaluations of {name}" isWide {onclose}>
   {#await request}
     <Loading text="Re-evaluating the rule" />
   {:then rows}
+    {#if end - start > SECONDS_MAX}<p class="quiet">The last 3 hours of the time range.</p>{/if}
     <div class="scroll lines" {@attach asCards}>
       <table>
         <thead><tr><th>Time</th><th>State</th><th>Series</th><th>Reason</th></tr></thead>

@@ -4,8 +4,9 @@
   import Dialog from '../components/Dialog.svelte';
   import Notice from '../components/Notice.svelte';
   import { addReceiver, decodeBundle, encodeBundle } from './config';
-  import { parseLabelPairs } from './labels';
-  import { checkConfig, fetchConfigVersions, saveConfig, type TestResult } from './receivers';
+  import type { Tagged } from './conditional';
+  import { formatMatcher, parseMatchers } from './matchers';
+  import { checkConfig, fetchConfig, saveConfig, type TestResult } from './receivers';
   import TestResults from './TestResults.svelte';
 
   /** `replacesDefault` means that the tenant would lose the receivers of the cluster's default configuration. */
@@ -66,8 +67,9 @@
   const fields = $derived(KINDS[kind]?.fields ?? []);
 
   /** Returns the current configuration with the new receiver. */
-  async function build(): Promise<string> {
-    const bundle = decodeBundle((await fetchConfigVersions())[0]?.text);
+  async function build(): Promise<Tagged> {
+    const { text, tag } = await fetchConfig();
+    const bundle = decodeBundle(text);
     const given = Object.fromEntries(
       fields.map(({ key }) => [key, settings[key]?.trim()]).filter(([, value]) => value),
     );
@@ -76,18 +78,14 @@
       ...(kind === 'email' && { require_tls: requiresTls }),
       send_resolved: sendsResolved,
     };
-    const labels = Object.entries(parseLabelPairs(matchers)).map(
-      ([label, value]) => `${label}=${JSON.stringify(value)}`,
-    );
     const receiver = { name: name.trim(), [`${kind}_configs`]: [integration] };
-    return encodeBundle({
-      ...bundle,
-      alertmanager_config: addReceiver(bundle.alertmanager_config, receiver, labels),
-    });
+    const conditions = parseMatchers(matchers).map(formatMatcher);
+    bundle.alertmanager_config = addReceiver(bundle.alertmanager_config, receiver, conditions);
+    return { text: encodeBundle(bundle), tag };
   }
 
   function sendTest(): void {
-    if (form.reportValidity()) test = build().then((text) => checkConfig(text, name.trim()));
+    if (form.reportValidity()) test = build().then(({ text }) => checkConfig(text, name.trim()));
   }
 
   async function submit(event: SubmitEvent): Promise<void> {
@@ -128,12 +126,7 @@
       </label>{/if}
     <label class="field">
       Only alerts with these labels (empty: all)
-      <input
-        bind:value={matchers}
-        placeholder="severity=critical team=db"
-        pattern={'[\\s,]*([\\w.]+\\s*=\\s*("[^"]*"|[^\\s,"~][^\\s,]*)[\\s,]*)*'}
-        title="Pairs such as severity=critical"
-      />
+      <input bind:value={matchers} placeholder={'severity=critical team=~"db|web"'} />
     </label>
     <label class="row">
       <input type="checkbox" bind:checked={sendsResolved} /> Also notify when alerts resolve

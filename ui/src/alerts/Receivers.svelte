@@ -6,7 +6,7 @@
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import { hasScope } from '../session.svelte';
-  import { fetchConfigVersions, fetchReceivers, notifiesAnyone, saveConfig } from './receivers';
+  import { fetchConfig, fetchReceivers, notifiesAnyone, saveConfig } from './receivers';
   import ReceiverTest from './ReceiverTest.svelte';
 
   let request = $state.raw(fetchReceivers());
@@ -21,10 +21,10 @@
     if (!confirm(`Remove the receiver ${name}? It will get no more notifications.`)) return;
     try {
       const { decodeBundle, encodeBundle, removeReceiver } = await import('./config');
-      const bundle = decodeBundle((await fetchConfigVersions())[0]?.text);
-      await saveConfig(
-        encodeBundle({ ...bundle, alertmanager_config: removeReceiver(bundle.alertmanager_config, name) }),
-      );
+      const { text, tag } = await fetchConfig();
+      const bundle = decodeBundle(text);
+      bundle.alertmanager_config = removeReceiver(bundle.alertmanager_config, name);
+      await saveConfig({ text: encodeBundle(bundle), tag });
       reload();
     } catch (error) {
       errorMessage = describeError(error);

@@ -3,25 +3,27 @@
   import { get, describeError } from '../api/client';
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
+  import { route, updateQuery } from '../router.svelte';
   import { hasScope } from '../session.svelte';
-  import { parseLabelPairs } from './labels';
+  import { parseLabels } from './matchers';
   import ReceiverTest from './ReceiverTest.svelte';
 
-  let input = $state('severity=critical');
-  let submitted = $state('severity=critical');
-  const labels = $derived(
-    Object.entries(parseLabelPairs(submitted)).map(([name, value]) => `${name}=${value}`),
-  );
-  const request = $derived(
-    get<{ receivers: string[]; timeline: string[] }>('api/v1/alerts/route', { label: labels }),
-  );
+  const submitted = $derived(route.query.get('labels') ?? 'severity=critical');
+  let input = $derived(submitted);
+  const request = $derived.by(async () => {
+    const labels = Object.entries(parseLabels(submitted)).map(([name, value]) => `${name}=${value}`);
+    const { data } = await get<{ receivers: string[]; timeline: string[] }>('api/v1/alerts/route', {
+      label: labels,
+    });
+    return { data, labels };
+  });
 </script>
 
 <form
   class="row"
   onsubmit={(event) => {
     event.preventDefault();
-    submitted = input;
+    updateQuery({ labels: input || '{}' }, true);
   }}
 >
   <label class="row">
@@ -31,7 +33,7 @@
 </form>
 {#await request}
   <Loading />
-{:then { data }}
+{:then { data, labels }}
   <section class="card stack result">
     <p>
       {#each new Set(data.receivers) as receiver (receiver)}<span class="tag accent">{receiver}</span>

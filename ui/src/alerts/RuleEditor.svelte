@@ -1,9 +1,11 @@
 <!-- Dialog that edits a rule group as YAML and can restore earlier versions. -->
 <script lang="ts">
-  import { get, describeError, send } from '../api/client';
+  import { get, describeError } from '../api/client';
   import Dialog from '../components/Dialog.svelte';
   import Notice from '../components/Notice.svelte';
   import { localTime } from '../time.svelte';
+  import { deleteIf, isConflict, readIfExists, readTagged, type Tagged, writeIf } from './conditional';
+  import ConflictNotice from './ConflictNotice.svelte';
 
   let { namespace, group, onclose }: { namespace: string; group?: string; onclose: () => void } = $props();
 
@@ -29,6 +31,8 @@ rules:
   let targetNamespace = $state(namespace);
   let text = $state('');
   let loadedText = $state('');
+  let loadedTag: string | undefined;
+  let conflicting = $state.raw<Tagged>();
   let errorMessage = $state('');
   let versions = $state.raw<Version[]>([]);
   const path = (group?: string) =>
@@ -40,7 +44,9 @@ rules:
       return;
     }
     try {
-      text = loadedText = await (await send(path(group))).text();
+      const loaded = await readTagged(path(group));
+      text = loadedText = loaded.text;
+      loadedTag = loaded.tag;
       versions = (await get<{ versions: Version[] }>('api/v1/alerting/versions', { namespace, group })).data
         .versions;
     } catch (error) {
@@ -49,19 +55,29 @@ rules:
   }
   void load();
 
-  async function save(): Promise<void> {
+  /** Returns the name in the draft. The server reports the errors of an invalid one. */
+  async function draftName(): Promise<string> {
+    const { parseDocument } = await import('yaml');
+    return String(parseDocument(text, { schema: 'failsafe' }).get('name') ?? '');
+  }
+
+  /** A draft with another name is a new group, unless the user has chosen to replace one. */
+  async function save(replaced?: Tagged): Promise<void> {
+    let name = '';
     try {
-      await send(path(), { method: 'POST', body: text, headers: { 'Content-Type': 'application/yaml' } });
+      name = await draftName();
+      await writeIf(path(), replaced ? replaced.tag : name === group ? loadedTag : undefined, text);
       onclose();
     } catch (error) {
       errorMessage = describeError(error);
+      if (isConflict(error)) conflicting = await readIfExists(path(name)).catch(() => undefined);
     }
   }
 
   async function remove(): Promise<void> {
     if (!confirm(`Delete the rule group ${group}? Its alerts will be resolved.`)) return;
     try {
-      await send(path(group), { method: 'DELETE' });
+      await deleteIf(path(group), loadedTag);
       onclose();
     } catch (error) {
       errorMessage = describeError(error);
@@ -81,9 +97,10 @@ rules:
       Rule group (YAML) <textarea class="mono" rows="18" spellcheck="false" bind:value={text}></textarea>
     </label>
     {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
+    {#if conflicting}<ConflictNotice stored={conflicting.text} onoverwrite={() => save(conflicting)} />{/if}
     <div class="row spread">
       <div class="row">
-        <button class="primary" onclick={save}>Save</button>
+        <button class="primary" onclick={() => save()}>Save</button>
         {#if group}<button class="danger" onclick={remove}>Delete</button>{/if}
       </div>
       {#if versions.length > 1}

@@ -8,17 +8,17 @@
   import { matchesFilter } from '../components/filter';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
-  import { link } from '../router.svelte';
+  import { link, route } from '../router.svelte';
   import { hasScope } from '../session.svelte';
   import { ago, formatDuration, time } from '../time.svelte';
-  import { fetchRuleGroups, type RuleGroup, selectorOf } from './alerts';
+  import { fetchRuleGroups, type Rule, type RuleGroup, type RuleName, selectorOf } from './alerts';
   import BackfillDialog from './BackfillDialog.svelte';
   import RuleEditor from './RuleEditor.svelte';
   import ExplainDialog from './ExplainDialog.svelte';
 
-  let filter = $state('');
+  let filter = $state(route.query.get('filter') ?? '');
   let edited = $state.raw<{ namespace: string; group?: string }>();
-  let explained = $state.raw<{ group: RuleGroup; rule: string }>();
+  let explained = $state.raw<RuleName>();
   let backfilled = $state.raw<RuleGroup>();
   let reloadCount = $state(0);
   const request = $derived.by(() => {
@@ -32,14 +32,10 @@
   ]);
   const STATE_CLASSES: Record<string, string> = { firing: 'bad', pending: 'warn', inactive: 'good' };
 
-  function filterGroups(all: RuleGroup[]): RuleGroup[] {
-    return all.flatMap((group) => {
-      const rules = group.rules.filter(({ name, query }) =>
-        matchesFilter(`${group.file} ${group.name} ${name} ${query}`, filter),
-      );
-      return rules.length ? [{ ...group, rules }] : [];
-    });
-  }
+  const isShown = (group: RuleGroup, { name, query }: Rule) =>
+    matchesFilter(`${group.file} ${group.name} ${name} ${query}`, filter);
+  const filterGroups = (all: RuleGroup[]) =>
+    all.filter((group) => group.rules.some((rule) => isShown(group, rule)));
 </script>
 
 {#await request}
@@ -94,7 +90,7 @@
             </tr>
           </thead>
           <tbody>
-            {#each group.rules as rule, index (index)}
+            {#each [...group.rules.entries()].filter( ([, rule]) => isShown(group, rule) ) as [index, rule] (index)}
               <tr>
                 <td>
                   <span class="tag {rule.health === 'err' ? 'bad' : (STATE_CLASSES[rule.state ?? ''] ?? '')}">
@@ -120,7 +116,8 @@
                 <td>
                   {#if rule.type === 'alerting'}<button
                       class="small"
-                      onclick={() => (explained = { group, rule: rule.name })}
+                      onclick={() =>
+                        (explained = { namespace: group.file, group: group.name, index, name: rule.name })}
                     >
                       Explain
                     </button>{:else if hasScope('rules') && !group.shadow}<button
@@ -147,7 +144,7 @@
 {/await}
 {#if edited}<RuleEditor {...edited} onclose={() => ((edited = undefined), (reloadCount += 1))} />{/if}
 {#if backfilled}<BackfillDialog group={backfilled} onclose={() => (backfilled = undefined)} />{/if}
-{#if explained}<ExplainDialog {...explained} onclose={() => (explained = undefined)} />{/if}
+{#if explained}<ExplainDialog rule={explained} onclose={() => (explained = undefined)} />{/if}
 
 <style>
   header {

@@ -1,18 +1,22 @@
-<!-- Silences tab: lists, creates and expires silences. -->
+<!-- Silences tab: lists, creates, changes and expires silences. The parameter `new` opens the form with its matchers. -->
 <script lang="ts">
   import Plus from '@lucide/svelte/icons/plus';
-  import { describeError, sendJson } from '../api/client';
+  import { describeError } from '../api/client';
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
+  import { link, route } from '../router.svelte';
   import { hasScope } from '../session.svelte';
   import { localTime } from '../time.svelte';
-  import { formatMatcher, fetchSilences } from './alerts';
-  import SilenceByLabels from './SilenceByLabels.svelte';
+  import { expireSilence, fetchSilences, type Silence } from './alerts';
+  import { formatMatchers } from './matchers';
+  import SilenceDialog from './SilenceDialog.svelte';
 
   let reloadCount = $state(0);
   let errorMessage = $state('');
   let isCreating = $state(false);
+  let edited = $state.raw<Silence>();
+  const linkedMatchers = $derived(route.query.get('new') ?? undefined);
   const ORDER = { active: 0, pending: 1, expired: 2 };
   const request = $derived.by(() => {
     void reloadCount;
@@ -25,12 +29,20 @@
 
   async function expire(id: string): Promise<void> {
     try {
-      await sendJson('DELETE', `api/v2/silence/${id}`);
+      await expireSilence(id);
       reloadCount += 1;
     } catch (error) {
       errorMessage = describeError(error);
     }
   }
+
+  function closeDialog(): void {
+    isCreating = false;
+    edited = undefined;
+    reloadCount += 1;
+    if (linkedMatchers !== undefined) location.replace(link('alerts/silences'));
+  }
+
   const formatMinute = (time: string) => localTime(Date.parse(time) / 1000).slice(0, 16);
 </script>
 
@@ -52,10 +64,11 @@
           </tr>
         </thead>
         <tbody>
-          {#each all as { id, status, matchers, comment, createdBy, startsAt, endsAt } (id)}
+          {#each all as silence (silence.id)}
+            {const { id, status, matchers, comment, createdBy, startsAt, endsAt } = $derived(silence)}
             <tr>
               <td><span class="tag {status.state === 'active' ? 'accent' : ''}">{status.state}</span></td>
-              <td class="mono">{matchers.map(formatMatcher).join(', ')}</td>
+              <td class="mono">{formatMatchers(matchers)}</td>
               <td>
                 {comment}
                 <div class="quiet">{createdBy}</div>
@@ -63,12 +76,12 @@
               <td>{formatMinute(startsAt)}</td>
               <td>{formatMinute(endsAt)}</td>
               <td>
-                {#if status.state !== 'expired' && hasScope('rules')}<button
-                    class="small"
-                    onclick={() => expire(id)}
-                  >
-                    Expire
-                  </button>{/if}
+                {#if status.state !== 'expired' && hasScope('rules')}
+                  <div class="row">
+                    <button class="small" onclick={() => (edited = silence)}>Edit</button>
+                    <button class="small" onclick={() => expire(id)}>Expire</button>
+                  </div>
+                {/if}
               </td>
             </tr>
           {/each}
@@ -79,4 +92,6 @@
 {:catch error}
   <Notice kind="bad">{describeError(error)}</Notice>
 {/await}
-{#if isCreating}<SilenceByLabels onclose={() => ((isCreating = false), (reloadCount += 1))} />{/if}
+{#if isCreating || edited || linkedMatchers !== undefined}
+  <SilenceDialog text={linkedMatchers} silence={edited} onclose={closeDialog} />
+{/if}

@@ -1,7 +1,9 @@
 /** Types and API calls for alerts, silences and rules. */
-import { get, sendJson } from '../api/client';
+import { get, send, sendJson } from '../api/client';
+import { equalTo, selector } from '../api/promql';
 import type { Labels } from '../charts/series';
 import { session } from '../session.svelte';
+import { formatMatcher, type Matcher } from './matchers';
 
 /** An alert in the format of the Alertmanager API. */
 export interface Alert {
@@ -14,18 +16,12 @@ export interface Alert {
   status: { state: string; silencedBy: string[]; inhibitedBy: string[]; mutedBy: string[] };
 }
 
-export interface Matcher {
-  name: string;
-  value: string;
-  isRegex: boolean;
-  isEqual: boolean;
-}
-
 export interface Silence {
   id: string;
   matchers: Matcher[];
   startsAt: string;
   endsAt: string;
+  updatedAt: string;
   createdBy: string;
   comment: string;
   status: { state: 'active' | 'pending' | 'expired' };
@@ -73,38 +69,94 @@ export interface HistoryEvent {
   detail: string;
 }
 
-export const fetchAlerts = () => sendJson<Alert[]>('GET', 'api/v2/alerts');
+/** An integration of a receiver whose notifications fail. */
+export interface Failure {
+  receiver: string;
+  integration: string;
+  since: string;
+  error: string;
+  /** The fingerprints of the alerts that it has not received. */
+  alerts: string[];
+}
+
+export interface Acknowledgement {
+  fingerprint: string;
+  by: string;
+  comment: string;
+  until: string;
+}
+
+export type AlertState = 'pending' | 'firing' | 'silenced' | 'inhibited' | 'muted' | 'resolved';
+
+/** Everything about one alert. */
+export interface AlertDetails {
+  fingerprint: string;
+  labels: Labels;
+  annotations: Labels;
+  state: AlertState;
+  activeAt: string | null;
+  resolvedAt: string | null;
+  value: string | null;
+  generatorURL: string | null;
+  receivers: string[] | null;
+  silences: Silence[];
+  acknowledgement: Acknowledgement | null;
+  failures: Failure[];
+  rule: (RuleName & { query: string; duration: number; shadow: boolean; lastError: string | null }) | null;
+  graph: {
+    query: string;
+    operator: string | null;
+    threshold: string | null;
+    series: Labels;
+    changesQuery: string;
+  } | null;
+  events: HistoryEvent[];
+  isHistoryTruncated: boolean;
+}
+
+/** Identifies a rule. A group may have several of the same name. */
+export interface RuleName {
+  namespace: string;
+  group: string;
+  index: number;
+  name: string;
+}
+
+export const STATE_CLASSES: Partial<Record<string, string>> = {
+  firing: 'bad',
+  pending: 'warn',
+  resolved: 'good',
+};
+
+/** Returns the firing alerts that satisfy all matchers. */
+export function fetchAlerts(matchers: Matcher[] = []): Promise<Alert[]> {
+  const filters = new URLSearchParams(matchers.map((matcher) => ['filter', formatMatcher(matcher)]));
+  return sendJson<Alert[]>('GET', matchers.length ? `api/v2/alerts?${filters}` : 'api/v2/alerts');
+}
+
+export const fetchAlert = (fingerprint: string, start?: string) =>
+  get<AlertDetails>(`api/v1/alert/${encodeURIComponent(fingerprint)}`, { start });
 export const fetchSilences = () => sendJson<Silence[]>('GET', 'api/v2/silences');
 export const fetchActiveAlerts = () => get<{ alerts: ActiveAlert[] }>('api/v1/alerts');
 export const fetchRuleGroups = () => get<{ groups: RuleGroup[] }>('api/v1/rules');
+export const fetchNotificationStatus = () =>
+  get<{ failures: Failure[]; acknowledgements: Acknowledgement[] }>('api/v1/alerts/notifications');
 
-export function createSilence(matchers: Matcher[], seconds: number, comment: string): Promise<unknown> {
-  const [start, end] = [new Date(), new Date(Date.now() + seconds * 1000)];
-  const createdBy = session.caller?.name ?? '';
-  return sendJson('POST', 'api/v2/silences', { matchers, startsAt: start, endsAt: end, createdBy, comment });
-}
-
-/** Returns whether the labels satisfy all matchers of a silence. */
-export function matchesAll(labels: Labels, matchers: Matcher[]): boolean {
-  return matchers.every(({ name, value, isRegex, isEqual }) => {
-    const actual = labels[name] ?? '';
-    const matches = isRegex ? new RegExp(`^(?:${value})$`).test(actual) : actual === value;
-    return matches === isEqual;
+/** Creates a silence, or replaces `previous` if nobody has changed that. */
+export function saveSilence(
+  fields: Pick<Silence, 'matchers' | 'startsAt' | 'endsAt' | 'comment'>,
+  previous?: Silence,
+): Promise<unknown> {
+  const createdBy = session.caller?.name || previous?.createdBy || '';
+  const body = JSON.stringify({ ...fields, createdBy, id: previous?.id });
+  const condition: Record<string, string> = previous ? { 'If-Match': `"${previous.updatedAt}"` } : {};
+  return send('api/v2/silences', {
+    method: 'POST',
+    body,
+    headers: { 'Content-Type': 'application/json', ...condition },
   });
 }
 
-/** Formats a matcher in PromQL syntax. */
-export function formatMatcher({ name, value, isRegex, isEqual }: Matcher): string {
-  return `${name}${isEqual ? '=' : '!'}${isRegex ? '~' : isEqual ? '' : '='}${JSON.stringify(value)}`;
-}
+export const expireSilence = (id: string) => sendJson('DELETE', `api/v2/silence/${id}`);
 
-export const selectorOf = (labels: Labels) =>
-  `{${Object.entries(labels)
-    .map(([name, value]) => `${name}=${JSON.stringify(value)}`)
-    .join(',')}}`;
-
-/** Returns whether two label sets are equal. */
-export function labelsEqual(a: Labels, b: Labels): boolean {
-  const names = Object.keys(a);
-  return names.length === Object.keys(b).length && names.every((name) => a[name] === b[name]);
-}
+export const selectorOf = (labels: Labels) => selector('', equalTo(labels));

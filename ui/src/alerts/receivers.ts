@@ -1,6 +1,7 @@
 /** API calls for receivers and the Alertmanager configuration. */
 
 import { get, send } from '../api/client';
+import { type Tagged, writeIf } from './conditional';
 
 export interface Receivers {
   receivers: { name: string; integrations: string[]; isRouted: boolean }[];
@@ -21,6 +22,7 @@ export interface ConfigVersion {
   time: string;
   by: string;
   text: string | null;
+  etag: string | null;
 }
 
 export const fetchReceivers = async (): Promise<Receivers> =>
@@ -48,4 +50,15 @@ export async function checkConfig(
   return ((await response.json()) as { data: { warnings: string[]; results: TestResult[] } }).data;
 }
 
-export const saveConfig = (text: string): Promise<unknown> => upload('am/api/v1/alerts', text);
+const CONFIG_PATH = 'am/api/v1/alerts';
+
+/** Returns the configuration. Its text is empty if the tenant has none. */
+export const fetchConfig = async (): Promise<Tagged> => taggedVersion((await fetchConfigVersions())[0]);
+
+export const taggedVersion = (version?: ConfigVersion): Tagged => ({
+  text: version?.text ?? '',
+  tag: version?.etag ?? undefined,
+});
+
+/** Replaces the configuration with this tag. */
+export const saveConfig = ({ text, tag }: Tagged): Promise<unknown> => writeIf(CONFIG_PATH, tag, text);

@@ -112,7 +112,7 @@
   const dependsOnTime = (variable: Variable) =>
     variable.json.type === 'query' &&
     Boolean(
-      listsAll(variable) ||
+      (listsAll(variable) && !variable.isTruncated) ||
       variable.error ||
       variable.isIncomplete ||
       variable.missing?.length ||

@@ -65,7 +65,7 @@
       <input
         type="search"
         aria-label="Filter"
-        placeholder="Part of a name, or role=db"
+        placeholder="Name or role=db"
         value={filter}
         onchange={(event) => search({ filter: event.currentTarget.value })}
       />

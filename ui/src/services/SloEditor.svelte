@@ -1,7 +1,16 @@
 <!-- Dialog that creates, edits or deletes an SLO. -->
 <script lang="ts">
-  import { send } from '../api/client';
+  import {
+    deleteIf,
+    isConflict,
+    readIfExists,
+    readTagged,
+    type Tagged,
+    writeIf,
+  } from '../alerts/conditional';
   import Dialog from '../components/Dialog.svelte';
+  import Notice from '../components/Notice.svelte';
+  import ScrollArea from '../components/ScrollArea.svelte';
   import YamlEditor from '../components/YamlEditor.svelte';
   import { navigate } from '../router.svelte';
   import { type SloName, sloPath } from './slos';
@@ -22,12 +31,35 @@ slos:
       ticket_alert: {labels: {severity: ticket}}
 `;
   let isChanged = $state(false);
+  let tag: string | undefined;
+  /** The version that someone else has stored. The next save replaces it. */
+  let conflicting = $state.raw<Tagged>();
 
-  const load = async () => (slo ? (await send(`api/v1/slos/${sloPath(slo)}`)).text() : EXAMPLE);
+  async function load(): Promise<string> {
+    if (!slo) return EXAMPLE;
+    const loaded = await readTagged(`api/v1/slos/${sloPath(slo)}`);
+    tag = loaded.tag;
+    return loaded.text;
+  }
+
+  async function save(text: string): Promise<void> {
+    try {
+      await writeIf('api/v1/slos', tag, text);
+    } catch (error) {
+      if (isConflict(error) && slo) {
+        const stored = await readIfExists(`api/v1/slos/${sloPath(slo)}`);
+        if (stored.tag === tag)
+          throw new Error('An SLO cannot be renamed. Create a new one, and delete this one.');
+        conflicting = stored;
+        tag = stored.tag;
+      }
+      throw error;
+    }
+  }
 
   async function remove(slo: SloName): Promise<void> {
     if (!confirm(`Delete the SLO ${slo.service}/${slo.name}? Its alerts will be resolved.`)) return;
-    await send(`api/v1/slos/${sloPath(slo)}`, { method: 'DELETE' });
+    await deleteIf(`api/v1/slos/${sloPath(slo)}`, tag);
     isChanged = false;
     navigate('services');
   }
@@ -37,7 +69,7 @@ slos:
   <YamlEditor
     label="Definition (Sloth or OpenSLO)"
     {load}
-    save={(body) => send('api/v1/slos', { method: 'POST', body })}
+    {save}
     onchange={(value) => (isChanged = value)}
     onsaved={onclose}
   >
@@ -45,4 +77,21 @@ slos:
       {#if slo}<button class="danger" onclick={() => run(() => remove(slo))}>Delete</button>{/if}
     {/snippet}
   </YamlEditor>
+  {#if conflicting}
+    <div class="stack conflict">
+      <Notice kind="warn">Your draft is kept. Saving again replaces the stored version.</Notice>
+      {#if conflicting.text}<ScrollArea label="Stored version" isCard>
+          <pre>{conflicting.text}</pre>
+        </ScrollArea>{/if}
+    </div>
+  {/if}
 </Dialog>
+
+<style>
+  .conflict {
+    margin-top: 12px;
+  }
+  pre {
+    padding: 8px 10px;
+  }
+</style>

@@ -7,7 +7,6 @@
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
   import { link } from '../router.svelte';
-  import { selectTenant } from '../session.svelte';
   import { time } from '../time.svelte';
   import { sumRejections, formatRejections, STEP_MIN, type Usage, fetchUsage } from './usage';
 
@@ -39,6 +38,9 @@
   });
 </script>
 
+<p class="quiet">
+  <a href={link('tenants/rejections', { scope: 'all' })}>Rejections</a> also lists invalid samples and denied keys.
+</p>
 {#await request}
   <Loading />
 {:then all}
@@ -54,7 +56,7 @@
       <tbody>
         {#each all as { tenant, samples, series, hosts, queries, readSamples, refused } (tenant)}
           <tr>
-            <td><a href={link('tenants')} onclick={() => selectTenant(tenant)}>{tenant}</a></td>
+            <td><a href={link('tenants', { ...time.parameters, tenant })}>{tenant}</a></td>
             <td class="number">{formatValue(samples)}</td>
             <td class="number">{formatValue(series)}</td>
             <td class="number">{hosts}</td>

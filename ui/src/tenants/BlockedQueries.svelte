@@ -4,6 +4,7 @@
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
   import { currentTenant } from '../session.svelte';
+  import { isConflict } from './conflict';
 
   interface BlockedQuery {
     pattern: string;
@@ -19,18 +20,31 @@
   let draft = $state({ ...EMPTY });
   let errorMessage = $state('');
 
-  async function show(request: Promise<{ data: Report }>): Promise<void> {
+  async function load(): Promise<void> {
     try {
-      [rules, errorMessage] = [(await request).data.blockedQueries, ''];
+      rules = (await get<Report>(`api/v1/admin/tenants/${encodeURIComponent(currentTenant())}`)).data
+        .blockedQueries;
     } catch (error) {
       errorMessage = describeError(error);
     }
   }
-  $effect(() => void show(get<Report>(`api/v1/admin/tenants/${encodeURIComponent(currentTenant())}`)));
+  $effect(() => void load());
 
-  function change(action: 'add' | 'remove', { pattern, isRegex, reason }: BlockedQuery): Promise<void> {
-    const parameters = { tenant: currentTenant(), [isRegex ? 'regex' : 'query']: pattern, reason };
-    return show(post<Report>(`api/v1/admin/blocked_queries/${action}`, parameters));
+  /** Adds a rule only if it is absent, and removes one only if it is as shown. */
+  async function change(action: 'add' | 'remove', { pattern, isRegex, reason }: BlockedQuery): Promise<void> {
+    const parameters = {
+      tenant: currentTenant(),
+      [isRegex ? 'regex' : 'query']: pattern,
+      reason,
+      expect_reason: action === 'add' ? '' : reason,
+    };
+    try {
+      rules = (await post<Report>(`api/v1/admin/blocked_queries/${action}`, parameters)).data.blockedQueries;
+      errorMessage = '';
+    } catch (error) {
+      errorMessage = describeError(error);
+      if (isConflict(error)) await load();
+    }
   }
 
   async function block(event: SubmitEvent): Promise<void> {

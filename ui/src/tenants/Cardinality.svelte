@@ -1,5 +1,5 @@
 <!--
-  Cardinality tab: the metrics with the most series, unused metrics, and relabelling rules to drop them.
+  Cardinality tab: the metrics with the most series, unused metrics, and rules that reduce them.
 -->
 <script lang="ts">
   import { get, describeError } from '../api/client';
@@ -7,7 +7,7 @@
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
   import { link } from '../router.svelte';
-  import { countBy } from './cardinality';
+  import { aggregateWithout, countBy, dropMetrics } from './cardinality';
 
   interface Count {
     name: string;
@@ -24,13 +24,13 @@
     metrics: Count[];
     since: string | null;
   }
-  const ROWS_MAX = 50;
+  const ROWS_MAX = 20;
   /**
    * A label with more values than this, which differs in most series, may have a new value for each request.
    */
   const HIGH_CARDINALITY = 500;
 
-  const cardinality = get<CardinalityReport>('api/v1/cardinality/metrics');
+  const cardinality = get<CardinalityReport>('api/v1/cardinality/metrics', { limit: ROWS_MAX });
   const unused = get<UnusedMetrics>('api/v1/cardinality/unused');
 
   /** Returns the label that causes a large share of all series, if there is one. */
@@ -41,14 +41,12 @@
     const [worst] = candidates.sort((a, b) => b.count - a.count);
     return worst && worst.count > series / 10 ? worst.name : undefined;
   }
-  const dropLabel = (label: string) => `metric_relabel_configs:\n  - action: labeldrop\n    regex: ${label}`;
-  const dropMetrics = (names: string[]) =>
-    `metric_relabel_configs:\n  - source_labels: [__name__]\n    regex: ${names.join('|')}\n    action: drop`;
 </script>
 
 {#await cardinality}
   <Loading />
-{:then { data }}
+{:then { data, warnings }}
+  {#each warnings as warning (warning)}<Notice kind="warn">{warning}</Notice>{/each}
   <p>
     <b>{data.series.toLocaleString('en')}</b> active series{#if data.seriesMax}, out of a limit of {data.seriesMax.toLocaleString(
         'en',
@@ -65,10 +63,12 @@
   {const label = $derived(highCardinalityLabel(data) ?? data.refused.labels[0]?.name)}
   {#if label}
     <Notice kind="warn">
-      The label <code>{label}</code> has high cardinality. If you do not need it, drop it in the scrape
-      configuration:
-      <pre>{dropLabel(label)}</pre>
-      If that would give several series the same labels, drop the metric instead.
+      {const metric = $derived(
+        data.metrics.find(({ labels }) => labels.some(({ name }) => name === label))?.metric,
+      )}
+      The label <code>{label}</code> has high cardinality. Remove it at the source, or aggregate it away in
+      the tenant's ingest settings. Dropping only the label would merge different series, and give wrong sums.
+      {#if metric}<pre>{aggregateWithout(metric, label)}</pre>{/if}
     </Notice>
   {/if}
   <ScrollArea label="Metrics with the most series" isCard>
@@ -77,7 +77,7 @@
         <tr><th>Metric</th><th class="number">Series</th><th>Labels with the most values</th></tr>
       </thead>
       <tbody>
-        {#each data.metrics.slice(0, ROWS_MAX) as { metric, series, labels } (metric)}
+        {#each data.metrics as { metric, series, labels } (metric)}
           <tr>
             <td class="mono">
               <a
@@ -101,6 +101,7 @@
       </tbody>
     </table>
   </ScrollArea>
+  {#if data.metrics.length === ROWS_MAX}<p class="quiet">The {ROWS_MAX} metrics with the most series.</p>{/if}
 {:catch error}
   <Notice kind="bad">{describeError(error)}</Notice>
 {/await}
@@ -116,12 +117,16 @@
         {data.metrics.reduce((sum, { count }) => sum + count, 0).toLocaleString('en')} series.
       </p>
       <details>
-        <summary>Relabeling rule to drop the largest unused metrics</summary>
+        <summary>
+          Relabeling rule to drop the {Math.min(20, data.metrics.length)} largest unused metrics
+        </summary>
         <pre>{dropMetrics(data.metrics.slice(0, 20).map(({ name }) => name))}</pre>
       </details>
     </section>
   {/if}
-{:catch}<span></span>{/await}
+{:catch error}
+  <Notice kind="warn">Cannot list the unused metrics: {describeError(error)}</Notice>
+{/await}
 
 <style>
   .unused {

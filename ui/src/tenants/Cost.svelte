@@ -1,14 +1,13 @@
 <!-- Cost tab: the aggregation rules in effect, and recommendations that save series. -->
 <script lang="ts">
   import Pencil from '@lucide/svelte/icons/pencil';
-  import { describeError, get, post } from '../api/client';
-  import Dialog from '../components/Dialog.svelte';
+  import { describeError, get } from '../api/client';
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
-  import YamlEditor from '../components/YamlEditor.svelte';
-  import { currentTenant, session } from '../session.svelte';
+  import { session } from '../session.svelte';
   import { formatDuration } from '../time.svelte';
+  import IngestDialog from './IngestDialog.svelte';
   import type { Report } from './recommendations';
   import Recommendations from './Recommendations.svelte';
 
@@ -29,8 +28,6 @@
   });
   let requests = $state.raw(load());
   let isEditing = $state(false);
-  let isChanged = $state(false);
-  const settingsPath = `api/v1/admin/ingest/${encodeURIComponent(currentTenant())}`;
 </script>
 
 <div class="row spread">
@@ -84,13 +81,8 @@
 {/await}
 
 {#if isEditing}
-  <Dialog title="Ingest settings" isWide {isChanged} onclose={() => (isEditing = false)}>
-    <YamlEditor
-      label="Relabeling and aggregation rules (YAML)"
-      load={async () => (await get<string>(settingsPath)).data}
-      save={(text) => post(settingsPath, { text })}
-      onchange={(value) => (isChanged = value)}
-      onsaved={() => ([isEditing, requests] = [false, load()])}
-    />
-  </Dialog>
+  <IngestDialog
+    onclose={() => (isEditing = false)}
+    onsaved={() => ([isEditing, requests] = [false, load()])}
+  />
 {/if}

@@ -1,14 +1,12 @@
 <!-- A new API key, with the configuration of the clients that can use it. -->
 <script lang="ts">
   import { copy } from '../explore/share';
+  import { prometheusConfig, tenantUrl } from '../home/snippets';
 
   let { secret, scopes, tenant }: { secret: string; scopes: string[]; tenant: string } = $props();
 
-  const url = $derived(new URL(`t/${encodeURIComponent(tenant)}`, document.baseURI).href);
-  const prometheus = $derived(`remote_write:
-  - url: ${url}/api/v1/write
-    authorization:
-      credentials: ${secret}`);
+  const url = $derived(tenantUrl(tenant));
+  const prometheus = $derived(prometheusConfig(secret, tenant));
   const grafana = $derived(`apiVersion: 1
 datasources:
   - name: Saturn

@@ -1,25 +1,17 @@
 <!-- Keys tab: lists, creates and revokes API keys. -->
 <script lang="ts">
   import Plus from '@lucide/svelte/icons/plus';
-  import { get, post, describeError } from '../api/client';
+  import { post, describeError } from '../api/client';
   import Dialog from '../components/Dialog.svelte';
+  import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
   import { currentTenant } from '../session.svelte';
-  import { ago } from '../time.svelte';
+  import { localTime } from '../time.svelte';
+  import { type ApiKey, expiryWarning, fetchKeys } from './keys';
+  import { timeAgo } from './format';
   import KeySnippets from './KeySnippets.svelte';
 
-  interface ApiKey {
-    id: string;
-    name: string;
-    scopes: string[];
-    tenants: string[] | null;
-    selectors: string[];
-    tenantLabel?: string | null;
-    tenantPrefix?: string | null;
-    expires: string | null;
-    lastUsed: string | null;
-  }
   const SCOPES = {
     read: 'query data, as Grafana does',
     write: 'send samples, as Prometheus does',
@@ -27,7 +19,9 @@
     admin: 'manage agents and delete data',
   };
 
-  let keys = $state.raw<ApiKey[]>([]);
+  let keys = $state.raw<ApiKey[]>();
+  let missingNodes = $state.raw<string[]>([]);
+  const ending = $derived(keys?.filter((key) => expiryWarning(key)) ?? []);
   let errorMessage = $state('');
   let isCreating = $state(false);
   let createdKey = $state('');
@@ -43,7 +37,7 @@
 
   async function refresh(): Promise<void> {
     try {
-      keys = (await get<ApiKey[]>('api/v1/admin/keys')).data;
+      ({ keys, missingNodes } = await fetchKeys());
     } catch (error) {
       errorMessage = describeError(error);
     }
@@ -86,7 +80,17 @@
   <button onclick={() => ((isCreating = true), (createdKey = ''))}><Plus size={16} /> New API key</button>
 </div>
 {#if errorMessage && !isCreating}<Notice kind="bad">{errorMessage}</Notice>{/if}
-{#if keys.length}
+{#if missingNodes.length}
+  <Notice kind="warn">Last used does not include {missingNodes.join(', ')}, which did not respond.</Notice>
+{/if}
+{#if ending.length}
+  <Notice kind="warn">
+    {ending.length === 1 ? '1 key has expired or expires' : `${ending.length} keys have expired or expire`} within
+    14 days. Give the clients a new key, and then revoke the old one. Prometheus drops the samples that it sends
+    with an expired key.
+  </Notice>
+{/if}
+{#if keys?.length}
   <ScrollArea label="API keys" isCard>
     <table>
       <thead>
@@ -111,17 +115,23 @@
                 <div class="quiet mono">{key.tenantPrefix}&lt;{key.tenantLabel}&gt;</div>
               {/if}
             </td>
-            <td>{key.expires?.slice(0, 10) ?? 'never'}</td>
-            <td>{key.lastUsed ? `${ago(key.lastUsed)} ago` : 'never'}</td>
+            <td>
+              {const warning = $derived(expiryWarning(key))}
+              <div>{key.expires ? localTime(Date.parse(key.expires) / 1000).slice(0, 16) : 'never'}</div>
+              {#if warning}<span class={['tag', warning.isExpired ? 'bad' : 'warn']}>
+                  {warning.text}
+                </span>{/if}
+            </td>
+            <td>{key.lastUsed ? timeAgo(Date.parse(key.lastUsed)) : 'never'}</td>
             <td><button class="small danger" onclick={() => revoke(key)}>Revoke</button></td>
           </tr>
         {/each}
       </tbody>
     </table>
   </ScrollArea>
-{:else}<Notice>
+{:else if keys}<Notice>
     No API keys yet. Remote clients such as Prometheus and Grafana need one to authenticate.
-  </Notice>{/if}
+  </Notice>{:else if !errorMessage}<Loading />{/if}
 
 {#if isCreating}
   <Dialog title="New API key" onclose={() => (isCreating = false)}>

@@ -6,6 +6,7 @@
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
   import { currentTenant } from '../session.svelte';
+  import { isConflict } from './conflict';
   import { describeSaving, type Report } from './recommendations';
 
   let { metrics, onclose }: { metrics: string[]; onclose: (isApplied: boolean) => void } = $props();
@@ -28,17 +29,25 @@
       confirm,
     });
 
-  const apply = (preview: string) =>
-    request(preview).then(
-      () => onclose(true),
-      (error) => (errorMessage = describeError(error)),
-    );
+  let previewing = $derived(request());
+
+  async function apply(preview: string): Promise<void> {
+    try {
+      await request(preview);
+      onclose(true);
+    } catch (error) {
+      errorMessage = describeError(error);
+      if (!isConflict(error)) return;
+      errorMessage = `Nothing was applied: ${errorMessage}. Review the new preview.`;
+      previewing = request();
+    }
+  }
 </script>
 
 <Dialog title="Preview" isWide onclose={() => onclose(false)}>
   <div class="stack">
     <label><input type="checkbox" bind:checked={dropsInput} /> Drop the input of aggregations at once</label>
-    {#await request()}
+    {#await previewing}
       <Loading />
     {:then { data }}
       <p>This removes <b>{describeSaving(data)}</b> from queries.</p>

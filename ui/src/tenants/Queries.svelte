@@ -1,4 +1,4 @@
-<!-- Queries tab: the running queries of all nodes, and the slowest recent ones. -->
+<!-- Queries tab: the running queries of all nodes, the most expensive ones, and the slowest recent ones. -->
 <script lang="ts">
   import { get, post, describeError } from '../api/client';
   import { formatValue } from '../charts/units';
@@ -6,9 +6,11 @@
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
-  import { link } from '../router.svelte';
-  import { selectTenant, session } from '../session.svelte';
+  import { route, updateQuery } from '../router.svelte';
+  import { session } from '../session.svelte';
   import { localTime, poll } from '../time.svelte';
+  import QueryCosts from './QueryCosts.svelte';
+  import QueryLink from './QueryLink.svelte';
 
   interface Query {
     /** The node and a number. */
@@ -28,7 +30,10 @@
   const ORDERS = { seconds: 'Slowest', samples: 'Most samples', began: 'Newest' };
 
   let queries = $state.raw<Query[]>();
-  let order = $state<keyof typeof ORDERS>('seconds');
+  const order = $derived(
+    (Object.keys(ORDERS) as (keyof typeof ORDERS)[]).find((key) => key === route.query.get('order')) ??
+      'seconds',
+  );
   let warnings = $state.raw<string[]>([]);
   let errorMessage = $state('');
 
@@ -41,6 +46,8 @@
           ({ data }) => data,
           (error) => (failures.push(`${node}: ${describeError(error)}`), []),
         );
+      for (const { id, state } of members)
+        if (state === 'down') failures.push(`${id} is down, so its queries are missing.`);
       const lists = await Promise.all(
         members.filter(({ state }) => state !== 'down').map(({ id }) => list(id)),
       );
@@ -65,10 +72,7 @@
 
   const rank = (query: Query) => (order === 'began' ? Date.parse(query.began) : query[order]);
   const sorted = (isRunning: boolean) =>
-    (queries ?? [])
-      .filter((query) => query.isRunning === isRunning)
-      .sort((a, b) => rank(b) - rank(a))
-      .slice(0, ROWS_MAX);
+    (queries ?? []).filter((query) => query.isRunning === isRunning).sort((a, b) => rank(b) - rank(a));
 </script>
 
 {#snippet table(label: string, rows: Query[])}
@@ -82,15 +86,10 @@
         </tr>
       </thead>
       <tbody>
-        {#each rows as query (query.id)}
+        {#each rows.slice(0, ROWS_MAX) as query (query.id)}
           <tr>
             <td class="mono query">
-              <a
-                href={link('explore', { q: query.query })}
-                onclick={() => selectTenant(query.tenants.join('|'))}
-              >
-                {query.query}
-              </a>
+              <QueryLink query={query.query} tenants={query.tenants} />
               {#if query.error}<div class="quiet">{query.error}</div>{/if}
             </td>
             <td class="number">{formatValue(query.seconds, 's')}</td>
@@ -111,6 +110,9 @@
       </tbody>
     </table>
   </ScrollArea>
+  {#if rows.length > ROWS_MAX}<p class="quiet">
+      The first {ROWS_MAX} of {rows.length.toLocaleString('en')} queries.
+    </p>{/if}
 {/snippet}
 
 {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
@@ -118,9 +120,14 @@
 {#if queries}
   <h2>Running queries</h2>
   {@render table('Running queries', sorted(true))}
+  <QueryCosts />
   <div class="row spread">
     <h2>Recent queries</h2>
-    <select aria-label="Order" bind:value={order}>
+    <select
+      aria-label="Order"
+      value={order}
+      onchange={(event) => updateQuery({ order: event.currentTarget.value })}
+    >
       {#each Object.entries(ORDERS) as [key, name] (key)}<option value={key}>{name} first</option>{/each}
     </select>
   </div>
@@ -135,11 +142,5 @@
   .query {
     white-space: normal;
     overflow-wrap: anywhere;
-  }
-
-  a {
-    display: inline-block;
-    min-width: 24px;
-    padding: 3px 0;
   }
 </style>

@@ -1,10 +1,12 @@
 <!-- Table that edits some of the tenant's settings. Settings without an override use the value for all tenants. -->
 <script lang="ts">
-  import { get, post, describeError } from '../api/client';
+  import { get, post, describeError, type Parameters } from '../api/client';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
   import { currentTenant } from '../session.svelte';
   import { parseDuration } from '../time.svelte';
+  import { guardChanges } from '../unsaved';
+  import { isConflict } from './conflict';
 
   let { isRetention }: { isRetention: boolean } = $props();
 
@@ -16,44 +18,63 @@
   }
   const path = $derived(`api/v1/admin/tenants/${encodeURIComponent(currentTenant())}`);
   let settings = $state.raw<Setting[]>([]);
+  const shown = $derived(settings.filter(({ name }) => name.startsWith('retention') === isRetention));
   let edited = $state('');
   let value = $state('');
   let errorMessage = $state('');
+  let conflict = $state('');
+
+  const valueOf = (all: Setting[], name: string) => all.find((one) => one.name === name)?.value ?? '';
+  $effect(() => guardChanges(() => edited !== '' && value !== valueOf(settings, edited)));
 
   /** Asks before a change that deletes samples. */
-  async function confirmRetention(change: Record<string, string>): Promise<boolean> {
+  async function confirmRetention(change: Parameters): Promise<boolean> {
     const { data } = await post<{ settings: Setting[] }>(path, { ...change, dry_run: 'true' });
-    const seconds = (all: Setting[], name: string) =>
-      parseDuration(all.find((one) => one.name === name)?.value ?? '') ?? Infinity;
-    const shorter = data.settings.filter(
-      ({ name }) => name.startsWith('retention') && seconds(data.settings, name) < seconds(settings, name),
-    );
-    const list = shorter.map(({ name, value }) => `${name} to ${value}`).join(', ');
+    // Series whose own retention is removed get that of the tenant.
+    const effective = (all: Setting[], name: string) =>
+      valueOf(all, name) || valueOf(all, name.split('{')[0]!);
+    const seconds = (all: Setting[], name: string) => parseDuration(effective(all, name)) ?? Infinity;
+    const shorter = shown.filter(({ name }) => seconds(data.settings, name) < seconds(settings, name));
+    const list = shorter.map(({ name }) => `${name} to ${effective(data.settings, name)}`).join(', ');
     return !shorter.length || confirm(`This shortens ${list}. Older samples will be deleted. Continue?`);
   }
 
-  async function send(change?: Record<string, string>): Promise<void> {
+  async function load(): Promise<void> {
     try {
-      if (change && isRetention && !(await confirmRetention(change))) return;
-      const { data } = await (change
-        ? post<{ settings: Setting[] }>(path, change)
-        : get<{ settings: Setting[] }>(path));
-      [settings, edited, errorMessage] = [data.settings, '', ''];
+      settings = (await get<{ settings: Setting[] }>(path)).data.settings;
     } catch (error) {
       errorMessage = describeError(error);
     }
   }
-  $effect(() => void send());
+  $effect(() => void load());
+
+  /** Changes a setting, unless it no longer has the value that the table shows. */
+  async function save({ name, value: expected }: Setting, change: Parameters): Promise<void> {
+    const request = { ...change, expect: `${name}=${expected}` };
+    [errorMessage, conflict] = ['', ''];
+    try {
+      if (isRetention && !(await confirmRetention(request))) return;
+      settings = (await post<{ settings: Setting[] }>(path, request)).data.settings;
+      if (edited === name) edited = '';
+    } catch (error) {
+      if (!isConflict(error)) return void (errorMessage = describeError(error));
+      await load();
+      conflict = name;
+    }
+  }
 </script>
 
 {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
+{#if conflict && !valueOf(settings, conflict)}
+  <Notice kind="warn">Nothing was saved: someone else has removed <code>{conflict}</code>.</Notice>
+{/if}
 <ScrollArea label={isRetention ? 'Retention' : 'Limits'} isCard>
   <table>
     <thead>
       <tr><th>Setting</th><th>Value</th><th>Source</th><th><span class="hidden">Actions</span></th></tr>
     </thead>
     <tbody>
-      {#each settings.filter(({ name }) => name.startsWith('retention') === isRetention) as setting (setting.name)}
+      {#each shown as setting (setting.name)}
         <tr>
           <td>
             <b class="mono">{setting.name}</b>
@@ -65,20 +86,26 @@
                 class="row"
                 onsubmit={(event) => {
                   event.preventDefault();
-                  void send({ set: `${setting.name}=${value}` });
+                  void save(setting, { set: `${setting.name}=${value}` });
                 }}
               >
                 <input bind:value aria-label={setting.name} size="12" />
                 <button class="small primary">Save</button>
               </form>
             {:else}<span class="mono">{setting.value}</span>{/if}
+            {#if conflict === setting.name}
+              <Notice kind="warn">
+                Nothing was saved: someone else has changed this to <b>{setting.value}</b>. Repeat your change
+                to replace that.
+              </Notice>
+            {/if}
           </td>
           <td><span class={['tag', { accent: setting.origin === 'tenant' }]}>{setting.origin}</span></td>
           <td class="row actions">
             <button
               class="small"
               aria-label="Edit {setting.name}"
-              onclick={() => ([edited, value] = [setting.name, setting.value])}
+              onclick={() => ([edited, value, conflict] = [setting.name, setting.value, ''])}
             >
               Edit
             </button>
@@ -86,7 +113,7 @@
               <button
                 class="small"
                 aria-label="Reset {setting.name}"
-                onclick={() => send({ unset: setting.name })}
+                onclick={() => save(setting, { unset: setting.name })}
               >
                 Reset
               </button>

@@ -7,6 +7,7 @@
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import { time, zoom } from '../time.svelte';
+  import RecentRejections from './RecentRejections.svelte';
   import { sumRejections, formatRejections, STEP_MIN, type Usage, fetchUsage } from './usage';
 
   const POINTS = 60;
@@ -48,6 +49,7 @@
   }
 </script>
 
+<RecentRejections />
 {#await result}
   <Loading />
 {:then result}

@@ -1,9 +1,27 @@
-/** Builds the queries that the Cardinality tab links to. */
+/** Builds the queries that the Cardinality tab links to, and the rules that it suggests. */
+import { escapeRegex, grouping, quote, selector } from '../api/promql';
 
-const PLAIN_NAME = /^[a-zA-Z_]\w*$/;
+const COUNTER_NAME = /_(total|count|sum|bucket)$/;
 
-/** The query that counts a metric's series by a label. Names can contain any character, so they are quoted. */
+/** The query that counts a metric's series by a label. */
 export function countBy(metric: string, label: string): string {
-  const name = PLAIN_NAME.test(label) ? label : JSON.stringify(label);
-  return `count by (${name}) ({__name__=${JSON.stringify(metric)}})`;
+  return `count ${grouping([label])} ({__name__=${quote(metric)}})`;
+}
+
+/** The ingest settings that replace a metric with its sum over a label. A JSON string is also valid YAML. */
+export function aggregateWithout(metric: string, label: string): string {
+  return `aggregation:
+  - match: ${JSON.stringify(selector(metric))}
+    without: [${JSON.stringify(label)}]
+    outputs: [${COUNTER_NAME.test(metric) ? 'total' : 'sum'}]
+    keep_input: false
+    keep_metric_names: true`;
+}
+
+/** The relabeling rule that drops these metrics. */
+export function dropMetrics(names: string[]): string {
+  return `metric_relabel_configs:
+  - source_labels: [__name__]
+    regex: ${JSON.stringify(names.map(escapeRegex).join('|'))}
+    action: drop`;
 }

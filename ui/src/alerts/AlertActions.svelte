@@ -1,0 +1,71 @@
+<!-- The buttons of an alert, with their dialogs. -->
+<script lang="ts">
+  import BellOff from '@lucide/svelte/icons/bell-off';
+  import HandHelping from '@lucide/svelte/icons/hand-helping';
+  import type { Labels } from '../charts/series';
+  import LinksDialog from '../links/LinksDialog.svelte';
+  import { sloLink } from '../services/slos';
+  import { hasScope } from '../session.svelte';
+  import AcknowledgeDialog from './AcknowledgeDialog.svelte';
+  import type { AlertState, RuleName } from './alerts';
+  import ExplainDialog from './ExplainDialog.svelte';
+  import SilenceDialog from './SilenceDialog.svelte';
+
+  interface Props {
+    labels: Labels;
+    state: AlertState;
+    activeAt: string | null;
+    /** Returns the alert's own rule. Without it, the alert cannot be explained. */
+    findRule?: () => Promise<RuleName | undefined>;
+    isSmall?: boolean;
+    /** Called when the alert may have changed. */
+    onchange: () => void;
+  }
+  let { labels, state: alertState, activeAt, findRule, isSmall = false, onchange }: Props = $props();
+
+  /** The links of an alert begin this many seconds before it. */
+  const LEAD_SECONDS = 900;
+
+  let dialog = $state<'silence' | 'acknowledge' | 'links'>();
+  let explained = $state.raw<RuleName>();
+  const small = $derived(isSmall);
+
+  function close(): void {
+    dialog = undefined;
+    onchange();
+  }
+</script>
+
+{#if labels.sloth_service && labels.sloth_slo}
+  <a
+    class={['button', { small }]}
+    href={sloLink({ service: labels.sloth_service, name: labels.sloth_slo }, { from: 'now-6h' })}
+  >
+    SLO
+  </a>
+{/if}
+<button class={{ small }} onclick={() => (dialog = 'links')}>Links</button>
+{#if findRule}<button class={{ small }} onclick={async () => (explained = await findRule())}>
+    Explain
+  </button>{/if}
+{#if hasScope('rules')}
+  {#if alertState !== 'pending' && alertState !== 'resolved'}
+    <button class={{ small }} onclick={() => (dialog = 'acknowledge')}>
+      <HandHelping size={14} /> Acknowledge
+    </button>
+  {/if}
+  <button class={{ small }} onclick={() => (dialog = 'silence')}><BellOff size={14} /> Silence</button>
+{/if}
+
+{#if dialog === 'silence'}<SilenceDialog {labels} onclose={close} />
+{:else if dialog === 'acknowledge'}<AcknowledgeDialog alert={{ labels }} onclose={close} />
+{:else if dialog === 'links'}
+  {const end = Date.now() / 1000}
+  <LinksDialog
+    title="Links"
+    {labels}
+    range={{ start: (activeAt ? Date.parse(activeAt) / 1000 : end) - LEAD_SECONDS, end }}
+    onclose={() => (dialog = undefined)}
+  />
+{/if}
+{#if explained}<ExplainDialog rule={explained} onclose={() => (explained = undefined)} />{/if}

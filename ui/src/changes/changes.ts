@@ -1,0 +1,36 @@
+/** The API of "What changed?". */
+import { post } from '../api/client';
+import type { TimeRange } from '../time.svelte';
+
+export interface Attribute {
+  label: string;
+  value: string;
+  /** The info metric that has the label, unless the series have it themselves. */
+  source?: string;
+}
+
+export interface Cause extends Attribute {
+  equivalents: Attribute[];
+  /** Its fraction of the change. */
+  explained: number;
+  /** Its fraction of the total. */
+  share: number;
+  query: string;
+  othersQuery: string;
+}
+
+export interface Period extends TimeRange {
+  mean: number;
+}
+
+export interface ChangeReport {
+  outcome: 'no_data' | 'unchanged' | 'unexplained' | 'explained';
+  query: string;
+  baseline: Period | null;
+  change: Period | null;
+  causes: Cause[];
+  metrics: { name: string; before: number; after: number; query: string }[];
+}
+
+export const fetchChanges = (query: string, range: TimeRange, signal: AbortSignal) =>
+  post<ChangeReport>('api/v1/changes', { query, ...range }, signal);
