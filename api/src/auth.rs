@@ -5,12 +5,15 @@
 //! them. `tenant.rs` resolves the tenants of the request.
 
 pub(crate) mod audit;
+pub(crate) mod audit_search;
 pub(crate) mod authenticator;
 mod basic_auth;
 pub(crate) mod caller;
+mod denied_writes;
 mod failure_limiter;
 pub(crate) mod freshness;
 mod jwt;
+mod key_uses;
 pub(crate) mod layers;
 mod oidc;
 pub(crate) mod origin;

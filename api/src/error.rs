@@ -158,6 +158,7 @@ impl From<Rejection> for ApiError {
         match StatusCode::from_u16(status) {
             Ok(StatusCode::NOT_FOUND) => Self::not_found(message),
             Ok(StatusCode::CONFLICT) => Self::conflict(message),
+            Ok(status @ StatusCode::PRECONDITION_FAILED) => Self::new(status, "conflict", message),
             Ok(StatusCode::UNPROCESSABLE_ENTITY) => Self::execution(message),
             Ok(StatusCode::TOO_MANY_REQUESTS) => Self::too_many(message),
             Ok(StatusCode::SERVICE_UNAVAILABLE) => Self::unavailable(message),

@@ -22,7 +22,9 @@ mod listener;
 mod metering;
 mod params;
 mod pipeline;
+mod precondition;
 mod regions;
+mod rejections;
 mod request_line;
 mod response;
 mod sampling;
@@ -31,6 +33,7 @@ mod tls;
 mod work_pool;
 
 pub use auth::audit::AuditLog;
+pub use auth::audit_search::{AuditMatches, AuditSearch};
 pub use auth::authenticator::Authenticator;
 pub use auth::caller::Caller;
 pub use auth::freshness::PendingRestore;
@@ -57,12 +60,16 @@ pub use listener::HttpListener;
 pub use metering::is_simple;
 pub use params::{Params, UrlParams, form_routes};
 pub use pipeline::{AdminApi, Pipeline, RouteGroup};
+pub use precondition::{Precondition, entity_tag};
 pub use regions::link::{RegionCall, RegionError, RegionLink};
 pub use regions::tenants::describe_replication;
 pub use regions::wire::{check_region_request, decode_message, encode_message, message_response};
 pub use regions::{Holder, Holders, REGION_LABEL, Regions, check_region_name};
+pub use rejections::reason::RejectionReason;
+pub use rejections::{REJECTION_EXAMPLES_MAX, RejectedWrite, RejectionLog, WriteSender};
 pub use response::{
     CHUNK_BYTES, ListFrame, Warnings, forwarded, success, success_of, success_streamed, to_json,
 };
+pub use saturn_proto::report::RejectionExample;
 pub use text_body::TextBody;
 pub use work_pool::WorkPool;

@@ -31,6 +31,7 @@ use crate::error::ApiError;
 use crate::limits::demand::{Demand, DemandTable};
 use crate::limits::metrics::TenantUsage;
 use crate::limits::token_bucket::{Rate, Resource, Subject};
+use crate::rejections::RejectionLog;
 
 /// Maximum `Retry-After` of a rejection.
 const WAIT_SECONDS_MAX: f64 = 60.0;
@@ -90,6 +91,8 @@ pub struct Limiter {
     demands: DemandTable,
     /// The estimated disk usage of the tenants that have a storage limit.
     stored: Mutex<HashMap<TenantId, u64>>,
+    /// The writes that were rejected, by a limit or for any other reason.
+    pub rejections: RejectionLog,
 }
 
 impl Limiter {
@@ -102,6 +105,7 @@ impl Limiter {
             metrics,
             demands,
             stored: Mutex::default(),
+            rejections: RejectionLog::new(registry),
         }
     }
 

@@ -171,6 +171,7 @@ impl Pipeline {
     pub fn with_layers(&self, group: RouteGroup) -> Router {
         let guard = Guard {
             authenticator: Arc::clone(&self.authenticator),
+            limiter: Arc::clone(&self.limiter),
             permission: group.permission,
             admits_suspended: group.admits_suspended,
         };

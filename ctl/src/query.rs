@@ -1,8 +1,10 @@
 //! `saturnctl query`: runs instant and range queries in PromQL.
 
+pub(crate) mod changes;
 mod explain;
 mod running;
 pub(crate) mod series;
+mod top;
 
 use std::io::IsTerminal as _;
 use std::time::Duration;
@@ -31,13 +33,20 @@ Examples:
 Example:
   saturnctl query explain 'sum by (job) (rate(http_requests_total[5m]))' --last 7d")]
     Explain(explain::ExplainArgs),
+    /// Rank the label values and metrics that explain a change in a query's result.
+    Changes(changes::Args),
     /// List the running queries on all nodes, longest-running first.
     Running,
-    /// List recent queries on all nodes, sorted by time, duration or samples read.
+    /// List recent and slow queries on all nodes, sorted by time, duration or samples read.
     #[command(after_help = "\
 Example:
   saturnctl query log --sort samples --limit 5")]
     Log(running::LogArgs),
+    /// Rank the queries of all nodes by their total cost.
+    #[command(after_help = "\
+Example:
+  saturnctl query top --sort samples --last 1h --tenant payments")]
+    Top(top::TopArgs),
     /// Cancel a running query.
     Kill {
         /// Query ID, as shown by `saturnctl query running`.
@@ -97,8 +106,10 @@ pub(crate) async fn run(api: &ApiClient, command: &QueryCommand, output: Output)
         QueryCommand::Instant(args) => instant(api, args, output).await,
         QueryCommand::Range(args) => range(api, args, output).await,
         QueryCommand::Explain(args) => explain::run(api, args, output).await,
+        QueryCommand::Changes(args) => changes::run(api, args, output).await,
         QueryCommand::Running => running::running(api, output).await,
         QueryCommand::Log(args) => running::log(api, args, output).await,
+        QueryCommand::Top(args) => top::run(api, args, output).await,
         QueryCommand::Kill { id } => running::kill(api, id).await,
     }
 }

@@ -3,6 +3,7 @@
 mod lifecycle;
 pub(crate) mod metrics;
 mod recommendations;
+mod rejections;
 mod usage;
 
 use std::io::IsTerminal as _;
@@ -33,6 +34,12 @@ Examples:
   saturnctl tenant usage payments
   saturnctl tenant usage --last 31d --step 1d -o json")]
     Usage(usage::UsageArgs),
+    /// Show rejected writes by tenant, sender and reason, with examples and remedies.
+    #[command(after_help = "\
+Examples:
+  saturnctl tenant rejections
+  saturnctl tenant rejections payments --last 1h -o json")]
+    Rejections(rejections::RejectionsArgs),
     /// Suspend a tenant: reject its writes and queries, and stop its rules. Its samples are kept.
     Suspend {
         /// Name of the tenant.
@@ -185,6 +192,7 @@ pub(crate) async fn run(api: &ApiClient, command: &TenantCommand, output: Output
     let report = match command {
         TenantCommand::Create(args) => return lifecycle::create(api, args, output).await,
         TenantCommand::Usage(args) => return usage::show(api, args, output).await,
+        TenantCommand::Rejections(args) => return rejections::show(api, args, output).await,
         TenantCommand::Suspend { name } => return lifecycle::suspend(api, name, true, output).await,
         TenantCommand::Resume { name } => return lifecycle::suspend(api, name, false, output).await,
         TenantCommand::Delete(args) => return lifecycle::delete(api, args).await,
@@ -228,14 +236,16 @@ pub(crate) async fn run(api: &ApiClient, command: &TenantCommand, output: Output
         }
         TenantCommand::Set { settings, whose: target, yes, .. } => {
             let form = pairs("set", settings);
-            let sets_retention = settings.iter().any(|setting| setting.starts_with(RETENTION));
-            let report = if sets_retention && !yes {
+            let report = if names_retention(settings) && !yes {
                 change_retention(api, target, &form).await?
             } else {
                 Some(change(api, target, &form).await?)
             };
             let Some(report) = report else { return Ok(Exit::Refused) };
             report
+        }
+        TenantCommand::Unset { settings, whose: target } if names_retention(settings) => {
+            change_with_warning(api, target, &pairs("unset", settings)).await?
         }
         TenantCommand::Unset { settings, whose: target } => {
             change(api, target, &pairs("unset", settings)).await?
@@ -281,17 +291,32 @@ async fn change_retention(
     target: &TenantTarget,
     form: &[(&str, String)],
 ) -> anyhow::Result<Option<TenantReport>> {
-    let current = settings_of(api, target.tenant.as_deref()).await?;
     if !std::io::stdin().is_terminal() {
-        let report = change(api, target, form).await?;
-        confirm_deletion(&shortened(&current, &report), true)?;
-        return Ok(Some(report));
+        return change_with_warning(api, target, form).await.map(Some);
     }
+
+    let current = settings_of(api, target.tenant.as_deref()).await?;
     let proposed = change(api, target, &[form, &[("dry_run", "true".to_owned())]].concat()).await?;
     if !confirm_deletion(&shortened(&current, &proposed), false)? {
         return Ok(None);
     }
     change(api, target, form).await.map(Some)
+}
+
+fn names_retention(settings: &[String]) -> bool {
+    settings.iter().any(|setting| setting.starts_with(RETENTION))
+}
+
+/// Changes settings, and warns if that has shortened a retention.
+async fn change_with_warning(
+    api: &ApiClient,
+    target: &TenantTarget,
+    form: &[(&str, String)],
+) -> anyhow::Result<TenantReport> {
+    let current = settings_of(api, target.tenant.as_deref()).await?;
+    let report = change(api, target, form).await?;
+    confirm_deletion(&shortened(&current, &report), true)?;
+    Ok(report)
 }
 
 /// Asks whether to shorten the retentions in `shorter`, if there are any. With `only_warn`, it does not ask.

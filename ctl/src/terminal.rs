@@ -5,4 +5,5 @@ pub(crate) mod exit;
 pub(crate) mod output;
 pub(crate) mod plot;
 pub(crate) mod progress;
+mod response;
 pub(crate) mod table;

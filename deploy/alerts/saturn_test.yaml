@@ -92,6 +92,39 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnTenantLimited", alertstate="firing", severity="ticket", job="s", tenant="web", limit="series_max"}', value: 1}
 
+  - name: SaturnWritesRejected ignores bursts, retried requests and the limits of SaturnTenantLimited
+    interval: 1m
+    input_series:
+      - {series: 'saturn_tenant_rejected_writes_total{job="s", instance="a", tenant="web", reason="key_expired"}', values: '0+5x30'}
+      - {series: 'saturn_tenant_rejected_writes_total{job="s", instance="a", tenant="web", reason="past_max"}', values: '0 5x30'}
+      - {series: 'saturn_tenant_rejected_writes_total{job="s", instance="a", tenant="web", reason="unavailable"}', values: '0+5x30'}
+      - {series: 'saturn_tenant_rejected_writes_total{job="s", instance="a", tenant="web", reason="series_max"}', values: '0+5x30'}
+    alert_rule_test:
+      - alertname: SaturnWritesRejected
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: s, tenant: web, reason: key_expired}
+            exp_annotations:
+              summary: Writes of tenant web are rejected (key_expired)
+              description: For 15 minutes, cluster s has rejected samples or write requests for the reason key_expired. Senders do not retry them, so the samples are lost.
+              runbook_url: docs/alerts.md#saturnwritesrejected
+
+  - name: SaturnApiKeyExpires fires once for a key with 13 days left, but not with 15
+    interval: 1m
+    input_series:
+      - {series: 'saturn_api_key_expiry_timestamp_seconds{job="s", instance="a", key="k1", secret="current"}', values: '1127400x70'}
+      - {series: 'saturn_api_key_expiry_timestamp_seconds{job="s", instance="b", key="k1", secret="current"}', values: '1127400x70'}
+      - {series: 'saturn_api_key_expiry_timestamp_seconds{job="s", instance="a", key="k2", secret="current"}', values: '1300200x70'}
+    alert_rule_test:
+      - alertname: SaturnApiKeyExpires
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: {severity: ticket, job: s, key: k1, secret: current}
+            exp_annotations:
+              summary: API key k1 is in use and expires soon
+              description: Clients use the current secret of key k1, which expires in 13d 0h 0m 0s. Requests with an expired secret fail, and Prometheus drops their samples.
+              runbook_url: docs/alerts.md#saturnapikeyexpires
+
   - name: SaturnDataLost fires while a missing range has no source
     interval: 1m
     input_series:

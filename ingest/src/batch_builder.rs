@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use foldhash::HashMap;
+use saturn_api::RejectionReason;
 use saturn_cluster::Coordinator;
 use saturn_formats::decoders::{DecodeNotes, WrongUnit};
 use saturn_formats::prometheus::remote_write::SeriesContents;
@@ -27,9 +28,8 @@ use saturn_ring::WriteShards;
 use serde::{Deserialize, Serialize};
 
 use crate::dedup::DedupInterval;
+use crate::rejections::Rejections;
 
-/// Maximum number of rejected series that a response names.
-const REJECTS_NAMED_MAX: usize = 10;
 /// Approximate size of a series with one sample in a request.
 const SERIES_BYTES: usize = 200;
 
@@ -93,34 +93,18 @@ impl WriteSummary {
         self.histograms += other.histograms;
         self.exemplars += other.exemplars;
         self.rejected_auxiliary += other.rejected_auxiliary;
-        self.rejects.add_several(other.rejects.samples, &other.rejects.messages);
+        self.rejects.join(other.rejects);
     }
 
     /// Accounts for new series that the replicas rejected.
     fn reject_new_series(&mut self, rejected: &RejectedNewSeries) {
-        let RejectedNewSeries { tenant, series, samples, example, reason, limit } = rejected;
+        let RejectedNewSeries { tenant, samples, .. } = rejected;
         if let Some(own) = tenant.as_ref().and_then(|tenant| self.samples_by_tenant.get_mut(tenant)) {
             *own = own.saturating_sub(*samples);
         }
         self.samples = self.samples.saturating_sub(*samples);
-        self.rejects.series += series;
-        self.rejects.samples += samples;
-        let such_as = example.as_ref().map_or_else(String::new, |example| format!(", such as {example}"));
-        let new = if limit == RejectedNewSeries::DOWNSAMPLED { "" } else { "new " };
-        self.rejects.messages.push(format!("{series} {new}series{such_as}: {reason}"));
-        self.rejects.named += series;
+        self.rejects.add_new_series(rejected);
     }
-}
-
-/// The invalid parts of a request: messages for the first few, and counts of all.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Rejections {
-    pub(crate) samples: usize,
-    pub(crate) series: usize,
-    #[serde(rename = "texts")]
-    pub(crate) messages: Vec<String>,
-    /// The number of series that the messages cover.
-    named: usize,
 }
 
 /// The reason why the labels of a series are invalid.
@@ -147,6 +131,19 @@ pub(crate) enum LabelError<'a> {
     ValueTooLong { name: &'a str, bytes: usize, max: usize },
     #[error("no metric name (label \"__name__\")")]
     NoMetricName,
+}
+
+impl LabelError<'_> {
+    fn reason(&self) -> RejectionReason {
+        match self {
+            Self::TooMany { .. } => RejectionReason::LABEL_COUNT,
+            Self::NameTooLong { .. } => RejectionReason::LABEL_NAME_LENGTH,
+            Self::ValueTooLong { .. } => RejectionReason::LABEL_VALUE_LENGTH,
+            Self::EmptyName { .. } | Self::Duplicate { .. } | Self::NoMetricName => {
+                RejectionReason::INVALID_SAMPLE
+            }
+        }
+    }
 }
 
 /// Evicts the fingerprints of series that are no longer written. Never returns.
@@ -389,7 +386,7 @@ impl<'a> BatchBuilder<'a> {
         if let Err(reason) = check_labels(self.limits, &labels) {
             let mut samples = 0;
             let contents = series.walk_samples(|_| samples += 1)?;
-            self.reject(&labels, samples + contents.histograms, &reason.to_string());
+            self.reject(&labels, samples + contents.histograms, reason.reason(), &reason.to_string());
             return Ok(false);
         }
         let fingerprint = self.fingerprint_of(&labels)?;
@@ -457,14 +454,10 @@ impl<'a> BatchBuilder<'a> {
             let mut labels = Vec::new();
             series.labels_into(&mut labels)?;
             if let Some((timestamp, samples)) = out_of_range {
-                self.reject(
-                    &labels,
-                    samples,
-                    &describe_invalid_time(timestamp.0, &self.timestamps, self.now_ms),
-                );
+                self.reject_time(&labels, samples, timestamp.0);
             }
             if let Some((reason, samples)) = invalid {
-                self.reject(&labels, samples, &reason.to_string());
+                self.reject(&labels, samples, RejectionReason::INVALID_SAMPLE, &reason.to_string());
             }
         }
         Ok(is_started)
@@ -498,13 +491,29 @@ impl<'a> BatchBuilder<'a> {
         self.written.metadata += 1;
     }
 
-    fn reject(&mut self, labels: &[(&str, &str)], samples: usize, reason: &str) {
-        self.written.rejects.add(samples, || format!("{}: {reason}", name_series(labels)));
+    fn reject(&mut self, labels: &[(&str, &str)], samples: usize, reason: RejectionReason, error: &str) {
+        self.written.rejects.add_series(samples, reason, || name_series(labels), error);
+    }
+
+    fn reject_time(&mut self, labels: &[(&str, &str)], samples: usize, timestamp: i64) {
+        let reason = if WrongUnit::detect_ms(timestamp, self.now_ms).is_some() {
+            RejectionReason::TIMESTAMP_UNIT
+        } else if timestamp > *self.timestamps.end() {
+            RejectionReason::TOO_NEW
+        } else {
+            RejectionReason::TOO_OLD
+        };
+        self.reject(
+            labels,
+            samples,
+            reason,
+            &describe_invalid_time(timestamp, &self.timestamps, self.now_ms),
+        );
     }
 
     /// Rejects a series whose labels cannot be read. `at` is its index in the request.
     pub(crate) fn reject_unreadable(&mut self, at: usize, samples: usize, reason: &str) {
-        self.written.rejects.add(samples, || format!("series {at} of the request: {reason}"));
+        self.written.rejects.add(samples, format!("series {at} of the request: {reason}"));
     }
 }
 
@@ -568,47 +577,4 @@ pub(crate) fn name_series(labels: &[(&str, &str)]) -> String {
         text.push_str("...");
     }
     text
-}
-
-impl Rejections {
-    /// Adds samples that each count as a series, with messages for some of them.
-    pub(crate) fn add_several(&mut self, samples: usize, messages: &[String]) {
-        let named = messages.len().min(REJECTS_NAMED_MAX.saturating_sub(self.messages.len()));
-        self.messages.extend_from_slice(&messages[..named]);
-        self.named += named;
-        self.series += samples;
-        self.samples += samples;
-    }
-
-    pub(crate) fn add(&mut self, samples: usize, text: impl FnOnce() -> String) {
-        self.series += 1;
-        self.samples += samples;
-        if self.messages.len() < REJECTS_NAMED_MAX {
-            self.messages.push(text());
-            self.named += 1;
-        }
-    }
-
-    /// Begins each message with the tenant that it concerns.
-    pub(crate) fn name_tenant(&mut self, tenant: &TenantId) {
-        for message in &mut self.messages {
-            *message = format!("tenant {tenant}: {message}");
-        }
-    }
-
-    /// The body of the 400 response.
-    pub(crate) fn describe(&self) -> String {
-        let mut text = match self.samples {
-            1 => "1 sample was rejected:\n".to_owned(),
-            samples => format!("{samples} samples of {} series were rejected:\n", self.series),
-        };
-        for reject in &self.messages {
-            text.push_str(reject);
-            text.push('\n');
-        }
-        if self.series > self.named {
-            text.push_str(&format!("and {} more\n", self.series - self.named));
-        }
-        text
-    }
 }

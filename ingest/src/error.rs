@@ -6,7 +6,11 @@
 use std::fmt::Display;
 
 use axum::http::StatusCode;
-use saturn_api::{ApiError, QueueFull, jittered_retry_after};
+use axum::http::request::Parts;
+use saturn_api::{
+    ApiError, Caller, QueueFull, RejectedWrite, RejectionLog, RejectionReason, Tenant, WriteSender,
+    jittered_retry_after,
+};
 use saturn_cluster::{ClusterError, HistoryError, Rejection, ServiceError};
 use saturn_formats::decoders::DecodeError;
 use saturn_model::WireError;
@@ -42,6 +46,19 @@ impl IngestError {
     pub(crate) fn unavailable(text: impl Display) -> Self {
         let (status, outcome) = (StatusCode::SERVICE_UNAVAILABLE, WriteOutcome::Unavailable);
         Self { status, message: text.to_string(), wait_seconds: Some(jittered_retry_after()), outcome }
+    }
+
+    /// Records the rejection of a request.
+    pub(crate) fn record(&self, log: &RejectionLog, request: &Parts) {
+        // The pipeline has recorded the requests without a usable tenant.
+        let Ok(Tenant(tenant)) = Tenant::of(request) else { return };
+        if self.outcome == WriteOutcome::UnknownDictionary {
+            return;
+        }
+
+        let reason = RejectionReason::of_request(&self.message, self.wait_seconds.is_some());
+        let rejected = RejectedWrite::whole(Some(tenant.id.clone()), reason, self.message.clone());
+        log.record(&WriteSender::of_request(Some(Caller::of(request)), request), rejected);
     }
 }
 

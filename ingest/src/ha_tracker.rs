@@ -127,7 +127,8 @@ impl Deferred {
             decide(writer, (&self.shards, &*self.labels), &self.replicas, self.arrived.elapsed()).await?;
         let shards = select(&self.shards, &decisions, Verdict::Store);
         let batches = Batches { written: summarize(&shards), shards };
-        writer.charge_tenant(&writer.write_unobserved(batches, Arc::clone(&self.labels) as _).await?);
+        let written = writer.write_unobserved(batches, Arc::clone(&self.labels) as _).await?;
+        writer.charge_tenant(&written, "HA standby");
         writer.ingest.metrics.ha_filled_samples.inc_by(decisions.filled);
         self.shards = select(&self.shards, &decisions, Verdict::Undecided);
         Ok(())

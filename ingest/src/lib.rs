@@ -34,6 +34,7 @@ mod pipeline;
 mod protocols;
 mod push;
 mod pushgateway;
+mod rejections;
 mod removals;
 mod rpc;
 mod service;

@@ -99,7 +99,7 @@ async fn elected_deltas<'a>(
     let mut elected = Vec::new();
     for (at, (labels, point)) in deltas {
         match replica_of(at).map(|replica| (&elections[replica], &replicas.names[replica][1])) {
-            Some((Err(message), _)) => written.rejects.add(1, || message.clone()),
+            Some((Err(message), _)) => written.rejects.add(1, message.clone()),
             Some((Ok(election), name)) if !election.is_elected(name, point.time_ms) => written.dropped += 1,
             _ => elected.push((labels, point)),
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use axum::body::Body;
-use axum::extract::{FromRequest, FromRequestParts as _, Request};
+use axum::extract::{FromRequest, Request};
 use axum::http::header::RETRY_AFTER;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode};
@@ -45,7 +45,7 @@ pub(crate) struct Payload {
 /// Extractor for a write request whose body has not been read yet.
 pub(crate) struct PushRequest {
     pub(crate) ingest: Ingest,
-    pub(crate) parts: Parts,
+    pub(crate) parts: Arc<Parts>,
     body: Body,
     /// The name of the body's compression.
     pub(crate) encoding: String,
@@ -57,6 +57,7 @@ impl FromRequest<Ingest> for PushRequest {
 
     async fn from_request(request: Request, ingest: &Ingest) -> Result<Self, Infallible> {
         let (parts, body) = request.into_parts();
+        let parts = Arc::new(parts);
         let mut push = Self { ingest: ingest.clone(), parts, body, encoding: String::new(), framing: Ok };
         push.encoding = push.header("content-encoding");
         Ok(push)
@@ -88,8 +89,14 @@ impl PushRequest {
         format: Result<IngestFormat, IngestError>,
     ) -> Result<WriteSummary, IngestError> {
         let metrics = Arc::clone(&self.ingest.metrics);
+        let (limits, request) = (Arc::clone(&self.ingest.limits), Arc::clone(&self.parts));
         let timer = metrics.begin();
         let result = async { self.receive(format?).await }.await;
+        match &result {
+            Ok(written) => written.rejects.record_request(&limits.rejections, &request),
+            Err(error) => error.record(&limits.rejections, &request),
+        }
+
         timer.end(match &result {
             Ok(written) if written.rejects.series == 0 => WriteOutcome::Stored,
             Ok(_) => WriteOutcome::PartlyInvalid,
@@ -99,9 +106,9 @@ impl PushRequest {
     }
 
     async fn receive(self, format: IngestFormat) -> Result<WriteSummary, IngestError> {
-        let Self { ingest, mut parts, body, encoding, framing } = self;
-        let Tenant(tenant) = Tenant::from_request_parts(&mut parts, &()).await?;
-        let caller = Caller::from_request_parts(&mut parts, &()).await?;
+        let Self { ingest, parts, body, encoding, framing } = self;
+        let Tenant(tenant) = Tenant::of(&parts)?;
+        let caller = Caller::of(&parts);
         let extra =
             ExtraLabels::from_query(parts.uri.query().unwrap_or_default()).map_err(IngestError::invalid)?;
         let unknown = || {
@@ -111,7 +118,7 @@ impl PushRequest {
         };
         let encoding = ContentEncoding::from_name(&encoding).ok_or_else(unknown)?;
         let writer = TenantWriter::new(&ingest, &tenant.id)?;
-        let charge = admit(&writer, &parts, &caller)?;
+        let charge = admit(&writer, &parts, caller)?;
         let requester = Requester {
             tenant: tenant.id.clone(),
             is_critical: caller.is_critical(),
@@ -136,7 +143,7 @@ impl PushRequest {
             };
             // Let started writes continue first: their clients are waiting for the log.
             tokio::task::yield_now().await;
-            let router = TenantRouter::new(&writer, &parts, &caller);
+            let router = TenantRouter::new(&writer, &parts, Caller::of(&parts));
             let write =
                 Write { writer: &writer, router: router.as_ref(), method: &parts.method, extra: &extra };
             let written = with_permit(permit, write.decode_and_write(format, message, memory)).await?;

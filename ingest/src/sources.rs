@@ -16,7 +16,7 @@ use anyhow::Context as _;
 use axum::Router;
 use axum::http::StatusCode;
 use parking_lot::Mutex;
-use saturn_api::{Charge, HttpListener, Requester, Resource};
+use saturn_api::{Charge, HttpListener, Requester, Resource, WriteSender, suspension_message};
 use saturn_cluster::tasks::{self, until_true};
 use saturn_formats::decoders::Points;
 use saturn_formats::listen::{ListenAddress, with_host};
@@ -142,7 +142,7 @@ impl Source {
                 Ok(written) => break written.rejects,
                 Err(IngestError { message: text, wait_seconds: None, .. }) => {
                     let mut written = WriteSummary::default();
-                    written.rejects.add(points.iter().len(), || text);
+                    written.rejects.add(points.iter().len(), text);
                     self.ingest.metrics.count_samples(&written);
                     break written.rejects;
                 }
@@ -152,6 +152,9 @@ impl Source {
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         };
+        rejects.record(&self.ingest.limits.rejections, tenant, || {
+            WriteSender::named(format!("source {}", self.name))
+        });
         if let Some(first) = rejects.messages.first() {
             self.warn(
                 "rejected invalid samples from a source; see saturn_node_rejected_samples_total",
@@ -169,7 +172,7 @@ impl Source {
     ) -> Result<WriteSummary, IngestError> {
         let writer = TenantWriter::new(&self.ingest, tenant)?;
         if writer.tenant.is_suspended {
-            return Err(IngestError::new(StatusCode::FORBIDDEN, format!("tenant {tenant} is suspended")));
+            return Err(IngestError::new(StatusCode::FORBIDDEN, suspension_message(tenant)));
         }
         let charge = Charge::of_tenant(&writer.tenant, Resource::Samples);
         writer.admit(&charge)?;

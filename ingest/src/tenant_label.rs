@@ -238,6 +238,7 @@ impl<'a> TenantRouter<'a> {
     fn reject(&self, tenant: &TenantId, samples: usize, Refusal { limit, message }: Refusal) -> WriteSummary {
         let mut written = WriteSummary::default();
         written.rejects.add_several(samples.max(1), &[message]);
+        written.rejects.assign_tenant(tenant);
 
         let ingest = &self.home.ingest;
         ingest.metrics.count_samples(&written);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use axum::http::StatusCode;
-use saturn_api::{ApiError, Charge, LimitExceeded, Resource};
+use saturn_api::{ApiError, Charge, LimitExceeded, Resource, WriteSender};
 use saturn_cluster::Serving;
 use saturn_formats::decoders::{DecodeError, IngestSettings, Point, PointValue, Points, Temporality};
 use saturn_formats::prometheus::remote_write::SeriesContents;
@@ -262,8 +262,11 @@ impl TenantWriter {
         self.write(batches, Arc::new(labels)).await
     }
 
-    /// Charges a write that no request is waiting for to its tenants.
-    pub(crate) fn charge_tenant(&self, written: &WriteSummary) {
+    /// Charges a write that no request is waiting for to its tenants. `origin` names it among their rejections.
+    pub(crate) fn charge_tenant(&self, written: &WriteSummary, origin: &str) {
+        let sender = || WriteSender::named(origin.to_owned());
+        written.rejects.record(&self.ingest.limits.rejections, &self.tenant.id, sender);
+
         if written.samples_by_tenant.is_empty() {
             return self.charge(&Charge::of_tenant(&self.tenant, Resource::Samples), written);
         }

@@ -1,11 +1,16 @@
 //! Status and admin API: the node, the ring, tenants, API keys, the archive and the storage.
 
 pub(crate) mod archive;
+pub(crate) mod audit;
+mod conditions;
 pub(crate) mod forwarding;
 pub(crate) mod inventories;
 pub(crate) mod keys;
+mod members;
 pub(crate) mod missing;
 pub(crate) mod queries;
+pub(crate) mod query_costs;
+pub(crate) mod rejections;
 pub(crate) mod ring;
 pub(crate) mod routes;
 pub(crate) mod status;
@@ -17,7 +22,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use saturn_alerting::Alerting;
-use saturn_api::{ApiError, Authenticator};
+use saturn_api::{ApiError, AuditLog, Authenticator, Limiter};
 use saturn_cluster::{Clock, NodeState};
 use saturn_query_frontend::QueryFrontend;
 use saturn_regions::Replicator;
@@ -33,6 +38,10 @@ pub(crate) struct AdminState {
     pub(crate) replicator: Arc<Replicator>,
     pub(crate) state: NodeState,
     pub(crate) authenticator: Arc<Authenticator>,
+    pub(crate) audit: AuditLog,
+    pub(crate) limiter: Arc<Limiter>,
+    /// Held from the check of a change's conditions until it is in effect.
+    pub(crate) conditional_changes: Arc<tokio::sync::Mutex<()>>,
     pub(crate) frontend: Arc<QueryFrontend>,
     pub(crate) clock: Arc<Clock>,
     pub(crate) registry: Arc<Mutex<Registry>>,

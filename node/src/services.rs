@@ -7,14 +7,16 @@ use prometheus_client::registry::Registry;
 use saturn_alerting::{Alerting, DataPaths};
 use saturn_api::{AuditLog, Authenticator, Limiter, Pipeline, RateLimitService, Regions, WorkPool};
 use saturn_cluster::tasks::TaskGuard;
-use saturn_cluster::{Cluster, NodeContext, documents, tenant_directory};
+use saturn_cluster::{Cluster, NodeContext, NodeState, documents, tenant_directory};
 use saturn_ingest::{Ingest, IngestConfig};
 use saturn_query_frontend::{FrontendConfig, QueryApi, RemovalCheck};
 use saturn_regions::Replicator;
 use saturn_ring::Member;
 use tokio::runtime::Handle;
 
-use crate::admin::{self, AdminState, NodeInfo, forwarding, inventories, missing};
+use crate::admin::{
+    self, AdminState, NodeInfo, audit, forwarding, inventories, missing, query_costs, rejections,
+};
 use crate::archiver::{self, Archiver};
 use crate::canary::Canary;
 use crate::config::Config;
@@ -59,10 +61,7 @@ impl NodeServices {
     pub(crate) fn new(config: &Config, host: Host<'_>) -> anyhow::Result<Self> {
         let Host { me, context, audit, reloader, workers, .. } = host;
         let (state, registry) = (&context.state, &mut *host.registry.lock());
-        let (has_secret, web) = (config.secret.is_some(), (config.web.clone(), config.sites.clone()));
-        let authenticator =
-            Arc::new(Authenticator::new(state.clone(), has_secret, config.allows_anonymous, web, audit));
-        authenticator.register(registry);
+        let authenticator = authenticator(config, state, audit.clone(), registry);
         let limiter = Arc::new(Limiter::new(registry));
         let pool = WorkPool::new(context.memory.low_priority(), registry);
         let ingest = Ingest::new(
@@ -105,6 +104,9 @@ impl NodeServices {
             alerting: Arc::clone(&alerting),
             state: state.clone(),
             authenticator: Arc::clone(&authenticator),
+            audit,
+            limiter: Arc::clone(&limiter),
+            conditional_changes: Arc::default(),
             frontend: Arc::clone(frontend),
             clock: Arc::clone(&context.clock),
             registry: Arc::clone(host.registry),
@@ -162,6 +164,9 @@ impl NodeServices {
         services.register(forwarding::SERVICE, &forwarded, forwarding::handle);
         services.register(inventories::SERVICE, state, inventories::handle);
         services.register(missing::SERVICE, state, missing::handle);
+        services.register(rejections::SERVICE, &self.admin, rejections::handle);
+        services.register(query_costs::SERVICE, &self.admin, query_costs::handle);
+        services.register(audit::SERVICE, &self.admin.audit, audit::handle);
         services.register(tenant_directory::SERVICE, state, tenant_directory::handle);
         services.register(tenant_deletion::SERVICE, state, tenant_deletion::handle);
         services.register(archiver::SERVICE, &self.archiver, archiver::handle);
@@ -200,6 +205,18 @@ impl NodeServices {
         tasks.extend(self.canary.clone().map(|canary| TaskGuard::spawn("canary", canary.run())));
         tasks
     }
+}
+
+fn authenticator(
+    config: &Config,
+    state: &NodeState,
+    audit: AuditLog,
+    registry: &mut Registry,
+) -> Arc<Authenticator> {
+    let (has_secret, web) = (config.secret.is_some(), (config.web.clone(), config.sites.clone()));
+    let authenticator = Authenticator::new(state.clone(), has_secret, config.allows_anonymous, web, audit);
+    authenticator.register(registry);
+    Arc::new(authenticator)
 }
 
 fn node_info(me: &Member, config: &Config) -> NodeInfo {

@@ -1,6 +1,7 @@
 //! A node's reports for its operator: the JSON of `/api/v1/status/ring`, `/api/v1/status/node` and
 //! `/api/v1/admin/tenants/NAME/shards`, which `saturnctl` reads.
 
+mod activity;
 mod archive;
 mod missing;
 
@@ -8,6 +9,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use activity::{
+    AuditSearchReport, QueryCost, QueryCostReport, QueryCostsReport, RejectionExample, RejectionReport,
+    RejectionsReport,
+};
 pub use archive::{
     ArchiveNodeReport, ArchiveReport, DeletionReport, PendingObjectReport, RestorePlanReport, RestoreReport,
 };
@@ -214,6 +219,28 @@ pub struct NodeReport {
     /// Why it cannot notify that receiver.
     #[serde(default)]
     pub quorum_loss_problem: Option<String>,
+    /// The API keys in use on this node that have an expiry time, the earliest first.
+    #[serde(default)]
+    pub expiring_keys: Vec<KeyExpiryReport>,
+    /// The flags whose files could not be reloaded, so that the node keeps their previous contents.
+    #[serde(default)]
+    pub invalid_configs: Vec<String>,
+}
+
+/// The end of an API key that clients use.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct KeyExpiryReport {
+    /// The key's id.
+    pub id: String,
+    /// The operator's description of the key.
+    pub name: String,
+    /// Whether only the secret from before a rotation ends.
+    pub is_previous_secret: bool,
+    /// The expiry time, in Unix milliseconds.
+    pub expires_ms: i64,
+    /// When a client last sent it, even if it was denied.
+    pub last_used_ms: i64,
 }
 
 /// The settings of a tenant, or the defaults.

@@ -1,6 +1,7 @@
 //! The handlers of Prometheus's query API, and the state that they share.
 
 mod ast;
+pub(crate) mod changes;
 pub(crate) mod exemplars;
 pub(crate) mod export;
 pub(crate) mod federate;

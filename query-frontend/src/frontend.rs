@@ -19,6 +19,7 @@ use saturn_promql::{
     EvalParams, ParseLimits, QueryResult, RenderedAnnotations, SampleStats, SelectorHints, Value,
     is_range_independent, parse_with_limits,
 };
+use saturn_proto::report::QueryCostsReport;
 use tracing::{Instrument as _, info_span};
 
 use crate::admission::{Admission, QueryContext, QueryPermit};
@@ -362,8 +363,7 @@ impl<S: SeriesSource> Frontend<S> {
             response = self.admit_and_run(request) => response,
             () = running.killed() => Err(QueryError::Execution("query was canceled by an operator".into())),
         };
-        let samples = response.as_ref().map_or(0, |response| response.samples.read());
-        running.end(samples, response.as_ref().err().map(ToString::to_string));
+        running.end(response.as_ref().map(|response| &response.samples));
         self.metrics.duration_seconds.observe(started.elapsed().as_secs_f64());
         self.metrics.count(match &response {
             Ok(response) if response.missing.is_empty() => Outcome::Complete,
@@ -379,9 +379,14 @@ impl<S: SeriesSource> Frontend<S> {
         response
     }
 
-    /// Returns the running and the recent queries, newest first.
+    /// Returns the running, the recent and the older slow queries, newest first.
     pub fn recent_queries(&self) -> Vec<QueryLogEntry> {
         self.query_log.entries()
+    }
+
+    /// Returns the total cost of each query since the beginning of the hour of `start_ms`, in no order.
+    pub fn query_costs(&self, start_ms: i64, tenant: Option<&TenantId>) -> QueryCostsReport {
+        self.query_log.costs(start_ms, tenant)
     }
 
     /// Cancels a query by its number. Returns whether it was running.

@@ -4,6 +4,7 @@
 //! - `frontend.rs`: [`Frontend::query`] admits, plans, fetches and evaluates a query, with `admission.rs`,
 //!   `results_cache.rs`, `estimate.rs`, `fetch.rs` and `evaluation.rs`.
 //! - `global.rs`: queries across regions.
+//! - `changes.rs`: explains a change in a result with further queries.
 //! - `fanout.rs`: divides a scan among the nodes that store its series, as the frontend's [`SeriesSource`].
 //!   `scans.rs` runs it there.
 //!
@@ -12,6 +13,7 @@
 mod admission;
 mod api;
 mod blocked;
+mod changes;
 mod error;
 mod estimate;
 mod evaluation;
@@ -24,6 +26,7 @@ mod metrics;
 mod needs;
 mod queried_metrics;
 mod query_log;
+mod restriction;
 mod results_cache;
 mod routes;
 mod routing;
@@ -41,4 +44,5 @@ pub use label_usage::{LabelUsage, MetricUsage, SelectorUsage, selector_usages};
 pub use needs::RemovalCheck;
 pub use queried_metrics::{ReadTarget, has_label, selects_names};
 pub use query_log::QueryLogEntry;
+pub use restriction::restrict;
 pub use stored_series::StoredSeries;

@@ -8,7 +8,7 @@ use saturn_ring::AccessScope;
 use super::routing;
 use crate::api::lists::{active_series, cardinality, metadata, search};
 use crate::api::{
-    QueryApi, exemplars, export, federate, query, regions, remote_read, unsupported, user_limits,
+    QueryApi, changes, exemplars, export, federate, query, regions, remote_read, unsupported, user_limits,
 };
 
 impl QueryApi {
@@ -23,7 +23,10 @@ impl QueryApi {
         let of_regions = Router::new()
             .route("/api/v1/region/query", post(regions::serve_query))
             .route("/api/v1/region/list", post(regions::serve_list));
+        let analysis = Router::new().route("/api/v1/changes", get(changes::changes).post(changes::changes));
         vec![
+            RouteGroup::new(read, Filtering::Applied, form_routes(analysis).with_state(self.clone()))
+                .rate_limited(),
             RouteGroup::new(read, Filtering::Applied, read_routes().with_state(self.clone()))
                 .rate_limited()
                 .light(),

@@ -7,17 +7,24 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 use saturn_proto::audit::{AuditChain, AuditEntry, FILES_MAX};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot};
+
+use super::audit_search::{AuditMatches, AuditSearch};
 
 /// Maximum number of entries that wait to be written.
 const QUEUE_MAX: usize = 1024;
 /// How long a request waits for its entry to reach the disk.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a search may take, including its wait for others.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of concurrent searches.
+const SEARCHES_MAX: usize = 2;
 /// Fields are truncated to this many characters.
 const TEXT_CHARS_MAX: usize = 2000;
 /// The secret of an API key is longer than this, and no word in a metric name is.
@@ -32,6 +39,8 @@ pub struct AuditLog {
     node: String,
     entries: mpsc::Sender<QueuedEntry>,
     lost: Counter,
+    directory: PathBuf,
+    searches: Arc<Semaphore>,
 }
 
 impl AuditLog {
@@ -39,7 +48,13 @@ impl AuditLog {
     /// must not stop the database.
     pub fn start(directory: PathBuf, node: &str, registry: &mut Registry) -> Self {
         let (entries, queue) = mpsc::channel(QUEUE_MAX);
-        let audit = Self { node: node.to_owned(), entries, lost: Counter::default() };
+        let audit = Self {
+            node: node.to_owned(),
+            entries,
+            lost: Counter::default(),
+            directory: directory.clone(),
+            searches: Arc::new(Semaphore::new(SEARCHES_MAX)),
+        };
         let help = "Audit log entries that could not be written";
         registry.register("saturn_audit_entries_lost", help, audit.lost.clone());
         let lost = audit.lost.clone();
@@ -68,9 +83,26 @@ impl AuditLog {
         }
     }
 
+    /// Searches the files of this node.
+    ///
+    /// # Errors
+    ///
+    /// If they cannot be read, or other searches take too long.
+    pub async fn search(&self, search: AuditSearch) -> io::Result<AuditMatches> {
+        let deadline = Instant::now() + SEARCH_TIMEOUT;
+        let turn = tokio::time::timeout(SEARCH_TIMEOUT, Arc::clone(&self.searches).acquire_owned()).await?;
+
+        let directory = self.directory.clone();
+        let searching = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            search.run(&directory, deadline)
+        });
+        searching.await?
+    }
+
     fn complete(&self, entry: AuditEntry) -> AuditEntry {
         let [who, what, with, tenant] =
-            [&entry.who, &entry.what, &entry.with, &entry.tenant].map(|text| redact(text));
+            [&entry.who, &entry.what, &entry.with, &entry.tenant].map(|text| redact(text, TEXT_CHARS_MAX));
         AuditEntry {
             time: jiff::Timestamp::now().to_string(),
             node: self.node.clone(),
@@ -85,8 +117,8 @@ impl AuditLog {
 
 /// Truncates a string from the caller and removes the secrets of API keys, which users sometimes send as a
 /// user or tenant name.
-fn redact(text: &str) -> String {
-    let mut truncated: String = text.chars().take(TEXT_CHARS_MAX).collect();
+pub(crate) fn redact(text: &str, chars_max: usize) -> String {
+    let mut truncated: String = text.chars().take(chars_max).collect();
     if truncated.len() < text.len() {
         truncated += "...";
     }

@@ -6,11 +6,11 @@ use std::net::IpAddr;
 use axum::http::header::{AUTHORIZATION, HeaderName, ORIGIN, REFERER};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Uri};
-use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 use saturn_cluster::{NodeState, clock};
 use saturn_proto::audit::AuditEntry;
+use saturn_proto::report::KeyExpiryReport;
 
 use super::audit::AuditLog;
 use super::basic_auth::name_and_password;
@@ -18,6 +18,7 @@ use super::caller::{Authentication, Caller, default_grant};
 use super::failure_limiter::FailureLimiter;
 use super::freshness::{Freshness, PendingRestore, unverified};
 use super::jwt::TokenError;
+use super::key_uses::{KeyExpiries, KeyUses, LapsedKey};
 use super::origin::{ForeignSite, SitePolicy};
 use super::permission::Permission;
 use super::roles::Principal;
@@ -42,8 +43,7 @@ pub struct Authenticator {
     pub(crate) audit: AuditLog,
     pub(crate) freshness: Freshness,
     unverified_writes: Counter,
-    /// When each API key was last used here (Unix milliseconds).
-    key_uses: Mutex<BTreeMap<String, i64>>,
+    key_uses: KeyUses,
     failures: FailureLimiter,
     /// Denied requests of authenticated callers.
     denials: FailureLimiter,
@@ -64,6 +64,15 @@ impl Credential {
     fn is_api_key(&self) -> bool {
         let (Self::Token(secret) | Self::Password(_, secret)) = self;
         saturn_cluster::is_api_key(secret)
+    }
+
+    /// The API key, if this is one, and the tenant in the user name.
+    fn key_and_tenant(&self) -> Option<(&str, Option<String>)> {
+        let (token, tenant) = match self {
+            Self::Token(token) => (token, None),
+            Self::Password(name, password) => (password, Some(name.clone()).filter(|name| !name.is_empty())),
+        };
+        self.is_api_key().then_some((token.as_str(), tenant))
     }
 
     /// The name under which the audit log and the failure counts list the credential. It contains no secret.
@@ -92,7 +101,7 @@ impl Authenticator {
         (web, sites): (WebConfig, SitePolicy),
         audit: AuditLog,
     ) -> Self {
-        let (key_uses, failures) = (Mutex::default(), FailureLimiter::default());
+        let (key_uses, failures) = (KeyUses::default(), FailureLimiter::default());
         let mut local_cookie_key = [0; 32];
         getrandom::fill(&mut local_cookie_key).expect("the system has random bytes");
         Self {
@@ -115,6 +124,7 @@ impl Authenticator {
     pub fn register(&self, registry: &mut Registry) {
         let help = "Write requests that got a 503 because their credentials could not be verified";
         registry.register("saturn_auth_unverified_writes", help, self.unverified_writes.clone());
+        registry.register_collector(Box::new(self.key_expiries()));
     }
 
     /// Counts a write that its sender has to retry. It never reaches the metrics of the write path.
@@ -142,7 +152,36 @@ impl Authenticator {
 
     /// When each API key was last used here (Unix milliseconds).
     pub fn key_uses(&self) -> BTreeMap<String, i64> {
-        self.key_uses.lock().clone()
+        self.key_uses.last_accepted()
+    }
+
+    /// The name of an API key that was used here, even if it is revoked now.
+    pub fn key_name(&self, id: &str) -> Option<String> {
+        self.key_uses.name(id)
+    }
+
+    /// The API keys in use here that have an expiry time, the earliest first.
+    pub fn expiring_keys(&self) -> Vec<KeyExpiryReport> {
+        self.key_expiries().current()
+    }
+
+    fn key_expiries(&self) -> KeyExpiries {
+        KeyExpiries { uses: self.key_uses.clone(), state: self.state.clone() }
+    }
+
+    /// Whether the last reload of the web configuration succeeded.
+    pub fn is_web_config_valid(&self) -> bool {
+        self.web.is_valid()
+    }
+
+    /// Finds the expired, revoked or rotated API key of a denied request, and the tenant in its user name.
+    pub(super) fn lapsed_key(&self, parts: &Parts) -> Option<(LapsedKey, Option<String>)> {
+        let in_header = || parse_credential(parts.headers.get(AUTHORIZATION)?.as_bytes()).ok();
+        let credential = key_of_other_clients(parts).map(Credential::Token).or_else(in_header)?;
+        let (token, tenant) = credential.key_and_tenant()?;
+
+        let keys = self.state.cluster().ok()?.keys().ok()?;
+        Some((self.key_uses.find_lapsed(token, &keys, clock::unix_ms())?, tenant))
     }
 
     /// Identifies the caller of a request that needs `permission`. A write whose credentials may still turn out to be
@@ -283,17 +322,9 @@ impl Authenticator {
 
     /// Authenticates an API key.
     fn check_key(&self, credential: &Credential) -> Result<Option<Identity>, ApiError> {
-        let (token, tenant) = match credential {
-            Credential::Token(token) => (token, None),
-            Credential::Password(name, password) => {
-                (password, Some(name.clone()).filter(|name| !name.is_empty()))
-            }
-        };
-        if !saturn_cluster::is_api_key(token) {
-            return Ok(None);
-        }
+        let Some((token, tenant)) = credential.key_and_tenant() else { return Ok(None) };
         let Some((id, key)) = self.state.cluster()?.authenticate_key(token)? else { return Ok(None) };
-        self.key_uses.lock().insert(id.clone(), clock::unix_ms());
+        self.key_uses.accept(&id, &key, token, clock::unix_ms());
         Ok(Some((Caller::with_api_key(id, key), tenant)))
     }
 

@@ -66,6 +66,11 @@ impl Caller {
         }
     }
 
+    /// The caller of a request that has passed the pipeline's guard.
+    pub fn of(request: &Parts) -> &Self {
+        request.extensions.get().expect("all routes are behind a guard")
+    }
+
     /// The id and the settings of the caller's API key.
     pub(crate) fn key(&self) -> Option<(&str, &BTreeMap<String, u64>)> {
         self.key.as_ref().map(|(id, settings)| (id.as_str(), settings))
@@ -114,15 +119,12 @@ impl Caller {
     fn grant_for(&self, scope: AccessScope, is_whole: bool) -> Option<Grant> {
         let counts =
             |grant: &&Grant| grant.scopes.contains(&scope) && (!is_whole || grant.selectors.is_empty());
-        let mut grants = self.grants.iter().filter(counts);
-        let mut all = grants.next()?.clone();
-        for grant in grants {
-            all.tenants = all.tenants.zip(grant.tenants.as_ref()).map(|(mut all, more)| {
-                all.extend(more.iter().cloned());
-                all
-            });
-        }
-        Some(all)
+        with_all_tenants(self.grants.iter().filter(counts))
+    }
+
+    /// The union of the tenants for which the caller has any scope.
+    pub(crate) fn all_grants(&self) -> Option<Grant> {
+        with_all_tenants(self.grants.iter())
     }
 
     /// Whether the caller may read all series of all tenants that a selector can select.
@@ -176,6 +178,18 @@ impl Caller {
     }
 }
 
+/// The first of the grants, with the tenants of all.
+fn with_all_tenants<'a>(mut grants: impl Iterator<Item = &'a Grant>) -> Option<Grant> {
+    let mut all = grants.next()?.clone();
+    for grant in grants {
+        all.tenants = all.tenants.zip(grant.tenants.as_ref()).map(|(mut all, more)| {
+            all.extend(more.iter().cloned());
+            all
+        });
+    }
+    Some(all)
+}
+
 /// All scopes, except `admin` if the cluster has a secret.
 pub(crate) fn default_grant(has_secret: bool) -> Grant {
     let mut grant = Grant::everything();
@@ -189,6 +203,6 @@ impl<S: Sync> FromRequestParts<S> for Caller {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
-        Ok(parts.extensions.get::<Self>().expect("all routes are behind a guard").clone())
+        Ok(Self::of(parts).clone())
     }
 }

@@ -12,18 +12,22 @@ use saturn_model::{TenantSelector, shorten_message};
 use saturn_proto::audit::AuditEntry;
 use saturn_ring::{AccessScope, Grant};
 
-use crate::auth::authenticator::Authenticator;
+use crate::auth::authenticator::{Authenticator, Identity};
 use crate::auth::caller::{Authentication, Caller};
+use crate::auth::denied_writes::DeniedWrite;
 use crate::auth::permission::Permission;
+use crate::auth::tenant::{ResolvedTenants, Tenant};
 use crate::auth::{sign_in, tenant};
 use crate::client::client_address;
 use crate::error::ApiError;
 use crate::form::FormUsed;
+use crate::limits::Limiter;
 
 /// The state of these layers for one group of routes.
 #[derive(Clone)]
 pub(crate) struct Guard {
     pub(crate) authenticator: Arc<Authenticator>,
+    pub(crate) limiter: Arc<Limiter>,
     pub(crate) permission: Permission,
     pub(crate) admits_suspended: bool,
 }
@@ -31,66 +35,51 @@ pub(crate) struct Guard {
 /// The outcome of [`authenticate`], which [`resolve_tenants`] takes from the request's extensions.
 #[derive(Clone)]
 struct Authorization {
-    caller: Caller,
+    identity: Identity,
     grant: Grant,
-    /// The tenant in the user name of basic authentication.
-    user_tenant: Option<String>,
 }
 
 /// Identifies the caller, and rejects the request if the caller lacks the permission.
 pub(crate) async fn authenticate(State(guard): State<Guard>, request: Request, next: Next) -> Response {
     let (mut parts, body) = request.into_parts();
-    match guard.authorize(&parts).await {
-        Ok(authorization) => {
-            parts.extensions.insert(authorization);
-            next.run(Request::from_parts(parts, body)).await
-        }
-        Err(error) => {
-            guard.authenticator.count_unverified(guard.permission, &error);
-            guard.denial(&parts, error)
-        }
-    }
+    let (identity, error) = match guard.authenticator.authenticate(&parts, guard.permission).await {
+        Err(error) => (None, error),
+        Ok(identity) => match guard.authorize(&identity.0, &parts).await {
+            Err(error) => (Some(identity), error),
+            Ok(grant) => {
+                parts.extensions.insert(Authorization { identity, grant });
+                return next.run(Request::from_parts(parts, body)).await;
+            }
+        },
+    };
+
+    guard.authenticator.count_unverified(guard.permission, &error);
+    guard.record_denied(&mut parts, identity.as_ref(), &error).await;
+    guard.denial(&parts, error)
 }
 
 /// Adds the caller and the tenants to the request, for the extractors of the handlers.
 pub(crate) async fn resolve_tenants(
-    State(Guard { authenticator, permission, admits_suspended }): State<Guard>,
+    State(guard): State<Guard>,
     request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
     let (mut parts, body) = request.into_parts();
-    let Authorization { caller, grant, user_tenant } =
+    let Authorization { identity, grant } =
         parts.extensions.remove().expect("the authentication layer comes first");
-    if matches!(permission, Permission::AnyTenant(_)) {
-        parts.extensions.insert(caller);
-        return Ok(next.run(Request::from_parts(parts, body)).await);
+    if !matches!(guard.permission, Permission::AnyTenant(_)) {
+        let tenants = guard.tenants(&mut parts, &identity, &grant).await;
+        let tenants = tenants.map(|tenants| _ = parts.extensions.insert(tenants));
+        // The handler responds to a tenant that it cannot use, in the format of its protocol.
+        if guard.permission.is_write()
+            && let Err(error) = tenants.clone().and_then(|()| Tenant::of(&parts))
+        {
+            guard.record_denied(&mut parts, Some(&identity), &error).await;
+        }
+        tenants?;
     }
 
-    let count = |error: &ApiError| authenticator.count_unverified(permission, error);
-    let copy_of = |name: &_| tenant::granted_copy(&authenticator.state, &grant, name);
-    let names = tenant::requested_names(&mut parts, &grant, user_tenant, copy_of).await;
-    if names.is_err() && permission.is_write() {
-        authenticator.freshness.confirm_grant(&caller).await.inspect_err(count)?;
-    }
-    let names = names.inspect_err(|error| authenticator.record_denial(&caller, &parts, error))?;
-
-    if permission != Permission::Tenant(AccessScope::Read) && names.iter().any(TenantSelector::is_pattern) {
-        return Err(tenant::only_one_tenant());
-    }
-
-    // Operators can still work with suspended tenants, and a tenant label may choose others.
-    let may_be_suspended = admits_suspended
-        || caller.authentication == Authentication::Secret
-        || permission.scope() == Some(AccessScope::Admin)
-        || (permission.is_write() && grant.tenant_label.is_some());
-    let mut tenants = tenant::resolve(&names, &grant, &authenticator.state, may_be_suspended).await;
-    if permission.is_write() && tenants.get().is_err_and(|error| !error.is_unavailable()) {
-        // The tenant may have been resumed.
-        authenticator.freshness.refresh().await.inspect_err(count)?;
-        tenants = tenant::resolve(&names, &grant, &authenticator.state, may_be_suspended).await;
-    }
-    parts.extensions.insert(tenants);
-    parts.extensions.insert(caller);
+    parts.extensions.insert(identity.0);
     Ok(next.run(Request::from_parts(parts, body)).await)
 }
 
@@ -114,7 +103,7 @@ pub(crate) async fn audit(State(guard): State<Guard>, request: Request, next: Ne
         who: parts.extensions.get().map(|caller: &Caller| caller.name.clone()).unwrap_or_default(),
         from: client_address(&parts),
         what: format!("{} {}", parts.method, parts.uri.path()),
-        tenant: tenants.map(tenant::ResolvedTenants::names).unwrap_or_default(),
+        tenant: tenants.map(ResolvedTenants::names).unwrap_or_default(),
         ..AuditEntry::default()
     };
     let response = next.run(Request::from_parts(parts, Body::from(form.clone()))).await;
@@ -130,13 +119,12 @@ pub(crate) async fn audit(State(guard): State<Guard>, request: Request, next: Ne
 }
 
 impl Guard {
-    async fn authorize(&self, parts: &Parts) -> Result<Authorization, ApiError> {
-        let (caller, user_tenant) = self.authenticator.authenticate(parts, self.permission).await?;
+    async fn authorize(&self, caller: &Caller, parts: &Parts) -> Result<Grant, ApiError> {
         let grant = caller.check(self.permission);
         if grant.is_err() && self.permission.is_write() {
-            self.authenticator.freshness.confirm_grant(&caller).await?;
+            self.authenticator.freshness.confirm_grant(caller).await?;
         }
-        let grant = grant.inspect_err(|error| self.authenticator.record_denial(&caller, parts, error))?;
+        let grant = grant.inspect_err(|error| self.authenticator.record_denial(caller, parts, error))?;
         let checked = self.authenticator.sites.check_origin(parts, self.permission);
         checked.map_err(|error| self.authenticator.reject_site(&error))?;
         if self.permission.is_administration() {
@@ -148,7 +136,55 @@ impl Guard {
                 ));
             }
         }
-        Ok(Authorization { caller, grant, user_tenant })
+        Ok(grant)
+    }
+
+    async fn tenants(
+        &self,
+        parts: &mut Parts,
+        (caller, user_tenant): &Identity,
+        grant: &Grant,
+    ) -> Result<ResolvedTenants, ApiError> {
+        let (authenticator, permission) = (&self.authenticator, self.permission);
+        let count = |error: &ApiError| authenticator.count_unverified(permission, error);
+        let copy_of = |name: &_| tenant::granted_copy(&authenticator.state, grant, name);
+        let names = tenant::requested_names(parts, grant, user_tenant.clone(), copy_of).await;
+        if names.is_err() && permission.is_write() {
+            authenticator.freshness.confirm_grant(caller).await.inspect_err(count)?;
+        }
+        let names = names.inspect_err(|error| authenticator.record_denial(caller, parts, error))?;
+
+        if permission != Permission::Tenant(AccessScope::Read) && names.iter().any(TenantSelector::is_pattern)
+        {
+            return Err(tenant::only_one_tenant());
+        }
+
+        // Operators can still work with suspended tenants, and a tenant label may choose others.
+        let may_be_suspended = self.admits_suspended
+            || caller.authentication == Authentication::Secret
+            || permission.scope() == Some(AccessScope::Admin)
+            || (permission.is_write() && grant.tenant_label.is_some());
+        let mut tenants = tenant::resolve(&names, grant, &authenticator.state, may_be_suspended).await;
+        if permission.is_write() && tenants.get().is_err_and(|error| !error.is_unavailable()) {
+            // The tenant may have been resumed.
+            authenticator.freshness.refresh().await.inspect_err(count)?;
+            tenants = tenant::resolve(&names, grant, &authenticator.state, may_be_suspended).await;
+        }
+        Ok(tenants)
+    }
+
+    /// Records the use of a key that is no longer valid, and the rejection of a write.
+    async fn record_denied(&self, request: &mut Parts, identity: Option<&Identity>, error: &ApiError) {
+        let lapsed = if identity.is_none() { self.authenticator.lapsed_key(request) } else { None };
+        if !self.permission.is_write() {
+            return;
+        }
+
+        let denied = DeniedWrite { log: &self.limiter.rejections, state: &self.authenticator.state, request };
+        match lapsed {
+            Some((key, user_tenant)) => denied.record_lapsed(key, user_tenant).await,
+            None => denied.record(identity, error).await,
+        }
     }
 
     /// The response to a denied request. A browser without credentials is redirected to the sign-in.

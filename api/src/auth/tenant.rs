@@ -136,9 +136,23 @@ impl<S: Sync> FromRequestParts<S> for Tenants {
 impl<S: Sync> FromRequestParts<S> for Tenant {
     type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
-        let mut tenants = Tenants::from_request_parts(parts, state).await?;
-        if tenants.is_federated() { Err(only_one_tenant()) } else { Ok(Self(tenants.all.remove(0))) }
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, ApiError> {
+        Self::of(parts)
+    }
+}
+
+impl Tenant {
+    /// The tenant of a request that has passed the pipeline's guard.
+    ///
+    /// # Errors
+    ///
+    /// If the request has several tenants, or one that it cannot use now.
+    pub fn of(request: &Parts) -> Result<Self, ApiError> {
+        let tenants: &ResolvedTenants = request.extensions.get().expect("all routes are behind a guard");
+        match tenants.get()? {
+            [only] if !tenants.is_pattern => Ok(Self(Arc::clone(only))),
+            _ => Err(only_one_tenant()),
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
@@ -126,6 +127,8 @@ impl ActiveWebConfig {
 pub struct WebConfig {
     path: Option<PathBuf>,
     active: Arc<RwLock<Arc<ActiveWebConfig>>>,
+    /// Whether the last reload failed.
+    is_invalid: Arc<AtomicBool>,
 }
 
 /// Two handles are equal if they read the same file.
@@ -148,7 +151,7 @@ impl WebConfig {
     /// Reads the file.
     pub fn read(path: PathBuf) -> Result<Self, ConfigFileError> {
         let web = Files::read(&path)?.load(&path)?;
-        Ok(Self { path: Some(path), active: Arc::new(RwLock::new(Arc::new(web))) })
+        Ok(Self { path: Some(path), active: Arc::new(RwLock::new(Arc::new(web))), ..Self::default() })
     }
 
     /// Checks the file as far as that is possible without the certificates and keys that it names.
@@ -169,6 +172,11 @@ impl WebConfig {
     /// Whether the configuration rejects unauthenticated clients.
     pub fn requires_authentication(&self) -> bool {
         self.current().requires_authentication()
+    }
+
+    /// Whether the last reload succeeded.
+    pub(crate) fn is_valid(&self) -> bool {
+        !self.is_invalid.load(Ordering::Relaxed)
     }
 
     /// The scheme of the node's URLs: `http` or `https`.
@@ -209,6 +217,7 @@ impl WebConfig {
             if let Some(error) = problem.as_ref().filter(|_| problem != last) {
                 tracing::error!(error, "invalid web configuration; keeping the last valid one");
             }
+            self.is_invalid.store(problem.is_some(), Ordering::Relaxed);
             last = problem;
         }
     }

@@ -78,6 +78,11 @@ impl Cluster {
         self.require_version(HEALING_VERSION, what)
     }
 
+    /// Whether this node's copy of the directory has a tenant.
+    pub fn is_tenant_listed(&self, tenant: &TenantId) -> bool {
+        self.0.tenant_cache.unknown(&[tenant]).is_empty()
+    }
+
     /// The tenants that the selectors name, and those that their patterns match and that are not suspended.
     ///
     /// # Errors

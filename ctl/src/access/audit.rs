@@ -1,4 +1,6 @@
-//! `saturnctl audit verify DIR`: checks a node's audit log for tampering.
+//! `saturnctl audit`: searches the audit logs of a cluster, and checks that of a node for tampering.
+
+mod search;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,12 +10,19 @@ use clap::Subcommand;
 use saturn_proto::audit::{AuditChain, FILES_MAX};
 use serde::Serialize;
 
+use crate::api::ApiClient;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::{Output, print_stderr};
 use crate::terminal::table::pluralize;
 
 #[derive(Subcommand)]
 pub(crate) enum AuditCommand {
+    /// Search the audit logs of all nodes, by default for the last 7 days. The latest entries come first.
+    #[command(after_help = "\
+Examples:
+  saturnctl audit search --tenant payments retention
+  saturnctl audit search --actor alice --action /keys --last 90d")]
+    Search(search::SearchArgs),
     /// Verify that no line of a node's audit log was changed, removed or inserted. The node may be running.
     #[command(
         after_help = "Exit codes: 0 the log is intact, 3 the log was modified, 1 the log could not be read."
@@ -44,9 +53,16 @@ struct AuditReport {
     broken: Vec<String>,
 }
 
-pub(crate) fn run(command: &AuditCommand, output: Output) -> anyhow::Result<Exit> {
-    let AuditCommand::Verify { dir, expect } = command;
-    let report = verify(dir, expect.as_deref())?;
+/// Runs a command. Only a search needs the client.
+pub(crate) async fn run(
+    api: anyhow::Result<ApiClient>,
+    command: &AuditCommand,
+    output: Output,
+) -> anyhow::Result<Exit> {
+    let report = match command {
+        AuditCommand::Search(args) => return search::run(&api?, args, output).await,
+        AuditCommand::Verify { dir, expect } => verify(dir, expect.as_deref())?,
+    };
     output.print(&report, describe)?;
     Ok(if report.broken.is_empty() { Exit::Success } else { Exit::Problem })
 }

@@ -10,7 +10,8 @@ use crate::api::ApiClient;
 use crate::cluster::ring;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::{Output, print_error, print_stderr};
-use crate::terminal::table::format_table;
+use crate::terminal::table::{format_table, pluralize};
+use crate::time::now_ms;
 
 #[derive(Subcommand)]
 pub(crate) enum KeyCommand {
@@ -55,7 +56,8 @@ The key is accepted only once it is applied.
 Example:
   saturnctl key generate > prometheus.key")]
     Generate,
-    /// List all API keys and when each was last used.
+    /// List all API keys and when each was last used. Warns of those that expire within 14 days.
+    #[command(alias = "list")]
     Ls,
     /// Generate a new secret for a key and print it.
     Rotate {
@@ -103,6 +105,8 @@ Example:
 }
 
 pub(crate) const KEYS: &str = "/api/v1/admin/keys";
+/// A key that expires sooner than this gets a warning.
+pub(crate) const EXPIRY_WARNING_MS: i64 = 14 * 86_400_000;
 
 pub(crate) async fn run(api: &ApiClient, command: &KeyCommand, output: Output) -> anyhow::Result<Exit> {
     match command {
@@ -234,7 +238,24 @@ async fn list(api: &ApiClient, output: Output) -> anyhow::Result<Exit> {
         }
     }
     output.print(&keys, |keys| describe(keys))?;
+    keys.iter().filter_map(|key| expiry_warning(key, now_ms())).for_each(|warning| print_stderr(&warning));
     Ok(exit)
+}
+
+fn expiry_warning(key: &KeyReport, now_ms: i64) -> Option<String> {
+    let expires_ms = key.expires.as_ref()?.parse::<jiff::Timestamp>().ok()?.as_millisecond();
+    (expires_ms - now_ms < EXPIRY_WARNING_MS)
+        .then(|| format!("warning: key {} ({}) {}\n", key.id, key.name, describe_expiry(expires_ms, now_ms)))
+}
+
+/// Such as `expires in 3 days`, or `expired 2 hours ago`.
+pub(crate) fn describe_expiry(expires_ms: i64, now_ms: i64) -> String {
+    let time = match expires_ms.abs_diff(now_ms).div_ceil(60_000) {
+        minutes @ ..120 => pluralize(minutes, "minute"),
+        minutes @ 120..2880 => pluralize(minutes / 60, "hour"),
+        minutes => pluralize(minutes / 1440, "day"),
+    };
+    if expires_ms > now_ms { format!("expires in {time}") } else { format!("expired {time} ago") }
 }
 
 /// The time at which a member last saw each key.

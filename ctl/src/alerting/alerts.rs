@@ -3,6 +3,7 @@
 
 pub(crate) mod files;
 pub(crate) mod live;
+mod show;
 mod test;
 
 use std::sync::Arc;
@@ -96,6 +97,7 @@ fn check(files: &ConfigFiles, output: Output) -> anyhow::Result<Exit> {
         templates: &templates,
         external_url: "http://saturn.example.com",
         acknowledge_url: "",
+        page_url: "",
         now: TimestampMs(now_ms()),
     };
     let rejections = config.unsupported_features();

@@ -2,7 +2,10 @@
 //!
 //! It checks that every member is ready and reachable from the other members, that the clocks agree, that every
 //! node's storage accepts writes and is up to date, how long a durable write takes, and that every shard has all
-//! of its replicas, on different hosts and in different zones.
+//! of its replicas, on different hosts and in different zones. It warns of API keys and configurations that will cause an
+//! outage later.
+
+mod keys;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -62,12 +65,17 @@ pub(crate) async fn run(api: &ApiClient, output: Output) -> anyhow::Result<Exit>
     let checks = report.members.iter().map(|member| check_member(api, member, &report.members));
     let mut locations = BTreeMap::new();
     let mut unconfigured = 0;
+    let mut expiring_keys = Vec::new();
     for (found, node) in futures::future::join_all(checks).await {
         findings.extend(found);
         unconfigured += usize::from(node.as_ref().is_some_and(|node| node.quorum_loss_receiver.is_none()));
+        expiring_keys.extend(node.iter().flat_map(|node| node.expiring_keys.clone()));
         locations.extend(node.and_then(|node| Some((node.id, [node.host?, node.zone]))));
     }
     findings.push(replication(&report));
+    for (subject, detail) in keys::warnings(&expiring_keys, now_ms()) {
+        findings.push(finding(Severity::Warn, &subject, "expiry", detail));
+    }
     if report.members.len() > 1 && unconfigured > 0 {
         // A warning would fail the scripts that expect none from a healthy cluster.
         let advice = format!(
@@ -312,6 +320,12 @@ fn evaluate_report(
             None => finding(Severity::Ok, id, "quorum alert", format!("notifies {receiver}")),
         });
     }
+    for flag in &report.invalid_configs {
+        let detail = format!(
+            "cannot reload {flag}. The node keeps the previous settings, but may not start again. Its log has the error"
+        );
+        findings.push(finding(Severity::Warn, id, "configuration", detail));
+    }
     for role in &report.ambiguous_roles {
         let detail = format!("{role}. Add `issuers` to the entry in --web.config.file");
         findings.push(finding(Severity::Warn, id, "roles", detail));
@@ -495,6 +509,8 @@ mod tests {
             disk_problem: None,
             quorum_loss_receiver: None,
             quorum_loss_problem: None,
+            expiring_keys: Vec::new(),
+            invalid_configs: Vec::new(),
         }
     }
 
@@ -521,6 +537,7 @@ mod tests {
             unreachable,
             resent_segments_ratio: Some(0.05),
             ambiguous_roles: vec!["roles entry 2".into()],
+            invalid_configs: vec!["--web.config.file".into()],
             ..report(1_000_000, Some(1.0))
         };
         let findings = evaluate_report("n1", "a:1", &unhealthy, 1_000_000, 50);
@@ -528,6 +545,7 @@ mod tests {
         let parts = [
             "no space",
             "-1.0h",
+            "cannot reload --web.config.file",
             "roles entry 2. Add `issuers`",
             "expires in 3 days, after which clients cannot connect",
             "has expired, so other nodes cannot connect",
@@ -539,7 +557,7 @@ mod tests {
         for part in parts {
             assert!(text.contains(part), "{part} is not in:\n{text}");
         }
-        assert!(text.ends_with("4 failed, 4 warnings.\n"), "{text}");
+        assert!(text.ends_with("4 failed, 5 warnings.\n"), "{text}");
     }
 
     #[test]

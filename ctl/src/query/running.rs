@@ -89,13 +89,18 @@ pub(super) async fn kill(api: &ApiClient, id: &str) -> anyhow::Result<Exit> {
     Ok(Exit::Success)
 }
 
+/// The beginning of a query, on one line.
+pub(super) fn shorten_query(query: &str) -> String {
+    let mut text: String = query.split_whitespace().collect::<Vec<_>>().join(" ");
+    if let Some((cut, _)) = text.char_indices().nth(QUERY_CHARS_MAX) {
+        text.truncate(cut);
+        text.push_str("...");
+    }
+    text
+}
+
 fn describe(queries: &[QueryReport]) -> String {
     let row = |query: &QueryReport| {
-        let mut text: String = query.query.split_whitespace().collect::<Vec<_>>().join(" ");
-        if let Some((cut, _)) = text.char_indices().nth(QUERY_CHARS_MAX) {
-            text.truncate(cut);
-            text.push_str("...");
-        }
         let state = match &query.error {
             _ if query.is_running => "running",
             Some(_) => "failed",
@@ -109,7 +114,7 @@ fn describe(queries: &[QueryReport]) -> String {
             state.to_owned(),
             query.tenants.join(" "),
             query.by.clone(),
-            text,
+            shorten_query(&query.query),
         ]
     };
     let header = ["ID", "STARTED", "SECONDS", "SAMPLES", "STATE", "TENANT", "BY", "QUERY"];

@@ -17,6 +17,7 @@ use crate::batch_builder::{WriteSummary, allowed_times};
 use crate::error::IngestError;
 use crate::leader_state::total::{DeltaContext, DeltaOutcome, Total};
 use crate::leader_state::{LeaderCache, TargetTotals, TotalsVersion};
+use crate::rejections::reason_of;
 use crate::rpc::{AddDeltas, AddDeltasResponse, DeltaOrigins};
 use crate::stored_samples;
 use crate::writer::TenantWriter;
@@ -150,12 +151,13 @@ impl TargetTotals {
                     DeltaOutcome::Added => {}
                     DeltaOutcome::Repeated => is_repeated = true,
                     DeltaOutcome::Late => added.response.late.push((at, total.time_ms)),
-                    DeltaOutcome::Rejected(reason) => added.response.written.rejects.add(1, || {
-                        format!(
-                            "{:.500}: {reason}",
-                            Labels::from_encoded(labels).unwrap_or_default().to_string()
-                        )
-                    }),
+                    DeltaOutcome::Rejected(reason) => {
+                        let error = reason.to_string();
+                        let series = || {
+                            format!("{:.500}", Labels::from_encoded(labels).unwrap_or_default().to_string())
+                        };
+                        added.response.written.rejects.add_series(1, reason_of(&error), series, &error);
+                    }
                 }
             }
             if is_repeated && unwritten.is_empty() {

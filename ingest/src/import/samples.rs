@@ -32,8 +32,14 @@ pub(super) async fn import(
     caller: Caller,
     request: Request,
 ) -> Response {
-    let result = receive(&ingest, &tenant.id, &caller, request).await;
+    let (parts, body) = request.into_parts();
+    let result = receive(&ingest, &tenant.id, &caller, Request::from_parts(parts.clone(), body)).await;
     ingest.imports.count_batch(result.as_ref().err());
+    // Temporary errors set the pace of an import.
+    if let Err(error @ IngestError { wait_seconds: None, .. }) = &result {
+        error.record(&ingest.limits.rejections, &parts);
+    }
+
     match result {
         Ok(report) => success_of(&report, &Warnings::default()),
         Err(error) => error.response(format!("{}\n", error.message)),

@@ -3,10 +3,11 @@
 //! The lines are converted to remote-write batches while they arrive. Each batch is stored like a separate
 //! request, so the same limits and ingest settings apply.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::{Body, BodyDataStream};
-use axum::extract::{FromRequest as _, FromRequestParts as _, Request, State};
+use axum::extract::{FromRequest as _, Request, State};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_ENCODING;
 use axum::http::request::Parts;
@@ -24,6 +25,7 @@ use tokio::time::Instant;
 use crate::batch_builder::WriteSummary;
 use crate::error::IngestError;
 use crate::push::{PushRequest, plain_response};
+use crate::rejections::Rejections;
 use crate::state::Ingest;
 use crate::writer::TenantWriter;
 
@@ -46,8 +48,19 @@ pub(crate) async fn import(State(ingest): State<Ingest>, request: Request) -> Re
     let workers = ingest.workers.clone();
     let importing = workers.spawn(async move {
         let (parts, body) = request.into_parts();
-        let mut import = Import::new(ingest, parts).await?;
-        match import.run(body).await {
+        let (limits, request) = (Arc::clone(&ingest.limits), parts.clone());
+        let record = |error: &IngestError| error.record(&limits.rejections, &request);
+        let mut import = Import::new(ingest, parts).inspect_err(record)?;
+
+        let outcome = import.run(body).await;
+        import.invalid.record_request(&limits.rejections, &request);
+        if let Err(error) = &outcome
+            && !import.has_failed_batch
+        {
+            record(error);
+        }
+
+        match outcome {
             Ok(()) => Ok(import.written),
             Err(error) if import.stored_lines == 0 => Err(error),
             Err(error) => {
@@ -78,15 +91,17 @@ struct Import {
     /// The number of lines that are in the batch or stored.
     lines: usize,
     stored_lines: usize,
-    invalid_lines: usize,
+    /// The invalid lines. Each batch records its own rejections.
+    invalid: Rejections,
+    has_failed_batch: bool,
     has_begun: bool,
     written: WriteSummary,
     _memory: MemoryReservation,
 }
 
 impl Import {
-    async fn new(ingest: Ingest, mut parts: Parts) -> Result<Self, IngestError> {
-        let Tenant(tenant) = Tenant::from_request_parts(&mut parts, &()).await?;
+    fn new(ingest: Ingest, mut parts: Parts) -> Result<Self, IngestError> {
+        let Tenant(tenant) = Tenant::of(&parts)?;
         let encoding = parts.headers.remove(CONTENT_ENCODING);
         let encoding = encoding.as_ref().map_or("".into(), |name| String::from_utf8_lossy(name.as_bytes()));
         let decompressor =
@@ -111,7 +126,8 @@ impl Import {
             batch_bytes: 0,
             lines: 0,
             stored_lines: 0,
-            invalid_lines: 0,
+            invalid: Rejections::default(),
+            has_failed_batch: false,
             has_begun: false,
             written: WriteSummary::default(),
         })
@@ -193,9 +209,9 @@ impl Import {
                 if error == LineError::Utf16 {
                     return Err(IngestError::invalid(message));
                 }
-                self.invalid_lines += 1;
-                self.written.rejects.add(1, || message);
-                if self.invalid_lines == INVALID_LINES_MAX {
+                self.invalid.add(1, message.clone());
+                self.written.rejects.add(1, message);
+                if self.invalid.samples == INVALID_LINES_MAX {
                     return Err(IngestError::invalid(format!(
                         "giving up after {INVALID_LINES_MAX} invalid lines, such as {}",
                         self.written.rejects.messages.join("; ")
@@ -242,7 +258,11 @@ impl Import {
             let Ok(push) = PushRequest::from_request(request, &self.ingest).await;
             match push.store(Ok(IngestFormat::RemoteWrite)).await {
                 Ok(written) => break written,
-                Err(error) => wait_to_retry(error, deadline).await?,
+                Err(error) => {
+                    let waited = wait_to_retry(error, deadline).await;
+                    self.has_failed_batch = waited.is_err();
+                    waited?;
+                }
             }
         };
         self.written.join(written);

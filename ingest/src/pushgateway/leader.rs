@@ -196,7 +196,7 @@ async fn refresh(ingest: Ingest, serving: Arc<Serving>, lead: Leadership) -> Ser
         }
         match write(&writer, &samples).await {
             Ok(written) => {
-                writer.charge_tenant(&written);
+                writer.charge_tenant(&written, "pushed groups");
                 ingest.metrics.kept_alive_samples.inc_by(written.samples as u64);
                 due.iter_mut().for_each(|group| group.refreshed_ms = now_ms);
             }

@@ -1,4 +1,4 @@
-//! Status API of the running and recent queries of this node.
+//! Status API of the running, recent and slow queries of this node.
 
 use axum::extract::{Path, State};
 use axum::response::Response;

@@ -7,7 +7,8 @@ use saturn_api::{AdminApi, ApiError, Permission, RouteGroup, form_routes};
 use saturn_ring::AccessScope;
 
 use super::{
-    AdminState, archive, forwarding, inventories, keys, missing, queries, ring, status, storage, tenants,
+    AdminState, archive, audit, forwarding, inventories, keys, missing, queries, query_costs, rejections,
+    ring, status, storage, tenants,
 };
 
 /// All routes of the admin and status API.
@@ -19,6 +20,9 @@ pub(crate) fn routes(admin: &AdminState) -> Vec<RouteGroup> {
         RouteGroup::new(Permission::Cluster(AccessScope::Read), Rejected, metrics(admin.clone())).root_only(),
         RouteGroup::new(Permission::Operate, Rejected, reload(admin.clone())).root_only(),
         RouteGroup::new(Permission::Tenant(AccessScope::Read), Applied, version()),
+        // The examples and counts concern all series of a tenant.
+        RouteGroup::new(Permission::Tenant(AccessScope::Read), Rejected, tenant_status(admin.clone()))
+            .rate_limited(),
         RouteGroup::new(Permission::Tenant(AccessScope::Admin), Applied, deletion(admin.clone())).admin_api(),
         RouteGroup::new(Permission::Cluster(AccessScope::Read), Rejected, status(admin.clone())),
         RouteGroup::new(Permission::Cluster(AccessScope::Admin), Rejected, storage(admin.clone()))
@@ -71,6 +75,11 @@ fn version() -> Router {
     form_routes(Router::new().route("/api/v1/status/buildinfo", get(status::buildinfo)))
 }
 
+/// The status of the request's tenants.
+fn tenant_status(admin: AdminState) -> Router {
+    form_routes(Router::new().route("/api/v1/rejections", get(rejections::of_tenants))).with_state(admin)
+}
+
 /// The status of the node and its cluster.
 fn status(admin: AdminState) -> Router {
     let routes = on_any_node(&admin, node_status())
@@ -79,6 +88,8 @@ fn status(admin: AdminState) -> Router {
         .route("/api/v1/status/ring/owners", get(ring::owners))
         .route("/api/v1/status/shards", get(ring::shards))
         .route("/api/v1/status/shards/missing", get(missing::list))
+        .route("/api/v1/status/rejections", get(rejections::of_all))
+        .route("/api/v1/status/query_costs", get(query_costs::list))
         .route("/api/v1/status/archive", get(archive::status));
     form_routes(routes).with_state(admin)
 }
@@ -107,6 +118,7 @@ fn changes(admin: AdminState) -> Router {
             get(tenants::rule_sources).post(tenants::change_rule_sources),
         )
         .route("/api/v1/admin/blocked_queries/{action}", post(tenants::change_blocked_queries))
+        .route("/api/v1/admin/audit", get(audit::search))
         .route("/api/v1/admin/inventories", get(inventories::list))
         .route("/api/v1/admin/inventories/{name}", get(inventories::show).post(inventories::change))
         .route("/api/v1/admin/keys/{id}/{action}", post(keys::change))

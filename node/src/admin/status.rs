@@ -157,6 +157,15 @@ pub(crate) async fn ring(State(admin): State<AdminState>) -> Result<Response, Ap
     Ok(success_of(&admin.state.cluster()?.report(), &Warnings::default()))
 }
 
+/// The flags whose files could not be reloaded. Their errors are only logged, because they may quote secrets.
+fn invalid_configs(admin: &AdminState) -> Vec<String> {
+    let files = [
+        ("--config.file", admin.reloader.is_valid()),
+        ("--web.config.file", admin.authenticator.is_web_config_valid()),
+    ];
+    files.into_iter().filter(|(_, is_valid)| !is_valid).map(|(flag, _)| flag.to_owned()).collect()
+}
+
 /// `GET /api/v1/status/node`: this node's clock, disk and contents.
 pub(crate) async fn node(State(admin): State<AdminState>) -> Result<Response, ApiError> {
     let (engine, cluster) = (admin.state.engine()?, admin.state.cluster()?);
@@ -198,6 +207,8 @@ pub(crate) async fn node(State(admin): State<AdminState>) -> Result<Response, Ap
         disk_problem: health.disk_problem,
         quorum_loss_receiver: quorum_loss.map(QuorumLossAlert::receiver),
         quorum_loss_problem: quorum_loss.and_then(QuorumLossAlert::problem),
+        expiring_keys: admin.authenticator.expiring_keys(),
+        invalid_configs: invalid_configs(&admin),
     };
     Ok(success_of(&report, &Warnings::default()))
 }

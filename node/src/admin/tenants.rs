@@ -16,7 +16,7 @@ use saturn_model::{TenantId, TenantSelector};
 use saturn_query_frontend::blocked_query;
 use saturn_ring::{SettingUnit, TenantChanges, TenantSetting};
 
-use super::AdminState;
+use super::{AdminState, conditions};
 use crate::tenant_deletion;
 
 /// How long a request waits for a deletion to finish.
@@ -37,7 +37,8 @@ pub(crate) async fn show(State(admin): State<AdminState>, path: RawPathParams) -
 }
 
 /// `POST` to either path: `set=NAME=VALUE` sets a value, and `unset=NAME` resets it to the default. Responds
-/// with the new settings once all members have applied them. With `dry_run=true`, nothing is changed.
+/// with the new settings once all members have applied them. With `dry_run=true`, nothing is changed. With
+/// `expect=NAME=VALUE`, the change is made only if that setting still has this value.
 pub(crate) async fn change(
     State(admin): State<AdminState>,
     path: RawPathParams,
@@ -45,6 +46,9 @@ pub(crate) async fn change(
 ) -> Result<Response, ApiError> {
     let (tenant, cluster) = (tenant_in(&path)?, admin.state.cluster()?);
     let changes = changes(&params, TenantSetting::by_name)?;
+    let _turn = conditions::begin(&admin, &params).await?;
+    conditions::check_values(&params, &cluster.tenant(tenant.as_ref())?)?;
+
     if params.get("dry_run") == Some("true") {
         return Ok(success_of(&cluster.preview_tenant(tenant.as_ref(), &changes)?, &Warnings::default()));
     }
@@ -88,7 +92,8 @@ pub(crate) async fn delete(
 }
 
 /// `POST /api/v1/admin/blocked_queries/ACTION`: `add` blocks the `query`, or the queries that match `regex`,
-/// with a `reason`. `remove` unblocks them. Without a `tenant`, the rule applies to all tenants.
+/// with a `reason`. `remove` unblocks them. Without a `tenant`, the rule applies to all tenants. With
+/// `expect_reason`, the change is made only if the rule still has this reason, or is absent if that is empty.
 pub(crate) async fn change_blocked_queries(
     State(admin): State<AdminState>,
     path: RawPathParams,
@@ -112,6 +117,9 @@ pub(crate) async fn change_blocked_queries(
     }
     let rule = blocked_query(pattern, name == "regex", reason)
         .map_err(|reason| ApiError::parameter(name, &reason))?;
+    let _turn = conditions::begin(&admin, &params).await?;
+    conditions::check_reason(&params, &rule.pattern, &cluster.tenant(tenant.as_ref())?)?;
+
     match path.iter().find(|(key, _)| *key == "action").map_or("", |(_, action)| action) {
         "add" => cluster.block_query(tenant.clone(), rule).await?,
         "remove" => cluster.unblock_query(tenant.clone(), &rule.pattern).await?,
@@ -167,7 +175,8 @@ pub(crate) async fn ingest(
     Ok(success_of(&tenants.ingest(tenant_in(&path)?.as_ref()), &Warnings::default()))
 }
 
-/// `POST /api/v1/admin/ingest[/NAME]`: `text` replaces the settings, and `reset=true` removes them.
+/// `POST /api/v1/admin/ingest[/NAME]`: `text` replaces the settings, and `reset=true` removes them. With
+/// `expect_text`, the change is made only if they still have that text.
 pub(crate) async fn set_ingest(
     State(admin): State<AdminState>,
     path: RawPathParams,
@@ -176,8 +185,12 @@ pub(crate) async fn set_ingest(
     let text = params.get("text").or((params.get("reset") == Some("true")).then_some(""));
     let text =
         text.ok_or_else(|| ApiError::bad_data("no change requested: expected text=YAML or reset=true"))?;
-    store_ingest(&*admin.state.serving()?, tenant_in(&path)?, text).await?;
-    ingest(State(admin), path).await
+    let (tenant, serving) = (tenant_in(&path)?, admin.state.serving()?);
+    let _turn = conditions::begin(&admin, &params).await?;
+    conditions::check_text(&params, serving.coordinator.tenants().ingest(tenant.as_ref()))?;
+
+    store_ingest(&serving, tenant, text).await?;
+    ingest(State(admin.clone()), path).await
 }
 
 /// Validates and stores the ingest settings of a tenant, or the default ones.

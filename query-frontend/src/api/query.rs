@@ -56,7 +56,7 @@ fn range_of(params: &Params) -> Result<QueryTime, ApiError> {
     })
 }
 
-fn request(tenants: &Tenants, params: &Params, time: QueryTime) -> Result<QueryRequest, ApiError> {
+pub(super) fn request(tenants: &Tenants, params: &Params, time: QueryTime) -> Result<QueryRequest, ApiError> {
     Ok(QueryRequest {
         context: QueryContext::of_request(tenants),
         text: params.get("query").unwrap_or_default().to_owned(),
@@ -200,7 +200,7 @@ pub(crate) async fn parse(params: Params) -> Result<Response, ApiError> {
     Ok(success_of(&super::ast::tree(&expr), &Warnings::default()))
 }
 
-fn parsed_query(params: &Params) -> Result<saturn_promql::ast::Expr, ApiError> {
+pub(super) fn parsed_query(params: &Params) -> Result<saturn_promql::ast::Expr, ApiError> {
     let text = params.get("query").unwrap_or_default();
     saturn_promql::parse(text).map_err(|e| ApiError::parameter("query", &e.to_string()))
 }

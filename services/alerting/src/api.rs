@@ -4,10 +4,12 @@
 //! the latter below `/am`.
 
 mod acknowledge;
+mod alert;
 mod alertmanager;
 mod backfill;
 mod explain;
 mod history;
+mod notifications;
 mod receivers;
 mod rules;
 mod slos;
@@ -16,12 +18,13 @@ mod test_notification;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::http::header::CONTENT_TYPE;
+use axum::http::header::{CONTENT_TYPE, ETAG};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{delete, get, post};
-use saturn_api::{Filtering, Params, Permission, RouteGroup, form_routes};
+use saturn_api::{Filtering, Params, Permission, RouteGroup, entity_tag, form_routes};
 use saturn_cluster::Rejection;
+use saturn_cluster::documents::Document;
 use saturn_ring::AccessScope;
 
 use super::ack_link;
@@ -54,6 +57,8 @@ fn read_routes() -> Router<Arc<Alerting>> {
         .route("/am/api/v1/status/buildinfo", get(alertmanager::build_info))
         .route("/api/v1/rules", get(rules::rules))
         .route("/api/v1/alerts", get(rules::alerts))
+        .route("/api/v1/alert/{fingerprint}", get(alert::show))
+        .route("/api/v1/alerts/notifications", get(notifications::status))
         .route("/api/v1/alerts/history", get(history::history))
         .route("/api/v1/alerts/why", get(explain::explain_alert))
         .route("/api/v1/alerts/receivers", get(receivers::list))
@@ -130,6 +135,11 @@ fn yaml(text: String) -> Response {
     let mut response = text.into_response();
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/yaml"));
     response
+}
+
+/// A YAML response with the `ETag` of the document from which it comes, for a conditional write.
+fn tagged_yaml(text: String, document: &Document) -> Response {
+    ([(ETAG, entity_tag(document.text.as_deref().unwrap_or_default()))], yaml(text)).into_response()
 }
 
 /// Converts a rejection of the tenant store to a plain-text response.

@@ -38,6 +38,7 @@ mod service;
 mod source_tenants;
 mod stored;
 mod tenant_store;
+mod ui_links;
 
 pub use config::{AlertingConfig, QuorumLossConfig};
 pub use networks::AllowedNetworks;

@@ -11,6 +11,7 @@ use serde_json::json;
 use crate::error::{AlertingError, with_causes};
 use crate::rpc::AlertingClient;
 use crate::stored::GroupName;
+use crate::ui_links::graph_of_tenant;
 
 /// Maximum number of alerts per request to the built-in Alertmanager, which has a work budget for each
 /// request.
@@ -63,8 +64,13 @@ impl AlertNotifier {
         alerts: &[OutgoingAlert],
         is_late: bool,
     ) -> Result<(), AlertingError> {
+        let with_tenant = |alert: &OutgoingAlert| OutgoingAlert {
+            generator_url: graph_of_tenant(&alert.generator_url, &group.tenant),
+            ..alert.clone()
+        };
+        let alerts = Vec::from_iter(alerts.iter().map(with_tenant));
         if !self.is_built_in() {
-            return self.forward(&group.tenant, alerts).await;
+            return self.forward(&group.tenant, &alerts).await;
         }
         let encode = |alert: &OutgoingAlert| {
             let mut json = json!(alert);

@@ -233,6 +233,7 @@ impl QuorumLossAlert {
             templates: &active.templates,
             external_url: &links.external_url,
             acknowledge_url: "",
+            page_url: "",
             now: self.context.now(),
         };
         let report = sender.send(integration, &delivery, render).await;

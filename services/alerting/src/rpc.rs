@@ -4,17 +4,19 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use saturn_api::Precondition;
 use saturn_cluster::{CallError, NodeState, Rejection, Reply, Service};
 use saturn_ingest::{DelayHistogram, add_delays};
 use saturn_model::{MetricWatch, ShardId, TenantId, TimestampMs};
 use saturn_ruler::alertmanager::notifier::AlertSource;
+use saturn_ruler::alertmanager::state::{AlertId, NotificationTarget};
 use saturn_ruler::rules::{EvaluationTiming, GroupState, RuleKey};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::rule_index::{FoundRule, RuleSearch, SearchResult};
-use crate::stored::{Event, GroupName, HistoryProgress, StoredGroup};
+use crate::stored::{Event, EventKind, GroupName, HistoryProgress, StoredGroup};
 
 pub(crate) const SERVICE: Service = Service::new("alerting");
 /// Maximum number of events in a response.
@@ -63,6 +65,17 @@ pub(crate) struct EventQuery {
     pub(crate) end: TimestampMs,
     #[serde(default, rename = "are_marks")]
     pub(crate) are_annotations: bool,
+    /// Selects the events with this `alertname` or with none. Earlier releases ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) alert_name: Option<String>,
+}
+
+impl EventQuery {
+    /// Whether an event in the time range is wanted.
+    pub(crate) fn selects(&self, event: &Event) -> bool {
+        let names = self.alert_name.as_ref().zip(event.labels.get("alertname"));
+        (event.kind == EventKind::Annotation) == self.are_annotations && names.is_none_or(|(a, b)| a == b)
+    }
 }
 
 /// A request to a tenant store. The response is a [`Reply`], or an [`AlertmanagerReply`] where noted.
@@ -71,13 +84,30 @@ pub(crate) enum TenantRequest {
     /// Returns all rule groups.
     Rules,
     /// Stores a group, replacing the one with the same name.
-    SetRules { namespace: String, text: String, by: String },
+    SetRules {
+        namespace: String,
+        text: String,
+        by: String,
+        #[serde(default, skip_serializing_if = "Precondition::is_none")]
+        precondition: Precondition,
+    },
     /// Deletes a group, or all groups of a namespace. Returns their number.
-    DeleteRules { namespace: String, group: Option<String>, by: String },
+    DeleteRules {
+        namespace: String,
+        group: Option<String>,
+        by: String,
+        #[serde(default, skip_serializing_if = "Precondition::is_none")]
+        precondition: Precondition,
+    },
     /// Returns the Alertmanager configuration, if there is one.
     Configuration,
     /// Stores or deletes the Alertmanager configuration.
-    SetConfiguration { text: Option<String>, by: String },
+    SetConfiguration {
+        text: Option<String>,
+        by: String,
+        #[serde(default, skip_serializing_if = "Precondition::is_none")]
+        precondition: Precondition,
+    },
     /// Returns all versions of a group, given by namespace and name, or of the Alertmanager configuration.
     Versions(Option<(String, String)>),
     /// A `GET` of the path after `/api/v2/`. Returns an [`AlertmanagerReply`].
@@ -90,13 +120,20 @@ pub(crate) enum TenantRequest {
     Alerts(Value),
     /// The client's body of `POST /api/v2/silences`, and the id for a new silence. Returns an
     /// [`AlertmanagerReply`].
-    SetSilence { body: Value, new_id: String },
+    SetSilence {
+        body: Value,
+        new_id: String,
+        #[serde(default, skip_serializing_if = "Precondition::is_none")]
+        precondition: Precondition,
+    },
     /// Expires a silence. Returns an [`AlertmanagerReply`].
     EndSilence { id: String, by: String },
     /// Returns the labels and annotations of the firing alerts of an alert group.
     Group(String),
     /// Acknowledges alerts, and returns their number.
     Acknowledge(AcknowledgeRequest),
+    /// Returns the [`NotificationStatus`].
+    NotificationStatus,
     /// Returns the [`RoutePreview`] of an alert with these labels.
     Route(BTreeMap<String, String>),
     /// Stores an annotation.
@@ -137,6 +174,32 @@ pub(crate) struct AlertmanagerReply {
 pub(crate) struct RoutePreview {
     pub(crate) receivers: Vec<String>,
     pub(crate) timeline: Vec<String>,
+}
+
+/// The integrations that fail, and the acknowledgements that last.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct NotificationStatus {
+    pub(crate) failures: Vec<FailingTarget>,
+    pub(crate) acknowledgements: Vec<AcknowledgedAlert>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct FailingTarget {
+    pub(crate) target: NotificationTarget,
+    pub(crate) since: TimestampMs,
+    pub(crate) last_attempt: TimestampMs,
+    pub(crate) error: String,
+    /// The alerts of the groups that it has not received.
+    pub(crate) alerts: BTreeSet<AlertId>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct AcknowledgedAlert {
+    pub(crate) alert: AlertId,
+    pub(crate) by: String,
+    pub(crate) comment: String,
+    pub(crate) at: TimestampMs,
+    pub(crate) until: TimestampMs,
 }
 
 /// The evaluation state of a group on the node that evaluates it.

@@ -211,8 +211,13 @@ mod tests {
 
         let sender =
             NotificationSender::new(AllowedNetworks::new(vec!["127.0.0.1/32".parse()?], Vec::new()))?;
-        let context =
-            RenderContext { templates: &tenant.templates, external_url: "", acknowledge_url: "", now };
+        let context = RenderContext {
+            templates: &tenant.templates,
+            external_url: "",
+            acknowledge_url: "",
+            page_url: "",
+            now,
+        };
         let send =
             tokio::time::timeout(Duration::from_secs(30), sender.send(integration, &delivery, context));
         let accept = async {

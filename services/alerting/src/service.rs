@@ -39,7 +39,7 @@ use crate::quorum_loss::QuorumLossAlert;
 use crate::rpc::{AlertingClient, AlertingRequest, EVENTS_MAX, EventQuery, SERVICE};
 use crate::rule_index::SearchResult;
 use crate::sender::NotificationSender;
-use crate::stored::{self, Event, EventKind, GroupName};
+use crate::stored::{self, Event, GroupName};
 use crate::tenant_store::TenantStore;
 use crate::tenant_store::context::NotificationContext;
 
@@ -324,7 +324,7 @@ impl Alerting {
                     events.push((read(&key, &value)?, value.len()));
                 }
             }
-            events.retain(|(event, _)| (event.kind == EventKind::Annotation) == query.are_annotations);
+            events.retain(|(event, _)| query.selects(event));
             events.sort_by_key(|(event, _)| std::cmp::Reverse(event.at));
             let mut total = 0;
             let fitting = events.iter().take(EVENTS_MAX).take_while(|(_, bytes)| {

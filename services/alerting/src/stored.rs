@@ -21,6 +21,7 @@ use saturn_cluster::families::Standby::{Exported, Local};
 use saturn_cluster::families::{EntryKind, KeyFamily, Quota, family};
 use saturn_cluster::store::{key, put};
 use saturn_model::{Fingerprint, ShardId, TenantId, TimestampMs};
+use saturn_ruler::alertmanager::state::AlertId;
 use saturn_ruler::rules::GroupStateEntry;
 use saturn_ruler::slo::{SLO_NAMESPACE, Slo};
 use serde::{Deserialize, Serialize};
@@ -71,6 +72,9 @@ pub(crate) struct Event {
     /// A value, a receiver, a comment or a reason.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) detail: String,
+    /// The alerts of a notification. Empty if there were too many, or if an earlier release has stored it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) alerts: Vec<AlertId>,
 }
 
 /// The kind of a history event.

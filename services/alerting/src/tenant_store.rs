@@ -7,9 +7,11 @@
 mod alertmanager;
 pub(crate) mod context;
 mod notifications;
+mod preconditions;
 pub(crate) mod replica;
 mod rules;
 mod standby;
+mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -66,6 +68,7 @@ struct TenantState {
     extended_for: Option<TimestampMs>,
     /// One permit for each notification that may be in flight to a target.
     sending_to: BTreeMap<NotificationTarget, Arc<Semaphore>>,
+    failures: status::Failures,
 }
 
 impl TenantState {
@@ -109,6 +112,7 @@ impl TenantStore {
             unassigned,
             extended_for: None,
             sending_to: BTreeMap::new(),
+            failures: status::Failures::default(),
         };
         Ok(Self {
             context,
@@ -204,21 +208,22 @@ impl TenantStore {
         let state = &mut *self.state.lock().await;
         let now = self.context.now();
         self.check_writable(request)?;
+        preconditions::check(state, request, now)?;
         match request {
             TenantRequest::Rules => {
                 let live = state.rules.iter().filter(|(_, document)| document.text.is_some());
                 reply(live.map(|(group_key, document)| self.stored(group_key, document)).collect::<Vec<_>>())
             }
-            TenantRequest::SetRules { namespace, text, by } => {
+            TenantRequest::SetRules { namespace, text, by, .. } => {
                 reply(self.set_rules(state, namespace, text, by, limits).await?)
             }
-            TenantRequest::DeleteRules { namespace, group, by } => {
+            TenantRequest::DeleteRules { namespace, group, by, .. } => {
                 reply(self.delete_rules(state, namespace, group.as_deref(), by).await?)
             }
             TenantRequest::Configuration => {
                 reply(state.configuration.as_ref().filter(|document| document.text.is_some()))
             }
-            TenantRequest::SetConfiguration { text, by } => {
+            TenantRequest::SetConfiguration { text, by, .. } => {
                 reply(self.configure(state, text.clone(), by.clone(), limits).await?)
             }
             TenantRequest::Versions(group_key) => {
@@ -236,7 +241,9 @@ impl TenantStore {
                 self.read_alertmanager(&state.notifier, path, parameters, now),
             )),
             TenantRequest::Alerts(body) => self.post_alerts(state, source, body, limits).await,
-            TenantRequest::SetSilence { body, new_id } => self.set_silence(state, body, new_id, limits).await,
+            TenantRequest::SetSilence { body, new_id, .. } => {
+                self.set_silence(state, body, new_id, limits).await
+            }
             TenantRequest::EndSilence { id, by } => self.end_silence(state, id, by).await,
             TenantRequest::Group(id) => {
                 let firing =
@@ -246,6 +253,7 @@ impl TenantStore {
             TenantRequest::Acknowledge(acknowledgement) => {
                 reply(self.acknowledge(state, acknowledgement.clone(), now).await?)
             }
+            TenantRequest::NotificationStatus => reply(state.failures.status(&state.notifier, now)),
             TenantRequest::Route(labels) => {
                 reply(alertmanager::route(&state.active_config.config, labels.clone(), now))
             }

@@ -59,8 +59,8 @@ pub use load::{RuleFile, parse_group, parse_rule_bytes, parse_rule_file, parse_r
 pub use provisional::ProvisionalState;
 pub use schedule::{CATCH_UP_MS_MAX, MissedEvaluations, Schedule};
 pub use sending::{
-    ALERTS_PER_REQUEST_MAX, OutgoingAlert, SendOptions, alerts_to_send, firing_labels, has_alerts_to_send,
-    relabeled_alerts,
+    ALERTS_PER_REQUEST_MAX, OutgoingAlert, SendOptions, alerts_to_send, escape_parameter, firing_labels,
+    has_alerts_to_send, relabeled_alerts, sent_labels,
 };
 pub use state::{AlertChange, GroupChanges, GroupState, RuleHealth, RuleState, SeriesChange};
 pub use testing::{Explain, TestFailure, TestFile, TestReport, parse_test_file};

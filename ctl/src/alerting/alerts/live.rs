@@ -9,7 +9,8 @@ use saturn_ruler::alertmanager::matchers::{MatcherSyntax, parse_matchers};
 use serde_json::{Value, json};
 
 use super::files::ConfigFiles;
-use crate::alerting::rules::live::{ReadSource, content_of, describe_changes, versions};
+use super::show;
+use crate::alerting::rules::live::{ReadSource, content_of, describe_changes, print_yaml, versions};
 use crate::api::{ApiClient, ApiError, TenantArg};
 use crate::terminal::exit::{Exit, UsageError, report_warnings};
 use crate::terminal::output::{self, Output};
@@ -23,6 +24,12 @@ pub(crate) const CONFIGURATION: &str = "/am/api/v1/alerts";
 pub(crate) enum LiveCommand {
     /// List pending and firing alerts.
     Ls(TenantArg),
+    /// Show one alert with its annotations, rule, notifications and history.
+    #[command(after_help = "\
+Examples:
+  saturnctl alerts show 5d3f0c2a9b7e4411
+  saturnctl alerts show HighErrorRate --changes")]
+    Show(show::ShowArgs),
     /// Show the history of alerts, notifications, silences and acknowledgements, newest first.
     History(HistoryArgs),
     /// Show the value, state and reason of each evaluation of an alerting rule.
@@ -59,6 +66,9 @@ pub(crate) struct WhyArgs {
     group: String,
     /// Name of the alert.
     alert: String,
+    /// Position of the rule in its group, from 0, if several rules have this name.
+    #[arg(long, value_name = "N")]
+    index: Option<usize>,
     #[command(flatten)]
     range: RangeArgs,
     #[command(flatten)]
@@ -171,8 +181,10 @@ pub(crate) async fn run(api: &ApiClient, command: &LiveCommand, output: Output) 
                 };
                 format_table(&["STATE", "SINCE", "VALUE", "ALERT"], &alerts.map(row).collect::<Vec<_>>())
             })?;
+            show::report_failures(api, tenant).await;
             Ok(report_warnings(&response.warnings))
         }
+        LiveCommand::Show(args) => show::run(api, args, output).await,
         LiveCommand::History(args) => history(api, args, output).await,
         LiveCommand::Why(args) => why(api, args, output).await,
         LiveCommand::Ack(args) => {
@@ -210,19 +222,26 @@ async fn history(api: &ApiClient, args: &HistoryArgs, output: Output) -> anyhow:
         };
         format_table(&["TIME", "EVENT", "ALERT", "BY", "DETAIL"], &events.map(row).collect::<Vec<_>>())
     })?;
+    if response.data["isTruncated"] == true {
+        output::print_stderr("the oldest events are left out: select a shorter range\n");
+    }
     Ok(report_warnings(&response.warnings))
 }
 
 async fn why(api: &ApiClient, args: &WhyArgs, output: Output) -> anyhow::Result<Exit> {
     let (start, end) = args.range.bounds_ms(&DefaultRange::LAST_HOUR)?;
-    let parameters = [
+    let mut parameters = vec![
         ("namespace", args.namespace.clone()),
         ("group", args.group.clone()),
         ("rule", args.alert.clone()),
         ("start", unix_seconds(start)),
         ("end", unix_seconds(end)),
     ];
+    parameters.extend(args.index.map(|index| ("index", index.to_string())));
     let response = api.get("/api/v1/alerts/why", args.tenant.name(), &parameters).await?;
+    for info in &response.infos {
+        output::print_stderr(&format!("{info}: select another with --index\n"));
+    }
     output.print(&response.data, |data| {
         let evaluations = data["slots"].as_array().into_iter().flatten();
         let row = |evaluation: &Value| {
@@ -322,7 +341,7 @@ pub(crate) async fn configure(
                 "the tenant has no Alertmanager configuration: upload one with `saturnctl alerts config \
                  load`"
             );
-            output::print_file(&text?)?;
+            print_yaml(&text?, output)?;
         }
         ConfigurationCommand::Load { files, tenant } => {
             let body = serde_saphyr::to_string(&files.read()?.1)?;

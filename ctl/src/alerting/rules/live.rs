@@ -89,6 +89,14 @@ impl ReadSource {
     }
 }
 
+/// Prints a YAML document as it is, or converted to JSON.
+pub(crate) fn print_yaml(text: &str, output: Output) -> anyhow::Result<()> {
+    match output {
+        Output::Table => output::print_file(text),
+        Output::Json => output.print(&serde_saphyr::from_str::<serde_json::Value>(text)?, |_| String::new()),
+    }
+}
+
 #[derive(Args)]
 pub(crate) struct GroupArgs {
     /// Rule namespace, as shown by `saturnctl rules ls`.
@@ -162,11 +170,8 @@ pub(crate) async fn run(api: &ApiClient, command: &LiveCommand, output: Output) 
                 None => ALL_RULES.to_owned(),
             };
             let text = source.get(api, &path).await?;
-            output::print_file(&if namespace.is_some() && group.is_none() {
-                as_rule_file(&text)
-            } else {
-                text
-            })?;
+            let text = if namespace.is_some() && group.is_none() { as_rule_file(&text) } else { text };
+            print_yaml(&text, output)?;
             Ok(Exit::Success)
         }
         LiveCommand::Load(args) => store(api, args, output).await,

@@ -297,6 +297,19 @@ groups:
           description: For 15 minutes, cluster {{ $labels.job }} has rejected requests or samples of tenant {{ $labels.tenant }} because of the limit {{ $labels.limit }}.
           runbook_url: docs/alerts.md#saturntenantlimited
 
+      # SaturnTenantLimited covers the rate, storage and series limits, and senders retry while a node is unavailable.
+      - alert: SaturnWritesRejected
+        expr: |
+          sum by (cluster, namespace, job, tenant, reason) (rate(saturn_tenant_rejected_writes_total{
+            reason!~".*write_rate_max|stored_bytes_max|series_.*|hosts_max|storage.max-series|downsampled|tenant_label|tenants_max|unavailable"
+          }[5m])) > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: Writes{{ with $labels.tenant }} of tenant {{ . }}{{ end }} are rejected ({{ $labels.reason }})
+          description: For 15 minutes, cluster {{ $labels.job }} has rejected samples or write requests for the reason {{ $labels.reason }}. Senders do not retry them, so the samples are lost.
+          runbook_url: docs/alerts.md#saturnwritesrejected
+
       - alert: SaturnSamplesConflict
         expr: sum by (cluster, namespace, job, tenant) (rate(saturn_tenant_conflicting_samples_total[5m])) > 0
         for: 15m
@@ -522,6 +535,15 @@ groups:
           summary: A certificate of {{ $labels.instance }} expires soon
           description: A certificate of node {{ $labels.instance }} expires in {{ $value | humanizeDuration }}. After that, TLS connections from clients or other nodes will fail.
           runbook_url: docs/alerts.md#saturncertificateexpires
+
+      - alert: SaturnApiKeyExpires
+        expr: min by (cluster, namespace, job, key, secret) (saturn_api_key_expiry_timestamp_seconds) - time() < 14 * 86400
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: API key {{ $labels.key }} is in use and {{ if gt $value 0.0 }}expires soon{{ else }}has expired{{ end }}
+          description: Clients use the {{ $labels.secret }} secret of key {{ $labels.key }}, which {{ if gt $value 0.0 }}expires in {{ $value | humanizeDuration }}{{ else }}has expired{{ end }}. Requests with an expired secret fail, and Prometheus drops their samples.
+          runbook_url: docs/alerts.md#saturnapikeyexpires
 
       - alert: SaturnReloadFailed
         expr: saturn_node_config_last_reload_successful == 0 or saturn_web_config_valid == 0

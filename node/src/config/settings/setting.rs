@@ -133,6 +133,9 @@ impl Setting {
             Kind::Address => "an address HOST:PORT or :PORT".to_owned(),
             Kind::Host => "a host name or an IP address".to_owned(),
             Kind::AddressList => format!("{min} to {max} addresses HOST:PORT"),
+            Kind::Integer if self.unit.starts_with("MiB") || self.unit.starts_with("bytes") => {
+                format!("a whole number from {min} to {max} ({}), or a size such as 4GiB", self.unit)
+            }
             Kind::Integer => format!("a whole number from {min} to {max}"),
             Kind::Choice(words) => format!("one of {}", words.join(", ")),
             Kind::Retention => format!("a duration such as 15d, from {range}, or forever"),

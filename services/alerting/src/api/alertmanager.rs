@@ -7,7 +7,9 @@ use axum::http::header::CACHE_CONTROL;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodRouter, get};
-use saturn_api::{ApiError, Caller, Params, Tenant, TextBody, Warnings, parse_json, success_of};
+use saturn_api::{
+    ApiError, Caller, Params, Precondition, Tenant, TextBody, Warnings, parse_json, success_of,
+};
 use saturn_cluster::documents::Document;
 use saturn_model::work;
 use saturn_ruler::alertmanager::notifier::AlertSource;
@@ -16,7 +18,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::{error_response, plain, yaml, yaml_consistency};
+use super::{error_response, plain, tagged_yaml, yaml_consistency};
 use crate::rpc::{AlertmanagerReply, TenantRequest};
 use crate::service::Alerting;
 use crate::tenant_store::replica::read_tenant_store;
@@ -74,13 +76,15 @@ pub(crate) async fn post_alerts(
 pub(crate) async fn post_silence(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
+    precondition: Precondition,
     TextBody(body): TextBody,
 ) -> Result<Response, ApiError> {
     let new_id = Uuid::new_v4().to_string();
     match json(&body) {
-        Ok(body) => Ok(respond(
-            alerting.client.call_alertmanager(&tenant.id, TenantRequest::SetSilence { body, new_id }).await?,
-        )),
+        Ok(body) => {
+            let request = TenantRequest::SetSilence { body, new_id, precondition };
+            Ok(respond(alerting.client.call_alertmanager(&tenant.id, request).await?))
+        }
         Err(reply) => Ok(respond(reply)),
     }
 }
@@ -127,9 +131,9 @@ async fn show(
     let (request, consistency) = (TenantRequest::Configuration, yaml_consistency(&params));
     let document: Option<Document> =
         read_tenant_store(&alerting.notification, &tenant.id, request, consistency).await?;
-    let text = document.and_then(|document| document.text);
+    let found = document.and_then(|document| Some(tagged_yaml(document.text.clone()?, &document)));
     let missing = || plain(StatusCode::NOT_FOUND, "alertmanager storage object not found");
-    Ok(text.map_or_else(missing, yaml))
+    Ok(found.unwrap_or_else(missing))
 }
 
 /// Stores the configuration. The body of the response has one line for each warning.
@@ -137,9 +141,10 @@ async fn set(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     caller: Caller,
+    precondition: Precondition,
     TextBody(text): TextBody,
 ) -> Result<Response, ApiError> {
-    let request = TenantRequest::SetConfiguration { text: Some(text.clone()), by: caller.name };
+    let request = TenantRequest::SetConfiguration { text: Some(text.clone()), by: caller.name, precondition };
     if let Err(rejection) = alerting.client.call_tenant_store::<()>(&tenant.id, request).await? {
         return Ok(error_response(rejection));
     }
@@ -158,8 +163,9 @@ async fn remove(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     caller: Caller,
+    precondition: Precondition,
 ) -> Result<Response, ApiError> {
-    let request = TenantRequest::SetConfiguration { text: None, by: caller.name };
+    let request = TenantRequest::SetConfiguration { text: None, by: caller.name, precondition };
     alerting.client.call_tenant_store::<()>(&tenant.id, request).await??;
     Ok(StatusCode::OK.into_response())
 }

@@ -26,7 +26,8 @@ const DEFAULT_RANGE_MS: i64 = 3_600_000;
 /// Maximum number of evaluations per request.
 const EVALUATIONS_MAX: i64 = 2_000;
 
-/// `GET /api/v1/alerts/why`: explains the alert `rule` in `namespace` and `group`.
+/// `GET /api/v1/alerts/why`: explains the alert `rule` in `namespace` and `group`. Among rules with the same name, `index`
+/// selects the one at this position in the group.
 pub(crate) async fn explain_alert(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
@@ -47,8 +48,7 @@ pub(crate) async fn explain_alert(
         ))
     };
     let (_, mut group) = found.next().ok_or_else(missing)?;
-    group.rules.retain(|rule| rule.name == name && matches!(rule.kind, RuleKind::Alerting(_)));
-    group.rules.truncate(1);
+    let infos = select_rule(&mut group, name, &params)?;
     let Some(RuleKind::Alerting(alert)) = group.rules.first().map(|rule| &rule.kind) else {
         return Err(missing());
     };
@@ -85,7 +85,25 @@ pub(crate) async fn explain_alert(
         state = next;
         at = schedule.next_after(at);
     }
-    Ok(success_of(&json!({ "slots": explained }), &Warnings::default()))
+    Ok(success_of(&json!({ "slots": explained }), &Warnings { infos, ..Warnings::default() }))
+}
+
+/// Removes all other rules from the group. Returns a note if the request leaves open which rule it means.
+fn select_rule(group: &mut RuleGroup, name: &str, params: &Params) -> Result<Vec<String>, ApiError> {
+    let index = params.get("index").map(str::parse::<usize>).transpose();
+    let index = index
+        .map_err(|_| ApiError::parameter("index", "expected the position of a rule in its group, from 0"))?;
+    let is_wanted = |position: &usize| {
+        let rule = &group.rules[*position];
+        rule.name == name
+            && matches!(rule.kind, RuleKind::Alerting(_))
+            && index.is_none_or(|index| index == *position)
+    };
+    let positions = Vec::from_iter((0..group.rules.len()).filter(is_wanted));
+
+    group.rules = Vec::from_iter(positions.first().map(|first| group.rules[*first].clone()));
+    let note = format!("the rules at the indexes {positions:?} have this name; this is the first of them");
+    Ok(Vec::from_iter((positions.len() > 1).then_some(note)))
 }
 
 /// Evaluates the group once without writing anything. Returns the new state and the reasons for it.

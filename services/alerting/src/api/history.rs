@@ -7,12 +7,12 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use saturn_api::{ApiError, Caller, Params, Tenant, Warnings, success_of};
+use saturn_api::{ApiError, Caller, Params, Tenant, Warnings, entity_tag, success_of};
 use saturn_cluster::clock;
 use saturn_cluster::documents::Document;
 use saturn_model::{Matcher, TimestampMs, work};
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::error_response;
 use crate::rpc::{
@@ -64,7 +64,14 @@ pub(crate) async fn annotate(
         return Err(ApiError::bad_data(text));
     }
     let at = params.time("time")?.unwrap_or(alerting.now());
-    let event = Event { at, kind: EventKind::Annotation, labels, by: caller.name, detail: text.to_owned() };
+    let event = Event {
+        at,
+        kind: EventKind::Annotation,
+        labels,
+        by: caller.name,
+        detail: text.to_owned(),
+        alerts: Vec::new(),
+    };
     alerting.client.call_tenant_store::<()>(&tenant.id, TenantRequest::Annotate(event)).await??;
     Ok(success_of(&json!({"time": clock::rfc3339(at.0)}), &Warnings::default()))
 }
@@ -104,6 +111,35 @@ pub(crate) async fn route(
     Ok(success_of(&preview, &Warnings::default()))
 }
 
+/// The events of all nodes, newest first.
+pub(super) struct Events {
+    pub(super) events: Vec<Event>,
+    /// Whether a node has left out its oldest events.
+    pub(super) is_truncated: bool,
+    pub(super) missing: Vec<String>,
+}
+
+impl Events {
+    pub(super) async fn read(alerting: &Alerting, query: EventQuery) -> Result<Self, ApiError> {
+        let (of_nodes, missing) =
+            alerting.client.call_all::<Vec<Event>>(&AlertingRequest::Events(query)).await?;
+        let is_truncated = of_nodes.iter().any(|events| events.len() >= EVENTS_MAX);
+        let mut events: Vec<Event> = of_nodes.into_iter().flatten().collect();
+        events.sort_by_key(|event| std::cmp::Reverse(event.at));
+        Ok(Self { events, is_truncated, missing })
+    }
+}
+
+pub(super) fn event_json(event: &Event) -> Value {
+    json!({
+        "time": clock::rfc3339(event.at.0),
+        "event": event.kind,
+        "labels": event.labels,
+        "by": event.by,
+        "detail": event.detail,
+    })
+}
+
 async fn events(
     alerting: &Alerting,
     Tenant(tenant): Tenant,
@@ -113,11 +149,9 @@ async fn events(
     let end = params.time("end")?.unwrap_or(alerting.now());
     let start = params.time("start")?.unwrap_or(TimestampMs(end.0 - DEFAULT_RANGE_MS));
     let (selectors, limit) = (params.selectors()?, params.limit()?.unwrap_or(EVENTS_MAX));
-    let request =
-        AlertingRequest::Events(EventQuery { tenant: tenant.id.clone(), start, end, are_annotations });
-    let (events, missing) = alerting.client.call_all::<Vec<Event>>(&request).await?;
-    let mut events: Vec<Event> = events.into_iter().flatten().collect();
-    events.sort_by_key(|event| std::cmp::Reverse(event.at));
+    let query = EventQuery { tenant: tenant.id.clone(), start, end, are_annotations, alert_name: None };
+    let Events { events, is_truncated, missing } = Events::read(alerting, query).await?;
+
     let is_selected = |event: &&Event| {
         let value = |name: &str| event.labels.get(name).map_or("", String::as_str);
         let satisfies = |one: &Matcher| one.matches_within_budget(value(one.name()));
@@ -127,16 +161,9 @@ async fn events(
                 .take_while(|_| work::check().is_ok())
                 .any(|matchers| matchers.iter().all(satisfies))
     };
-    let shown = events.iter().filter(is_selected).take(limit).map(|event| {
-        json!({
-            "time": clock::rfc3339(event.at.0),
-            "event": event.kind,
-            "labels": event.labels,
-            "by": event.by,
-            "detail": event.detail,
-        })
-    });
-    let data = json!({ "events": shown.collect::<Vec<_>>() });
+    let mut selected = events.iter().filter(is_selected);
+    let shown = Vec::from_iter(selected.by_ref().take(limit).map(event_json));
+    let data = json!({ "events": shown, "isTruncated": is_truncated || selected.next().is_some() });
     Ok(success_of(&data, &Warnings { missing, ..Warnings::default() }))
 }
 
@@ -180,6 +207,8 @@ struct Version {
     by: String,
     /// `None` if this version is a deletion.
     text: Option<String>,
+    /// The `ETag` of the text.
+    etag: Option<String>,
 }
 
 /// `GET /api/v1/alerting/versions`: the versions of the group named by `namespace` and `group`, or of the
@@ -200,6 +229,7 @@ pub(crate) async fn versions(
         version: document.version,
         time: clock::rfc3339(document.at.0),
         by: document.by,
+        etag: document.text.as_deref().map(entity_tag),
         text: document.text,
     };
     let versions: Vec<Version> = versions.into_iter().map(shown).collect();

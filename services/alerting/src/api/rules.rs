@@ -7,7 +7,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{MethodRouter, get};
-use saturn_api::{ApiError, Caller, Params, Tenant, Tenants, TextBody, Warnings, success_of};
+use saturn_api::{ApiError, Caller, Params, Precondition, Tenant, Tenants, TextBody, Warnings, success_of};
 use saturn_cluster::Rejection;
 use saturn_ingest::{DelayHistogram, late_percent};
 use saturn_model::{TenantId, work};
@@ -19,7 +19,7 @@ use saturn_ruler::rules::{
 use saturn_ruler::slo::SLO_NAMESPACE;
 use serde::Deserialize;
 
-use super::{error_response, plain, yaml, yaml_consistency};
+use super::{error_response, plain, tagged_yaml, yaml, yaml_consistency};
 use crate::config::INTERVAL_MS;
 use crate::rpc::{AlertingRequest, GroupReport, TenantRequest};
 use crate::service::Alerting;
@@ -35,11 +35,11 @@ const PARSED_RULE_BYTES: usize = 2 << 10;
 const ASSIGNMENT_MS: i64 = 5000;
 
 /// A rule group with its evaluation state.
-struct GroupWithState {
+pub(super) struct GroupWithState {
     tenant: TenantId,
-    stored: StoredGroup,
-    group: RuleGroup,
-    state: GroupState,
+    pub(super) stored: StoredGroup,
+    pub(super) group: RuleGroup,
+    pub(super) state: GroupState,
     timings: Vec<EvaluationTiming>,
 }
 
@@ -110,7 +110,7 @@ impl Alerting {
     }
 
     /// The tenant's groups with their states. A group that no node currently evaluates has an initial state.
-    async fn groups_with_state(
+    pub(super) async fn groups_with_state(
         &self,
         tenant: &TenantId,
     ) -> Result<(Vec<GroupWithState>, Warnings), ApiError> {
@@ -299,6 +299,7 @@ async fn set_group(
     Tenant(tenant): Tenant,
     Path(NamespacePath { namespace }): Path<NamespacePath>,
     caller: Caller,
+    precondition: Precondition,
     TextBody(text): TextBody,
 ) -> Result<Response, ApiError> {
     check_editable(&namespace)?;
@@ -306,7 +307,7 @@ async fn set_group(
         return Ok(error_response(rejection));
     }
 
-    let request = TenantRequest::SetRules { namespace, text: text.clone(), by: caller.name };
+    let request = TenantRequest::SetRules { namespace, text: text.clone(), by: caller.name, precondition };
     if let Err(rejection) = alerting.client.call_tenant_store::<()>(&tenant.id, request).await? {
         return Ok(error_response(rejection));
     }
@@ -363,7 +364,12 @@ async fn delete_namespace(
     caller: Caller,
 ) -> Result<Response, ApiError> {
     check_editable(&namespace)?;
-    let request = TenantRequest::DeleteRules { namespace, group: None, by: caller.name };
+    let request = TenantRequest::DeleteRules {
+        namespace,
+        group: None,
+        by: caller.name,
+        precondition: Precondition::None,
+    };
     let deleted: usize = alerting.client.call_tenant_store(&tenant.id, request).await??;
     Ok(if deleted > 0 { accepted() } else { plain(StatusCode::NOT_FOUND, "group namespace does not exist") })
 }
@@ -383,7 +389,7 @@ async fn show_group(
     let found =
         groups.iter().find(|(stored, group)| stored.name.namespace == namespace && group.name == name);
     let missing = || plain(StatusCode::NOT_FOUND, "group does not exist");
-    Ok(found.map_or_else(missing, |(_, group)| yaml(group.to_yaml())))
+    Ok(found.map_or_else(missing, |(stored, group)| tagged_yaml(group.to_yaml(), &stored.document)))
 }
 
 async fn delete_group(
@@ -391,9 +397,10 @@ async fn delete_group(
     Tenant(tenant): Tenant,
     Path(GroupPath { namespace, group }): Path<GroupPath>,
     caller: Caller,
+    precondition: Precondition,
 ) -> Result<Response, ApiError> {
     check_editable(&namespace)?;
-    let request = TenantRequest::DeleteRules { namespace, group: Some(group), by: caller.name };
+    let request = TenantRequest::DeleteRules { namespace, group: Some(group), by: caller.name, precondition };
     alerting.client.call_tenant_store::<usize>(&tenant.id, request).await??;
     Ok(accepted())
 }

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use futures::StreamExt as _;
-use saturn_api::{ApiError, Caller, Charge, Params, Resource, Tenant, TextBody, Warnings, success_of};
+use saturn_api::{
+    ApiError, Caller, Charge, Params, Precondition, Resource, Tenant, TextBody, Warnings, success_of,
+};
 use saturn_model::{METRIC_NAME, TenantId, TimestampMs, work};
 use saturn_promql::{SampleValue, Value};
 use saturn_ruler::rules::{RuleHealth, RuleQueryResult};
@@ -14,7 +16,7 @@ use saturn_ruler::slo::{Measurement, SLI_LABEL, SLO_NAMESPACE, Slo, parse_slos};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::yaml;
+use super::tagged_yaml;
 use crate::querier::RuleQuery;
 use crate::rpc::{AlertingRequest, GroupReport, TenantRequest};
 use crate::service::Alerting;
@@ -106,11 +108,17 @@ impl SloPath {
 }
 
 impl Alerting {
+    async fn slo_groups(&self, tenant: &TenantId) -> Result<Vec<StoredGroup>, ApiError> {
+        let consistency = ReadConsistency::LeaderOrReplica;
+        let mut groups: Vec<StoredGroup> =
+            read_tenant_store(&self.notification, tenant, TenantRequest::Rules, consistency).await?;
+        groups.retain(|stored| stored.name.namespace == SLO_NAMESPACE);
+        Ok(groups)
+    }
+
     /// The tenant's SLOs whose groups are wanted.
     async fn slos(&self, tenant: &TenantId, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Slo>, ApiError> {
-        let consistency = ReadConsistency::LeaderOrReplica;
-        let groups: Vec<StoredGroup> =
-            read_tenant_store(&self.notification, tenant, TenantRequest::Rules, consistency).await?;
+        let groups = self.slo_groups(tenant).await?;
         let wanted = groups.iter().filter(|stored| is_wanted(&stored.name.group));
         Ok(wanted.filter_map(|stored| work::unmetered(|| stored.slo())).collect())
     }
@@ -271,8 +279,10 @@ pub(super) async fn show(
     Path(path): Path<SloPath>,
 ) -> Result<Response, ApiError> {
     let id = path.id();
-    let slo = alerting.slos(&tenant.id, |group| group == id).await?.pop();
-    Ok(yaml(slo.ok_or_else(|| path.not_found())?.to_yaml()))
+    let groups = alerting.slo_groups(&tenant.id).await?;
+    let stored = groups.iter().find(|stored| stored.name.group == id).ok_or_else(|| path.not_found())?;
+    let slo = work::unmetered(|| stored.slo()).ok_or_else(|| path.not_found())?;
+    Ok(tagged_yaml(slo.to_yaml(), &stored.document))
 }
 
 /// `POST /api/v1/slos`: stores the SLOs of the YAML documents in the body. If one is invalid, none is stored.
@@ -280,11 +290,15 @@ pub(super) async fn set(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     caller: Caller,
+    precondition: Precondition,
     TextBody(text): TextBody,
 ) -> Result<Response, ApiError> {
     let slos = parse_slos(&text);
     work::check()?;
     let slos = slos.map_err(ApiError::bad_data)?;
+    if slos.len() > 1 && matches!(precondition, Precondition::OneOf(_)) {
+        return Err(ApiError::bad_data("an edit takes one SLO: create the others separately"));
+    }
     // Nodes of earlier releases could not read the definition, and would not list the SLO.
     if let Some(key) = slos.iter().find_map(Slo::recent_key) {
         alerting.client.state.cluster()?.require_setting(key)?;
@@ -295,7 +309,12 @@ pub(super) async fn set(
     for slo in slos {
         let (namespace, text) = (SLO_NAMESPACE.to_owned(), slo.stored_group());
         work::check()?;
-        let request = TenantRequest::SetRules { namespace, text, by: caller.name.clone() };
+        let request = TenantRequest::SetRules {
+            namespace,
+            text,
+            by: caller.name.clone(),
+            precondition: precondition.clone(),
+        };
         alerting.client.call_tenant_store::<()>(&tenant.id, request).await??;
         stored.push(slo.id());
 
@@ -311,11 +330,13 @@ pub(super) async fn delete(
     Tenant(tenant): Tenant,
     Path(path): Path<SloPath>,
     caller: Caller,
+    precondition: Precondition,
 ) -> Result<Response, ApiError> {
     let request = TenantRequest::DeleteRules {
         namespace: SLO_NAMESPACE.to_owned(),
         group: Some(path.id()),
         by: caller.name,
+        precondition,
     };
     match alerting.client.call_tenant_store::<usize>(&tenant.id, request).await?? {
         0 => Err(path.not_found()),

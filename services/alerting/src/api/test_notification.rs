@@ -18,6 +18,7 @@ use uuid::Uuid;
 use crate::rpc::TenantRequest;
 use crate::service::Alerting;
 use crate::tenant_store::active_config;
+use crate::ui_links;
 
 const ALERT_NAME: &str = "SaturnTestNotification";
 const TIMEOUT_MS: i64 = 20_000;
@@ -74,10 +75,12 @@ pub(super) async fn deliver(
         ));
     }
     let _running = RunningTest(alerting, tenant);
+    let page_url = ui_links::alerts_page(&context.links.external_url, tenant, name);
     let render = RenderContext {
         templates: &active.templates,
         external_url: &context.links.external_url,
         acknowledge_url: "",
+        page_url: &page_url,
         now,
     };
     let mut tests = Vec::new();

@@ -77,7 +77,14 @@ impl TenantStore {
             });
             if let Some(more) = more {
                 changes.extend(more);
-                events.push(Event { at: now, kind: EventKind::Acknowledged, labels, by, detail });
+                events.push(Event {
+                    at: now,
+                    kind: EventKind::Acknowledged,
+                    labels,
+                    by,
+                    detail,
+                    alerts: Vec::new(),
+                });
             }
         }
         let count = events.len();
@@ -267,5 +274,12 @@ fn silence_event(change: &StateChange, now: TimestampMs) -> Option<Event> {
     let labels =
         silence.matchers.iter().map(|matcher| (matcher.name().to_owned(), matcher.value().to_owned()));
     let (by, detail) = (silence.created_by.clone(), silence.comment.clone());
-    Some(Event { at: now, kind: EventKind::Silenced, labels: labels.collect(), by, detail })
+    Some(Event {
+        at: now,
+        kind: EventKind::Silenced,
+        labels: labels.collect(),
+        by,
+        detail,
+        alerts: Vec::new(),
+    })
 }

@@ -15,6 +15,7 @@ use saturn_ruler::alertmanager::notifier::DeliveryOutcome;
 use saturn_ruler::alertmanager::payloads::RenderContext;
 use saturn_ruler::alertmanager::state::{Delivery, NotificationReason};
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
+use saturn_ruler::template::fingerprint;
 use tokio::sync::Semaphore;
 
 use super::{SENDING_MAX, TenantState, TenantStore, for_stored_state};
@@ -24,9 +25,12 @@ use crate::outages::tracker::Outage;
 use crate::sender::SendReport;
 use crate::stored::{Event, EventKind};
 use crate::tenant_store::context::NotificationContext;
+use crate::ui_links;
 
 /// A stalled receiver holds its requests for minutes, and must leave room for the others.
 const SENDING_PER_TARGET_MAX: usize = SENDING_MAX / 4;
+/// The history event of a larger notification does not list its alerts.
+const EVENT_ALERTS_MAX: usize = 50;
 
 impl TenantStore {
     /// Sends notifications when they are due. Returns when this node no longer leads the shard.
@@ -154,10 +158,12 @@ impl TenantStore {
         let NotificationContext { links, sender, metrics, .. } = &*self.context;
         let external_url = links.external_url.as_str();
         let acknowledge_url = links.create(&self.tenant, delivery);
+        let page_url = ui_links::notification_page(external_url, &self.tenant, delivery);
         let context = RenderContext {
             templates: &active.templates,
             external_url,
             acknowledge_url: &acknowledge_url,
+            page_url: &page_url,
             now: self.context.now(),
         };
         let target = &delivery.target;
@@ -190,6 +196,8 @@ impl TenantStore {
             }
         }
         let mut state = self.state.lock().await;
+        let TenantState { failures, notifier, .. } = &mut *state;
+        failures.record(delivery, &report, notifier.state(), now);
         let changes = state.notifier.record_outcome(now, &delivery.id, &report.outcome);
         if let Err(error) =
             self.change(&mut state, changes, vec![delivery_event(delivery, &report, now)]).await
@@ -223,7 +231,9 @@ fn delivery_event(delivery: &Delivery, attempt: &SendReport, now: TimestampMs) -
     for alert in alerts() {
         labels.retain(|name, value| alert.labels.get(name) == Some(value));
     }
-    Event { at: now, kind, labels, by: String::new(), detail }
+    let is_listed = alerts().count() <= EVENT_ALERTS_MAX;
+    let ids = alerts().filter(|_| is_listed).map(|alert| fingerprint(&alert.labels)).collect();
+    Event { at: now, kind, labels, by: String::new(), detail, alerts: ids }
 }
 
 /// The time since the latest of the newly notified alerts started firing.

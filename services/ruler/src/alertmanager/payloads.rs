@@ -95,6 +95,8 @@ pub struct RenderContext<'a> {
     pub external_url: &'a str,
     /// The acknowledgement link; empty if there is none.
     pub acknowledge_url: &'a str,
+    /// The link to the alerts in the web UI; empty if there is none.
+    pub page_url: &'a str,
     /// The time of the attempt.
     pub now: TimestampMs,
 }
@@ -160,6 +162,7 @@ fn template_data(
         route_labels: first.route_labels.clone(),
         external_url: context.external_url.to_owned(),
         acknowledge_url: context.acknowledge_url.to_owned(),
+        page_url: context.page_url.to_owned(),
     };
     for notification in notifications {
         data.alerts.extend(notification.alerts.iter().map(alert));

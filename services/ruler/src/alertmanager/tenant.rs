@@ -32,6 +32,7 @@ impl TenantAlertmanagerConfig {
             templates: &parsed.templates,
             external_url: "http://saturn.example.com",
             acknowledge_url: "http://saturn.example.com/link",
+            page_url: "http://saturn.example.com/#/alerts",
             now,
         };
         let errors = template_errors(&parsed.config, context);

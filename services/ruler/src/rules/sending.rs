@@ -169,7 +169,7 @@ fn is_due(alert: &RuleAlert, eval_time: TimestampMs, resend_delay_ms: i64) -> bo
 }
 
 /// The labels with which a group sends an alert, or `None` if it does not send it.
-fn sent_labels(
+pub fn sent_labels(
     group: &RuleGroup,
     labels: &Labels,
     server: ServerContext<'_>,
@@ -181,10 +181,10 @@ fn sent_labels(
     group.alert_relabeling.apply(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
 }
 
-/// The URL of a graph of `query`.
-fn graph_url(external_url: &str, query: &str) -> String {
-    let mut escaped = String::with_capacity(query.len());
-    for byte in query.bytes() {
+/// Escapes the value of a URL's query parameter, as Go does.
+pub fn escape_parameter(value: &str) -> String {
+    let mut escaped = String::with_capacity(value.len());
+    for byte in value.bytes() {
         match byte {
             b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {
                 escaped.push(char::from(byte));
@@ -193,7 +193,12 @@ fn graph_url(external_url: &str, query: &str) -> String {
             _ => escaped += &format!("%{byte:02X}"),
         }
     }
-    format!("{}/graph?g0.expr={escaped}&g0.tab=1", external_url.trim_end_matches('/'))
+    escaped
+}
+
+/// The URL of a graph of `query`.
+fn graph_url(external_url: &str, query: &str) -> String {
+    format!("{}/graph?g0.expr={}&g0.tab=1", external_url.trim_end_matches('/'), escape_parameter(query))
 }
 
 /// Formats a timestamp as RFC 3339 with milliseconds.

@@ -61,7 +61,7 @@ impl TemplateAlert {
 /// labels, are computed from the alerts.
 ///
 /// It serializes as the fields of a webhook body from `receiver` to `externalURL`, in that order, followed by
-/// `acknowledgeURL` if that is set.
+/// `acknowledgeURL` and `pageURL` if those are set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TemplateData {
     /// The receiver's name as configured. Templates and JSON get it with regex metacharacters escaped, as
@@ -79,6 +79,8 @@ pub struct TemplateData {
     pub external_url: String,
     /// The acknowledgement link; empty if there is none.
     pub acknowledge_url: String,
+    /// The link to the alerts in the web UI; empty if there is none.
+    pub page_url: String,
 }
 
 impl TemplateData {
@@ -167,6 +169,9 @@ impl Serialize for TemplateData {
         fields.serialize_field("externalURL", &self.external_url)?;
         if !self.acknowledge_url.is_empty() {
             fields.serialize_field("acknowledgeURL", &self.acknowledge_url)?;
+        }
+        if !self.page_url.is_empty() {
+            fields.serialize_field("pageURL", &self.page_url)?;
         }
         fields.end()
     }

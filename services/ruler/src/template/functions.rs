@@ -112,6 +112,11 @@ pub(super) trait Environment {
         ""
     }
 
+    /// The link to the alerts in the web UI; empty if there is none.
+    fn page_url(&self) -> &str {
+        ""
+    }
+
     /// Runs an instant query.
     fn query(&self, expression: &str) -> Result<Value, String>;
 

@@ -130,6 +130,10 @@ impl Environment for NotificationEnvironment<'_> {
         &self.data.acknowledge_url
     }
 
+    fn page_url(&self) -> &str {
+        &self.data.page_url
+    }
+
     fn query(&self, _: &str) -> Result<Value, String> {
         Err("queries are not supported in notification templates".into())
     }

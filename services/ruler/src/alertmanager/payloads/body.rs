@@ -95,10 +95,13 @@ impl Renderer<'_> {
                 line(format!("{}{own}", alert.status().as_str()))
             })
             .collect();
+        let page = match self.context.page_url {
+            "" => format!("{}/#/alerts", self.context.external_url),
+            url => url.to_owned(),
+        };
         loop {
             let omitted = alerts.len() - lines.len();
-            let footer = (omitted > 0)
-                .then(|| line(format!("and {omitted} more: {}/#/alerts", self.context.external_url)));
+            let footer = (omitted > 0).then(|| line(format!("and {omitted} more: {page}")));
             let text: String =
                 [&header].into_iter().chain(&lines).chain(&footer).map(String::as_str).collect();
             match markup.split(&text, limit, parts_max) {

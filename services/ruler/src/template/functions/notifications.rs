@@ -35,6 +35,7 @@ pub(in crate::template) const FUNCTIONS: &[Function] = &[
     fixed("routeLabels", &[Text], |outside, values| outside.route_label(text(&values[0])).map(Value::text)),
     // A Saturn extension.
     fixed("acknowledgeURL", &[], |outside, _| Ok(Value::text(outside.acknowledge_url()))),
+    fixed("pageURL", &[], |outside, _| Ok(Value::text(outside.page_url()))),
     fixed("now", &[], |outside, _| Ok(Value::Time(Time::from_milliseconds(outside.now())))),
     fixed("since", &[AnyTime], |outside, values| {
         let Value::Time(time) = &values[0] else { return Ok(Value::Missing) };

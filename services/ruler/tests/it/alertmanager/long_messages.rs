@@ -56,7 +56,8 @@ fn bodies(config: &str, alerts: usize, bytes: usize) -> Vec<Value> {
     );
     let mut bodies = Vec::new();
     server.run(at(200.0), |now, delivery| {
-        let context = RenderContext { templates: &templates, external_url: "", acknowledge_url: "", now };
+        let context =
+            RenderContext { templates: &templates, external_url: "", acknowledge_url: "", page_url: "", now };
         let requests = match render(&integration, delivery, context).expect(config) {
             NotificationPayload::Http(messages)
             | NotificationPayload::WeChat { messages, .. }

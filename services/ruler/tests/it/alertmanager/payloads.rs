@@ -110,6 +110,7 @@ fn conformance_payloads() {
                 templates: &templates,
                 external_url: "http://am.example.com",
                 acknowledge_url: "",
+                page_url: "",
                 now,
             };
             payloads.push(render(integration.expect("known"), delivery, context).expect("a payload"));

@@ -1,0 +1,258 @@
+//! `GET /api/v1/alert/{fingerprint}`: one alert, from its rule, the Alertmanager and the history.
+
+mod graph;
+mod origin;
+
+use std::sync::Arc;
+
+use axum::extract::{Path, State};
+use axum::response::Response;
+use saturn_api::{ApiError, Params, Tenant, success_of};
+use saturn_cluster::clock::rfc3339;
+use saturn_model::{TenantId, TimestampMs};
+use saturn_promql::format_value;
+use saturn_ruler::alertmanager::matchers::LabelSet;
+use saturn_ruler::alertmanager::state::AlertId;
+use saturn_ruler::rules::{AlertState, RuleHealth, RuleKind};
+use saturn_ruler::template::fingerprint;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use self::graph::AlertGraph;
+use self::origin::Origin;
+use super::history::{Events, event_json};
+use super::notifications::{self, acknowledgement_json, failure_json};
+use super::rules::GroupWithState;
+use crate::rpc::{EventQuery, TenantRequest};
+use crate::service::Alerting;
+use crate::stored::{Event, EventKind};
+use crate::ui_links::format_fingerprint;
+
+/// The history covers this long before the given start, or before now.
+const HISTORY_MS: i64 = 7 * 86_400_000;
+const EVENTS_SHOWN_MAX: usize = 200;
+
+/// The fingerprint in a path, which may also contain the tenant.
+#[derive(Deserialize)]
+pub(super) struct AlertPath {
+    fingerprint: String,
+}
+
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct AlertDetails {
+    fingerprint: String,
+    labels: LabelSet,
+    annotations: LabelSet,
+    /// `pending`, `firing`, `silenced`, `inhibited`, `muted` or `resolved`.
+    state: &'static str,
+    /// When the condition began to hold, the last time that it did.
+    active_at: Option<String>,
+    resolved_at: Option<String>,
+    value: Option<String>,
+    #[serde(rename = "generatorURL")]
+    generator_url: Option<String>,
+    /// `None` if the built-in Alertmanager does not have the alert.
+    receivers: Option<Vec<String>>,
+    silences: Vec<Value>,
+    acknowledgement: Option<Value>,
+    failures: Vec<Value>,
+    rule: Option<Value>,
+    graph: Option<AlertGraph>,
+    events: Vec<Value>,
+    is_history_truncated: bool,
+}
+
+/// An alert of the Alertmanager API.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct PostedAlert {
+    labels: LabelSet,
+    annotations: LabelSet,
+    starts_at: String,
+    #[serde(rename = "generatorURL")]
+    generator_url: Option<String>,
+    receivers: Vec<Value>,
+    status: PostedStatus,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct PostedStatus {
+    silenced_by: Vec<String>,
+    inhibited_by: Vec<String>,
+    muted_by: Vec<String>,
+}
+
+pub(super) async fn show(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    Path(path): Path<AlertPath>,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let id = AlertId::from_str_radix(&path.fingerprint, 16)
+        .map_err(|_| ApiError::parameter("fingerprint", "expected 16 hexadecimal digits"))?;
+    let (groups, mut warnings) = alerting.groups_with_state(&tenant.id).await?;
+    let server = alerting.evaluation.server();
+    let posted = posted_alert(&alerting, &tenant.id, id).await?;
+    let live = Origin::of_state(&groups, id, server);
+
+    let known_labels =
+        live.as_ref().map(|origin| &origin.labels).or(posted.as_ref().map(|alert| &alert.labels));
+    let now = alerting.now();
+    let query = EventQuery {
+        tenant: tenant.id.clone(),
+        start: TimestampMs(params.time("start")?.unwrap_or(now).0.min(now.0).saturating_sub(HISTORY_MS)),
+        end: now,
+        are_annotations: false,
+        alert_name: known_labels.and_then(|labels| labels.get("alertname")).cloned(),
+    };
+    let history = Events::read(&alerting, query).await?;
+    let origin = live.or_else(|| Origin::of_history(&groups, id, server, &history.events));
+
+    let sent = origin.as_ref().and_then(|origin| origin.sent_labels(server));
+    let past = || history.events.iter().map(|event| &event.labels).find(|labels| fingerprint(labels) == id);
+    let labels = posted.as_ref().map(|alert| &alert.labels).or(sent.as_ref());
+    let labels = labels.or(origin.as_ref().map(|origin| &origin.labels)).or_else(past).cloned();
+    let Some(labels) = labels else {
+        if let Some(reason) = history.missing.first() {
+            return Err(ApiError::unavailable(format!("cannot tell whether the alert exists: {reason}")));
+        }
+        return Err(ApiError::not_found(format!(
+            "tenant {} has no alert with the fingerprint {}, now or in its history",
+            tenant.id, path.fingerprint
+        )));
+    };
+
+    // The fingerprint of a pending alert leads on to the alert that is sent.
+    let sent_id = fingerprint(&labels);
+    let posted = if sent_id == id { posted } else { posted_alert(&alerting, &tenant.id, sent_id).await? };
+    let mut details = AlertDetails {
+        fingerprint: format_fingerprint(sent_id),
+        labels,
+        state: "resolved",
+        ..AlertDetails::default()
+    };
+    details.add_history(&history, origin.as_ref());
+    if let Some(origin) = &origin {
+        details.add_rule(origin, &groups);
+    }
+    if let Some(posted) = posted {
+        if !posted.status.silenced_by.is_empty() {
+            let is_applied =
+                |silence: &Value| posted.status.silenced_by.iter().any(|id| silence["id"] == **id);
+            details.silences =
+                list(&alerting, &tenant.id, "silences").await?.into_iter().filter(is_applied).collect();
+        }
+        details.add_posted(posted);
+    }
+
+    let status = notifications::read(&alerting, &tenant.id, &mut warnings).await?;
+    let failures = status.failures.iter().filter(|failure| failure.alerts.contains(&sent_id));
+    details.failures = failures.map(failure_json).collect();
+    let acknowledgements =
+        status.acknowledgements.iter().filter(|acknowledged| acknowledged.alert == sent_id);
+    details.acknowledgement =
+        acknowledgements.max_by_key(|acknowledged| acknowledged.at).map(acknowledgement_json);
+    warnings.missing = history.missing;
+    Ok(success_of(&details, &warnings))
+}
+
+/// A list of the Alertmanager API.
+async fn list(alerting: &Alerting, tenant: &TenantId, path: &str) -> Result<Vec<Value>, ApiError> {
+    let request = TenantRequest::Alertmanager { path: path.to_owned(), parameters: Vec::new() };
+    match alerting.client.call_alertmanager(tenant, request).await?.body {
+        Value::Array(items) => Ok(items),
+        error => Err(ApiError::unavailable(format!("cannot list the {path}: {error}"))),
+    }
+}
+
+async fn posted_alert(
+    alerting: &Alerting,
+    tenant: &TenantId,
+    id: AlertId,
+) -> Result<Option<PostedAlert>, ApiError> {
+    let wanted = format_fingerprint(id);
+    let found =
+        list(alerting, tenant, "alerts").await?.into_iter().find(|alert| alert["fingerprint"] == *wanted);
+    found.map(serde_json::from_value).transpose().map_err(|error| ApiError::internal(error.to_string()))
+}
+
+impl AlertDetails {
+    fn add_history(&mut self, history: &Events, origin: Option<&Origin<'_>>) {
+        let id = fingerprint(&self.labels);
+        let rule_labels = origin.map_or(&self.labels, |origin| &origin.labels);
+        let is_own = |event: &&Event| match event.kind {
+            EventKind::Pending | EventKind::Cleared | EventKind::Firing | EventKind::Resolved => {
+                event.labels == *rule_labels
+            }
+            _ if !event.alerts.is_empty() => event.alerts.contains(&id),
+            _ => event.labels.iter().all(|(name, value)| self.labels.get(name) == Some(value)),
+        };
+        let events = Vec::from_iter(history.events.iter().filter(is_own));
+
+        let has_ended = |event: &&&Event| matches!(event.kind, EventKind::Cleared | EventKind::Resolved);
+        let has_begun = |event: &&&Event| matches!(event.kind, EventKind::Pending | EventKind::Firing);
+        let last_period =
+            events.iter().skip_while(|event| !has_begun(event)).take_while(|event| !has_ended(event));
+        self.active_at = last_period.filter(has_begun).last().map(|event| rfc3339(event.at.0));
+        let last_end = events.iter().take_while(|event| !has_begun(event)).find(has_ended);
+        self.resolved_at = last_end.map(|event| rfc3339(event.at.0));
+
+        self.is_history_truncated = history.is_truncated || events.len() > EVENTS_SHOWN_MAX;
+        self.events = events.into_iter().take(EVENTS_SHOWN_MAX).map(event_json).collect();
+    }
+
+    fn add_rule(&mut self, origin: &Origin<'_>, groups: &[GroupWithState]) {
+        let GroupWithState { stored, group, state, .. } = origin.group;
+        let rule = origin.rule();
+        let RuleKind::Alerting(options) = &rule.kind else { return };
+        let error = state.rules.get(origin.index).and_then(|state| match &state.health {
+            RuleHealth::Failed(reason) | RuleHealth::Incomplete { missing: reason, .. } => Some(reason),
+            RuleHealth::New | RuleHealth::Ok => None,
+        });
+        self.rule = Some(json!({
+            "namespace": stored.name.namespace,
+            "group": group.name,
+            "index": origin.index,
+            "name": rule.name,
+            "query": rule.query,
+            "duration": options.for_ms as f64 / 1000.0,
+            "shadow": group.is_shadow,
+            "lastError": error,
+        }));
+        self.graph = AlertGraph::of(origin, groups);
+
+        let Some(alert) = origin.alert else {
+            // The values that the templates were expanded with are gone.
+            let constants = options.annotations.iter().filter(|(_, text)| !text.contains("{{"));
+            self.annotations = constants.map(|(name, text)| (name.clone(), text.clone())).collect();
+            return;
+        };
+        self.annotations = alert.annotations.clone();
+        self.value = Some(format_value(alert.value));
+        self.active_at = Some(rfc3339(alert.active_at.0));
+        match alert.state {
+            AlertState::Resolved { at, .. } => self.resolved_at = Some(rfc3339(at.0)),
+            active => {
+                self.state = active.as_str();
+                self.resolved_at = None;
+            }
+        }
+    }
+
+    fn add_posted(&mut self, posted: PostedAlert) {
+        let PostedStatus { silenced_by, inhibited_by, muted_by } = posted.status;
+        let suppressions = [(silenced_by, "silenced"), (inhibited_by, "inhibited"), (muted_by, "muted")];
+        self.state =
+            suppressions.iter().find(|(causes, _)| !causes.is_empty()).map_or("firing", |(_, state)| state);
+
+        let names =
+            posted.receivers.iter().filter_map(|receiver| Some(receiver["name"].as_str()?.to_owned()));
+        self.receivers = Some(names.collect());
+        self.annotations = posted.annotations;
+        self.generator_url = posted.generator_url;
+        self.active_at.get_or_insert(posted.starts_at);
+        self.resolved_at = None;
+    }
+}
