@@ -216,6 +216,14 @@ recomputation: test-binaries ### compare SLOs and aggregates with a direct calcu
 region-drill: test-binaries ### compare two regions with an oracle through 12 failovers, snapshots and destructions (STEPS=n, SATURN_SEED=n)
 	SATURN_STEPS=$(or $(STEPS),12) $(LONG_TEST) -E 'test(regions::system::drill::)'
 
+.PHONY: incidents
+incidents: test-binaries ### search for the causes of 50 incidents among 1,000 pods, and in 50 periods without one (SEQUENCES=n, SATURN_SEED=n)
+	SATURN_SEEDS=$(or $(SEQUENCES),50) $(LONG_TEST) -E 'test(causes_rank_in_the_top_three)'
+
+.PHONY: hosts
+hosts: system-deps test-binaries ### test dashboard variables and the Fleet page with 100,000 hosts
+	SATURN_TEST_FULL_SIZE=1 $(LONG_TEST) -E 'test(dashboards_show_the_hosts)'
+
 SEEDS ?= 10000
 .PHONY: simulate
 simulate: rocksdb ### simulate 10,000 clusters with faults and shard moves (SEEDS=n; SATURN_SEED=n SATURN_TRACE=1 repeats one)

@@ -30,6 +30,8 @@ pub struct ReceivedAlert {
     pub is_firing: bool,
     /// The acknowledgement link, or an empty string if there is none.
     pub acknowledge_url: String,
+    /// The notification's link to the web UI.
+    pub page_url: String,
 }
 
 /// Webhook receiver that records all notifications.
@@ -65,6 +67,7 @@ impl WebhookReceiver {
             labels: serde_json::from_value(alert["labels"].clone()).unwrap_or_default(),
             is_firing: alert["status"] == "firing",
             acknowledge_url: body["acknowledgeURL"].as_str().unwrap_or_default().to_owned(),
+            page_url: body["pageURL"].as_str().unwrap_or_default().to_owned(),
         });
         webhook.received.lock().extend(received);
     }

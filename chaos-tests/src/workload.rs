@@ -6,6 +6,7 @@
 
 mod blocks;
 mod deployment;
+mod incident;
 mod metrics;
 mod requests;
 mod series;
@@ -15,6 +16,7 @@ use std::ops::Range;
 
 pub use blocks::write_blocks;
 pub use deployment::{ReferenceDeployment, TENANTS};
+pub use incident::{Culprit, Incident};
 pub use requests::{deliver, otlp_deltas, write_requests};
 pub use series::WorkloadSeries;
 

@@ -6,7 +6,7 @@ use fastrand::Rng;
 
 use crate::remote_write::NativeHistogram;
 
-const STALE_MARKER: f64 = f64::from_bits(0x7ff0_0000_0000_0002);
+pub(super) const STALE_MARKER: f64 = f64::from_bits(0x7ff0_0000_0000_0002);
 /// The share of scrapes that are a few milliseconds late.
 const LATE_SHARE: f64 = 0.02;
 const LATENESS_MS: i64 = 3;

@@ -15,6 +15,7 @@ mod faults;
 mod healing;
 mod markdown;
 mod members;
+mod on_call;
 mod protocols;
 mod regions;
 mod retention;

@@ -35,6 +35,7 @@ const LIMITS: &[Limit] = &[
     Limit { name: "a stored alert after a failover", test: "new_leader_sends_stored_alerts", ms: 20_000 },
     Limit { name: "a forced failover", test: "alerts_keep_firing_through_the_loss", ms: 60_000 },
     Limit { name: "a rollback of 20 agents", test: "twenty_agents_roll_back", ms: 240_000 },
+    Limit { name: "a search for a cause", test: "causes_rank_in_the_top_three", ms: 3000 },
     Limit { name: "drawing a graph", test: "a_graph_of_many_points", ms: 50 },
     Limit { name: "an autocompletion", test: "a_million_metric_names", ms: 1500 },
 ];

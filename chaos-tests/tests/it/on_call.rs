@@ -1,0 +1,8 @@
+//! What a person on call relies on: links, alerts and their causes, rejected samples, and the command line.
+
+mod alerts;
+mod changes;
+mod command_line;
+mod rejections;
+mod sign_in;
+mod system;

@@ -1,0 +1,6 @@
+//! The same in a browser.
+
+mod dashboards;
+mod incident;
+mod pages;
+mod rejections;
