@@ -496,9 +496,10 @@ impl RawSettings {
     }
 
     fn collect(matches: &ArgMatches, env: &dyn Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
+        let after_check = matches.subcommand().filter(|(name, _)| *name == check::NAME).map(|(_, own)| own);
         let mut set = HashMap::new();
         for setting in SETTINGS {
-            let mut places = matches.subcommand_matches(check::NAME).into_iter().chain([matches]);
+            let mut places = after_check.into_iter().chain([matches]);
             let flag = places.find_map(|place| place.get_one::<String>(setting.flag));
             let is_set = |name: String| Some((env(&name).filter(|text| !text.is_empty())?, name));
             let value = match (flag, setting.env_names().find_map(is_set)) {

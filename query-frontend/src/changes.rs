@@ -37,6 +37,8 @@ pub(crate) struct ChangeReport {
     baseline: Option<PeriodMean>,
     /// The part of the selected range that differs most from the baseline.
     change: Option<PeriodMean>,
+    /// The Unix time at which the total left the baseline, if it did.
+    onset: Option<f64>,
     causes: Vec<ChangeCause>,
     metrics: Vec<RelatedMetric>,
 }
@@ -89,6 +91,7 @@ pub(crate) async fn analyze(reader: &Reader<'_>, expr: &Expr) -> Result<ChangeRe
         query,
         baseline: None,
         change: None,
+        onset: None,
         causes: Vec::new(),
         metrics: Vec::new(),
     };
@@ -106,6 +109,8 @@ pub(crate) async fn analyze(reader: &Reader<'_>, expr: &Expr) -> Result<ChangeRe
         report.outcome = ChangeOutcome::Unchanged;
         return Ok(report);
     }
+
+    report.onset = Some(timeline.seconds_at(change.onset));
 
     let contributions = measure.contributions(reader, &change).await?;
     let attributes = Attributes::read(reader, &contributions).await;

@@ -11,9 +11,10 @@ const PREFIX: &str = "err-saturn-";
 /// Returns the IDs in a source file, excluding its tests.
 fn ids(source: &str) -> impl Iterator<Item = String> {
     let code = source.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-    code.split(PREFIX).skip(1).map(|rest| {
+    code.split(PREFIX).skip(1).filter_map(|rest| {
         let name: String = rest.chars().take_while(|c| c.is_ascii_lowercase() || *c == '-').collect();
-        format!("{PREFIX}{name}")
+        // The prefix alone is in code that reads IDs.
+        (!name.is_empty()).then(|| format!("{PREFIX}{name}"))
     })
 }
 

@@ -48,7 +48,7 @@ pub(crate) fn describe(report: &Value) -> String {
 
     let mut lines = text(&report["query"]) + "\n";
     let [before, after] = ["baseline", "change"].map(|period| number(&report[period]["mean"]));
-    let since = rfc3339(report["change"]["start"].as_f64().unwrap_or_default() as i64 * 1000);
+    let since = rfc3339(report["onset"].as_f64().unwrap_or_default() as i64 * 1000);
     lines += &match report["outcome"].as_str() {
         Some("no_data") => "has too few values in the range, or before it\n".to_owned(),
         Some("unchanged") => {

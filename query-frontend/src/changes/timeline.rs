@@ -67,6 +67,8 @@ impl Timeline {
 pub(super) struct Change {
     pub(super) baseline: Range<usize>,
     pub(super) window: Range<usize>,
+    /// The step at which the values left the baseline, which may be before the selected range.
+    pub(super) onset: usize,
     /// The mean of the baseline.
     pub(super) before: f64,
     /// The mean of the window.
@@ -100,8 +102,9 @@ impl Change {
 
         // The change may have begun before the selected range.
         let has_changed = |value: &&f64| (**value - usual) / (after - usual) > 0.25;
-        let changed = values[..first_selected].iter().rev().take_while(has_changed).count();
-        Self::between(values, 0..first_selected - changed, window)
+        let first_changed = |end: usize| end - values[..end].iter().rev().take_while(has_changed).count();
+        let onset = first_changed(window.start);
+        Some(Self { onset, ..Self::between(values, 0..first_changed(first_selected), window)? })
     }
 
     /// Compares the values in two given periods.
@@ -115,7 +118,8 @@ impl Change {
         let before = mean(earlier)?;
         let after = mean(&values[window.clone()])?;
         let squares: f64 = present(earlier).map(|value| (value - before).powi(2)).sum();
-        Some(Self { baseline, window, before, after, deviation: (squares / (count - 1) as f64).sqrt() })
+        let deviation = (squares / (count - 1) as f64).sqrt();
+        Some(Self { baseline, onset: window.start, window, before, after, deviation })
     }
 
     /// Whether the difference exceeds the usual variation.
@@ -162,8 +166,9 @@ mod tests {
         for (raised, baseline, window) in
             [(60..80, 0..60, 60..80), (68..74, 0..60, 68..74), (45..80, 0..45, 60..80)]
         {
-            let change = Change::find(&values(raised), 60).unwrap();
+            let change = Change::find(&values(raised.clone()), 60).unwrap();
             assert!(change.is_significant(), "{change:?}");
+            assert_eq!(change.onset, raised.start);
             assert_eq!((change.baseline, change.window), (baseline, window));
         }
     }
