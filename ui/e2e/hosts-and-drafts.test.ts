@@ -1,93 +1,18 @@
 /** End-to-end tests of dashboards, link templates and the Fleet page, on a node without data. */
-import { readFileSync } from 'node:fs';
-import { join } from 'node:path';
-import type { Locator, Page } from 'playwright-core';
 import { expect, test } from 'vitest';
-import { BASE_URL, newSession } from './browser';
+import { api, button, choose } from './actions';
+import { newSession } from './browser';
 
 /** `make hosts` sets the variable. Otherwise there are just more hosts than a variable loads, and than a page lists. */
 const IS_FULL_SIZE = Boolean(process.env.SATURN_TEST_FULL_SIZE);
 const HOSTS = IS_FULL_SIZE ? 100_000 : 6000;
 const AGENTS = IS_FULL_SIZE ? 100_000 : 205;
 
-async function api(path: string, body?: unknown): Promise<string> {
-  const text = typeof body === 'string' ? body : JSON.stringify(body);
-  const response = await fetch(`${BASE_URL}api/v1/${path}`, { method: text ? 'POST' : 'GET', body: text });
-  const result = await response.text();
-  expect(response.ok, result).toBe(true);
-  return result;
-}
-
-const button = (where: Page | Locator, name: string) => where.getByRole('button', { name, exact: true });
-
-async function choose(page: Page, panel: string, item: string): Promise<void> {
-  await button(page, `Actions for ${panel}`).click();
-  await button(page.getByRole('group', { name: panel, exact: true }), item).click();
-}
-
-async function csvOf(page: Page, panel: string): Promise<string[][]> {
-  const download = page.waitForEvent('download');
-  await choose(page, panel, 'Download CSV');
-  const lines = readFileSync(await (await download).path(), 'utf8')
-    .trim()
-    .split('\n');
-  return lines.map((line) => line.split(','));
-}
-
 const stat = (expr: string) => ({
   type: 'stat',
   title: 'Sum',
   gridPos: { x: 0, y: 0, w: 12, h: 5 },
   targets: [{ expr, instant: true }],
-});
-
-test('rates are drawn without gaps at 5-second, 60-second and mixed scrape intervals', async () => {
-  const now = Date.now();
-  const lines: string[] = [];
-  for (const [instance, interval] of Object.entries({ fast: 5, slow: 60 })) {
-    const labels = `job="node",instance="${instance}"`;
-    for (let second = 0; second <= 1500; second += interval) {
-      const time = now - (1500 - second) * 1000;
-      lines.push(`node_cpu_seconds_total{${labels},cpu="0",mode="idle"} ${second * 0.75} ${time}\n`);
-      lines.push(`node_uname_info{${labels},nodename="${instance}"} 1 ${time}\n`);
-    }
-  }
-  await api('import/prometheus', lines.join(''));
-  const file = join(process.env.GRAFANA_DASHBOARDS ?? '', 'node-exporter-full.json');
-  await api('dashboards', readFileSync(file, 'utf8'));
-
-  const { page, open, close } = await newSession();
-  for (const [view, panel, expected] of [
-    ['hosts?var-instance=fast&viewPanel=6', 'CPU usage', [0.25]],
-    ['hosts?var-instance=slow&viewPanel=6', 'CPU usage', [0.25]],
-    ['hosts?viewPanel=6', 'CPU usage', [0.25, 0.25]],
-    ['rYdddlPWk?var-nodename=fast&viewPanel=77', 'CPU Basic', [0.75]],
-    ['rYdddlPWk?var-nodename=slow&viewPanel=77', 'CPU Basic', [0.75]],
-  ] as const) {
-    await open('fleet');
-    await open(`dashboards/${view}&from=${now - 900_000}&to=${now}`);
-    await page.getByRole('img', { name: /Graph of/ }).waitFor();
-
-    const [, ...rows] = await csvOf(page, panel);
-    const steps = rows.slice(1).map(([time], index) => Date.parse(time!) - Date.parse(rows[index]![0]!));
-    expect(new Set(steps).size, view).toBe(1);
-    expect(steps[0]! * rows.length).toBeGreaterThan(850_000);
-    for (const [, ...cells] of rows)
-      expect(
-        cells.map((cell) => +(+cell).toFixed(3)),
-        view,
-      ).toEqual(expected);
-  }
-
-  await button(page, 'Actions for CPU Basic').click();
-  const href = await page.getByRole('link', { name: 'What changed?' }).last().getAttribute('href');
-  const parameters = new URLSearchParams(href!.split('?')[1]);
-  expect(parameters.get('q')).toMatch(/instance="slow",job="node", mode="idle"}\[4m\]/);
-  expect(Number(parameters.get('end')) - Number(parameters.get('start'))).toBe(900);
-
-  await button(page, 'Back to dashboard').click();
-  await page.getByRole('group', { name: 'CPU Busy' }).getByText('25.0 %').waitFor();
-  await close();
 });
 
 test('variables cover and search all hosts, and keep a host that has stopped reporting', async () => {
@@ -190,7 +115,7 @@ test('the Fleet page is paged and searched, and dates stale hosts', { timeout: 6
     await Promise.all(batch.map((name) => api('agents/heartbeat', { name, intervalMs: 600_000 })));
   }
 
-  const { page, open } = await newSession();
+  const { page, open, accessibilityViolations } = await newSession();
   const hosts = page.getByRole('link', { name: /^web-/ });
   await open('fleet');
   await page.getByRole('link', { name: 'Next page' }).click();
@@ -202,6 +127,7 @@ test('the Fleet page is paged and searched, and dates stale hosts', { timeout: 6
   await page.keyboard.press('Enter');
   await page.getByRole('link', { name: 'web-100010' }).waitFor();
   expect(await hosts.allInnerTexts()).toEqual(names.slice(10, 20));
+  expect(await accessibilityViolations(['light', 'dark'])).toEqual([]);
 
   await page.route('**/api/v1/agents?*', (route) => route.abort());
   await page.getByText('The hosts are shown as of').waitFor();

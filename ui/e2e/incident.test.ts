@@ -24,6 +24,9 @@ test.each([1280, 375])('a notification leads to the cause and a silence, at a wi
   await page.getByRole('heading', { name: /HighErrorRate/ }).waitFor();
   await page.getByText(/% of the requests to the shop fail/).waitFor();
   await page.getByText('threshold (>)').waitFor();
+  expect(await page.getByRole('region', { name: 'Rule' }).getByText('value', { exact: true }).count()).toBe(
+    1,
+  );
   await page.getByText(/Last delivered .* to hook/).waitFor();
   expect(await page.getByRole('link', { name: 'Runbook', exact: true }).getAttribute('href')).toBe(
     'https://wiki.example.com/errors',

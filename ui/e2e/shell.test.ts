@@ -1,7 +1,7 @@
 /** End-to-end tests of links, signing in, rate windows and Explore, on a node that requires credentials. */
 import { readFileSync, writeFileSync } from 'node:fs';
 import type { Page } from 'playwright-core';
-import { beforeAll, expect, test } from 'vitest';
+import { beforeAll, expect, test, vi } from 'vitest';
 import { ACTION_TIMEOUT_MS, BASE_URL, newSession } from './browser';
 import { startProvider, startProxy } from './servers';
 
@@ -44,6 +44,12 @@ beforeAll(async () => {
     ...counter('retired_total', 120, 2 * HOUR, HOUR),
     ...counter('backups_total', HOUR, 2 * HOUR, 0),
   ]);
+
+  // Patterns cover a new tenant only after a few seconds.
+  const headers = { Authorization: `Bearer ${ADMIN_KEY}`, 'X-Scope-OrgID': '~*' };
+  const tenants = async () =>
+    (await fetch(`${BASE_URL}api/v1/label/__tenant_id__/values`, { headers })).text();
+  await vi.waitUntil(async () => (await tenants()).includes('"payments"'), { timeout: ACTION_TIMEOUT_MS });
 });
 
 test('a link keeps its tenant through signing in, in new tabs, and after the session has ended', async () => {

@@ -57,7 +57,7 @@ test('an operator finds rejected samples, and a conflict keeps the draft', { tim
   await page.getByText('someone else has changed this to 500').waitFor();
   expect(await field.inputValue()).toBe('700');
   await field.press('Enter');
-  await page.getByRole('row', { name: /^series_max .* 700 / }).waitFor();
+  await page.getByRole('row', { name: /\bseries_max .* 700 / }).waitFor();
   await field.waitFor({ state: 'detached' });
 
   await open('tenants/cost?tenant=shop');

@@ -132,6 +132,12 @@ export function ago(time: string | number): string {
   return `${Math.floor(seconds / (SECONDS[unit] ?? 1))}${unit}`;
 }
 
+/** Like `ago`, but for a sentence: `5m ago` or `just now`. */
+export function timeAgo(time: string | number): string {
+  const elapsed = ago(time);
+  return elapsed === 'now' ? 'just now' : `${elapsed} ago`;
+}
+
 /** Calls `action` periodically while the page is visible. Returns a function that stops polling. */
 export function poll(action: () => unknown, intervalMs: number): () => void {
   const timer = setInterval(() => document.hidden || void action(), intervalMs);

@@ -3,7 +3,7 @@
   import { describeError } from '../api/client';
   import Notice from '../components/Notice.svelte';
   import { hasScope } from '../session.svelte';
-  import { ago, localTime } from '../time.svelte';
+  import { localTime, timeAgo } from '../time.svelte';
   import { type AlertDetails, expireSilence, type Silence } from './alerts';
   import { formatMatchers } from './matchers';
   import SilenceDialog from './SilenceDialog.svelte';
@@ -34,7 +34,7 @@
       Receivers: {#each new Set(alert.receivers) as name (name)}<span class="tag accent">{name}</span>{/each}
     </div>
   {:else}<p>{whyUnsent(alert)}</p>{/if}
-  {#if lastDelivery}<p>Last delivered {ago(lastDelivery.time)} to {lastDelivery.detail}.</p>
+  {#if lastDelivery}<p>Last delivered {timeAgo(lastDelivery.time)} to {lastDelivery.detail}.</p>
   {:else if alert.receivers}<p>No notification of this alert has been delivered in the last week.</p>{/if}
   {#if alert.state === 'inhibited'}<p>Another alert inhibits this one.</p>{/if}
   {#if alert.state === 'muted'}<p>A time interval of its route mutes this alert.</p>{/if}

@@ -9,7 +9,7 @@
   import Notice from '../components/Notice.svelte';
   import TimePicker from '../components/TimePicker.svelte';
   import { link, route, updateQuery } from '../router.svelte';
-  import { ago, poll, tick } from '../time.svelte';
+  import { poll, tick, timeAgo } from '../time.svelte';
   import AlertActions from './AlertActions.svelte';
   import AlertGraph from './AlertGraph.svelte';
   import AlertNotifications from './AlertNotifications.svelte';
@@ -101,8 +101,8 @@
       {#if annotations.description}<p class="text">{annotations.description}</p>{/if}
       <LabelTags {labels} without={['alertname']} />
       <p class="quiet">
-        {#if activeAt}Began {ago(activeAt)}.{/if}
-        {#if resolvedAt}Resolved {ago(resolvedAt)}.{/if}
+        {#if activeAt}Began {timeAgo(activeAt)}.{/if}
+        {#if resolvedAt}Resolved {timeAgo(resolvedAt)}.{/if}
       </p>
       {#each Object.entries(annotations).filter(([name]) => name !== 'summary' && name !== 'description') as [name, text] (name)}
         <p class="text">

@@ -1,7 +1,7 @@
 <!-- Notices about integrations whose notifications fail. -->
 <script lang="ts">
   import Notice from '../components/Notice.svelte';
-  import { ago } from '../time.svelte';
+  import { timeAgo } from '../time.svelte';
   import type { Failure } from './alerts';
 
   let { failures }: { failures: Failure[] } = $props();
@@ -9,6 +9,6 @@
 
 {#each failures as { receiver, integration, since, error }, index (index)}
   <Notice kind="bad">
-    {`Notifications to ${receiver} (${integration}) fail. The first failure was ${ago(since)}. ${error}`}
+    {`Notifications to ${receiver} (${integration}) fail. The first failure was ${timeAgo(since)}. ${error}`}
   </Notice>
 {/each}

@@ -81,16 +81,31 @@ export async function queryRange(
   signal?: AbortSignal,
   extraParameters = {},
 ): Promise<Matrix> {
-  const [start, end] = [Math.ceil(range.start / step) * step, Math.floor(range.end / step) * step];
-  const parameters = {
-    query: await expandQuery(query, step, range),
-    start,
-    end: Math.max(start, end),
-    step,
-    ...extraParameters,
-  };
+  const start = Math.ceil(range.start / step) * step;
+  const end = Math.max(start, Math.floor(range.end / step) * step);
+  const expanded = await expandQuery(query, step, range);
+  return queryAtSteps({ query: expanded, start, end, step, ...extraParameters }, signal);
+}
+
+/** Runs a range query whose last step is the end of the range, so that it shows what has only just happened. */
+export async function queryRangeToEnd(
+  query: string,
+  range: TimeRange,
+  step: number,
+  signal?: AbortSignal,
+): Promise<Matrix> {
+  const end = Math.floor(range.end);
+  const start = end - Math.max(0, Math.floor((end - range.start) / step)) * step;
+  return queryAtSteps({ query: await expandQuery(query, step, range), start, end, step }, signal);
+}
+
+async function queryAtSteps(
+  parameters: Pick<Matrix, 'query' | 'start' | 'end' | 'step'>,
+  signal?: AbortSignal,
+): Promise<Matrix> {
+  const { query, start, end, step } = parameters;
   const response = await post<Matrix['data']>('api/v1/query_range', parameters, signal);
-  return { ...response, query: parameters.query, start, end: Math.max(start, end), step };
+  return { ...response, query, start, end, step };
 }
 
 export async function queryInstant(

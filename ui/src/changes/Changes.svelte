@@ -58,11 +58,10 @@
     return `${after > before ? 'Rose' : 'Fell'} from ${from} to ${to}`;
   }
 
-  function summarize({ outcome, query, baseline, change }: ChangeReport): string {
+  function summarize({ query, baseline, change, onset }: ChangeReport): string {
     if (!change) return 'The selected range, or the time before it, has too few values to compare.';
-    if (outcome === 'unchanged')
-      return 'It stayed within its usual variation, so there is nothing to explain.';
-    return `${movement(query, baseline?.mean, change.mean)} at ${localTime(change.start)}.`;
+    if (onset === null) return 'It stayed within its usual variation, so there is nothing to explain.';
+    return `${movement(query, baseline?.mean, change.mean)}, beginning at ${localTime(onset)}.`;
   }
 </script>
 

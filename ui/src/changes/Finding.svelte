@@ -43,7 +43,6 @@
 
 <style>
   article {
-    align-content: start;
     min-width: 0;
     padding: 12px;
     overflow-wrap: anywhere;

@@ -1,7 +1,7 @@
 <!-- Graph of a few named queries. -->
 <script lang="ts">
   import { describeError } from '../api/client';
-  import { queryRange, stepFor } from '../api/query';
+  import { queryRangeToEnd, stepFor } from '../api/query';
   import Graph from '../charts/Graph.svelte';
   import type { SeriesStyle } from '../charts/options';
   import type { Annotation } from '../charts/overlays';
@@ -57,7 +57,7 @@
   async function load(lines: Line[], range: TimeRange, signal: AbortSignal): Promise<Result> {
     const step = stepFor(range, POINTS);
     const loaded = await Promise.all(
-      lines.map(async (line) => ({ line, response: await queryRange(line.query, range, step, signal) })),
+      lines.map(async (line) => ({ line, response: await queryRangeToEnd(line.query, range, step, signal) })),
     );
 
     const merged: Result = {
@@ -92,19 +92,22 @@
 {:else}
   {#each new Set(result.warnings) as warning (warning)}<Notice kind="warn">{warning}</Notice>{/each}
   {#if result.data.columns.length}
-    <Graph
-      data={result.data}
-      options={{
-        range,
-        annotations,
-        unit: inferUnit(lines[0]?.query ?? ''),
-        columns: result.styles,
-        isIncomplete: result.isIncomplete,
-        sync: 'incident',
-      }}
-      legend={{ kind: result.data.columns.length > 1 ? 'list' : 'none' }}
-      {height}
-      {onzoom}
-    />
+    <!-- A graph fills the height of its parent. -->
+    <div>
+      <Graph
+        data={result.data}
+        options={{
+          range,
+          annotations,
+          unit: inferUnit(lines[0]?.query ?? ''),
+          columns: result.styles,
+          isIncomplete: result.isIncomplete,
+          sync: 'incident',
+        }}
+        legend={{ kind: Math.max(lines.length, result.data.columns.length) > 1 ? 'list' : 'none' }}
+        {height}
+        {onzoom}
+      />
+    </div>
   {:else}<p class="quiet">No data in this time range.</p>{/if}
 {/if}

@@ -28,6 +28,8 @@ export interface ChangeReport {
   query: string;
   baseline: Period | null;
   change: Period | null;
+  /** The Unix time at which the total left the baseline, if it did. */
+  onset: number | null;
   causes: Cause[];
   metrics: { name: string; before: number; after: number; query: string }[];
 }

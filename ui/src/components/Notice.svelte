@@ -25,7 +25,6 @@
   }
   .notice > div {
     min-width: 0;
-    white-space: pre-line;
   }
   span {
     flex: none;
@@ -40,5 +39,6 @@
   }
   .bad {
     background: var(--bad-ground);
+    white-space: pre-line;
   }
 </style>

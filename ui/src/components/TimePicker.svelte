@@ -37,8 +37,8 @@
 
   function rangeText(): string {
     const { start, end } = time.range;
-    if (time.to === 'now') return `Last ${formatDuration(end - start)}`;
-    return `${localTime(start)} to ${localTime(end)}`;
+    if (time.to !== 'now') return `${localTime(start)} to ${localTime(end)}`;
+    return time.from.startsWith('now') ? `Last ${formatDuration(end - start)}` : `Since ${localTime(start)}`;
   }
 
   function move(direction: -1 | 1): void {

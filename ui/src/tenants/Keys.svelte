@@ -7,9 +7,8 @@
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
   import { currentTenant } from '../session.svelte';
-  import { localTime } from '../time.svelte';
+  import { localTime, timeAgo } from '../time.svelte';
   import { type ApiKey, expiryWarning, fetchKeys } from './keys';
-  import { timeAgo } from './format';
   import KeySnippets from './KeySnippets.svelte';
 
   const SCOPES = {
@@ -122,7 +121,7 @@
                   {warning.text}
                 </span>{/if}
             </td>
-            <td>{key.lastUsed ? timeAgo(Date.parse(key.lastUsed)) : 'never'}</td>
+            <td>{key.lastUsed ? timeAgo(key.lastUsed) : 'never'}</td>
             <td><button class="small danger" onclick={() => revoke(key)}>Revoke</button></td>
           </tr>
         {/each}

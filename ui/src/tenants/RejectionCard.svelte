@@ -2,8 +2,8 @@
 <script lang="ts">
   import { link } from '../router.svelte';
   import { session } from '../session.svelte';
-  import { localTime } from '../time.svelte';
-  import { formatCount, timeAgo } from './format';
+  import { localTime, timeAgo } from '../time.svelte';
+  import { formatCount } from './format';
   import { isRetried, type Rejection, remedyTab } from './rejections';
 
   let { rejection, showsTenant }: { rejection: Rejection; showsTenant: boolean } = $props();
@@ -21,7 +21,7 @@
         ? `${formatCount(samples, 'sample')} in ${formatCount(requests, 'request')}`
         : formatCount(requests, 'whole request')}
     </h2>
-    <span class="quiet">Last {timeAgo(lastMs)}, first at {localTime(firstMs / 1000)}</span>
+    <span class="quiet">First at {localTime(firstMs / 1000)}, most recently {timeAgo(lastMs / 1000)}</span>
   </div>
   <dl>
     {#if showsTenant}

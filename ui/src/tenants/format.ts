@@ -1,11 +1,4 @@
-/** Formats the counts and times in the tables of the Tenants page. */
-import { ago } from '../time.svelte';
+/** Formats the counts in the tables of the Tenants page. */
 
 export const formatCount = (count: number, noun: string): string =>
   `${count.toLocaleString('en')} ${noun}${count === 1 ? '' : 's'}`;
-
-/** Such as `5m ago`, for a time in Unix milliseconds. */
-export function timeAgo(ms: number): string {
-  const elapsed = ago(ms / 1000);
-  return elapsed === 'now' ? 'just now' : `${elapsed} ago`;
-}

@@ -296,6 +296,9 @@ async fn nodes_have_the_metrics_of_rules_and_panels_and_the_reference_has_every_
     set_rules(&endpoint, "ns", "{name: g, interval: 1s, rules: [{alert: A, expr: vector(1)}]}").await?;
     set_rules(&endpoint, "ns", "{name: r, recompute: true, rules: [{record: r, expr: m}]}").await?;
     crate::protocols::aggregate_one_sample(&cluster).await?;
+    let key =
+        cluster.saturnctl(0, &["key", "create", "k", "--scope=read", "--tenant=demo", "--expires=3d"])?;
+    cluster.endpoint(0, "demo").with_key(key.trim()).get("/api/v1/labels", &[]).await?.check(200, "")?;
     // A tenant that exceeds two limits.
     cluster.saturnctl(0, &["tenant", "set", "--tenant", "limited", "series_max=0", "query_rate_max=1"])?;
     let limited = cluster.endpoint(0, "limited");

@@ -119,7 +119,9 @@ async fn findings_come_with_queries_that_show_them_within_the_callers_limits() -
     let filtered = endpoint.data("/api/v1/changes", &parameters).await?;
     ensure!(filtered["outcome"] == "unexplained" && items(&filtered["metrics"]).count() == 0, "{filtered}");
 
+    // The results cache has the earlier queries, which would not have to select any series.
     cluster.saturnctl(0, &["tenant", "set", "--tenant", "shop", "query_series_max=100"])?;
+    parameters[0].1 = "sum(rate(requests_total[4m]))";
     endpoint.get("/api/v1/changes", &parameters).await?.check(422, "query_series_max")?;
     cluster.finish().await
 }

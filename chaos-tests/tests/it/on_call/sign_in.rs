@@ -8,12 +8,13 @@ use reqwest::{Client, Response, Url, redirect};
 use saturn_chaos_tests::{Cluster, ClusterOptions, LogTolerance, eventually};
 use serde_json::json;
 
-/// Serves the discovery document of an OpenID provider that has no keys. Returns its URL.
+/// Serves the discovery document of an OpenID provider, which is also its key set. Returns its URL.
 async fn start_provider() -> Result<String> {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
     let url = format!("http://{}", listener.local_addr()?);
     let document = json!({
-        "issuer": url, "jwks_uri": url, "authorization_endpoint": url, "token_endpoint": url, "keys": [],
+        "issuer": url, "jwks_uri": url, "authorization_endpoint": url, "token_endpoint": url,
+        "keys": [{"kty": "OKP", "crv": "Ed25519", "kid": "unused", "x": "A".repeat(43)}],
     });
     let routes = axum::Router::new().fallback(get(async move || document.to_string()));
     tokio::spawn(async move { axum::serve(listener, routes).await });
