@@ -1,6 +1,6 @@
 //! Authentication and authorization of HTTP requests.
 //!
-//! `layers.rs` is the entry point. `authenticator.rs` identifies a caller by API key, password (`basic_auth.rs`),
+//! The middleware in `../guard.rs` is the entry point. `authenticator.rs` identifies a caller by API key, password (`basic_auth.rs`),
 //! token (`jwt.rs`), session cookie (`session.rs`, `oidc.rs`) or client certificate, as `web_config.rs` configures
 //! them. `tenant.rs` resolves the tenants of the request.
 
@@ -9,12 +9,10 @@ pub(crate) mod audit_search;
 pub(crate) mod authenticator;
 mod basic_auth;
 pub(crate) mod caller;
-mod denied_writes;
 mod failure_limiter;
 pub(crate) mod freshness;
 mod jwt;
-mod key_uses;
-pub(crate) mod layers;
+pub(crate) mod key_uses;
 mod oidc;
 pub(crate) mod origin;
 pub(crate) mod permission;

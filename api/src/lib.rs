@@ -14,6 +14,7 @@ mod error;
 mod fair_queue;
 mod filters;
 mod form;
+mod guard;
 mod json;
 mod label_filters;
 mod label_policy;

@@ -17,13 +17,13 @@ use tower::ServiceBuilder;
 
 use crate::auth::authenticator::Authenticator;
 use crate::auth::caller::Caller;
-use crate::auth::layers::{self, Guard};
 use crate::auth::permission::Permission;
 use crate::auth::sign_in;
 use crate::auth::tenant::Tenants;
 use crate::error::ApiError;
 use crate::filters::Filtering;
 use crate::form::FORM_BYTES_MAX;
+use crate::guard::{self, Guard};
 use crate::limits::token_bucket::Resource;
 use crate::limits::{Charge, Limiter};
 use crate::metering::Metering;
@@ -189,11 +189,11 @@ impl Pipeline {
         });
         assert!(!is_audited || metering.is_some(), "the audit log reads bodies, so they need a limit");
         let layers = ServiceBuilder::new()
-            .option_layer(is_protected.then(|| from_fn_with_state(guard.clone(), layers::authenticate)))
-            .option_layer(is_protected.then(|| from_fn_with_state(guard.clone(), layers::resolve_tenants)))
+            .option_layer(is_protected.then(|| from_fn_with_state(guard.clone(), guard::authenticate)))
+            .option_layer(is_protected.then(|| from_fn_with_state(guard.clone(), guard::resolve_tenants)))
             .option_layer(metering.is_some().then(DefaultBodyLimit::disable))
             .option_layer(metering.map(|metering| from_fn_with_state(metering, Metering::apply)))
-            .option_layer(is_audited.then(|| from_fn_with_state(guard.clone(), layers::audit)))
+            .option_layer(is_audited.then(|| from_fn_with_state(guard.clone(), guard::audit)))
             .layer(from_fn_with_state((group.filtering, group.permission), Filtering::enforce))
             .option_layer(is_disabled.then(|| from_fn(admin_api_disabled)))
             .option_layer(group.is_rate_limited.then(|| from_fn_with_state(limiter, limit_queries)));

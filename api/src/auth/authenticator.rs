@@ -175,7 +175,7 @@ impl Authenticator {
     }
 
     /// Finds the expired, revoked or rotated API key of a denied request, and the tenant in its user name.
-    pub(super) fn lapsed_key(&self, parts: &Parts) -> Option<(LapsedKey, Option<String>)> {
+    pub(crate) fn lapsed_key(&self, parts: &Parts) -> Option<(LapsedKey, Option<String>)> {
         let in_header = || parse_credential(parts.headers.get(AUTHORIZATION)?.as_bytes()).ok();
         let credential = key_of_other_clients(parts).map(Credential::Token).or_else(in_header)?;
         let (token, tenant) = credential.key_and_tenant()?;

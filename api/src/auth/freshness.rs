@@ -47,7 +47,7 @@ impl Freshness {
     }
 
     /// Returns when this node has the changes that were made before the call.
-    pub(super) async fn refresh(&self) -> Result<(), ApiError> {
+    pub(crate) async fn refresh(&self) -> Result<(), ApiError> {
         let serving = self.state.serving()?;
         // The box keeps this rare call out of the future of every request.
         if self.fetches.run(Box::pin(serving.cluster.fetch_from_majority())).await {
@@ -57,7 +57,7 @@ impl Freshness {
     }
 
     /// Like [`Self::refresh`], but fails if a restore may add more keys.
-    pub(super) async fn refresh_all_keys(&self) -> Result<(), ApiError> {
+    pub(crate) async fn refresh_all_keys(&self) -> Result<(), ApiError> {
         if self.pending_restore.0.load(Ordering::Acquire) {
             return Err(unverified(
                 "the API key is unknown, but may be in an archive that this cluster has not restored; see \
@@ -68,7 +68,7 @@ impl Freshness {
     }
 
     /// Checks that the caller's API key, if it has one, has not got other scopes or tenants.
-    pub(super) async fn confirm_grant(&self, caller: &Caller) -> Result<(), ApiError> {
+    pub(crate) async fn confirm_grant(&self, caller: &Caller) -> Result<(), ApiError> {
         let Some((id, _)) = caller.key() else { return Ok(()) };
         self.refresh().await?;
 

@@ -1,5 +1,7 @@
 //! The middleware that authenticates a request, resolves its tenants, and records it in the audit log.
 
+mod denied_writes;
+
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -12,9 +14,9 @@ use saturn_model::{TenantSelector, shorten_message};
 use saturn_proto::audit::AuditEntry;
 use saturn_ring::{AccessScope, Grant};
 
+use self::denied_writes::DeniedWrite;
 use crate::auth::authenticator::{Authenticator, Identity};
 use crate::auth::caller::{Authentication, Caller};
-use crate::auth::denied_writes::DeniedWrite;
 use crate::auth::permission::Permission;
 use crate::auth::tenant::{ResolvedTenants, Tenant};
 use crate::auth::{sign_in, tenant};

@@ -6,10 +6,10 @@ use axum::http::request::Parts;
 use saturn_cluster::{NodeState, clock};
 use saturn_model::{TenantId, TenantSelector};
 
-use super::authenticator::Identity;
-use super::caller::Caller;
-use super::key_uses::{Lapse, LapsedKey};
-use super::tenant;
+use crate::auth::authenticator::Identity;
+use crate::auth::caller::Caller;
+use crate::auth::key_uses::{Lapse, LapsedKey};
+use crate::auth::tenant;
 use crate::error::ApiError;
 use crate::rejections::reason::RejectionReason;
 use crate::rejections::{RejectedWrite, RejectionLog, WriteSender};
