@@ -86,5 +86,14 @@ test('forms store what was entered, and an editor keeps its draft on a conflict'
   expect(await stored()).toContain('Theirs');
   await dialog.getByRole('button', { name: 'Overwrite with my draft' }).click();
   await expect.poll(stored).toContain('Mine');
+
+  await page.getByRole('button', { name: 'Edit' }).click();
+  await expect.poll(() => editor.inputValue()).toContain('Mine');
+  await editor.fill(group('Mine').replace('api', 'renamed'));
+  page.once('dialog', (question) => question.accept());
+  await dialog.getByRole('button', { name: 'Save' }).click();
+  await dialog.waitFor({ state: 'detached' });
+  expect((await api('config/v1/rules/shop/api')).status).toBe(404);
+  expect(await (await api('config/v1/rules/shop/renamed')).text()).toContain('Mine');
   await page.context().close();
 });

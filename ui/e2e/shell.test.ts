@@ -176,6 +176,23 @@ test('rate windows follow the data, and Explore overlays, exports and browses it
   await close();
 });
 
+test('an analysis and a new rule cover the same tenants as the graph', async () => {
+  const { page, open } = await newSession();
+  await page.goto(`${BASE_URL}#/explore?q=queue_length&tenant=shop|payments`);
+  await signIn(page, ADMIN_KEY);
+  await page.getByRole('button', { name: 'Create alert rule' }).click();
+  await page.getByLabel('Threshold').fill('5');
+  await page.getByLabel('Name', { exact: true }).fill('Queue');
+  const saved = page.waitForRequest('**/config/v1/rules/alerts');
+  await page.getByRole('button', { name: 'Create rule' }).click();
+  expect((await saved).postData()).toContain('"source_tenants":["shop","payments"]');
+
+  const analysis = page.waitForRequest('**/api/v1/changes');
+  await open('changes?q=queue_length&tenant=shop|payments');
+  expect((await analysis).headers()['x-scope-orgid']).toBe('shop|payments');
+  await page.context().close();
+});
+
 test('single sign-on returns each tab to its page below a path prefix, and renews the session', async () => {
   const [provider, proxy] = await Promise.all([startProvider(), startProxy('/saturn')]);
   const base = `${proxy.url}/saturn`;

@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest';
 import { fromPrometheus } from './foreign-links';
 import { link, readLocation, route, withTenant } from './router.svelte';
-import { currentTenant, otherTenants } from './session.svelte';
+import { currentTenant, otherTenants, queryScope } from './session.svelte';
 import { parseTime } from './time.svelte';
 
 function open(hash: string): string {
@@ -20,6 +20,12 @@ it('passes the tenant on to links, and to URLs without one', () => {
   open('#/fleet?tenant=b');
   expect(withTenant('#/dashboards/x?var-a=1')).toBe('#/dashboards/x?var-a=1&tenant=b');
   expect(open('#/dashboards/100%')).toBe('#/dashboards/100%25?tenant=b');
+});
+
+it('queries only the tenant of a rule for its graphs', () => {
+  const tenantsOf = (hash: string) => open(`${hash}tenant=a|b`) && queryScope().tenants;
+  expect(['#/explore?', '#/changes?'].map(tenantsOf)).toEqual(['a|b', 'a|b']);
+  expect(['#/alerts/alert/1?', '#/services?', '#/changes?alert=1&'].map(tenantsOf)).toEqual(['a', 'a', 'a']);
 });
 
 it('follows the links of Alertmanager and Prometheus', () => {

@@ -104,6 +104,13 @@ export function isGlobal(): boolean {
   return readsAllRegions && (session.caller?.hasRegions ?? false);
 }
 
+/** Returns what the queries of this page cover. Rules and SLOs belong to one tenant and region, and so do their graphs. */
+export function queryScope(): { tenants: string; isGlobal: boolean } {
+  const isAboutRules = ['alerts', 'services'].includes(route.page) || route.query.has('alert');
+  if (isAboutRules) return { tenants: currentTenant(), isGlobal: false };
+  return { tenants: queriedTenants(), isGlobal: isGlobal() };
+}
+
 export function selectTenant(tenant: string): void {
   selectScope(tenant || (session.caller?.defaultTenant ?? ''), isGlobal() ? '*' : '');
 }

@@ -32,11 +32,21 @@ export function parseTime(
     return edge === 'start' ? start : shift(start, 1, rounded) - 0.001;
   }
   if (/^\d{10,}$/.test(text)) return Number(text) / 1000;
-  const [, day, clock = '00:00'] =
-    /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d)?))?$/.exec(text.trim()) ?? [];
-  const time = Date.parse(day ? `${day}T${clock}Z` : text);
-  if (Number.isNaN(time)) return undefined;
-  return day ? fromWallClock(time) : time / 1000;
+  return parseDate(text.trim());
+}
+
+/** Accepts only dates that begin with the year, because browsers guess the order and the time zone of any other. */
+function parseDate(text: string): number | undefined {
+  const parts = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d?)(:\d\d(?::\d\d(?:\.\d+)?)?) ?(Z|[+-]\d\d:\d\d)?)?$/.exec(
+    text,
+  );
+  if (!parts) return undefined;
+
+  const [, day = '', hour = '0', minutes = ':00', offset] = parts;
+  const time = Date.parse(`${day}T${hour.padStart(2, '0')}${minutes}${offset ?? 'Z'}`);
+  // A browser takes 30 February for a day in March.
+  if (Number.isNaN(time) || !new Date(day).toISOString().startsWith(day)) return undefined;
+  return offset ? time / 1000 : fromWallClock(time);
 }
 
 /** Moves a time by the calendar of the selected time zone, in which days and months differ in length. */

@@ -54,12 +54,18 @@ pub(crate) fn describe(report: &Value) -> String {
         Some("unchanged") => {
             format!("stayed within its usual variation: {before} before, and {after} in the range\n")
         }
+        Some("unexplained") if report["series"] == 1 => {
+            format!("went from {before} to {after} at {since}; its only series cannot be divided by label\n")
+        }
         Some("unexplained") => {
             format!("went from {before} to {after} at {since}; no label value stands out\n")
         }
         _ => format!("went from {before} to {after} at {since}\n"),
     };
 
+    for other in report["otherQueries"].as_array().into_iter().flatten() {
+        let _ = writeln!(lines, "also examined: {}", text(other));
+    }
     for (index, cause) in report["causes"].as_array().into_iter().flatten().enumerate() {
         let _ = writeln!(
             lines,

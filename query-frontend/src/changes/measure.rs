@@ -1,144 +1,94 @@
-//! Reduces a query to one total, and to the series from which that total is computed.
+//! A total, and the series from which it is computed.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 
 use saturn_api::ApiError;
-use saturn_model::{MatchOp, Matcher, SeriesColumns};
-use saturn_promql::ast::{AggregateOp, Binary, BinaryOp, Expr, ExprKind, ValueType};
+use saturn_model::{METRIC_NAME, MatchOp, Matcher, SeriesColumns};
+use saturn_promql::ast::Expr;
 use saturn_promql::format_value;
 
-use super::contribution::{Amounts, Contribution};
+use super::contribution::{Contribution, Role};
 use super::reader::Reader;
+use super::terms::{Term, sum_query};
 use super::timeline::Change;
 use crate::restriction::restrict;
 
-/// Functions that change only the scale or the order of their argument.
-const TRANSPARENT: [&str; 9] =
-    ["abs", "ceil", "floor", "round", "clamp", "clamp_min", "clamp_max", "sort", "sort_desc"];
-/// Functions whose results add up across series.
-const ADDITIVE: [&str; 3] = ["rate", "irate", "increase"];
-
 /// A total, with the expressions that return its series.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Measure {
-    Sum(Expr),
-    Count(Expr),
+    Sum(Vec<Term>),
+    Ratio(Vec<Term>, Vec<Term>),
     Mean(Expr),
-    Ratio(Expr, Expr),
+    /// The value of one of the series.
+    Rank(Rank, Expr),
     /// A quantile of classic or native histograms.
     Quantile(f64, Expr),
 }
 
-/// The part that a series plays in a total.
-#[derive(Clone, Copy)]
-enum Role {
-    Value,
-    Weight,
-    /// A value with the weight 1.
-    Both,
-}
-
-/// The operand that carries the signal, if the operator only scales it, filters it or gives it a default.
-fn signal_of(binary: &Binary) -> Option<&Expr> {
-    if binary.left.value_type() == ValueType::Scalar {
-        return Some(&binary.right);
-    }
-    let is_scaled = binary.right.value_type() == ValueType::Scalar;
-    (is_scaled || binary.op.is_comparison() || binary.op.is_set()).then_some(&binary.left)
-}
-
-/// Removes the outer operations that do not matter for the cause of a change.
-fn unwrapped(mut expr: &Expr) -> &Expr {
-    loop {
-        let inner = match &expr.kind {
-            ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => Some(&**inner),
-            ExprKind::Binary(binary) => signal_of(binary),
-            ExprKind::Call(call) if TRANSPARENT.contains(&call.function.name) => call.args.first(),
-            ExprKind::Aggregate(top) if matches!(top.op, AggregateOp::Topk | AggregateOp::Bottomk) => {
-                Some(&top.expr)
-            }
-            _ => None,
-        };
-        match inner {
-            Some(inner) => expr = inner,
-            None => return expr,
-        }
-    }
-}
-
-/// The series that a sum adds up, through any sums within it.
-fn summands(expr: &Expr) -> Option<&Expr> {
-    match &expr.without_parens().kind {
-        ExprKind::Aggregate(sum) if sum.op == AggregateOp::Sum => {
-            Some(summands(&sum.expr).unwrap_or(&sum.expr))
-        }
-        _ => None,
-    }
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Rank {
+    Highest,
+    Lowest,
+    Quantile(f64),
 }
 
 impl Measure {
-    pub(super) fn of(expr: &Expr) -> Result<Self, ApiError> {
-        if expr.value_type() != ValueType::Vector || expr.selectors().is_empty() {
-            return Err(ApiError::parameter(
-                "query",
-                "expected a query that selects series and returns an instant vector",
-            ));
-        }
-
-        let expr = unwrapped(expr);
-        Ok(Self::of_operation(expr).unwrap_or_else(|| Self::Mean(expr.clone())))
-    }
-
-    fn of_operation(expr: &Expr) -> Option<Self> {
-        match &expr.kind {
-            ExprKind::Aggregate(aggregate) => Some(match aggregate.op {
-                AggregateOp::Sum => Self::Sum(summands(expr)?.clone()),
-                AggregateOp::Count => Self::Count(aggregate.expr.clone()),
-                _ => Self::of_operation(unwrapped(&aggregate.expr))
-                    .unwrap_or_else(|| Self::Mean(aggregate.expr.clone())),
-            }),
-            ExprKind::Binary(binary) if binary.op == BinaryOp::Divide => {
-                let [part, whole] =
-                    [&binary.left, &binary.right].map(|side| summands(unwrapped(side)).cloned());
-                Some(Self::Ratio(part?, whole?))
-            }
-            ExprKind::Call(call) if call.function.name == "histogram_quantile" => {
-                let [rank, histograms] = &call.args[..] else { return None };
-                let ExprKind::Number(rank) = &rank.without_parens().kind else { return None };
-                Some(Self::Quantile(rank.value, summands(histograms).unwrap_or(histograms).clone()))
-            }
-            ExprKind::Call(call) if ADDITIVE.contains(&call.function.name) => Some(Self::Sum(expr.clone())),
-            _ => None,
-        }
-    }
-
     pub(super) fn is_sum(&self) -> bool {
-        matches!(self, Self::Sum(_) | Self::Count(_))
+        matches!(self, Self::Sum(_))
     }
 
-    /// The query for the total. `series` writes each expression for series, and may filter it.
-    pub(super) fn query(&self, series: impl Fn(&Expr) -> String) -> String {
+    /// For a total of native histograms, that of their numbers of observations.
+    pub(super) fn of_observations(&self) -> Option<Self> {
+        let [series] = self.series()[..] else { return None };
+        Some(Self::Sum(vec![Term::sum_of(&format!("histogram_count({series})"))?]))
+    }
+
+    pub(super) fn total_query(&self) -> String {
+        self.query(Expr::to_string)
+    }
+
+    /// The query for the total. `write` writes each expression for series, and may filter it.
+    pub(super) fn query(&self, write: impl Fn(&Expr) -> String) -> String {
+        let is_plain = |terms: &[Term]| matches!(terms, [only] if only.factor == 1.0);
         match self {
-            Self::Sum(all) => format!("sum({})", series(all)),
-            Self::Count(all) => format!("count({})", series(all)),
-            Self::Mean(all) => format!("avg({})", series(all)),
-            // A series of errors often exists only from the first error on.
+            Self::Sum(terms) if is_plain(terms) => terms[0].query(write),
+            Self::Sum(terms) => sum_query(terms, write),
             Self::Ratio(part, whole) => {
-                format!("(sum({}) or vector(0)) / sum({})", series(part), series(whole))
+                let dividend = sum_query(part, &write);
+                let dividend = if is_plain(part) { dividend } else { format!("({dividend})") };
+                if is_plain(whole) {
+                    return format!("{dividend} / {}", whole[0].query(write));
+                }
+                format!("{dividend} / ({})", sum_query(whole, write))
+            }
+            Self::Mean(all) => format!("avg({})", write(all)),
+            Self::Rank(Rank::Highest, all) => format!("max({})", write(all)),
+            Self::Rank(Rank::Lowest, all) => format!("min({})", write(all)),
+            Self::Rank(Rank::Quantile(rank), all) => {
+                format!("quantile({}, {})", format_value(*rank), write(all))
             }
             Self::Quantile(rank, all) => {
-                format!("histogram_quantile({}, sum by (le) ({}))", format_value(*rank), series(all))
+                format!("histogram_quantile({}, sum by (le) ({}))", format_value(*rank), write(all))
             }
         }
     }
 
-    /// The labels that tell the two sides of a ratio apart. They define the total, so they explain nothing.
+    /// The expressions that return the series.
+    pub(super) fn series(&self) -> Vec<&Expr> {
+        match self {
+            Self::Sum(terms) => terms.iter().map(|term| &term.series).collect(),
+            Self::Ratio(part, whole) => part.iter().chain(whole).map(|term| &term.series).collect(),
+            Self::Mean(all) | Self::Rank(_, all) | Self::Quantile(_, all) => vec![all],
+        }
+    }
+
+    /// The labels that tell the terms apart. They define the total, so they explain nothing.
     pub(super) fn distinguishing_labels(&self) -> BTreeSet<&str> {
-        let Self::Ratio(part, whole) = self else { return BTreeSet::new() };
-        let [part, whole] = [part, whole].map(|side| Vec::from_iter(side.selectors().into_iter().flatten()));
-        let differs = |matcher: &&Matcher| !part.contains(matcher) || !whole.contains(matcher);
-        part.iter().chain(&whole).copied().filter(differs).map(Matcher::name).collect()
+        let of_term = |series| Vec::from_iter(Expr::selectors(series).into_iter().flatten());
+        let matchers = Vec::from_iter(self.series().into_iter().map(of_term));
+        let differs = |matcher: &&Matcher| matchers.iter().any(|term| !term.contains(matcher));
+        let names = matchers.iter().flatten().copied().filter(differs).map(Matcher::name);
+        names.filter(|name| *name != METRIC_NAME).collect()
     }
 
     /// What each series adds to the total before and during the change.
@@ -147,43 +97,27 @@ impl Measure {
         reader: &Reader<'_>,
         change: &Change,
     ) -> Result<Vec<Contribution>, ApiError> {
+        let of_terms = |terms: &[Term], role: fn(f64) -> Role| {
+            Vec::from_iter(terms.iter().map(|term| (term.amounts_query(), role(term.factor))))
+        };
         let queries = match self {
-            Self::Sum(all) => vec![(all.to_string(), Role::Value)],
-            Self::Count(all) => vec![(format!("({all}) ^ 0"), Role::Value)],
-            Self::Mean(all) => vec![(all.to_string(), Role::Both)],
+            Self::Sum(terms) => of_terms(terms, Role::Summand),
             Self::Ratio(part, whole) => {
-                vec![(part.to_string(), Role::Value), (whole.to_string(), Role::Weight)]
+                [of_terms(part, Role::Dividend), of_terms(whole, Role::Divisor)].concat()
             }
+            Self::Mean(all) => vec![(all.to_string(), Role::Averaged)],
+            Self::Rank(_, all) => vec![(all.to_string(), Role::Above(change.before.midpoint(change.after)))],
             Self::Quantile(_, all) => {
                 let [slow, total] = slow_observations(reader, all, change).await?;
-                vec![(slow, Role::Value), (total, Role::Weight)]
+                vec![(slow, Role::Dividend(1.0)), (total, Role::Divisor(1.0))]
             }
         };
 
-        let timeline = reader.timeline();
         let mut contributions = Vec::new();
         for (query, role) in queries {
-            let contribution = |series: &SeriesColumns| {
-                let values = timeline.values(series);
-                let before = amounts(&values, change.baseline.clone(), role);
-                let after = amounts(&values, change.window.clone(), role);
-                Contribution { labels: series.labels.clone(), before, after }
-            };
-            reader.range(&query, |all| contributions.extend(all.iter().map(contribution))).await?;
+            contributions.extend(reader.contributions(&query, role, change).await?);
         }
         Ok(contributions)
-    }
-}
-
-/// The mean amounts at some steps.
-fn amounts(values: &[f64], steps: Range<usize>, role: Role) -> Amounts {
-    let length = steps.len() as f64;
-    let present = values[steps].iter().filter(|value| !value.is_nan());
-    let mean = present.clone().sum::<f64>() / length;
-    match role {
-        Role::Value => Amounts { value: mean, weight: 0.0 },
-        Role::Weight => Amounts { value: 0.0, weight: mean },
-        Role::Both => Amounts { value: mean, weight: present.count() as f64 / length },
     }
 }
 
@@ -223,37 +157,4 @@ async fn slow_observations(
     };
     let total = bucket(f64::INFINITY)?;
     Ok([format!("{total} - {}", bucket(bound)?), total])
-}
-
-#[cfg(test)]
-mod tests {
-    use saturn_promql::parse;
-
-    use super::*;
-
-    #[test]
-    fn queries_become_totals_of_their_series() {
-        for (query, total) in [
-            ("sum by (job) (rate(a[5m])) > 5 and up", "sum(rate(a[5m]))"),
-            ("sum(sum by (pod) (a)) or vector(0)", "sum(a)"),
-            ("rate(a[5m]) * 8", "sum(rate(a[5m]))"),
-            ("100 * (1 - (sum(a) or vector(0)) / sum(b)) < 99", "(sum(a) or vector(0)) / sum(b)"),
-            ("max(sum by (pod) (a) / sum by (pod) (b))", "(sum(a) or vector(0)) / sum(b)"),
-            ("a / b > 0.9", "avg(a / b)"),
-            ("topk(3, a)", "avg(a)"),
-            ("count(up == 0)", "count(up == 0)"),
-            ("histogram_quantile(0.99, sum by (le, job) (a))", "histogram_quantile(0.99, sum by (le) (a))"),
-        ] {
-            assert_eq!(Measure::of(&parse(query).unwrap()).unwrap().query(Expr::to_string), total);
-        }
-        for query in ["1", "vector(1)", "a[5m]"] {
-            assert!(Measure::of(&parse(query).unwrap()).is_err(), "{query}");
-        }
-    }
-
-    #[test]
-    fn the_label_that_defines_errors_is_no_cause() {
-        let query = parse(r#"sum(a{job="j", code=~"5.."}) / sum(a{job="j"})"#).unwrap();
-        assert_eq!(Vec::from_iter(Measure::of(&query).unwrap().distinguishing_labels()), ["code"]);
-    }
 }

@@ -12,7 +12,7 @@ const CANDIDATES_MAX: usize = 10;
 const SCORE_MIN: f64 = 0.1;
 /// It must also account for this fraction of the change that its share leaves open.
 const LIFT_MIN: f64 = 0.3;
-/// A label that fewer of the weights have is not compared.
+/// A label that a smaller part of the total has does not divide it.
 const COVERAGE_MIN: f64 = 0.01;
 
 /// A label value that explains a change.
@@ -52,20 +52,19 @@ pub(super) fn rank(
     }
 
     let total = Contribution::sum(contributions);
-    let comparable = comparable_labels(&groups, contributions, &total);
+    let parts = Parts::of(&groups, contributions, &total);
     let mut candidates: Vec<Candidate> = Vec::new();
     for (attribute, members) in groups {
-        let part = Contribution::sum(members.iter().map(|index| &contributions[*index]));
-        let explained = part.explained(&total);
-        let share = part.share(&total).unwrap_or(members.len() as f64 / contributions.len() as f64);
+        let label = &parts.by_label[attribute.label.as_str()];
+        let explained =
+            Contribution::sum(members.iter().map(|index| &contributions[*index])).explained(&total);
+        let share = parts.share(attribute);
 
-        // A part that changed by more than the total has mostly replaced another one, as in a rollout.
-        let score = 1.0 - (1.0 - explained).abs() - share;
+        // Parts that changed by more than the total, alone or together, have mostly replaced others, as in a rollout.
+        let accuracy = (1.0 - (1.0 - explained).abs()).min(explained / label.turnover.max(1.0));
+        let score = accuracy - share;
         let stands_out = score >= SCORE_MIN && score >= LIFT_MIN * (1.0 - share);
-        if !stands_out
-            || members.len() == contributions.len()
-            || !comparable.contains(attribute.label.as_str())
-        {
+        if !stands_out || members.len() == contributions.len() || !parts.is_comparable(label) {
             continue;
         }
         match candidates.iter_mut().find(|known| known.members == members) {
@@ -89,23 +88,62 @@ pub(super) fn rank(
     candidates
 }
 
-/// The labels by which the total can be divided. A label of only a ratio's numerator, such as the type of an error, has
-/// no share of the denominator.
-fn comparable_labels<'a>(
-    groups: &BTreeMap<&'a Attribute, Vec<usize>>,
-    contributions: &[Contribution],
-    total: &Contribution,
-) -> BTreeSet<&'a str> {
-    let mut weights: BTreeMap<&'a str, f64> = BTreeMap::new();
-    for (attribute, members) in groups {
-        let weight: f64 = members.iter().map(|index| contributions[*index].after.weight).sum();
-        *weights.entry(attribute.label.as_str()).or_default() += weight;
+/// The sums of the series that have a label or a label value.
+#[derive(Default)]
+struct Part {
+    size: f64,
+    weight: f64,
+    /// The number of series that add something to the total.
+    series: f64,
+    /// The fraction of the change that the values have which moved in its direction.
+    turnover: f64,
+}
+
+impl Part {
+    fn add<'a>(&mut self, members: impl Iterator<Item = &'a Contribution> + Clone, total: &Contribution) {
+        let sum = Contribution::sum(members.clone());
+        self.size += sum.size;
+        self.weight += sum.after.weight;
+        self.series += members.filter(|one| !one.is_empty()).count() as f64;
+        self.turnover += sum.explained(total).max(0.0);
     }
-    weights
-        .into_iter()
-        .filter(|(_, weight)| *weight >= COVERAGE_MIN * total.after.weight)
-        .map(|(label, _)| label)
-        .collect()
+}
+
+/// How the labels divide a total, whether they come from the series or from info metrics.
+#[derive(Default)]
+struct Parts<'a> {
+    all: Part,
+    by_label: BTreeMap<&'a str, Part>,
+    by_value: BTreeMap<(&'a str, &'a str), Part>,
+}
+
+impl<'a> Parts<'a> {
+    fn of(
+        groups: &BTreeMap<&'a Attribute, Vec<usize>>,
+        contributions: &[Contribution],
+        total: &Contribution,
+    ) -> Self {
+        let mut parts = Self::default();
+        parts.all.add(contributions.iter(), total);
+        for (&Attribute { label, value, .. }, members) in groups {
+            let members = members.iter().map(|index| &contributions[*index]);
+            parts.by_label.entry(label).or_default().add(members.clone(), total);
+            parts.by_value.entry((label, value)).or_default().add(members, total);
+        }
+        parts
+    }
+
+    /// The fraction of the total's size. For a label that has appeared with the change, that of its series.
+    fn share(&self, Attribute { label, value, .. }: &Attribute) -> f64 {
+        let part = &self.by_value[&(label.as_str(), value.as_str())];
+        let has_size = self.by_label[label.as_str()].size > COVERAGE_MIN * self.all.size;
+        if has_size { part.size / self.all.size } else { part.series / self.all.series }
+    }
+
+    /// A label of only a ratio's numerator, such as the type of an error, has no share of the denominator.
+    fn is_comparable(&self, label: &Part) -> bool {
+        label.weight >= COVERAGE_MIN * self.all.weight
+    }
 }
 
 #[cfg(test)]
@@ -126,6 +164,7 @@ mod tests {
                 labels: Labels::from_pairs(pairs).unwrap(),
                 before: Amounts { value, weight },
                 after: Amounts { value: later_value, weight: later_weight },
+                size: if weight + later_weight > 0.0 { weight + later_weight } else { value },
             }
         };
         let contributions = Vec::from_iter((0..12).map(contribution));
@@ -149,5 +188,9 @@ mod tests {
 
         let requests = |pod| if pod < 6 { [100.0, 0.0, 0.0, 0.0] } else { [0.0, 0.0, 110.0, 0.0] };
         assert_eq!(causes(requests), [""; 0]);
+
+        // Each old pod has lost more requests than the total, and its successor has gained most of them.
+        let dip = |pod| if pod < 6 { [100.0, 0.0, 0.0, 0.0] } else { [0.0, 0.0, 80.0, 0.0] };
+        assert_eq!(causes(dip), [""; 0]);
     }
 }

@@ -7,7 +7,8 @@ use saturn_api::{ApiError, Charge, Limiter, Warnings};
 use saturn_model::{Labels, SeriesColumns, TimestampMs};
 use saturn_promql::Value;
 
-use super::timeline::Timeline;
+use super::contribution::{Contribution, Role};
+use super::timeline::{Change, Timeline};
 use crate::frontend::{QueryRequest, QueryResponse, QueryTime};
 use crate::global::GlobalView;
 
@@ -71,14 +72,28 @@ impl Reader<'_> {
         }
     }
 
-    /// The values of a query with one series. A sum of no series is zero.
-    pub(super) async fn total(&self, text: &str, is_sum: bool) -> Result<Vec<f64>, ApiError> {
+    /// The values of a query with one series, or `None` if they are histograms. A sum of no series is zero.
+    pub(super) async fn total(&self, text: &str, is_sum: bool) -> Result<Option<Vec<f64>>, ApiError> {
         let convert = |series: &[SeriesColumns]| {
-            let Some(only) = series.first() else { return vec![f64::NAN; self.timeline.steps] };
+            let Some(only) = series.first() else { return Some(vec![f64::NAN; self.timeline.steps]) };
             let values = self.timeline.values(only).into_iter();
-            values.map(|value| if is_sum && value.is_nan() { 0.0 } else { value }).collect()
+            let values = values.map(|value| if is_sum && value.is_nan() { 0.0 } else { value });
+            only.histograms.timestamps.is_empty().then(|| values.collect())
         };
         self.range(text, convert).await
+    }
+
+    /// What each series of a query adds to a total before and during a change.
+    pub(super) async fn contributions(
+        &self,
+        text: &str,
+        role: Role,
+        change: &Change,
+    ) -> Result<Vec<Contribution>, ApiError> {
+        let contribution = |series: &SeriesColumns| {
+            Contribution::new(series.labels.clone(), &self.timeline.values(series), role, change)
+        };
+        self.range(text, |all| all.iter().map(contribution).collect()).await
     }
 
     /// The series that a selector has at any step.

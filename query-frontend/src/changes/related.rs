@@ -75,7 +75,8 @@ fn main_targets(suspects: &[&Contribution], all: &[Contribution]) -> Option<Targ
 
     // New targets are compared with those that they replaced.
     if ranked.iter().all(|(_, sum)| sum.before.is_empty()) {
-        let ended = by_target(all.iter(), label).into_iter().filter(|(_, sum)| sum.after.is_empty());
+        let has_ended = |sum: &Contribution| sum.after.is_empty() && !sum.before.is_empty();
+        let ended = by_target(all.iter(), label).into_iter().filter(|(_, sum)| has_ended(sum));
         names.extend(ended.map(|(name, _)| name).take(TARGETS_MAX));
     }
 

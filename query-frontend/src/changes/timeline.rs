@@ -14,6 +14,8 @@ const SELECTED_STEPS: i64 = 10;
 const BASELINE_VALUES_MIN: usize = 5;
 /// A change must exceed so many standard deviations. Overlapping rate windows make the baseline look steadier than it is.
 const DEVIATIONS_MIN: f64 = 5.0;
+/// The standard deviation of normally distributed values, relative to the median of their deviations.
+const DEVIATION_PER_MEDIAN: f64 = 1.4826;
 /// A smaller relative difference is a rounding error.
 const PRECISION: f64 = 1e-9;
 
@@ -65,7 +67,8 @@ impl Timeline {
 /// The largest difference between a part of the selected range and the baseline.
 #[derive(Clone, Debug)]
 pub(super) struct Change {
-    pub(super) baseline: Range<usize>,
+    /// The steps before the change, without those of earlier incidents.
+    pub(super) baseline: Vec<usize>,
     pub(super) window: Range<usize>,
     /// The step at which the values left the baseline, which may be before the selected range.
     pub(super) onset: usize,
@@ -104,12 +107,13 @@ impl Change {
         let has_changed = |value: &&f64| (**value - usual) / (after - usual) > 0.25;
         let first_changed = |end: usize| end - values[..end].iter().rev().take_while(has_changed).count();
         let onset = first_changed(window.start);
-        Some(Self { onset, ..Self::between(values, 0..first_changed(first_selected), window)? })
+        let baseline = usual_steps(&values[..first_changed(first_selected)]);
+        Some(Self { onset, ..Self::between(values, baseline, window)? })
     }
 
     /// Compares the values in two given periods.
-    pub(super) fn between(values: &[f64], baseline: Range<usize>, window: Range<usize>) -> Option<Self> {
-        let earlier = &values[baseline.clone()];
+    pub(super) fn between(values: &[f64], baseline: Vec<usize>, window: Range<usize>) -> Option<Self> {
+        let earlier = &Vec::from_iter(baseline.iter().map(|step| values[*step]));
         let count = present(earlier).count();
         if count < BASELINE_VALUES_MIN {
             return None;
@@ -122,16 +126,33 @@ impl Change {
         Some(Self { baseline, onset: window.start, window, before, after, deviation })
     }
 
+    /// Whether the difference exceeds so many standard deviations.
+    pub(super) fn exceeds(&self, deviations: f64) -> bool {
+        let difference = (self.after - self.before).abs();
+        difference > deviations * self.deviation && difference > PRECISION * self.before.abs()
+    }
+
     /// Whether the difference exceeds the usual variation.
     pub(super) fn is_significant(&self) -> bool {
-        let difference = (self.after - self.before).abs();
-        difference > DEVIATIONS_MIN * self.deviation && difference > PRECISION * self.before.abs()
+        self.exceeds(DEVIATIONS_MIN)
     }
 
     /// The difference relative to the larger value.
     pub(super) fn relative_size(&self) -> f64 {
         (self.after - self.before).abs() / self.before.abs().max(self.after.abs())
     }
+}
+
+/// The steps without outliers, unless these are too frequent to be incidents.
+fn usual_steps(values: &[f64]) -> Vec<usize> {
+    let center = median(values).unwrap_or_default();
+    let distances = Vec::from_iter(values.iter().map(|value| (value - center).abs()));
+    let limit = DEVIATIONS_MIN * DEVIATION_PER_MEDIAN * median(&distances).unwrap_or_default();
+
+    let is_usual = |step: &usize| distances[*step].is_nan() || distances[*step] <= limit;
+    let usual = Vec::from_iter((0..values.len()).filter(is_usual));
+    let outliers = values.len() - usual.len();
+    if 3 * outliers <= present(values).count() { usual } else { (0..values.len()).collect() }
 }
 
 /// The steps, at least a quarter of the selected ones, whose mean is the least likely to differ from `usual` by chance.
@@ -169,8 +190,16 @@ mod tests {
             let change = Change::find(&values(raised.clone()), 60).unwrap();
             assert!(change.is_significant(), "{change:?}");
             assert_eq!(change.onset, raised.start);
-            assert_eq!((change.baseline, change.window), (baseline, window));
+            assert_eq!((change.baseline, change.window), (baseline.collect(), window));
         }
+    }
+
+    #[test]
+    fn an_earlier_incident_does_not_hide_a_change() {
+        let mut twice = values(60..80);
+        twice[10..22].fill(20.0);
+        let change = Change::find(&twice, 60).unwrap();
+        assert!(change.is_significant() && (change.before - 10.0).abs() < 0.1, "{change:?}");
     }
 
     #[test]

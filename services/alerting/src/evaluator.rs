@@ -577,5 +577,6 @@ fn event(group: &RuleGroup, change: &AlertChange, at: TimestampMs) -> Option<Eve
     let mode = if group.is_shadow { ", in shadow mode" } else { "" };
     let detail = change.after.as_ref().map(|alert| format!("value {}{mode}", format_value(alert.value)));
     let (labels, by) = (pairs.collect::<BTreeMap<_, _>>(), String::new());
-    Some(Event { at, kind, labels, by, detail: detail.unwrap_or_default(), alerts: Vec::new() })
+    let detail = detail.unwrap_or_default();
+    Some(Event { at, kind, labels, by, detail, alerts: Vec::new(), matchers: Vec::new() })
 }

@@ -73,7 +73,8 @@ pub(crate) struct EventQuery {
 impl EventQuery {
     /// Whether an event in the time range is wanted.
     pub(crate) fn selects(&self, event: &Event) -> bool {
-        let names = self.alert_name.as_ref().zip(event.labels.get("alertname"));
+        let names =
+            self.alert_name.as_ref().zip(event.labels.get("alertname")).filter(|_| event.matchers.is_empty());
         (event.kind == EventKind::Annotation) == self.are_annotations && names.is_none_or(|(a, b)| a == b)
     }
 }

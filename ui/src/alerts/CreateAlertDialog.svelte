@@ -11,6 +11,7 @@
   import Dialog from '../components/Dialog.svelte';
   import Notice from '../components/Notice.svelte';
   import { navigate } from '../router.svelte';
+  import { queryScope } from '../session.svelte';
   import { formatDuration, parseDuration, type TimeRange } from '../time.svelte';
   import { isConflict, writeIf } from './conditional';
   import { joinCondition, OPERATORS, splitCondition } from './condition';
@@ -34,6 +35,13 @@
 
   /** The expression of the rule, with its variables expanded. */
   let expression = $state('');
+
+  /** The rule reads what the preview reads. */
+  const scope = queryScope();
+  const sources = {
+    source_tenants: scope.tenants.includes('|') ? scope.tenants.split('|') : undefined,
+    source_regions: scope.isGlobal ? ['*'] : undefined,
+  };
 
   const expand = async () => expandForRule(joinCondition(condition));
 
@@ -117,7 +125,7 @@
         annotations,
       };
       // JSON is valid YAML.
-      const body = JSON.stringify({ name, interval: '30s', rules: [rule] });
+      const body = JSON.stringify({ name, interval: '30s', ...sources, rules: [rule] });
       await writeIf('config/v1/rules/alerts', undefined, body);
       onclose();
       navigate('alerts/rules');
@@ -174,6 +182,10 @@
     <label class="field">
       Summary <input bind:value={summary} placeholder={'{{ $labels.instance }} is slow: {{ $value }}'} />
     </label>
+    {#if sources.source_tenants}
+      <Notice>The rule will query these tenants: {sources.source_tenants.join(', ')}.</Notice>
+    {/if}
+    {#if sources.source_regions}<Notice>The rule will query all regions.</Notice>{/if}
     <NoReceiverNotice isInForm />
     {#if errorMessage}<Notice kind="bad">{errorMessage}</Notice>{/if}
     <button class="primary">Create rule</button>

@@ -35,13 +35,14 @@
       </tr>
     </thead>
     <tbody>
-      {#each events as { time, event, labels, by, detail }, index (index)}
+      {#each events as { time, event, labels, matchers, by, detail }, index (index)}
         {const [tagText, colour] = $derived(EVENT_TAGS[event] ?? [event, ''])}
         {const seconds = $derived(Math.floor(Date.parse(time) / 1000))}
         <tr>
           <td class="mono when">{localTime(seconds)}</td>
           <td><span class="tag {colour}">{tagText}</span></td>
-          {#if hasAlerts}
+          {#if hasAlerts && matchers?.length}<td class="mono">{matchers.join(', ')}</td>
+          {:else if hasAlerts}
             <td>
               {#if OF_RULES.includes(event)}
                 <a href={alertLink(labels, { start: String(seconds) })}><b>{labels.alertname}</b></a>

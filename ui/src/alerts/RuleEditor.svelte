@@ -67,21 +67,28 @@ rules:
     try {
       name = await draftName();
       await writeIf(path(), replaced ? replaced.tag : name === group ? loadedTag : undefined, text);
-      onclose();
     } catch (error) {
       errorMessage = describeError(error);
       if (isConflict(error)) conflicting = await readIfExists(path(name)).catch(() => undefined);
+      return;
     }
+
+    const question = `Saved as ${name}. Delete the rule group ${group}? Otherwise both are evaluated.`;
+    if (group && name !== group && confirm(question)) await remove();
+    else onclose();
   }
 
   async function remove(): Promise<void> {
-    if (!confirm(`Delete the rule group ${group}? Its alerts will be resolved.`)) return;
     try {
       await deleteIf(path(group), loadedTag);
       onclose();
     } catch (error) {
       errorMessage = describeError(error);
     }
+  }
+
+  function askToRemove(): void {
+    if (confirm(`Delete the rule group ${group}? Its alerts will be resolved.`)) void remove();
   }
 </script>
 
@@ -101,7 +108,7 @@ rules:
     <div class="row spread">
       <div class="row">
         <button class="primary" onclick={() => save()}>Save</button>
-        {#if group}<button class="danger" onclick={remove}>Delete</button>{/if}
+        {#if group}<button class="danger" onclick={askToRemove}>Delete</button>{/if}
       </div>
       {#if versions.length > 1}
         <label class="row">

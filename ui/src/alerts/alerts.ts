@@ -65,6 +65,8 @@ export interface HistoryEvent {
   time: string;
   event: string;
   labels: Labels;
+  /** The matchers of a silence, unless all are equalities. */
+  matchers?: string[];
   by: string;
   detail: string;
 }
@@ -88,6 +90,13 @@ export interface Acknowledgement {
 
 export type AlertState = 'pending' | 'firing' | 'silenced' | 'inhibited' | 'muted' | 'resolved';
 
+/** A part of a rule's expression. */
+export interface Condition {
+  query: string;
+  operator: string | null;
+  threshold: string | null;
+}
+
 /** Everything about one alert. */
 export interface AlertDetails {
   fingerprint: string;
@@ -104,10 +113,10 @@ export interface AlertDetails {
   failures: Failure[];
   rule: (RuleName & { query: string; duration: number; shadow: boolean; lastError: string | null }) | null;
   graph: {
-    query: string;
-    operator: string | null;
-    threshold: string | null;
+    conditions: Condition[];
     series: Labels;
+    /** The labels of the series whose values the rule's templates have changed. */
+    unknownLabels: string[];
     changesQuery: string;
   } | null;
   events: HistoryEvent[];

@@ -1,5 +1,5 @@
 /** HTTP client for the Saturn API. It adds the session's credential and tenant to every request. */
-import { apiUrl, currentTenant, isGlobal, queriedTenants, session } from '../session.svelte';
+import { apiUrl, currentTenant, queryScope, session } from '../session.svelte';
 import { checkSession } from '../sign-in.svelte';
 
 /** Response data with its warnings and trace. */
@@ -48,7 +48,7 @@ function encodeForm(parameters: Parameters): URLSearchParams {
 
 /** The endpoints that can read across regions. */
 const GLOBAL_PATHS =
-  /^api\/v1\/(query|query_range|query_exemplars|series|labels|label\/.+\/values|metadata)(\?|$)/;
+  /^api\/v1\/(query|query_range|query_exemplars|series|labels|label\/.+\/values|metadata|changes)(\?|$)/;
 
 /** The other endpoints that queries across tenants need. */
 const FEDERATED_PATHS = /^api\/v1\/(explain_query|search\/)/;
@@ -57,11 +57,12 @@ const FEDERATED_PATHS = /^api\/v1\/(explain_query|search\/)/;
 export async function send(path: string, options: RequestInit = {}): Promise<Response> {
   const headers = new Headers(options.headers);
   const isFederated = GLOBAL_PATHS.test(path) || FEDERATED_PATHS.test(path);
-  const tenants = isFederated ? queriedTenants() : currentTenant();
+  const scope = queryScope();
+  const tenants = isFederated ? scope.tenants : currentTenant();
   if (tenants) headers.set('X-Scope-OrgID', tenants);
   if (session.credential) headers.set('Authorization', session.credential);
   const url = apiUrl(path);
-  if (isGlobal() && GLOBAL_PATHS.test(path)) url.searchParams.set('regions', '*');
+  if (scope.isGlobal && GLOBAL_PATHS.test(path)) url.searchParams.set('regions', '*');
   let response: Response;
   try {
     response = await fetch(url, { ...options, headers });
@@ -96,7 +97,7 @@ async function parseResponse<T>(response: Response): Promise<ApiResponse<T>> {
   const isIncomplete = response.headers.get('cache-control') === 'no-store';
   return {
     data: body.data,
-    warnings: body.warnings ?? [],
+    warnings: [...new Set(body.warnings)],
     infos: body.infos ?? [],
     isIncomplete,
     trace: body.trace,

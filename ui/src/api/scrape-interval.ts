@@ -1,6 +1,6 @@
 /** Measures how often the series of a selector have samples, which decides the window that `rate` needs. */
 import type { Series } from '../charts/series';
-import { isGlobal, queriedTenants } from '../session.svelte';
+import { queryScope } from '../session.svelte';
 import type { TimeRange } from '../time.svelte';
 import { post } from './client';
 
@@ -98,7 +98,8 @@ async function measure(selector: string, scope: string, range: TimeRange): Promi
 /** Identifies the tenants and, roughly, the time range, so that a refresh needs no new probe. */
 function scopeOf({ start, end }: TimeRange): string {
   const precision = Math.max(2 * PROBE_SECONDS, 2 ** Math.floor(Math.log2((end - start) / 4)));
-  return [queriedTenants(), isGlobal(), Math.floor(start / precision), Math.floor(end / precision)].join(' ');
+  const { tenants, isGlobal } = queryScope();
+  return [tenants, isGlobal, Math.floor(start / precision), Math.floor(end / precision)].join(' ');
 }
 
 /** Returns the longest scrape interval of the selector's series in the range, in seconds. It never fails. */

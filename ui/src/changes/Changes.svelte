@@ -60,7 +60,8 @@
 
   function summarize({ query, baseline, change, onset }: ChangeReport): string {
     if (!change) return 'The selected range, or the time before it, has too few values to compare.';
-    if (onset === null) return 'It stayed within its usual variation, so there is nothing to explain.';
+    if (onset === null)
+      return 'It stayed within its usual variation. If it changed earlier or slowly, select the beginning.';
     return `${movement(query, baseline?.mean, change.mean)}, beginning at ${localTime(onset)}.`;
   }
 </script>
@@ -101,8 +102,28 @@
     </Finding>
     {#if report.outcome === 'unexplained'}
       <Notice>
-        No label value stands out: the change is spread across the series, or they have no label that differs.
+        {#if report.series === 1}The total has only one series, so it cannot be divided by label.
+        {:else}No label value accounts for much more of the change than of the total.{/if}
       </Notice>
+    {/if}
+    {#if report.otherQueries.length}
+      <details>
+        <summary>Other totals of the query that were examined</summary>
+        {#each report.otherQueries as other (other)}
+          <p class="mono">
+            <a
+              href={link('changes', {
+                q: other,
+                start: String(start),
+                end: String(end),
+                alert: alert ?? undefined,
+              })}
+            >
+              {other}
+            </a>
+          </p>
+        {/each}
+      </details>
     {/if}
     {#if report.causes.length}
       <h2>Label values that explain it</h2>
@@ -147,6 +168,9 @@
   input {
     flex: 1;
     min-width: 0;
+  }
+  details {
+    overflow-wrap: anywhere;
   }
   .findings {
     display: grid;

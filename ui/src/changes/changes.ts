@@ -26,6 +26,10 @@ export interface Period extends TimeRange {
 export interface ChangeReport {
   outcome: 'no_data' | 'unchanged' | 'unexplained' | 'explained';
   query: string;
+  /** The other totals of the query that were compared with their past. */
+  otherQueries: string[];
+  /** The number of the total's series, if it has changed. */
+  series: number | null;
   baseline: Period | null;
   change: Period | null;
   /** The Unix time at which the total left the baseline, if it did. */

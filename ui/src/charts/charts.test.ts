@@ -45,7 +45,10 @@ it('parses relative times, dates and durations', () => {
   const now = Date.parse('2026-12-23T12:34:56Z') / 1000;
   expect(parseTime('now-1h', now)).toBe(now - 3600);
   expect(parseTime('2026-12-23T12:00:00Z', now)).toBe(now - 2096);
-  expect(parseTime('yesterday', now)).toBeUndefined();
+  expect(parseTime('2026-12-23T13:00:00.000+01:00', now)).toBe(now - 2096);
+  expect(parseTime('2026-12-23 9:00')).toBe(parseTime('2026-12-23 09:00'));
+  for (const text of ['yesterday', '05.01.2027 22:00', '2027-02-30 10:00', '2027-13-01', '5'])
+    expect(parseTime(text, now), text).toBeUndefined();
   expect([parseDuration('1m30s'), parseDuration('1x'), parseDuration('')]).toEqual([
     90,
     undefined,

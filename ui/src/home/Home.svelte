@@ -2,7 +2,7 @@
 <script lang="ts">
   import { type ActiveAlert, fetchActiveAlerts } from '../alerts/alerts';
   import FailingDeliveries from '../alerts/FailingDeliveries.svelte';
-  import { get, describeError } from '../api/client';
+  import { ApiError, get, describeError } from '../api/client';
   import { formatValue } from '../charts/units';
   import type { RingStatus } from '../cluster/status';
   import Notice from '../components/Notice.svelte';
@@ -25,7 +25,11 @@
   function refresh(): void {
     fetchActiveAlerts().then(
       ({ data }) => ([alerts, errorMessage] = [data.alerts.filter(({ state }) => state === 'firing'), '']),
-      (error) => ([alerts, errorMessage] = [undefined, describeError(error)]),
+      (error) => {
+        alerts = undefined;
+        // A key with a label selector may not read alerts.
+        errorMessage = error instanceof ApiError && error.status === 403 ? '' : describeError(error);
+      },
     );
     get<{ series: number }>('api/v1/cardinality/metrics', { limit: 1 }).then(
       ({ data }) => (series = data.series),

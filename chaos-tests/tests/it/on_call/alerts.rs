@@ -60,10 +60,8 @@ async fn the_link_of_a_notification_leads_to_its_alert_also_after_it_has_resolve
         "{alert}"
     );
     ensure!(alert["annotations"]["summary"] == "db-1 is full" && alert["rule"]["index"] == 1, "{alert}");
-    ensure!(
-        alert["graph"]["query"] == r#"disk_used{host="db-1"}"# && alert["graph"]["threshold"] == "80",
-        "{alert}"
-    );
+    let condition = &alert["graph"]["conditions"][0];
+    ensure!(condition["query"] == r#"disk_used{host="db-1"}"# && condition["threshold"] == "80", "{alert}");
     ensure!(alert["generatorURL"].as_str().is_some_and(|url| url.ends_with("&tenant=shop")), "{alert}");
     cluster.endpoint(0, "other").get(&format!("/api/v1/alert/{id}"), &[]).await?.check(404, "no alert")?;
 
@@ -80,6 +78,14 @@ async fn the_link_of_a_notification_leads_to_its_alert_also_after_it_has_resolve
     ctl(r#"alerts ack {host="db-1"} --for 3s"#)?;
     alert_when(&endpoint, id, |alert| !alert["acknowledgement"].is_null()).await?;
     alert_when(&endpoint, id, |alert| alert["acknowledgement"].is_null()).await?;
+
+    // The history has the silences that match, whatever their operators.
+    ctl("alerts silence add alertname=DiskFull host!=db-1 --for 1s --comment others")?;
+    ctl("alerts silence add alertname=~Disk.* --for 1s --comment all")?;
+    let alert = alert_when(&endpoint, id, |alert| has_event(alert, "silenced")).await?;
+    let events = alert["events"].as_array().into_iter().flatten();
+    let silences = Vec::from_iter(events.filter(|event| event["event"] == "silenced"));
+    ensure!(silences.len() == 1 && silences[0]["matchers"][0] == r#"alertname=~"Disk.*""#, "{alert}");
 
     // A new version of the rule forgets the resolved alert, so that only the history knows it.
     write_usage(&endpoint, 10.0).await?;

@@ -212,10 +212,11 @@ async fn history(api: &ApiClient, args: &HistoryArgs, output: Output) -> anyhow:
     output.print(&response.data, |data| {
         let events = data["events"].as_array().into_iter().flatten();
         let row = |event: &Value| {
+            let matchers = Vec::from_iter(event["matchers"].as_array().into_iter().flatten().map(text));
             vec![
                 text(&event["time"]),
                 text(&event["event"]),
-                labels(&event["labels"]),
+                if matchers.is_empty() { labels(&event["labels"]) } else { matchers.join(", ") },
                 text(&event["by"]),
                 text(&event["detail"]),
             ]

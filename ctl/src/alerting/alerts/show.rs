@@ -51,6 +51,11 @@ pub(super) async fn run(api: &ApiClient, args: &ShowArgs, output: Output) -> any
         let found = changes::fetch(api, &args.tenant, query, incident_ms(&response.data)?).await?;
         response.data["changes"] = found.data;
         response.warnings.extend(found.warnings);
+        for label in items(&response.data["graph"]["unknownLabels"]) {
+            let warning =
+                format!("the rule changes the label {label}, so the analysis also covers its other alerts");
+            response.warnings.push(warning);
+        }
     }
     output.print(&response.data, describe)?;
     Ok(report_warnings(&response.warnings))

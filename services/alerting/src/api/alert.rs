@@ -155,6 +155,7 @@ pub(super) async fn show(
     details.acknowledgement =
         acknowledgements.max_by_key(|acknowledged| acknowledged.at).map(acknowledgement_json);
     warnings.missing = history.missing;
+    warnings.warnings.retain(|text| !warnings.missing.contains(text));
     Ok(success_of(&details, &warnings))
 }
 
@@ -187,7 +188,11 @@ impl AlertDetails {
                 event.labels == *rule_labels
             }
             _ if !event.alerts.is_empty() => event.alerts.contains(&id),
-            _ => event.labels.iter().all(|(name, value)| self.labels.get(name) == Some(value)),
+            _ if !event.matchers.is_empty() => event.matchers.iter().all(|one| one.matches(&self.labels)),
+            _ => event
+                .labels
+                .iter()
+                .all(|(name, value)| self.labels.get(name).map_or("", String::as_str) == value),
         };
         let events = Vec::from_iter(history.events.iter().filter(is_own));
 

@@ -71,6 +71,7 @@ pub(crate) async fn annotate(
         by: caller.name,
         detail: text.to_owned(),
         alerts: Vec::new(),
+        matchers: Vec::new(),
     };
     alerting.client.call_tenant_store::<()>(&tenant.id, TenantRequest::Annotate(event)).await??;
     Ok(success_of(&json!({"time": clock::rfc3339(at.0)}), &Warnings::default()))
@@ -135,6 +136,7 @@ pub(super) fn event_json(event: &Event) -> Value {
         "time": clock::rfc3339(event.at.0),
         "event": event.kind,
         "labels": event.labels,
+        "matchers": Vec::from_iter(event.matchers.iter().map(ToString::to_string)),
         "by": event.by,
         "detail": event.detail,
     })

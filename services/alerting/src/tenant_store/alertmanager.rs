@@ -7,7 +7,7 @@ use bytes::Bytes;
 use saturn_cluster::documents::{Document, RequestError};
 use saturn_cluster::store::StoreError;
 use saturn_cluster::{encode_json, failpoints};
-use saturn_model::{Limits, TimestampMs, work};
+use saturn_model::{Limits, MatchOp, TimestampMs, work};
 use saturn_ruler::alertmanager::api::{self, ServerInfo, WriteResponse};
 use saturn_ruler::alertmanager::check::timeline;
 use saturn_ruler::alertmanager::config::AlertmanagerConfig;
@@ -84,6 +84,7 @@ impl TenantStore {
                     by,
                     detail,
                     alerts: Vec::new(),
+                    matchers: Vec::new(),
                 });
             }
         }
@@ -274,6 +275,7 @@ fn silence_event(change: &StateChange, now: TimestampMs) -> Option<Event> {
     let labels =
         silence.matchers.iter().map(|matcher| (matcher.name().to_owned(), matcher.value().to_owned()));
     let (by, detail) = (silence.created_by.clone(), silence.comment.clone());
+    let is_plain = silence.matchers.iter().all(|matcher| matcher.op() == MatchOp::Equal);
     Some(Event {
         at: now,
         kind: EventKind::Silenced,
@@ -281,5 +283,6 @@ fn silence_event(change: &StateChange, now: TimestampMs) -> Option<Event> {
         by,
         detail,
         alerts: Vec::new(),
+        matchers: if is_plain { Vec::new() } else { silence.matchers.clone() },
     })
 }

@@ -233,7 +233,7 @@ fn delivery_event(delivery: &Delivery, attempt: &SendReport, now: TimestampMs) -
     }
     let is_listed = alerts().count() <= EVENT_ALERTS_MAX;
     let ids = alerts().filter(|_| is_listed).map(|alert| fingerprint(&alert.labels)).collect();
-    Event { at: now, kind, labels, by: String::new(), detail, alerts: ids }
+    Event { at: now, kind, labels, by: String::new(), detail, alerts: ids, matchers: Vec::new() }
 }
 
 /// The time since the latest of the newly notified alerts started firing.
