@@ -50,6 +50,28 @@ test('variables cover and search all hosts, and keep a host that has stopped rep
   await close();
 });
 
+test('the built-in dashboard counts and draws all hosts, and selects any one', async () => {
+  const now = Date.now();
+  for (const minute of [0, 1, 2]) {
+    const sample = (_: unknown, number: number) =>
+      `node_cpu_seconds_total{job="node",instance="h${number}",mode="idle"} ${45 * minute} ${now - (2 - minute) * 60_000}\n`;
+    await api('import/prometheus', Array.from({ length: HOSTS }, sample).join(''));
+  }
+
+  const { page, open, close } = await newSession();
+  const count = page.getByRole('group', { name: 'Hosts', exact: true });
+  await open('dashboards/hosts');
+  await count.getByText(`${HOSTS / 1000} k`, { exact: true }).waitFor();
+  await page
+    .getByRole('img', { name: /Graph of/ })
+    .first()
+    .waitFor();
+
+  await open(`dashboards/hosts?var-instance=h${HOSTS - 1}`);
+  await count.getByText('1', { exact: true }).waitFor();
+  await close();
+});
+
 test('a draft survives undo and conflicts, and a deleted dashboard is restored', async () => {
   const dashboard = { uid: 'shop', title: 'Shop', schemaVersion: 39, panels: [stat('vector(1)')] };
   await api('dashboards', dashboard);

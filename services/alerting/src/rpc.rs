@@ -2,15 +2,19 @@
 //!
 //! Requests are JSON, and may arrive twice.
 
+pub(crate) mod conditions;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use saturn_api::Precondition;
 use saturn_cluster::{CallError, NodeState, Rejection, Reply, Service};
 use saturn_ingest::{DelayHistogram, add_delays};
 use saturn_model::{MetricWatch, ShardId, TenantId, TimestampMs};
+use saturn_ruler::alertmanager::matchers::LabelSet;
 use saturn_ruler::alertmanager::notifier::AlertSource;
 use saturn_ruler::alertmanager::state::{AlertId, NotificationTarget};
 use saturn_ruler::rules::{EvaluationTiming, GroupState, RuleKey};
+use saturn_ruler::template::fingerprint;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -65,17 +69,42 @@ pub(crate) struct EventQuery {
     pub(crate) end: TimestampMs,
     #[serde(default, rename = "are_marks")]
     pub(crate) are_annotations: bool,
-    /// Selects the events with this `alertname` or with none. Earlier releases ignore it.
+    /// Earlier releases ignore it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) alert_name: Option<String>,
+    pub(crate) alert: Option<AlertFilter>,
+}
+
+/// Selects the events that may concern one alert, so that those of a busy tenant's other alerts do not displace them.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct AlertFilter {
+    pub(crate) id: AlertId,
+    /// Without these, only the events that have the alert's fingerprint are selected.
+    pub(crate) labels: Option<LabelSet>,
+}
+
+impl AlertFilter {
+    fn selects(&self, event: &Event) -> bool {
+        let Some(labels) = &self.labels else {
+            return event.alerts.contains(&self.id) || fingerprint(&event.labels) == self.id;
+        };
+        let agrees = |(name, value)| labels.get(name).is_none_or(|own| own == value);
+        event.alerts.contains(&self.id) || !event.matchers.is_empty() || event.labels.iter().all(agrees)
+    }
 }
 
 impl EventQuery {
-    /// Whether an event in the time range is wanted.
-    pub(crate) fn selects(&self, event: &Event) -> bool {
-        let names =
-            self.alert_name.as_ref().zip(event.labels.get("alertname")).filter(|_| event.matchers.is_empty());
-        (event.kind == EventKind::Annotation) == self.are_annotations && names.is_none_or(|(a, b)| a == b)
+    /// Removes the events that are not wanted. They must be sorted, newest first.
+    pub(crate) fn select<T>(&self, events: &mut Vec<(Event, T)>) {
+        events.retain(|(event, _)| (event.kind == EventKind::Annotation) == self.are_annotations);
+        let Some(alert) = &self.alert else { return };
+        events.retain(|(event, _)| alert.selects(event));
+
+        // An integration that fails is tried again every few seconds.
+        let mut seen = BTreeSet::new();
+        events.retain(|(event, _)| {
+            let attempt = || (event.detail.clone(), event.labels.clone(), event.alerts.clone());
+            event.kind != EventKind::NotificationFailed || seen.insert(attempt())
+        });
     }
 }
 
@@ -232,6 +261,9 @@ impl AlertingClient {
         tenant: &TenantId,
         request: TenantRequest,
     ) -> Result<Result<T, Rejection>, CallError> {
+        if let Err(rejection) = self.check_during_upgrade(tenant, &request).await? {
+            return Ok(Err(rejection));
+        }
         self.call_tenant_leader(tenant, request, AlertSource::Unknown).await.map(|Reply(outcome)| outcome)
     }
 
@@ -241,6 +273,9 @@ impl AlertingClient {
         tenant: &TenantId,
         request: TenantRequest,
     ) -> Result<AlertmanagerReply, CallError> {
+        if let Err(Rejection { status, message }) = self.check_during_upgrade(tenant, &request).await? {
+            return Ok(AlertmanagerReply { status, body: message.into() });
+        }
         self.call_tenant_leader(tenant, request, AlertSource::Unknown).await
     }
 

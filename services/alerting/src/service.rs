@@ -324,8 +324,8 @@ impl Alerting {
                     events.push((read(&key, &value)?, value.len()));
                 }
             }
-            events.retain(|(event, _)| query.selects(event));
             events.sort_by_key(|(event, _)| std::cmp::Reverse(event.at));
+            query.select(&mut events);
             let mut total = 0;
             let fitting = events.iter().take(EVENTS_MAX).take_while(|(_, bytes)| {
                 total += bytes;

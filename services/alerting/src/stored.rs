@@ -108,6 +108,13 @@ pub(crate) enum EventKind {
     Annotation,
 }
 
+impl EventKind {
+    /// Whether it is a change of an alert's state in its rule.
+    pub(crate) fn is_of_rule(self) -> bool {
+        matches!(self, Self::Pending | Self::Cleared | Self::Firing | Self::Resolved)
+    }
+}
+
 /// The path of the Alertmanager configuration among a tenant's documents.
 pub(crate) const CONFIGURATION_PATH: &str = "alertmanager";
 

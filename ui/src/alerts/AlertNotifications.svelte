@@ -12,7 +12,7 @@
 
   let edited = $state.raw<Silence>();
   let errorMessage = $state('');
-  const lastDelivery = $derived(alert.events.find(({ event }) => event === 'notified'));
+  const lastDelivery = $derived(alert.lastDelivery);
   const formatMinute = (time: string) => localTime(Date.parse(time) / 1000).slice(0, 16);
 
   function whyUnsent({ state, rule }: AlertDetails): string {

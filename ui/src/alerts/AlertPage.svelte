@@ -9,13 +9,14 @@
   import Notice from '../components/Notice.svelte';
   import TimePicker from '../components/TimePicker.svelte';
   import { link, route, updateQuery } from '../router.svelte';
-  import { poll, tick, timeAgo } from '../time.svelte';
+  import { localTime, poll, tick, timeAgo } from '../time.svelte';
   import AlertActions from './AlertActions.svelte';
   import AlertGraph from './AlertGraph.svelte';
   import AlertNotifications from './AlertNotifications.svelte';
   import { type AlertDetails, fetchAlert, STATE_CLASSES } from './alerts';
   import EventTable from './EventTable.svelte';
   import FailureNotices from './FailureNotices.svelte';
+  import { incidentAt } from './incident';
 
   let { fingerprint }: { fingerprint: string } = $props();
 
@@ -60,11 +61,12 @@
     });
   }
 
-  function changesLink({ graph, activeAt, resolvedAt }: AlertDetails): string | undefined {
-    if (!graph || !activeAt) return undefined;
-    const last = resolvedAt ? seconds(resolvedAt) : Math.floor(Date.now() / 1000);
-    const end = Math.min(last, seconds(activeAt) + CHANGE_SECONDS_MAX);
-    const start = seconds(activeAt) - LEAD_SECONDS;
+  const incident = $derived(alert && incidentAt(alert, Number(route.query.get('start')) || undefined));
+
+  function changesLink({ graph }: AlertDetails): string | undefined {
+    if (!graph || !incident) return undefined;
+    const end = Math.min(incident.end ?? Math.floor(Date.now() / 1000), incident.start + CHANGE_SECONDS_MAX);
+    const start = incident.start - LEAD_SECONDS;
     return link('changes', {
       q: graph.changesQuery,
       start: String(start),
@@ -96,6 +98,12 @@
     {const changes = $derived(changesLink(alert))}
     <FailureNotices failures={alert.failures} />
     {#if rule?.lastError}<Notice kind="warn">The rule cannot be evaluated: {rule.lastError}</Notice>{/if}
+    {#if incident && activeAt && incident.start < seconds(activeAt)}
+      <Notice>
+        This link and "What changed?" refer to the incident of {localTime(incident.start)}.
+        <a href={link(`alerts/alert/${encodeURIComponent(fingerprint)}`)}>Show the latest one</a>
+      </Notice>
+    {/if}
     <section class="card stack" aria-label="Summary">
       {#if annotations.summary}<h2>{annotations.summary}</h2>{/if}
       {#if annotations.description}<p class="text">{annotations.description}</p>{/if}

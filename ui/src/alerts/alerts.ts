@@ -119,6 +119,7 @@ export interface AlertDetails {
     unknownLabels: string[];
     changesQuery: string;
   } | null;
+  lastDelivery: HistoryEvent | null;
   events: HistoryEvent[];
   isHistoryTruncated: boolean;
 }

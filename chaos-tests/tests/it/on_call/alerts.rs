@@ -133,6 +133,60 @@ async fn failing_notifications_are_reported_until_one_is_delivered() -> Result<(
     cluster.finish().await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn retries_and_other_alerts_do_not_displace_the_history_of_an_alert() -> Result<()> {
+    let extra_args = vec!["--alerting.external-labels=site=eu".to_owned()];
+    let mut cluster =
+        Cluster::start_with(ClusterOptions { nodes: 1, extra_args, ..ClusterOptions::default() }).await?;
+    cluster.tolerate(LogTolerance::Warnings);
+    let endpoint = cluster.endpoint(0, "shop");
+    let webhook = WebhookReceiver::start().await?;
+    configure(&endpoint, &webhook.config().replace("/hook'", "/missing'")).await?;
+    set_rules(&endpoint, "hosts", DISK_RULES).await?;
+    write_usage(&endpoint, 85.0).await?;
+
+    let failures = |events: &Value| {
+        events
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter(|event| event["event"] == "notification_failed")
+            .count()
+    };
+    let history = async || anyhow::Ok(endpoint.data("/api/v1/alerts/history", &[]).await?);
+    eventually("repeated failures", LIMIT, async || {
+        Ok((failures(&history().await?["events"]) > 2).then_some(()))
+    })
+    .await?;
+    configure(&endpoint, &webhook.config()).await?;
+    let link = eventually("a notification", LIMIT, async || Ok(webhook.received().pop())).await?.page_url;
+    let id = link.split(['/', '?']).find(|part| part.len() == 16).context(link.clone())?;
+    let alert = alert_when(&endpoint, id, |alert| alert["lastDelivery"]["event"] == "notified").await?;
+    ensure!(failures(&alert["events"]) == 1, "{alert}");
+
+    // The rule forgets the alert. Its new version then has more events than a node returns.
+    write_usage(&endpoint, 10.0).await?;
+    alert_when(&endpoint, id, |alert| alert["state"] == "resolved").await?;
+    endpoint.delete("/config/v1/rules/hosts/disks").await?.check(202, "")?;
+    let flapping = "name: disks
+interval: 1s
+rules: [{alert: DiskFull, expr: disk_used > 80 and on () vector(time()) % 2 < 1, for: 1h}]";
+    set_rules(&endpoint, "moved", flapping).await?;
+    let host = |number: usize| {
+        Series::new(&[("__name__", "disk_used"), ("host", &format!("job-{number}"))], &[(now_ms(), 90.0)])
+    };
+    endpoint.write(&Vec::from_iter((0..900).map(host))).await?.check(204, "")?;
+    let has_own_events = |history: Value| history.to_string().contains("db-1");
+    eventually("the other events fill a response", LIMIT, async || {
+        Ok((!has_own_events(history().await?)).then_some(()))
+    })
+    .await?;
+
+    let alert = endpoint.data(&format!("/api/v1/alert/{id}"), &[]).await?;
+    ensure!(alert["rule"]["namespace"] == "moved" && has_event(&alert, "firing"), "{alert}");
+    cluster.finish().await
+}
+
 async fn send_if(
     endpoint: &Endpoint,
     request: &str,

@@ -2,6 +2,7 @@
 
 mod graph;
 mod origin;
+mod search;
 
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use saturn_api::{ApiError, Params, Tenant, success_of};
 use saturn_cluster::clock::rfc3339;
-use saturn_model::{TenantId, TimestampMs};
+use saturn_model::TenantId;
 use saturn_promql::format_value;
 use saturn_ruler::alertmanager::matchers::LabelSet;
 use saturn_ruler::alertmanager::state::AlertId;
@@ -20,16 +21,15 @@ use serde_json::{Value, json};
 
 use self::graph::AlertGraph;
 use self::origin::Origin;
+use self::search::HistorySearch;
 use super::history::{Events, event_json};
 use super::notifications::{self, acknowledgement_json, failure_json};
 use super::rules::GroupWithState;
-use crate::rpc::{EventQuery, TenantRequest};
+use crate::rpc::TenantRequest;
 use crate::service::Alerting;
 use crate::stored::{Event, EventKind};
 use crate::ui_links::format_fingerprint;
 
-/// The history covers this long before the given start, or before now.
-const HISTORY_MS: i64 = 7 * 86_400_000;
 const EVENTS_SHOWN_MAX: usize = 200;
 
 /// The fingerprint in a path, which may also contain the tenant.
@@ -59,6 +59,8 @@ struct AlertDetails {
     failures: Vec<Value>,
     rule: Option<Value>,
     graph: Option<AlertGraph>,
+    last_delivery: Option<Value>,
+    /// Of the failed notifications with the same error, only the latest.
     events: Vec<Value>,
     is_history_truncated: bool,
 }
@@ -97,17 +99,15 @@ pub(super) async fn show(
     let posted = posted_alert(&alerting, &tenant.id, id).await?;
     let live = Origin::of_state(&groups, id, server);
 
-    let known_labels =
-        live.as_ref().map(|origin| &origin.labels).or(posted.as_ref().map(|alert| &alert.labels));
-    let now = alerting.now();
-    let query = EventQuery {
-        tenant: tenant.id.clone(),
-        start: TimestampMs(params.time("start")?.unwrap_or(now).0.min(now.0).saturating_sub(HISTORY_MS)),
-        end: now,
-        are_annotations: false,
-        alert_name: known_labels.and_then(|labels| labels.get("alertname")).cloned(),
+    let search = HistorySearch { alerting: &alerting, tenant: &tenant.id, start: params.time("start")? };
+    let history = match (&live, &posted) {
+        (Some(origin), _) => {
+            let sent_id = origin.sent_labels(server).map_or(id, |labels| fingerprint(&labels));
+            search.with_labels(sent_id, origin.labels.clone()).await?
+        }
+        (None, Some(alert)) => search.with_labels(id, alert.labels.clone()).await?,
+        (None, None) => search.with_id(id).await?,
     };
-    let history = Events::read(&alerting, query).await?;
     let origin = live.or_else(|| Origin::of_history(&groups, id, server, &history.events));
 
     let sent = origin.as_ref().and_then(|origin| origin.sent_labels(server));
@@ -118,8 +118,9 @@ pub(super) async fn show(
         if let Some(reason) = history.missing.first() {
             return Err(ApiError::unavailable(format!("cannot tell whether the alert exists: {reason}")));
         }
+        let searched = if history.is_truncated { "the latest events of its history" } else { "its history" };
         return Err(ApiError::not_found(format!(
-            "tenant {} has no alert with the fingerprint {}, now or in its history",
+            "tenant {} has no alert with the fingerprint {}, now or in {searched}",
             tenant.id, path.fingerprint
         )));
     };
@@ -184,9 +185,7 @@ impl AlertDetails {
         let id = fingerprint(&self.labels);
         let rule_labels = origin.map_or(&self.labels, |origin| &origin.labels);
         let is_own = |event: &&Event| match event.kind {
-            EventKind::Pending | EventKind::Cleared | EventKind::Firing | EventKind::Resolved => {
-                event.labels == *rule_labels
-            }
+            kind if kind.is_of_rule() => event.labels == *rule_labels,
             _ if !event.alerts.is_empty() => event.alerts.contains(&id),
             _ if !event.matchers.is_empty() => event.matchers.iter().all(|one| one.matches(&self.labels)),
             _ => event
@@ -204,6 +203,8 @@ impl AlertDetails {
         let last_end = events.iter().take_while(|event| !has_begun(event)).find(has_ended);
         self.resolved_at = last_end.map(|event| rfc3339(event.at.0));
 
+        self.last_delivery =
+            events.iter().copied().find(|event| event.kind == EventKind::Notified).map(event_json);
         self.is_history_truncated = history.is_truncated || events.len() > EVENTS_SHOWN_MAX;
         self.events = events.into_iter().take(EVENTS_SHOWN_MAX).map(event_json).collect();
     }

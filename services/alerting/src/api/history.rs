@@ -151,7 +151,7 @@ async fn events(
     let end = params.time("end")?.unwrap_or(alerting.now());
     let start = params.time("start")?.unwrap_or(TimestampMs(end.0 - DEFAULT_RANGE_MS));
     let (selectors, limit) = (params.selectors()?, params.limit()?.unwrap_or(EVENTS_MAX));
-    let query = EventQuery { tenant: tenant.id.clone(), start, end, are_annotations, alert_name: None };
+    let query = EventQuery { tenant: tenant.id.clone(), start, end, are_annotations, alert: None };
     let Events { events, is_truncated, missing } = Events::read(alerting, query).await?;
 
     let is_selected = |event: &&Event| {

@@ -26,7 +26,7 @@ async fn links_survive_signing_in_and_explore_shows_what_was_asked() -> Result<(
             .map(str::to_owned)
             .context("no key")
     };
-    let admin = key(&["admin", "--scope", "write", "--scope", "admin", "--all-tenants"])?;
+    let admin = key(&["admin", "--scope=write", "--scope=rules", "--scope=admin", "--all-tenants"])?;
     let shop = key(&["shop", "--tenant", "shop"])?;
 
     let environment = [("ADMIN_KEY", admin.as_str()), ("SHOP_KEY", &shop), ("WEB_CONFIG", &web_config)];
