@@ -47,11 +47,12 @@ impl Profiles {
     fn named(&self, name: &str, path: &Path) -> Result<&Profile, UsageError> {
         self.profiles.get(name).ok_or_else(|| {
             let known: Vec<&str> = self.profiles.keys().map(String::as_str).collect();
-            UsageError(format!(
-                "no profile {name:?} in {}: expected one of {}",
-                path.display(),
-                known.join(", ")
-            ))
+            let hint = if known.is_empty() {
+                "it has none".to_owned()
+            } else {
+                format!("expected one of {}", known.join(", "))
+            };
+            UsageError(format!("no profile {name:?} in {}: {hint}", path.display()))
         })
     }
 }

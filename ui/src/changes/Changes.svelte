@@ -169,7 +169,8 @@
     flex: 1;
     min-width: 0;
   }
-  details {
+  details p {
+    margin-top: 10px;
     overflow-wrap: anywhere;
   }
   .findings {

@@ -27,7 +27,7 @@ fn the_commands_of_the_installation_work() -> Result<()> {
     let (install, security) = (for_this_machine(page("docs/install.md")?), page("docs/operate/security.md")?);
     let [_dist, package, make_secret, copy_secret, start, check, single, key, by_hand, _compose] =
         all(&install, "sh")?;
-    let [users, settings, remote_write] = all(&install, "yaml")?;
+    let [users, settings, alerting, remote_write] = all(&install, "yaml")?;
     let dir = tempfile::tempdir()?;
     let packages = packages::make()?;
     in_network_of_hosts(|| {
@@ -44,7 +44,7 @@ fn the_commands_of_the_installation_work() -> Result<()> {
             fs::write(host.file("/etc/saturn/web.yml"), &users)?;
             let own = settings.replace("listen: 10.0.0.1", &format!("listen: 10.0.0.{number}"));
             let own = own.replace("id: a", &format!("id: {id}")).replace("zone-a", &format!("zone-{id}"));
-            fs::write(host.file("/etc/saturn/saturn.yml"), own)?;
+            fs::write(host.file("/etc/saturn/saturn.yml"), format!("{own}\n{alerting}\n"))?;
             host.run(&format!(
                 "{copy_secret}\nchown -R saturn /etc/saturn/web.yml /etc/saturn/certificates\n{start}"
             ))?;

@@ -11,6 +11,8 @@ use serde_json::{Value, json};
 use crate::alerting::configure;
 use crate::alerting::mock_services::{Accepted, MockServices, SLOW};
 
+/// That of the test's alert.
+const FINGERPRINT: &str = "9556f853bb27ef8b";
 const LIMIT: Duration = Duration::from_secs(60);
 const BEHAVIOURS: [&str; 5] = ["normal", "slow", "stalled", "redirecting", "limited"];
 
@@ -112,6 +114,14 @@ fn config(mocks: &MockServices, version: u32) -> String {
     json!({"route": route, "receivers": receivers}).to_string()
 }
 
+/// Replaces the link to the page of the alert with Alertmanager's link to the alerts of the receiver.
+fn with_alertmanager_link(text: &str, receiver: &str) -> String {
+    let page = format!("{}/#/alerts/alert/{FINGERPRINT}?tenant=team&start=", Alertmanager::EXTERNAL_URL);
+    let Some((before, start)) = text.split_once(&page) else { return text.to_owned() };
+    let after = start.trim_start_matches(|c: char| c.is_ascii_digit());
+    format!("{before}{}/#/alerts?receiver={receiver}{after}", Alertmanager::EXTERNAL_URL)
+}
+
 /// The non-empty values of requests by their JSON paths, without Saturn's acknowledgement links.
 fn values(requests: &[Accepted]) -> BTreeMap<String, String> {
     let (mut values, mut open) = (BTreeMap::new(), Vec::new());
@@ -139,6 +149,7 @@ fn values(requests: &[Accepted]) -> BTreeMap<String, String> {
                     .as_str()
                     .map_or_else(|| value.to_string(), str::to_owned)
                     .replace(&format!("{}_", requests[0].key[1]), "");
+                let text = with_alertmanager_link(&text, &requests[0].key[2]);
                 let lines: Vec<&str> = text.lines().filter(|line| !line.contains("/-/acknowledge")).collect();
                 values.insert(path, lines.join("\n").trim().to_owned());
             }
