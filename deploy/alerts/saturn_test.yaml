@@ -108,6 +108,11 @@ tests:
               summary: Writes of tenant web are rejected (key_expired)
               description: For 15 minutes, cluster s has rejected samples or write requests for the reason key_expired. Senders do not retry them, so the samples are lost.
               runbook_url: docs/alerts.md#saturnwritesrejected
+    promql_expr_test:
+      - expr: ALERTS{alertname="SaturnWritesRejected"}
+        eval_time: 10m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnWritesRejected", alertstate="pending", severity="ticket", job="s", tenant="web", reason="key_expired"}', value: 1}
 
   - name: SaturnApiKeyExpires fires once for a key with 13 days left, but not with 15
     interval: 1m
@@ -124,6 +129,11 @@ tests:
               summary: API key k1 is in use and expires soon
               description: Clients use the current secret of key k1, which expires in 13d 0h 0m 0s. Requests with an expired secret fail, and Prometheus drops their samples.
               runbook_url: docs/alerts.md#saturnapikeyexpires
+    promql_expr_test:
+      - expr: ALERTS{alertname="SaturnApiKeyExpires"}
+        eval_time: 30m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnApiKeyExpires", alertstate="pending", severity="ticket", job="s", key="k1", secret="current"}', value: 1}
 
   - name: SaturnDataLost fires while a missing range has no source
     interval: 1m
