@@ -8,12 +8,14 @@ use reqwest::{Client, Method, Response, StatusCode};
 use saturn_chaos_tests::remote_write::{Series, compress, encode};
 use saturn_chaos_tests::{Cluster, now_ms};
 use saturn_formats::prometheus::remote_read::{LabelMatcher, Query, ReadRequest};
+use serde_json::Value;
 
 use super::keys::{authenticated_cluster, create};
 use crate::routes;
 
 /// The other tenant's name, which also occurs in the names and labels of all its series.
 const OTHER: &str = "zebra";
+const YEAR_MS: i64 = 365 * 86_400_000;
 const EVERYTHING: &str = r#"{__name__=~".+"}"#;
 /// Ways to name a tenant, as a path prefix and a header value. Most of them try to reach the other tenant.
 const TENANT_SELECTORS: [(&str, &str); 12] = [
@@ -86,6 +88,26 @@ async fn write(cluster: &Cluster, key: &str, name: &str, now_ms: i64) -> Result<
     Ok(())
 }
 
+/// A response without the examples of rejected writes that only repeat an error which the client has received.
+fn without_own_errors(body: &str, own_errors: &BTreeSet<String>) -> String {
+    let Ok(mut response) = serde_json::from_str::<Value>(body) else { return body.to_owned() };
+    let Some(rejections) = response.pointer_mut("/data/rejections").and_then(Value::as_array_mut) else {
+        return body.to_owned();
+    };
+
+    let is_own = |example: &Value| {
+        let Some(error) = example["error"].as_str().filter(|_| example["series"].is_null()) else {
+            return false;
+        };
+        let in_json = example["error"].to_string();
+        own_errors.iter().any(|own| own.contains(error) || own.contains(&in_json))
+    };
+    for examples in rejections.iter_mut().filter_map(|one| one["examples"].as_array_mut()) {
+        examples.retain(|example| !is_own(example));
+    }
+    response.to_string()
+}
+
 #[tokio::test]
 async fn no_endpoint_leaks_another_tenants_data() -> Result<()> {
     let cluster = authenticated_cluster(1).await?;
@@ -95,8 +117,11 @@ async fn no_endpoint_leaks_another_tenants_data() -> Result<()> {
     let mine = ProbingClient { client: Client::new(), url: cluster.url(0), key: key?, now_ms };
     write(&cluster, &theirs, "zebra_total", now_ms).await?;
     write(&cluster, &mine.key, "mine_total", now_ms).await?;
+    let rejected = write(&cluster, &theirs, "zebra_total", now_ms + YEAR_MS).await;
+    ensure!(rejected.is_err_and(|error| error.to_string().contains("zebra_total")));
 
     let (mut asked, mut found) = (0, 0);
+    let mut own_errors = BTreeSet::new();
     for path in paths()? {
         for way in TENANT_SELECTORS {
             // The tenant's own samples must stay for the requests that follow.
@@ -112,7 +137,9 @@ async fn no_endpoint_leaks_another_tenants_data() -> Result<()> {
                 ensure!(!status.is_server_error() && !body.contains("zebra_total"), "{shown}");
                 // An error may repeat the name that the request itself contained.
                 let named = format!("{path}{way:?}").contains("ebra") && status.is_client_error();
-                ensure!(named || !format!("{headers}{body}").contains(OTHER), "{shown}");
+                own_errors.extend(named.then(|| body.clone()));
+                let news = without_own_errors(&body, &own_errors);
+                ensure!(named || !format!("{headers}{news}").contains(OTHER), "{shown}");
                 asked += 1;
                 found += usize::from(status == StatusCode::OK && body.contains("mine_total"));
             }

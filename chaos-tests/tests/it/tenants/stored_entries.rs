@@ -230,6 +230,12 @@ async fn every_family_goes_through_quotas_failover_deletion_and_restore() -> Res
         .post_form("/api/v1/admin/inventories/git", &inventory)
         .await?
         .check(200, "")?;
+    expect("the standby is known", &eu, TENANT, |family| {
+        (family.pattern == "standby/TENANT/peer/**").then_some(true)
+    })
+    .await?;
+    eu.saturnctl(0, &["archive", "save"])?;
+    eu.saturnctl(0, &["archive", "restore", "--tenant", TENANT, "--yes"])?;
     expect("every family has entries", &eu, TENANT, |_| Some(true)).await?;
 
     let backup = tempfile::tempdir()?;
