@@ -12,6 +12,7 @@ use anyhow::Context as _;
 use rustix::fs::Access;
 
 use crate::config::Config;
+use crate::encryption;
 use crate::lifecycle::status_socket;
 
 /// A host configuration that accepts every valid remote configuration.
@@ -20,7 +21,10 @@ const PERMISSIVE_HOST: &str = "agent: {remote: {allow: [credentials, paths, endp
 /// Says what a file is valid for. Fails if it is valid for nothing.
 pub(crate) fn verdict(text: &str, config: &Config) -> anyhow::Result<String> {
     match config.ensure_destination() {
-        Ok(()) => can_listen(config).map(|()| "is valid".to_owned()),
+        Ok(()) => {
+            encryption::check(&config.agent.spool)?;
+            can_listen(config).map(|()| "is valid".to_owned())
+        }
         // Scripts check remote configurations without `--remote`, and those have no destination.
         Err(error) if Config::new(PERMISSIVE_HOST, Some(text)).is_ok() => {
             Ok(format!("can be used only as a remote configuration. The agent cannot start with it: {error}"))

@@ -125,11 +125,11 @@ mod tests {
         let config = Arc::new(Config::new(&local.to_string(), None).unwrap());
         let flags = Roots::augment_args(Command::new("agent")).get_matches_from(["agent"]);
         let roots = Roots::from_arg_matches(&flags).unwrap();
-        let mut remote = RemoteConfigState::open(dir.path());
+        let mut remote = RemoteConfigState::open(dir.path(), Default::default());
 
         let began = Instant::now();
         let trial = async {
-            let output = Output::start(Arc::clone(&config)).unwrap();
+            let output = Output::start(Arc::clone(&config), Default::default()).unwrap();
             let offer = ConfigOffer { id: "web@1".to_owned(), text: String::new() };
             assert!(remote.handle_offer(Some(offer), &output, |_| Ok(())));
             run_heartbeats(&output, &roots, &mut remote, "").await;

@@ -20,6 +20,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::LocalSet;
 use tokio::time::{sleep, timeout};
 
+use crate::cipher::Cipher;
 use crate::clock::{self, Schedule, hash};
 use crate::config::Config;
 use crate::config::agent::{Burst, Trigger};
@@ -31,7 +32,7 @@ use crate::sources::host::HostCollector;
 use crate::sources::host::files::Roots;
 use crate::sources::scrape::group::{MEMBER_PATH, describe_member};
 use crate::sources::{push, scrape, scripts};
-use crate::{fleet, status};
+use crate::{encryption, fleet, status};
 
 /// How long the live queues may keep sending before the agent stops. Unsent samples stay in the spool.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -73,13 +74,20 @@ pub(crate) async fn run(
 ) -> anyhow::Result<()> {
     let (mut term, mut interrupt, mut hangup) =
         (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?, signal(SignalKind::hangup())?);
-    let (mut local, directory) = read().map(|(text, config)| (text, config.agent.spool.path))?;
-    let (_lock, mut remote, mut previous) = (lock(&directory)?, RemoteConfigState::open(&directory), None);
+    let (mut local, spool) = read().map(|(text, config)| (text, config.agent.spool))?;
+    let _lock = lock(&spool.path)?;
+    let cipher = encryption::open(&spool)?;
+    let mut remote = RemoteConfigState::open(&spool.path, cipher.clone());
+    let mut previous = None;
     loop {
         let one_configuration = async {
             let config = Config::new(&local, remote.current().map(|current| &current.text[..]))?;
-            ensure!(config.agent.spool.path == directory, "changing agent.spool.path requires a restart");
-            let output = start(config, roots).await?;
+            ensure!(config.agent.spool.path == spool.path, "changing agent.spool.path requires a restart");
+            ensure!(
+                config.agent.spool.encryption_key_file == spool.encryption_key_file,
+                "changing agent.spool.encryption_key_file requires a restart"
+            );
+            let output = start(config, cipher.clone(), roots).await?;
             previous = None;
             tracing::info!(
                 instance = output.config.agent.instance,
@@ -132,8 +140,9 @@ pub(crate) async fn run(
 }
 
 /// Starts all components of a configuration.
-async fn start(config: Config, roots: &Roots) -> anyhow::Result<Rc<Output>> {
-    let (output, latest) = (Output::start(Arc::new(config))?, Rc::<RefCell<Vec<Collection>>>::default());
+async fn start(config: Config, cipher: Cipher, roots: &Roots) -> anyhow::Result<Rc<Output>> {
+    let output = Output::start(Arc::new(config), cipher)?;
+    let latest = Rc::<RefCell<Vec<Collection>>>::default();
     if let Some(address) = output.config.agent.listen {
         let (output, latest) = (Rc::clone(&output), Rc::clone(&latest));
         server::start(address.0, "agent.listen", async move |request| {
@@ -235,7 +244,8 @@ async fn end_vanished_sources(output: Rc<Output>) {
 /// Decommissions a host: delivers its backlog, ends all its series, and removes it from the inventory.
 pub(crate) async fn retire(config: Config) -> anyhow::Result<()> {
     let _lock = lock(&config.agent.spool.path)?;
-    let output = Output::start(Arc::new(config))?;
+    let cipher = encryption::open(&config.agent.spool)?;
+    let output = Output::start(Arc::new(config), cipher)?;
     output.unclaimed().into_iter().for_each(|source| output.end_source(source, clock::now_ms()));
     output.flush().await;
     for receiver in &output.receivers {

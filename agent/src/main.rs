@@ -9,9 +9,11 @@
 //!   read-only commands.
 
 mod check;
+mod cipher;
 mod client;
 mod clock;
 mod config;
+mod encryption;
 mod exposition;
 mod fleet;
 mod fs_util;

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use saturn_formats::collection::{Collection, Dictionary};
 
+use crate::cipher::Cipher;
 use crate::clock::{self, Schedule};
 use crate::config::Config;
 use crate::exposition::layout::DictionaryPool;
@@ -29,6 +30,8 @@ pub(crate) use endpoint::QueueKind;
 /// The output pipeline and the shared state that all sources use. It lives as long as one configuration.
 pub(crate) struct Output {
     pub(crate) config: Arc<Config>,
+    /// For the files in the spool directory.
+    pub(crate) cipher: Cipher,
     pub(crate) health: Arc<Health>,
     pub(crate) pool: DictionaryPool,
     pub(crate) receivers: Vec<Receiver>,
@@ -39,7 +42,7 @@ pub(crate) struct Output {
 
 impl Output {
     /// Opens the spools and starts their queues.
-    pub(crate) fn start(config: Arc<Config>) -> anyhow::Result<Rc<Self>> {
+    pub(crate) fn start(config: Arc<Config>, cipher: Cipher) -> anyhow::Result<Rc<Self>> {
         config.ensure_destination()?;
         let health = Arc::default();
         let entries = config
@@ -49,9 +52,11 @@ impl Output {
             .map(|_| None)
             .into_iter()
             .chain((0..config.remote_write.len()).map(Some));
-        let receivers: Vec<_> = entries.map(|entry| Receiver::open(&config, entry, &health)).collect();
-        let (aggregator, (pool, series)) = (Aggregator::open(&config).into(), Default::default());
-        let output = Rc::new(Self { config, health, pool, receivers, aggregator, series });
+        let receivers: Vec<_> =
+            entries.map(|entry| Receiver::open(&config, entry, &cipher, &health)).collect();
+        let (aggregator, (pool, series)) =
+            (Aggregator::open(&config, cipher.clone()).into(), Default::default());
+        let output = Rc::new(Self { config, cipher, health, pool, receivers, aggregator, series });
         for at in 0..output.receivers.len() {
             let pace = SendIntervals {
                 interval: output.config.interval(),

@@ -15,18 +15,19 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use saturn_formats::collection::{Collection, Dictionary};
 use saturn_model::Labels;
 
+use crate::cipher::Cipher;
 use crate::config::agent::SpoolConfig as Settings;
 use crate::health::Health;
 use crate::{clock, fs_util};
 use dictionaries::Dictionaries;
-use record::Record;
+use record::{Record, StoredRecord};
 use segment::{RecordState, Segment};
 
 const SEGMENT_BYTES: usize = 1 << 20;
@@ -58,6 +59,7 @@ pub(crate) struct Lease {
 /// A durable buffer of collections, stored as a sequence of segment files.
 pub(crate) struct Spool {
     settings: Settings,
+    cipher: Cipher,
     health: Arc<Health>,
     segments: BTreeMap<u64, Segment>,
     /// The number of the segment that receives new records. The segment is created with its first record.
@@ -70,14 +72,28 @@ pub(crate) struct Spool {
     pub(crate) counters: SampleCounters,
 }
 
+/// Encrypts the files of a spool that are still plain. It can be repeated after a crash.
+pub(crate) fn encrypt_files(directory: &Path, cipher: &Cipher) -> io::Result<()> {
+    fs_util::remove_if_present(&directory.join(segment::REWRITTEN))?;
+    for entry in std::fs::read_dir(directory)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "rounds") {
+            Segment::encrypt_file(path, cipher)?;
+        }
+    }
+
+    dictionaries::encrypt_files(directory, cipher)?;
+    std::fs::File::open(directory)?.sync_all()
+}
+
 impl Spool {
-    pub(crate) fn open(settings: Settings, health: Arc<Health>) -> Self {
+    pub(crate) fn open(settings: Settings, cipher: Cipher, health: Arc<Health>) -> Self {
         let (mut segments, mut current) = (BTreeMap::new(), 0);
         for name in fs_util::list_dir(&settings.path) {
             let Some(Ok(number)) = name.strip_suffix(".rounds").map(str::parse::<u64>) else { continue };
             current = current.max(number + 1);
-            if let Some((segment, damaged)) =
-                health.record(&format!("spool file {name}"), Segment::open(settings.path.join(&name)))
+            if let Some((segment, damaged)) = health
+                .record(&format!("spool file {name}"), Segment::open(settings.path.join(&name), &cipher))
             {
                 health.count("spool_damaged_bytes_total", damaged);
                 segments.insert(number, segment);
@@ -86,10 +102,11 @@ impl Spool {
         let waiting = segments.values().map(Segment::undelivered_samples).sum();
         let (counters, dictionaries) = (
             SampleCounters { appended: waiting, waiting, ..SampleCounters::default() },
-            Dictionaries::open(&settings.path),
+            Dictionaries::open(&settings.path, cipher.clone()),
         );
         let mut spool = Self {
             settings,
+            cipher,
             health,
             segments,
             current,
@@ -209,13 +226,13 @@ impl Spool {
 
     fn write(&mut self, record: &Record<'_>) -> io::Result<usize> {
         if let Some(segment) = self.segments.get_mut(&self.current) {
-            return segment.append(record, RecordState::InFlight);
+            return segment.append(record, RecordState::InFlight, &self.cipher);
         }
         let new = Segment::create(Some(self.settings.path.join(format!("{:012}.rounds", self.current))))?;
         self.segments
             .entry(self.current)
             .or_insert(new)
-            .append(record, RecordState::InFlight)
+            .append(record, RecordState::InFlight, &self.cipher)
             .inspect(|_| _ = self.health.clear_problem("spool"))
     }
 
@@ -254,7 +271,7 @@ impl Spool {
             .filter(|one| one.thinned < THINNED_MAX && !one.has(RecordState::InFlight));
         let Some(segment) = older.min_by_key(|segment| segment.thinned) else { return false };
         let before = segment.undelivered_samples();
-        self.health.record("spool thinning", segment.thin());
+        self.health.record("spool thinning", segment.thin(&self.cipher));
         let thinned = before - segment.undelivered_samples();
         self.counters.thinned += thinned;
         self.counters.waiting -= thinned;
@@ -291,8 +308,8 @@ impl Spool {
         let (mut leases, mut collections, mut samples, mut loaded) =
             (Vec::new(), Vec::new(), 0, HashMap::new());
         let mut decode = |bytes: Vec<u8>| {
-            let Record { source, number, dictionary_id, dictionary, row, .. } =
-                Record::decode_at(&bytes, 0)?.record;
+            let stored = StoredRecord::at(&bytes, 0, &self.cipher)?;
+            let Record { source, number, dictionary_id, dictionary, row, .. } = stored.decode()?;
             let load =
                 || dictionaries::unpack(dictionary).or_else(|| self.dictionaries.get(source, dictionary_id));
             let collection =

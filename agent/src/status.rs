@@ -28,6 +28,7 @@ pub(crate) fn own_metrics(output: &Output) -> Exposition {
     put("cpu_seconds_total", &[], (cpu.tv_sec * 1000 + cpu.tv_nsec / 1_000_000) as f64 / 1000.0);
     put("resident_memory_bytes", &[], resident_bytes());
     put("series", &[], output.series() as f64);
+    put("spool_encrypted", &[], output.cipher.encrypts().into());
     output.health.metrics().iter().for_each(|(name, value)| put(name, &[], *value));
     for receiver in &output.receivers {
         let (name, spool) = (("receiver", &receiver.name[..]), receiver.queues.spool.borrow());

@@ -12,4 +12,3 @@ pub(crate) mod metadata_version;
 pub(crate) mod packet_loss;
 pub(crate) mod peer_health;
 pub(crate) mod placement_file;
-pub(crate) mod secret_file;

@@ -272,6 +272,7 @@ pub(crate) struct SpoolConfig {
     pub(crate) path: PathBuf,
     pub(crate) max_bytes: ByteSize,
     pub(crate) max_age: ConfigDuration,
+    pub(crate) encryption_key_file: Option<PathBuf>,
 }
 
 impl Default for SpoolConfig {
@@ -283,6 +284,7 @@ impl Default for SpoolConfig {
             path: home.map_or(system_path, |home| home.join(".local/state/saturn-agent")),
             max_bytes: ByteSize(256 << 20),
             max_age: ConfigDuration::seconds(86_400),
+            encryption_key_file: None,
         }
     }
 }

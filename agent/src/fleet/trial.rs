@@ -8,6 +8,7 @@ use anyhow::{Context as _, ensure};
 use saturn_formats::fleet::{ConfigOffer, RejectedConfig};
 use serde::{Deserialize, Serialize};
 
+use crate::cipher::Cipher;
 use crate::output::Output;
 use crate::{fs_util, status};
 
@@ -78,6 +79,8 @@ struct Trial {
 pub(crate) struct RemoteConfigState {
     #[serde(skip)]
     path: PathBuf,
+    #[serde(skip)]
+    cipher: Cipher,
     good: Option<ConfigOffer>,
     trial: Option<Trial>,
     #[serde(rename = "refused")]
@@ -85,10 +88,11 @@ pub(crate) struct RemoteConfigState {
 }
 
 impl RemoteConfigState {
-    pub(crate) fn open(directory: &Path) -> Self {
+    pub(crate) fn open(directory: &Path, cipher: Cipher) -> Self {
         let path = directory.join("remote-configuration");
-        let stored = fs_util::read_state(&path).and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let mut this = Self { path, ..stored.unwrap_or_default() };
+        let stored =
+            fs_util::read_state(&path, &cipher).and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let mut this = Self { path, cipher, ..stored.unwrap_or_default() };
         match &mut this.trial {
             Some(trial) if trial.is_running => {
                 this.roll_back("the agent crashed or was killed during the trial period")
@@ -113,8 +117,8 @@ impl RemoteConfigState {
     }
 
     fn save(&self) {
-        let written =
-            fs_util::write_state(&self.path, &serde_json::to_vec(self).expect("plain data can be written"));
+        let content = serde_json::to_vec(self).expect("plain data can be written");
+        let written = fs_util::write_state(&self.path, &content, &self.cipher);
         if let Err(error) = written.and_then(|()| std::fs::File::open(&self.path)?.sync_all()) {
             tracing::warn!(%error, "cannot save the remote configuration; it will be lost on restart");
         }
@@ -208,7 +212,7 @@ mod tests {
         let remote = RemoteConfigState {
             good: Some(offer("good")),
             trial: Some(trial),
-            ..RemoteConfigState::open(directory)
+            ..RemoteConfigState::open(directory, Cipher::default())
         };
         remote.save();
         remote
@@ -218,7 +222,7 @@ mod tests {
     fn a_crash_or_three_starts_end_a_trial() {
         let directory = tempfile::tempdir().expect("folder");
         let restart = || {
-            let mut remote = RemoteConfigState::open(directory.path());
+            let mut remote = RemoteConfigState::open(directory.path(), Cipher::default());
             remote.close();
             remote.current().expect("there is a good one").id.clone()
         };

@@ -11,6 +11,7 @@ use saturn_model::Labels;
 
 use super::aggregate::{AggregationState, Sample, group_of, infix};
 use super::rewrite::{Rewrite, SourceCache};
+use crate::cipher::Cipher;
 use crate::clock::{hash, ms};
 use crate::config::Config;
 use crate::exposition::layout::DictionaryPool;
@@ -28,6 +29,7 @@ struct RuleInput {
 
 pub(super) struct Aggregator {
     config: Arc<Config>,
+    cipher: Cipher,
     /// For each rule, the source id of its outputs, its state file and its state.
     rules: Vec<(u64, PathBuf, AggregationState)>,
     /// For each source, its rule inputs, the rewrite that removes the consumed series, and the hashes of the
@@ -36,15 +38,17 @@ pub(super) struct Aggregator {
 }
 
 impl Aggregator {
-    pub(super) fn open(config: &Arc<Config>) -> Self {
+    pub(super) fn open(config: &Arc<Config>, cipher: Cipher) -> Self {
         let rules = config.agent.aggregate.iter().map(|rule| {
             let outputs: String = rule.outputs.iter().map(|output| &output.name[..]).collect();
             let source = hash(&[&format!("{:?}", rule.r#match.0), &infix(rule), &outputs]);
             let path = config.agent.spool.path.join(format!("aggregate-{source:016x}"));
-            let state = fs_util::read_state(&path).and_then(|bytes| postcard::from_bytes(&bytes).ok());
+            let state =
+                fs_util::read_state(&path, &cipher).and_then(|bytes| postcard::from_bytes(&bytes).ok());
             (source, path, state.unwrap_or_default())
         });
-        Self { config: Arc::clone(config), rules: rules.collect(), plans: SourceCache::default() }
+        let rules = rules.collect();
+        Self { config: Arc::clone(config), cipher, rules, plans: SourceCache::default() }
     }
 
     /// Adds a collection to the rules, and returns it without the consumed series. Native histograms are not
@@ -136,10 +140,8 @@ impl Aggregator {
 
     pub(super) fn save(&self, rule: usize, health: &Health) {
         let (_, path, state) = &self.rules[rule];
-        health.record(
-            "aggregation state file",
-            fs_util::write_state(path, &postcard::to_allocvec(state).expect("plain data can be written")),
-        );
+        let content = postcard::to_allocvec(state).expect("plain data can be written");
+        health.record("aggregation state file", fs_util::write_state(path, &content, &self.cipher));
     }
 
     pub(super) fn forget(&mut self, source: u64) {

@@ -13,6 +13,7 @@ use saturn_model::STALE_NAN_BITS;
 use super::endpoint::{self, Endpoint, QueueKind, Transport};
 use super::queues::SendQueues;
 use super::rewrite::{Rewrite, SourceCache};
+use crate::cipher::Cipher;
 use crate::client::{self, HttpClient};
 use crate::clock::hash;
 use crate::config::http::HttpConfig;
@@ -39,7 +40,12 @@ pub(crate) struct Receiver {
 }
 
 impl Receiver {
-    pub(super) fn open(config: &Arc<Config>, entry: Option<usize>, health: &Arc<Health>) -> Self {
+    pub(super) fn open(
+        config: &Arc<Config>,
+        entry: Option<usize>,
+        cipher: &Cipher,
+        health: &Arc<Health>,
+    ) -> Self {
         let settings = &config.agent;
         // Do not follow redirects: they turn a POST into a GET, whose success would count as a delivery.
         let client = |http: &HttpConfig| {
@@ -82,7 +88,8 @@ impl Receiver {
             }
         };
         let spool = Spool::open(
-            agent::SpoolConfig { path: settings.spool.path.join(directory), ..settings.spool },
+            agent::SpoolConfig { path: settings.spool.path.join(directory), ..settings.spool.clone() },
+            cipher.clone(),
             Arc::clone(health),
         );
         let queues = SendQueues::new(spool, transport, endpoints, Arc::clone(health));

@@ -6,6 +6,7 @@
 
 use std::cell::OnceCell;
 use std::collections::HashMap;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -14,6 +15,7 @@ use saturn_formats::snappy;
 use saturn_model::Labels;
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::cipher::Cipher;
 use crate::fs_util;
 
 const DIRECTORIES: [&str; 2] = ["dictionaries", "sources"];
@@ -24,6 +26,19 @@ pub(super) fn pack(dictionary: &Dictionary) -> Vec<u8> {
 
 pub(super) fn unpack(packed: &[u8]) -> Option<Arc<Dictionary>> {
     Dictionary::from_bytes(&snappy::decompress(packed, usize::MAX).ok()?).ok().map(Arc::new)
+}
+
+/// Encrypts the dictionaries of a spool that are still plain.
+pub(super) fn encrypt_files(spool: &Path, cipher: &Cipher) -> io::Result<()> {
+    let directory = spool.join(DIRECTORIES[0]);
+    if !directory.exists() {
+        return Ok(());
+    }
+
+    for entry in std::fs::read_dir(&directory)? {
+        fs_util::encrypt_state(&entry?.path(), cipher)?;
+    }
+    std::fs::File::open(directory)?.sync_all()
 }
 
 #[derive(Default)]
@@ -47,15 +62,16 @@ fn hash(labels: &Labels) -> u64 {
 
 pub(super) struct Dictionaries {
     directory: PathBuf,
+    cipher: Cipher,
     /// The size of each dictionary file, by id.
     files: HashMap<u128, usize>,
     sources: HashMap<u64, SourceState>,
 }
 
 impl Dictionaries {
-    pub(super) fn open(directory: &Path) -> Self {
+    pub(super) fn open(directory: &Path, cipher: Cipher) -> Self {
         let mut this =
-            Self { directory: directory.to_owned(), files: HashMap::new(), sources: HashMap::new() };
+            Self { directory: directory.to_owned(), cipher, files: HashMap::new(), sources: HashMap::new() };
         let [files, links] = DIRECTORIES.map(|name| fs_util::list_dir(directory.join(name)));
         for id in files.iter().filter_map(|name| u128::from_str_radix(name, 16).ok()) {
             this.files.insert(id, this.file(id).metadata().map_or(0, |file| file.len() as usize));
@@ -94,7 +110,7 @@ impl Dictionaries {
             .get(&source)
             .filter(|state| state.id == id)
             .and_then(|state| state.dictionary.clone());
-        latest.or_else(|| unpack(&fs_util::read_state(&self.file(id))?))
+        latest.or_else(|| unpack(&fs_util::read_state(&self.file(id), &self.cipher)?))
     }
 
     pub(super) fn latest_id(&self, source: u64) -> Option<u128> {
@@ -187,11 +203,11 @@ impl Dictionaries {
         let id = dictionary.id();
         // Verify an existing file, because a power cut may have corrupted it. Without a file, each record
         // embeds the dictionary.
-        if self.has_file(id) && fs_util::read_state(&self.file(id)).is_some() {
+        if self.has_file(id) && fs_util::read_state(&self.file(id), &self.cipher).is_some() {
             return 0;
         }
         let packed = pack(dictionary);
-        match fs_util::write_state(&self.file(id), &packed) {
+        match fs_util::write_state(&self.file(id), &packed, &self.cipher) {
             Ok(()) => self.files.insert(id, packed.len()),
             Err(_) => {
                 let _ = std::fs::remove_file(self.file(id).with_extension("new"));
@@ -232,7 +248,7 @@ mod tests {
     #[test]
     fn the_last_source_of_a_series_ends_it() -> anyhow::Result<()> {
         let directory = tempfile::tempdir()?;
-        let mut all = Dictionaries::open(directory.path());
+        let mut all = Dictionaries::open(directory.path(), Cipher::default());
         all.directories().iter().try_for_each(std::fs::create_dir)?;
         let sources = [series("a", &["x", "y"]), series("a", &["y", "z"]), series("b", &["x", "y"])];
         for (source, labels) in (0..).zip(&sources) {
@@ -242,7 +258,7 @@ mod tests {
             );
         }
         // The second round has the dictionaries only on disk, as after a reload.
-        for mut all in [all, Dictionaries::open(directory.path())] {
+        for mut all in [all, Dictionaries::open(directory.path(), Cipher::default())] {
             let common = Labels::from_pairs([("instance", "a")])?;
             let mut gone = sources[0].clone();
             assert_eq!((all.retain_ended(0, &common, &mut gone, 20), gone), (20, series("a", &["x"])));

@@ -1,11 +1,17 @@
 //! Encodes one collection as a record in a segment. `docs/internals/data-format.md` describes the format.
 
+use std::borrow::Cow;
+use std::io;
+
 use saturn_model::varint::{put_varint, take_varint};
 use xxhash_rust::xxh3::xxh3_64;
+
+use crate::cipher::Cipher;
 
 /// The magic bytes at the start of each record, which let a reader resynchronise after corruption. The second
 /// byte is the version.
 const MAGIC: [u8; 2] = [0xa7, 1];
+const ENCRYPTED_MAGIC: [u8; 2] = [0xa7, 2];
 /// The offset of the state byte, the only byte that changes after a record is written. It is excluded from
 /// the checksum.
 pub(super) const STATE_OFFSET: u64 = 2;
@@ -25,9 +31,9 @@ pub(super) struct Record<'a> {
     pub(super) row: &'a [u8],
 }
 
-/// A decoded record with its position in the segment.
-pub(super) struct DecodedRecord<'a> {
-    pub(super) record: Record<'a>,
+/// An intact record with its position in the segment.
+pub(super) struct StoredRecord<'a> {
+    body: Cow<'a, [u8]>,
     pub(super) range: std::ops::Range<usize>,
     pub(super) is_delivered: bool,
 }
@@ -36,8 +42,12 @@ fn checksum(body: &[u8]) -> [u8; 4] {
     (xxh3_64(body) as u32).to_le_bytes()
 }
 
-impl<'a> Record<'a> {
-    pub(super) fn to_bytes(&self) -> Vec<u8> {
+fn magic(cipher: &Cipher) -> &'static [u8] {
+    if cipher.encrypts() { &ENCRYPTED_MAGIC } else { &MAGIC }
+}
+
+impl Record<'_> {
+    pub(super) fn to_bytes(&self, cipher: &Cipher) -> io::Result<Vec<u8>> {
         let mut body = self.dictionary_id.to_le_bytes().to_vec();
         let number = self.number.map_or(0, |number| u64::from(number) + 1);
         for field in [self.source, number, self.samples.into(), self.dictionary.len() as u64] {
@@ -45,31 +55,40 @@ impl<'a> Record<'a> {
         }
         body.extend_from_slice(self.dictionary);
         body.extend_from_slice(self.row);
-        [&MAGIC[..], &[0], &(body.len() as u32).to_le_bytes(), &checksum(&body), &body].concat()
-    }
 
-    /// Decodes the record at `start`, if it is intact.
-    pub(super) fn decode_at(bytes: &'a [u8], start: usize) -> Option<DecodedRecord<'a>> {
-        let ([state, len @ ..], rest) = bytes[start..].strip_prefix(&MAGIC)?.split_first_chunk::<5>()?;
+        let body = cipher.encrypt(magic(cipher), &body)?;
+        Ok([magic(cipher), &[0], &(body.len() as u32).to_le_bytes(), &checksum(&body), &body].concat())
+    }
+}
+
+impl<'a> StoredRecord<'a> {
+    /// Returns the record at `start`, if it is intact.
+    pub(super) fn at(bytes: &'a [u8], start: usize, cipher: &Cipher) -> Option<Self> {
+        let ([state, len @ ..], rest) =
+            bytes[start..].strip_prefix(magic(cipher))?.split_first_chunk::<5>()?;
         let (sum, rest) = rest.split_first_chunk()?;
-        let body = rest.get(..u32::from_le_bytes(*len) as usize).filter(|body| checksum(body) == *sum)?;
-        let (dictionary_id, mut at) = (u128::from_le_bytes(*body.first_chunk()?), size_of::<u128>());
-        let [source, number, samples, len] = std::array::from_fn(|_| take_varint(body, &mut at));
-        let (dictionary, row) = body[at..].split_at_checked(len? as usize)?;
-        let number = number?.checked_sub(1).map(|number| number as u8);
-        let record =
-            Self { source: source?, number, samples: samples? as u32, dictionary_id, dictionary, row };
-        Some(DecodedRecord {
-            record,
-            range: start..start + HEADER_BYTES + body.len(),
+        let stored = rest.get(..u32::from_le_bytes(*len) as usize).filter(|body| checksum(body) == *sum)?;
+        Some(Self {
+            body: cipher.decrypt(magic(cipher), stored)?,
+            range: start..start + HEADER_BYTES + stored.len(),
             is_delivered: *state == DELIVERED,
         })
     }
 
     /// Iterates over all intact records.
-    pub(super) fn all(bytes: &'a [u8]) -> impl Iterator<Item = DecodedRecord<'a>> {
-        let first_from = |from: usize| (from..bytes.len()).find_map(|start| Self::decode_at(bytes, start));
+    pub(super) fn all(bytes: &'a [u8], cipher: &Cipher) -> impl Iterator<Item = Self> {
+        let first_from = |from: usize| (from..bytes.len()).find_map(|start| Self::at(bytes, start, cipher));
         std::iter::successors(first_from(0), move |before| first_from(before.range.end))
+    }
+
+    pub(super) fn decode(&self) -> Option<Record<'_>> {
+        let body = &*self.body;
+        let dictionary_id = u128::from_le_bytes(*body.first_chunk()?);
+        let mut at = size_of::<u128>();
+        let [source, number, samples, len] = std::array::from_fn(|_| take_varint(body, &mut at));
+        let (dictionary, row) = body[at..].split_at_checked(len? as usize)?;
+        let number = number?.checked_sub(1).map(|number| number as u8);
+        Some(Record { source: source?, number, samples: samples? as u32, dictionary_id, dictionary, row })
     }
 }
 
@@ -87,13 +106,17 @@ mod tests {
             dictionary: b"d",
             row: &MAGIC,
         };
-        let whole = [0, 1, 2].map(|source| record(source).to_bytes()).concat();
+        let plain = &Cipher::default();
+        let whole = [0, 1, 2].map(|source| record(source).to_bytes(plain).unwrap()).concat();
         for at in 0..whole.len() {
             let mut bytes = whole.clone();
             bytes[at] ^= 0x10;
-            let found: Vec<_> = Record::all(&bytes).collect();
+            let found: Vec<_> = StoredRecord::all(&bytes, plain).collect();
             assert!(found.len() >= 2, "byte {at}");
-            assert!(found.iter().all(|one| !one.is_delivered && one.record == record(one.record.source)));
+            for one in &found {
+                let decoded = one.decode().unwrap();
+                assert!(!one.is_delivered && decoded == record(decoded.source));
+            }
         }
     }
 }

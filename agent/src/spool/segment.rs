@@ -8,11 +8,14 @@ use std::path::PathBuf;
 
 use rustix::fs::{MemfdFlags, memfd_create};
 
-use super::record::{DELIVERED, Record, STATE_OFFSET};
+use super::record::{DELIVERED, Record, STATE_OFFSET, StoredRecord};
+use crate::cipher::Cipher;
 use crate::clock;
 
 /// The minimum size that is counted for a record. This bounds the memory of the record index.
 const RECORD_BYTES_MIN: usize = 256;
+/// The name of a segment's file while it is being rewritten.
+pub(super) const REWRITTEN: &str = "thinned";
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum RecordState {
@@ -58,18 +61,30 @@ impl Segment {
     }
 
     /// Opens a segment from an earlier run, and returns it with the number of corrupt bytes.
-    pub(super) fn open(path: PathBuf) -> io::Result<(Self, usize)> {
+    pub(super) fn open(path: PathBuf, cipher: &Cipher) -> io::Result<(Self, usize)> {
         let (bytes, written_ms) = (std::fs::read(&path)?, clock::unix_ms(path.metadata()?.modified()?));
         let mut segment =
             Self { path: Some(path), len: bytes.len(), began_ms: written_ms, written_ms, ..Self::default() };
         let mut damaged = bytes.len();
-        for decoded in Record::all(&bytes) {
-            damaged -= decoded.range.len();
-            if !decoded.is_delivered {
-                segment.add_entry(&decoded.record, decoded.range, RecordState::Pending);
+        for stored in StoredRecord::all(&bytes, cipher) {
+            let Some(record) = stored.decode() else { continue };
+            damaged -= stored.range.len();
+            if !stored.is_delivered {
+                segment.add_entry(&record, stored.range.clone(), RecordState::Pending);
             }
         }
         Ok((segment, damaged))
+    }
+
+    /// Encrypts the undelivered records of a segment file that is still plain, and drops the others.
+    pub(super) fn encrypt_file(path: PathBuf, cipher: &Cipher) -> io::Result<()> {
+        if StoredRecord::all(&std::fs::read(&path)?, cipher).next().is_some() {
+            return Ok(());
+        }
+
+        let plain = Cipher::default();
+        let (mut segment, _) = Self::open(path, &plain)?;
+        segment.rewrite(&plain, cipher, |_| true)
     }
 
     fn add_entry(&mut self, record: &Record<'_>, range: std::ops::Range<usize>, state: RecordState) {
@@ -115,8 +130,13 @@ impl Segment {
     }
 
     /// Appends a record and returns its index.
-    pub(super) fn append(&mut self, record: &Record<'_>, state: RecordState) -> io::Result<usize> {
-        let bytes = record.to_bytes();
+    pub(super) fn append(
+        &mut self,
+        record: &Record<'_>,
+        state: RecordState,
+        cipher: &Cipher,
+    ) -> io::Result<usize> {
+        let bytes = record.to_bytes(cipher)?;
         self.with_file(|file| file.write_all_at(&bytes, self.len as u64))?;
         self.add_entry(record, self.len..self.len + bytes.len(), state);
         (self.len, self.written_ms) = (self.len + bytes.len(), clock::now_ms());
@@ -138,18 +158,32 @@ impl Segment {
     }
 
     /// Keeps every second regular collection of each source. No record may be leased to a queue.
-    pub(super) fn thin(&mut self) -> io::Result<()> {
+    pub(super) fn thin(&mut self, cipher: &Cipher) -> io::Result<()> {
         self.thinned += 1;
-        let mut new = Self::create(self.path.as_ref().map(|path| path.with_file_name("thinned")))?;
+        let thinned = self.thinned;
+        self.rewrite(cipher, cipher, |record| {
+            record.number.is_none_or(|number| number.trailing_zeros() >= thinned)
+        })
+    }
+
+    /// Atomically replaces the file with one that has some of its pending records.
+    fn rewrite(
+        &mut self,
+        old_cipher: &Cipher,
+        new_cipher: &Cipher,
+        is_kept: impl Fn(&Record<'_>) -> bool,
+    ) -> io::Result<()> {
+        let mut new = Self::create(self.path.as_ref().map(|path| path.with_file_name(REWRITTEN)))?;
         for index in
             (0..self.entries.len()).filter(|index| self.entries[*index].state == RecordState::Pending)
         {
-            if let Some(decoded) = Record::decode_at(&self.read(index)?, 0)
-                && decoded.record.number.is_none_or(|number| number.trailing_zeros() >= self.thinned)
+            if let Some(stored) = StoredRecord::at(&self.read(index)?, 0, old_cipher)
+                && let Some(record) = stored.decode().filter(&is_kept)
             {
-                new.append(&decoded.record, RecordState::Pending)?;
+                new.append(&record, RecordState::Pending, new_cipher)?;
             }
         }
+
         if let Some((from, to)) = new.path.as_ref().zip(self.path.as_ref()) {
             new.with_file(|file| {
                 file.set_modified(to.metadata()?.modified()?).and_then(|()| file.sync_data())

@@ -16,7 +16,7 @@ fn settings(path: &Path) -> Settings {
 }
 
 fn open(path: &Path) -> Spool {
-    Spool::open(settings(path), Arc::default())
+    Spool::open(settings(path), Cipher::default(), Arc::default())
 }
 
 /// Appends a collection whose series changes every 50 ms.
@@ -97,7 +97,9 @@ fn expired_collections_are_dropped() {
     let max_age = ConfigDuration(std::time::Duration::from_millis(10));
     std::thread::sleep(3 * max_age.0);
     assert_eq!(
-        Spool::open(Settings { max_age, ..settings(directory.path()) }, Arc::default()).counters.dropped,
+        Spool::open(Settings { max_age, ..settings(directory.path()) }, Cipher::default(), Arc::default())
+            .counters
+            .dropped,
         3
     );
 }
@@ -114,4 +116,52 @@ fn collections_wait_in_memory_until_the_disk_recovers() {
     fill(&mut spool, 60..120);
     assert!(spool.is_on_disk() && spool.health.problems().is_empty());
     assert_eq!(drain(&mut spool), (0..120).collect::<Vec<_>>());
+}
+
+/// Opens the spool `saturn` of a directory whose key is in the file `key`.
+fn open_encrypted(directory: &Path) -> Spool {
+    let key_file = saturn_encryption::SecretFile::read_or_create(directory.join("key")).expect("a key").path;
+    let of_agent = Settings { encryption_key_file: Some(key_file), ..settings(directory) };
+    let cipher = crate::encryption::open(&of_agent).expect("opened");
+    Spool::open(settings(&directory.join("saturn")), cipher, Arc::default())
+}
+
+#[test]
+fn an_interrupted_activation_loses_nothing_and_later_plain_files_are_rejected() -> anyhow::Result<()> {
+    let directory = tempfile::tempdir()?;
+    let spool = directory.path().join("saturn");
+    fill(&mut open(&spool), 0..200);
+    let first = spool.join("000000000001.rounds");
+    let plain = std::fs::read(&first)?;
+
+    // The crash leaves one segment plain, beside the beginning of its replacement.
+    let key = saturn_encryption::SecretFile::read_or_create(directory.path().join("key"))?;
+    let store = saturn_encryption::KeyStore::open(directory.path(), &key.secrets)?;
+    encrypt_files(&spool, &Cipher::new(store.key()))?;
+    std::fs::write(&first, &plain)?;
+    std::fs::write(spool.join(segment::REWRITTEN), b"unfinished")?;
+    assert_eq!(drain(&mut open_encrypted(directory.path())), Vec::from_iter(0..200));
+
+    std::fs::write(&first, &plain)?;
+    assert_eq!(open_encrypted(directory.path()).counters.waiting, 0);
+    Ok(())
+}
+
+#[test]
+fn an_encrypted_spool_is_thinned_and_loses_only_a_changed_record() -> anyhow::Result<()> {
+    let directory = tempfile::tempdir()?;
+    let mut spool = open_encrypted(directory.path());
+    fill(&mut spool, 0..600);
+    let SampleCounters { thinned, waiting, .. } = spool.counters;
+    assert!(thinned > 0);
+
+    let last = spool.segments.values().last().and_then(|segment| segment.path.clone()).expect("a file");
+    let mut bytes = std::fs::read(&last)?;
+    *bytes.last_mut().expect("a record") ^= 1;
+    std::fs::write(last, bytes)?;
+    let mut reopened = open_encrypted(directory.path());
+    assert_eq!(reopened.counters.appended, waiting - 1);
+    assert_eq!(drain(&mut reopened).last(), Some(&598));
+    assert_eq!(reopened.counters.dropped, 0);
+    Ok(())
 }

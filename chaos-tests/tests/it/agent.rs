@@ -4,6 +4,7 @@ mod check;
 mod cloud;
 mod delivery;
 mod discovery;
+mod encryption;
 mod fleet;
 mod host;
 mod partitions;

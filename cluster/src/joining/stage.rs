@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
+use saturn_encryption::SecretFile;
 use saturn_model::MemoryPool;
 use saturn_replication::PlacementHandle;
 use saturn_ring::{Member, TenantConfigs};
@@ -13,7 +14,6 @@ use saturn_storage::Engine;
 
 use crate::membership::data_dir::{DataDir, NodeRole};
 use crate::membership::peer_health::SettingText;
-use crate::membership::secret_file::SecretFile;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::tenant_sync::{SettingParsers, TenantFlag};
 use crate::peers::coordinator::Coordinator;

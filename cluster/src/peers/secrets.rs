@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
+use saturn_encryption::{SecretFile, Secrets};
 use saturn_ring::KeyRing;
 use tokio::signal::unix::Signal;
 use tokio::sync::mpsc;
 
 use crate::membership::gossip::GossipRequest;
-use crate::membership::secret_file::{SecretFile, Secrets};
 use crate::peers::rpc_auth::ClusterToken;
 
 /// Interval between checks of the file.

@@ -132,6 +132,8 @@ agent:
   # -- Secret whose key `key` is an API key with the write scope. Defaults to the name of the DaemonSet, which is
   # generated if it does not exist.
   keySecret: ""
+  # -- Secret whose key `spool.key` encrypts the spools of the agents and the scrapers. If empty, they are not encrypted.
+  spoolKeySecret: ""
   # -- Tenant of the generated key, and of the rules of `monitoring`. With your own key, set it to that key's
   # tenant.
   tenant: kubernetes

@@ -18,12 +18,13 @@ const EDGES: &[(&str, &[&str])] = &[
     ("proto", &["model"]),
     ("formats", &["model"]),
     ("tls", &[]),
+    ("encryption", &["model"]),
     ("ring", &["model"]),
     ("storage", &["model"]),
     ("promql", &["model"]),
     ("aggregation", &["promql", "formats", "model"]),
     ("replication", &["ring", "model"]),
-    ("cluster", &["replication", "ring", "storage", "proto", "model"]),
+    ("cluster", &["replication", "ring", "storage", "proto", "encryption", "model"]),
     ("api", &["cluster", "replication", "ring", "promql", "proto", "formats", "tls", "model"]),
     ("query-frontend", &["api", "cluster", "replication", "ring", "promql", "proto", "formats", "model"]),
     ("ingest", &["aggregation", "api", "cluster", "replication", "ring", "promql", "formats", "model"]),
@@ -33,7 +34,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("regions", &["ingest", "api", "cluster", "replication", "ring", "storage", "proto", "model"]),
     ("dashboards", &["promql", "model"]),
     ("archive", &["storage", "ring", "model"]),
-    ("agent", &["formats", "tls", "model"]),
+    ("agent", &["formats", "tls", "encryption", "model"]),
     (
         "ctl",
         &[

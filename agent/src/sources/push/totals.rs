@@ -83,7 +83,7 @@ impl Totals {
         let mut points = unlimited_points();
         // If the saved totals cannot be read, counters restart, and their start timestamps show that.
         let _ = collection::decode_compact(
-            &fs_util::read_state(&this.path).unwrap_or_default(),
+            &fs_util::read_state(&this.path, &output.cipher).unwrap_or_default(),
             &(),
             &mut points,
         );
@@ -176,15 +176,11 @@ impl Totals {
             now_ms(),
             self.totals.values().map(|total| (total.series.clone(), total.point.clone())),
         );
-        output.health.record(
-            "pushed series state file",
-            fs_util::write_state(
-                &self.path,
-                &collection::encode_compact(&[Collection { includes_metadata: true, ..collection }], |_| {
-                    true
-                }),
-            ),
-        );
+        let content =
+            collection::encode_compact(&[Collection { includes_metadata: true, ..collection }], |_| true);
+        output
+            .health
+            .record("pushed series state file", fs_util::write_state(&self.path, &content, &output.cipher));
     }
 
     pub(super) fn collection(&mut self, time_ms: i64, output: &Output) -> Collection {

@@ -13,7 +13,7 @@ tls: {secret: saturn-tls}
 storage: {size: 1Ti, class: fast, whenDeleted: Delete}
 archive: {url: "s3://backups/saturn", keySecret: saturn-archive, credentialsSecret: saturn-s3}
 frontends: {replicas: 2, autoscaling: {enabled: true}}
-agent: {enabled: true, keySecret: hosts-key, config: {agent: {labels: {cluster: prod}}}}
+agent: {enabled: true, keySecret: hosts-key, spoolKeySecret: spool-key, config: {agent: {labels: {cluster: prod}}}}
 ingress: {enabled: true, className: nginx, hosts: [saturn.example.com], tlsSecret: public-tls}
 httpRoute: {enabled: true, parentRefs: [{name: gateway}], hosts: [saturn.example.com]}
 serviceMonitor: {enabled: true, labels: {release: prometheus}, apiKey: {name: saturn-key, key: key}}

@@ -22,6 +22,7 @@ frontends:
   tolerations: []
   affinity: {}
 agent:
+  spoolKeySecret: ''
   tenant: kubernetes
   endpoints: []
   priorityClassName: ''

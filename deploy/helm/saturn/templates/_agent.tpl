@@ -13,6 +13,7 @@ tls_config: {ca_file: /etc/saturn-agent/secret/ca.crt}
 {{/* The configuration of the agent on each host. */}}
 {{- define "saturn.agentConfig" -}}
 {{- $agent := merge (dict "instance" "${NODE_NAME}") (include "saturn.agentConnection" . | fromYaml) -}}
+{{- if .Values.agent.spoolKeySecret }}{{ $_ := set $agent "spool" (dict "encryption_key_file" "/etc/saturn-agent/secret/spool.key") }}{{ end -}}
 {{- $jobs := list -}}
 {{- with .Values.monitoring -}}
 {{- if .enabled -}}
@@ -41,6 +42,9 @@ tls_config: {ca_file: /etc/saturn-agent/secret/ca.crt}
       - configMap: {name: {{ last . }}}
       # Until the key exists, samples stay in the spool.
       - secret: {name: {{ $root.Values.agent.keySecret | default (printf "%s-agent" (include "saturn.fullname" $root)) }}, optional: true, items: [{key: key, path: secret/key}]}
+      {{- with $root.Values.agent.spoolKeySecret }}
+      - secret: {name: {{ . }}, items: [{key: spool.key, path: secret/spool.key, mode: 0400}]}
+      {{- end }}
       {{- with $root.Values.tls.secret }}
       - secret: {name: {{ . }}, items: [{key: ca.crt, path: secret/ca.crt}]}
       {{- end }}
@@ -67,6 +71,9 @@ tls_config: {ca_file: /etc/saturn-agent/secret/ca.crt}
 {{- $_ := set $agent "instance" (printf "%s-${POD_INDEX}" $name) }}
 {{- $mebibytes := mul (regexFind "[0-9]+" .) (get (dict "Mi" 1 "Gi" 1024 "Ti" 1048576) (regexFind "[MGT]i" .)) }}
 {{- $_ := set $agent "spool" (dict "max_bytes" (printf "%dMiB" (div (mul $mebibytes 2) 3))) }}
+{{- end }}
+{{- if .Values.agent.spoolKeySecret }}
+{{- $agent = merge $agent (dict "spool" (pick $ofHosts.agent.spool "encryption_key_file")) }}
 {{- end }}
 {{- $defaults := .Files.Get "files/scraping.yaml" | fromYaml }}
 {{- $jobs := list }}

@@ -1,4 +1,4 @@
-//! Reads and validates the cluster's secret file, with types that keep the secrets out of logs. During a
+//! Reads and validates a secret file or a key file, with types that keep the secrets out of logs. During a
 //! rotation there are two secrets.
 //!
 //! Secrets are bytes, and are not decoded as text: removing a byte order mark would change the keys of an
@@ -29,7 +29,7 @@ const OTHERS_MODE_BITS: u32 = 0o077;
 /// Those bits of a file that Kubernetes mounts: it belongs to root, and the pod's group may read it.
 const MOUNTED_MODE_BITS: u32 = 0o040;
 
-/// The secrets that all nodes of a cluster share: one, or two during a rotation. The first one is used, and both
+/// The secrets of a file: one, or two during a rotation. The first one is used, and both
 /// are accepted. The `Debug` form does not show them, and there is no `Display`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secrets(Vec<Box<[u8]>>);

@@ -1,0 +1,245 @@
+//! Stores the data key of a directory, wrapped with a master key. `docs/internals/data-format.md` describes the file.
+//!
+//! The file has a checksum that needs no key, so that a wrong master key is never taken for damage. It has two copies,
+//! because all data is lost with it.
+
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+
+use sha2::{Digest as _, Sha256};
+
+use crate::data_key::{DataKey, KEY_BYTES};
+use crate::secret_file::Secrets;
+
+const COPIES: [&str; 2] = ["data-key", "data-key.copy"];
+const MAGIC: &[u8; 8] = b"SATKEY1\n";
+
+/// Error for a data key that cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum KeyStoreError {
+    /// None of the master keys has wrapped the data key.
+    #[error("it was encrypted with another key")]
+    WrongKey,
+    /// No copy is intact.
+    #[error("both copies of its data key, {} and {}, are damaged", COPIES[0], COPIES[1])]
+    Damaged,
+    /// A copy cannot be read or written.
+    #[error("cannot access its data key: {0}")]
+    Io(#[from] io::Error),
+}
+
+/// The data key of a directory.
+pub struct KeyStore {
+    directory: PathBuf,
+    /// The current master key.
+    master: DataKey,
+    content: Content,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+struct Content {
+    key: [u8; KEY_BYTES],
+    /// Whether files from before the key may remain.
+    has_plain_files: bool,
+}
+
+/// What one copy of the file has.
+enum StoredCopy {
+    Missing,
+    Damaged,
+    OtherKey,
+    Intact { content: Content, has_current_master: bool },
+}
+
+fn master_keys(secrets: &Secrets) -> Vec<DataKey> {
+    let derive = |secret| Sha256::new().chain_update(b"saturn data key v1\0").chain_update(secret).finalize();
+    secrets.expose().into_iter().map(|secret| DataKey::new(derive(secret).into())).collect()
+}
+
+impl Content {
+    fn wrap(self, master: &DataKey) -> io::Result<Vec<u8>> {
+        let plain = [&[u8::from(self.has_plain_files)][..], &self.key].concat();
+        let mut bytes = [&MAGIC[..], &master.encrypt(MAGIC, &plain)?].concat();
+        bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+        Ok(bytes)
+    }
+
+    fn unwrap_with(wrapped: &[u8], master: &DataKey) -> Option<Self> {
+        let plain = master.decrypt(MAGIC, wrapped)?;
+        let (has_plain_files, key) = plain.split_first()?;
+        Some(Self { key: key.try_into().ok()?, has_plain_files: *has_plain_files != 0 })
+    }
+}
+
+impl StoredCopy {
+    fn read(path: &Path, masters: &[DataKey]) -> io::Result<Self> {
+        let bytes = match fs::read(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::Missing),
+            bytes => bytes?,
+        };
+        let checked =
+            bytes.split_last_chunk().filter(|(rest, sum)| crc32c::crc32c(rest).to_le_bytes() == **sum);
+        let Some(wrapped) = checked.and_then(|(rest, _)| rest.strip_prefix(MAGIC)) else {
+            return Ok(Self::Damaged);
+        };
+
+        let unwrap = |(index, master)| {
+            Some(Self::Intact {
+                content: Content::unwrap_with(wrapped, master)?,
+                has_current_master: index == 0,
+            })
+        };
+        Ok(masters.iter().enumerate().find_map(unwrap).unwrap_or(Self::OtherKey))
+    }
+
+    fn content(&self) -> Option<Content> {
+        match self {
+            Self::Intact { content, .. } => Some(*content),
+            _ => None,
+        }
+    }
+}
+
+/// Both copies of the file.
+struct Stored([StoredCopy; 2]);
+
+impl Stored {
+    fn read(directory: &Path, masters: &[DataKey]) -> io::Result<Self> {
+        let [first, second] = COPIES.map(|name| StoredCopy::read(&directory.join(name), masters));
+        Ok(Self([first?, second?]))
+    }
+
+    /// The first copy is written first, so it is the newer one. Returns `None` if there is no data key yet.
+    fn content(&self) -> Result<Option<Content>, KeyStoreError> {
+        match (self.0.iter().find_map(StoredCopy::content), &self.0) {
+            (Some(content), _) => Ok(Some(content)),
+            (None, [StoredCopy::Missing, StoredCopy::Missing]) => Ok(None),
+            (None, [StoredCopy::OtherKey, _] | [_, StoredCopy::OtherKey]) => Err(KeyStoreError::WrongKey),
+            (None, _) => Err(KeyStoreError::Damaged),
+        }
+    }
+
+    fn is_up_to_date(&self, wanted: Content) -> bool {
+        let is_wanted = |copy: &StoredCopy| matches!(copy, StoredCopy::Intact { content, has_current_master: true } if *content == wanted);
+        self.0.iter().all(is_wanted)
+    }
+}
+
+impl KeyStore {
+    /// Whether the directory is encrypted.
+    pub fn exists(directory: &Path) -> bool {
+        COPIES.iter().any(|name| directory.join(name).exists())
+    }
+
+    /// Checks that the secrets would open the directory, without changing it.
+    pub fn check(directory: &Path, secrets: &Secrets) -> Result<(), KeyStoreError> {
+        Stored::read(directory, &master_keys(secrets))?.content().map(drop)
+    }
+
+    /// Reads or creates the data key. Afterwards, both copies are intact and need only the first secret.
+    pub fn open(directory: &Path, secrets: &Secrets) -> Result<Self, KeyStoreError> {
+        let mut masters = master_keys(secrets);
+        let stored = Stored::read(directory, &masters)?;
+        let content = match stored.content()? {
+            Some(content) => content,
+            None => {
+                let mut key = [0; KEY_BYTES];
+                getrandom::fill(&mut key).map_err(io::Error::from)?;
+                Content { key, has_plain_files: true }
+            }
+        };
+
+        let store = Self { directory: directory.to_owned(), master: masters.swap_remove(0), content };
+        if !stored.is_up_to_date(content) {
+            store.write()?;
+        }
+        Ok(store)
+    }
+
+    /// The key for the files of the directory.
+    pub fn key(&self) -> DataKey {
+        DataKey::new(self.content.key)
+    }
+
+    /// Whether files from before the key may remain. Once none do, a plain file is a forgery.
+    pub fn has_plain_files(&self) -> bool {
+        self.content.has_plain_files
+    }
+
+    /// Records that all files are encrypted and synced.
+    pub fn finish_activation(&mut self) -> Result<(), KeyStoreError> {
+        self.content.has_plain_files = false;
+        Ok(self.write()?)
+    }
+
+    /// Replaces one copy after the other, so that a power cut leaves each of them old or new.
+    fn write(&self) -> io::Result<()> {
+        let unfinished = self.directory.join("data-key.new");
+        for name in COPIES {
+            let mut file =
+                File::options().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
+            file.write_all(&self.content.wrap(&self.master)?)?;
+            file.sync_all()?;
+            fs::rename(&unfinished, self.directory.join(name))?;
+            File::open(&self.directory)?.sync_all()?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::secret_file::SecretFile;
+
+    const OLD: &str = "the old secret of the test\n";
+    const NEW: &str = "the new secret of the test\n";
+
+    fn open(directory: &Path, lines: &[&str]) -> Result<KeyStore, KeyStoreError> {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        file.write_all(lines.concat().as_bytes()).unwrap();
+        KeyStore::open(directory, &SecretFile::read(file.path().to_owned()).unwrap().secrets)
+    }
+
+    fn files(directory: &Path) -> [Vec<u8>; 2] {
+        COPIES.map(|name| fs::read(directory.join(name)).unwrap())
+    }
+
+    #[test]
+    fn a_rotation_keeps_the_data_key_even_if_it_is_interrupted() {
+        let temporary = tempfile::tempdir().unwrap();
+        let directory = temporary.path();
+        let block = open(directory, &[OLD]).unwrap().key().encrypt(b"", b"data").unwrap();
+        let before = files(directory);
+        assert!(matches!(open(directory, &[NEW]), Err(KeyStoreError::WrongKey)));
+        assert_eq!(files(directory), before);
+
+        open(directory, &[NEW, OLD]).unwrap();
+        fs::write(directory.join(COPIES[1]), &before[1]).unwrap();
+        assert_eq!(open(directory, &[NEW]).unwrap().key().decrypt(b"", &block).unwrap(), b"data");
+        assert!(matches!(open(directory, &[OLD]), Err(KeyStoreError::WrongKey)));
+    }
+
+    #[test]
+    fn any_changed_byte_of_a_copy_is_healed() {
+        let temporary = tempfile::tempdir().unwrap();
+        let directory = temporary.path();
+        let mut store = open(directory, &[OLD]).unwrap();
+        assert!(store.has_plain_files());
+        store.finish_activation().unwrap();
+
+        // The copies take turns, so each change finds the other copy healed.
+        for at in 0..files(directory)[0].len() {
+            let mut bytes = files(directory)[at % 2].clone();
+            bytes[at] ^= 1;
+            fs::write(directory.join(COPIES[at % 2]), bytes).unwrap();
+            assert!(open(directory, &[OLD]).unwrap().content == store.content, "byte {at}");
+        }
+
+        fs::remove_file(directory.join(COPIES[0])).unwrap();
+        fs::write(directory.join(COPIES[1]), b"").unwrap();
+        assert!(matches!(open(directory, &[OLD]), Err(KeyStoreError::Damaged)));
+    }
+}
