@@ -21,7 +21,6 @@ use saturn_cluster::families::Standby::{Exported, Local};
 use saturn_cluster::families::{EntryKind, KeyFamily, Quota, family};
 use saturn_cluster::store::{key, put};
 use saturn_model::{Fingerprint, ShardId, TenantId, TimestampMs};
-use saturn_ruler::alertmanager::matchers::Matcher;
 use saturn_ruler::alertmanager::state::AlertId;
 use saturn_ruler::rules::GroupStateEntry;
 use saturn_ruler::slo::{SLO_NAMESPACE, Slo};
@@ -78,7 +77,7 @@ pub(crate) struct Event {
     pub(crate) alerts: Vec<AlertId>,
     /// The matchers of a silence, unless all are equalities. `labels` has them without their operators.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) matchers: Vec<Matcher>,
+    pub(crate) matchers: Vec<String>,
 }
 
 /// The kind of a history event.

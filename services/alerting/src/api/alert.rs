@@ -12,7 +12,7 @@ use saturn_api::{ApiError, Params, Tenant, success_of};
 use saturn_cluster::clock::rfc3339;
 use saturn_model::TenantId;
 use saturn_promql::format_value;
-use saturn_ruler::alertmanager::matchers::LabelSet;
+use saturn_ruler::alertmanager::matchers::{LabelSet, MatcherSyntax, parse_matchers};
 use saturn_ruler::alertmanager::state::AlertId;
 use saturn_ruler::rules::{AlertState, RuleHealth, RuleKind};
 use saturn_ruler::template::fingerprint;
@@ -180,6 +180,11 @@ async fn posted_alert(
     found.map(serde_json::from_value).transpose().map_err(|error| ApiError::internal(error.to_string()))
 }
 
+fn matches(matcher: &str, labels: &LabelSet) -> bool {
+    parse_matchers(matcher, MatcherSyntax::Utf8)
+        .is_ok_and(|parsed| parsed.iter().all(|one| one.matches(labels)))
+}
+
 impl AlertDetails {
     fn add_history(&mut self, history: &Events, origin: Option<&Origin<'_>>) {
         let id = fingerprint(&self.labels);
@@ -187,7 +192,7 @@ impl AlertDetails {
         let is_own = |event: &&Event| match event.kind {
             kind if kind.is_of_rule() => event.labels == *rule_labels,
             _ if !event.alerts.is_empty() => event.alerts.contains(&id),
-            _ if !event.matchers.is_empty() => event.matchers.iter().all(|one| one.matches(&self.labels)),
+            _ if !event.matchers.is_empty() => event.matchers.iter().all(|text| matches(text, &self.labels)),
             _ => event
                 .labels
                 .iter()

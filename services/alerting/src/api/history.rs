@@ -136,7 +136,7 @@ pub(super) fn event_json(event: &Event) -> Value {
         "time": clock::rfc3339(event.at.0),
         "event": event.kind,
         "labels": event.labels,
-        "matchers": Vec::from_iter(event.matchers.iter().map(ToString::to_string)),
+        "matchers": event.matchers,
         "by": event.by,
         "detail": event.detail,
     })

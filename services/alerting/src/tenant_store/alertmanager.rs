@@ -283,6 +283,6 @@ fn silence_event(change: &StateChange, now: TimestampMs) -> Option<Event> {
         by,
         detail,
         alerts: Vec::new(),
-        matchers: if is_plain { Vec::new() } else { silence.matchers.clone() },
+        matchers: silence.matchers.iter().filter(|_| !is_plain).map(ToString::to_string).collect(),
     })
 }
