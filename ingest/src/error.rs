@@ -17,6 +17,8 @@ use saturn_model::WireError;
 
 use super::metrics::WriteOutcome;
 
+use crate::rejections::owner_of_input;
+
 /// The reason why a whole write request failed.
 #[derive(Debug)]
 pub(crate) struct IngestError {
@@ -57,7 +59,9 @@ impl IngestError {
         }
 
         let reason = RejectionReason::of_request(&self.message, self.wait_seconds.is_some());
-        let rejected = RejectedWrite::whole(Some(tenant.id.clone()), reason, self.message.clone());
+        let is_invalid = self.status == StatusCode::BAD_REQUEST;
+        let owner = if is_invalid { owner_of_input(request, &tenant.id) } else { Some(&tenant.id) };
+        let rejected = RejectedWrite::whole(owner.cloned(), reason, self.message.clone());
         log.record(&WriteSender::of_request(Some(Caller::of(request)), request), rejected);
     }
 }

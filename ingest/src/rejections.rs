@@ -47,6 +47,11 @@ pub(crate) fn reason_of(message: &str) -> RejectionReason {
     RejectionReason::of_message(message).unwrap_or(RejectionReason::INVALID_SAMPLE)
 }
 
+/// The tenant whose readers may see a request's invalid input. With a tenant label, that input may be any tenant's.
+pub(crate) fn owner_of_input<'a>(request: &Parts, tenant: &'a TenantId) -> Option<&'a TenantId> {
+    Caller::of(request).grant_with_tenant_label().is_none().then_some(tenant)
+}
+
 impl Rejections {
     /// Adds the samples of one series. `name` formats its labels, which only the first few need.
     pub(crate) fn add_series(
@@ -154,19 +159,25 @@ impl Rejections {
         if !self.tallies.is_empty()
             && let Ok(Tenant(tenant)) = Tenant::of(request)
         {
-            self.record(log, &tenant.id, || WriteSender::of_request(Some(Caller::of(request)), request));
+            let owner = owner_of_input(request, &tenant.id);
+            self.record(log, owner, || WriteSender::of_request(Some(Caller::of(request)), request));
         }
     }
 
-    /// Records the rejections of a write to `tenant`, if there are any.
-    pub(crate) fn record(&self, log: &RejectionLog, tenant: &TenantId, sender: impl FnOnce() -> WriteSender) {
+    /// Records the rejections of a write, if there are any. Those that no label has assigned belong to `tenant`.
+    pub(crate) fn record(
+        &self,
+        log: &RejectionLog,
+        tenant: Option<&TenantId>,
+        sender: impl FnOnce() -> WriteSender,
+    ) {
         if self.tallies.is_empty() {
             return;
         }
 
         let sender = sender();
         for ((own, reason), Tally { samples, examples }) in &self.tallies {
-            let tenant = Some(own.as_ref().unwrap_or(tenant).clone());
+            let tenant = own.as_ref().or(tenant).cloned();
             log.record(
                 &sender,
                 RejectedWrite { tenant, reason: *reason, samples: *samples, examples: examples.clone() },

@@ -152,7 +152,7 @@ impl Source {
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         };
-        rejects.record(&self.ingest.limits.rejections, tenant, || {
+        rejects.record(&self.ingest.limits.rejections, Some(tenant), || {
             WriteSender::named(format!("source {}", self.name))
         });
         if let Some(first) = rejects.messages.first() {

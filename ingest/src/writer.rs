@@ -265,7 +265,7 @@ impl TenantWriter {
     /// Charges a write that no request is waiting for to its tenants. `origin` names it among their rejections.
     pub(crate) fn charge_tenant(&self, written: &WriteSummary, origin: &str) {
         let sender = || WriteSender::named(origin.to_owned());
-        written.rejects.record(&self.ingest.limits.rejections, &self.tenant.id, sender);
+        written.rejects.record(&self.ingest.limits.rejections, Some(&self.tenant.id), sender);
 
         if written.samples_by_tenant.is_empty() {
             return self.charge(&Charge::of_tenant(&self.tenant, Resource::Samples), written);

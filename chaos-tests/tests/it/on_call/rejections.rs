@@ -115,7 +115,10 @@ async fn a_denied_write_counts_only_for_its_own_key_and_tenant() -> Result<()> {
     reader.write(&[series(&[], 0)]).await?.check(403, "")?;
     let collector = with(&["--scope=write", "--tenant=home", "--tenant=shop", "--tenant-label=team"])?;
     let batch = [series(&[("team", "shop")], 7_200_000), series(&[("team", "bank")], 0)];
-    collector.with_header("X-Scope-OrgID", "home").write(&batch).await?.check(400, "")?;
+    let collector = collector.with_header("X-Scope-OrgID", "home");
+    collector.write(&batch).await?.check(400, "")?;
+    let unreadable = collector.request("POST", "/api/v1/import/prometheus")?.body("m{team=\"shop\" 1\n");
+    collector.send(unreadable).await?.check(400, "")?;
 
     let own = [
         "shop key_expired 1 0",
@@ -127,6 +130,7 @@ async fn a_denied_write_counts_only_for_its_own_key_and_tenant() -> Result<()> {
         "bank series_max 1 1",
         "bank key_revoked 1 0",
         "home tenant_label 1 1",
+        "- invalid_sample 1 1",
         "- key_revoked 1 0",
         "- unauthenticated 1 0",
     ];
