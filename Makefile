@@ -285,6 +285,10 @@ bench-node: build-server ### check that one node holds ten million series in 8 G
 bench-compare: build-server ### benchmark ingestion and queries against another build (OLD=path of its server binary)
 	$(BENCH) compare $(OLD) $(BENCH_FLAGS)
 
+.PHONY: bench-encryption
+bench-encryption: build-server ### measure the CPU time and disk space that encryption at rest adds
+	$(BENCH) encryption $(BENCH_FLAGS)
+
 .PHONY: bench-restart
 bench-restart: build-server ### benchmark starts after a stop and a crash against another build (OLD=path of its server binary)
 	$(BENCH) restart $(OLD) $(BENCH_FLAGS)

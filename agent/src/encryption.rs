@@ -37,7 +37,10 @@ fn key_error(settings: &SpoolConfig, error: &KeyStoreError) -> anyhow::Error {
 /// Fails if the agent could not start with this key, or without one. It changes no file.
 pub(crate) fn check(settings: &SpoolConfig) -> anyhow::Result<()> {
     let Some(secrets) = secrets(settings)? else { return Ok(()) };
-    KeyStore::check(&settings.path, &secrets).map_err(|error| key_error(settings, &error))
+    match KeyStore::read(&settings.path, &secrets) {
+        Ok(_) | Err(KeyStoreError::Missing) => Ok(()),
+        Err(error) => Err(key_error(settings, &error)),
+    }
 }
 
 /// Returns the cipher of the directory, which must be locked. Afterwards, a key leaves no plain file in it.

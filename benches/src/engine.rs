@@ -134,7 +134,7 @@ pub async fn measure_engine(load: &Load, dir: &Path) -> Result<EngineResult> {
     drop(engine);
     result.written_bytes = written_bytes("self")? - written_before;
     result.compacted_bytes = disk_bytes(dir)?;
-    let stats = OfflineInspector::open(dir)?.stats()?;
+    let stats = OfflineInspector::open(dir, &Default::default())?.stats()?;
     result.downsampled_bytes = (stats.half_hours_bytes, stats.quarter_days_bytes);
     (result.compacted_data_bytes, result.compacted_index_bytes) = (stats.data_bytes, stats.index_bytes);
     Ok(result)

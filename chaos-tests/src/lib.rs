@@ -57,6 +57,7 @@ pub use servers::agent::Agent;
 pub use servers::binaries::SaturnBinaries;
 pub use servers::cluster::{Cluster, ClusterOptions, NO_USAGE_SAMPLES, Node, short_intervals};
 pub use servers::exporter::Exporter;
+pub use servers::key_file::KeyFile;
 pub use servers::logs::LogTolerance;
 pub use servers::object_store::ObjectStore;
 pub use servers::process::{Process, Signal, cpu_time, peak_bytes, reset_peak, resident_bytes};

@@ -5,6 +5,7 @@ pub(crate) mod agent;
 pub(crate) mod binaries;
 pub(crate) mod cluster;
 pub(crate) mod exporter;
+pub(crate) mod key_file;
 pub(crate) mod logs;
 pub(crate) mod object_store;
 pub(crate) mod process;

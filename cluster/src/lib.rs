@@ -56,7 +56,7 @@ pub use runtime::clock::Clock;
 pub use runtime::files::replace_file;
 pub use runtime::intervals::Intervals;
 pub use runtime::{clock, failpoints, shared_reads, tasks};
-pub use saturn_encryption::{SecretFile, SecretFileError, Secrets};
+pub use saturn_encryption::{Encryption, KeyStore, KeyStoreError, SecretFile, SecretFileError, Secrets};
 pub use services::calls::{CallError, Reply, encode_json};
 pub use services::leader_map::{LeaderKey, LeaderMap, Locked};
 pub use services::leader_tasks::LeaderTask;

@@ -3,6 +3,7 @@
 pub(crate) mod backpressure;
 pub(crate) mod catch_up;
 pub(crate) mod data_dir;
+mod data_key;
 pub(crate) mod disk_monitor;
 pub(crate) mod durability;
 pub(crate) mod gossip;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use saturn_encryption::Encryption;
 use saturn_model::{Fingerprint, MemoryPool, ShardId, TenantId};
 use saturn_storage::Engine;
 use tokio::sync::watch;
@@ -67,6 +68,8 @@ pub struct NodeContext {
     pub memory: MemoryPool,
     /// The registry of all services.
     pub services: Services,
+    /// The encryption of the data directory.
+    pub encryption: Encryption,
 }
 
 impl Lifecycle {

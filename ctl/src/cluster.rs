@@ -3,6 +3,7 @@
 pub(crate) mod archive;
 pub(crate) mod clock;
 pub(crate) mod doctor;
+pub(crate) mod key_file;
 pub(crate) mod maintenance;
 pub(crate) mod missing;
 pub(crate) mod ring;

@@ -544,6 +544,29 @@ tests:
           - {labels: 'ALERTS{alertname="SaturnCertificateExpires", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
           - {labels: 'ALERTS{alertname="SaturnCertificateExpires", alertstate="firing", severity="ticket", job="s", instance="b"}', value: 1}
 
+  - name: SaturnEncryptionKeyInvalid fires for a key file that would stop the start
+    interval: 1m
+    input_series:
+      - {series: 'saturn_encryption_key_file_valid{job="s", instance="a"}', values: '0x10'}
+      - {series: 'saturn_encryption_key_file_valid{job="s", instance="b"}', values: '0x2 1x8'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 6m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnEncryptionKeyInvalid", alertstate="firing", severity="page", job="s", instance="a"}', value: 1}
+
+  - name: SaturnEncryptionIncomplete fires when plain files stay
+    interval: 1m
+    input_series:
+      - {series: 'saturn_encryption_plain_files{job="s", instance="a"}', values: '3x70'}
+      - {series: 'saturn_encryption_plain_files{job="s", instance="b"}', values: '500-1x70'}
+      - {series: 'saturn_encryption_plain_files{job="s", instance="c"}', values: '0x70'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 65m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnEncryptionIncomplete", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
+
   - name: SaturnReloadFailed fires for an invalid file
     interval: 1m
     input_series:

@@ -89,7 +89,8 @@ impl PushRequest {
         format: Result<IngestFormat, IngestError>,
     ) -> Result<WriteSummary, IngestError> {
         let metrics = Arc::clone(&self.ingest.metrics);
-        let (limits, request) = (Arc::clone(&self.ingest.limits), Arc::clone(&self.parts));
+        let limits = Arc::clone(&self.ingest.limits);
+        let request = Arc::clone(&self.parts);
         let timer = metrics.begin();
         let result = async { self.receive(format?).await }.await;
         match &result {

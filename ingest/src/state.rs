@@ -64,7 +64,7 @@ impl Ingest {
         limits: Arc<Limiter>,
         registry: &mut Registry,
     ) -> Self {
-        let NodeContext { state, clock, memory, services } = node;
+        let NodeContext { state, clock, memory, services, .. } = node;
         Self {
             fingerprints: Arc::new(FingerprintCache::new(config.fingerprints_max)),
             metrics: Arc::new(WriteMetrics::new(registry)),

@@ -29,6 +29,7 @@ use saturn_regions::Replicator;
 use saturn_ring::{NodeId, Zone};
 
 use crate::archiver::Archiver;
+use crate::encryption::EncryptionMonitor;
 use crate::reload::Reloader;
 
 /// The state of the admin and status handlers.
@@ -49,6 +50,8 @@ pub(crate) struct AdminState {
     pub(crate) reloader: Arc<Reloader>,
     /// `None` if no archive is configured.
     pub(crate) archiver: Option<Arc<Archiver>>,
+    /// `None` if the data directory is not encrypted.
+    pub(crate) encryption: Option<Arc<EncryptionMonitor>>,
 }
 
 /// The facts about this node that do not change while the process runs.

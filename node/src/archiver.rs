@@ -140,7 +140,7 @@ impl Progress {
 impl Archiver {
     /// Creates an archiver with its cache in `data_dir`. Requests to the store run on `runtime`.
     pub(crate) fn new(
-        NodeContext { state, clock, services, .. }: NodeContext,
+        NodeContext { state, clock, services, encryption, .. }: NodeContext,
         config: ArchiveConfig,
         data_dir: &Path,
         runtime: Handle,
@@ -151,7 +151,8 @@ impl Archiver {
         metrics.done.set(clock.now_ms() as f64 / 1000.0);
         metrics.covered.set(metrics.done.get());
         metrics.lag_max.set(config.lag_max.as_secs_f64());
-        let reader = ObjectReader::open(bucket, data_dir.join("archive-cache"), config.cache_bytes)?;
+        let reader = ObjectReader::open(bucket, data_dir.join("archive-cache"), config.cache_bytes)?
+            .with_cache_key(encryption.key().cloned());
         Ok(Arc::new(Self {
             state,
             clock,

@@ -96,6 +96,8 @@ pub(crate) struct Config {
     pub(crate) region: Option<String>,
     /// The cluster's secret. Without one, all addresses above are loopback.
     pub(crate) secret: Option<SecretFile>,
+    /// The secrets that encrypt the data directory.
+    pub(crate) encryption_key: Option<SecretFile>,
     /// Certificates for connections with other nodes.
     pub(crate) tls: Option<NodeTls>,
     /// Tenant settings that apply until the cluster has stored its own.
@@ -264,6 +266,7 @@ impl Config {
             prefers_own_zone: raw.value(settings::CLUSTER_PREFER_ZONE).switch()?,
             region: raw.explicit(settings::CLUSTER_REGION).map(Value::region).transpose()?,
             secret,
+            encryption_key: raw.explicit(settings::ENCRYPTION_KEY_FILE).map(storage::read_key).transpose()?,
             tls: read_tls(&raw)?,
             tenants: tenants::read(&raw)?,
             storage: StorageConfig::read(&raw, memory_bytes_max)?,
@@ -377,9 +380,12 @@ impl Config {
     pub(crate) fn warn_about_byte_order_marks(&self) {
         let cluster = self.secret.as_ref().map(|file| &file.secrets);
         let archive = self.archive.as_ref().and_then(|archive| archive.secrets.as_ref());
-        for (flag, secrets) in
-            [(settings::CLUSTER_SECRET_FILE, cluster), (settings::ARCHIVE_KEY_FILE, archive)]
-        {
+        let storage = self.encryption_key.as_ref().map(|file| &file.secrets);
+        for (flag, secrets) in [
+            (settings::CLUSTER_SECRET_FILE, cluster),
+            (settings::ARCHIVE_KEY_FILE, archive),
+            (settings::ENCRYPTION_KEY_FILE, storage),
+        ] {
             if secrets.is_some_and(Secrets::has_byte_order_mark) {
                 tracing::warn!(
                     "the file of --{flag} begins with a byte order mark, which is part of the secret: a copy \

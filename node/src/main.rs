@@ -12,6 +12,7 @@ mod canary;
 mod config;
 mod dashboards;
 mod demo;
+mod encryption;
 mod fleet;
 mod process;
 mod recommendations;

@@ -4,8 +4,9 @@ use std::io::Write as _;
 use std::ops::Range;
 use std::path::PathBuf;
 
+use anyhow::anyhow;
 use clap::{Arg, ArgMatches, Command, value_parser};
-use saturn_cluster::{SalvageReport, clock};
+use saturn_cluster::{SalvageReport, SecretFile, clock};
 use saturn_storage::Loss;
 
 pub(crate) fn command() -> Command {
@@ -15,15 +16,25 @@ pub(crate) fn command() -> Command {
         .required(true)
         .value_parser(value_parser!(PathBuf))
         .help("Data directory of the stopped node");
+    let key_file = Arg::new("key-file")
+        .long("key-file")
+        .value_name("FILE")
+        .value_parser(value_parser!(PathBuf))
+        .help("The node's --storage.encryption-key-file, if the directory is encrypted");
     Command::new("salvage")
         .about("Remove the damage from a data directory, keep the damaged files, and report what was lost")
         .after_help("Nodes whose shards have other replicas do this by themselves.")
-        .arg(data_dir)
+        .args([data_dir, key_file])
 }
 
 pub(crate) fn run(matches: &ArgMatches) -> anyhow::Result<()> {
-    let report =
-        saturn_cluster::salvage(matches.get_one::<PathBuf>("salvaged-dir").expect("it is required"))?;
+    let read_key = |path: &PathBuf| {
+        SecretFile::read(path.clone()).map_err(|problem| anyhow!("--key-file {} {problem}", path.display()))
+    };
+    let key_file = matches.get_one("key-file").map(read_key).transpose()?;
+
+    let data_dir = matches.get_one::<PathBuf>("salvaged-dir").expect("it is required");
+    let report = saturn_cluster::salvage(data_dir, key_file.as_ref().map(|file| &file.secrets))?;
     Ok(std::io::stdout().write_all(describe(&report).as_bytes())?)
 }
 

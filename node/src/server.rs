@@ -95,7 +95,8 @@ fn own_address(join: &[String]) -> IpAddr {
 /// Opens the data directory, and builds the member record that this node presents to the others.
 fn identify(config: &Config, listeners: &Listeners) -> anyhow::Result<(DataDir, Member)> {
     let (id, zone) = (NodeId::new(&config.node_id)?, Zone::new(&config.zone)?);
-    let data = DataDir::open(&config.data_dir, &id)?;
+    let secrets = config.encryption_key.as_ref().map(|file| &file.secrets);
+    let data = DataDir::open(&config.data_dir, &id, secrets)?;
     let own_address = LazyCell::new(|| own_address(&config.join));
     // The address at which other nodes reach a socket.
     let advertised = |socket: SocketAddr| {
@@ -280,6 +281,7 @@ fn engine_options(config: &Config, data: &DataDir, clock: &Arc<Clock>) -> Engine
     let clock = StorageClock::new(move || clock.retention_ms());
     EngineOptions {
         clock,
+        encryption: data.encryption.clone(),
         maintenance_interval: Intervals::get().maintenance,
         ..config.storage.engine_options(data.storage_path())
     }
@@ -357,7 +359,12 @@ impl Node {
         registry.register_collector(Box::new(ProcessMetrics));
         let version = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
         registry.register("saturn_build", "Version of this node", version);
-        let audit = AuditLog::start(config.data_dir.join("audit"), me.id.as_str(), &mut registry);
+        let audit = AuditLog::start(
+            config.data_dir.join("audit"),
+            data.encryption.clone(),
+            me.id.as_str(),
+            &mut registry,
+        );
         let services = Services::new(Handle::current(), workers, unnamed_requests::route);
         services.register_metrics(&mut registry);
         let node = Self {
@@ -442,9 +449,11 @@ impl Node {
             clock: Arc::clone(&self.clock),
             memory: self.memory.clone(),
             services: self.services.clone(),
+            encryption: self.data.encryption.clone(),
         };
         let host = Host {
             me: &self.me,
+            data: &self.data,
             context,
             registry: &self.registry,
             audit: self.audit.clone(),
@@ -548,7 +557,7 @@ mod tests {
         let matches = crate::config::command().try_get_matches_from(arguments).expect("valid");
         let config = Config::from_matches(&matches, &|_| None).expect("valid");
         let (id, zone) = (NodeId::new("n").expect("valid"), Zone::new("z").expect("valid"));
-        let data = DataDir::open(folder.path(), &id).expect("opens");
+        let data = DataDir::open(folder.path(), &id, None).expect("opens");
         let [gossip_addr, grpc_addr, http_addr] =
             [config.gossip_listen, config.grpc_listen, config.http_listen];
         let me = Member { id, generation: data.generation, zone, gossip_addr, grpc_addr, http_addr };

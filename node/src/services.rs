@@ -7,7 +7,7 @@ use prometheus_client::registry::Registry;
 use saturn_alerting::{Alerting, DataPaths};
 use saturn_api::{AuditLog, Authenticator, Limiter, Pipeline, RateLimitService, Regions, WorkPool};
 use saturn_cluster::tasks::TaskGuard;
-use saturn_cluster::{Cluster, NodeContext, NodeState, documents, tenant_directory};
+use saturn_cluster::{Cluster, DataDir, NodeContext, NodeState, documents, tenant_directory};
 use saturn_ingest::{Ingest, IngestConfig};
 use saturn_query_frontend::{FrontendConfig, QueryApi, RemovalCheck};
 use saturn_regions::Replicator;
@@ -21,6 +21,7 @@ use crate::archiver::{self, Archiver};
 use crate::canary::Canary;
 use crate::config::Config;
 use crate::dashboards::Dashboards;
+use crate::encryption::EncryptionMonitor;
 use crate::fleet::Fleet;
 use crate::recommendations::Recommender;
 use crate::reload::Reloader;
@@ -28,9 +29,10 @@ use crate::tenant_deletion;
 use crate::usage::UsageRecorder;
 use crate::usage::limits::LimitUsage;
 
-/// What the services need from the process that runs them.
+/// The parts of the process that the services use.
 pub(crate) struct Host<'a> {
     pub(crate) me: &'a Member,
+    pub(crate) data: &'a DataDir,
     pub(crate) context: NodeContext,
     pub(crate) registry: &'a Arc<Mutex<Registry>>,
     pub(crate) audit: AuditLog,
@@ -113,6 +115,7 @@ impl NodeServices {
             info: Arc::new(node_info(me, config)),
             reloader,
             archiver: archiver.clone(),
+            encryption: EncryptionMonitor::new(host.data, config, registry),
         };
         let usage = Arc::new(UsageRecorder {
             node: context.clone(),
@@ -202,6 +205,9 @@ impl NodeServices {
             tasks.push(TaskGuard::spawn("earlier restore", Arc::clone(archiver).continue_earlier_restore()));
             tasks.push(TaskGuard::spawn("archive", Arc::clone(archiver).run()));
         }
+        if let Some(monitor) = &self.admin.encryption {
+            tasks.push(TaskGuard::spawn("encryption", Arc::clone(monitor).run(self.context.state.clone())));
+        }
         tasks.extend(self.canary.clone().map(|canary| TaskGuard::spawn("canary", canary.run())));
         tasks
     }
@@ -213,7 +219,8 @@ fn authenticator(
     audit: AuditLog,
     registry: &mut Registry,
 ) -> Arc<Authenticator> {
-    let (has_secret, web) = (config.secret.is_some(), (config.web.clone(), config.sites.clone()));
+    let has_secret = config.secret.is_some();
+    let web = (config.web.clone(), config.sites.clone());
     let authenticator = Authenticator::new(state.clone(), has_secret, config.allows_anonymous, web, audit);
     authenticator.register(registry);
     Arc::new(authenticator)

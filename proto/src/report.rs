@@ -192,7 +192,7 @@ pub struct NodeReport {
     /// The recent share of TCP segments that its host retransmitted, if it is large.
     #[serde(default)]
     pub resent_segments_ratio: Option<f64>,
-    /// What its limits and security checks have blocked in the last day.
+    /// The requests that its limits and security checks have blocked in the last day.
     #[serde(default)]
     pub blocked: Vec<BlockedReport>,
     /// Why it does not evaluate some rules.
@@ -225,6 +225,27 @@ pub struct NodeReport {
     /// The flags whose files could not be reloaded, so that the node keeps their previous contents.
     #[serde(default)]
     pub invalid_configs: Vec<String>,
+    /// The state of its data directory's encryption, if that is turned on.
+    #[serde(default)]
+    pub encryption: Option<EncryptionReport>,
+}
+
+/// The encryption of a node's data directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct EncryptionReport {
+    /// Identifies the secret that the node needs to start.
+    pub master_key_id: String,
+    /// Whether no plain file is left.
+    pub is_complete: bool,
+    /// The number of files from before the key, once they are counted.
+    pub plain_files: Option<u64>,
+    /// The directories with plain files that the node has set aside, and does not encrypt.
+    pub plain_directories: Vec<String>,
+    /// Why the last attempt to encrypt the plain files failed.
+    pub activation_problem: Option<String>,
+    /// Why the node may not start with its current key file.
+    pub key_problem: Option<String>,
 }
 
 /// The end of an API key that clients use.

@@ -17,6 +17,8 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+pub(crate) use file::is_plain;
+
 pub(crate) const FILE_NAME: &str = "checkpoint";
 
 fn path_in(dir: &Path) -> PathBuf {

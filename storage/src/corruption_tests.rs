@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus_client::registry::Registry;
+use saturn_encryption::{DataKey, Encryption};
 use saturn_model::{
     Buckets, Fingerprint, Histogram, Labels, MatchOp, Matcher, Sample, Selection, ShardBatch, ShardId,
     TenantId, TimestampMs,
@@ -74,8 +75,14 @@ fn kind_of(path: &Path, tables_with_samples: &[String]) -> &'static str {
     }
 }
 
+/// The directories whose names begin with this are encrypted.
+const ENCRYPTED: &str = "encrypted-";
+
 fn options(dir: &Path) -> EngineOptions {
+    let is_encrypted = dir.file_name().is_some_and(|name| name.to_string_lossy().starts_with(ENCRYPTED));
+    let encryption = is_encrypted.then(|| Encryption::new(DataKey::derive("test", b"secret"), false));
     EngineOptions {
+        encryption: encryption.unwrap_or_default(),
         wal_segment_bytes: 4096,
         maintenance_interval: Duration::from_secs(86_400),
         scrub_interval: None,
@@ -159,15 +166,17 @@ fn read(engine: &Engine, tenant: TenantId, shard: u16) -> Result<ReadResult, Sto
 /// A closed data directory with every kind of file, and its expected content.
 struct Fixture {
     temp_dir: TempDir,
+    /// The prefix of the names of its directories.
+    prefix: &'static str,
     dir: PathBuf,
     files: Vec<(&'static str, PathBuf)>,
     want: Vec<(TenantId, u16, ReadResult)>,
 }
 
 impl Fixture {
-    fn build() -> Self {
+    fn build(prefix: &'static str) -> Self {
         let folder = temp_dir();
-        let dir = folder.path().join("base");
+        let dir = folder.path().join(format!("{prefix}base"));
         let random = &mut Random(fastrand::Rng::with_seed(7));
         let engine = open(&dir).expect("opened");
         append(&engine, random, 0..SERIES, 0, 10);
@@ -207,7 +216,7 @@ impl Fixture {
         engine.close().expect("closed");
         drop(engine);
         let files = files(&dir).into_iter().map(|path| (kind_of(&path, &tables), path)).collect();
-        let fixture = Self { temp_dir: folder, dir, files, want };
+        let fixture = Self { temp_dir: folder, prefix, dir, files, want };
         for kind in KINDS {
             assert!(
                 fixture.files.iter().any(|(other, _)| *other == kind),
@@ -280,7 +289,7 @@ fn compare(fixture: &Fixture, engine: &Engine) -> Verdict {
 }
 
 fn evaluate(fixture: &Fixture, dir: &Path) -> Verdict {
-    let verified = OfflineInspector::verify(dir);
+    let verified = OfflineInspector::verify(dir, &options(dir).encryption);
     let verdict = match open(dir) {
         Err(error @ (StorageError::Corrupt { .. } | StorageError::Unavailable { .. })) => {
             let mut text = error.to_string();
@@ -320,7 +329,7 @@ fn run(fixture: &Fixture, seed: u64) -> (&'static str, Verdict) {
     let files: Vec<&PathBuf> =
         fixture.files.iter().filter(|(other, _)| *other == kind).map(|(_, p)| p).collect();
     let file = files[random.below(files.len())].strip_prefix(&fixture.dir).expect("inside");
-    let dir = fixture.temp_dir.path().join(seed.to_string());
+    let dir = fixture.temp_dir.path().join(format!("{}{seed}", fixture.prefix));
     copy_dir(&fixture.dir, &dir);
     let how = corrupt(&dir.join(file), &mut random);
     let judged = std::panic::catch_unwind(AssertUnwindSafe(|| evaluate(fixture, &dir)));
@@ -333,8 +342,8 @@ fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok().map(|text| text.parse().expect("a number"))
 }
 
-fn run_seeds(seeds: impl Iterator<Item = u64>) {
-    let fixture = Fixture::build();
+fn run_seeds(prefix: &'static str, seeds: impl Iterator<Item = u64>) {
+    let fixture = Fixture::build(prefix);
     let mut tally: BTreeMap<(&str, Verdict), u32> = BTreeMap::new();
     for seed in seeds {
         *tally.entry(run(&fixture, seed)).or_default() += 1;
@@ -346,15 +355,25 @@ fn run_seeds(seeds: impl Iterator<Item = u64>) {
 #[test]
 fn corruption_never_gives_wrong_results_even_seeds() {
     match env_number("SATURN_SEED") {
-        Some(seed) => run_seeds(seed..=seed),
-        None => run_seeds((0..env_number("SATURN_RUNS").unwrap_or(RUNS)).filter(|seed| seed / 12 % 2 == 0)),
+        Some(seed) => run_seeds("", seed..=seed),
+        None => {
+            run_seeds("", (0..env_number("SATURN_RUNS").unwrap_or(RUNS)).filter(|seed| seed / 12 % 2 == 0))
+        }
     }
 }
 
 #[test]
 fn corruption_never_gives_wrong_results_odd_seeds() {
     if env_number("SATURN_SEED").is_none() {
-        run_seeds((0..env_number("SATURN_RUNS").unwrap_or(RUNS)).filter(|seed| seed / 12 % 2 == 1));
+        run_seeds("", (0..env_number("SATURN_RUNS").unwrap_or(RUNS)).filter(|seed| seed / 12 % 2 == 1));
+    }
+}
+
+#[test]
+fn corruption_of_encrypted_files_never_gives_wrong_results() {
+    match env_number("SATURN_SEED") {
+        Some(seed) => run_seeds(ENCRYPTED, seed..=seed),
+        None => run_seeds(ENCRYPTED, 0..env_number("SATURN_RUNS").unwrap_or(RUNS / 2)),
     }
 }
 
@@ -395,7 +414,7 @@ fn corrupt_neighbouring_table_does_not_stop_a_flush() {
 
 #[test]
 fn truncated_or_lost_database_is_rejected_before_anything_is_removed() {
-    let fixture = Fixture::build();
+    let fixture = Fixture::build("");
     let dir = fixture.temp_dir.path().join("copy");
     let copy = || {
         copy_dir(&fixture.dir, &dir);

@@ -19,6 +19,7 @@ pub(crate) mod maintenance;
 pub(crate) mod metrics;
 pub(crate) mod options;
 pub(crate) mod parallel;
+pub(crate) mod plain_files;
 pub(crate) mod recent_backfills;
 mod replicas;
 pub(crate) mod signals;

@@ -134,6 +134,14 @@ impl StorageError {
         self
     }
 
+    /// The error for encrypted files that are opened without a key. They are not damaged.
+    pub(crate) fn key_required(path: &Path) -> Self {
+        let path = path.display();
+        Self::Invalid {
+            reason: format!("{path} is encrypted, and no key file was given (err-saturn-encryption-key)"),
+        }
+    }
+
     /// An IO error of one operation on `path`.
     pub(crate) fn io(action: &str, path: &Path, source: io::Error) -> Self {
         Self::Unavailable { action: format!("{action} {}", path.display()), source: source.into() }

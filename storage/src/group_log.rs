@@ -19,10 +19,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
 use rocksdb::{DB, DBRecoveryMode, Direction, IteratorMode, Options, WriteBatch, WriteOptions};
+use saturn_encryption::Encryption;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::error::StorageError;
-use crate::rocks::{WriteCounter, is_damage};
+use crate::rocks::{WriteCounter, encrypted, is_damage};
 
 /// Maximum number of writes queued for the writer thread.
 const WAITING_MAX: usize = 4096;
@@ -109,9 +110,10 @@ impl GroupLog {
     ///
     /// # Errors
     /// `Corrupt` if it is damaged or has lost synced writes; `Unavailable` if it is in use.
-    pub fn open(path: &Path) -> Result<Self, StorageError> {
+    pub fn open(path: &Path, encryption: &Encryption) -> Result<Self, StorageError> {
+        encrypted::require_key(path, encryption)?;
         let counter_file = path.join(COUNTER_FILE);
-        let mut options = Options::default();
+        let mut options = encrypted::apply(encryption, Options::default());
         options.create_if_missing(!counter_file.exists());
         options.set_paranoid_checks(true);
         options.set_write_buffer_size(MEMTABLE_BYTES);
@@ -134,8 +136,8 @@ impl GroupLog {
     }
 
     /// Returns the readable entries of the key-value stores in a damaged database, by group. Changes nothing.
-    pub fn salvage_store_entries(path: &Path) -> Vec<(u32, KeyValue)> {
-        let mut options = Options::default();
+    pub fn salvage_store_entries(path: &Path, encryption: &Encryption) -> Vec<(u32, KeyValue)> {
+        let mut options = encrypted::apply(encryption, Options::default());
         options.set_paranoid_checks(false);
         options.set_wal_recovery_mode(DBRecoveryMode::SkipAnyCorruptedRecord);
         options.set_info_logger(crate::rocks::info_log::logger());
@@ -360,7 +362,7 @@ mod tests {
     #[tokio::test]
     async fn groups_are_isolated() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        let log = GroupLog::open(dir.path()).expect("opens");
+        let log = GroupLog::open(dir.path(), &Encryption::default()).expect("opens");
         write(&log, 1, (1..=9).map(entry).collect()).await;
         write(&log, 2, vec![entry(5), GroupLogChange::Value(7, b"seven".to_vec())]).await;
         write(&log, 0, vec![GroupLogChange::Value(7, b"zero".to_vec())]).await;
@@ -383,7 +385,7 @@ mod tests {
     #[tokio::test]
     async fn store_entries_are_found_by_key_prefix() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        let log = GroupLog::open(dir.path()).expect("opens");
+        let log = GroupLog::open(dir.path(), &Encryption::default()).expect("opens");
         let row =
             |key: &str, value: Option<&str>| GroupLogChange::StoreEntry(key.into(), value.map(Into::into));
         let keys = |group, prefix: &str| -> Vec<String> {
@@ -409,7 +411,7 @@ mod tests {
     #[tokio::test]
     async fn writes_survive_a_restart() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        let log = GroupLog::open(dir.path()).expect("opens");
+        let log = GroupLog::open(dir.path(), &Encryption::default()).expect("opens");
         let writes = (0..200).map(|group| log.write(group, vec![entry(1), entry(2)], SyncMode::Now));
         for written in futures::future::join_all(writes).await {
             written.expect("writes");
@@ -418,7 +420,7 @@ mod tests {
             .await
             .expect("writes");
         drop(log);
-        let log = GroupLog::open(dir.path()).expect("opens again");
+        let log = GroupLog::open(dir.path(), &Encryption::default()).expect("opens again");
         assert_eq!(log.groups().expect("reads").len(), 200);
         assert!((0..200).all(|group| indexes(&log, group) == [1, 2]));
         assert_eq!(log.value(7, 1).expect("reads").as_deref(), Some(&b"late"[..]));
@@ -427,8 +429,8 @@ mod tests {
     #[test]
     fn one_process_at_a_time() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        let _log = GroupLog::open(dir.path()).expect("opens");
-        let error = GroupLog::open(dir.path()).expect_err("locked");
+        let _log = GroupLog::open(dir.path(), &Encryption::default()).expect("opens");
+        let error = GroupLog::open(dir.path(), &Encryption::default()).expect_err("locked");
         assert!(error.to_string().contains("cannot open the Raft log"), "{error}");
     }
 }

@@ -76,6 +76,7 @@ pub use engine::clock::StorageClock;
 pub use engine::durability::Durability;
 pub use engine::failpoints::{FAILPOINTS, FailpointHook};
 pub use engine::options::{EngineOptions, EngineStats, PerTenant, ReadLimits};
+pub use engine::plain_files::PlainFile;
 pub use engine::start::EngineOpener;
 pub use engine::start::progress::OpenProgress;
 pub use engine::{AppendOutcome, Engine};

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
+use saturn_encryption::{DataKey, Encryption};
 use saturn_model::{
     Buckets, CounterResetHint, Fingerprint, Histogram, Labels, MatchOp, STALE_NAN_BITS, Sample, Selection,
     SeriesColumns, ShardBatch, ShardHashes, ShardId, TenantId, TimestampMs, WINDOW_MS, float_beats_histogram,
@@ -73,12 +74,15 @@ impl TestRetention {
     }
 }
 
-/// Every fifth run flushes and compacts each shard on its own.
+/// Every fifth run flushes and compacts each shard on its own, and every third one is encrypted.
 fn open(dir: &Path, armed: &Armed, seed: u64) -> Engine {
     let time = TestRetention::of_run(seed);
     let armed = Arc::clone(armed);
     let retention = |ms: i64| RetentionPolicy::raw_only(Some(Duration::from_millis(ms.cast_unsigned())));
+    let encryption =
+        seed.is_multiple_of(3).then(|| Encryption::new(DataKey::derive("test", b"secret"), false));
     let options = EngineOptions {
+        encryption: encryption.unwrap_or_default(),
         wal_segment_bytes: 4096,
         // The model decides when maintenance runs.
         maintenance_interval: Duration::from_secs(86_400),

@@ -29,6 +29,7 @@ use crate::segments::keys::{
     SegmentKey, SeriesRow, TierSegment, Tombstone, Window,
 };
 
+pub(crate) mod encrypted;
 mod index_rows;
 pub(crate) mod info_log;
 mod read_only;
@@ -145,11 +146,14 @@ impl Rocks {
         write_counter::reject_recreation(path)?;
         // The LRU cache has shards of a few megabytes. A larger Bloom filter would be read again for each lookup.
         let cache = Cache::new_hyper_clock_cache(options.block_cache_bytes, 0);
-        let db = DB::open_cf_descriptors(&database_options(options.open_files_max), path, families(&cache))
+        encrypted::require_key(path, &options.encryption)?;
+        let db_options = encrypted::apply(&options.encryption, database_options(options.open_files_max));
+        let db = DB::open_cf_descriptors(&db_options, path, families(&cache))
             .map_err(|e| opening_error(path, options, e))?;
         remove_old_options(path);
         let writes = WriteCounter::open(path)?;
-        let (data_options, has_failed) = (data_options(&cache), AtomicBool::new(false));
+        let data_options = encrypted::apply(&options.encryption, data_options(&cache));
+        let has_failed = AtomicBool::new(false);
         let suspects = Suspects::open(path.parent().unwrap_or(path));
         Ok(Self { db, cache, writes, data_options, path: path.into(), has_failed, suspects })
     }

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
+use saturn_cluster::Encryption;
 use saturn_proto::audit::{AuditChain, AuditEntry, FILES_MAX};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
@@ -40,19 +41,21 @@ pub struct AuditLog {
     entries: mpsc::Sender<QueuedEntry>,
     lost: Counter,
     directory: PathBuf,
+    encryption: Encryption,
     searches: Arc<Semaphore>,
 }
 
 impl AuditLog {
     /// Starts writing to a directory. Write errors are logged and the entries are lost, because the audit log
     /// must not stop the database.
-    pub fn start(directory: PathBuf, node: &str, registry: &mut Registry) -> Self {
+    pub fn start(directory: PathBuf, encryption: Encryption, node: &str, registry: &mut Registry) -> Self {
         let (entries, queue) = mpsc::channel(QUEUE_MAX);
         let audit = Self {
             node: node.to_owned(),
             entries,
             lost: Counter::default(),
             directory: directory.clone(),
+            encryption: encryption.clone(),
             searches: Arc::new(Semaphore::new(SEARCHES_MAX)),
         };
         let help = "Audit log entries that could not be written";
@@ -60,7 +63,7 @@ impl AuditLog {
         let lost = audit.lost.clone();
         std::thread::Builder::new()
             .name("audit log".into())
-            .spawn(move || write_all(&directory, queue, &lost))
+            .spawn(move || write_all(&directory, &encryption, queue, &lost))
             .expect("a process that starts can have threads");
         audit
     }
@@ -93,9 +96,10 @@ impl AuditLog {
         let turn = tokio::time::timeout(SEARCH_TIMEOUT, Arc::clone(&self.searches).acquire_owned()).await?;
 
         let directory = self.directory.clone();
+        let encryption = self.encryption.clone();
         let searching = tokio::task::spawn_blocking(move || {
             let _turn = turn;
-            search.run(&directory, deadline)
+            search.run(&directory, &encryption, deadline)
         });
         searching.await?
     }
@@ -129,11 +133,16 @@ pub(crate) fn redact(text: &str, chars_max: usize) -> String {
     secrets.fold(truncated.clone(), |text, secret| text.replace(secret, "..."))
 }
 
-fn write_all(directory: &Path, mut queue: mpsc::Receiver<QueuedEntry>, lost: &Counter) {
+fn write_all(
+    directory: &Path,
+    encryption: &Encryption,
+    mut queue: mpsc::Receiver<QueuedEntry>,
+    lost: &Counter,
+) {
     let mut log = None;
     let mut last_error = String::new();
     while let Some((entry, written)) = queue.blocking_recv() {
-        match write(directory, &mut log, entry) {
+        match write(directory, encryption, &mut log, entry) {
             Ok(()) => last_error.clear(),
             Err(error) => {
                 // A partly written line is truncated when the file is reopened.
@@ -155,23 +164,30 @@ fn write_all(directory: &Path, mut queue: mpsc::Receiver<QueuedEntry>, lost: &Co
 /// The file of the current month.
 struct LogFile {
     month: String,
+    path: PathBuf,
     file: File,
     chain: AuditChain,
 }
 
-fn write(directory: &Path, log: &mut Option<LogFile>, entry: AuditEntry) -> io::Result<()> {
+fn write(
+    directory: &Path,
+    encryption: &Encryption,
+    log: &mut Option<LogFile>,
+    entry: AuditEntry,
+) -> io::Result<()> {
     let month = entry.time.get(..7).unwrap_or_default().to_owned();
     let log = match log.take_if(|log| log.month == month) {
         Some(current) => log.insert(current),
-        None => log.insert(LogFile::open(directory, month)?),
+        None => log.insert(LogFile::open(directory, encryption, month)?),
     };
-    let line = log.chain.add(entry) + "\n";
-    log.file.write_all(line.as_bytes())?;
+    let mut line = encryption.encode_line(&log.path, log.chain.add(entry).into())?;
+    line.push(b'\n');
+    log.file.write_all(&line)?;
     log.file.sync_data()
 }
 
 impl LogFile {
-    fn open(directory: &Path, month: String) -> io::Result<Self> {
+    fn open(directory: &Path, encryption: &Encryption, month: String) -> io::Result<Self> {
         fs::create_dir_all(directory)?;
         let path = directory.join(format!("{month}.jsonl"));
         let mut earlier: Vec<PathBuf> =
@@ -190,17 +206,21 @@ impl LogFile {
             file.set_len(whole as u64)?;
             file.seek(io::SeekFrom::End(0))?;
         }
-        if whole == 0 {
-            text = earlier.last().map(fs::read_to_string).transpose()?.unwrap_or_default();
-        } else {
-            text.truncate(whole);
+        text.truncate(whole);
+
+        let mut last_file = &path;
+        if let Some(previous) = earlier.last().filter(|_| whole == 0) {
+            text = fs::read_to_string(previous)?;
+            last_file = previous;
         }
         let mut chain = AuditChain::default();
-        if let Some(last) = text.lines().last() {
+        if let Some(last) =
+            text.lines().last().and_then(|last| encryption.decode_line(last_file, last.as_bytes()))
+        {
             // `saturnctl audit verify` reports a damaged line.
-            let _ = chain.check(last);
+            let _ = chain.check(&String::from_utf8_lossy(&last));
         }
-        Ok(Self { month, file, chain })
+        Ok(Self { month, path, file, chain })
     }
 }
 
@@ -214,13 +234,13 @@ mod tests {
         let entry = |time: &str| AuditEntry { time: time.into(), ..AuditEntry::default() };
         let mut log = None;
         for time in ["2026-11-30T", "2026-12-01T"] {
-            write(directory.path(), &mut log, entry(time)).expect("written");
+            write(directory.path(), &Encryption::default(), &mut log, entry(time)).expect("written");
         }
         let december = directory.path().join("2026-12.jsonl");
         let mut torn = fs::read_to_string(&december).expect("there");
         torn.push_str("{\"previous\"");
         fs::write(&december, torn).expect("written");
-        write(directory.path(), &mut None, entry("2026-12-02T")).expect("written");
+        write(directory.path(), &Encryption::default(), &mut None, entry("2026-12-02T")).expect("written");
         let text = fs::read_to_string(directory.path().join("2026-11.jsonl")).expect("there")
             + &fs::read_to_string(december).expect("there");
         let mut chain = AuditChain::default();
@@ -233,8 +253,13 @@ mod tests {
         let directory = tempfile::tempdir().expect("a folder");
         for month in 1..=20 {
             let time = format!("{}-{:02}-01T", 2025 + month / 13, (month - 1) % 12 + 1);
-            write(directory.path(), &mut None, AuditEntry { time, ..AuditEntry::default() })
-                .expect("written");
+            write(
+                directory.path(),
+                &Encryption::default(),
+                &mut None,
+                AuditEntry { time, ..AuditEntry::default() },
+            )
+            .expect("written");
         }
         assert_eq!(fs::read_dir(directory.path()).expect("a folder").count(), FILES_MAX);
     }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use jiff::Timestamp;
+use saturn_cluster::Encryption;
 use saturn_proto::audit::AuditEntry;
 use serde::{Deserialize, Serialize};
 
@@ -48,7 +49,12 @@ pub struct AuditMatches {
 
 impl AuditSearch {
     /// Reads the monthly files in a directory.
-    pub(super) fn run(&self, directory: &Path, deadline: Instant) -> io::Result<AuditMatches> {
+    pub(super) fn run(
+        &self,
+        directory: &Path,
+        encryption: &Encryption,
+        deadline: Instant,
+    ) -> io::Result<AuditMatches> {
         let mut found = AuditMatches::default();
         for path in self.files(directory)? {
             let mut lines = ReverseLines::open(&path)?;
@@ -57,7 +63,8 @@ impl AuditSearch {
                     return Ok(AuditMatches { is_unfinished: true, ..found });
                 }
 
-                let Some((time, entry)) = parse(&line) else {
+                let Some((time, entry)) = encryption.decode_line(&path, &line).and_then(|line| parse(&line))
+                else {
                     found.damaged_lines += u64::from(!line.is_empty());
                     continue;
                 };
@@ -189,7 +196,9 @@ mod tests {
         fs::write(directory.path().join("2026-12.jsonl"), december + "{\"previous\"").expect("written");
 
         let deadline = Instant::now() + Duration::from_secs(600);
-        let run = |search: AuditSearch| search.run(directory.path(), deadline).expect("readable");
+        let run = |search: AuditSearch| {
+            search.run(directory.path(), &Encryption::default(), deadline).expect("readable")
+        };
         let actors = |search| Vec::from_iter(run(search).entries.into_iter().map(|(_, entry)| entry.who));
         let all = || AuditSearch { limit: 2000, ..AuditSearch::default() };
 
@@ -204,7 +213,9 @@ mod tests {
         let first_ms = "2026-12-01T00:00:00Z".parse().ok().map(Timestamp::as_millisecond);
         assert_eq!(actors(AuditSearch { start_ms: first_ms, end_ms: first_ms, ..all() }), ["operator"]);
 
-        let late = all().run(directory.path(), Instant::now() - Duration::from_millis(1)).expect("readable");
+        let late = all()
+            .run(directory.path(), &Encryption::default(), Instant::now() - Duration::from_millis(1))
+            .expect("readable");
         assert!(late.is_unfinished);
     }
 }

@@ -5,7 +5,7 @@
 pub struct RejectionReason {
     /// The value of the label `reason`. For a limit, it is the name of the setting.
     pub name: &'static str,
-    /// What stops the rejections.
+    /// The remedy for the rejections.
     pub remedy: &'static str,
 }
 

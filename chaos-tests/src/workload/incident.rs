@@ -51,7 +51,7 @@ struct Pod {
     life: Range<usize>,
 }
 
-/// What happens to the service.
+/// The kind of failure of the service.
 struct Scenario {
     rng: Rng,
     end_ms: i64,

@@ -2,6 +2,7 @@
 
 pub(crate) mod damage;
 mod deployment;
+mod encrypted;
 mod model;
 mod restores;
 mod segments;

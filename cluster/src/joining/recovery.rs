@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use anyhow::Context as _;
 use saturn_ring::{Member, RecoveryPlan, Survivor};
+use saturn_storage::GroupLog;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
@@ -17,6 +18,7 @@ use crate::membership::peer_health::PeerHealth;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::reseed::reseed;
 use crate::runtime::files::{remove, replace_file};
+use crate::runtime::state_files;
 use crate::shards::deletions;
 use crate::shards::healing::state::HealingState;
 
@@ -65,7 +67,8 @@ impl RecoveryParticipant {
         match step {
             RecoveryStep::Report => {}
             RecoveryStep::Store(recovery) => {
-                replace_file(&self.data.recovery_path(), &serde_json::to_vec(recovery)?)?
+                let file = self.data.recovery_path();
+                replace_file(&file, &self.data.encryption.encode_line(&file, serde_json::to_vec(recovery)?)?)?
             }
             RecoveryStep::Discard => remove(&self.data.recovery_path())?,
             RecoveryStep::Restart => self.restart.notify_one(),
@@ -91,8 +94,8 @@ pub(crate) fn apply(LocalNode { me, data, engine, .. }: &LocalNode) -> anyhow::R
         return Ok(());
     }
     let bytes = fs::read(&file).with_context(|| format!("cannot read {}", file.display()))?;
-    let recovery: RecoveryPlan =
-        serde_json::from_slice(&bytes).with_context(|| format!("{} is damaged", file.display()))?;
+    let recovery: RecoveryPlan = state_files::decode_line(&file, &bytes, &data.encryption)
+        .with_context(|| format!("{} is damaged", file.display()))?;
     let (raft, placement) = (data.raft_path(), &recovery.placement);
     let (new, former) = (raft.with_extension("new"), raft.with_extension("before-recovery"));
     // This marker file says that `new` was written completely.
@@ -100,7 +103,13 @@ pub(crate) fn apply(LocalNode { me, data, engine, .. }: &LocalNode) -> anyhow::R
     if !written.exists() {
         remove(&new)?;
         remove(&former)?;
-        futures::executor::block_on(reseed((&raft, &new), (&me.id, me.generation.into()), &recovery))?;
+        let open = |path| GroupLog::open(path, &data.encryption);
+        futures::executor::block_on(reseed(
+            open(&raft)?,
+            open(&new)?,
+            (&me.id, me.generation.into()),
+            &recovery,
+        ))?;
         replace_file(&written, b"")?;
     }
     if new.exists() {

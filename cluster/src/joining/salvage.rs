@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use prometheus_client::registry::Registry;
+use saturn_encryption::{KeyStore, Secrets};
 use saturn_ring::{Generation, NodeId, Placement};
 use saturn_storage::{Engine, EngineOpener, EngineOptions, GroupLog, Loss, Salvage};
 use uuid::Uuid;
@@ -38,8 +39,9 @@ pub(crate) fn is_replicated(placement: &Placement) -> bool {
 }
 
 fn needs_operator(data: &DataDir) -> String {
+    let key_flag = if data.key_store.is_some() { " --key-file FILE" } else { "" };
     format!(
-        "the data directory is damaged, and no other node has its data: run `saturn salvage --data-dir {}` \
+        "the data directory is damaged, and no other node has its data: run `saturn salvage --data-dir {}{key_flag}` \
          (err-saturn-data-damaged)",
         data.path().display()
     )
@@ -64,7 +66,7 @@ impl DataDir {
 
 /// Opens the Raft log. If it is damaged, the node gives it up and restarts as another voter. Blocks.
 pub(crate) fn open_raft_log(data: &DataDir, placement: &Placement) -> anyhow::Result<GroupLog> {
-    match GroupLog::open(&data.raft_path()) {
+    match GroupLog::open(&data.raft_path(), &data.encryption) {
         Err(error) if error.is_damage() && is_replicated(placement) => {
             tracing::error!(%error, "fetching the damaged Raft log again from the other nodes (err-saturn-data-damaged)");
             data.losses.request_renewal(data.generation, None)?;
@@ -80,9 +82,14 @@ pub(crate) fn open_raft_log(data: &DataDir, placement: &Placement) -> anyhow::Re
 ///
 /// # Errors
 /// If a node is using the directory, or it cannot be changed.
-pub fn salvage(path: &Path) -> anyhow::Result<SalvageReport> {
+pub fn salvage(path: &Path, secrets: Option<&Secrets>) -> anyhow::Result<SalvageReport> {
     let me = DataDir::owner(path)?;
-    let mut data = DataDir::open(path, &me)?;
+    anyhow::ensure!(
+        secrets.is_some() || !KeyStore::exists(path),
+        "the data directory is encrypted: pass --key-file (err-saturn-encryption-key)"
+    );
+    // A key must not turn on encryption here.
+    let mut data = DataDir::open(path, &me, secrets.filter(|_| KeyStore::exists(path)))?;
     let keep_in = path.join(format!("salvaged-{}", clock::unix_ms()));
 
     let mut losses = Vec::new();
@@ -90,10 +97,10 @@ pub fn salvage(path: &Path) -> anyhow::Result<SalvageReport> {
         losses.push(loss.clone());
         Ok(data.losses.add_damage(loss)?)
     };
-    let engine = salvage_storage(&data.storage_path(), &mut Salvage { keep_in: keep_in.clone(), record })?;
+    let engine = salvage_storage(&data, &mut Salvage { keep_in: keep_in.clone(), record })?;
 
     // The open engine keeps a node from starting meanwhile.
-    let metadata = match GroupLog::open(&data.raft_path()) {
+    let metadata = match GroupLog::open(&data.raft_path(), &data.encryption) {
         Err(error) if error.is_damage() => {
             Some((error.to_string(), salvage_raft_log(&mut data, &me, &keep_in)?))
         }
@@ -111,8 +118,10 @@ pub fn salvage(path: &Path) -> anyhow::Result<SalvageReport> {
     })
 }
 
-fn salvage_storage(dir: &Path, salvage: &mut Salvage<'_>) -> anyhow::Result<Engine> {
-    let opener = || EngineOpener::new(EngineOptions::without_maintenance(dir), &mut Registry::default());
+fn salvage_storage(data: &DataDir, salvage: &mut Salvage<'_>) -> anyhow::Result<Engine> {
+    let encryption = data.encryption.clone();
+    let options = EngineOptions { encryption, ..EngineOptions::without_maintenance(data.storage_path()) };
+    let opener = || EngineOpener::new(options.clone(), &mut Registry::default());
     let mut engine = opener().open_salvaging(salvage)?;
     engine.scrub()?;
     if engine.database_damage().is_some() {
@@ -140,9 +149,9 @@ fn salvage_raft_log(data: &mut DataDir, me: &NodeId, keep_in: &Path) -> anyhow::
 
     let (raft, new) = (data.raft_path(), data.raft_path().with_extension("new"));
     remove(&new)?;
-    let entries = GroupLog::salvage_store_entries(&raft);
+    let entries = GroupLog::salvage_store_entries(&raft, &data.encryption);
     let count = futures::executor::block_on(reseed::reseed_alone(
-        &new,
+        GroupLog::open(&new, &data.encryption)?,
         (me, generation.into()),
         &placement,
         entries,

@@ -13,10 +13,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail};
+use parking_lot::Mutex;
+use saturn_encryption::{Encryption, KeyStore, Secrets};
 use saturn_ring::{Generation, NodeId};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::membership::data_key;
 use crate::membership::losses::{self, LocalLosses};
 use crate::membership::placement_file::{self, PlacementFile};
 use crate::runtime::files::{remove, replace_file};
@@ -24,6 +27,8 @@ use crate::runtime::state_files;
 
 /// Version of the data directory's layout.
 const FORMAT: u32 = 1;
+/// That of an encrypted directory. Earlier releases reject it, and so do not take its files for damaged.
+const FORMAT_ENCRYPTED: u32 = 2;
 /// Exists from the moment a node learns that it was removed until it has started as a new node.
 const REMOVAL_FILE: &str = "removal.json";
 /// The files that belong to one membership. The audit log is not among them.
@@ -48,6 +53,9 @@ struct NodeFile {
     format: u32,
     node_id: String,
     generation: Uuid,
+    /// Identifies the data key of an encrypted directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    data_key: Option<String>,
 }
 
 /// The contents of [`REMOVAL_FILE`].
@@ -74,27 +82,24 @@ pub struct DataDir {
     /// The generation of the directory: another directory under the same name has none of its data.
     pub generation: Generation,
     pub(crate) losses: Arc<LocalLosses>,
+    /// The encryption of its files.
+    pub encryption: Encryption,
+    /// The data key, if it is encrypted.
+    pub key_store: Option<Arc<Mutex<KeyStore>>>,
 }
 
 impl DataDir {
     /// Opens `path` for the node `id`. A new directory gets a generation, and other users of the host cannot read it.
-    pub fn open(path: &Path, id: &NodeId) -> anyhow::Result<Self> {
+    /// With `secrets`, the directory is encrypted from now on.
+    pub fn open(path: &Path, id: &NodeId, secrets: Option<&Secrets>) -> anyhow::Result<Self> {
         fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(path)
             .with_context(|| format!("cannot create the data directory {}", path.display()))?;
         set_aside(path).with_context(|| format!("cannot reset the data directory {}", path.display()))?;
-        let file = path.join("node.json");
-        let node = match read_node_file(&file)? {
-            Some(node) => node,
-            None => {
-                let node = NodeFile { format: FORMAT, node_id: id.to_string(), generation: Uuid::new_v4() };
-                state_files::store_twice(&file, &state_files::encode(&node))?;
-                node
-            }
-        };
-        if node.node_id != id.as_str() {
+        let node = read_node_file(&path.join("node.json"))?;
+        if let Some(node) = node.as_ref().filter(|node| node.node_id != id.as_str()) {
             bail!(
                 "the data directory {} belongs to node {:?}, but this node is called {:?}: start it with \
                  --node.id={} or use another --data-dir (err-saturn-node-id-mismatch)",
@@ -105,8 +110,20 @@ impl DataDir {
             );
         }
 
-        let losses = Arc::new(LocalLosses::open(path, id)?);
-        let mut data = Self { path: path.to_owned(), generation: Generation(node.generation), losses };
+        let recorded_key = node.as_ref().and_then(|node| node.data_key.as_deref());
+        let key_store = data_key::open(path, secrets, recorded_key)?;
+        let encryption = key_store.as_ref().map(KeyStore::encryption).unwrap_or_default();
+        let generation = Generation(node.as_ref().map_or_else(Uuid::new_v4, |node| node.generation));
+        if node.is_none() || recorded_key.is_none() && key_store.is_some() {
+            write_node_file(path, id, generation, &encryption)?;
+        }
+        if key_store.as_ref().is_some_and(KeyStore::has_plain_files) {
+            data_key::encrypt_state_files(path, &encryption)?;
+        }
+
+        let losses = Arc::new(LocalLosses::open(path, id, encryption.clone())?);
+        let key_store = key_store.map(|store| Arc::new(Mutex::new(store)));
+        let mut data = Self { path: path.to_owned(), generation, losses, encryption, key_store };
         if data.losses.former() == Some(data.generation) {
             remove(&data.raft_path())?;
             data.set_generation(id, Generation(Uuid::new_v4()))?;
@@ -128,14 +145,14 @@ impl DataDir {
     }
 
     pub(crate) fn set_generation(&mut self, id: &NodeId, generation: Generation) -> anyhow::Result<()> {
-        let node = NodeFile { format: FORMAT, node_id: id.to_string(), generation: generation.0 };
         remove(&self.unverified_path())?;
-        state_files::store_twice(&self.path.join("node.json"), &state_files::encode(&node))?;
+        write_node_file(&self.path, id, generation, &self.encryption)?;
         self.generation = generation;
         Ok(())
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    /// The path of the directory.
+    pub fn path(&self) -> &Path {
         &self.path
     }
 
@@ -157,7 +174,7 @@ impl DataDir {
     }
 
     /// Where the Raft groups keep their logs.
-    pub(crate) fn raft_path(&self) -> PathBuf {
+    pub fn raft_path(&self) -> PathBuf {
         self.path.join("raft")
     }
 
@@ -203,7 +220,7 @@ impl DataDir {
 
     /// The files that hold the placement which the node adopted last.
     pub(crate) fn placement_file(&self) -> PlacementFile {
-        PlacementFile::new(&self.path)
+        PlacementFile::new(&self.path, self.encryption.clone())
     }
 
     /// Removes the placement and the Raft log, so that the node belongs to no cluster.
@@ -213,11 +230,26 @@ impl DataDir {
     }
 }
 
+/// `node.json` stays plain, because it says whether a key is needed.
+fn write_node_file(
+    path: &Path,
+    id: &NodeId,
+    generation: Generation,
+    encryption: &Encryption,
+) -> anyhow::Result<()> {
+    let data_key = encryption.key().map(|key| key.id());
+    let format = if data_key.is_some() { FORMAT_ENCRYPTED } else { FORMAT };
+    let node = NodeFile { format, node_id: id.to_string(), generation: generation.0, data_key };
+    state_files::store_twice(&path.join("node.json"), state_files::encode(&node), &Encryption::default())
+}
+
 fn read_node_file(file: &Path) -> anyhow::Result<Option<NodeFile>> {
-    let node: Option<NodeFile> = state_files::load_either(file)?;
-    if let Some(NodeFile { format, .. }) = node.as_ref().filter(|node| node.format != FORMAT) {
+    let node: Option<NodeFile> = state_files::load_either(file, &Encryption::default())?;
+    if let Some(NodeFile { format, .. }) =
+        node.as_ref().filter(|node| !(FORMAT..=FORMAT_ENCRYPTED).contains(&node.format))
+    {
         bail!(
-            "{} has format {format}, but this version of saturn supports only format {FORMAT}",
+            "{} has format {format}, but this version of saturn supports only formats {FORMAT} and {FORMAT_ENCRYPTED}",
             file.display()
         );
     }
@@ -269,10 +301,10 @@ mod tests {
     fn a_directory_keeps_its_generation_and_its_owner() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let id = NodeId::new("n1").expect("valid");
-        let first = DataDir::open(dir.path(), &id).expect("opens");
-        let again = DataDir::open(dir.path(), &id).expect("opens again");
+        let first = DataDir::open(dir.path(), &id, None).expect("opens");
+        let again = DataDir::open(dir.path(), &id, None).expect("opens again");
         assert_eq!(first.generation, again.generation);
-        let other = DataDir::open(dir.path(), &NodeId::new("n2").expect("valid")).expect_err("refused");
+        let other = DataDir::open(dir.path(), &NodeId::new("n2").expect("valid"), None).expect_err("refused");
         assert!(other.to_string().contains("belongs to node \"n1\""), "{other}");
     }
 
@@ -280,7 +312,7 @@ mod tests {
     fn other_users_of_the_host_cannot_read_a_new_directory() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let path = dir.path().join("node/data");
-        DataDir::open(&path, &NodeId::new("n1").expect("valid")).expect("opens");
+        DataDir::open(&path, &NodeId::new("n1").expect("valid"), None).expect("opens");
         assert_eq!(fs::metadata(path).expect("there").permissions().mode() & 0o777, 0o700);
     }
 
@@ -288,7 +320,7 @@ mod tests {
     fn a_removed_member_starts_anew_and_keeps_its_samples_aside() {
         for has_samples in [false, true] {
             let dir = tempfile::tempdir().expect("temporary directory");
-            let open = || DataDir::open(dir.path(), &NodeId::new("n1").expect("valid")).expect("opens");
+            let open = || DataDir::open(dir.path(), &NodeId::new("n1").expect("valid"), None).expect("opens");
             let old = open();
             old.remember_membership().expect("writes");
             fs::create_dir(old.storage_path()).expect("made");
@@ -308,7 +340,7 @@ mod tests {
     #[test]
     fn data_loss_renews_the_generation_once() {
         let dir = tempfile::tempdir().expect("temporary directory");
-        let open = || DataDir::open(dir.path(), &NodeId::new("n1").expect("valid")).expect("opens");
+        let open = || DataDir::open(dir.path(), &NodeId::new("n1").expect("valid"), None).expect("opens");
         let data = open();
         fs::create_dir(data.raft_path()).expect("made");
         fs::write(data.raft_path().join("log"), b"votes").expect("writes");

@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use parking_lot::{Mutex, RwLock};
+use saturn_encryption::Encryption;
 use saturn_model::ShardId;
 use saturn_ring::{Epoch, Generation, LossCause, MissingChange, MissingRange, MissingRanges, NodeId};
 use saturn_storage::{Loss, SegmentLoss};
@@ -58,6 +59,7 @@ pub(crate) struct DamagedSegment {
 pub(crate) struct LocalLosses {
     me: NodeId,
     path: PathBuf,
+    encryption: Encryption,
     /// Held during a change, so that readers do not wait for the disk.
     writing: Mutex<()>,
     file: RwLock<LossFile>,
@@ -107,9 +109,9 @@ impl LossFile {
 }
 
 impl LocalLosses {
-    pub(crate) fn open(dir: &Path, me: &NodeId) -> anyhow::Result<Self> {
+    pub(crate) fn open(dir: &Path, me: &NodeId, encryption: Encryption) -> anyhow::Result<Self> {
         let path = dir.join(FILE);
-        let mut file: LossFile = match state_files::load_either(&path) {
+        let mut file: LossFile = match state_files::load_either(&path, &encryption) {
             Err(error) if error.is::<DamagedFile>() => {
                 tracing::error!(
                     error = format!("{error:#}"),
@@ -122,7 +124,7 @@ impl LocalLosses {
         if file.is_lacking && !file.has_pending() {
             file.disk.insert(if file.former.is_some() { LossCause::RolledBack } else { LossCause::NewDisk });
         }
-        Ok(Self { me: me.clone(), path, writing: Mutex::default(), file: RwLock::new(file) })
+        Ok(Self { me: me.clone(), path, encryption, writing: Mutex::default(), file: RwLock::new(file) })
     }
 
     fn update(&self, change: impl FnOnce(&mut LossFile)) -> anyhow::Result<()> {
@@ -132,7 +134,7 @@ impl LocalLosses {
         next.is_lacking = next.has_pending();
 
         if next != *self.file.read() {
-            state_files::store_twice(&self.path, &state_files::encode(&next))?;
+            state_files::store_twice(&self.path, state_files::encode(&next), &self.encryption)?;
             *self.file.write() = next;
         }
         Ok(())
@@ -297,7 +299,7 @@ mod tests {
     const SHARD: ShardId = ShardId(1);
 
     fn open(dir: &tempfile::TempDir) -> LocalLosses {
-        LocalLosses::open(dir.path(), &NodeId::new("a").unwrap()).unwrap()
+        LocalLosses::open(dir.path(), &NodeId::new("a").unwrap(), Encryption::default()).unwrap()
     }
 
     fn damage(range: Range<i64>) -> Loss {

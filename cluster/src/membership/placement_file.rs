@@ -11,6 +11,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
+use saturn_encryption::Encryption;
 use saturn_ring::{LARGE_CLUSTER_VERSION, Placement, PlacementUpdate};
 
 use crate::membership::metadata_version::MetadataVersion;
@@ -25,6 +26,7 @@ const LOG_BYTES_MIN: usize = 256 << 10;
 /// The placement files of a data directory.
 pub(crate) struct PlacementFile {
     dir: PathBuf,
+    encryption: Encryption,
     /// `None` before the first write and after an error, when the log may end in a partial line.
     log: Option<OpenLog>,
 }
@@ -37,20 +39,23 @@ struct OpenLog {
 }
 
 impl PlacementFile {
-    pub(super) fn new(dir: &Path) -> Self {
-        Self { dir: dir.to_owned(), log: None }
+    pub(super) fn new(dir: &Path, encryption: Encryption) -> Self {
+        Self { dir: dir.to_owned(), encryption, log: None }
     }
 
     /// The placement that was stored last, if the node belongs to a cluster.
     pub(crate) fn load(&self) -> anyhow::Result<Option<Placement>> {
         let (base, log) = (self.dir.join(BASE), self.dir.join(LOG));
-        let Some(mut placement) = state_files::load_either::<Placement>(&base)? else { return Ok(None) };
+        let Some(mut placement) = state_files::load_either::<Placement>(&base, &self.encryption)? else {
+            return Ok(None);
+        };
         placement.validate().with_context(|| format!("{} is damaged", base.display()))?;
 
         let lines = read_if_exists(&log)?.unwrap_or_default();
         // A line without its end was interrupted by a crash, so the change never took effect.
         for line in lines.split_inclusive(|byte| *byte == b'\n').filter_map(|line| line.strip_suffix(b"\n")) {
-            if let Err(error) = replay(&mut placement, line) {
+            let update = state_files::decode_line(&log, line, &self.encryption);
+            if let Err(error) = update.and_then(|update| replay(&mut placement, update)) {
                 tracing::warn!(file = %log.display(), %error, "ignoring the rest of a damaged file");
                 break;
             }
@@ -67,9 +72,9 @@ impl PlacementFile {
     pub(crate) fn replace(&mut self, placement: &Placement) -> anyhow::Result<()> {
         self.log = None;
         let bytes = state_files::encode(placement);
-        state_files::store_twice(&self.dir.join(BASE), &bytes)?;
-        remove(&self.dir.join(LOG))?;
         let bytes_left = bytes.len().max(LOG_BYTES_MIN);
+        state_files::store_twice(&self.dir.join(BASE), bytes, &self.encryption)?;
+        remove(&self.dir.join(LOG))?;
         self.log = Some(OpenLog { file: None, version: placement.version, bytes_left });
         Ok(())
     }
@@ -83,7 +88,8 @@ impl PlacementFile {
         if let Some(log) = self.log.take().filter(|_| metadata_version.get() >= LARGE_CLUSTER_VERSION) {
             let update = placement.update_since(log.version);
             if !update.is_complete() {
-                let line = [state_files::encode(&update), vec![b'\n']].concat();
+                let mut line = self.encryption.encode_line(Path::new(LOG), state_files::encode(&update))?;
+                line.push(b'\n');
                 if let Some(bytes_left) = log.bytes_left.checked_sub(line.len()) {
                     let failed = || format!("cannot write {}", self.dir.join(LOG).display());
                     let file = Some(self.append(log.file, &line).with_context(failed)?);
@@ -108,8 +114,7 @@ impl PlacementFile {
 }
 
 /// Applies a line of the log. After a crash during a replacement, it can be older than `placement`.
-fn replay(placement: &mut Placement, line: &[u8]) -> anyhow::Result<()> {
-    let update: PlacementUpdate = state_files::decode(line)?;
+fn replay(placement: &mut Placement, update: PlacementUpdate) -> anyhow::Result<()> {
     if update.cluster() != placement.cluster {
         return Ok(());
     }
@@ -163,7 +168,8 @@ mod tests {
     #[test]
     fn changes_are_appended_only_once_all_members_can_read_them() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut file, mut placements) = (PlacementFile::new(dir.path()), placements().skip(1000));
+        let (mut file, mut placements) =
+            (PlacementFile::new(dir.path(), Encryption::default()), placements().skip(1000));
         let size = |name| fs::metadata(dir.path().join(name)).map_or(0, |file| file.len());
         placements.by_ref().take(2).for_each(|placement| file.save(&placement, &version(9)).unwrap());
         let base = size(BASE);
@@ -181,12 +187,13 @@ mod tests {
     #[test]
     fn the_log_ends_at_an_interrupted_or_damaged_change() {
         let dir = tempfile::tempdir().unwrap();
-        let (mut file, placements) = (PlacementFile::new(dir.path()), Vec::from_iter(placements().take(4)));
+        let (mut file, placements) =
+            (PlacementFile::new(dir.path(), Encryption::default()), Vec::from_iter(placements().take(4)));
         placements[..3].iter().for_each(|placement| file.save(placement, &version(10)).unwrap());
         let log = fs::read(dir.path().join(LOG)).unwrap();
         let load_with = |log: &[u8]| {
             fs::write(dir.path().join(LOG), log).unwrap();
-            PlacementFile::new(dir.path()).load().map_err(|error| format!("{error:#}"))
+            PlacementFile::new(dir.path(), Encryption::default()).load().map_err(|error| format!("{error:#}"))
         };
         assert_eq!(load_with(&log[..log.len() - 9]), Ok(Some(placements[1].clone())));
         assert_eq!(load_with(&log[1..]), Ok(Some(placements[0].clone())));

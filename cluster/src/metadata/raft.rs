@@ -560,9 +560,14 @@ mod tests {
             MetadataVersion::default(),
             watch::Sender::default().subscribe(),
         );
-        RaftGroups::open(me, GroupLog::open(dir).expect("opens"), Arc::default(), control)
-            .await
-            .expect("opens")
+        RaftGroups::open(
+            me,
+            GroupLog::open(dir, &Default::default()).expect("opens"),
+            Arc::default(),
+            control,
+        )
+        .await
+        .expect("opens")
     }
 
     fn vote_request(me: Voter, candidate: Voter, term: u64) -> peer::RaftRequest {

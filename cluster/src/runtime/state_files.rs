@@ -1,12 +1,13 @@
 //! JSON files with a checksum, in which a node keeps its own state.
 //!
 //! The checksum is the last field of the object, so earlier releases ignore it. A file without one is accepted. Files
-//! that cannot be recreated have a second copy, `NAME.copy`.
+//! that cannot be recreated have a second copy, `NAME.copy`. Those with data of tenants are encrypted with the data directory.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use anyhow::{Context as _, ensure};
+use saturn_encryption::Encryption;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -39,6 +40,15 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> anyhow::Result<T> {
     Ok(serde_json::from_slice(bytes)?)
 }
 
+/// Decodes a line of a file that may be encrypted.
+pub(crate) fn decode_line<T: DeserializeOwned>(
+    file: &Path,
+    line: &[u8],
+    encryption: &Encryption,
+) -> anyhow::Result<T> {
+    decode(&encryption.decode_line(file, line).context("it cannot be decrypted")?)
+}
+
 /// Reads a file that the node can do without. Returns `None` if it is missing or damaged.
 pub(crate) fn load_optional<T: DeserializeOwned>(file: &Path) -> Option<T> {
     decode(&fs::read(file).ok()?).ok()
@@ -56,21 +66,25 @@ fn copy_of(file: &Path) -> PathBuf {
 }
 
 /// Replaces a file and its copy durably.
-pub(crate) fn store_twice(file: &Path, bytes: &[u8]) -> anyhow::Result<()> {
-    replace_file(file, bytes)?;
-    replace_file(&copy_of(file), bytes)
+pub(crate) fn store_twice(file: &Path, bytes: Vec<u8>, encryption: &Encryption) -> anyhow::Result<()> {
+    let stored = encryption.encode_line(file, bytes)?;
+    replace_file(file, &stored)?;
+    replace_file(&copy_of(file), &stored)
 }
 
 /// Reads a file or its copy, and rewrites the other one if it differs. Without the file, its copy is outdated.
 ///
 /// # Errors
 /// [`DamagedFile`] if neither is intact.
-pub(crate) fn load_either<T: DeserializeOwned>(file: &Path) -> anyhow::Result<Option<T>> {
+pub(crate) fn load_either<T: DeserializeOwned>(
+    file: &Path,
+    encryption: &Encryption,
+) -> anyhow::Result<Option<T>> {
     let Some(first) = read_if_exists(file)? else { return Ok(None) };
     let copy = copy_of(file);
     let second = fs::read(&copy).unwrap_or_default();
 
-    match decode(&first) {
+    match decode_line(file, &first, encryption) {
         Ok(value) => {
             if first != second {
                 rewrite(&copy, &first);
@@ -78,7 +92,9 @@ pub(crate) fn load_either<T: DeserializeOwned>(file: &Path) -> anyhow::Result<Op
             Ok(Some(value))
         }
         Err(error) => {
-            let Ok(value) = decode(&second) else { return Err(error.context(DamagedFile(file.into()))) };
+            let Ok(value) = decode_line(file, &second, encryption) else {
+                return Err(error.context(DamagedFile(file.into())));
+            };
             tracing::warn!(file = %file.display(), %error, "a file is damaged; using its copy");
             rewrite(file, &second);
             Ok(Some(value))
@@ -109,7 +125,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("state.json");
         let intact = encode(&State { number: 12_345 });
-        store_twice(&file, &intact).unwrap();
+        store_twice(&file, intact.clone(), &Encryption::default()).unwrap();
 
         let flip = |bit: usize| {
             let mut bytes = intact.clone();
@@ -122,7 +138,7 @@ mod tests {
         }
 
         fs::write(&file, flip(8 * 11)).unwrap();
-        assert_eq!(load_either(&file).unwrap(), Some(State { number: 12_345 }));
+        assert_eq!(load_either(&file, &Encryption::default()).unwrap(), Some(State { number: 12_345 }));
         assert_eq!(fs::read(&file).unwrap(), intact);
     }
 
@@ -131,13 +147,13 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("state.json");
         fs::write(&file, br#"{"number": 7}"#).unwrap();
-        assert_eq!(load_either(&file).unwrap(), Some(State { number: 7 }));
+        assert_eq!(load_either(&file, &Encryption::default()).unwrap(), Some(State { number: 7 }));
 
         fs::write(&file, b"{").unwrap();
-        assert_eq!(load_either(&file).unwrap(), Some(State { number: 7 }));
+        assert_eq!(load_either(&file, &Encryption::default()).unwrap(), Some(State { number: 7 }));
 
         fs::write(&file, b"{").unwrap();
         fs::write(copy_of(&file), b"").unwrap();
-        assert!(load_either::<State>(&file).unwrap_err().is::<DamagedFile>());
+        assert!(load_either::<State>(&file, &Encryption::default()).unwrap_err().is::<DamagedFile>());
     }
 }

@@ -264,7 +264,7 @@ mod tests {
     }
 
     fn losses(dir: &std::path::Path) -> LocalLosses {
-        LocalLosses::open(dir, &node("a")).expect("opens")
+        LocalLosses::open(dir, &node("a"), Default::default()).expect("opens")
     }
 
     fn sample_count(engine: &Engine) -> usize {

@@ -7,10 +7,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use clap::Subcommand;
-use saturn_proto::audit::{AuditChain, FILES_MAX};
+use saturn_encryption::Encryption;
+use saturn_proto::audit::{AuditChain, BrokenChain, FILES_MAX};
 use serde::Serialize;
 
 use crate::api::ApiClient;
+use crate::cluster::key_file::KeyFileArg;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::{Output, print_stderr};
 use crate::terminal::table::pluralize;
@@ -35,6 +37,8 @@ Examples:
         /// detected.
         #[arg(long, value_name = "TEXT")]
         expect: Option<String>,
+        #[command(flatten)]
+        key: KeyFileArg,
     },
 }
 
@@ -61,13 +65,15 @@ pub(crate) async fn run(
 ) -> anyhow::Result<Exit> {
     let report = match command {
         AuditCommand::Search(args) => return search::run(&api?, args, output).await,
-        AuditCommand::Verify { dir, expect } => verify(dir, expect.as_deref())?,
+        AuditCommand::Verify { dir, expect, key } => {
+            verify(dir, &key.encryption_of(dir)?, expect.as_deref())?
+        }
     };
     output.print(&report, describe)?;
     Ok(if report.broken.is_empty() { Exit::Success } else { Exit::Problem })
 }
 
-fn verify(dir: &Path, mut expected: Option<&str>) -> anyhow::Result<AuditReport> {
+fn verify(dir: &Path, encryption: &Encryption, mut expected: Option<&str>) -> anyhow::Result<AuditReport> {
     let inner = dir.join("audit");
     let log_dir = if inner.is_dir() { &inner } else { dir };
     let entries = fs::read_dir(log_dir).with_context(|| format!("cannot read {}", log_dir.display()))?;
@@ -94,7 +100,13 @@ fn verify(dir: &Path, mut expected: Option<&str>) -> anyhow::Result<AuditReport>
         // The node may be writing the last line.
         let whole = text.rfind('\n').map_or("", |end| &text[..end]);
         for (number, line) in whole.lines().enumerate() {
-            match chain.check(line) {
+            ensure!(
+                encryption.key().is_some() || !Encryption::is_encrypted_line(line.as_bytes()),
+                "{} is encrypted: pass --key-file (err-saturn-encryption-key)",
+                file.display()
+            );
+            let line = encryption.decode_line(&file, line.as_bytes()).ok_or(BrokenChain::NotAnEntry);
+            match line.and_then(|line| chain.check(&String::from_utf8_lossy(&line))) {
                 Ok(entry) => {
                     report.lines += 1;
                     expected.take_if(|hash| chain.last.as_deref() == Some(hash));

@@ -5,6 +5,8 @@
 //! of its replicas, on different hosts and in different zones. It warns of API keys and configurations that will cause an
 //! outage later.
 
+mod encryption;
+mod finding;
 mod keys;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +18,6 @@ use saturn_proto::report::{
     ArchiveNodeReport, ArchiveReport, BlockedReport, MemberReport, MissingRangeReport, MissingState,
     NodeReport, RingReport, ShardReport,
 };
-use serde::Serialize;
 
 use crate::api::ApiClient;
 use crate::cluster::{archive, missing, ring};
@@ -25,6 +26,7 @@ use crate::terminal::exit::Exit;
 use crate::terminal::output::Output;
 use crate::terminal::table::{format_table, pluralize};
 use crate::time::now_ms;
+use finding::{Finding, Severity, finding};
 
 /// A larger clock offset is a warning, because the write path rejects samples from too far in the future.
 const CLOCK_OFFSET_MS_MAX: i64 = 1000;
@@ -36,42 +38,21 @@ const CERTIFICATE_SECONDS_MIN: i64 = 14 * 86_400;
 /// Timeout for a member's response.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The severity of a finding.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-#[serde(rename = "Verdict")]
-enum Severity {
-    Ok,
-    Warn,
-    Fail,
-}
-
-/// The result of one check.
-#[derive(Debug, Serialize)]
-struct Finding {
-    verdict: Severity,
-    subject: String,
-    check: &'static str,
-    detail: String,
-}
-
-fn finding(verdict: Severity, subject: &str, check: &'static str, detail: impl Into<String>) -> Finding {
-    Finding { verdict, subject: subject.into(), check, detail: detail.into() }
-}
-
 pub(crate) async fn run(api: &ApiClient, output: Output) -> anyhow::Result<Exit> {
     let report: RingReport = api.report(ring::STATUS).await?;
     let mut findings = vec![finding(Severity::Ok, api.address(), "reachable", "responds")];
     let checks = report.members.iter().map(|member| check_member(api, member, &report.members));
-    let mut locations = BTreeMap::new();
-    let mut unconfigured = 0;
-    let mut expiring_keys = Vec::new();
+    let mut nodes = Vec::new();
     for (found, node) in futures::future::join_all(checks).await {
         findings.extend(found);
-        unconfigured += usize::from(node.as_ref().is_some_and(|node| node.quorum_loss_receiver.is_none()));
-        expiring_keys.extend(node.iter().flat_map(|node| node.expiring_keys.clone()));
-        locations.extend(node.and_then(|node| Some((node.id, [node.host?, node.zone]))));
+        nodes.extend(node);
     }
+    let unconfigured = nodes.iter().filter(|node| node.quorum_loss_receiver.is_none()).count();
+    let expiring_keys = Vec::from_iter(nodes.iter().flat_map(|node| node.expiring_keys.clone()));
+    let location = |node: &NodeReport| Some((node.id.clone(), [node.host.clone()?, node.zone.clone()]));
+    let locations = BTreeMap::from_iter(nodes.iter().filter_map(location));
+
+    findings.extend(encryption::findings(&nodes));
     findings.push(replication(&report));
     for (subject, detail) in keys::warnings(&expiring_keys, now_ms()) {
         findings.push(finding(Severity::Warn, &subject, "expiry", detail));
@@ -511,6 +492,7 @@ mod tests {
             quorum_loss_problem: None,
             expiring_keys: Vec::new(),
             invalid_configs: Vec::new(),
+            encryption: None,
         }
     }
 

@@ -12,6 +12,7 @@ use saturn_storage::{
 };
 use serde_json::{Value, json};
 
+use crate::cluster::key_file::KeyFileArg;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::{self, Output};
 use crate::terminal::table::{format_table, pluralize};
@@ -36,6 +37,8 @@ pub(crate) struct DirArg {
     /// Data directory of a stopped node.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
+    #[command(flatten)]
+    key: KeyFileArg,
 }
 
 #[derive(Args)]
@@ -43,6 +46,8 @@ pub(crate) struct InspectArgs {
     /// Data directory of a stopped node.
     #[arg(value_name = "DIR")]
     dir: PathBuf,
+    #[command(flatten)]
+    key: KeyFileArg,
     /// List matching series with their chunks, such as 'up{job="a"}'.
     #[arg(long, value_name = "SELECTOR", conflicts_with = "wal")]
     series: Option<String>,
@@ -66,7 +71,7 @@ pub(crate) fn run(command: &StorageCommand, output: Output) -> anyhow::Result<Ex
 }
 
 fn inspect(args: &InspectArgs, output: Output) -> anyhow::Result<Exit> {
-    let offline = OfflineInspector::open(&args.dir)?;
+    let offline = OfflineInspector::open(&args.dir, &args.key.encryption_of(&args.dir)?)?;
     if args.wal {
         let mut records = Vec::new();
         let read = offline.wal_records(|record| records.push(record));
@@ -203,7 +208,7 @@ fn describe_records(records: &[WalRecordInfo]) -> String {
 }
 
 fn verify(args: &DirArg, output: Output) -> anyhow::Result<Exit> {
-    let report = OfflineInspector::verify(&args.dir)?;
+    let report = OfflineInspector::verify(&args.dir, &args.key.encryption_of(&args.dir)?)?;
     print(output, || report_json(&report), || describe_report(&report))?;
     Ok(if report.is_clean() { Exit::Success } else { Exit::Problem })
 }
@@ -239,7 +244,7 @@ fn describe_report(report: &CheckReport) -> String {
 }
 
 fn stats(args: &DirArg, output: Output) -> anyhow::Result<Exit> {
-    let stats = OfflineInspector::open(&args.dir)?.stats()?;
+    let stats = OfflineInspector::open(&args.dir, &args.key.encryption_of(&args.dir)?)?.stats()?;
     print(output, || stats_json(&stats), || stats_text(&stats))?;
     Ok(Exit::Success)
 }

@@ -82,6 +82,9 @@ storage:
   class: ""
   # -- Volume retention policy when the release is deleted: Retain or Delete.
   whenDeleted: Retain
+  # -- Secret whose key `storage.key` encrypts the data directories. Keep a copy outside the cluster. If empty, they
+  # are not encrypted.
+  encryptionKeySecret: ""
 
 archive:
   # -- Object storage for backups and old samples: s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or

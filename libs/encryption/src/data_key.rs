@@ -5,15 +5,19 @@
 
 use std::{fmt, io};
 
-use chacha20poly1305::aead::{Aead as _, Payload};
-use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, XNonce};
+use chacha20poly1305::{AeadInOut as _, KeyInit as _, Tag, XChaCha20Poly1305, XNonce};
+use sha2::{Digest as _, Sha256};
 
 pub(crate) const KEY_BYTES: usize = 32;
 const NONCE_BYTES: usize = 24;
+const TAG_BYTES: usize = 16;
 
 /// A key for blocks of any size. The `Debug` form does not show it.
 #[derive(Clone)]
-pub struct DataKey(XChaCha20Poly1305);
+pub struct DataKey {
+    cipher: XChaCha20Poly1305,
+    id: [u8; 4],
+}
 
 impl fmt::Debug for DataKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -21,25 +25,74 @@ impl fmt::Debug for DataKey {
     }
 }
 
+fn hash(purpose: &str, input: &[u8]) -> [u8; KEY_BYTES] {
+    Sha256::new().chain_update(purpose).chain_update([0]).chain_update(input).finalize().into()
+}
+
 impl DataKey {
+    /// A block is this many bytes longer than its content.
+    pub const OVERHEAD_BYTES: usize = NONCE_BYTES + TAG_BYTES;
+
     pub(crate) fn new(bytes: [u8; KEY_BYTES]) -> Self {
-        Self(XChaCha20Poly1305::new(&bytes.into()))
+        let [a, b, c, d, ..] = hash("saturn key id v1", &bytes);
+        Self { cipher: XChaCha20Poly1305::new(&bytes.into()), id: [a, b, c, d] }
+    }
+
+    /// Derives the key for one purpose from a secret.
+    pub fn derive(purpose: &str, secret: &[u8]) -> Self {
+        Self::new(hash(purpose, secret))
+    }
+
+    /// Eight hexadecimal digits that tell keys apart, and may be shown.
+    pub fn id(&self) -> String {
+        format!("{:08x}", u32::from_be_bytes(self.id))
     }
 
     /// Encrypts a block. It can be decrypted only with the same `context`, such as the name of its file.
     pub fn encrypt(&self, context: &[u8], plain: &[u8]) -> io::Result<Vec<u8>> {
+        let mut block = Vec::with_capacity(plain.len() + Self::OVERHEAD_BYTES);
+        self.encrypt_into(context, plain, &mut block)?;
+        Ok(block)
+    }
+
+    /// Like [`DataKey::encrypt`], but appends the block to `out`. After an error, `out` must be discarded.
+    pub fn encrypt_into(&self, context: &[u8], plain: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
         let mut nonce = [0; NONCE_BYTES];
         getrandom::fill(&mut nonce)?;
+        out.extend_from_slice(&nonce);
 
-        let encrypted = self.0.encrypt(&XNonce::from(nonce), Payload { msg: plain, aad: context });
-        let encrypted = encrypted.map_err(|_| io::Error::other("the block is too large to encrypt"))?;
-        Ok([&nonce[..], &encrypted].concat())
+        let start = out.len();
+        out.extend_from_slice(plain);
+        let tag =
+            self.cipher.encrypt_inout_detached(&XNonce::from(nonce), context, (&mut out[start..]).into());
+        out.extend_from_slice(&tag.map_err(|_| io::Error::other("the block is too large to encrypt"))?);
+        Ok(())
     }
 
     /// Returns `None` if the block was changed, or has another key or context.
     pub fn decrypt(&self, context: &[u8], block: &[u8]) -> Option<Vec<u8>> {
-        let (nonce, encrypted) = block.split_first_chunk::<NONCE_BYTES>()?;
-        self.0.decrypt(&XNonce::from(*nonce), Payload { msg: encrypted, aad: context }).ok()
+        let (nonce, rest) = block.split_first_chunk()?;
+        let (encrypted, tag) = rest.split_last_chunk()?;
+        let mut content = encrypted.to_vec();
+        self.open(context, nonce, &mut content, tag).then_some(content)
+    }
+
+    /// Like [`DataKey::decrypt`], but returns a part of `block`.
+    pub fn decrypt_in_place<'a>(&self, context: &[u8], block: &'a mut [u8]) -> Option<&'a [u8]> {
+        let (nonce, rest) = block.split_first_chunk_mut()?;
+        let (content, tag) = rest.split_last_chunk_mut()?;
+        self.open(context, nonce, content, tag).then_some(content)
+    }
+
+    fn open(
+        &self,
+        context: &[u8],
+        nonce: &[u8; NONCE_BYTES],
+        content: &mut [u8],
+        tag: &[u8; TAG_BYTES],
+    ) -> bool {
+        let nonce = XNonce::from(*nonce);
+        self.cipher.decrypt_inout_detached(&nonce, context, content.into(), &Tag::from(*tag)).is_ok()
     }
 }
 

@@ -8,9 +8,8 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use sha2::{Digest as _, Sha256};
-
 use crate::data_key::{DataKey, KEY_BYTES};
+use crate::directory::Encryption;
 use crate::secret_file::Secrets;
 
 const COPIES: [&str; 2] = ["data-key", "data-key.copy"];
@@ -22,6 +21,9 @@ pub enum KeyStoreError {
     /// None of the master keys has wrapped the data key.
     #[error("it was encrypted with another key")]
     WrongKey,
+    /// The directory has no copy.
+    #[error("its data key, the file {}, is missing", COPIES[0])]
+    Missing,
     /// No copy is intact.
     #[error("both copies of its data key, {} and {}, are damaged", COPIES[0], COPIES[1])]
     Damaged,
@@ -33,9 +35,16 @@ pub enum KeyStoreError {
 /// The data key of a directory.
 pub struct KeyStore {
     directory: PathBuf,
-    /// The current master key.
+    /// The master key that has wrapped the data key.
     master: DataKey,
     content: Content,
+    encryption: Encryption,
+}
+
+impl std::fmt::Debug for KeyStore {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("KeyStore").field("directory", &self.directory).finish_non_exhaustive()
+    }
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -45,17 +54,16 @@ struct Content {
     has_plain_files: bool,
 }
 
-/// What one copy of the file has.
+/// The state of one copy of the file.
 enum StoredCopy {
     Missing,
     Damaged,
     OtherKey,
-    Intact { content: Content, has_current_master: bool },
+    Intact { content: Content, master: DataKey },
 }
 
 fn master_keys(secrets: &Secrets) -> Vec<DataKey> {
-    let derive = |secret| Sha256::new().chain_update(b"saturn data key v1\0").chain_update(secret).finalize();
-    secrets.expose().into_iter().map(|secret| DataKey::new(derive(secret).into())).collect()
+    secrets.expose().into_iter().map(|secret| DataKey::derive("saturn data key v1", secret)).collect()
 }
 
 impl Content {
@@ -85,82 +93,98 @@ impl StoredCopy {
             return Ok(Self::Damaged);
         };
 
-        let unwrap = |(index, master)| {
-            Some(Self::Intact {
-                content: Content::unwrap_with(wrapped, master)?,
-                has_current_master: index == 0,
-            })
+        let unwrap = |master: &DataKey| {
+            Some(Self::Intact { content: Content::unwrap_with(wrapped, master)?, master: master.clone() })
         };
-        Ok(masters.iter().enumerate().find_map(unwrap).unwrap_or(Self::OtherKey))
-    }
-
-    fn content(&self) -> Option<Content> {
-        match self {
-            Self::Intact { content, .. } => Some(*content),
-            _ => None,
-        }
+        Ok(masters.iter().find_map(unwrap).unwrap_or(Self::OtherKey))
     }
 }
 
-/// Both copies of the file.
-struct Stored([StoredCopy; 2]);
-
-impl Stored {
-    fn read(directory: &Path, masters: &[DataKey]) -> io::Result<Self> {
-        let [first, second] = COPIES.map(|name| StoredCopy::read(&directory.join(name), masters));
-        Ok(Self([first?, second?]))
-    }
-
-    /// The first copy is written first, so it is the newer one. Returns `None` if there is no data key yet.
-    fn content(&self) -> Result<Option<Content>, KeyStoreError> {
-        match (self.0.iter().find_map(StoredCopy::content), &self.0) {
-            (Some(content), _) => Ok(Some(content)),
-            (None, [StoredCopy::Missing, StoredCopy::Missing]) => Ok(None),
-            (None, [StoredCopy::OtherKey, _] | [_, StoredCopy::OtherKey]) => Err(KeyStoreError::WrongKey),
-            (None, _) => Err(KeyStoreError::Damaged),
-        }
-    }
-
-    fn is_up_to_date(&self, wanted: Content) -> bool {
-        let is_wanted = |copy: &StoredCopy| matches!(copy, StoredCopy::Intact { content, has_current_master: true } if *content == wanted);
-        self.0.iter().all(is_wanted)
-    }
+fn read_copies(directory: &Path, masters: &[DataKey]) -> io::Result<[StoredCopy; 2]> {
+    let [first, second] = COPIES.map(|name| StoredCopy::read(&directory.join(name), masters));
+    Ok([first?, second?])
 }
 
 impl KeyStore {
+    fn new(directory: &Path, master: DataKey, content: Content) -> Self {
+        let encryption = Encryption::new(DataKey::new(content.key), content.has_plain_files);
+        Self { directory: directory.to_owned(), master, content, encryption }
+    }
+
     /// Whether the directory is encrypted.
     pub fn exists(directory: &Path) -> bool {
         COPIES.iter().any(|name| directory.join(name).exists())
     }
 
-    /// Checks that the secrets would open the directory, without changing it.
-    pub fn check(directory: &Path, secrets: &Secrets) -> Result<(), KeyStoreError> {
-        Stored::read(directory, &master_keys(secrets))?.content().map(drop)
+    /// Reads the data key, without changing the directory.
+    pub fn read(directory: &Path, secrets: &Secrets) -> Result<Self, KeyStoreError> {
+        match read_copies(directory, &master_keys(secrets))? {
+            // The first copy is written first, so it is the newer one.
+            [StoredCopy::Intact { content, master }, _] | [_, StoredCopy::Intact { content, master }] => {
+                Ok(Self::new(directory, master, content))
+            }
+            [StoredCopy::Missing, StoredCopy::Missing] => Err(KeyStoreError::Missing),
+            [StoredCopy::OtherKey, _] | [_, StoredCopy::OtherKey] => Err(KeyStoreError::WrongKey),
+            _ => Err(KeyStoreError::Damaged),
+        }
+    }
+
+    /// Reads the data key of `path`, or of the closest directory above it that has one.
+    pub fn find(path: &Path, secrets: &Secrets) -> Result<Self, KeyStoreError> {
+        let path = path.canonicalize()?;
+        let directory = path.ancestors().find(|directory| Self::exists(directory));
+        Self::read(directory.ok_or(KeyStoreError::Missing)?, secrets)
     }
 
     /// Reads or creates the data key. Afterwards, both copies are intact and need only the first secret.
     pub fn open(directory: &Path, secrets: &Secrets) -> Result<Self, KeyStoreError> {
-        let mut masters = master_keys(secrets);
-        let stored = Stored::read(directory, &masters)?;
-        let content = match stored.content()? {
-            Some(content) => content,
-            None => {
+        let mut store = match Self::read(directory, secrets) {
+            Err(KeyStoreError::Missing) => {
                 let mut key = [0; KEY_BYTES];
                 getrandom::fill(&mut key).map_err(io::Error::from)?;
-                Content { key, has_plain_files: true }
+                Self::new(
+                    directory,
+                    master_keys(secrets).swap_remove(0),
+                    Content { key, has_plain_files: true },
+                )
             }
+            store => store?,
         };
-
-        let store = Self { directory: directory.to_owned(), master: masters.swap_remove(0), content };
-        if !stored.is_up_to_date(content) {
-            store.write()?;
-        }
+        store.refresh(secrets)?;
         Ok(store)
+    }
+
+    /// Wraps the data key with the first secret, and restores a damaged copy.
+    ///
+    /// # Errors
+    /// `WrongKey` if the secrets lack the master key, because they would not open a snapshot or a stopped node either.
+    pub fn refresh(&mut self, secrets: &Secrets) -> Result<(), KeyStoreError> {
+        let masters = master_keys(secrets);
+        if masters.iter().all(|master| master.id() != self.master.id()) {
+            return Err(KeyStoreError::WrongKey);
+        }
+
+        let is_current = |copy: &StoredCopy| matches!(copy, StoredCopy::Intact { content, .. } if *content == self.content);
+        if !read_copies(&self.directory, &masters[..1])?.iter().all(is_current) {
+            self.write(&masters[0])?;
+        }
+        self.master = masters[0].clone();
+        Ok(())
     }
 
     /// The key for the files of the directory.
     pub fn key(&self) -> DataKey {
         DataKey::new(self.content.key)
+    }
+
+    /// That key, with the state of the activation.
+    pub fn encryption(&self) -> Encryption {
+        self.encryption.clone()
+    }
+
+    /// Identifies the master key that the directory needs.
+    pub fn master_key_id(&self) -> String {
+        self.master.id()
     }
 
     /// Whether files from before the key may remain. Once none do, a plain file is a forgery.
@@ -171,16 +195,17 @@ impl KeyStore {
     /// Records that all files are encrypted and synced.
     pub fn finish_activation(&mut self) -> Result<(), KeyStoreError> {
         self.content.has_plain_files = false;
-        Ok(self.write()?)
+        self.encryption.reject_plain();
+        Ok(self.write(&self.master)?)
     }
 
     /// Replaces one copy after the other, so that a power cut leaves each of them old or new.
-    fn write(&self) -> io::Result<()> {
+    fn write(&self, master: &DataKey) -> io::Result<()> {
         let unfinished = self.directory.join("data-key.new");
         for name in COPIES {
             let mut file =
                 File::options().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
-            file.write_all(&self.content.wrap(&self.master)?)?;
+            file.write_all(&self.content.wrap(master)?)?;
             file.sync_all()?;
             fs::rename(&unfinished, self.directory.join(name))?;
             File::open(&self.directory)?.sync_all()?;

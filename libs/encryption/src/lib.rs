@@ -4,9 +4,11 @@
 //! so a rotation of the master key rewrites no data.
 
 mod data_key;
+mod directory;
 mod key_store;
 mod secret_file;
 
 pub use data_key::DataKey;
+pub use directory::Encryption;
 pub use key_store::{KeyStore, KeyStoreError};
 pub use secret_file::{SecretFile, SecretFileError, Secrets};

@@ -51,7 +51,8 @@ async fn list(
     let start_ms = params.time("start")?.map_or_else(|| clock::unix_ms() - RECENT_MS, |time| time.0);
     let limit = members::limit(params, LIMIT_DEFAULT, LIMIT_MAX)?;
 
-    let (cluster, request) = (admin.state.cluster()?, RejectionsRequest { tenants, start_ms });
+    let cluster = admin.state.cluster()?;
+    let request = RejectionsRequest { tenants, start_ms };
     let Collected { responses, missing_nodes, mut warnings } =
         members::collect::<RejectionsReport>(&cluster, SERVICE, &request, "rejections").await?;
     let report = merge(responses.into_iter().map(|(_, report)| report), limit);

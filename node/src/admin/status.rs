@@ -209,6 +209,7 @@ pub(crate) async fn node(State(admin): State<AdminState>) -> Result<Response, Ap
         quorum_loss_problem: quorum_loss.and_then(QuorumLossAlert::problem),
         expiring_keys: admin.authenticator.expiring_keys(),
         invalid_configs: invalid_configs(&admin),
+        encryption: admin.encryption.as_ref().map(|monitor| monitor.report()),
     };
     Ok(success_of(&report, &Warnings::default()))
 }

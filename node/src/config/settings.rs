@@ -436,7 +436,17 @@ pub(super) const SETTINGS: &[Setting] = &[
         min: 0,
         max: 65_536,
         default: "32",
-        help: "Maximum read rate of a scrub. 0: unlimited.",
+        help: "Maximum read rate of a scrub, and of the encryption of existing files. 0: unlimited.",
+    },
+    Setting {
+        flag: ENCRYPTION_KEY_FILE,
+        kind: Kind::Path,
+        unit: "",
+        min: 0,
+        max: 0,
+        default: "",
+        help: "File with the secret that encrypts the data directory. An optional second line holds the \
+               previous secret. Unset: the directory is not encrypted.",
     },
     Setting {
         flag: EXEMPLARS_MAX,

@@ -4,12 +4,14 @@ use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use saturn_cluster::SecretFile;
 use saturn_storage::EngineOptions;
 
 use super::settings::{
     CLUSTER_SHARDS, DELETION_INTERVAL, DURABILITY_INTERVAL, EXEMPLARS_MAX, HEAD_CHECKPOINTS, INDEX_CACHE,
     METADATA_METRICS_MAX, SCRUB_INTERVAL, SCRUB_RATE, SERIES_IDLE, SERIES_MAX,
 };
+use super::value::Value;
 use super::{ConfigError, RawSettings};
 
 const MIB: u64 = 1 << 20;
@@ -83,6 +85,14 @@ impl StorageConfig {
             ..default
         }
     }
+}
+
+pub(super) fn read_key(value: &Value) -> Result<SecretFile, ConfigError> {
+    SecretFile::read(value.path()?).map_err(|problem| {
+        value.invalid(format!(
+            "a file with the encryption secret, but this file {problem} (err-saturn-encryption-key)"
+        ))
+    })
 }
 
 fn series_max(raw: &RawSettings, memory_bytes_max: Option<u64>) -> Result<u64, ConfigError> {

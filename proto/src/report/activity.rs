@@ -30,7 +30,7 @@ pub struct RejectionReport {
     pub key_name: Option<String>,
     /// The name of the limit, or of another cause.
     pub reason: String,
-    /// What stops the rejections.
+    /// The remedy for the rejections.
     pub remedy: String,
     /// The requests that were rejected in part or as a whole.
     pub requests: u64,

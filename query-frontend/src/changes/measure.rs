@@ -91,7 +91,7 @@ impl Measure {
         names.filter(|name| *name != METRIC_NAME).collect()
     }
 
-    /// What each series adds to the total before and during the change.
+    /// The contribution of each series to the total before and during the change.
     pub(super) async fn contributions(
         &self,
         reader: &Reader<'_>,

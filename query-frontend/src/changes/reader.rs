@@ -83,7 +83,7 @@ impl Reader<'_> {
         self.range(text, convert).await
     }
 
-    /// What each series of a query adds to a total before and during a change.
+    /// The contribution of each series of a query to a total before and during a change.
     pub(super) async fn contributions(
         &self,
         text: &str,

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use saturn_cluster::documents::Document;
-use saturn_cluster::{Intervals, encode_json, replace_file};
+use saturn_cluster::{Encryption, Intervals, encode_json, replace_file};
 use saturn_model::{Labels, TimestampMs};
 use saturn_ruler::alertmanager::check::single_alert_delivery;
 use saturn_ruler::alertmanager::config::Integration;
@@ -51,6 +51,7 @@ struct Incident {
 /// The alert `SaturnQuorumLost` of this node.
 pub struct QuorumLossAlert {
     config: QuorumLossConfig,
+    encryption: Encryption,
     context: Arc<NotificationContext>,
     external_labels: Labels,
     saved: watch::Sender<Saved>,
@@ -60,12 +61,15 @@ pub struct QuorumLossAlert {
 impl QuorumLossAlert {
     pub(crate) fn new(
         config: QuorumLossConfig,
+        encryption: Encryption,
         context: Arc<NotificationContext>,
         external_labels: Labels,
     ) -> Self {
-        let saved = std::fs::read(&config.file).ok().and_then(|json| serde_json::from_slice(&json).ok());
+        let stored = std::fs::read(&config.file).unwrap_or_default();
+        let saved =
+            encryption.decode_line(&config.file, &stored).and_then(|json| serde_json::from_slice(&json).ok());
         let saved = watch::Sender::new(saved.unwrap_or_default());
-        Self { config, context, external_labels, saved, config_problem: Mutex::default() }
+        Self { config, encryption, context, external_labels, saved, config_problem: Mutex::default() }
     }
 
     /// The name of the receiver.
@@ -100,7 +104,9 @@ impl QuorumLossAlert {
         while saved.changed().await.is_ok() {
             let json = encode_json(&*saved.borrow_and_update());
             let file = self.config.file.clone();
-            if !matches!(tokio::task::spawn_blocking(move || replace_file(&file, &json)).await, Ok(Ok(()))) {
+            let stored = self.encryption.encode_line(&file, json.into());
+            let writing = tokio::task::spawn_blocking(move || replace_file(&file, &stored?));
+            if !matches!(writing.await, Ok(Ok(()))) {
                 sleep(RETRY_INTERVAL).await;
                 saved.mark_changed();
             }

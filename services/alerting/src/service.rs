@@ -98,7 +98,7 @@ impl Alerting {
         paths: DataPaths,
         registry: &mut Registry,
     ) -> anyhow::Result<Self> {
-        let NodeContext { state, clock, memory, .. } = node;
+        let NodeContext { state, clock, memory, encryption, .. } = node;
         let delays = paths.ingest.delays();
         let fallback = TenantAlertmanagerConfig::parse(&config.fallback, TimestampMs(clock.now_ms()))?;
         let client = AlertingClient { state: state.clone() };
@@ -152,7 +152,8 @@ impl Alerting {
             metrics: Arc::clone(&metrics),
             fallback: Arc::new(fallback),
         });
-        let alert = |own| QuorumLossAlert::new(own, Arc::clone(&notification), config.external_labels);
+        let alert =
+            |own| QuorumLossAlert::new(own, encryption, Arc::clone(&notification), config.external_labels);
         let led_shards = Arc::new(LedShards::default());
         Ok(Self {
             client,

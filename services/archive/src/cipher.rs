@@ -11,15 +11,12 @@
 //! With a key, unencrypted blocks are rejected, because anyone with write access to the store could forge
 //! them.
 
-use chacha20poly1305::aead::{Aead as _, Payload};
-use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, XNonce};
-use sha2::{Digest as _, Sha256};
+use saturn_encryption::DataKey;
 
 use crate::error::ArchiveError;
 
 const COMPRESSED: u8 = 1;
 const ENCRYPTED: u8 = 2;
-const NONCE_BYTES: usize = 24;
 const CHECKSUM_BYTES: usize = 4;
 const LEVEL: i32 = 3;
 /// Maximum uncompressed size of a block.
@@ -29,7 +26,7 @@ const BLOCK_BYTES_MAX: usize = 256 << 20;
 #[derive(Clone, Default)]
 pub struct Cipher {
     /// The first key encrypts; all keys are tried for decryption.
-    keys: Vec<XChaCha20Poly1305>,
+    keys: Vec<DataKey>,
     allows_unencrypted: bool,
 }
 
@@ -43,10 +40,7 @@ impl Cipher {
     /// Derives keys from secrets. The first one is used for encryption. Without secrets, nothing is
     /// encrypted.
     pub fn new(secrets: &[&[u8]]) -> Self {
-        let key = |secret: &&[u8]| {
-            let key = Sha256::new().chain_update(b"saturn archive v1\0").chain_update(secret).finalize();
-            XChaCha20Poly1305::new_from_slice(&key).expect("a SHA-256 has 32 bytes")
-        };
+        let key = |secret: &&[u8]| DataKey::derive("saturn archive v1", secret);
         Self { keys: secrets.iter().map(key).collect(), allows_unencrypted: false }
     }
 
@@ -76,14 +70,10 @@ impl Cipher {
             return Ok(packed);
         };
         kind |= ENCRYPTED;
-        let mut nonce = [0; NONCE_BYTES];
-        getrandom::fill(&mut nonce).map_err(|e| unavailable("generate a nonce for", e.into()))?;
-        let location = associated_data((name, offset), kind);
-        let payload = Payload { msg: content, aad: &location };
-        let encrypted = key.encrypt(&XNonce::from(nonce), payload);
-        let encrypted =
-            encrypted.map_err(|_| ArchiveError::Invalid(format!("{name} is too large to encrypt")))?;
-        Ok([&[kind][..], &nonce, &encrypted].concat())
+        let mut packed = vec![kind];
+        key.encrypt_into(&associated_data((name, offset), kind), content, &mut packed)
+            .map_err(|e| unavailable("encrypt", e.into()))?;
+        Ok(packed)
     }
 
     /// Decodes and verifies the block that is stored at a location.
@@ -101,12 +91,11 @@ impl Cipher {
             }
             content.get(1..).ok_or_else(|| corrupt("block is truncated"))?.to_vec()
         } else {
-            let (nonce, encrypted) =
-                rest.split_first_chunk::<NONCE_BYTES>().ok_or_else(|| corrupt("block is truncated"))?;
+            if rest.len() < DataKey::OVERHEAD_BYTES {
+                return Err(corrupt("block is truncated"));
+            }
             let location = associated_data((name, offset), *kind);
-            let open = |key: &XChaCha20Poly1305| {
-                key.decrypt(&XNonce::from(*nonce), Payload { msg: encrypted, aad: &location }).ok()
-            };
+            let open = |key: &DataKey| key.decrypt(&location, rest);
             if !self.encrypts() {
                 // Check for a flipped encryption flag, so that the error does not send the operator looking
                 // for a key.

@@ -2,12 +2,13 @@
 //!
 //! Objects are immutable, so cached data is never out of date. The cache is empty after a restart.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use moka::future::Cache;
+use saturn_encryption::DataKey;
 
 use crate::bucket::Bucket;
 use crate::error::ArchiveError;
@@ -24,6 +25,7 @@ pub struct ObjectReader {
     bucket: Bucket,
     directories: Cache<String, Arc<ObjectDirectory>>,
     cache_dir: PathBuf,
+    cache_key: Option<DataKey>,
     /// The cached blocks, by object name and offset.
     blocks: Cache<(Arc<str>, u64), Arc<CachedBlock>>,
     next_file: AtomicU64,
@@ -67,6 +69,7 @@ impl ObjectReader {
             bucket,
             directories: Cache::builder().weigher(rows).max_capacity(DIRECTORY_ROWS_MAX).build(),
             cache_dir,
+            cache_key: None,
             blocks: Cache::builder().weigher(bytes).max_capacity(bytes_max).build(),
             next_file: AtomicU64::new(0),
             fetched_bytes: AtomicU64::new(0),
@@ -82,6 +85,12 @@ impl ObjectReader {
         let reader = Self::open(bucket, cache_dir, 0)?;
         let _ = std::fs::remove_dir(&reader.cache_dir);
         Ok(reader)
+    }
+
+    /// Sets the key of the cache files. Without one, they are as they are in the bucket.
+    #[must_use]
+    pub fn with_cache_key(self, cache_key: Option<DataKey>) -> Self {
+        Self { cache_key, ..self }
     }
 
     /// The bucket that holds the objects.
@@ -156,7 +165,7 @@ impl ObjectReader {
             let cached = self.blocks.get(&(Arc::clone(&object), row.range.start)).await;
             let read = match cached {
                 // An unreadable cache file counts as a cache miss.
-                Some(block) => tokio::fs::read(&block.path).await.ok(),
+                Some(block) => self.read_cache_file(&block.path).await,
                 None => None,
             };
             let read =
@@ -185,11 +194,28 @@ impl ObjectReader {
         Ok(found.into_iter().flatten().collect())
     }
 
-    /// Adds a block to the disk cache. Blocks stay encrypted on disk.
+    async fn read_cache_file(&self, path: &Path) -> Option<Vec<u8>> {
+        let stored = tokio::fs::read(path).await.ok()?;
+        match &self.cache_key {
+            Some(key) => key.decrypt(path.as_os_str().as_encoded_bytes(), &stored),
+            None => Some(stored),
+        }
+    }
+
+    async fn write_cache_file(&self, path: &Path, bytes: &[u8]) -> std::io::Result<()> {
+        match &self.cache_key {
+            Some(key) => {
+                tokio::fs::write(path, key.encrypt(path.as_os_str().as_encoded_bytes(), bytes)?).await
+            }
+            None => tokio::fs::write(path, bytes).await,
+        }
+    }
+
+    /// Adds a block to the disk cache.
     async fn cache_block(&self, key: (Arc<str>, u64), bytes: &[u8]) {
         let path = self.cache_dir.join(self.next_file.fetch_add(1, Ordering::Relaxed).to_string());
         let block = CachedBlock { path, bytes: u32::try_from(bytes.len()).unwrap_or(u32::MAX) };
-        match tokio::fs::write(&block.path, bytes).await {
+        match self.write_cache_file(&block.path, bytes).await {
             Ok(()) => self.blocks.insert(key, Arc::new(block)).await,
             Err(error) => tracing::debug!(%error, "cannot write to the archive cache"),
         }

@@ -76,6 +76,31 @@ async fn rows_are_fetched_once_and_corruption_is_reported() {
 }
 
 #[tokio::test]
+async fn the_cache_has_its_own_key() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let bucket =
+        Bucket::open(&dir.path().join("bucket").to_string_lossy(), Cipher::default()).expect("opened");
+    let summary = upload(&bucket, "o", 10).await;
+    let object = std::fs::read(dir.path().join("bucket/o")).expect("read");
+
+    for key in [None, Some(saturn_encryption::DataKey::derive("test", b"secret"))] {
+        let is_encrypted = key.is_some();
+        let cache = dir.path().join(format!("cache-{is_encrypted}"));
+        let reader =
+            ObjectReader::open(bucket.clone(), cache.clone(), 1 << 30).expect("opened").with_cache_key(key);
+        let directory = reader.directory("o", Some(summary)).await.expect("read");
+        let read = reader.rows(&[("o", &directory.rows[7..8])]).await.expect("read");
+        let fetched = reader.fetched_bytes();
+        assert_eq!(reader.rows(&[("o", &directory.rows[7..8])]).await.expect("read again"), read);
+        assert_eq!(reader.fetched_bytes(), fetched);
+
+        let cached = std::fs::read(cache.join("0")).expect("cached");
+        let is_readable = cached.windows(16).any(|part| object.windows(16).any(|other| other == part));
+        assert_eq!(is_readable, !is_encrypted);
+    }
+}
+
+#[tokio::test]
 async fn incomplete_upload_creates_no_object() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let bucket = open(dir.path());

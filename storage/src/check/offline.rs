@@ -11,6 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::FlockOperation;
+use saturn_encryption::Encryption;
 use saturn_model::{Labels, Matcher, ShardId, TenantId};
 
 use crate::check::{self, CheckObserver, CheckReport, Corruption};
@@ -24,6 +25,7 @@ use crate::wal::{self, AppendRecord, ReplayResult, ReplaySink};
 #[derive(Debug)]
 pub struct OfflineInspector {
     dir: PathBuf,
+    encryption: Encryption,
     rocks: Rocks,
     meta: Meta,
     _lock: Option<File>,
@@ -158,12 +160,20 @@ impl OfflineInspector {
     /// # Errors
     /// `Invalid` if it is not a data directory, `InUse` if a node has it open, `Corrupt` if the live segments
     /// cannot be determined.
-    pub fn open(dir: &Path) -> Result<Self, StorageError> {
+    pub fn open(dir: &Path, encryption: &Encryption) -> Result<Self, StorageError> {
         let dir = storage_dir(dir)?;
         let lock = lock(&dir)?;
-        let rocks = Rocks::open_read_only(&dir.join("rocks"))?;
+        let rocks = Rocks::open_read_only(&dir.join("rocks"), encryption)?;
         let meta = rocks.load_meta()?;
-        Ok(Self { dir, rocks, meta, _lock: lock })
+        Ok(Self { dir, encryption: encryption.clone(), rocks, meta, _lock: lock })
+    }
+
+    /// Checks that no node has the storage directory `dir` open. It may be missing.
+    ///
+    /// # Errors
+    /// `InUse` if one has.
+    pub fn check_unused(dir: &Path) -> Result<(), StorageError> {
+        lock(dir).map(drop)
     }
 
     /// Computes statistics. A corrupt WAL is counted as far as it is readable.
@@ -272,7 +282,8 @@ impl OfflineInspector {
     /// # Errors
     /// `Corrupt` at the position where a startup would fail; the records before it were passed.
     pub fn wal_records(&self, each: impl FnMut(WalRecordInfo)) -> Result<(), StorageError> {
-        wal::inspect(&self.dir.join("wal"), self.meta.replay_from, &mut CallbackSink(each)).map(|_| ())
+        wal::inspect(&self.dir.join("wal"), &self.encryption, self.meta.replay_from, &mut CallbackSink(each))
+            .map(|_| ())
     }
 
     /// Reads everything in `dir` and reports any corruption. See [`OfflineInspector::open`] for `dir`.
@@ -280,12 +291,12 @@ impl OfflineInspector {
     /// # Errors
     /// `Invalid` if it is not a data directory, `InUse` if a node has it open, `Unavailable` on IO errors.
     /// Corruption is not an error.
-    pub fn verify(dir: &Path) -> Result<CheckReport, StorageError> {
+    pub fn verify(dir: &Path, encryption: &Encryption) -> Result<CheckReport, StorageError> {
         let dir = storage_dir(dir)?;
         let _lock = lock(&dir)?;
         let mut report = CheckReport::default();
         let rocks_dir = dir.join("rocks");
-        let checked = Rocks::open_read_only(&rocks_dir)
+        let checked = Rocks::open_read_only(&rocks_dir, encryption)
             .and_then(|rocks| check::check(&rocks, &Unthrottled, &mut report));
         let meta = checked.or_else(|error| report_corruption(&dir, error, &mut report).map(|()| None))?;
         // Without `meta`, the start of the WAL is unknown, but the existing files can still be read.
@@ -293,7 +304,7 @@ impl OfflineInspector {
             Some(meta) => meta.replay_from,
             None => wal::list_log_files(&dir.join("wal")).unwrap_or_default().first().copied(),
         };
-        verify_wal(&dir, replay_from, &mut report)?;
+        verify_wal(&dir, encryption, replay_from, &mut report)?;
         Ok(report)
     }
 }
@@ -325,10 +336,16 @@ impl CheckObserver for Unthrottled {
     }
 }
 
-fn verify_wal(dir: &Path, replay_from: Option<u64>, report: &mut CheckReport) -> Result<(), StorageError> {
+fn verify_wal(
+    dir: &Path,
+    encryption: &Encryption,
+    replay_from: Option<u64>,
+    report: &mut CheckReport,
+) -> Result<(), StorageError> {
     let (wal_dir, mut rows, mut bytes) = (dir.join("wal"), 0, 0);
     let read = wal::inspect(
         &wal_dir,
+        encryption,
         replay_from,
         &mut CallbackSink(|record: WalRecordInfo| {
             rows += 1;

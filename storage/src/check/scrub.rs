@@ -147,7 +147,7 @@ fn read_everything(dir: &Path, throttle: &ScrubThrottle<'_>) -> Result<CheckRepo
             // The view must contain all segments that its rows list as live, so no commit may happen while it
             // is opened.
             let _no_commit = throttle.store.next_segment.lock();
-            Rocks::open_read_only(dir)
+            Rocks::open_read_only(dir, &throttle.store.options.encryption)
         };
         let checked = opened.and_then(|rocks| check::check(&rocks, throttle, &mut report));
         let checked = checked.and_then(|meta| match meta {
@@ -191,7 +191,7 @@ fn read_wal(
 ) -> Result<(), StorageError> {
     let dir = &throttle.store.options.dir;
     let mut records = CountingSink { throttle, read: 0, bytes: 0, closed: false };
-    let read = wal::inspect(&dir.join("wal"), replay_from, &mut records);
+    let read = wal::inspect(&dir.join("wal"), &throttle.store.options.encryption, replay_from, &mut records);
     report.rows += records.read;
     report.bytes += records.bytes;
     match read {

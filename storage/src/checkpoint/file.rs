@@ -7,7 +7,9 @@
 //! | manifest length | 4 | |
 //! | manifest checksum | 4 | CRC-32C |
 //! | version | 4 | |
-//! | magic | 8 | `SATRNCKP` |
+//! | magic | 8 | `SATRNCKP`, or `SATRNCKE` if it is encrypted |
+//!
+//! Each block and the manifest are encrypted on their own, with `checkpoint` and their offset as context.
 
 use std::fs::File;
 use std::io;
@@ -15,6 +17,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use saturn_encryption::{DataKey, Encryption};
 use saturn_model::ShardId;
 use saturn_model::varint::put_varint;
 
@@ -22,6 +25,7 @@ use crate::wal::log_position::LogPosition;
 use crate::wire::Reader;
 
 const MAGIC: &[u8; 8] = b"SATRNCKP";
+const MAGIC_ENCRYPTED: &[u8; 8] = b"SATRNCKE";
 /// Blocks hold in-memory formats. A change to one of them needs a new version, and no migration.
 const VERSION: u32 = 1;
 const FOOTER_BYTES: usize = 20;
@@ -109,24 +113,33 @@ fn take_blocks(reader: &mut Reader<'_>) -> Option<Vec<Block>> {
         .collect()
 }
 
+fn context_at(offset: u64) -> Vec<u8> {
+    [&b"checkpoint"[..], &offset.to_le_bytes()].concat()
+}
+
 pub(super) struct CheckpointWriter {
     file: File,
+    key: Option<DataKey>,
     end: AtomicU64,
 }
 
 impl CheckpointWriter {
-    pub(super) fn create(path: &Path) -> io::Result<Self> {
-        Ok(Self { file: File::create(path)?, end: AtomicU64::new(0) })
+    pub(super) fn create(path: &Path, encryption: &Encryption) -> io::Result<Self> {
+        Ok(Self { file: File::create(path)?, key: encryption.key().cloned(), end: AtomicU64::new(0) })
     }
 
     pub(super) fn put(&self, content: &[u8]) -> io::Result<Block> {
-        let bytes = content.len() as u64;
+        let overhead = self.key.as_ref().map_or(0, |_| DataKey::OVERHEAD_BYTES);
+        let bytes = (content.len() + overhead) as u64;
         let offset = self.end.fetch_add(bytes, Ordering::Relaxed);
-        self.file.write_all_at(content, offset)?;
+        let encrypted = self.key.as_ref().map(|key| key.encrypt(&context_at(offset), content)).transpose()?;
+        let stored = encrypted.as_deref().unwrap_or(content);
+
+        self.file.write_all_at(stored, offset)?;
         if offset / SYNC_EVERY_BYTES < (offset + bytes) / SYNC_EVERY_BYTES {
             self.file.sync_data()?;
         }
-        Ok(Block { offset, bytes, checksum: crc32c::crc32c(content) })
+        Ok(Block { offset, bytes, checksum: crc32c::crc32c(stored) })
     }
 
     /// Completes and syncs the file. Returns its size.
@@ -135,47 +148,71 @@ impl CheckpointWriter {
         let length = u32::try_from(manifest.bytes).map_err(io::Error::other)?;
 
         let numbers = [length, manifest.checksum, VERSION].map(u32::to_le_bytes);
-        self.put(&[numbers.as_flattened(), MAGIC].concat())?;
+        let magic = if self.key.is_some() { MAGIC_ENCRYPTED } else { MAGIC };
+        let footer_at = self.end.into_inner();
+        self.file.write_all_at(&[numbers.as_flattened(), magic].concat(), footer_at)?;
         self.file.sync_data()?;
-        Ok(self.end.into_inner())
+        Ok(footer_at + FOOTER_BYTES as u64)
     }
 }
 
 pub(super) struct CheckpointReader {
     file: File,
-    bytes: u64,
+    footer: [u8; FOOTER_BYTES],
+    footer_at: u64,
+    key: Option<DataKey>,
 }
 
 impl CheckpointReader {
-    pub(super) fn open(path: &Path) -> io::Result<Self> {
+    pub(super) fn open(path: &Path, encryption: &Encryption) -> io::Result<Self> {
         let file = File::open(path)?;
-        Ok(Self { bytes: file.metadata()?.len(), file })
+        let footer_at = file.metadata()?.len().checked_sub(FOOTER_BYTES as u64).ok_or_else(damaged)?;
+        let mut footer = [0; FOOTER_BYTES];
+        file.read_exact_at(&mut footer, footer_at)?;
+
+        let key = match encryption.key() {
+            Some(key) if footer.ends_with(MAGIC_ENCRYPTED) => Some(key.clone()),
+            _ if footer.ends_with(MAGIC) && encryption.accepts_plain() => None,
+            _ => return Err(damaged()),
+        };
+        Ok(Self { file, footer, footer_at, key })
     }
 
     /// Returns `None` for a checkpoint of another version.
     pub(super) fn manifest(&self) -> io::Result<Option<Manifest>> {
-        let footer_at = self.bytes.checked_sub(FOOTER_BYTES as u64).ok_or_else(damaged)?;
-        let mut footer = [0; FOOTER_BYTES];
-        self.file.read_exact_at(&mut footer, footer_at)?;
-
-        let (numbers, _) = footer.strip_suffix(MAGIC).ok_or_else(damaged)?.as_chunks();
+        let (numbers, _) = self.footer.as_chunks();
         let [length, checksum, version] = [0, 1, 2].map(|at| u32::from_le_bytes(numbers[at]));
         if version != VERSION {
             return Ok(None);
         }
 
-        let offset = footer_at.checked_sub(length.into()).ok_or_else(damaged)?;
-        let mut content = Vec::new();
-        self.read(Block { offset, bytes: length.into(), checksum }, &mut content)?;
-        Manifest::decode(&mut Reader::new(&content)).map(Some).ok_or_else(damaged)
+        let offset = self.footer_at.checked_sub(length.into()).ok_or_else(damaged)?;
+        let mut buffer = Vec::new();
+        let content = self.read(Block { offset, bytes: length.into(), checksum }, &mut buffer)?;
+        Manifest::decode(&mut Reader::new(content)).map(Some).ok_or_else(damaged)
     }
 
-    /// Replaces `content` with that of a block.
-    pub(super) fn read(&self, block: Block, content: &mut Vec<u8>) -> io::Result<()> {
-        let bytes = usize::try_from(block.bytes).ok().filter(|_| block.bytes <= self.bytes);
-        content.resize(bytes.ok_or_else(damaged)?, 0);
-        self.file.read_exact_at(content, block.offset)?;
-        if crc32c::crc32c(content) == block.checksum { Ok(()) } else { Err(damaged()) }
+    /// Returns the content of a block, as a part of `buffer`.
+    pub(super) fn read<'a>(&self, block: Block, buffer: &'a mut Vec<u8>) -> io::Result<&'a [u8]> {
+        let bytes = usize::try_from(block.bytes).ok().filter(|_| block.bytes <= self.footer_at);
+        buffer.resize(bytes.ok_or_else(damaged)?, 0);
+        self.file.read_exact_at(buffer, block.offset)?;
+        if crc32c::crc32c(buffer) != block.checksum {
+            return Err(damaged());
+        }
+
+        match &self.key {
+            Some(key) => key.decrypt_in_place(&context_at(block.offset), buffer).ok_or_else(damaged),
+            None => Ok(buffer),
+        }
+    }
+}
+
+/// Whether a file is a complete checkpoint without encryption.
+pub(crate) fn is_plain(path: &Path) -> io::Result<bool> {
+    match CheckpointReader::open(path, &Encryption::default()) {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Ok(false),
+        opened => opened.map(|_| true),
     }
 }
 

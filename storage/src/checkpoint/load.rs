@@ -51,7 +51,7 @@ pub(crate) enum WalCheck {
 }
 
 pub(crate) fn load(options: &EngineOptions, meta: &Meta, check: WalCheck) -> Result<LoadedHead, Unusable> {
-    let reader = match CheckpointReader::open(&path_in(&options.dir)) {
+    let reader = match CheckpointReader::open(&path_in(&options.dir), &options.encryption) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Err(Unusable::Missing),
         opened => opened?,
     };
@@ -101,16 +101,12 @@ fn read_head(reader: &CheckpointReader, manifest: &Manifest, threads: usize) -> 
         shards.iter().zip(&manifest.shards).map(|(shard, (_, blocks))| Part::Shard(shard, blocks));
     let parts = Vec::from_iter(manifest.symbols.iter().copied().map(Part::Symbols).chain(of_shards));
     parallel::try_map(&parts, threads, |part| {
-        let mut content = Vec::new();
+        let mut buffer = Vec::new();
         match part {
-            Part::Symbols(block) => {
-                reader.read(*block, &mut content)?;
-                dictionary.load(&content).ok_or_else(damaged)
-            }
-            Part::Shard(shard, blocks) => blocks.iter().try_for_each(|block| {
-                reader.read(*block, &mut content)?;
-                shard.load(&content).ok_or_else(damaged)
-            }),
+            Part::Symbols(block) => dictionary.load(reader.read(*block, &mut buffer)?).ok_or_else(damaged),
+            Part::Shard(shard, blocks) => blocks
+                .iter()
+                .try_for_each(|block| shard.load(reader.read(*block, &mut buffer)?).ok_or_else(damaged)),
         }
     })?;
 

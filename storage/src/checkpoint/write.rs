@@ -110,7 +110,7 @@ fn has_room(store: &Store) -> bool {
 
 fn write_file(store: &Store, path: &Path, gives_way: &(dyn Fn() -> bool + Sync)) -> Result<(), StorageError> {
     let failed = |error| StorageError::io("write", path, error);
-    let writer = CheckpointWriter::create(path).map_err(failed)?;
+    let writer = CheckpointWriter::create(path, &store.options.encryption).map_err(failed)?;
     let put = |content: &[u8], blocks: &mut Vec<Block>| {
         if gives_way() {
             return Err(StorageError::Closed);

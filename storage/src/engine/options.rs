@@ -5,6 +5,7 @@ use std::num::{NonZero, NonZeroU64};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use saturn_encryption::Encryption;
 use saturn_model::TenantId;
 
 use crate::engine::clock::StorageClock;
@@ -39,6 +40,8 @@ impl<T: Copy> PerTenant<T> {
 pub struct EngineOptions {
     /// The data directory; created if it does not exist.
     pub dir: PathBuf,
+    /// The encryption of its files.
+    pub encryption: Encryption,
     /// Size at which a new WAL segment starts, in bytes. A segment may exceed it by one group.
     pub wal_segment_bytes: u64,
     /// Maximum bytes written per fdatasync. A larger record forms its own group.
@@ -105,6 +108,7 @@ impl EngineOptions {
     pub fn new(dir: impl Into<PathBuf>) -> Self {
         Self {
             dir: dir.into(),
+            encryption: Encryption::default(),
             wal_segment_bytes: 64 << 20,
             group_commit_bytes_max: 2 << 20,
             wal_queue_bytes_max: 16 << 20,

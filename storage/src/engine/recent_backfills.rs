@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use saturn_encryption::Encryption;
 use saturn_model::{TenantId, WINDOW_MS};
 
 const FILE_NAME: &str = "backfills";
@@ -19,6 +20,7 @@ const LIFETIME: Duration = Duration::from_secs(10 * 60);
 #[derive(Debug)]
 pub(crate) struct RecentBackfills {
     path: PathBuf,
+    encryption: Encryption,
     tenants: Mutex<HashMap<TenantId, Backfill>>,
 }
 
@@ -29,17 +31,19 @@ struct Backfill {
 }
 
 impl RecentBackfills {
-    pub(crate) fn load(dir: &Path) -> Self {
+    pub(crate) fn load(dir: &Path, encryption: &Encryption) -> Self {
         let path = dir.join(FILE_NAME);
         let text = std::fs::read_to_string(&path).unwrap_or_default();
         let tenants = text.lines().filter_map(|line| {
-            let (tenant, from_ms) = line.rsplit_once(' ')?;
+            let line = encryption.decode_line(&path, line.as_bytes())?;
+            let (tenant, from_ms) = str::from_utf8(&line).ok()?.rsplit_once(' ')?;
             Some((
                 TenantId::new(tenant).ok()?,
                 Backfill { from_ms: from_ms.parse().ok()?, updated: Instant::now() },
             ))
         });
-        Self { path, tenants: Mutex::new(tenants.collect()) }
+        let tenants = Mutex::new(tenants.collect());
+        Self { path, encryption: encryption.clone(), tenants }
     }
 
     /// Records the earliest timestamp of a write. Call this before it is acknowledged.
@@ -71,10 +75,21 @@ impl RecentBackfills {
 
     /// The file is not synced, because an append must not wait for that. It survives the end of the process.
     fn save(&self, tenants: &HashMap<TenantId, Backfill>) {
-        let lines = tenants.iter().map(|(tenant, backfill)| format!("{tenant} {}\n", backfill.from_ms));
-        let unfinished = self.path.with_extension("tmp");
-        let written = std::fs::write(&unfinished, String::from_iter(lines));
-        if let Err(error) = written.and_then(|()| std::fs::rename(&unfinished, &self.path)) {
+        let write = || {
+            let mut text = Vec::new();
+            for (tenant, backfill) in tenants {
+                text.extend(
+                    self.encryption
+                        .encode_line(&self.path, format!("{tenant} {}", backfill.from_ms).into())?,
+                );
+                text.push(b'\n');
+            }
+
+            let unfinished = self.path.with_extension("tmp");
+            std::fs::write(&unfinished, text)?;
+            std::fs::rename(&unfinished, &self.path)
+        };
+        if let Err(error) = write() {
             tracing::debug!(%error, path = %self.path.display(), "cannot record a backfill");
         }
     }
@@ -89,12 +104,12 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let [old, recent] = ["old", "recent"].map(|name| TenantId::new(name).expect("valid"));
         let now_ms = 100 * WINDOW_MS;
-        let backfills = RecentBackfills::load(dir.path());
+        let backfills = RecentBackfills::load(dir.path(), &Encryption::default());
         backfills.record(&old, 7 * WINDOW_MS + 5, now_ms);
         backfills.record(&old, 9 * WINDOW_MS, now_ms);
         backfills.record(&recent, now_ms - 60_000, now_ms);
 
-        let loaded = RecentBackfills::load(dir.path());
+        let loaded = RecentBackfills::load(dir.path(), &Encryption::default());
         assert_eq!((loaded.start_of(&old), loaded.start_of(&recent)), (Some(7 * WINDOW_MS), None));
     }
 }

@@ -158,6 +158,7 @@ impl EngineOpener {
         store.failpoint("open: log replayed")?;
         let wal_options = WalOptions {
             dir: wal_dir,
+            encryption: store.options.encryption.clone(),
             position,
             log_file_bytes: store.options.wal_segment_bytes,
             group_bytes_max: store.options.group_commit_bytes_max,

@@ -140,7 +140,7 @@ impl Store {
             series_limits: RwLock::default(),
             changes: ChangeTracker::new(),
             watches: Watches::default(),
-            recent_backfills: RecentBackfills::load(&options.dir),
+            recent_backfills: RecentBackfills::load(&options.dir, &options.encryption),
             listed_days: Mutex::default(),
             archive: OnceLock::new(),
             replicas: OnceLock::new(),

@@ -8,11 +8,12 @@ use std::path::Path;
 use std::sync::atomic::AtomicBool;
 
 use rocksdb::{Cache, DB, DBRecoveryMode, Options};
+use saturn_encryption::Encryption;
 use saturn_model::ShardId;
 
 use super::{
-    DATA, FAMILIES, INDEX, Rocks, Suspects, WriteCounter, data_options, database_options, families,
-    read_error,
+    DATA, FAMILIES, INDEX, Rocks, Suspects, WriteCounter, data_options, database_options, encrypted,
+    families, read_error,
 };
 use crate::error::StorageError;
 use crate::segments::keys::{SegmentKey, Window};
@@ -49,8 +50,9 @@ pub(crate) struct TableBytes {
 
 impl Rocks {
     /// Opens the database in `path` for reading only. It must exist.
-    pub(crate) fn open_read_only(path: &Path) -> Result<Self, StorageError> {
-        let options = database_options(OPEN_FILES_MAX);
+    pub(crate) fn open_read_only(path: &Path, encryption: &Encryption) -> Result<Self, StorageError> {
+        encrypted::require_key(path, encryption)?;
+        let options = encrypted::apply(encryption, database_options(OPEN_FILES_MAX));
         let existing = DB::list_cf(&options, path).map_err(|e| read_error(path, "open", e))?;
         if let Some(missing) = FAMILIES.iter().find(|family| !existing.iter().any(|name| name == *family)) {
             return Err(StorageError::Invalid {
@@ -65,8 +67,9 @@ impl Rocks {
     }
 
     /// Opens a database whose files may be damaged, with the writes before the first damage in its log.
-    pub(super) fn open_damaged(path: &Path) -> Result<Self, StorageError> {
-        let mut options = database_options(OPEN_FILES_MAX);
+    pub(super) fn open_damaged(path: &Path, encryption: &Encryption) -> Result<Self, StorageError> {
+        encrypted::require_key(path, encryption)?;
+        let mut options = encrypted::apply(encryption, database_options(OPEN_FILES_MAX));
         options.set_paranoid_checks(false);
         options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
         // Logs stay tracked: RocksDB crashes if that is turned off for a read-only handle.
@@ -160,7 +163,7 @@ mod tests {
         rocks.db.flush_wal(true).unwrap();
         drop(rocks);
 
-        let rocks = Rocks::open_damaged(&path).unwrap();
+        let rocks = Rocks::open_damaged(&path, &Encryption::default()).unwrap();
         assert!(rocks.db.get_cf(rocks.family(AUXILIARY), "key").unwrap().is_some());
     }
 }

@@ -74,7 +74,7 @@ struct DamagedDatabase {
 fn read_damaged(options: &EngineOptions, building: &Path) -> Result<DamagedDatabase, StorageError> {
     let dir = options.dir.join("rocks");
     name_manifest(&dir)?;
-    let reason = match Rocks::open_damaged(&dir) {
+    let reason = match Rocks::open_damaged(&dir, &options.encryption) {
         Ok(rows) => match read_with_manifest(rows, &dir)? {
             Some(damaged) => return Ok(damaged),
             None => "the manifest has lost its end".to_owned(),

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use prometheus_client::registry::Registry;
+use saturn_encryption::{DataKey, Encryption};
 use saturn_model::{
     Fingerprint, Labels, MatchOp, Matcher, Sample, Selection, ShardBatch, ShardId, TenantId, TimestampMs,
 };
@@ -47,8 +48,17 @@ fn selection(matchers: Vec<Matcher>) -> Selection {
     }
 }
 
+/// An empty file that marks a directory as encrypted.
+const ENCRYPTED: &str = "encrypted";
+
 fn opener(dir: &Path) -> EngineOpener {
-    let options = EngineOptions { reserve_bytes: 0, ..EngineOptions::without_maintenance(dir) };
+    let encryption =
+        dir.join(ENCRYPTED).exists().then(|| Encryption::new(DataKey::derive("test", b"secret"), false));
+    let options = EngineOptions {
+        reserve_bytes: 0,
+        encryption: encryption.unwrap_or_default(),
+        ..EngineOptions::without_maintenance(dir)
+    };
     EngineOpener::new(options, &mut Registry::default())
 }
 
@@ -178,7 +188,17 @@ fn is_reported(losses: &[Loss], (series, hour): (u32, i64)) -> bool {
 
 #[test]
 fn every_lost_sample_is_reported_and_can_be_written_again() {
-    let original = tempfile::tempdir().unwrap();
+    damage_each_file(&tempfile::tempdir().unwrap());
+}
+
+#[test]
+fn every_lost_sample_of_an_encrypted_directory_is_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join(ENCRYPTED), b"").unwrap();
+    damage_each_file(&dir);
+}
+
+fn damage_each_file(original: &tempfile::TempDir) {
     let stored = fill(original.path());
 
     for file in files(original.path()) {

@@ -10,7 +10,7 @@
 //! | header field | bytes | content |
 //! |---|---|---|
 //! | magic | 8 | `SATRNWAL` |
-//! | version | 4 | 3; 2 had no packed records |
+//! | version | 4 | 3; 4 if the records are encrypted; 2 had no packed records |
 //! | number | 8 | as in the file's name |
 //! | salt | 8 | random; the marks of this file repeat it |
 //! | previous end | 8 | the end of the previous WAL file: every byte before it is durable, and anything after it is ignored |
@@ -20,7 +20,7 @@
 //! |---|---|---|
 //! | length | 4 | of the payload, at least 1 |
 //! | checksum | 4 | CRC-32C of the payload |
-//! | payload | length | first byte: 1 = mark, 2 = append, 3 = packed appends (`record.rs`) |
+//! | payload | length | first byte: 1 = mark, 2 = append, 3 = packed appends (`record.rs`), 4 = encrypted records (`cipher.rs`) |
 //!
 //! **Detecting corruption.** A group of records starts with a *mark*, which holds the salt and its own offset
 //! in the file. The thread writes a group only after the fdatasync of the previous group returned, so a mark
@@ -41,6 +41,7 @@
 //! a new WAL file, whose header says where the old one ends, and is acknowledged from there. If that fails
 //! too, nothing is acknowledged any more.
 
+mod cipher;
 pub(crate) mod log_position;
 mod pack;
 mod position;
@@ -60,7 +61,7 @@ pub(crate) use position::check_position;
 pub(crate) use record::{AppendPlan, AppendRecord};
 pub(crate) use replay::{ReplayResult, ReplaySink, bytes_from, inspect, replay};
 pub(crate) use salvage::replay_readable;
-pub(crate) use verify::{is_intact, salt_of};
+pub(crate) use verify::{is_intact, is_plain, salt_of};
 pub(crate) use writer::{AckLevel, Wal, WalOptions};
 
 use crate::error::StorageError;
@@ -68,6 +69,7 @@ use crate::wire::Reader;
 
 const MAGIC: &[u8; 8] = b"SATRNWAL";
 const VERSION: u32 = 3;
+const VERSION_ENCRYPTED: u32 = 4;
 /// The oldest readable version.
 const VERSION_MIN: u32 = 2;
 /// Number of the first log file of a data directory.
@@ -112,12 +114,14 @@ struct Header {
     number: u64,
     salt: u64,
     previous_end: u64,
+    is_encrypted: bool,
 }
 
 impl Header {
     fn encode(self) -> Vec<u8> {
         let mut header = MAGIC.to_vec();
-        header.extend_from_slice(&VERSION.to_le_bytes());
+        let version = if self.is_encrypted { VERSION_ENCRYPTED } else { VERSION };
+        header.extend_from_slice(&version.to_le_bytes());
         header.extend_from_slice(&self.number.to_le_bytes());
         header.extend_from_slice(&self.salt.to_le_bytes());
         header.extend_from_slice(&self.previous_end.to_le_bytes());
@@ -130,12 +134,13 @@ impl Header {
     fn decode(bytes: &[u8], number: u64) -> Option<Self> {
         let mut reader = Reader::new(bytes.get(..HEADER_BYTES)?);
         let checked = &bytes[..HEADER_BYTES - 4];
-        let valid = reader.array()? == *MAGIC
-            && (VERSION_MIN..=VERSION).contains(&reader.u32()?)
-            && reader.u64()? == number;
+        let has_magic = reader.array()? == *MAGIC;
+        let version = reader.u32()?;
+        let valid =
+            has_magic && (VERSION_MIN..=VERSION_ENCRYPTED).contains(&version) && reader.u64()? == number;
         let (salt, previous_end) = (reader.u64()?, reader.u64()?);
         let valid = valid && reader.u32()? == crc32c::crc32c(checked);
-        valid.then_some(Self { number, salt, previous_end })
+        valid.then_some(Self { number, salt, previous_end, is_encrypted: version == VERSION_ENCRYPTED })
     }
 }
 

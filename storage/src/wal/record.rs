@@ -56,6 +56,7 @@ use crate::wire::Reader;
 const KIND_MARK: u8 = 1;
 const KIND_APPEND: u8 = 2;
 const KIND_PACKED: u8 = 3;
+pub(super) const KIND_ENCRYPTED: u8 = 4;
 /// Groups smaller than this are not worth compressing.
 const PACKED_BYTES_MIN: usize = 512;
 /// Length and checksum.
@@ -63,6 +64,8 @@ pub(super) const FRAME_BYTES: usize = 8;
 pub(super) const MARK_BYTES: usize = FRAME_BYTES + 17;
 /// Largest payload. A batch is far smaller, because the HTTP API limits requests to 32 MiB.
 pub(super) const PAYLOAD_BYTES_MAX: usize = 256 << 20;
+/// An encrypted record can hold a largest payload, and the earlier records of its group.
+const FRAMED_BYTES_MAX: usize = 2 * PAYLOAD_BYTES_MAX;
 
 /// The part of a batch that is to be stored: series with their ordinals, and columns borrowed from the batch.
 #[derive(Debug)]
@@ -131,15 +134,20 @@ fn start_frame(bytes: usize) -> Vec<u8> {
 
 /// Fills in length and checksum. `None` if the payload is too large.
 fn finish_frame(mut frame: Vec<u8>) -> Option<Vec<u8>> {
-    let len = frame.len() - FRAME_BYTES;
-    if len > PAYLOAD_BYTES_MAX {
+    if frame.len() - FRAME_BYTES > PAYLOAD_BYTES_MAX {
         return None;
     }
-    let len = u32::try_from(len).ok()?;
-    let checksum = crc32c::crc32c(&frame[FRAME_BYTES..]);
-    frame[..4].copy_from_slice(&len.to_le_bytes());
-    frame[4..FRAME_BYTES].copy_from_slice(&checksum.to_le_bytes());
+    fill_frame(&mut frame)?;
     Some(frame)
+}
+
+/// Like [`finish_frame`], with the limit of encrypted records.
+pub(super) fn fill_frame(frame: &mut [u8]) -> Option<()> {
+    let (fields, payload) = frame.split_at_mut(FRAME_BYTES);
+    let len = u32::try_from(payload.len()).ok().filter(|_| payload.len() <= FRAMED_BYTES_MAX)?;
+    fields[..4].copy_from_slice(&len.to_le_bytes());
+    fields[4..].copy_from_slice(&crc32c::crc32c(payload).to_le_bytes());
+    Some(())
 }
 
 pub(super) fn encode_mark(salt: u64, offset: u64) -> Vec<u8> {
@@ -274,14 +282,18 @@ pub(super) fn decode(bytes: &[u8]) -> Option<(Record, usize)> {
 pub(super) fn frame_length(bytes: &[u8]) -> Option<usize> {
     let len = usize::try_from(Reader::new(bytes).u32()?).ok()?;
     // Accepting length 0 would make a file of zero bytes valid.
-    (1..=PAYLOAD_BYTES_MAX).contains(&len).then_some(FRAME_BYTES + len)
+    (1..=FRAMED_BYTES_MAX).contains(&len).then_some(FRAME_BYTES + len)
 }
 
 /// The uncompressed size that a frame states. It is not verified.
 pub(super) fn unpacked_length(frame: &[u8]) -> usize {
     let mut reader = Reader::new(frame.get(FRAME_BYTES..).unwrap_or_default());
-    let packed = reader.u8().filter(|kind| *kind == KIND_PACKED).and_then(|_| reader.u32());
-    packed.map_or(frame.len(), |size| size as usize)
+    match reader.u8() {
+        Some(KIND_PACKED) => reader.u32().map_or(frame.len(), |size| size as usize),
+        // This is the usual ratio.
+        Some(KIND_ENCRYPTED) => 3 * frame.len(),
+        _ => frame.len(),
+    }
 }
 
 pub(super) fn checked_payload(bytes: &[u8]) -> Option<&[u8]> {

@@ -9,6 +9,9 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _};
 use std::path::Path;
 
+use saturn_encryption::Encryption;
+
+use super::cipher::WalCipher;
 use super::record::{
     AppendRecord, FRAME_BYTES, MARK_BYTES, Record, decode, encode_mark, frame_length, unpacked_length,
 };
@@ -97,19 +100,21 @@ pub(crate) fn bytes_from(dir: &Path, first: u64) -> io::Result<u64> {
 /// file; this detects a lost database.
 pub(crate) fn replay(
     dir: &Path,
+    encryption: &Encryption,
     replay_from: Option<u64>,
     sink: &mut impl ReplaySink,
 ) -> Result<ReplayResult, StorageError> {
-    walk(dir, replay_from, ReplayMode::Repair, sink)
+    walk(dir, encryption, replay_from, ReplayMode::Repair, sink)
 }
 
 /// Like [`replay`], with the same result, but no file is changed or removed.
 pub(crate) fn inspect(
     dir: &Path,
+    encryption: &Encryption,
     replay_from: Option<u64>,
     sink: &mut impl ReplaySink,
 ) -> Result<ReplayResult, StorageError> {
-    walk(dir, replay_from, ReplayMode::ReadOnly, sink)
+    walk(dir, encryption, replay_from, ReplayMode::ReadOnly, sink)
 }
 
 /// Whether a replay may modify the WAL files.
@@ -123,6 +128,7 @@ enum ReplayMode {
 
 fn walk(
     dir: &Path,
+    encryption: &Encryption,
     replay_from: Option<u64>,
     mode: ReplayMode,
     sink: &mut impl ReplaySink,
@@ -156,7 +162,7 @@ fn walk(
         }
 
         let required = replay_from == Some(*number);
-        let replay_file = ReplayFile { dir, number: *number, position, required, mode };
+        let replay_file = ReplayFile { dir, encryption, number: *number, position, required, mode };
         replay_log_file(&replay_file, &mut replayed, sink)?;
         // A valid header proves that the next file exists durably.
         if matches!(position, FilePosition::Inner { end: Some(_) }) && sink.flush_if_full(number + 1)? {
@@ -204,6 +210,7 @@ fn corrupt(path: &Path, offset: usize, reason: impl Into<String>) -> StorageErro
 /// One WAL file to replay.
 struct ReplayFile<'a> {
     dir: &'a Path,
+    encryption: &'a Encryption,
     number: u64,
     position: FilePosition,
     /// Whether the file must be valid, because its header was durable before the database recorded that
@@ -217,10 +224,10 @@ fn replay_log_file(
     replayed: &mut ReplayResult,
     sink: &mut impl ReplaySink,
 ) -> Result<(), StorageError> {
-    let ReplayFile { dir, number, position, required, mode } = *log_file;
+    let ReplayFile { dir, encryption, number, position, required, mode } = *log_file;
     let path = log_file_path(dir, number);
     let mut bytes = fs::read(&path).map_err(|e| StorageError::io("read", &path, e))?;
-    let Some(Header { salt, .. }) = Header::decode(&bytes, number) else {
+    let Some(header @ Header { salt, .. }) = Header::decode(&bytes, number) else {
         if position != FilePosition::Last || required || bytes.len() > HEADER_BYTES {
             return Err(corrupt(&path, 0, "the header of the WAL file is damaged"));
         }
@@ -232,6 +239,7 @@ fn replay_log_file(
         replayed.torn_bytes += bytes.len() as u64;
         return Ok(());
     };
+    let cipher = cipher_of(&path, header, encryption)?;
     if let FilePosition::Inner { end: Some(end) } = position {
         if bytes.len() < end {
             let reason = format!("the WAL file is truncated: the next file records {end} durable bytes");
@@ -246,7 +254,7 @@ fn replay_log_file(
     sink.advance(at);
     while at < bytes.len() {
         if batch.len() == 0 {
-            batch = decode_batch(&bytes[at..], sink.threads()).into_iter();
+            batch = decode_batch(&bytes, at, cipher, sink.threads()).into_iter();
         }
 
         let start = at;
@@ -290,19 +298,39 @@ fn replay_log_file(
     Ok(())
 }
 
-/// Decodes the first frames of `bytes`. An invalid one gives `None`, and those after it have no meaning.
-fn decode_batch(mut bytes: &[u8], threads: usize) -> Vec<Option<(Record, usize)>> {
+/// Returns `None` for a plain file.
+fn cipher_of<'a>(
+    path: &Path,
+    header: Header,
+    encryption: &'a Encryption,
+) -> Result<Option<WalCipher<'a>>, StorageError> {
+    if header.is_encrypted {
+        let key = encryption.key().ok_or_else(|| StorageError::key_required(path))?;
+        return Ok(Some(WalCipher { key, number: header.number, salt: header.salt }));
+    }
+    if encryption.accepts_plain() { Ok(None) } else { Err(corrupt(path, 0, "the WAL file is not encrypted")) }
+}
+
+/// Decodes the first frames from `at` on. An invalid one gives `None`, and those after it have no meaning.
+fn decode_batch(
+    bytes: &[u8],
+    mut at: usize,
+    cipher: Option<WalCipher<'_>>,
+    threads: usize,
+) -> Vec<Option<(Record, usize)>> {
     let mut frames = Vec::new();
     let mut unpacked = 0;
     while unpacked < BATCH_BYTES
-        && let Some((frame, rest)) = frame_length(bytes).and_then(|length| bytes.split_at_checked(length))
+        && let Some(frame) = frame_length(&bytes[at..]).and_then(|length| bytes.get(at..at + length))
     {
-        frames.push(frame);
+        frames.push((at, frame));
         unpacked += unpacked_length(frame);
-        bytes = rest;
+        at += frame.len();
     }
 
-    let Ok(records) = parallel::try_map(&frames, threads, |frame| Ok::<_, Infallible>(decode(frame)));
+    let Ok(records) = parallel::try_map(&frames, threads, |(at, frame)| {
+        Ok::<_, Infallible>(cipher.map_or_else(|| decode(frame), |cipher| cipher.decode(*at, frame)))
+    });
     records
 }
 

@@ -3,6 +3,9 @@
 use std::fs;
 use std::path::Path;
 
+use saturn_encryption::Encryption;
+
+use super::cipher::WalCipher;
 use super::record::{Record, decode};
 use super::replay::{ReplayResult, ReplaySink, find_mark};
 use super::{HEADER_BYTES, Header, list_log_files, log_file_path, position};
@@ -14,6 +17,7 @@ use crate::error::StorageError;
 /// The result ends no earlier than the position in `position_file`, so that the positions of the WAL keep growing.
 pub(crate) fn replay_readable(
     dir: &Path,
+    encryption: &Encryption,
     first: u64,
     position_file: &Path,
     sink: &mut impl ReplaySink,
@@ -24,7 +28,7 @@ pub(crate) fn replay_readable(
         let path = log_file_path(dir, number);
         let bytes = fs::read(&path).map_err(|error| StorageError::io("read", &path, error))?;
         if number >= first {
-            replayed.records += replay_file(&bytes, number, sink);
+            replayed.records += replay_file(&bytes, number, encryption, sink);
         }
         replayed.sizes.insert(number, bytes.len() as u64);
     }
@@ -43,12 +47,16 @@ pub(crate) fn replay_readable(
 }
 
 /// Returns the number of records that were applied.
-fn replay_file(bytes: &[u8], number: u64, sink: &mut impl ReplaySink) -> u64 {
+fn replay_file(bytes: &[u8], number: u64, encryption: &Encryption, sink: &mut impl ReplaySink) -> u64 {
     let mut salt = Header::decode(bytes, number).map(|header| header.salt);
     let mut at = HEADER_BYTES;
     let mut applied = 0;
     while at < bytes.len() {
-        let Some((record, length)) = decode(&bytes[at..]) else {
+        // Without the header, the kind of the file is unknown, and the first mark gives the salt.
+        let cipher = encryption.key().map(|key| WalCipher { key, number, salt: salt.unwrap_or_default() });
+        let plain = || decode(&bytes[at..]).filter(|_| encryption.accepts_plain());
+        let Some((record, length)) = cipher.and_then(|cipher| cipher.decode(at, &bytes[at..])).or_else(plain)
+        else {
             at = salt.and_then(|salt| find_mark(bytes, at, salt)).unwrap_or(bytes.len());
             continue;
         };

@@ -18,6 +18,7 @@ use crate::error::StorageError;
 fn options(dir: &Path) -> WalOptions {
     WalOptions {
         dir: dir.into(),
+        encryption: Default::default(),
         position: dir.join("position"),
         log_file_bytes: 1 << 20,
         group_bytes_max: 1 << 20,
@@ -34,7 +35,7 @@ fn metrics() -> Arc<Metrics> {
 /// Replays `dir` from a log file on (`None`: from the beginning).
 fn read_from(dir: &Path, from: Option<u64>) -> Result<Vec<AppendRecord>, StorageError> {
     let mut records = Vec::new();
-    replay(dir, from, &mut |record| {
+    replay(dir, &Default::default(), from, &mut |record| {
         records.push(record);
         Ok(())
     })?;
@@ -44,7 +45,7 @@ fn read_from(dir: &Path, from: Option<u64>) -> Result<Vec<AppendRecord>, Storage
 /// Opens the WAL, and returns it with its replayed records.
 fn open(options: WalOptions) -> Result<(Wal, Vec<AppendRecord>), StorageError> {
     let mut records = Vec::new();
-    let replayed = replay(&options.dir, None, &mut |record| {
+    let replayed = replay(&options.dir, &options.encryption, None, &mut |record| {
         records.push(record);
         Ok(())
     })?;
@@ -281,7 +282,7 @@ async fn nothing_is_acknowledged_after_a_second_error() {
     let dir = tempfile::tempdir().expect("temporary directory");
     let mut records = Vec::new();
     let metrics = metrics();
-    let replayed = replay(dir.path(), None, &mut |record| {
+    let replayed = replay(dir.path(), &Default::default(), None, &mut |record| {
         records.push(record);
         Ok(())
     });

@@ -16,6 +16,16 @@ pub(crate) fn salt_of(dir: &Path, number: u64) -> io::Result<u64> {
     open(dir, number).map(|(_, header)| header.salt)
 }
 
+/// Whether a WAL file may have records without encryption.
+pub(crate) fn is_plain(path: &Path) -> io::Result<bool> {
+    let number = path.file_stem().and_then(|number| number.to_str()?.parse().ok());
+    let mut bytes = Vec::new();
+    File::open(path)?.take(HEADER_BYTES as u64).read_to_end(&mut bytes)?;
+
+    let header = number.and_then(|number| Header::decode(&bytes, number));
+    Ok(bytes.len() == HEADER_BYTES && header.is_none_or(|header| !header.is_encrypted))
+}
+
 /// Whether all records from file `first` up to `end` are there and undamaged.
 pub(crate) fn is_intact(dir: &Path, first: u64, end: LogPosition, threads: usize) -> bool {
     let numbers = Vec::from_iter(first..=end.log_file);

@@ -21,11 +21,13 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
+use saturn_encryption::Encryption;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
+use super::cipher::WalCipher;
 use super::pack::RecordPack;
 use super::position::PositionFile;
-use super::record::{MARK_BYTES, encode_mark};
+use super::record::encode_mark;
 use super::replay::end_of;
 use super::{HEADER_BYTES, Header, ReplayResult, create_log_file, log_file_path, sync_dir};
 use crate::engine::failpoints::FailpointHook;
@@ -46,6 +48,7 @@ const IDLE_MARK_AFTER: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug)]
 pub(crate) struct WalOptions {
     pub(crate) dir: PathBuf,
+    pub(crate) encryption: Encryption,
     /// The file that stores the durable position.
     pub(crate) position: PathBuf,
     pub(crate) log_file_bytes: u64,
@@ -501,6 +504,8 @@ struct Writer {
 #[derive(Debug, Default)]
 struct UnsyncedGroup {
     records: Vec<u8>,
+    /// Their size in the file, with the mark.
+    file_bytes: u64,
     /// When the first of them was written.
     since: Option<Instant>,
 }
@@ -510,7 +515,8 @@ impl Writer {
         let number = replayed.next_number;
         let salt = RandomState::new().hash_one(number);
         let previous_end = replayed.sizes.get(&(number - 1)).copied().unwrap_or(0);
-        let file = create_log_file(&shared.options.dir, Header { number, salt, previous_end })?;
+        let is_encrypted = shared.options.encryption.key().is_some();
+        let file = create_log_file(&shared.options.dir, Header { number, salt, previous_end, is_encrypted })?;
         let offset = HEADER_BYTES as u64;
         shared.sizes.lock().insert(number, offset);
         let position = PositionFile::open(&shared.options.position)?;
@@ -638,9 +644,24 @@ impl Writer {
         if from == 0 {
             // Everything before this group is durable: it was synced.
             self.buffer.extend_from_slice(&encode_mark(self.salt, self.offset));
+            self.unsynced.file_bytes = 0;
         }
-        self.buffer.extend_from_slice(&self.unsynced.records[from..]);
+
+        let records = &self.unsynced.records[from..];
+        match self.shared.options.encryption.key() {
+            Some(key) if !records.is_empty() => {
+                let offset = self.offset + self.unsynced.file_bytes + self.buffer.len() as u64;
+                WalCipher { key, number: self.number, salt: self.salt }.encode(
+                    offset,
+                    records,
+                    &mut self.buffer,
+                )?;
+            }
+            _ => self.buffer.extend_from_slice(records),
+        }
+
         self.file.write_all(&self.buffer)?;
+        self.unsynced.file_bytes += self.buffer.len() as u64;
         self.shared.metrics.wal_written_bytes.inc_by(self.buffer.len() as u64);
         // One huge group must not hold its memory forever.
         self.buffer.shrink_to(2 * self.shared.options.group_bytes_max);
@@ -653,7 +674,7 @@ impl Writer {
         self.sync_file()?;
         let metrics = &self.shared.metrics;
         metrics.wal_fsync_duration.observe(started.elapsed().as_secs_f64());
-        let bytes = (MARK_BYTES + self.unsynced.records.len()) as u64;
+        let bytes = self.unsynced.file_bytes;
         if let Ok(group_bytes) = u32::try_from(bytes) {
             metrics.wal_group_bytes.observe(f64::from(group_bytes));
         }
@@ -694,7 +715,8 @@ impl Writer {
     fn next_log_file(&mut self) -> io::Result<()> {
         let number = self.number + 1;
         let salt = RandomState::new().hash_one(number);
-        let header = Header { number, salt, previous_end: self.offset };
+        let is_encrypted = self.shared.options.encryption.key().is_some();
+        let header = Header { number, salt, previous_end: self.offset, is_encrypted };
         self.file = create_log_file(&self.shared.options.dir, header)?;
         self.shared.options.failpoints.reach("wal: log file created")?;
         (self.number, self.salt) = (number, salt);

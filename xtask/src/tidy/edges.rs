@@ -20,7 +20,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("tls", &[]),
     ("encryption", &["model"]),
     ("ring", &["model"]),
-    ("storage", &["model"]),
+    ("storage", &["encryption", "model"]),
     ("promql", &["model"]),
     ("aggregation", &["promql", "formats", "model"]),
     ("replication", &["ring", "model"]),
@@ -33,7 +33,7 @@ const EDGES: &[(&str, &[&str])] = &[
     ("alerting", &["ingest", "query-frontend", "api", "cluster", "ruler", "ring", "promql", "tls", "model"]),
     ("regions", &["ingest", "api", "cluster", "replication", "ring", "storage", "proto", "model"]),
     ("dashboards", &["promql", "model"]),
-    ("archive", &["storage", "ring", "model"]),
+    ("archive", &["storage", "ring", "encryption", "model"]),
     ("agent", &["formats", "tls", "encryption", "model"]),
     (
         "ctl",
@@ -47,6 +47,7 @@ const EDGES: &[(&str, &[&str])] = &[
             "dashboards",
             "storage",
             "archive",
+            "encryption",
             "ring",
             "model",
         ],
@@ -82,12 +83,12 @@ const EDGES: &[(&str, &[&str])] = &[
 /// External crates, each with the only workspace crates that may use it.
 const ONLY_IN: &[(&str, &[&str])] = &[
     ("rocksdb", &["storage"]),
+    ("librocksdb-sys", &["storage"]),
     // Tests implement a span collector.
     ("tonic", &["cluster", "proto", "chaos-tests"]),
     ("tonic-prost", &["proto"]),
     ("openraft", &["cluster"]),
-    // Storage has no build script: see its manifest for why it names the generator.
-    ("tonic-prost-build", &["proto", "storage"]),
+    ("tonic-prost-build", &["proto"]),
     ("object_store", &["archive"]),
     ("foca", &["ring"]),
     ("consistent_hash_ring", &["ring"]),

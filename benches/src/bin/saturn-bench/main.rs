@@ -11,6 +11,7 @@ mod churn;
 mod compare;
 mod credentials;
 mod derived;
+mod encryption;
 mod import;
 mod ingest;
 mod kubernetes;
@@ -57,6 +58,8 @@ enum Benchmark {
     Credentials(credentials::Options),
     /// CPU time of SLOs and aggregates, and of their recomputation.
     Derived(derived::Options),
+    /// CPU time and disk usage with encryption at rest, compared with none.
+    Encryption(encryption::Options),
     /// Samples per second, CPU and bytes per sample.
     Ingest(ingest::Options),
     /// CPU time and memory of Kubernetes dashboards and rules, compared with VictoriaMetrics.
@@ -115,6 +118,7 @@ fn main() -> anyhow::Result<()> {
         Benchmark::Compare(options) => compare::execute(options),
         Benchmark::Credentials(options) => credentials::execute(options),
         Benchmark::Derived(options) => derived::execute(options),
+        Benchmark::Encryption(options) => encryption::execute(options),
         Benchmark::Ingest(options) => ingest::execute(options),
         Benchmark::Kubernetes(options) => kubernetes::execute(options),
         Benchmark::Labels(options) => labels::execute(options),

@@ -2,6 +2,7 @@
 
 mod derived;
 mod editors;
+mod encryption;
 mod regions;
 mod services;
 mod upgrade;

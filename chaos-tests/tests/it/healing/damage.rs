@@ -23,7 +23,7 @@ pub(super) enum FileKind {
 }
 
 /// The files below a directory that are not empty, sorted.
-pub(super) fn files_in(dir: &Path) -> Vec<PathBuf> {
+pub(crate) fn files_in(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for path in fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()) {
         if path.is_dir() {

@@ -212,7 +212,8 @@ async fn an_editor_cannot_replace_a_version_that_it_has_not_seen() -> Result<()>
         ("/api/v1/slos", "/api/v1/slos/api/up", slo),
     ] {
         let [first, second, third] = ["1", "2", "3"].map(|digit| template.replace('X', digit));
-        let (post, delete) = (format!("POST {collection}"), format!("DELETE {path}"));
+        let post = format!("POST {collection}");
+        let delete = format!("DELETE {path}");
         let stored = async || {
             let response = endpoint.request("GET", path)?.send().await?;
             let tag = response.headers().get("etag").context("no ETag")?.to_str()?.to_owned();

@@ -160,7 +160,7 @@ fn stored(cluster: &Cluster, tenant: &str, families: &[Family]) -> Result<BTreeS
     let dir = tempfile::tempdir()?;
     copy(&cluster.nodes()[0].data_dir.join("raft"), dir.path())?;
 
-    let log = GroupLog::open(dir.path())?;
+    let log = GroupLog::open(dir.path(), &Default::default())?;
     let shards = log.groups()?.into_iter().filter(|group| *group != CLUSTER_GROUP);
     let entries: Vec<_> = shards.map(|group| log.store_entries(group, &[])).collect::<Result<_, _>>()?;
 

@@ -1,7 +1,6 @@
 //! Restarts Raft groups with one voter, for a recovery or a salvage. The node must not be running any group.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -21,15 +20,16 @@ use crate::runtime::clock;
 /// The shard store key that holds the id of the cluster from which this one was recovered.
 pub(crate) const FORMER_CLUSTER_KEY: &str = "archive/recovered-from";
 
-/// Writes a new log at `new` with the groups that this node restarts, each with its state and shard store
-/// from the log at `old`. The other nodes join these groups with empty logs and receive snapshots.
+/// Fills the empty log `new` with the groups that this node restarts, each with its state and shard store
+/// from the log `old`. The other nodes join these groups with empty logs and receive snapshots.
 pub(crate) async fn reseed(
-    (old, new): (&Path, &Path),
+    old: GroupLog,
+    new: GroupLog,
     (me, voter): (&NodeId, Voter),
     recovery: &RecoveryPlan,
 ) -> anyhow::Result<()> {
-    let (old, new, metadata_version) =
-        (Arc::new(GroupLog::open(old)?), GroupLog::open(new)?, MetadataVersion::default());
+    let old = Arc::new(old);
+    let metadata_version = MetadataVersion::default();
     // Only nodes of this version take part in a recovery.
     metadata_version.raise(SUPPORTED_VERSION);
     let shards =
@@ -62,15 +62,15 @@ pub(crate) async fn reseed(
     Ok(())
 }
 
-/// Writes a new log at `new` with the groups of which this node is the only voter. `entries` are those of their shard
+/// Fills the empty log `new` with the groups of which this node is the only voter. `entries` are those of their shard
 /// stores. Returns how many were written.
 pub(crate) async fn reseed_alone(
-    new: &Path,
+    new: GroupLog,
     (me, voter): (&NodeId, Voter),
     placement: &Placement,
     mut entries: Vec<(u32, KeyValue)>,
 ) -> anyhow::Result<usize> {
-    let (new, metadata_version) = (GroupLog::open(new)?, MetadataVersion::default());
+    let metadata_version = MetadataVersion::default();
     metadata_version.raise(SUPPORTED_VERSION);
     // An incomplete archive index would drop objects. A restore brings it back.
     entries.retain(|(_, (key, _))| {

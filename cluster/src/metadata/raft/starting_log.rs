@@ -300,7 +300,7 @@ mod tests {
 
     async fn log_with(ids: &[u128]) -> (Arc<GroupLog>, tempfile::TempDir) {
         let dir = tempfile::tempdir().expect("a folder");
-        let log = GroupLog::open(dir.path()).expect("opens");
+        let log = GroupLog::open(dir.path(), &Default::default()).expect("opens");
         append(&log, ids).await;
         (Arc::new(log), dir)
     }

@@ -334,7 +334,7 @@ mod tests {
     }
 
     fn machine_of(group: GroupId, dir: &std::path::Path) -> StateMachine {
-        let log = Arc::new(GroupLog::open(dir).expect("opens"));
+        let log = Arc::new(GroupLog::open(dir, &Default::default()).expect("opens"));
         let metadata_version = MetadataVersion::default();
         metadata_version.raise(crate::membership::metadata_version::SUPPORTED_VERSION);
         let id = (group, Voter::default());

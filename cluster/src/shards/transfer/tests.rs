@@ -59,7 +59,7 @@ fn placement() -> Placement {
 fn replica(name: &str, dir: &Path) -> Replica {
     let engine = Engine::open(EngineOptions::new(dir.join(name)), &mut Registry::default()).expect("opened");
     let placement = Arc::new(PlacementHandle::new(placement(), |_| Ok(None)));
-    let losses = LocalLosses::open(&dir.join(name), &node_id(name)).expect("opened");
+    let losses = LocalLosses::open(&dir.join(name), &node_id(name), Default::default()).expect("opened");
     Replica::new(node_id(name), engine, placement, AppendLocks::new(), Arc::new(losses))
 }
 
@@ -82,7 +82,7 @@ async fn serve(replica: Replica) -> SocketAddr {
     let me = member(([127, 0, 0, 1], 1).into());
     let recovery = RecoveryParticipant {
         me: me.clone(),
-        data: DataDir::open(&dir.path().join("node"), &me.id).expect("opened"),
+        data: DataDir::open(&dir.path().join("node"), &me.id, None).expect("opened"),
         peer_health: Arc::clone(&neighbours),
         healing,
         restart: Arc::default(),
@@ -123,7 +123,7 @@ async fn serving(replica: Replica, dir: &Path) -> JoinStage {
         MetadataVersion::default(),
         peers.peer_health.impairments(),
     );
-    let log = GroupLog::open(dir).expect("opened");
+    let log = GroupLog::open(dir, &Default::default()).expect("opened");
     let groups = RaftGroups::open(Voter::default(), log, Arc::default(), control).await.expect("opened");
     let leader_client = LeaderClient { me: me.clone(), voter: Voter::default(), groups, placement };
     let (settings, registry) = (saturn_replication::CoordinatorSettings::default(), &mut Registry::default());

@@ -10,7 +10,7 @@ sources:
   listeners: [{protocol: statsd, address: ":8125", tenant: shop}]
 secret: {existing: my-secret}
 tls: {secret: saturn-tls}
-storage: {size: 1Ti, class: fast, whenDeleted: Delete}
+storage: {size: 1Ti, class: fast, whenDeleted: Delete, encryptionKeySecret: saturn-storage}
 archive: {url: "s3://backups/saturn", keySecret: saturn-archive, credentialsSecret: saturn-s3}
 frontends: {replicas: 2, autoscaling: {enabled: true}}
 agent: {enabled: true, keySecret: hosts-key, spoolKeySecret: spool-key, config: {agent: {labels: {cluster: prod}}}}

@@ -4,6 +4,7 @@ topology: auto
 region: ''
 preset: ''
 server: {enabled: true}
+storage: {encryptionKeySecret: ''}
 webConfigSecret: ''
 tenantDefaults: {}
 tenants: {}

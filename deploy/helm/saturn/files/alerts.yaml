@@ -536,6 +536,24 @@ groups:
           description: A certificate of node {{ $labels.instance }} expires in {{ $value | humanizeDuration }}. After that, TLS connections from clients or other nodes will fail.
           runbook_url: docs/alerts.md#saturncertificateexpires
 
+      - alert: SaturnEncryptionKeyInvalid
+        expr: saturn_encryption_key_file_valid == 0
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} would not start with its encryption key file"
+          description: The key file of node {{ $labels.instance }} does not open its data directory any more. The node works until its next restart.
+          runbook_url: docs/alerts.md#saturnencryptionkeyinvalid
+
+      - alert: SaturnEncryptionIncomplete
+        expr: saturn_encryption_plain_files > 0 and delta(saturn_encryption_plain_files[1h]) >= 0
+        for: 1h
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} still has files without encryption"
+          description: Node {{ $labels.instance }} has {{ $value }} plain files from before encryption was turned on, and their number does not fall.
+          runbook_url: docs/alerts.md#saturnencryptionincomplete
+
       - alert: SaturnApiKeyExpires
         expr: min by (cluster, namespace, job, key, secret) (saturn_api_key_expiry_timestamp_seconds) - time() < 14 * 86400
         for: 1h

@@ -166,6 +166,7 @@ subjects:
 {{- with $.Values.archive.lagMax }}{{ $_ := set $archive "lag_max" . }}{{ end -}}
 {{- $_ := set $config "archive" $archive -}}
 {{- end -}}
+{{- if .Values.storage.encryptionKeySecret }}{{ $_ := set $config "storage" (dict "encryption_key_file" "/etc/saturn/storage/storage.key") }}{{ end -}}
 {{- if .Values.sources }}{{ $_ := set $config "sources" (dict "file" "/etc/saturn/config/sources.yml") }}{{ end -}}
 {{- with (.Values.cors).origin }}{{ $_ := set $config.web "cors" (dict "origin" .) }}{{ end -}}
 {{- if and .Values.tls.secret .Values.tls.optional }}{{ $_ := set $config.web "tls_optional" true }}{{ end -}}

@@ -174,6 +174,9 @@ spec:
         {{- if .Values.tls.secret }}
         - {name: tls, mountPath: /etc/saturn/tls}
         {{- end }}
+        {{- if .Values.storage.encryptionKeySecret }}
+        - {name: storage-key, mountPath: /etc/saturn/storage}
+        {{- end }}
         {{- if .Values.archive.keySecret }}
         - {name: archive, mountPath: /etc/saturn/archive}
         {{- end }}
@@ -193,6 +196,10 @@ spec:
     {{- if .Values.tls.secret }}
     - name: tls
       secret: {secretName: {{ .Values.tls.secret }}, defaultMode: 0440}
+    {{- end }}
+    {{- with .Values.storage.encryptionKeySecret }}
+    - name: storage-key
+      secret: {secretName: {{ . }}, defaultMode: 0440}
     {{- end }}
     {{- with .Values.archive.keySecret }}
     - name: archive

@@ -40,6 +40,7 @@ pub(crate) const SERIES_MAX: &str = "storage.max-series";
 pub(crate) const INDEX_CACHE: &str = "storage.index-cache";
 pub(crate) const HEAD_CHECKPOINTS: &str = "storage.head-checkpoints";
 pub(crate) const DELETION_INTERVAL: &str = "storage.deletion-interval";
+pub(crate) const ENCRYPTION_KEY_FILE: &str = "storage.encryption-key-file";
 pub(crate) const SCRUB_INTERVAL: &str = "storage.scrub.interval";
 pub(crate) const SCRUB_RATE: &str = "storage.scrub.rate";
 pub(crate) const EXEMPLARS_MAX: &str = "storage.exemplars.max-exemplars";

@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::{AlertingClient, AlertmanagerReply, TenantRequest};
 use crate::stored::StoredGroup;
 
-/// What a write replaces.
+/// The object that a write replaces.
 pub(crate) enum Subject<'a> {
     Group { namespace: &'a str, name: String },
     Configuration,

@@ -65,10 +65,10 @@ fn everything_is_counted_and_nothing_changed() {
     let dir = tempfile::tempdir().expect("temporary directory");
     build(dir.path());
     let before = files(dir.path());
-    let report = OfflineInspector::verify(dir.path()).expect("verified");
+    let report = OfflineInspector::verify(dir.path(), &Default::default()).expect("verified");
     assert!(report.is_clean(), "{report:?}");
     assert_eq!((report.segments, report.samples), (2, 200));
-    let offline = OfflineInspector::open(dir.path()).expect("opened");
+    let offline = OfflineInspector::open(dir.path(), &Default::default()).expect("opened");
     let stats = offline.stats().expect("counted");
     assert_eq!((stats.segments, stats.windows, stats.shards), (2, 2, 1));
     assert_eq!((stats.series, stats.samples), (20, 200));
@@ -112,7 +112,7 @@ fn every_kind_of_corruption_is_reported() {
         fs::write(path, bytes).expect("written");
     };
     let line = || {
-        let report = OfflineInspector::verify(dir.path()).expect("verified");
+        let report = OfflineInspector::verify(dir.path(), &Default::default()).expect("verified");
         report.corruptions.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
     };
     // Corrupt the only record of the WAL, which the closing mark covers.
@@ -121,7 +121,7 @@ fn every_kind_of_corruption_is_reported() {
     let found = line();
     assert!(found.starts_with("wal/00000002.wal: byte 65: "), "{found}");
     flip(&log, 100);
-    let rocks = Rocks::open_read_only(&storage.join("rocks")).expect("opened");
+    let rocks = Rocks::open_read_only(&storage.join("rocks"), &Default::default()).expect("opened");
     let table = rocks.data_files().expect("listed").remove(0).name;
     drop(rocks);
     flip(&storage.join("rocks").join(&table), 20);
@@ -137,9 +137,12 @@ fn every_kind_of_corruption_is_reported() {
 #[test]
 fn non_data_directory_is_rejected() {
     let dir = tempfile::tempdir().expect("temporary directory");
-    let error = OfflineInspector::open(dir.path()).expect_err("empty");
+    let error = OfflineInspector::open(dir.path(), &Default::default()).expect_err("empty");
     assert!(error.to_string().contains("is not a data directory"), "{error}");
-    assert!(matches!(OfflineInspector::verify(dir.path()), Err(StorageError::Invalid { .. })));
+    assert!(matches!(
+        OfflineInspector::verify(dir.path(), &Default::default()),
+        Err(StorageError::Invalid { .. })
+    ));
 }
 
 #[test]
@@ -151,27 +154,31 @@ fn directory_of_an_earlier_version_is_read_or_names_what_is_missing() {
     engine.store().rocks.pretend_version(3);
     engine.close().expect("closed");
     drop(engine);
-    let offline = OfflineInspector::open(dir.path()).expect("opened");
+    let offline = OfflineInspector::open(dir.path(), &Default::default()).expect("opened");
     let stats = offline.stats().expect("counted");
     assert_eq!((stats.format_version, stats.samples), (3, 200));
     assert_eq!(offline.series(None, &[], 100).expect("listed").len(), 20);
-    assert!(OfflineInspector::verify(dir.path()).expect("verified").is_clean());
+    assert!(OfflineInspector::verify(dir.path(), &Default::default()).expect("verified").is_clean());
     drop(offline);
 
     // The first directories of version 3 predate exemplars.
     Rocks::drop_auxiliary_family(&dir.path().join("storage/rocks"));
     for error in [
-        OfflineInspector::open(dir.path()).expect_err("something is missing"),
-        OfflineInspector::verify(dir.path()).expect_err("something is missing"),
+        OfflineInspector::open(dir.path(), &Default::default()).expect_err("something is missing"),
+        OfflineInspector::verify(dir.path(), &Default::default()).expect_err("something is missing"),
     ] {
         let text = error.to_string();
         assert!(matches!(error, StorageError::Invalid { .. }), "{text}");
         assert!(text.contains("\"notes\"") && text.contains("start and stop a node on it once"), "{text}");
     }
     Engine::open(options, &mut Registry::default()).expect("opened").close().expect("closed");
-    assert!(OfflineInspector::verify(dir.path()).expect("verified").is_clean());
+    assert!(OfflineInspector::verify(dir.path(), &Default::default()).expect("verified").is_clean());
     assert_eq!(
-        OfflineInspector::open(dir.path()).expect("opened").stats().expect("counted").format_version,
+        OfflineInspector::open(dir.path(), &Default::default())
+            .expect("opened")
+            .stats()
+            .expect("counted")
+            .format_version,
         FORMAT_VERSION
     );
 }

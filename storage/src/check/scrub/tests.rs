@@ -137,7 +137,7 @@ fn segments_removed_during_a_scrub_are_not_corruption() {
     let engine = open(options(dir.path()));
     fill(&engine, 0, 1000);
     corrupt_a_table(&engine);
-    let rocks = Rocks::open_read_only(&dir.path().join("rocks")).expect("opened");
+    let rocks = Rocks::open_read_only(&dir.path().join("rocks"), &Default::default()).expect("opened");
     let mut report = CheckReport::default();
     check::check(&rocks, &NothingLive, &mut report).expect("checked");
     assert!(report.is_clean(), "{report:?}");

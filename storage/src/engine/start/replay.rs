@@ -41,6 +41,7 @@ pub(super) fn replay(
     let batch = RecordBatch::new(store, Records::Complete);
     wal::replay(
         dir,
+        &store.options.encryption,
         known_flush,
         &mut Replay { store, batch, start, progress, initialised, replay_from, done: 0 },
     )
@@ -53,7 +54,13 @@ pub(super) fn replay_readable(
     position_file: &Path,
     first: u64,
 ) -> Result<wal::ReplayResult, StorageError> {
-    wal::replay_readable(dir, first, position_file, &mut RecordBatch::new(store, Records::WithGaps))
+    wal::replay_readable(
+        dir,
+        &store.options.encryption,
+        first,
+        position_file,
+        &mut RecordBatch::new(store, Records::WithGaps),
+    )
 }
 
 /// Whether earlier records may be lost.

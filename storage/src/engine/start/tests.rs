@@ -134,8 +134,9 @@ fn inconsistent_record_is_corruption() {
         queue_bytes_max: 1 << 20,
         sync_interval: std::time::Duration::from_millis(10),
         failpoints: crate::FailpointHook::default(),
+        encryption: Default::default(),
     };
-    let replayed = wal::replay(&wal_dir, Some(1), &mut |_| Ok(())).expect("empty");
+    let replayed = wal::replay(&wal_dir, &wal_options.encryption, Some(1), &mut |_| Ok(())).expect("empty");
     let metrics = Arc::new(Metrics::new(&mut Registry::default()));
     let wal = Wal::start(wal_options, replayed, metrics).expect("started");
     let plan = AppendPlan {
