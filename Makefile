@@ -354,6 +354,7 @@ bench-storage: build-server peers ### benchmark disk, CPU and memory usage again
 	$(BENCH) storage backfill
 	$(BENCH) storage scan
 	$(BENCH) storage kept
+	$(BENCH) storage tiers
 	$(BENCH) storage disk --recording $(RECORDING)
 	$(BENCH) storage disk
 	$(BENCH) storage million $(BENCH_FLAGS)

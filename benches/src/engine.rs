@@ -11,7 +11,7 @@ use prometheus_client::registry::Registry;
 use saturn_formats::prometheus::remote_write::{self, TimeSeries};
 use saturn_formats::snappy;
 use saturn_model::{
-    Fingerprint, FingerprintCache, Labels, MatchOp, Matcher, Selection, ShardBatch, ShardId, TenantId,
+    Fingerprint, FingerprintCache, Labels, MatchOp, Matcher, Selection, ShardBatch, ShardId, TenantId, Tier,
     TimestampMs, append_label_pair,
 };
 use saturn_storage::{Engine, EngineOptions, OfflineInspector};
@@ -135,7 +135,7 @@ pub async fn measure_engine(load: &Load, dir: &Path) -> Result<EngineResult> {
     result.written_bytes = written_bytes("self")? - written_before;
     result.compacted_bytes = disk_bytes(dir)?;
     let stats = OfflineInspector::open(dir, &Default::default())?.stats()?;
-    result.downsampled_bytes = (stats.half_hours_bytes, stats.quarter_days_bytes);
+    result.downsampled_bytes = Tier::STANDARD.map(|tier| stats.tier_bytes[tier.index()]).into();
     (result.compacted_data_bytes, result.compacted_index_bytes) = (stats.data_bytes, stats.index_bytes);
     Ok(result)
 }

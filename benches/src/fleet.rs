@@ -80,7 +80,17 @@ impl Fleet {
     /// Returns the load for a range of days, batched as a backfill client would send it. Day 0 begins at
     /// `start_ms`.
     pub fn backfill_load(&self, days: std::ops::Range<i64>, start_ms: i64) -> Load {
-        let (rounds, count) = (DAY_MS / SCRAPE_INTERVAL_MS, days.end - days.start);
+        self.backfill_load_every(SCRAPE_INTERVAL_MS, days, start_ms)
+    }
+
+    /// [`Fleet::backfill_load`] with another scrape interval.
+    pub(crate) fn backfill_load_every(
+        &self,
+        interval_ms: i64,
+        days: std::ops::Range<i64>,
+        start_ms: i64,
+    ) -> Load {
+        let (rounds, count) = (DAY_MS / interval_ms, days.end - days.start);
         let mut requests = Vec::new();
         for day in days.clone() {
             for (number, chunk) in self.series.chunks(SERIES_PER_BACKFILL_REQUEST).enumerate() {
@@ -89,7 +99,7 @@ impl Fleet {
                     let index = number * SERIES_PER_BACKFILL_REQUEST + index;
                     let sample = |round: i64| {
                         let value = shape.value(index, usize::try_from(round).unwrap_or_default());
-                        (start_ms + round * SCRAPE_INTERVAL_MS + 4321, value)
+                        (start_ms + round * interval_ms + 4321 % interval_ms, value)
                     };
                     let samples: Vec<_> = (day * rounds..(day + 1) * rounds).map(sample).collect();
                     put_series(&mut request, labels, &samples);

@@ -26,6 +26,7 @@ mod report;
 mod run;
 mod scan;
 mod system_under_test;
+mod tier_sizes;
 mod unit_costs;
 mod usage;
 mod victoria_metrics_cluster;
@@ -44,6 +45,7 @@ pub use report::{RunResult, describe_machine, format_table, geometric_mean, medi
 pub use run::{check_count, measure};
 pub use scan::{ScanResult, measure_scan};
 pub use system_under_test::{PeerSystem, SystemUnderTest};
+pub use tier_sizes::measure_tier_sizes;
 pub use unit_costs::{Observation, UnitCosts};
 pub use usage::process_cpu_seconds;
 pub use victoria_metrics_cluster::VictoriaMetricsCluster;

@@ -129,7 +129,7 @@ pub fn crash_options(dir: &Path, steps: FailpointHook) -> EngineOptions {
         RetentionPolicy::raw_only(Some(Duration::from_millis((windows * WINDOW_MS).unsigned_abs())))
     };
     let tenants = [(tenant_of(1), kept(RETENTION_WINDOWS / 2))].into();
-    let retention = Retention { default: kept(RETENTION_WINDOWS), tenants, series: Vec::new() };
+    let retention = Retention { default: kept(RETENTION_WINDOWS), tenants, ..Retention::default() };
     EngineOptions {
         wal_segment_bytes: 32 << 10,
         // The load has a clock of its own.

@@ -9,8 +9,8 @@ use saturn_model::varint::{put_varint, take_varint, unzigzag, zigzag};
 use saturn_model::{
     BatchHistograms, Cardinality, DistinctCounter, Exemplar, Fingerprint, GapAggregate, Histogram,
     HistogramColumns, LabelCardinality, Labels, MatchOp, Matcher, MetricMetadata, MetricType, OmittedSamples,
-    QueryWindows, RejectedSeries, Resolution, Selection, SeriesColumns, ShardBatch, ShardId, TenantId,
-    TimestampMs, WireError,
+    QueryWindows, RejectedSeries, Resolution, Selection, SeriesColumns, ShardBatch, ShardId, Sketch,
+    TenantId, TimestampMs, WireError,
 };
 
 use crate::peer;
@@ -232,6 +232,7 @@ pub fn series_to_message(series: &SeriesColumns) -> peer::Series {
         histograms: histograms_to_bytes(&series.histograms.values),
         left_out: counts_to_bytes(&series.omitted.counts),
         figures: values_to_bytes(&series.omitted.aggregates),
+        sketches: sketches_to_messages(&series.omitted.sketches),
         histograms_left_out: counts_to_bytes(&series.histograms.omitted.counts),
         unread: series.omitted.unread.0.map_or_else(Vec::new, |(first, last)| vec![first, last]),
         resolutions: series
@@ -240,6 +241,27 @@ pub fn series_to_message(series: &SeriesColumns) -> peer::Series {
             .map(|Resolution { period_ms, until_ms }| peer::Resolution { period_ms, until_ms })
             .collect(),
     }
+}
+
+fn sketches_to_messages(sketches: &[Sketch]) -> Vec<peer::Sketch> {
+    let to_message = |(position, sketch): (u32, &Sketch)| {
+        let (values, counts) = sketch.entries().iter().copied().unzip();
+        peer::Sketch { position, values, counts }
+    };
+    (0..).zip(sketches).filter(|(_, sketch)| !sketch.is_empty()).map(to_message).collect()
+}
+
+fn sketches_from_messages(messages: &[peer::Sketch], omitted: &[u32]) -> Result<Vec<Sketch>, WireError> {
+    let mut sketches = vec![Sketch::default(); if messages.is_empty() { 0 } else { omitted.len() }];
+    for peer::Sketch { position, values, counts } in messages {
+        let sketch = Sketch::from_iter(values.iter().copied().zip(counts.iter().copied()));
+        let at = *position as usize;
+        if omitted.get(at).is_none_or(|count| u64::from(*count) != sketch.count()) {
+            return Err(WireError::Invalid("a sketch does not match the omitted samples".into()));
+        }
+        sketches[at] = sketch;
+    }
+    Ok(sketches)
 }
 
 /// Checks a received series: columns of equal length, times strictly ascending.
@@ -271,6 +293,7 @@ pub fn series_from_message(message: &peer::Series) -> Result<SeriesColumns, Wire
         {
             return Err(WireError::Invalid("series has different numbers of counts and samples".into()));
         }
+        series.omitted.sketches = sketches_from_messages(&message.sketches, counts)?;
         series.merge_histograms(&histograms.timestamps, &histograms.values);
         series.histograms.omitted.counts = of_histograms;
         series.omitted.unread.0 = message.unread.first().copied().zip(message.unread.last().copied());

@@ -105,6 +105,6 @@ pub use read::SeriesStream;
 pub use rocks::ChunkInfo;
 pub use salvage::loss::{Loss, Salvage, SegmentLoss};
 pub use segments::days::DayState;
-pub use segments::retention::{Retention, RetentionPolicy, SeriesRetention};
+pub use segments::retention::{Retention, RetentionPolicy, SeriesRetention, SeriesSketches};
 pub use segments::tombstones::AgreedDeletions;
 pub use wal::log_position::LogPosition;

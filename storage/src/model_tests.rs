@@ -87,6 +87,7 @@ fn open(dir: &Path, armed: &Armed, seed: u64) -> Engine {
         // The model decides when maintenance runs.
         maintenance_interval: Duration::from_secs(86_400),
         retention: Retention {
+            sketches: Vec::new(),
             default: retention(time.ms),
             tenants: [(tenant("beta"), retention(time.ms - time.beta_less_ms))].into(),
             series: Vec::new(),

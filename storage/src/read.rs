@@ -9,6 +9,7 @@
 mod archive;
 mod archived_source;
 mod downsampled_source;
+mod tier_choice;
 
 use std::collections::HashSet;
 use std::ops::{ControlFlow, Range, RangeInclusive};
@@ -16,7 +17,8 @@ use std::sync::Arc;
 
 use roaring::RoaringBitmap;
 use saturn_model::{
-    Fingerprint, Labels, QueryWindows, Selection, SelectionEstimate, SeriesColumns, ShardId, UnreadRange,
+    Fingerprint, Labels, QueryWindows, Selection, SelectionEstimate, SeriesColumns, ShardId, Tier,
+    UnreadRange,
 };
 
 use crate::engine::options::ReadLimits;
@@ -28,7 +30,6 @@ use crate::head::shard::Shard;
 use crate::rocks::{CacheHint, SegmentReader};
 use crate::segments::disk_index;
 use crate::segments::disk_index::matches::Matches;
-use crate::segments::downsampling::Tier;
 use crate::segments::keys::{CompactionScope, Segment, SeriesKey, Span, TierSegment, Tombstone};
 use crate::segments::mask::TombstoneMask;
 use archived_source::ArchivedSource;
@@ -463,9 +464,9 @@ impl<'a> SegmentSource<'a> {
     }
 }
 
-/// A time range, widened to the periods of the coarsest tier.
+/// A time range, widened so that it cuts no gap of any tier.
 fn whole_periods(range: &RangeInclusive<i64>) -> RangeInclusive<i64> {
-    let (first, last) = Tier::SixHours.layout().around(*range.start(), *range.end());
+    let (first, last) = Tier::SIX_HOURS.around(*range.start(), *range.end());
     first.min(*range.start())..=last.max(*range.end())
 }
 

@@ -17,6 +17,7 @@ pub(crate) mod page;
 pub(crate) mod retention;
 pub(crate) mod retention_classes;
 pub(crate) mod tier_compaction;
+pub(crate) mod tier_coverage;
 pub(crate) mod tiers;
 pub(crate) mod tombstones;
 pub(crate) mod writer;

@@ -23,7 +23,7 @@ const INTERVALS: [(&str, Duration); 2] =
     [("maintenance", Duration::from_secs(1)), ("archive", Duration::from_secs(2))];
 
 /// Writes an archive key file, and returns its path.
-fn key_file(dir: &Path) -> Result<String> {
+pub(crate) fn key_file(dir: &Path) -> Result<String> {
     use std::os::unix::fs::PermissionsExt as _;
     let file = dir.join("archive.key");
     std::fs::write(&file, "the secret of an archive under test")?;

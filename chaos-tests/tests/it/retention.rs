@@ -5,3 +5,4 @@ pub(crate) mod downsampling;
 mod maintenance;
 mod old_samples;
 mod replicas;
+mod sketches;

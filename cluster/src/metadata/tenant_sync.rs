@@ -13,10 +13,11 @@ use futures::future::BoxFuture;
 use saturn_model::{Limits, Matcher, TenantId};
 use saturn_replication::PlacementHandle;
 use saturn_ring::{
-    ApiKeys, DURABILITY, FOREVER, MemberChange, NodeId, Placement, TenantConfigs, TenantSetting, UNLIMITED,
+    ApiKeys, DURABILITY, FOREVER, MemberChange, NodeId, Placement, Retentions, TenantConfigs, TenantSetting,
+    UNLIMITED,
 };
 use saturn_storage::{
-    Durability, Engine, PerTenant, Retention, RetentionPolicy, SeriesLimits, SeriesRetention,
+    Durability, Engine, PerTenant, Retention, RetentionPolicy, SeriesLimits, SeriesRetention, SeriesSketches,
 };
 
 use crate::membership::metadata_version::SUPPORTED_VERSION;
@@ -127,18 +128,26 @@ fn apply_to_storage(engine: &Engine, tenants: &TenantConfigs, shards: u16, parse
 /// Builds the retention of all tenants and of their per-series overrides.
 fn retention_of(tenants: &TenantConfigs, parsers: SettingParsers) -> Retention {
     let retention = |ms: u64| (ms != FOREVER).then(|| Duration::from_millis(ms));
-    let tiers = |[samples, half_hours, quarter_days, five_minutes]: [u64; 4]| RetentionPolicy {
-        samples: retention(samples),
-        thirty_minutes: retention(half_hours),
-        six_hours: retention(quarter_days),
-        five_minutes: Duration::from_millis(five_minutes),
+    let policy = |tenant: Option<&TenantId>, Retentions { raw, tiers }| RetentionPolicy {
+        samples: retention(raw),
+        tiers: tiers.map(retention),
+        has_sketches: tenants.has_sketches(tenant),
     };
-    let default = tiers(tenants.retentions(None));
-    let own = tenants.records.keys().map(|tenant| (tenant.clone(), tiers(tenants.retentions(Some(tenant)))));
+    let of_tenant = |tenant| policy(tenant, tenants.retentions(tenant));
+    let default = of_tenant(None);
+    let own = tenants.records.keys().map(|tenant| (tenant.clone(), of_tenant(Some(tenant))));
+
+    // The selectors were validated when they were set.
     let series = tenants.series_retentions().into_iter().filter_map(|(tenant, selector, retention)| {
-        // The selector was validated when it was set.
         let matchers = (parsers.selector)(selector).ok()?;
-        Some(SeriesRetention { tenant: tenant.clone(), matchers, policy: tiers(retention) })
+        Some(SeriesRetention { tenant: tenant.clone(), matchers, policy: policy(Some(tenant), retention) })
+    });
+    let sketches = tenants.series_sketches().into_iter().filter_map(|(tenant, selector, has_sketches)| {
+        Some(SeriesSketches {
+            tenant: tenant.clone(),
+            matchers: (parsers.selector)(selector).ok()?,
+            has_sketches,
+        })
     });
     let inputs = tenants.records.keys().flat_map(|tenant| {
         let retained = (parsers.retained_inputs)(tenants.ingest(Some(tenant))).into_iter();
@@ -152,6 +161,7 @@ fn retention_of(tenants: &TenantConfigs, parsers: SettingParsers) -> Retention {
         default,
         tenants: own.filter(|(_, tiers)| *tiers != default).collect(),
         series: inputs.chain(series).collect(),
+        sketches: sketches.collect(),
     }
 }
 

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use saturn_model::{ShardId, TenantId, format_duration};
 use saturn_proto::report::{BlockedQueryReport, TenantReport, TenantSettingReport};
 use saturn_ring::{
-    BlockedQuery, HEALING_VERSION, MemberChange, SETTINGS_OF_VERSION_12, TENANT_SETTINGS, TenantChanges,
-    TenantConfigs, TenantControl, TenantSetting, split_selector,
+    BlockedQuery, HEALING_VERSION, MemberChange, TENANT_SETTINGS, TenantChanges, TenantConfigs,
+    TenantControl, TenantSetting, split_selector,
 };
 
 use crate::handle::{Cluster, ClusterError};
@@ -255,8 +255,8 @@ impl Cluster {
         changes: &TenantChanges,
     ) -> Result<(), ClusterError> {
         validate_settings(changes, TENANT_SETTINGS)?;
-        for name in SETTINGS_OF_VERSION_12 {
-            if changes.get(name).is_some_and(Option::is_some) {
+        for (name, value) in changes {
+            if value.is_some() && TenantSetting::by_name(name).is_some_and(TenantSetting::needs_version_12) {
                 self.require_setting(name)?;
             }
         }

@@ -3,27 +3,27 @@
 use std::ops::Range;
 
 use saturn_model::{METRIC_NAME, MatchOp, Selection, WINDOW_MS};
-use saturn_ring::{FOREVER, TenantConfigs, TenantControl, WidenedDeletion};
+use saturn_ring::{FOREVER, Retentions, TenantConfigs, TenantControl, WidenedDeletion};
 
 use crate::handle::{Cluster, ClusterError};
 
 const DAY_MS: i64 = 12 * WINDOW_MS;
-/// The length of the longest downsampled periods.
+/// No tier loses more than a period of this length at either end of a deletion.
 const PERIOD_MS: i64 = DAY_MS / 4;
 
 /// The times in which a tenant may have only downsampled data.
 fn beyond_raw_retention(tenants: &TenantConfigs, selection: &Selection, now_ms: i64) -> Range<i64> {
     let of_series =
         tenants.series_retentions().into_iter().filter(|(tenant, ..)| **tenant == selection.tenant);
-    let mut retentions: Vec<[u64; 4]> = of_series.map(|(.., retention)| retention).collect();
+    let mut retentions: Vec<Retentions> = of_series.map(|(.., retention)| retention).collect();
     retentions.push(tenants.retentions(Some(&selection.tenant)));
 
     let day_at_age = |age: u64| match age {
         FOREVER => i64::MIN,
         _ => now_ms.saturating_sub_unsigned(age).div_euclid(DAY_MS).saturating_mul(DAY_MS),
     };
-    let longest = retentions.iter().flatten().copied().max().unwrap_or(FOREVER);
-    let shortest_raw = retentions.iter().map(|retention| retention[0]).min().unwrap_or(FOREVER);
+    let longest = retentions.iter().map(Retentions::longest).max().unwrap_or(FOREVER);
+    let shortest_raw = retentions.iter().map(|retention| retention.raw).min().unwrap_or(FOREVER);
     day_at_age(longest)..day_at_age(shortest_raw)
 }
 

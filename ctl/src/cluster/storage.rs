@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
+use saturn_model::Tier;
 use saturn_model::{TenantId, format_bytes};
 use saturn_promql::parse_selector;
 use saturn_storage::{
@@ -250,17 +251,21 @@ fn stats(args: &DirArg, output: Output) -> anyhow::Result<Exit> {
 }
 
 /// The size in bytes of each kind of file.
-fn kinds(stats: &OfflineStats) -> [(&'static str, u64); 7] {
-    let downsampled = stats.five_minutes_bytes + stats.half_hours_bytes + stats.quarter_days_bytes;
-    [
-        ("data", stats.data_bytes - downsampled),
-        ("five-minutes", stats.five_minutes_bytes),
-        ("half-hours", stats.half_hours_bytes),
-        ("quarter-days", stats.quarter_days_bytes),
-        ("index", stats.index_bytes),
-        ("meta", stats.meta_bytes),
-        ("other", stats.other_bytes),
-    ]
+fn kinds(stats: &OfflineStats) -> Vec<(&'static str, u64)> {
+    let raw = stats.data_bytes - stats.tier_bytes.iter().sum::<u64>();
+    let tiers = Tier::finest_first().map(|tier| (tier_kind(tier), stats.tier_bytes[tier.index()]));
+    let others = [("index", stats.index_bytes), ("meta", stats.meta_bytes), ("other", stats.other_bytes)];
+    [("data", raw)].into_iter().chain(tiers).chain(others).collect()
+}
+
+/// Scripts know the first tiers by these names.
+fn tier_kind(tier: Tier) -> &'static str {
+    match tier {
+        Tier::FIVE_MINUTES => "five-minutes",
+        Tier::THIRTY_MINUTES => "half-hours",
+        Tier::SIX_HOURS => "quarter-days",
+        _ => tier.name(),
+    }
 }
 
 #[expect(clippy::cast_precision_loss, reason = "a ratio for people")]
@@ -272,7 +277,7 @@ fn stats_json(stats: &OfflineStats) -> Value {
     let kind = |(name, bytes): (&str, u64)| {
         (name.to_owned(), json!({"bytes": bytes, "bytesPerSample": per_sample(bytes, stats.samples)}))
     };
-    let files: serde_json::Map<String, Value> = kinds(stats).map(kind).into_iter().collect();
+    let files: serde_json::Map<String, Value> = kinds(stats).into_iter().map(kind).collect();
     json!({
         "formatVersion": stats.format_version, "shards": stats.shards, "segments": stats.segments,
         "windows": stats.windows, "tombstones": stats.tombstones, "series": stats.series,

@@ -36,6 +36,7 @@ mod series;
 mod tenant;
 mod tenant_selector;
 pub mod text;
+mod tier;
 mod units;
 pub mod varint;
 mod watch;
@@ -70,11 +71,12 @@ pub use sample::stale::{STALE_NAN_BITS, is_stale_nan};
 pub use sample::{Sample, TimestampMs, WINDOW_MS, float_beats_histogram, resolve, resolve_histograms};
 pub use series::{
     GapAggregate, HistogramColumns, OmittedSamples, Overlap, OverlapRule, QueryWindows, Resolution,
-    Resolutions, SampleTimes, Selection, SelectionEstimate, SeriesColumns, ShardHashes, UnreadRange,
+    Resolutions, SampleTimes, Selection, SelectionEstimate, SeriesColumns, ShardHashes, Sketch, UnreadRange,
     merge_columns, merge_histograms, union_pieces,
 };
 pub use tenant::{InvalidTenant, TenantId};
 pub use tenant_selector::TenantSelector;
+pub use tier::Tier;
 pub use units::{format_bytes, format_duration, parse_bytes, shorten_message};
 pub use watch::{ANY_METRIC, GAP_MS_MAX, LateSamples, MetricWatch, WatchReport};
 pub use wire_error::WireError;

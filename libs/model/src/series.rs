@@ -13,10 +13,12 @@ use crate::{
 
 mod omitted;
 mod overlap;
+mod sketch;
 mod union;
 
 pub use omitted::{GapAggregate, OmittedSamples, QueryWindows, Resolution, Resolutions, UnreadRange};
 pub use overlap::{Overlap, OverlapRule};
+pub use sketch::Sketch;
 pub use union::{SampleTimes, union_pieces};
 
 /// Memory per sample: its time, its value, and half as much again for spare capacity of the columns.
@@ -193,10 +195,11 @@ impl SeriesColumns {
     }
 
     /// The number of samples that count against sample limits. As in Prometheus, a histogram counts as the
-    /// number of float samples that would fit into its bytes.
+    /// number of float samples that would fit into its bytes. Each value of a sketch counts as a sample.
     pub fn weight(&self) -> usize {
         let histograms = self.histograms.values.iter().map(|histogram| (histogram.size_bytes() + 8) / 16);
-        self.timestamps.len() + histograms.sum::<usize>()
+        let sketches = self.omitted.sketches.iter().map(|sketch| sketch.entries().len());
+        self.timestamps.len() + histograms.sum::<usize>() + sketches.sum::<usize>()
     }
 
     /// The amount of a query's budget that the series uses.
@@ -220,6 +223,9 @@ impl SeriesColumns {
             let aggregates = self.omitted.aggregates.get(float..).unwrap_or_default();
             floats = xxh3_64_with_seed(bytemuck::cast_slice(counts), floats);
             floats = xxh3_64_with_seed(bytemuck::cast_slice(aggregates), floats);
+            let sketches = self.omitted.sketches.get(float..).unwrap_or_default();
+            let sketched: u64 = sketches.iter().map(Sketch::count).sum();
+            floats = floats.wrapping_add(sketched);
         }
         let mut bytes = Vec::new();
         for at in histogram..self.histograms.values.len() {
@@ -288,6 +294,7 @@ impl SeriesColumns {
         remove(&mut self.start_timestamps, &markers);
         remove(&mut self.omitted.counts, &markers);
         remove(&mut self.omitted.aggregates, &markers);
+        remove(&mut self.omitted.sketches, &markers);
     }
 
     /// Removes all samples, but keeps the allocated capacity.

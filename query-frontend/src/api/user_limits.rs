@@ -16,7 +16,7 @@ pub(crate) async fn user_limits(
     let or_zero = |limit: u64| if i64::try_from(limit).is_ok() { limit } else { 0 };
     let retentions = api.state.serving()?.coordinator.tenants().retentions(Some(&tenant.id));
     // Mimir has one retention, after which a time range cannot be queried.
-    let retention_ms = retentions.into_iter().max().unwrap_or_default();
+    let retention_ms = retentions.longest();
     Ok(Json(json!({
         "compactor_blocks_retention_period_seconds": or_zero(retention_ms) / 1000,
         "ingestion_rate": or_zero(limits.write_rate_max),

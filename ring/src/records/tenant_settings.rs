@@ -1,6 +1,6 @@
 //! The settings that tenants and API keys can have, with their units, bounds and defaults.
 
-use saturn_model::{Limits, parse_bytes};
+use saturn_model::{Limits, Tier, parse_bytes};
 
 pub(crate) const DAY_MS: u64 = 24 * 3_600_000;
 /// The value of a [`SettingUnit::Retention`] setting that means forever.
@@ -9,15 +9,11 @@ pub const FOREVER: u64 = u64::MAX;
 /// Name of the setting for how long samples are kept.
 pub const RETENTION: &str = "retention";
 /// Name of the setting for the retention of the 30-minute downsampling tier.
-pub const RETENTION_30M: &str = "retention_half_hours";
+pub const RETENTION_30M: &str = Tier::THIRTY_MINUTES.setting();
 /// Name of the setting for the retention of the 6-hour downsampling tier.
-pub const RETENTION_6H: &str = "retention_quarter_days";
-/// Name of the setting for the retention of the 5-minute downsampling tier.
-pub(super) const RETENTION_5M: &str = "retention_five_minutes";
-/// The retention settings. A tenant can also set them for some of its series, with a selector after the name:
-/// `retention{job="ledger"}`. If only `retention` is set, it also applies to the 30-minute and 6-hour tiers,
-/// and the 5-minute tier is off.
-pub(super) const RETENTION_SETTINGS: [&str; 4] = [RETENTION, RETENTION_30M, RETENTION_6H, RETENTION_5M];
+pub const RETENTION_6H: &str = Tier::SIX_HOURS.setting();
+/// Name of the setting that says whether downsampled data has quantile sketches.
+pub const QUANTILE_SKETCHES: &str = "quantile_sketches";
 /// Name of the setting that says when a replica acknowledges a write.
 pub const DURABILITY: &str = "durability";
 /// Name of the setting for the number of shards.
@@ -32,9 +28,10 @@ pub const PARQUET_EXPORT: &str = "open_table";
 pub const NAMING: &str = "naming";
 /// Name of the setting for the time between two verifications of a tenant's copy in another region.
 pub const STANDBY_VERIFY_INTERVAL: &str = "standby_verify_interval";
-/// The settings that change results, and that nodes before metadata version 12 would ignore.
-pub const SETTINGS_OF_VERSION_12: [&str; 4] =
-    [NAMING, "dedup_interval", "query_lookback", "partial_response"];
+/// The settings that change results or stored data, and that nodes before metadata version 12 would ignore. The retention
+/// of newer tiers is among them too.
+const SETTINGS_OF_VERSION_12: [&str; 5] =
+    [NAMING, "dedup_interval", "query_lookback", "partial_response", QUANTILE_SKETCHES];
 /// The value of a [`SettingUnit::Count`] or [`SettingUnit::Bytes`] setting that means no limit, where the
 /// setting allows it.
 pub const UNLIMITED: u64 = u64::MAX;
@@ -83,26 +80,24 @@ pub const TENANT_SETTINGS: &[TenantSetting] = &[
         max: 876_000 * 3_600_000,
         help: "Retention of raw samples, applied in whole days.",
     },
+    tier_retention(Tier::ONE_MINUTE, "Retention of the 1m downsampling tier. 0s: disabled."),
+    tier_retention(
+        Tier::FIVE_MINUTES,
+        "Retention of the 5m downsampling tier, for series sampled every few seconds. 0s: disabled.",
+    ),
+    tier_retention(
+        Tier::THIRTY_MINUTES,
+        "Retention of the 30m downsampling tier. Never shorter than retention.",
+    ),
+    tier_retention(Tier::ONE_HOUR, "Retention of the 1h downsampling tier. 0s: disabled."),
+    tier_retention(Tier::SIX_HOURS, "Retention of the 6h downsampling tier. Never shorter than retention."),
+    tier_retention(Tier::ONE_DAY, "Retention of the 1d downsampling tier. 0s: disabled."),
     TenantSetting {
-        name: RETENTION_5M,
-        unit: SettingUnit::Retention,
+        name: QUANTILE_SKETCHES,
+        unit: SettingUnit::Boolean,
         min: 0,
-        max: 876_000 * 3_600_000,
-        help: "Retention of the 5m downsampling tier, for series sampled every few seconds. 0s: disabled.",
-    },
-    TenantSetting {
-        name: RETENTION_30M,
-        unit: SettingUnit::Retention,
-        min: 0,
-        max: 876_000 * 3_600_000,
-        help: "Retention of the 30m downsampling tier. Never shorter than retention.",
-    },
-    TenantSetting {
-        name: RETENTION_6H,
-        unit: SettingUnit::Retention,
-        min: 0,
-        max: 876_000 * 3_600_000,
-        help: "Retention of the 6h downsampling tier. Never shorter than retention.",
+        max: 1,
+        help: "Store sketches with downsampled data, so that quantile_over_time stays within 2% after raw samples expire.",
     },
     TenantSetting {
         name: DURABILITY,
@@ -433,6 +428,16 @@ pub const TENANT_SETTINGS: &[TenantSetting] = &[
     },
 ];
 
+const fn tier_retention(tier: Tier, help: &'static str) -> TenantSetting {
+    TenantSetting {
+        name: tier.setting(),
+        unit: SettingUnit::Retention,
+        min: 0,
+        max: 876_000 * 3_600_000,
+        help,
+    }
+}
+
 const WRITE_RATE: TenantSetting = TenantSetting {
     name: "write_rate_max",
     unit: SettingUnit::Count,
@@ -482,7 +487,7 @@ pub const CRITICAL: &str = "critical";
 
 /// Other names that operators may use for tenant settings, each with the name that is stored and shown.
 pub const TENANT_SETTING_ALIASES: [(&str, &str); 4] = [
-    ("retention_5m", RETENTION_5M),
+    ("retention_5m", Tier::FIVE_MINUTES.setting()),
     ("retention_30m", RETENTION_30M),
     ("retention_6h", RETENTION_6H),
     ("parquet_export", PARQUET_EXPORT),
@@ -532,6 +537,11 @@ impl TenantSetting {
         KEY_SETTINGS.iter().find(|setting| setting.name == name)
     }
 
+    /// Whether the setting can only be set once all nodes support metadata version 12.
+    pub fn needs_version_12(&self) -> bool {
+        SETTINGS_OF_VERSION_12.contains(&self.name) || tier_of(self.name).is_some_and(Tier::needs_version_12)
+    }
+
     /// Whether a value is within the bounds.
     pub fn accepts(&self, value: u64) -> bool {
         (self.min..=self.max).contains(&value) || (self.unit == SettingUnit::Retention && value == FOREVER)
@@ -566,10 +576,17 @@ impl TenantSetting {
     }
 }
 
-/// Splits a per-series retention setting into its name and its selector. Returns `None` for other settings.
+/// The tier whose retention a setting holds.
+pub(super) fn tier_of(setting: &str) -> Option<Tier> {
+    Tier::ALL.into_iter().find(|tier| tier.setting() == setting)
+}
+
+/// Splits a setting for some of a tenant's series, such as `retention{job="ledger"}`, into its name and its selector.
+/// Returns `None` for other settings.
 pub fn split_selector(name: &str) -> Option<(&str, &str)> {
     let (setting, selector) = name.split_at(name.find('{')?);
-    RETENTION_SETTINGS.contains(&setting).then_some((setting, selector))
+    let takes_selector = [RETENTION, QUANTILE_SKETCHES].contains(&setting) || tier_of(setting).is_some();
+    takes_selector.then_some((setting, selector))
 }
 
 /// Formats a duration in the largest unit that divides it.

@@ -13,17 +13,37 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use imbl::OrdMap;
-use saturn_model::{Limits, TenantId, TenantSelector};
+use saturn_model::{Limits, TenantId, TenantSelector, Tier};
 use serde::{Deserialize, Serialize};
 
 use super::regions::{Region, Replication};
 use super::tenant_settings::{
-    DAY_MS, FOREVER, RETENTION, RETENTION_5M, RETENTION_SETTINGS, SHARDS, TenantSetting, split_selector,
+    DAY_MS, FOREVER, QUANTILE_SKETCHES, RETENTION, SHARDS, TenantSetting, split_selector, tier_of,
 };
 use crate::{ShardGenerations, ShuffleShardSize};
 
 /// Samples are certainly deleted this long after they expire, because retention drops whole days.
 const DELETION_MARGIN_MS: u64 = 2 * DAY_MS;
+
+/// The retention of raw samples and of each tier, in milliseconds or [`FOREVER`]. Longer raw retentions sort later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Retentions {
+    /// The retention of raw samples.
+    pub raw: u64,
+    /// In the order of [`Tier::ALL`]. 0 disables an optional tier.
+    pub tiers: [u64; Tier::COUNT],
+}
+
+impl Retentions {
+    fn from_settings(value: impl Fn(&str) -> u64) -> Self {
+        Self { raw: value(RETENTION), tiers: Tier::ALL.map(|tier| value(tier.setting())) }
+    }
+
+    /// The time for which any data is kept.
+    pub fn longest(&self) -> u64 {
+        self.tiers.into_iter().fold(self.raw, u64::max)
+    }
+}
 
 /// The settings of all tenants: defaults and per-tenant overrides.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -151,11 +171,14 @@ impl TenantConfigs {
     }
 
     /// Returns the explicitly configured value for a tenant (or the defaults) and a selector (empty for all
-    /// series), including values implied by `retention`.
+    /// series). If only `retention` is set, it also applies to the standard tiers, and the optional ones are disabled.
     fn configured_value(&self, tenant: Option<&TenantId>, name: &str, selector: &str) -> Option<u64> {
         let own = |name: &str| self.own_value(tenant, &format!("{name}{selector}"));
-        let implied = |retention| if name == RETENTION_5M { 0 } else { retention };
-        own(name).or_else(|| own(RETENTION).filter(|_| RETENTION_SETTINGS.contains(&name)).map(implied))
+        let implied = || {
+            let tier = tier_of(name)?;
+            own(RETENTION).map(|retention| if tier.is_optional() { 0 } else { retention })
+        };
+        own(name).or_else(implied)
     }
 
     /// The time before which the samples of all tenants lie, as of `now_ms`.
@@ -166,28 +189,52 @@ impl TenantConfigs {
         now_ms.saturating_add_unsigned(future_max).saturating_add(1)
     }
 
-    /// Returns a tenant's retention of raw samples and of the 30-minute, 6-hour and 5-minute tiers, in
-    /// milliseconds or [`FOREVER`].
-    pub fn retentions(&self, tenant: Option<&TenantId>) -> [u64; 4] {
-        RETENTION_SETTINGS
-            .map(|name| self.value(tenant, TenantSetting::by_name(name).expect("it is in the table")))
+    fn value_by_name(&self, tenant: Option<&TenantId>, name: &str) -> u64 {
+        self.value(tenant, TenantSetting::by_name(name).expect("it is in the table"))
+    }
+
+    /// Returns a tenant's retention of raw samples and of each tier.
+    pub fn retentions(&self, tenant: Option<&TenantId>) -> Retentions {
+        Retentions::from_settings(|name| self.value_by_name(tenant, name))
     }
 
     /// Returns the per-series retention overrides as tenant, selector and retentions. If several selectors
     /// match a series, the longest raw retention applies, so it is sorted first.
-    pub fn series_retentions(&self) -> Vec<(&TenantId, &str, [u64; 4])> {
+    pub fn series_retentions(&self) -> Vec<(&TenantId, &str, Retentions)> {
         let mut all = Vec::new();
         for (tenant, record) in &self.records {
-            let selectors = record.settings.keys().filter_map(|name| Some(split_selector(name)?.1));
+            let settings = record.settings.keys().filter_map(|name| split_selector(name));
+            let selectors =
+                settings.filter(|(name, _)| *name != QUANTILE_SKETCHES).map(|(_, selector)| selector);
             for selector in selectors.collect::<BTreeSet<_>>() {
-                let mut retention = self.retentions(Some(tenant));
-                for (value, name) in retention.iter_mut().zip(RETENTION_SETTINGS) {
-                    *value = self.configured_value(Some(tenant), name, selector).unwrap_or(*value);
-                }
+                let retention = Retentions::from_settings(|name| {
+                    let own = self.configured_value(Some(tenant), name, selector);
+                    own.unwrap_or_else(|| self.value_by_name(Some(tenant), name))
+                });
                 all.push((tenant, selector, retention));
             }
         }
         all.sort_by_key(|(tenant, _, retention)| (*tenant, std::cmp::Reverse(*retention)));
+        all
+    }
+
+    /// Whether the downsampled data of a tenant has sketches, unless a selector says otherwise.
+    pub fn has_sketches(&self, tenant: Option<&TenantId>) -> bool {
+        self.value_by_name(tenant, QUANTILE_SKETCHES) > 0
+    }
+
+    /// Returns the per-series overrides of [`TenantConfigs::has_sketches`] as tenant, selector and value. If several
+    /// selectors match a series, one that enables sketches applies, so these are sorted first.
+    pub fn series_sketches(&self) -> Vec<(&TenantId, &str, bool)> {
+        let mut all = Vec::new();
+        for (tenant, record) in &self.records {
+            for (name, value) in &record.settings {
+                if let Some((QUANTILE_SKETCHES, selector)) = split_selector(name) {
+                    all.push((tenant, selector, *value > 0));
+                }
+            }
+        }
+        all.sort_by_key(|(.., has_sketches)| !has_sketches);
         all
     }
 
@@ -384,8 +431,8 @@ impl TenantConfigs {
             let own = series_retentions
                 .iter()
                 .filter(|(of, ..)| Some(*of) == tenant)
-                .flat_map(|(.., retention)| *retention);
-            self.retentions(tenant).into_iter().chain(own).max().unwrap_or(FOREVER)
+                .map(|(.., retention)| retention.longest());
+            own.fold(self.retentions(tenant).longest(), u64::max)
         };
         let is_due = |size: &TenantShardSize, retention: u64| {
             let gone = retention.saturating_add(DELETION_MARGIN_MS);
@@ -513,7 +560,7 @@ mod tests {
     #[test]
     fn retention_differs_by_tier_and_selector() {
         let (mut tenants, a) = (TenantConfigs::default(), tenant("a"));
-        let days = |retention: [u64; 4]| retention.map(|ms| ms / DAY_MS);
+        let days = |Retentions { raw, tiers }| [raw, tiers[0], tiers[1], tiers[2]].map(|ms| ms / DAY_MS);
         assert_eq!(days(tenants.retentions(Some(&a))), [30, 90, 730, 0]);
         set(&mut tenants, None, RETENTION, Some(10 * DAY_MS));
         assert_eq!(
@@ -527,6 +574,8 @@ mod tests {
         assert_eq!(days(tenants.retentions(Some(&a))), [5, 5, 5, 0]);
         set(&mut tenants, Some("a"), RETENTION_30M, Some(6 * DAY_MS));
 
+        set(&mut tenants, Some("a"), r#"quantile_sketches{job="api"}"#, Some(1));
+        assert_eq!(tenants.series_sketches(), [(&a, r#"{job="api"}"#, true)]);
         set(&mut tenants, Some("a"), r#"retention{job="debug"}"#, Some(DAY_MS));
         set(&mut tenants, Some("a"), r#"retention_quarter_days{job="audit"}"#, Some(4000 * DAY_MS));
         let series_retentions: Vec<_> = tenants

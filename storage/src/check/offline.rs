@@ -12,12 +12,11 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::FlockOperation;
 use saturn_encryption::Encryption;
-use saturn_model::{Labels, Matcher, ShardId, TenantId};
+use saturn_model::{Labels, Matcher, ShardId, TenantId, Tier};
 
 use crate::check::{self, CheckObserver, CheckReport, Corruption};
 use crate::error::StorageError;
 use crate::rocks::{CacheHint, ChunkInfo, Meta, Rocks, TableBytes};
-use crate::segments::downsampling::Tier;
 use crate::segments::keys::{FORMAT_VERSION, INDEX_SERIES, SegmentKey, SeriesKey, SeriesRow, TierSegment};
 use crate::wal::{self, AppendRecord, ReplayResult, ReplaySink};
 
@@ -52,12 +51,8 @@ pub struct OfflineStats {
     pub range_ms: Option<(i64, i64)>,
     /// Size of the table files with samples, including downsampled data.
     pub data_bytes: u64,
-    /// The part of `data_bytes` in the five-minute tier.
-    pub five_minutes_bytes: u64,
-    /// The part of `data_bytes` in the 30-minute tier.
-    pub half_hours_bytes: u64,
-    /// The part of `data_bytes` in the six-hour tier.
-    pub quarter_days_bytes: u64,
+    /// The part of `data_bytes` in each downsampling tier, in the order of [`Tier::ALL`].
+    pub tier_bytes: [u64; Tier::COUNT],
     /// Bytes of tables with label records and day rows.
     pub index_bytes: u64,
     /// Bytes of tables with the list of live segments and other engine state.
@@ -205,11 +200,8 @@ impl OfflineInspector {
                 let key = downsampled.segment.key;
                 (key.window, key.segment) == file.segment
             };
-            match self.meta.tier_data.iter().find(belongs).map(|downsampled| downsampled.tier) {
-                Some(Tier::FiveMinutes) => stats.five_minutes_bytes += file.bytes,
-                Some(Tier::ThirtyMinutes) => stats.half_hours_bytes += file.bytes,
-                Some(Tier::SixHours) => stats.quarter_days_bytes += file.bytes,
-                None => {}
+            if let Some(downsampled) = self.meta.tier_data.iter().find(belongs) {
+                stats.tier_bytes[downsampled.tier.index()] += file.bytes;
             }
         }
         let all = bytes_in(&self.dir.join("rocks"))?;

@@ -3,9 +3,9 @@
 //!
 //! | field | bytes | content |
 //! |---|---|---|
-//! | kind | 1 | bits 0-2: class 7; bit 3: has sums and changes; bit 4: has minimums and maximums; bit 5: has reset corrections; bits 6-7: version 1 |
+//! | kind | 1 | bits 0-2: class 7; bit 3: has sums and changes; bit 4: has minimums and maximums; bit 5: has reset corrections; bits 6-7: version 1 or 2 |
 //! | columns | per column | its length in bytes (varint), and a chunk of values (`values.rs`); no bytes for an empty one |
-//! | omitted | per value | varint: the number of omitted samples before it |
+//! | omitted | per value | varint: the number of omitted samples before it. Version 2 has the fields of `gaps.rs` instead |
 //!
 //! The first column holds the values, or native histograms (`histograms.rs`), which have no aggregates. The
 //! other columns have one entry for each value that follows a gap, and describe the samples in that gap:
@@ -19,10 +19,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use saturn_model::varint::put_varint;
-use saturn_model::{GapAggregate, Histogram, OmittedSamples, SeriesColumns};
+use saturn_model::{GapAggregate, Histogram, HistogramColumns, OmittedSamples, SeriesColumns, Sketch};
 
+use super::gaps::{decode_column, put_column, put_counts, put_sketches, read_counts, read_sketches};
 use super::histograms::{decode_histograms, encode_histograms, is_histograms, next_chunk};
-use super::values::{decode_values, encode_values};
+use super::values::decode_values;
 use super::{Effort, FORMAT_VERSION, Scratch, VERSION_SHIFT};
 use crate::wire::Reader;
 
@@ -30,6 +31,8 @@ const CLASS: u8 = 7;
 const VARIES: u8 = 0x08;
 const DECREASES: u8 = 0x10;
 const HAS_RESETS: u8 = 0x20;
+/// The version of chunks with compact counts and sketches. Nodes before metadata version 12 cannot read them.
+const COMPACT_VERSION: u8 = 2;
 
 /// The aggregate columns, in the order of their flags.
 const COLUMNS: [(u8, GapAggregate); 5] = [
@@ -55,6 +58,23 @@ impl DownsampledPart {
         Self { range: position(start)..position(end), ..self.clone() }
     }
 
+    fn is_compact(&self) -> bool {
+        self.bytes.first().is_some_and(|kind| kind >> VERSION_SHIFT == COMPACT_VERSION)
+    }
+
+    /// Whether the chunk has sketches.
+    pub(crate) fn has_sketches(&self) -> bool {
+        let sketches = || {
+            let mut reader = Reader::new(&self.bytes);
+            let kind = reader.u8()?;
+            let aggregates = COLUMNS.iter().filter(|(flag, _)| kind & flag > 0).count();
+            // The values, and the distances and counts of the gaps, are columns too.
+            (0..aggregates + 3).try_for_each(|_| reader.bytes().map(drop))?;
+            Some(reader.rest())
+        };
+        self.is_compact() && !self.has_histograms() && sketches().is_some_and(|bytes| !bytes.is_empty())
+    }
+
     /// Whether the chunk holds native histograms.
     pub(crate) fn has_histograms(&self) -> bool {
         let mut reader = Reader::new(self.bytes.get(1..).unwrap_or_default());
@@ -71,6 +91,10 @@ pub(crate) struct DownsampledColumns {
     pub(crate) histograms: Vec<Arc<Histogram>>,
     /// The number of omitted samples before each retained sample.
     pub(crate) omitted: Vec<u32>,
+    /// The sketch of the omitted samples before each retained sample. Empty if there are none.
+    pub(crate) sketches: Vec<Sketch>,
+    /// Whether chunks are written in version 2, which sketches need.
+    pub(crate) is_compact: bool,
     aggregates: [Vec<f64>; COLUMNS.len()],
     histograms_decrease: bool,
 }
@@ -80,6 +104,8 @@ impl DownsampledColumns {
         self.values.clear();
         self.histograms.clear();
         self.omitted.clear();
+        self.sketches.clear();
+        self.is_compact = false;
         self.aggregates.iter_mut().for_each(Vec::clear);
         self.histograms_decrease = false;
     }
@@ -123,6 +149,16 @@ impl DownsampledColumns {
                 self.aggregates[at] = aggregates;
             }
         }
+
+        self.is_compact = parts.iter().any(DownsampledPart::is_compact);
+        if parts.iter().any(DownsampledPart::has_sketches) {
+            for DownsampledPart { timestamps, bytes, range } in parts {
+                columns.clear_samples();
+                decode_downsampled(bytes, timestamps, Some(GapAggregate::Values), scratch, &mut columns)?;
+                columns.omitted.sketches.resize(timestamps.len(), Sketch::default());
+                self.sketches.extend_from_slice(columns.omitted.sketches.get(range.clone())?);
+            }
+        }
         Some(())
     }
 
@@ -155,29 +191,33 @@ impl DownsampledColumns {
         let columns = COLUMNS.iter().zip(&self.aggregates).filter(|(_, column)| !column.is_empty());
         let decreases = if self.histograms_decrease { DECREASES } else { 0 };
         let flags = columns.clone().fold(decreases, |flags, ((flag, _), _)| flags | flag);
-        out.push(FORMAT_VERSION << VERSION_SHIFT | CLASS | flags);
-        let mut bytes = Vec::new();
-        let mut put = |column: &[f64], histograms: &[Arc<Histogram>]| {
-            bytes.clear();
-            if !column.is_empty() {
-                encode_values(column, effort, scratch, &mut bytes);
-            } else if !histograms.is_empty() {
-                encode_histograms(histograms, effort, scratch, &mut bytes);
-            }
+        let version = if self.is_compact { COMPACT_VERSION } else { FORMAT_VERSION };
+        out.push(version << VERSION_SHIFT | CLASS | flags);
+
+        if let Some(histograms @ [_, ..]) = self.histograms.get(from..to) {
+            let mut bytes = Vec::new();
+            encode_histograms(histograms, effort, scratch, &mut bytes);
             put_varint(out, bytes.len() as u64);
             out.extend_from_slice(&bytes);
-        };
-        put(self.values.get(from..to).unwrap_or_default(), self.histograms.get(from..to).unwrap_or_default());
+        } else {
+            put_column(self.values.get(from..to).unwrap_or_default(), effort, scratch, out);
+        }
         for (_, column) in columns {
             let known = column[from..to].iter().zip(omitted).filter(|(_, count)| **count > 0);
-            put(&known.map(|(aggregate, _)| *aggregate).collect::<Vec<f64>>(), &[]);
+            put_column(&Vec::from_iter(known.map(|(aggregate, _)| *aggregate)), effort, scratch, out);
         }
-        omitted.iter().for_each(|count| put_varint(out, u64::from(*count)));
+
+        if self.is_compact {
+            put_counts(omitted, effort, scratch, out);
+            put_sketches(omitted, self.sketches.get(from..to).unwrap_or_default(), out);
+        } else {
+            omitted.iter().for_each(|count| put_varint(out, u64::from(*count)));
+        }
     }
 }
 
-/// Decodes a chunk with the given timestamps and appends it to `columns`, with the `wanted` aggregate.
-/// Returns `None` if the chunk is corrupt.
+/// Decodes a chunk with the given timestamps and appends it to `columns`, with the `wanted` aggregate. Sketches are decoded
+/// for [`GapAggregate::Values`]. Returns `None` if the chunk is corrupt.
 pub(crate) fn decode_downsampled(
     chunk: &[u8],
     timestamps: &[i64],
@@ -187,74 +227,117 @@ pub(crate) fn decode_downsampled(
 ) -> Option<()> {
     let mut reader = Reader::new(chunk);
     let kind = reader.u8()?;
-    if kind & !(VARIES | DECREASES | HAS_RESETS) != FORMAT_VERSION << VERSION_SHIFT | CLASS {
+    if kind & CLASS != CLASS || ![FORMAT_VERSION, COMPACT_VERSION].contains(&(kind >> VERSION_SHIFT)) {
         return None;
     }
-    let mut column = || {
-        let bytes = reader.count()?;
-        reader.take(bytes)
-    };
-    let samples = column()?;
+
+    let samples = reader.bytes()?;
     if is_histograms(samples) {
-        let histograms = &mut columns.histograms;
-        let from = histograms.values.len();
-        histograms.timestamps.extend_from_slice(timestamps);
-        decode_histograms(samples, scratch, &mut histograms.values)?;
-        let unknown = || GapAggregate::UNKNOWN;
-        let aggregate = |_: usize, _: u32| match wanted {
-            Some(GapAggregate::ResetCorrection | GapAggregate::Resets) if kind & DECREASES == 0 => 0.0,
-            _ => unknown(),
-        };
-        let len =
-            (histograms.timestamps.len() == histograms.values.len()).then_some(histograms.values.len())?;
-        return read_omitted(reader, (from, len), &mut histograms.omitted, wanted.map(|_| aggregate));
-    }
-    let values = &mut columns.values;
-    let from = values.len();
-    columns.timestamps.extend_from_slice(timestamps);
-    decode_values(samples, scratch, values)?;
-    let mut stored: Option<Vec<f64>> = None;
-    for (_, aggregate) in COLUMNS.into_iter().filter(|(flag, _)| kind & flag > 0) {
-        let bytes = column()?;
-        if Some(aggregate) == wanted {
-            let aggregates = stored.insert(Vec::new());
-            if !bytes.is_empty() {
-                decode_values(bytes, scratch, aggregates)?;
-            }
+        let HistogramColumns { timestamps: times, values, omitted, .. } = &mut columns.histograms;
+        let from = values.len();
+        times.extend_from_slice(timestamps);
+        decode_histograms(samples, scratch, values)?;
+        (times.len() == values.len()).then_some(())?;
+        read_omitted(&mut reader, kind, from..values.len(), scratch, omitted)?;
+
+        if let Some(wanted) = wanted {
+            let is_of_resets = matches!(wanted, GapAggregate::ResetCorrection | GapAggregate::Resets);
+            let aggregate = if is_of_resets && kind & DECREASES == 0 { 0.0 } else { GapAggregate::UNKNOWN };
+            add_aggregates(omitted, from, |_, _| aggregate);
         }
+        return reader.is_empty().then_some(());
     }
-    let mut stored = stored.map(Vec::into_iter);
-    let aggregate = |at: usize, count: u32| match (&mut stored, wanted) {
-        (Some(stored), _) => stored.next().unwrap_or(GapAggregate::UNKNOWN),
-        (None, Some(wanted)) if at > 0 => implied(wanted, kind, (values[at - 1], values[at]), count),
-        _ => GapAggregate::UNKNOWN,
-    };
-    let len = (columns.timestamps.len() == values.len()).then_some(values.len())?;
-    read_omitted(reader, (from, len), &mut columns.omitted, wanted.map(|_| aggregate))
+
+    let SeriesColumns { timestamps: times, values, omitted, .. } = columns;
+    let from = values.len();
+    times.extend_from_slice(timestamps);
+    decode_values(samples, scratch, values)?;
+    (times.len() == values.len()).then_some(())?;
+
+    let mut stored = StoredAggregates { kind, values, columns: [None; COLUMNS.len()] };
+    for (bytes, _) in stored.columns.iter_mut().zip(COLUMNS).filter(|(_, (flag, _))| kind & flag > 0) {
+        *bytes = Some(reader.bytes()?);
+    }
+    read_omitted(&mut reader, kind, from..values.len(), scratch, omitted)?;
+    if let Some(wanted) = wanted {
+        add_aggregates(omitted, from, stored.decode(wanted, scratch)?);
+    }
+
+    let has_sketches = kind >> VERSION_SHIFT == COMPACT_VERSION && !reader.is_empty();
+    if has_sketches && wanted == Some(GapAggregate::Values) {
+        let counts = &omitted.counts[from..];
+        let mut min = stored.decode(GapAggregate::Min, scratch)?;
+        let mut max = stored.decode(GapAggregate::Max, scratch)?;
+        let bounds = |at: usize| (min(from + at, counts[at]), max(from + at, counts[at]));
+        let sketches = read_sketches(&mut reader, counts, bounds)?;
+        omitted.sketches.resize(from, Sketch::default());
+        omitted.sketches.extend(sketches);
+    }
+    omitted.pad_sketches();
+    (has_sketches || reader.is_empty()).then_some(())
 }
 
-/// Reads the omitted counts of the samples from `from` to `len`, and adds their aggregates if one was
-/// requested.
+/// The encoded aggregates of a chunk of floats.
+struct StoredAggregates<'a> {
+    kind: u8,
+    /// The decoded values, which end with those of the chunk.
+    values: &'a [f64],
+    /// In the order of [`COLUMNS`].
+    columns: [Option<&'a [u8]>; COLUMNS.len()],
+}
+
+impl<'a> StoredAggregates<'a> {
+    /// Returns a function that gives the aggregate of each gap in turn, from the position after it and its size.
+    fn decode(
+        &self,
+        wanted: GapAggregate,
+        scratch: &mut Scratch,
+    ) -> Option<impl FnMut(usize, u32) -> f64 + use<'a>> {
+        let Self { kind, values, columns } = *self;
+        let at = COLUMNS.iter().position(|(_, aggregate)| *aggregate == wanted);
+        let mut stored = match at.and_then(|at| columns[at]) {
+            Some(bytes) => Some(decode_column(bytes, scratch)?.into_iter()),
+            None => None,
+        };
+
+        Some(move |at: usize, count: u32| match &mut stored {
+            Some(stored) => stored.next().unwrap_or(GapAggregate::UNKNOWN),
+            None if at > 0 => implied(wanted, kind, (values[at - 1], values[at]), count),
+            None => GapAggregate::UNKNOWN,
+        })
+    }
+}
+
+/// Reads the omitted counts of the samples at these positions.
 fn read_omitted(
-    mut reader: Reader<'_>,
-    (from, len): (usize, usize),
+    reader: &mut Reader<'_>,
+    kind: u8,
+    positions: Range<usize>,
+    scratch: &mut Scratch,
     omitted: &mut OmittedSamples,
-    aggregate: Option<impl FnMut(usize, u32) -> f64>,
 ) -> Option<()> {
-    if omitted.counts.len() != from {
+    if omitted.counts.len() != positions.start {
         return None;
     }
-    for _ in from..len {
-        omitted.counts.push(u32::try_from(reader.varint()?).ok()?);
+
+    omitted.counts.resize(positions.end, 0);
+    let counts = &mut omitted.counts[positions];
+    if kind >> VERSION_SHIFT == COMPACT_VERSION {
+        return read_counts(reader, scratch, counts);
     }
-    if let Some(mut aggregate) = aggregate {
-        omitted.aggregates.resize(from, 0.0);
-        let counts = omitted.counts.iter().enumerate().skip(from);
-        omitted
-            .aggregates
-            .extend(counts.map(|(at, count)| if *count == 0 { 0.0 } else { aggregate(at, *count) }));
+    for count in counts {
+        *count = u32::try_from(reader.varint()?).ok()?;
     }
-    reader.is_empty().then_some(())
+    Some(())
+}
+
+/// Adds the aggregates of the samples from `from` on.
+fn add_aggregates(omitted: &mut OmittedSamples, from: usize, mut aggregate: impl FnMut(usize, u32) -> f64) {
+    omitted.aggregates.resize(from, 0.0);
+    let counts = omitted.counts.iter().enumerate().skip(from);
+    omitted
+        .aggregates
+        .extend(counts.map(|(at, count)| if *count == 0 { 0.0 } else { aggregate(at, *count) }));
 }
 
 /// Derives the aggregate of a gap from the samples around it, or returns the unknown marker.
@@ -301,9 +384,12 @@ mod tests {
         #[test]
         fn chunks_round_trip_and_corrupt_ones_are_rejected_or_decoded(
             samples in proptest::collection::vec((-1e9..1e9, 0_u32..3), 1..40), flags in 0_u8..8, cut in 1_usize..50,
-            at in any::<prop::sample::Index>(), with in any::<u8>(),
+            at in any::<prop::sample::Index>(), with in any::<u8>(), is_compact: bool,
         ) {
-            let downsampled = downsampled_columns(&samples, flags << 3);
+            let mut downsampled = downsampled_columns(&samples, flags << 3);
+            downsampled.is_compact = is_compact;
+            let sketch = |count: &u32| Sketch::of(&[-7.0, 1e9][..*count as usize]);
+            downsampled.sketches.extend(downsampled.omitted.iter().filter(|_| is_compact).map(sketch));
             let (mut chunks, mut from): (Vec<(Vec<u8>, usize)>, _) = (Vec::new(), 0);
             while from < samples.len() {
                 let (len, mut out) = (downsampled.next_chunk(from, cut), Vec::new());
@@ -321,8 +407,12 @@ mod tests {
                 }
             }
             prop_assert!(read(&chunks, None).expect("own bytes").1.aggregates.is_empty());
+            let (_, omitted) = read(&chunks, Some(GapAggregate::Values)).expect("own bytes");
+            let sketched = |sketches: &[Sketch]| sketches.iter().map(Sketch::count).sum::<u64>();
+            prop_assert_eq!(sketched(&omitted.sketches), sketched(&downsampled.sketches));
             let corrupt = at.index(chunks[0].0.len());
             chunks[0].0[corrupt] = with;
+            let _ = read(&chunks, Some(GapAggregate::Values));
             for (_, aggregate) in COLUMNS {
                 let _ = read(&chunks, Some(aggregate));
             }

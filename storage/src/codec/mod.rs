@@ -8,7 +8,7 @@
 //! - [`encode_histograms`], [`decode_histograms`] (`histograms.rs`): a chunk of native histograms, built from
 //!   value columns.
 //! - [`DownsampledColumns`], [`decode_downsampled`] (`downsampled.rs`): a chunk of downsampled data, built
-//!   from value columns.
+//!   from value columns and `gaps.rs`.
 //! - [`HeadChunk`] (`head_chunk.rs`): the open chunk of one series in the head, in an appendable format.
 //! - `bitio.rs`: bit streams; `simd.rs`: the inner decoding loops for processors with AVX2.
 //!
@@ -25,6 +25,7 @@
 mod bitio;
 mod decimal;
 mod downsampled;
+mod gaps;
 mod head_chunk;
 mod histograms;
 mod ints;

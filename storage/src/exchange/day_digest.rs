@@ -8,7 +8,7 @@
 use std::collections::HashSet;
 
 use roaring::RoaringBitmap;
-use saturn_model::{Fingerprint, OmittedSamples, SeriesColumns, ShardId, TimestampMs};
+use saturn_model::{Fingerprint, OmittedSamples, SeriesColumns, ShardId, Tier, TimestampMs};
 
 use crate::engine::store::Store;
 use crate::error::StorageError;
@@ -18,7 +18,6 @@ use crate::exchange::digest::{scan_all, series_hash};
 use crate::exchange::hash::{SeriesHash, mix};
 use crate::head::shard::Shard;
 use crate::rocks::CacheHint;
-use crate::segments::downsampling::Tier;
 use crate::segments::keys::{CompactionScope, Span};
 use crate::segments::{days, disk_index};
 
@@ -62,7 +61,7 @@ pub(crate) fn compute(store: &Store, shard: ShardId, day: TimestampMs) -> Result
 pub(crate) fn counts_hash(hash: SeriesHash, times: &[i64], omitted: &OmittedSamples) -> u64 {
     let (mut sum, mut from) = (0_u64, 0);
     while let Some(first) = times.get(from) {
-        let (_, end) = Tier::SixHours.layout().around(*first, *first);
+        let (_, end) = Tier::SIX_HOURS.around(*first, *first);
         let to = from + times[from..].partition_point(|time| *time <= end);
         let omitted: u64 =
             omitted.counts.get(from..to).unwrap_or_default().iter().map(|count| u64::from(*count)).sum();

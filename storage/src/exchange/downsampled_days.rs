@@ -4,15 +4,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use roaring::RoaringBitmap;
-use saturn_model::ShardId;
+use saturn_model::{ShardId, Tier};
 
 use crate::codec::DownsampledPart;
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::shard::Shard;
 use crate::rocks::{CacheHint, SegmentReader};
-use crate::segments::downsampling::{DownsampledSamples, Tier};
-use crate::segments::keys::{Segment, SegmentKey, SeriesKey, Span, TierSegment, Tombstone, Window};
+use crate::segments::downsampling::DownsampledSamples;
+use crate::segments::keys::{
+    Segment, SegmentFlags, SegmentKey, SeriesKey, Span, TierSegment, Tombstone, Window, tier_number,
+};
 use crate::segments::mask::TombstoneMask;
 use crate::segments::tiers::{DownsampledChunk, DownsampledDay};
 use crate::segments::writer::{LazyTable, SegmentWriter};
@@ -96,7 +98,7 @@ pub(crate) struct DownsampledSeries {
 }
 
 /// How many segment numbers [`write`] uses.
-pub(crate) const NUMBERS: u64 = 1 + Tier::ALL.len() as u64;
+pub(crate) const NUMBERS: u64 = 1 + Tier::COUNT as u64;
 
 /// Adds one tier of a series to the segment of that tier.
 pub(crate) fn push_series(
@@ -136,13 +138,13 @@ pub(crate) struct TierTables<'a> {
     store: &'a Store,
     day: Window,
     number: u64,
-    tables: [LazyTable<'a>; Tier::ALL.len()],
+    tables: [LazyTable<'a>; Tier::COUNT],
 }
 
 impl<'a> TierTables<'a> {
     pub(crate) fn new(store: &'a Store, day: Window, number: u64) -> Self {
         let table =
-            |tier: Tier| LazyTable::new(&store.rocks, store.table_path(day, tier.number(number)), day);
+            |tier: Tier| LazyTable::new(&store.rocks, store.table_path(day, tier_number(tier, number)), day);
         Self { store, day, number, tables: Tier::ALL.map(table) }
     }
 
@@ -161,17 +163,21 @@ impl<'a> TierTables<'a> {
             last_ms: i64::MIN,
             ordinals: RoaringBitmap::new(),
             is_downsampled: true,
+            flags: SegmentFlags::default(),
             checksums: None,
         };
 
         let mut tier_data = Vec::new();
         for (tier, table) in Tier::ALL.into_iter().zip(&mut self.tables) {
-            if !Tier::STANDARD.contains(&tier) && !series.iter().any(|series| series.tier_data.has(tier)) {
+            if tier.is_optional() && !series.iter().any(|series| series.tier_data.has(tier)) {
                 continue;
             }
 
-            let mut writer =
-                SegmentWriter::new(table, SegmentKey { segment: tier.number(self.number), ..key }, Span::Day);
+            let mut writer = SegmentWriter::new(
+                table,
+                SegmentKey { segment: tier_number(tier, self.number), ..key },
+                Span::Day,
+            );
             for series in series {
                 push_series(self.store, shard, (tier, &mut writer), series)?;
             }

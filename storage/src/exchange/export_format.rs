@@ -35,7 +35,7 @@ use std::sync::Arc;
 
 use saturn_model::varint::{put_varint, put_zigzag};
 use saturn_model::{
-    Histogram, HistogramColumns, Labels, SeriesColumns, SeriesExemplars, ShardId, TenantId, TimestampMs,
+    Histogram, HistogramColumns, Labels, SeriesColumns, SeriesExemplars, ShardId, TenantId, Tier, TimestampMs,
 };
 
 use crate::auxiliary::{
@@ -43,17 +43,17 @@ use crate::auxiliary::{
 };
 use crate::error::StorageError;
 use crate::exchange::snapshot::{ExportChunk, ExportCursor, ExportedSeries};
-use crate::segments::downsampling::Tier;
 use crate::segments::tiers::DownsampledChunk;
 use crate::wire::Reader;
 
-/// Maximum size of an encoded chunk, if the requested size was at most [`EXPORT_CHUNK_BYTES_MAX`].
-pub const EXPORT_BYTES_MAX: usize = 1 << 20;
+/// Maximum size of an encoded chunk, if the requested size was at most [`EXPORT_CHUNK_BYTES_MAX`]. The downsampled
+/// day of a series is never split, and that of a large native histogram takes megabytes in the one-minute tier.
+pub const EXPORT_BYTES_MAX: usize = 16 << 20;
 /// Maximum chunk size to request from an export whose chunks are encoded. It leaves space for the largest
 /// histogram and the longest usual label set.
 pub const EXPORT_CHUNK_BYTES_MAX: usize = 512 << 10;
 /// Largest payload, unpacked.
-const PAYLOAD_BYTES_MAX: usize = 4 << 20;
+const PAYLOAD_BYTES_MAX: usize = 24 << 20;
 const KIND_SAMPLES: u8 = b's';
 const KIND_DOWNSAMPLED: u8 = b'k';
 const KIND_AUXILIARY: u8 = b'n';
@@ -268,7 +268,7 @@ mod tests {
     fn series() -> impl Strategy<Value = ExportedSeries> {
         let floats = proptest::collection::vec((any::<i64>(), any::<u64>()), 0..9);
         let histograms = proptest::collection::vec((any::<i64>(), any::<u64>(), 0_i32..9), 0..4);
-        let chunk = (0..2_u8, proptest::collection::vec(any::<i64>(), 0..5), any::<Vec<u8>>());
+        let chunk = (0..6_u8, proptest::collection::vec(any::<i64>(), 0..5), any::<Vec<u8>>());
         let tier_data = proptest::collection::vec(chunk, 0..2);
         ("[ab]", "[a-zé]{1,9}", floats, histograms, tier_data).prop_map(
             |(tenant, name, floats, histograms, tier_data)| {
@@ -380,12 +380,12 @@ mod tests {
         let rejected = |bytes: &[u8]| ExportChunk::from_bytes(bytes).expect_err("refused").to_string();
         assert!(
             rejected(&vec![0; EXPORT_BYTES_MAX + 1])
-                .contains("chunk of 1048577 bytes exceeds the limit of 1048576")
+                .contains("chunk of 16777217 bytes exceeds the limit of 16777216")
         );
         let bomb = pack(KIND_SAMPLES, &vec![0; PAYLOAD_BYTES_MAX + 1]);
         assert!(bomb.len() < EXPORT_BYTES_MAX);
         assert!(
-            rejected(&bomb).contains("4194305 bytes after decompression exceeds the limit of 4194304"),
+            rejected(&bomb).contains("25165825 bytes after decompression exceeds the limit of 25165824"),
             "{}",
             rejected(&bomb)
         );

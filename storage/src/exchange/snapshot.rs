@@ -9,7 +9,7 @@
 //!
 //! As in any read, deleted samples are omitted and duplicates are merged.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -269,11 +269,6 @@ impl OpenWindow<'_> {
     /// The distinct series, ascending.
     pub(super) fn keys(&self) -> Vec<SeriesKey> {
         self.series.chunk_by(|a, b| a.0 == b.0).map(|same| same[0].0).collect()
-    }
-
-    /// The series with these ordinals.
-    pub(super) fn keys_of(&self, ordinals: &RoaringBitmap) -> HashSet<SeriesKey> {
-        self.series.iter().filter(|(_, ordinal)| ordinals.contains(*ordinal)).map(|(key, _)| *key).collect()
     }
 }
 

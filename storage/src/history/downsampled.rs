@@ -7,15 +7,14 @@
 //! | chunks | varint | their number |
 //! | per chunk | 1, varint + n, varint + n | tier; length and encoded timestamps, relative to the day; length and encoded values |
 
-use saturn_model::Labels;
 use saturn_model::varint::put_varint;
+use saturn_model::{Labels, Tier};
 
 use crate::codec::{self, Effort, Scratch};
 use crate::error::StorageError;
 use crate::exchange::downsampled_days::lie_in_day;
 use crate::history::columns::put_bytes;
 use crate::history::lookup::day_at;
-use crate::segments::downsampling::Tier;
 use crate::segments::keys::Window;
 use crate::segments::tiers::{DownsampledChunk, DownsampledDay};
 use crate::wire::Reader;
@@ -92,6 +91,7 @@ mod tests {
     use saturn_model::SeriesColumns;
 
     use super::*;
+    use crate::segments::tiers::TierPlan;
 
     const DAY_MS: i64 = 86_400_000;
 
@@ -100,7 +100,8 @@ mod tests {
         let times = Vec::from_iter((DAY_MS..2 * DAY_MS).step_by(60_000));
         let values = times.iter().map(|time| f64::from(i32::try_from(time % 977).expect("small"))).collect();
         let raw = SeriesColumns::floats(labels.clone(), times, values);
-        DownsampledRecord { labels, chunks: DownsampledDay::chunks_of_raw(&raw, &Tier::ALL) }
+        let plan = TierPlan { tiers: Tier::ALL.into(), has_sketches: true };
+        DownsampledRecord { labels, chunks: DownsampledDay::chunks_of_raw(&raw, &plan) }
     }
 
     #[test]

@@ -9,6 +9,7 @@
 //! | `k` | the bytes of an [`ExportChunk`] with the downsampled data of one series |
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use saturn_model::varint::put_zigzag;
 use saturn_model::{Labels, SeriesColumns, ShardId, TenantId, TimestampMs};
@@ -22,9 +23,9 @@ use crate::history::columns::put_bytes;
 use crate::history::downsampled::DownsampledRecord;
 use crate::history::lookup::{HistoryKey, day_at};
 use crate::segments::compaction::plan::is_closed;
-use crate::segments::downsampling::Tier;
 use crate::segments::keys::{CompactionScope, SeriesKey, Span, Window};
 use crate::segments::page::PageWriter;
+use crate::segments::retention::Retention;
 use crate::segments::tiers::DownsampledDay;
 use crate::segments::writer::{PeriodChecksums, Samples, push_samples};
 use crate::wire::Reader;
@@ -38,7 +39,7 @@ pub struct HistoryEncoder {
     day: CompactionScope,
     /// The span of the raw segments. A day that is still open has windows, like those of flushes.
     span: Span,
-    has_five_minute_tier: bool,
+    retention: Arc<Retention>,
     raw: BTreeMap<Window, RawSegment>,
     sections: Vec<u8>,
 }
@@ -60,11 +61,7 @@ impl HistoryEncoder {
             Span::Window
         };
 
-        let of_series =
-            retention.series.iter().filter(|series| series.tenant == tenant).map(|series| &series.policy);
-        let mut policies = of_series.chain([retention.tenants.get(&tenant).unwrap_or(&retention.default)]);
-        let has_five_minute_tier = policies.any(|policy| !policy.five_minutes.is_zero());
-        Ok(Self { tenant, day, span, has_five_minute_tier, raw: BTreeMap::new(), sections: Vec::new() })
+        Ok(Self { tenant, day, span, retention, raw: BTreeMap::new(), sections: Vec::new() })
     }
 
     /// Whether the day can take downsampled data: it is over, and retention keeps whole days.
@@ -114,9 +111,12 @@ impl HistoryEncoder {
 
     /// Adds only the downsampled data of these samples. The keys of a shard must be strictly ascending.
     pub fn push_downsampled(&mut self, shard: ShardId, series: &SeriesColumns, resolution: SourceResolution) {
-        let has_all_tiers = self.has_five_minute_tier && resolution < SourceResolution::OneHour;
-        let tiers = if has_all_tiers { &Tier::ALL[..] } else { &Tier::STANDARD };
-        let chunks = DownsampledDay::chunks_of_raw(series, tiers);
+        // The samples that reproduce aggregates have neither their distribution nor a finer resolution.
+        let mut plan = self.retention.tier_plan(&self.tenant, &series.labels);
+        plan.tiers.retain(|tier| !tier.is_optional() || tier.period_ms() >= resolution.ms());
+        plan.has_sketches &= resolution == SourceResolution::Raw;
+
+        let chunks = DownsampledDay::chunks_of_raw(series, &plan);
         self.push_record(shard, DownsampledRecord { labels: series.labels.clone(), chunks });
     }
 

@@ -4,27 +4,26 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use saturn_model::{GapAggregate, QueryWindows, SeriesColumns};
+use saturn_model::{GapAggregate, QueryWindows, SeriesColumns, Tier};
 
+use super::tier_choice;
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::rocks::{CacheHint, SegmentReader};
-use crate::segments::downsampling::{Tier, raw_range_needed};
+use crate::segments::downsampling::raw_range_needed;
 use crate::segments::keys::{Segment, SeriesKey, Span, TierSegment};
 use crate::segments::mask::TombstoneMask;
 
-/// The windows that a query evaluates, and the tier that can serve them.
+/// The windows that a query evaluates.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ReadHints {
     /// `None` means that the read needs all stored samples.
     windows: Option<QueryWindows>,
-    /// The tier that can replace the raw samples, if any.
-    tier: Option<Tier>,
 }
 
 impl ReadHints {
     pub(super) fn of(windows: Option<QueryWindows>) -> Self {
-        Self { windows, tier: windows.as_ref().and_then(Tier::for_windows) }
+        Self { windows }
     }
 
     pub(super) fn has_windows(self) -> bool {
@@ -46,8 +45,8 @@ impl ReadHints {
         let day = &segments[at];
         let of_tier = |tier: Tier| TierSegment::of_day(tier_data, tier, day).collect::<Vec<_>>();
         if day.is_downsampled {
-            // The 30-minute tier may have expired for some series but not for others.
-            let tiers = Tier::by_preference(self.windows.as_ref()).into_iter().flat_map(of_tier);
+            // A tier may have expired for some series but not for others.
+            let tiers = tier_choice::without_raw(self.windows.as_ref()).into_iter().flat_map(of_tier);
             return tiers
                 .filter(|tier_data| !tier_data.segment.ordinals.is_disjoint(&day.ordinals))
                 .collect();
@@ -56,8 +55,10 @@ impl ReadHints {
         let is_of_day = |other: &&Arc<Segment>| Span::Day.first_window(other.key.window) == day.key.window;
         let (before, after) = (segments[..at].iter().rev(), segments[at..].iter());
         let mut all = before.take_while(is_of_day).chain(after.take_while(is_of_day));
-        match self.tier {
-            Some(tier) if all.all(|segment| segment.span == Span::Day) => of_tier(tier),
+        match &self.windows {
+            Some(windows) if all.all(|segment| segment.span == Span::Day) => {
+                tier_choice::instead_of_raw(windows).into_iter().flat_map(of_tier).collect()
+            }
             _ => Vec::new(),
         }
     }
@@ -103,7 +104,7 @@ impl<'a> DownsampledSource<'a> {
     /// Sorts `positions` in `all` by the periods of their tiers, finest first.
     pub(super) fn finest_first(all: &[Self], positions: &[usize]) -> Vec<usize> {
         let mut positions = positions.to_vec();
-        positions.sort_by_key(|at| all[*at].tier_data.tier.layout().resolution(0).period_ms);
+        positions.sort_by_key(|at| all[*at].tier_data.tier.period_ms());
         positions
     }
 
@@ -166,18 +167,18 @@ impl<'a> DownsampledSource<'a> {
         }
         self.load(key, range)?;
         let Some(unknown) = self.raw_range_needed(day) else { return Ok(false) };
-        let layout = self.tier_data.tier.layout();
+        let tier = self.tier_data.tier;
         // A query between two retained samples gets at least the first sample of the period, which shows that
         // samples were omitted.
         let seen_from = match self.hints.windows {
-            Some(_) => layout.around(*range.start(), *range.start()).0,
+            Some(_) => tier.around(*range.start(), *range.start()).0,
             None => *range.start(),
         };
         let (first, last) = (day.key.window.start().max(seen_from), (day.end() - 1).min(*range.end()));
         if mask.hides_some_of(ordinal) {
             let mut times = [&self.columns.timestamps[..], &self.columns.histograms.timestamps].concat();
             times.sort_unstable();
-            for piece in mask.visible_periods(ordinal, &times, layout) {
+            for piece in mask.visible_periods(ordinal, &times, tier) {
                 let (from, to) = (times[piece.start], times[piece.end - 1]);
                 self.add(from.max(first), to.min(last), columns);
             }
@@ -193,7 +194,7 @@ impl<'a> DownsampledSource<'a> {
         let has_any_omitted = has_omitted(timestamps, &omitted.counts)
             || has_omitted(&histograms.timestamps, &histograms.omitted.counts);
         if has_any_omitted && unknown != Some(None) {
-            columns.omitted.resolutions.add(layout.resolution(day.end() - 1));
+            columns.omitted.resolutions.add(tier.resolution(day.end() - 1));
         }
         Ok(true)
     }
@@ -216,11 +217,7 @@ impl<'a> DownsampledSource<'a> {
             return Some(None);
         }
         let windows = self.hints.windows.as_ref();
-        Some(
-            windows.and_then(|windows| {
-                raw_range_needed(self.tier_data.tier.layout(), windows, (start, end), first)
-            }),
-        )
+        Some(windows.and_then(|windows| raw_range_needed(self.tier_data.tier, windows, (start, end), first)))
     }
 
     /// Loads the downsampled data of a series, once for all days.

@@ -37,7 +37,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use roaring::RoaringBitmap;
-use saturn_model::{SeriesColumns, ShardId};
+use saturn_model::{SeriesColumns, ShardId, Tier};
 
 use self::plan::{PlannedCompaction, awaits_archive, fragments};
 use crate::conflicts::Conflicts;
@@ -49,8 +49,10 @@ use crate::head::shard::Shard;
 use crate::rocks::{CacheHint, SegmentReader};
 use crate::segments::days;
 use crate::segments::disk_index;
-use crate::segments::downsampling::{DownsampledSamples, Tier};
-use crate::segments::keys::{CompactionScope, Segment, SegmentKey, SeriesKey, Span, TierSegment, Tombstone};
+use crate::segments::downsampling::{DownsampledSamples, SeriesTraits};
+use crate::segments::keys::{
+    CompactionScope, Segment, SegmentKey, SeriesKey, Span, TierSegment, Tombstone, tier_number,
+};
 use crate::segments::late_samples::LateSampleMerger;
 use crate::segments::live::{
     Replacement, SegmentChange, apply, commit, prepare_change, remove_obsolete_files,
@@ -136,8 +138,11 @@ impl CompactionJob {
     /// The numbers of the tables that all shards share. Each policy has one for raw samples and one per tier,
     /// because tiers expire later.
     fn shared_numbers(&self) -> Range<u64> {
-        let tables: usize = self.policies.iter().map(|policy| 1 + policy.tiers(self.scope.span).len()).sum();
-        self.number..self.number + tables as u64
+        self.number..self.number + self.policies.len() as u64 * self.numbers_per_policy()
+    }
+
+    fn numbers_per_policy(&self) -> u64 {
+        if self.scope.span == Span::Day { downsampled_days::NUMBERS } else { 1 }
     }
 
     /// The first number of an input's own tables, which hold its downsampled data with late samples merged
@@ -306,15 +311,33 @@ fn begin(
 struct PolicyWriters<'t, 'a> {
     raw: SegmentWriter<'t, 'a>,
     tier_data: Vec<(Tier, SegmentWriter<'t, 'a>)>,
+    has_sketches: bool,
 }
 
-impl PolicyWriters<'_, '_> {
+impl<'t, 'a> PolicyWriters<'t, 'a> {
+    /// `tables` are those of the policy, and `key` is that of its raw segment.
+    fn new(policy: &RetentionPolicy, tables: &'t mut [LazyTable<'a>], key: SegmentKey, span: Span) -> Self {
+        let (raw, of_tiers) = tables.split_first_mut().expect("a policy has a table for raw samples");
+        let is_enabled = |(tier, _): &(Tier, _)| policy.enabled_tiers(span).any(|enabled| enabled == *tier);
+        let writer = |(tier, table)| {
+            let key = SegmentKey { segment: tier_number(tier, key.segment), ..key };
+            (tier, SegmentWriter::new(table, key, span))
+        };
+
+        Self {
+            raw: SegmentWriter::new(raw, key, span),
+            tier_data: Tier::ALL.into_iter().zip(of_tiers).filter(is_enabled).map(writer).collect(),
+            has_sketches: policy.has_sketches && span == Span::Day,
+        }
+    }
+
     fn finish(self, compacted: &mut Replacement) -> Result<(), StorageError> {
         let tier_data = self.tier_data.into_iter().map(|(tier, writer)| {
             Ok(TierSegment { tier, segment: Arc::new(writer.finish_even_if_empty()?) })
         });
         let tier_data = tier_data.collect::<Result<Vec<_>, StorageError>>()?;
-        if let Some(all) = self.raw.finish()? {
+        if let Some(mut all) = self.raw.finish()? {
+            all.flags.has_sketches = self.has_sketches;
             compacted.added.push(Arc::new(all));
             compacted.tiers_added.extend(tier_data);
         }
@@ -368,16 +391,10 @@ fn compact_group(
     let (mut compacted, mut late_paths) = (Vec::with_capacity(inputs.len()), Vec::new());
     for &(at, input) in inputs {
         let key = |segment| SegmentKey { window, segment, shard: input.shard.id };
-        let mut writers = tables
-            .iter_mut()
-            .zip(numbers.clone())
-            .map(|(table, number)| SegmentWriter::new(table, key(number), span));
-        let mut next = || writers.next().expect("there is a table for each ladder and kind");
-        let of_policy = |policy: &RetentionPolicy| PolicyWriters {
-            raw: next(),
-            tier_data: policy.tiers(span).iter().map(|tier| (*tier, next())).collect(),
-        };
-        let writers = policies.iter().map(of_policy).collect();
+        let per_policy = usize::try_from(job.numbers_per_policy()).expect("it is small");
+        let own_tables = tables.chunks_mut(per_policy).zip(numbers.clone().step_by(per_policy));
+        let of_policy = |(policy, (tables, number))| PolicyWriters::new(policy, tables, key(number), span);
+        let writers = policies.iter().zip(own_tables).map(of_policy).collect();
         let of_shard = |error| CompactionError::InShard(input.shard.id, error);
         let mut late_samples =
             LateSampleMerger::new(store, &input.shard, &input.downsampled, &input.tombstones)
@@ -541,11 +558,12 @@ fn compact_shard(
             let mut part = 0;
             if !columns.timestamps.is_empty() {
                 let is_counter = metric.is_counter(store, &input.shard, same[0]).map_err(of_shard)?;
-                tier_data.downsample(tier.layout(), is_counter, &columns.timestamps, &columns.values);
+                let traits = SeriesTraits { is_counter, has_sketches: writers.has_sketches };
+                tier_data.downsample(*tier, traits, &columns.timestamps, &columns.values);
                 part = writer.push_downsampled((key, part), same[0].1, &tier_data)?;
             }
             if !histograms.timestamps.is_empty() {
-                tier_data.downsample_histograms(tier.layout(), &histograms.timestamps, &histograms.values);
+                tier_data.downsample_histograms(*tier, &histograms.timestamps, &histograms.values);
                 writer.push_downsampled((key, part), same[0].1, &tier_data)?;
             }
             if !columns.is_empty() {

@@ -1,10 +1,9 @@
 //! Downsampling: selects the samples of a day that are retained for years, and determines which queries they
 //! answer exactly.
 //!
-//! Time is divided into periods `(end - length, end]`, and each period into *intervals*: a long one, and
-//! short ones at its end. Of each period, these samples are retained: the first of each interval, the newest
-//! two, both sides of each decrease of the value, and markers with their neighbours. If the value
-//! decreases often, as a gauge does, its decreases are not retained.
+//! Of each period of a [`Tier`], these samples are retained: the first of each interval, the newest two, both sides of
+//! each decrease of the value, and markers with their neighbours. If the value decreases often, as a gauge does, its
+//! decreases are not retained. A period of more than six hours retains these samples for each of its sections.
 //!
 //! Each retained sample carries the number of samples omitted since the previous one, and their aggregates
 //! (`GapAggregate`). So a window `(start, end]` that cuts no gap is exact: its first and last samples are retained,
@@ -20,13 +19,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use saturn_model::{
-    Buckets, CounterResetHint, GapAggregate, Histogram, QueryWindows, Resolution, is_retraction, is_stale_nan,
+    Buckets, CounterResetHint, GapAggregate, Histogram, QueryWindows, Sketch, Tier, is_retraction,
+    is_stale_nan,
 };
 
-use crate::codec::{DownsampledColumns, DownsampledPart, Scratch};
+use crate::codec::{self, DownsampledColumns, DownsampledPart, Effort, Scratch};
 
-const MINUTE: i64 = 60_000;
-const HOUR: i64 = 60 * MINUTE;
+/// Maximum number of samples in a downsampled chunk.
+pub(crate) const DOWNSAMPLED_CHUNK_SAMPLES_MAX: usize = 1024;
 
 /// Maximum number of decreases per period for which both sides of each are retained.
 const DECREASES_MAX: usize = 4;
@@ -35,130 +35,27 @@ const DECREASES_MAX: usize = 4;
 /// decrease.
 const COUNTER_DECREASE_SHARE: usize = 8;
 
-/// A window that begins at most this long before an interval is likely to begin between retained samples.
-const SCRAPE_MAX_MS: i64 = MINUTE;
-
-/// A downsampling tier, identified by the length of its periods.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Tier {
-    ThirtyMinutes,
-    SixHours,
-    /// Only written for series whose retention policy enables it.
-    FiveMinutes,
-}
-
-/// The period length of a tier, and the intervals within each period.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct TierLayout {
-    period_ms: i64,
-    /// How long before the end of a period each of its short intervals begins.
-    tails_ms: &'static [i64],
-}
-
-impl Tier {
-    /// All tiers, in the order of their stored byte values.
-    pub(crate) const ALL: [Self; 3] = [Self::ThirtyMinutes, Self::SixHours, Self::FiveMinutes];
-    /// The tiers that every compacted day has.
-    pub(crate) const STANDARD: [Self; 2] = [Self::ThirtyMinutes, Self::SixHours];
-
-    pub(crate) fn layout(self) -> TierLayout {
-        match self {
-            Self::FiveMinutes => TierLayout { period_ms: 5 * MINUTE, tails_ms: &[MINUTE] },
-            Self::ThirtyMinutes => TierLayout { period_ms: HOUR / 2, tails_ms: &[5 * MINUTE] },
-            Self::SixHours => TierLayout { period_ms: 6 * HOUR, tails_ms: &[HOUR, 5 * MINUTE] },
-        }
-    }
-
-    pub(crate) fn to_byte(self) -> u8 {
-        match self {
-            Self::ThirtyMinutes => 0,
-            Self::SixHours => 1,
-            Self::FiveMinutes => 2,
-        }
-    }
-
-    pub(crate) fn from_byte(byte: u8) -> Option<Self> {
-        Self::ALL.into_iter().find(|tier| tier.to_byte() == byte)
-    }
-
-    /// The number of this tier's segment, which a compaction writes together with the day segment numbered
-    /// `day`.
-    pub(crate) fn number(self, day: u64) -> u64 {
-        day + 1 + u64::from(self.to_byte())
-    }
-
-    /// The tier worth reading for a query with these windows. Returns `None` if the raw samples must be read.
-    pub(crate) fn for_windows(windows: &QueryWindows) -> Option<Self> {
-        if windows.aggregate == Some(GapAggregate::Values) {
-            return None;
-        }
-        let suits = |tier: &Self| tier.layout().suits(windows);
-        if let Some(tier) = Self::STANDARD.into_iter().rev().find(suits) {
-            return Some(tier);
-        }
-        // A query with few windows needs raw samples only at their edges.
-        let length = windows.last_ms.saturating_sub(windows.first_ms).saturating_add(windows.range_ms);
-        let periods = length / Self::ThirtyMinutes.layout().period_ms;
-        let are_few = windows.count().saturating_mul(2 * RAW_SHARE) <= periods;
-        if are_few { Some(Self::ThirtyMinutes) } else { Some(Self::FiveMinutes).filter(suits) }
-    }
-
-    /// All tiers in order of preference, for a day without raw samples: those that suit the windows, coarsest
-    /// first, then the others, finest first.
-    pub(crate) fn by_preference(windows: Option<&QueryWindows>) -> [Self; 3] {
-        let windows = windows.filter(|windows| windows.aggregate != Some(GapAggregate::Values));
-        let mut tiers = Self::ALL;
-        tiers.sort_by_key(|tier| {
-            let layout = tier.layout();
-            if windows.is_some_and(|windows| layout.suits(windows)) {
-                -layout.period_ms
-            } else {
-                layout.period_ms
-            }
-        });
-        tiers
-    }
-}
+/// An optional tier keeps all samples if that takes no more space, and queries then read at most this many times as
+/// many values.
+const RAW_SAMPLES_FACTOR_MAX: usize = 8;
 
 /// If more than one in this many periods must be read raw, the whole day is.
-const RAW_SHARE: i64 = 4;
+pub(crate) const RAW_SHARE: i64 = 4;
 
-impl TierLayout {
-    /// The end of the period that contains `time`.
-    fn end_of(self, time: i64) -> i64 {
-        time.saturating_add(self.period_ms - 1).div_euclid(self.period_ms).saturating_mul(self.period_ms)
-    }
+/// The properties of a series that determine what is stored about its omitted floats.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct SeriesTraits {
+    /// Whether the metric is named like a counter, which only ever adds to the stored data.
+    pub(crate) is_counter: bool,
+    pub(crate) has_sketches: bool,
+}
 
-    /// Widens a time range to whole periods, and returns its first and last millisecond.
-    pub(crate) fn around(self, first: i64, last: i64) -> (i64, i64) {
-        (self.end_of(first).saturating_sub(self.period_ms - 1), self.end_of(last))
-    }
-
-    /// The resolution to report for data that exists only in this tier.
-    pub(crate) fn resolution(self, until_ms: i64) -> Resolution {
-        Resolution { period_ms: self.period_ms, until_ms }
-    }
-
-    /// The start (exclusive) of the interval that contains `time`.
-    fn interval_start(self, time: i64) -> i64 {
-        let end = self.end_of(time);
-        let starts = self.tails_ms.iter().rev().map(|tail| end - tail);
-        starts.into_iter().find(|start| *start < time).unwrap_or(end - self.period_ms)
-    }
-
-    /// Whether all windows end with periods and begin with intervals.
-    fn is_aligned(self, windows: &QueryWindows) -> bool {
-        let begins = windows.range_ms.rem_euclid(self.period_ms);
-        self.suits(windows) && (begins == 0 || self.tails_ms.contains(&begins))
-    }
-
-    /// Whether all windows end with periods, and begin with intervals or shortly before.
-    fn suits(self, windows: &QueryWindows) -> bool {
-        let begins = windows.range_ms.rem_euclid(self.period_ms);
-        windows.first_ms.rem_euclid(self.period_ms) == 0
-            && windows.step_ms.rem_euclid(self.period_ms) == 0
-            && (begins <= SCRAPE_MAX_MS || self.tails_ms.contains(&begins))
-    }
+/// Which decreases of a value are retained.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Decreases {
+    /// Those in periods that have few.
+    Rare,
+    None,
 }
 
 /// The downsampled data of one series and day, in one tier.
@@ -175,30 +72,87 @@ pub(crate) struct DownsampledSamples {
 
 impl DownsampledSamples {
     /// Replaces the content by downsampling these samples: those of a segment, or of a part of it that begins
-    /// with a period. `is_counter` says whether the metric is named like a counter, which only ever adds to
-    /// the stored data.
+    /// with a period.
     pub(crate) fn downsample(
         &mut self,
-        layout: TierLayout,
-        is_counter: bool,
+        tier: Tier,
+        traits: SeriesTraits,
         timestamps: &[i64],
         values: &[f64],
     ) {
-        let decreases_often = self.select(layout, timestamps, values);
+        let decreases_often = self.select(tier, Decreases::Rare, timestamps, values);
+        if decreases_often && tier.needs_version_12() {
+            // The aggregates describe all decreases. In short periods, retaining some would double the size.
+            self.select(tier, Decreases::None, timestamps, values);
+        }
+
         self.columns.values.extend(self.positions.iter().map(|position| values[*position]));
-        self.add_aggregates(is_counter, decreases_often, values);
+        self.add_aggregates(traits.is_counter, decreases_often, values);
+        if traits.has_sketches {
+            self.add_sketches(values);
+        }
+        self.keep_all_if_no_larger(tier, timestamps, |columns| columns.values = values.to_vec());
     }
 
     /// Like [`DownsampledSamples::downsample`], for native histograms.
     pub(crate) fn downsample_histograms(
         &mut self,
-        layout: TierLayout,
+        tier: Tier,
         timestamps: &[i64],
         values: &[Arc<Histogram>],
     ) {
-        let decreases_often = self.select(layout, timestamps, values);
+        let decreases_often = self.select(tier, Decreases::Rare, timestamps, values);
         self.columns.histograms.extend(self.positions.iter().map(|position| Arc::clone(&values[*position])));
         self.columns.set_histograms_decrease(decreases_often);
+        self.keep_all_if_no_larger(tier, timestamps, |columns| columns.histograms = values.to_vec());
+    }
+
+    /// Samples without gaps. `fill` adds their values.
+    pub(crate) fn without_gaps(timestamps: &[i64], fill: impl FnOnce(&mut DownsampledColumns)) -> Self {
+        let mut all = Self { timestamps: timestamps.to_vec(), ..Self::default() };
+        all.columns.omitted = vec![0; timestamps.len()];
+        fill(&mut all.columns);
+        all
+    }
+
+    fn keep_all_if_no_larger(
+        &mut self,
+        tier: Tier,
+        timestamps: &[i64],
+        fill: impl FnOnce(&mut DownsampledColumns),
+    ) {
+        let sketched: usize = self.columns.sketches.iter().map(|sketch| sketch.entries().len()).sum();
+        let candidates =
+            self.timestamps.len() + 1..=RAW_SAMPLES_FACTOR_MAX * (self.timestamps.len() + sketched);
+        if !tier.is_optional() || !candidates.contains(&timestamps.len()) {
+            return;
+        }
+
+        let mut all = Self::without_gaps(timestamps, fill);
+        all.columns.is_compact = self.columns.is_compact;
+        if all.encoded_bytes() <= self.encoded_bytes() {
+            *self = all;
+        }
+    }
+
+    /// The positions of the samples in each chunk.
+    pub(crate) fn chunks(&self) -> impl Iterator<Item = Range<usize>> {
+        let chunk_at = |from: usize| {
+            let has_more = from < self.timestamps.len();
+            has_more.then(|| from..from + self.columns.next_chunk(from, DOWNSAMPLED_CHUNK_SAMPLES_MAX))
+        };
+        std::iter::successors(chunk_at(0), move |chunk| chunk_at(chunk.end))
+    }
+
+    fn encoded_bytes(&self) -> usize {
+        let mut scratch = Scratch::default();
+        let mut bytes = Vec::new();
+        for chunk in self.chunks() {
+            let timestamps = &self.timestamps[chunk.clone()];
+            codec::encode_timestamps(timestamps, timestamps[0], Effort::Fast, &mut scratch, &mut bytes);
+            self.columns.encode((chunk.start, chunk.len()), Effort::Fast, &mut scratch, &mut bytes);
+        }
+        bytes.len()
     }
 
     /// Concatenates the downsampled data of several days, either floats or histograms. Returns `None` if a
@@ -211,18 +165,25 @@ impl DownsampledSamples {
     }
 
     /// Selects the samples to retain. Returns whether the values decrease too often to retain each decrease.
-    fn select<T: SampleValue>(&mut self, layout: TierLayout, timestamps: &[i64], values: &[T]) -> bool {
+    fn select<T: SampleValue>(
+        &mut self,
+        tier: Tier,
+        retained: Decreases,
+        timestamps: &[i64],
+        values: &[T],
+    ) -> bool {
         self.positions.clear();
         let (mut decreases_often, mut from) = (false, 0);
         while from < timestamps.len() {
-            let end = layout.end_of(timestamps[from]);
+            let (_, end) = tier.around(timestamps[from], timestamps[from]);
             let to = from + timestamps[from..].partition_point(|time| *time <= end);
-            decreases_often |= self.select_in_period(layout, (timestamps, values), from..to);
+            decreases_often |= self.select_in_period(tier, retained, (timestamps, values), from..to);
             from = to;
         }
         self.timestamps.clear();
         self.timestamps.extend(self.positions.iter().map(|position| timestamps[*position]));
         self.columns.clear();
+        self.columns.is_compact = tier.needs_version_12();
         self.columns.omitted.extend(self.positions.iter().enumerate().map(|(at, position)| {
             let before = if at == 0 { *position } else { self.positions[at - 1] + 1 };
             u32::try_from(position - before).expect("a segment has fewer samples of a series")
@@ -234,7 +195,8 @@ impl DownsampledSamples {
     /// often to retain each decrease.
     fn select_in_period<T: SampleValue>(
         &mut self,
-        layout: TierLayout,
+        tier: Tier,
+        retained: Decreases,
         (timestamps, values): (&[i64], &[T]),
         period: Range<usize>,
     ) -> bool {
@@ -263,10 +225,10 @@ impl DownsampledSamples {
         let non_stale_count = if is_stale { self.non_stale.len() } else { period.len() };
         let position_of = |at: usize| if is_stale { self.non_stale[at] } else { period.start + at };
         if non_stale_count > 0 {
-            let end = layout.end_of(timestamps[period.start]);
+            let end = tier.period_end(timestamps[period.start]);
             keep(position_of(0));
             let mut from = 0;
-            for tail in layout.tails_ms {
+            for tail in tier.tails_ms() {
                 let mut left = non_stale_count - from;
                 // Binary search for the first sample after the boundary.
                 while left > 0 {
@@ -284,7 +246,7 @@ impl DownsampledSamples {
             }
             (non_stale_count.saturating_sub(2)..non_stale_count).for_each(|at| keep(position_of(at)));
         }
-        if (1..=DECREASES_MAX).contains(&decreases) {
+        if retained == Decreases::Rare && (1..=DECREASES_MAX).contains(&decreases) {
             for at in 1..non_stale_count {
                 if values[position_of(at)].decreases_from(&values[position_of(at - 1)]) {
                     keep(position_of(at - 1));
@@ -295,6 +257,12 @@ impl DownsampledSamples {
         self.positions[first_retained..].sort_unstable();
         self.positions.dedup();
         decreases > DECREASES_MAX
+    }
+
+    fn add_sketches(&mut self, values: &[f64]) {
+        let gaps = self.positions.windows(2).map(|pair| Sketch::of(&values[pair[0] + 1..pair[1]]));
+        self.columns.sketches.extend(std::iter::once(Sketch::default()).chain(gaps));
+        self.columns.is_compact = true;
     }
 
     /// Adds the aggregates of the omitted samples, unless they follow from the retained ones.
@@ -443,14 +411,14 @@ fn sum(values: &[f64]) -> f64 {
 /// there or need an unknown aggregate. Returns `Some(None)` if there is no such range, and `None` if it is
 /// most of the day.
 pub(crate) fn raw_range_needed(
-    layout: TierLayout,
+    tier: Tier,
     windows: &QueryWindows,
     day: (i64, i64),
     (timestamps, omitted, aggregates): (&[i64], &[u32], &[f64]),
 ) -> Option<Option<(i64, i64)>> {
     let mut unknown: Option<(i64, i64)> = None;
     let mut add = |at: usize| {
-        let end = layout.end_of(timestamps[at]);
+        let end = tier.period_end(timestamps[at]);
         let (first, last) = unknown.unwrap_or((end, end));
         unknown = Some((first.min(end), last.max(end)));
     };
@@ -459,7 +427,7 @@ pub(crate) fn raw_range_needed(
     let advance_past = |next: &mut usize, time: i64| {
         *next += timestamps[*next..].iter().take_while(|at| **at <= time).count();
     };
-    let is_boundary = |time: i64| time.rem_euclid(layout.period_ms) == 0;
+    let is_boundary = |time: i64| time.rem_euclid(tier.period_ms()) == 0;
     if !(is_boundary(windows.first_ms) && is_boundary(windows.step_ms)) {
         for end in windows.ends_between(day.0, day.1) {
             advance_past(&mut next, end);
@@ -470,7 +438,7 @@ pub(crate) fn raw_range_needed(
             }
         }
     }
-    if windows.range_ms > 0 && !layout.is_aligned(windows) {
+    if windows.range_ms > 0 && !tier.is_aligned(windows) {
         let mut next = 0;
         let window_end = |time: i64| time.saturating_add(windows.range_ms);
         for end in windows.ends_between(window_end(day.0), window_end(day.1)) {
@@ -478,7 +446,7 @@ pub(crate) fn raw_range_needed(
             advance_past(&mut next, start);
             // If the window begins with an interval, all omitted samples lie before it.
             let is_known = |at: &usize| {
-                let interval = layout.interval_start(timestamps[*at]);
+                let interval = tier.interval_start(timestamps[*at]);
                 interval <= start && at.checked_sub(1).is_some_and(|before| timestamps[before] <= interval)
             };
             Some(next).filter(is_gap).filter(|at| !is_known(at)).into_iter().for_each(&mut add);
@@ -490,14 +458,18 @@ pub(crate) fn raw_range_needed(
             add(at);
         }
     }
-    let all = (day.1 - day.0) / layout.period_ms + 1;
+    let all = (day.1 - day.0) / tier.period_ms() + 1;
     let Some((first, last)) = unknown else { return Some(None) };
-    let span = (last - first) / layout.period_ms + 1;
-    (span * RAW_SHARE <= all.max(RAW_SHARE)).then_some(Some((first - layout.period_ms + 1, last)))
+    let span = (last - first) / tier.period_ms() + 1;
+    (span * RAW_SHARE <= all.max(RAW_SHARE)).then_some(Some((first - tier.period_ms() + 1, last)))
 }
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const MINUTE: i64 = 60_000;
+    const DAY: i64 = 24 * 60 * MINUTE;
 
     /// Downsamples a counter that is scraped every minute from midnight on, and resets after 100 minutes.
     fn downsampled_counter(tier: Tier) -> DownsampledSamples {
@@ -505,29 +477,33 @@ mod tests {
         let values: Vec<f64> =
             (0..720_u32).map(|at| f64::from(if at < 100 { at } else { at - 100 })).collect();
         let mut downsampled = DownsampledSamples::default();
-        downsampled.downsample(tier.layout(), true, &times, &values);
+        downsampled.downsample(tier, SeriesTraits { is_counter: true, has_sketches: false }, &times, &values);
         downsampled
     }
 
     #[test]
     fn interval_edges_and_both_sides_of_a_reset_are_retained() {
-        let DownsampledSamples { timestamps, columns, .. } = downsampled_counter(Tier::ThirtyMinutes);
+        let DownsampledSamples { timestamps, columns, .. } = downsampled_counter(Tier::THIRTY_MINUTES);
         let minutes: Vec<i64> = timestamps.iter().map(|time| time / MINUTE).take(17).collect();
         assert_eq!(minutes, [1, 26, 29, 30, 31, 56, 59, 60, 61, 86, 89, 90, 91, 100, 101, 116, 119]);
         assert_eq!(columns.omitted[..8], [0, 24, 2, 0, 0, 24, 2, 0]);
-        let DownsampledSamples { timestamps, .. } = downsampled_counter(Tier::SixHours);
+        let DownsampledSamples { timestamps, .. } = downsampled_counter(Tier::SIX_HOURS);
         let minutes: Vec<i64> = timestamps.iter().map(|time| time / MINUTE).collect();
         assert_eq!(minutes, [1, 100, 101, 301, 356, 359, 360, 361, 661, 716, 719, 720]);
     }
 
     #[test]
     fn windows_that_cut_a_gap_need_all_samples_of_its_period() {
-        let DownsampledSamples { timestamps, columns, .. } = downsampled_counter(Tier::ThirtyMinutes);
+        let DownsampledSamples { timestamps, columns, .. } = downsampled_counter(Tier::THIRTY_MINUTES);
         let unknown = |end: i64, range: i64| {
             let (first_ms, range_ms) = (end * MINUTE, range * MINUTE);
             let windows = QueryWindows { first_ms, last_ms: first_ms, step_ms: 0, range_ms, aggregate: None };
-            let layout = Tier::ThirtyMinutes.layout();
-            let found = raw_range_needed(layout, &windows, (0, DAY), (&timestamps, &columns.omitted, &[]));
+            let found = raw_range_needed(
+                Tier::THIRTY_MINUTES,
+                &windows,
+                (0, DAY),
+                (&timestamps, &columns.omitted, &[]),
+            );
             found.map(|found| found.map(|(first, last)| ((first - 1) / MINUTE, last / MINUTE)))
         };
         assert_eq!(unknown(120, 60), Some(None), "from the end of a period to that of another");
@@ -538,25 +514,28 @@ mod tests {
         assert_eq!(unknown(700, 605), None, "from morning to night: all samples");
     }
 
-    const DAY: i64 = 24 * HOUR;
+    /// Downsamples a day of a gauge.
+    fn downsampled_gauge(tier: Tier, interval_ms: i64) -> DownsampledSamples {
+        let times = Vec::from_iter((1..DAY / interval_ms).map(|at| at * interval_ms));
+        let mut random = fastrand::Rng::with_seed(1);
+        let values = Vec::from_iter(times.iter().map(|_| f64::from(random.u16(..))));
+        let mut downsampled = DownsampledSamples::default();
+        downsampled.downsample(tier, SeriesTraits::default(), &times, &values);
+        downsampled
+    }
 
     #[test]
-    fn coarsest_suitable_tier_is_chosen() {
-        let windows = |step_ms: i64, range_ms: i64, count: i64| {
-            let first_ms = 10 * DAY;
-            let last_ms = first_ms + (count - 1) * step_ms;
-            Tier::for_windows(&QueryWindows { first_ms, last_ms, step_ms, range_ms, aggregate: None })
-        };
-        assert_eq!(windows(6 * HOUR, HOUR, 100), Some(Tier::SixHours));
-        assert_eq!(windows(6 * HOUR, 6 * HOUR + 15_000, 100), Some(Tier::SixHours));
-        assert_eq!(windows(6 * HOUR, 2 * HOUR, 100), Some(Tier::ThirtyMinutes));
-        assert_eq!(windows(HOUR, 5 * MINUTE, 100), Some(Tier::ThirtyMinutes));
-        assert_eq!(windows(10 * MINUTE, 5 * MINUTE, 100), Some(Tier::FiveMinutes));
-        assert_eq!(windows(2 * MINUTE, 5 * MINUTE, 100), None);
-        assert_eq!(
-            windows(0, 30 * DAY + 3 * HOUR, 1),
-            Some(Tier::ThirtyMinutes),
-            "one window reads all samples at its edges"
-        );
+    fn an_optional_tier_keeps_the_raw_samples_unless_it_is_smaller() {
+        let samples = |tier, interval_ms| downsampled_gauge(tier, interval_ms).timestamps.len();
+        assert_eq!(samples(Tier::ONE_MINUTE, 1000), 3 * 1440);
+        assert_eq!(samples(Tier::ONE_MINUTE, 10_000), 6 * 1440 - 1);
+        assert_eq!(samples(Tier::ONE_HOUR, 10 * MINUTE), 6 * 24 - 1);
+    }
+
+    #[test]
+    fn no_gap_of_the_one_day_tier_spans_two_quarters_of_a_day() {
+        let DownsampledSamples { timestamps, .. } = downsampled_gauge(Tier::ONE_DAY, MINUTE);
+        let minutes = Vec::from_iter(timestamps.iter().map(|time| time / MINUTE));
+        assert_eq!(minutes, [1, 359, 360, 361, 719, 720, 721, 1079, 1080, 1081, 1438, 1439]);
     }
 }

@@ -10,6 +10,7 @@
 //!   until a compaction has written the day's downsampled data.
 //! - If the retention changed since the compaction, only some series of a day may have expired. The day is
 //!   then compacted again, which separates them.
+//! - Neither raw samples nor a tier expire before the day has the tiers that replace them (`tier_coverage.rs`).
 //! - A day is downsampled only once a quorum of its replicas agrees on it. If there is an archive, raw
 //!   samples are dropped only after they were read back from it (`exchange/verification.rs`). If disks fill
 //!   up, archived days can be evicted early.
@@ -36,6 +37,7 @@ use crate::segments::live::{
 };
 use crate::segments::retention::{Cutoffs, Retention, RetentionCheckpoint, RetentionPolicy};
 use crate::segments::retention_classes::RetentionClasses;
+use crate::segments::tier_coverage::TierCoverage;
 
 /// The scopes of shards that are waiting for verification, and whether that includes the agreement of the
 /// replicas.
@@ -213,6 +215,7 @@ fn drop_of_shard(
     let all_cutoffs = all_cutoffs(store, shard, retention, now_ms);
     let Some(times) = expiring_times(&segments, &retained, &all_cutoffs) else { return Ok((None, 0)) };
     let classes = RetentionClasses::of(store, shard, retention, times)?;
+    let coverage = TierCoverage { tier_data: &retained, classes: &classes, retention, now_ms };
     let longest = retention.longest_span();
     let cutoffs_of = |policy: &RetentionPolicy| match longest {
         Span::Day => cutoffs(store, shard, retention, (policy, now_ms)),
@@ -246,6 +249,7 @@ fn drop_of_shard(
                 pending.entry((shard.id, scope)).or_default();
             } else if expired < cutoffs.len()
                 || !days::is_compacted(of_day, &retained)
+                || !coverage.is_complete(segment)
                 || tombstones.iter().any(|tombstone| tombstone.affects(segment))
             {
                 // A compaction separates the series by their retention. It also applies the late samples and the
@@ -262,19 +266,7 @@ fn drop_of_shard(
         }
     }
     store.needs_recompaction.lock().extend(to_recompact);
-    let is_old = |retained: &&TierSegment| {
-        let is_old = |policy: &RetentionPolicy| {
-            retained.segment.end() <= retention.cutoffs(policy, now_ms).of(retained.tier)
-        };
-        // A waiting day needs its downsampled data: without it, the day would be compacted repeatedly and
-        // never be archived.
-        let span = retained.segment.key.window.start()..retained.segment.end();
-        span.end <= times.1
-            && !waiting.iter().any(|start| span.contains(start))
-            && !retained.segment.ordinals.is_empty()
-            && classes.policies(&retained.segment.ordinals).iter().all(is_old)
-    };
-    let old: Vec<TierSegment> = retained.iter().filter(is_old).cloned().collect();
+    let old = expired_tiers(&coverage, &segments, times.1, &waiting);
     let waiting = i64::try_from(waiting.len()).unwrap_or(i64::MAX);
     if removed.is_empty() && old.is_empty() {
         return Ok((None, waiting));
@@ -282,6 +274,31 @@ fn drop_of_shard(
     let replacement =
         Replacement { removed, added: downsampled, tiers_removed: old, tiers_added: Vec::new() };
     Ok((Some(prepare_change(store, Arc::clone(shard), replacement)), waiting))
+}
+
+/// The tier segments that have expired and end by `until_ms`. `waiting` has the starts of the segments whose expiry must
+/// wait.
+fn expired_tiers(
+    coverage: &TierCoverage<'_>,
+    segments: &[Arc<Segment>],
+    until_ms: i64,
+    waiting: &[i64],
+) -> Vec<TierSegment> {
+    let TierCoverage { tier_data, classes, retention, now_ms } = *coverage;
+    let is_old = |retained: &&TierSegment| {
+        let is_old = |policy: &RetentionPolicy| {
+            retained.segment.end() <= retention.cutoffs(policy, now_ms).of(retained.tier)
+        };
+        // A waiting day needs its downsampled data: without it, the day would be compacted repeatedly and
+        // never be archived.
+        let span = retained.segment.key.window.start()..retained.segment.end();
+        span.end <= until_ms
+            && !waiting.iter().any(|start| span.contains(start))
+            && !retained.segment.ordinals.is_empty()
+            && classes.policies(&retained.segment.ordinals).iter().all(is_old)
+            && !coverage.is_substitute(retained, segments)
+    };
+    tier_data.iter().filter(is_old).cloned().collect()
 }
 
 /// Starts screening appends into a day. Returns `false` if the day has samples in memory, which must be

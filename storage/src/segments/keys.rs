@@ -33,7 +33,7 @@
 //! | `n` | u64: number of the next flush, compaction or tombstone; numbers are never reused |
 //! | `w` | u64: number of the first WAL file that replay needs |
 //! | `q` | u64: number of the last synced write (`rocks/write_counter.rs`) |
-//! | `g`, window (4), segment (8), shard (2) | u64 samples, i64 first time, i64 last time, serialised roaring bitmap of the ordinals, [`Span`] (1, a missing one is 0; 128 is added if the segment is downsampled) |
+//! | `g`, window (4), segment (8), shard (2) | u64 samples, i64 first time, i64 last time, serialised roaring bitmap of the ordinals, [`Span`] (1, a missing one is 0; 128 is added if the segment is downsampled, and 64 and 32 for its [`SegmentFlags`]) |
 //! | `k`, [`Tier`] (1), window (4), segment (8), shard (2) | as `g`: a [`TierSegment`] |
 //! | `t`, shard (2), number (8) | i64 first time, i64 last time, serialised roaring bitmap of the ordinals: a [`Tombstone`] |
 //! | `d`, shard (2) | u64: the last deletion that the shard's replicas agreed on and that this node has applied |
@@ -47,9 +47,8 @@ use std::sync::Arc;
 
 use roaring::RoaringBitmap;
 pub(crate) use saturn_model::WINDOW_MS;
-use saturn_model::{Fingerprint, Labels, ShardId, TenantId};
+use saturn_model::{Fingerprint, Labels, ShardId, TenantId, Tier};
 
-use crate::segments::downsampling::Tier;
 use crate::wire::Reader;
 
 /// Version of everything in the data directory.
@@ -74,6 +73,8 @@ pub(crate) const META_RESIDENT: u8 = b'r';
 pub(crate) const INDEX_SERIES: u8 = b's';
 /// Flag in the span byte of a downsampled segment.
 const DOWNSAMPLED: u8 = 0x80;
+const HAS_SKETCHES: u8 = 0x40;
+const LACKS_DAYS: u8 = 0x20;
 
 /// A 2 h window, numbered so that unsigned order is the order of time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -265,9 +266,24 @@ pub(crate) struct Segment {
     /// Whether the raw samples have been dropped and only downsampled data remains. The segment then has no
     /// rows in `data`.
     pub(crate) is_downsampled: bool,
+    pub(crate) flags: SegmentFlags,
     /// The sums of the hashes of its raw samples: one for each [period](Span::checksum_ms), from that of the
     /// first sample to that of the last. Segments that earlier releases wrote have none.
     pub(crate) checksums: Option<Box<[u64]>>,
+}
+
+/// Properties of a segment that nodes before metadata version 12 cannot read.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct SegmentFlags {
+    /// Of a day segment: its downsampled data was written with sketches.
+    pub(crate) has_sketches: bool,
+    /// Of a tier segment of 32 days: one of its series has a day without this tier.
+    pub(crate) lacks_days: bool,
+}
+
+/// The number of a tier's segment that a compaction writes together with the day segment numbered `day`.
+pub(crate) fn tier_number(tier: Tier, day: u64) -> u64 {
+    day + 1 + u64::from(tier.to_byte())
 }
 
 /// A live segment with one tier's downsampled data for one day or 32 days. It is written by the compaction of
@@ -378,7 +394,11 @@ impl Segment {
         value.extend_from_slice(&self.first_ms.to_le_bytes());
         value.extend_from_slice(&self.last_ms.to_le_bytes());
         self.ordinals.serialize_into(&mut value).expect("writing to memory does not fail");
-        value.push(self.span.to_byte() | if self.is_downsampled { DOWNSAMPLED } else { 0 });
+        let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
+        let flags = flag(self.is_downsampled, DOWNSAMPLED)
+            | flag(self.flags.has_sketches, HAS_SKETCHES)
+            | flag(self.flags.lacks_days, LACKS_DAYS);
+        value.push(self.span.to_byte() | flags);
         (key, value)
     }
 
@@ -392,10 +412,13 @@ impl Segment {
         let (samples, first_ms, last_ms) = (reader.u64()?, reader.i64()?, reader.i64()?);
         let mut rest = reader.rest();
         let ordinals = RoaringBitmap::deserialize_from(&mut rest).ok()?;
-        let is_downsampled = rest.first().is_some_and(|span| span & DOWNSAMPLED > 0);
-        let span = rest.iter().map(|span| span & !DOWNSAMPLED).collect::<Vec<u8>>();
+        let has = |flag: u8| rest.first().is_some_and(|span| span & flag > 0);
+        let is_downsampled = has(DOWNSAMPLED);
+        let flags = SegmentFlags { has_sketches: has(HAS_SKETCHES), lacks_days: has(LACKS_DAYS) };
+        let span =
+            rest.iter().map(|span| span & !(DOWNSAMPLED | HAS_SKETCHES | LACKS_DAYS)).collect::<Vec<u8>>();
         let span = Span::from_bytes(&span)?;
-        Some(Self { key, span, samples, first_ms, last_ms, ordinals, is_downsampled, checksums: None })
+        Some(Self { key, span, samples, first_ms, last_ms, ordinals, is_downsampled, flags, checksums: None })
     }
 }
 
@@ -427,7 +450,7 @@ impl TierSegment {
         let SegmentKey { window, segment: number, .. } = self.segment.key;
         let belongs = match self.segment.span {
             Span::Days32 => number > day.key.segment,
-            _ => number == self.tier.number(day.key.segment),
+            _ => number == tier_number(self.tier, day.key.segment),
         };
         belongs && day.span == Span::Day && self.segment.span.first_window(day.key.window) == window
     }
@@ -455,6 +478,14 @@ impl TierSegment {
         self.covers(day)
             && self.segment.key.segment < tombstone.number
             && !self.segment.ordinals.is_disjoint(&tombstone.ordinals)
+    }
+
+    /// Whether a tier certainly has these series of a day.
+    pub(crate) fn has_series(tier_data: &[Self], tier: Tier, day: &Segment, series: &RoaringBitmap) -> bool {
+        let of_day = Self::of_day(tier_data, tier, day).map(|tier_data| &tier_data.segment);
+        let complete =
+            of_day.filter(|segment| !segment.flags.lacks_days && segment.touches(day.first_ms, day.last_ms));
+        complete.fold(series.clone(), |missing, segment| missing - &segment.ordinals).is_empty()
     }
 
     /// Whether a day segment has downsampled data in all standard tiers.
@@ -594,6 +625,7 @@ mod tests {
                 span: [Span::Window, Span::HalfDay, Span::Day][usize::from(shard % 3)],
                 samples: 3, first_ms: -4, last_ms: 5, ordinals: ordinals.into_iter().collect(),
                 is_downsampled: shard % 2 == 1, checksums: None,
+                flags: SegmentFlags { has_sketches: shard % 3 == 1, lacks_days: shard % 5 == 1 },
             };
             let (key, value) = segment.to_row();
             if segment.span == Span::Window && !segment.is_downsampled {

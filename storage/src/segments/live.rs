@@ -6,12 +6,13 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use saturn_model::Tier;
+
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::exchange::verification;
 use crate::head::shard::Shard;
 use crate::rocks::IndexWrite;
-use crate::segments::downsampling::Tier;
 use crate::segments::keys::{CompactionScope, Segment, SegmentKey, TierSegment, Tombstone, Window};
 use crate::segments::{days, disk_index};
 

@@ -4,8 +4,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use roaring::RoaringBitmap;
+use saturn_model::Tier;
 
-use crate::segments::downsampling::TierLayout;
 use crate::segments::keys::{Segment, Tombstone};
 
 /// The tombstones that hide samples of one segment.
@@ -53,15 +53,10 @@ impl TombstoneMask {
     }
 
     /// The visible ranges of downsampled samples: the periods that no tombstone touches.
-    pub(crate) fn visible_periods(
-        &self,
-        ordinal: u32,
-        timestamps: &[i64],
-        layout: TierLayout,
-    ) -> Vec<Range<usize>> {
+    pub(crate) fn visible_periods(&self, ordinal: u32, timestamps: &[i64], tier: Tier) -> Vec<Range<usize>> {
         let mut left = Vec::from([Range { start: 0, end: timestamps.len() }]);
         for tombstone in self.0.iter().filter(|tombstone| tombstone.ordinals.contains(ordinal)) {
-            let (first_ms, last_ms) = layout.around(tombstone.first_ms, tombstone.last_ms);
+            let (first_ms, last_ms) = tier.around(tombstone.first_ms, tombstone.last_ms);
             let from = timestamps.partition_point(|t| *t < first_ms);
             let to = timestamps.partition_point(|t| *t <= last_ms).max(from);
             left = left.into_iter().flat_map(|piece| without(piece, from..to)).collect();
@@ -113,7 +108,7 @@ mod tests {
             let values = vec![1.0; times.len()];
             let key = SegmentKey { window: Window(0), segment: 5, shard: ShardId(1) };
             let ordinals = RoaringBitmap::from_iter([3]);
-            let segment = Segment { key, span: Span::Window, samples: 1, first_ms: times[0], last_ms: 60, ordinals, is_downsampled: false, checksums: None };
+            let segment = Segment { key, span: Span::Window, samples: 1, first_ms: times[0], last_ms: 60, ordinals, is_downsampled: false, flags: Default::default(), checksums: None };
             let tombstones: Vec<Arc<Tombstone>> = ranges.iter().map(|(from, len, own)| Arc::new(Tombstone {
                 shard: ShardId(1), number: 6, first_ms: *from, last_ms: from + len,
                 ordinals: RoaringBitmap::from_iter([if *own { 3 } else { 4 }]),

@@ -4,25 +4,31 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use saturn_model::{Matcher, TenantId};
+use saturn_model::{Labels, Matcher, TenantId, Tier};
 
-use crate::segments::downsampling::Tier;
 use crate::segments::keys::{Segment, Span};
+use crate::segments::tiers::TierPlan;
 
 /// If no retention reaches this length, data expires by windows, and compaction writes no larger segments.
 const DAY_SEGMENTS_FROM: Duration = Duration::from_secs(2 * 24 * 3600);
 
 /// The retention of raw samples and of each downsampling tier, in whole UTC days. `None` means forever.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RetentionPolicy {
     /// The retention of raw samples.
     pub samples: Option<Duration>,
-    /// The retention of the 30-minute tier. It is at least that of raw samples.
-    pub thirty_minutes: Option<Duration>,
-    /// The retention of the six-hour tier. It is at least that of raw samples.
-    pub six_hours: Option<Duration>,
-    /// The retention of the five-minute tier. Zero disables the tier.
-    pub five_minutes: Duration,
+    /// The retention of each tier, in the order of [`Tier::ALL`]. It is at least that of raw samples. Zero disables an
+    /// optional tier.
+    pub tiers: [Option<Duration>; Tier::COUNT],
+    /// Whether the downsampled data has quantile sketches.
+    pub has_sketches: bool,
+}
+
+impl Default for RetentionPolicy {
+    /// Keeps raw samples and the standard tiers forever.
+    fn default() -> Self {
+        Self::raw_only(None)
+    }
 }
 
 /// The retention policies of all tenants and series.
@@ -34,6 +40,19 @@ pub struct Retention {
     pub tenants: BTreeMap<TenantId, RetentionPolicy>,
     /// Per-series overrides, which take precedence over the tenant's policy. The first match applies.
     pub series: Vec<SeriesRetention>,
+    /// Overrides of [`RetentionPolicy::has_sketches`], whichever policy a series has. The first match applies.
+    pub sketches: Vec<SeriesSketches>,
+}
+
+/// Says whether the downsampled data of the matching series of a tenant has quantile sketches.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SeriesSketches {
+    /// The tenant that owns the series.
+    pub tenant: TenantId,
+    /// A series must satisfy all of these matchers.
+    pub matchers: Vec<Matcher>,
+    /// Whether these series have sketches.
+    pub has_sketches: bool,
 }
 
 /// A retention policy for the matching series of a tenant.
@@ -55,33 +74,27 @@ fn longer(one: Option<Duration>, other: Option<Duration>) -> Option<Duration> {
 impl RetentionPolicy {
     /// A policy in which no tier outlives the raw samples.
     pub fn raw_only(retention: Option<Duration>) -> Self {
-        Self {
-            samples: retention,
-            thirty_minutes: retention,
-            six_hours: retention,
-            five_minutes: Duration::ZERO,
-        }
+        let tiers = Tier::ALL.map(|tier| if tier.is_optional() { Some(Duration::ZERO) } else { retention });
+        Self { samples: retention, tiers, has_sketches: false }
+    }
+
+    /// Sets the retention of a tier.
+    #[must_use]
+    pub fn with_tier(mut self, tier: Tier, retention: Option<Duration>) -> Self {
+        self.tiers[tier.index()] = retention;
+        self
     }
 
     /// The tiers that a compaction writes for a span. Only whole days have any.
-    pub(crate) fn tiers(&self, span: Span) -> &'static [Tier] {
-        match span {
-            Span::Day if self.five_minutes.is_zero() => &Tier::STANDARD,
-            Span::Day => &Tier::ALL,
-            _ => &[],
-        }
+    pub(crate) fn enabled_tiers(self, span: Span) -> impl Iterator<Item = Tier> {
+        let is_enabled =
+            move |tier: &Tier| !tier.is_optional() || self.tiers[tier.index()] != Some(Duration::ZERO);
+        Tier::ALL.into_iter().filter(move |tier| span == Span::Day && is_enabled(tier))
     }
 
     /// The retention of a tier.
     fn tier_retention(&self, tier: Tier) -> Option<Duration> {
-        longer(
-            self.samples,
-            match tier {
-                Tier::ThirtyMinutes => self.thirty_minutes,
-                Tier::SixHours => self.six_hours,
-                Tier::FiveMinutes => Some(self.five_minutes),
-            },
-        )
+        longer(self.samples, self.tiers[tier.index()])
     }
 
     /// The longest retention of raw samples and all tiers.
@@ -99,8 +112,34 @@ impl Retention {
     /// The distinct policies in use.
     pub(crate) fn policies(&self) -> Vec<RetentionPolicy> {
         let of_series = self.series.iter().map(|series| series.policy);
-        let all = self.tenants.values().copied().chain(of_series).chain([self.default]);
-        all.collect::<BTreeSet<_>>().into_iter().collect()
+        let mut all =
+            BTreeSet::from_iter(self.tenants.values().copied().chain(of_series).chain([self.default]));
+        for SeriesSketches { tenant, has_sketches, .. } in &self.sketches {
+            let of_series = self.series.iter().filter(|series| series.tenant == *tenant);
+            let own = of_series.map(|series| series.policy).chain([self.of_tenant(tenant)]);
+            all.extend(own.map(|policy| RetentionPolicy { has_sketches: *has_sketches, ..policy }));
+        }
+        all.into_iter().collect()
+    }
+
+    fn of_tenant(&self, tenant: &TenantId) -> RetentionPolicy {
+        self.tenants.get(tenant).copied().unwrap_or(self.default)
+    }
+
+    /// The downsampled data that a compaction writes for a series.
+    pub(crate) fn tier_plan(&self, tenant: &TenantId, labels: &Labels) -> TierPlan {
+        let selects = |owner: &TenantId, matchers: &[Matcher]| {
+            owner == tenant
+                && matchers.iter().all(|matcher| matcher.matches(labels.get(matcher.name()).unwrap_or("")))
+        };
+        let own = self.series.iter().find(|series| selects(&series.tenant, &series.matchers));
+        let policy = own.map_or_else(|| self.of_tenant(tenant), |series| series.policy);
+        let sketches = self.sketches.iter().find(|series| selects(&series.tenant, &series.matchers));
+
+        TierPlan {
+            tiers: policy.enabled_tiers(Span::Day).collect(),
+            has_sketches: sketches.map_or(policy.has_sketches, |series| series.has_sketches),
+        }
     }
 
     pub(crate) fn is_unlimited(&self) -> bool {
@@ -140,13 +179,13 @@ impl Retention {
 pub(crate) struct Cutoffs {
     pub(crate) samples: i64,
     /// In the order of [`Tier::ALL`].
-    pub(crate) tiers: [i64; Tier::ALL.len()],
+    pub(crate) tiers: [i64; Tier::COUNT],
     pub(crate) everything: i64,
 }
 
 impl Cutoffs {
     pub(crate) fn of(&self, tier: Tier) -> i64 {
-        self.tiers[usize::from(tier.to_byte())]
+        self.tiers[tier.index()]
     }
 }
 

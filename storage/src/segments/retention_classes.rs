@@ -1,9 +1,9 @@
 //! Groups the series of a shard by their retention policy.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use roaring::RoaringBitmap;
-use saturn_model::{Selection, TimestampMs};
+use saturn_model::{Matcher, Selection, TenantId, TimestampMs};
 
 use crate::engine::store::Store;
 use crate::error::StorageError;
@@ -29,20 +29,53 @@ impl RetentionClasses {
     ) -> Result<Self, StorageError> {
         let of_tenants = retention.tenants.iter().map(|(tenant, policy)| (tenant, &[][..], policy));
         let of_series = retention.series.iter().map(|of| (&of.tenant, &of.matchers[..], &of.policy));
-        let (mut overrides, mut classified) = (Vec::new(), RoaringBitmap::new());
+        let matching = |tenant: &TenantId, matchers: &[Matcher]| {
+            let selection = Selection {
+                tenant: tenant.clone(),
+                matchers: matchers.to_vec(),
+                start: TimestampMs(start),
+                end: TimestampMs(end),
+                windows: None,
+            };
+            disk_index::matching(store, shard, &selection)
+        };
+
+        let mut classes = Self { overrides: Vec::new(), default: retention.default };
+        let mut classified = RoaringBitmap::new();
         for (tenant, matchers, policy) in of_series.chain(of_tenants) {
-            let (start, end) = (TimestampMs(start), TimestampMs(end));
-            let (tenant, matchers) = (tenant.clone(), matchers.to_vec());
-            let series = disk_index::matching(
-                store,
-                shard,
-                &Selection { tenant, matchers, start, end, windows: None },
-            )?;
-            let series = series - &classified;
+            let series = matching(tenant, matchers)? - &classified;
             classified |= &series;
-            overrides.push((*policy, series));
+            classes.overrides.push((*policy, series));
         }
-        Ok(Self { overrides, default: retention.default })
+
+        // The first match applies, so it comes last.
+        for of in retention.sketches.iter().rev() {
+            classes.set_sketches(&matching(&of.tenant, &of.matchers)?, of.has_sketches);
+        }
+        Ok(classes)
+    }
+
+    fn set_sketches(&mut self, series: &RoaringBitmap, has_sketches: bool) {
+        let changed = self.split(series);
+        self.overrides.iter_mut().for_each(|(_, others)| *others -= series);
+        let with_sketches = |(policy, series)| (RetentionPolicy { has_sketches, ..policy }, series);
+        self.overrides.extend(changed.into_iter().map(with_sketches));
+    }
+
+    /// Groups series by their retention policies.
+    pub(crate) fn split(&self, series: &RoaringBitmap) -> BTreeMap<RetentionPolicy, RoaringBitmap> {
+        let mut groups: BTreeMap<_, RoaringBitmap> = BTreeMap::new();
+        let mut others = series.clone();
+        for (policy, overrides) in
+            self.overrides.iter().filter(|(_, overrides)| !overrides.is_disjoint(series))
+        {
+            *groups.entry(*policy).or_default() |= overrides & series;
+            others -= overrides;
+        }
+        if !others.is_empty() {
+            *groups.entry(self.default).or_default() |= others;
+        }
+        groups
     }
 
     /// The retention policy of a series.

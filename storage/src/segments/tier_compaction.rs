@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use roaring::RoaringBitmap;
-use saturn_model::ShardId;
+use saturn_model::{ShardId, Tier};
 
 use crate::codec::DownsampledPart;
 use crate::engine::store::Store;
@@ -23,7 +23,7 @@ use crate::segments::compaction::CompactionOutcome;
 use crate::segments::compaction::plan::CompactionTrigger;
 use crate::segments::days;
 use crate::segments::disk_index;
-use crate::segments::downsampling::{DownsampledSamples, Tier};
+use crate::segments::downsampling::DownsampledSamples;
 use crate::segments::keys::{CompactionScope, Segment, SegmentKey, Span, TierSegment, Tombstone, Window};
 use crate::segments::live::{Replacement, apply, commit, prepare_change, remove_obsolete_files};
 use crate::segments::mask::{TombstoneMask, visible_ordinals};
@@ -36,6 +36,8 @@ use crate::segments::writer::{LazyTable, SegmentWriter};
 const GRACE_MS: i64 = 2 * 24 * 3_600_000;
 /// A compacted span is compacted again once more than this many of its days have newer downsampled data.
 const RECOMPACT_DAYS: usize = 8;
+/// A day of a tier with shorter periods is about as large as a raw one. Combining such days would only delay their expiry.
+const COMBINED_PERIOD_MS_MIN: i64 = 5 * 60_000;
 
 /// One shard's data in the span.
 struct ShardInput {
@@ -80,6 +82,13 @@ impl ShardInput {
                 self.tier_data.iter().any(|tier_data| tier_data.is_hidden_by(tombstone, day))
             })
         })
+    }
+
+    /// Whether one of these series may have a day without this tier.
+    fn lacks_days(&self, tier: Tier, series: &RoaringBitmap) -> bool {
+        self.days
+            .iter()
+            .any(|day| !TierSegment::has_series(&self.tier_data, tier, day, &(&day.ordinals & series)))
     }
 
     /// Removes from the downsampled day segments the series that have no data left once this tier is
@@ -203,7 +212,9 @@ fn begin(store: &Store, trigger: CompactionTrigger<'_>) -> Result<Option<TierCom
                 }
                 CompactionTrigger::Tombstones => false,
             };
-            let is_worth_it = is_over && days > if compacted == 0 { 1 } else { RECOMPACT_DAYS };
+            let is_worth_it = is_over
+                && span.0.period_ms() >= COMBINED_PERIOD_MS_MIN
+                && days > if compacted == 0 { 1 } else { RECOMPACT_DAYS };
             *due.entry(span).or_default() |=
                 is_worth_it || has_deletions && ShardInput::of(shard, span).has_deleted();
         }
@@ -300,7 +311,14 @@ fn compact_shard(
             }
         }
     }
-    writers.into_iter().map(SegmentWriter::finish_even_if_empty).collect()
+
+    let finish = |writer: SegmentWriter<'_, '_>| {
+        let mut segment = writer.finish_even_if_empty()?;
+        segment.flags.lacks_days =
+            job.tier.needs_version_12() && input.lacks_days(job.tier, &segment.ordinals);
+        Ok(segment)
+    };
+    writers.into_iter().map(finish).collect()
 }
 
 /// Makes the new segments live, unless the input days have changed.

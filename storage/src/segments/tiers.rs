@@ -5,15 +5,14 @@
 //! other way round. So wherever a deletion or a late sample cannot be expressed in a coarse tier, that tier
 //! takes over the samples of the finest one.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
-use saturn_model::{SampleTimes, SeriesColumns, union_pieces};
+use saturn_model::{SampleTimes, SeriesColumns, Tier, union_pieces};
 
 use crate::codec::{DownsampledPart, Effort, Scratch};
-use crate::segments::downsampling::{DownsampledSamples, Tier};
-use crate::segments::writer::DOWNSAMPLED_CHUNK_SAMPLES_MAX;
+use crate::segments::downsampling::{DownsampledSamples, SeriesTraits};
 
-const FINEST_FIRST: [Tier; 3] = [Tier::FiveMinutes, Tier::ThirtyMinutes, Tier::SixHours];
 /// Late samples are stored without downsampling while the finest tier stays below this weight. A day of a
 /// series must fit into one frame of an export.
 const RAW_WEIGHT_MAX: usize = 8192;
@@ -36,19 +35,26 @@ impl DownsampledChunk {
 }
 
 fn chunks_of(tier_id: Tier, samples: &DownsampledSamples) -> Vec<DownsampledChunk> {
-    let (mut chunks, mut from) = (Vec::new(), 0);
-    while from < samples.timestamps.len() {
-        let len = samples.columns.next_chunk(from, DOWNSAMPLED_CHUNK_SAMPLES_MAX);
+    let encode = |chunk: Range<usize>| {
         let mut bytes = Vec::new();
-        samples.columns.encode((from, len), Effort::Fast, &mut Scratch::default(), &mut bytes);
-        chunks.push(DownsampledChunk {
-            tier: tier_id,
-            timestamps: samples.timestamps[from..from + len].to_vec(),
-            bytes,
-        });
-        from += len;
+        samples.columns.encode((chunk.start, chunk.len()), Effort::Fast, &mut Scratch::default(), &mut bytes);
+        DownsampledChunk { tier: tier_id, timestamps: samples.timestamps[chunk].to_vec(), bytes }
+    };
+    samples.chunks().map(encode).collect()
+}
+
+/// The downsampled data that is written for a series.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TierPlan {
+    pub(crate) tiers: BTreeSet<Tier>,
+    pub(crate) has_sketches: bool,
+}
+
+impl TierPlan {
+    pub(crate) fn add(&mut self, other: Self) {
+        self.tiers.extend(other.tiers);
+        self.has_sketches |= other.has_sketches;
     }
-    chunks
 }
 
 /// The floats, or the histograms, of one tier.
@@ -118,9 +124,9 @@ impl TierSamples {
     }
 }
 
-/// The tiers of floats, or of histograms, in the order of [`FINEST_FIRST`]. An expired tier is `None`.
+/// The tiers of floats, or of histograms, finest first. An expired or disabled tier is `None`.
 #[derive(Clone, Debug, Default)]
-struct TierSet([Option<TierSamples>; 3]);
+struct TierSet([Option<TierSamples>; Tier::COUNT]);
 
 impl TierSet {
     fn finest(&self) -> Option<(usize, &TierSamples)> {
@@ -172,6 +178,7 @@ pub(crate) struct DownsampledDay {
 
 /// The result of combining the raw samples of a series and day with its downsampled data.
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "it is unpacked at once")]
 pub(crate) enum CombinedDay {
     /// No gaps remain, so the series is raw again.
     Raw(SeriesColumns),
@@ -181,9 +188,9 @@ pub(crate) enum CombinedDay {
 impl DownsampledDay {
     /// Builds the data from chunk parts, which must ascend within each tier and sample type.
     pub(crate) fn from_parts(parts: impl IntoIterator<Item = (Tier, DownsampledPart)>) -> Option<Self> {
-        let mut sorted: [[Vec<DownsampledPart>; 3]; 2] = Default::default();
+        let mut sorted: [[Vec<DownsampledPart>; Tier::COUNT]; 2] = Default::default();
         for (tier_id, part) in parts {
-            let at = FINEST_FIRST.iter().position(|own| *own == tier_id)?;
+            let at = Tier::finest_first().iter().position(|own| *own == tier_id)?;
             sorted[usize::from(part.has_histograms())][at].push(part);
         }
         let mut downsampled = Self::default();
@@ -200,14 +207,28 @@ impl DownsampledDay {
     }
 
     /// Downsamples raw samples into chunks, as a compaction does.
-    pub(crate) fn chunks_of_raw(raw: &SeriesColumns, tier_ids: &[Tier]) -> Vec<DownsampledChunk> {
+    pub(crate) fn chunks_of_raw(raw: &SeriesColumns, plan: &TierPlan) -> Vec<DownsampledChunk> {
         let lens = [raw.timestamps.len(), raw.histograms.timestamps.len()];
         let of_tier = |tier_id: &Tier| {
             [0, 1].map(|of_type| {
-                chunks_of(*tier_id, &downsample(raw, (of_type, 0..lens[of_type]), Some(*tier_id)))
+                chunks_of(
+                    *tier_id,
+                    &downsample(raw, (of_type, 0..lens[of_type]), Some(*tier_id), plan.has_sketches),
+                )
             })
         };
-        tier_ids.iter().flat_map(of_tier).flatten().collect()
+        plan.tiers.iter().flat_map(of_tier).flatten().collect()
+    }
+
+    /// The tiers and sketches that the data has.
+    pub(crate) fn plan(&self) -> TierPlan {
+        TierPlan {
+            tiers: Tier::ALL.into_iter().filter(|tier_id| self.has(*tier_id)).collect(),
+            has_sketches: Tier::ALL
+                .into_iter()
+                .flat_map(|tier_id| self.parts(tier_id))
+                .any(DownsampledPart::has_sketches),
+        }
     }
 
     pub(crate) fn to_chunks(&self) -> Option<Vec<DownsampledChunk>> {
@@ -226,7 +247,7 @@ impl DownsampledDay {
     }
 
     fn tiers(&self, tier_id: Tier) -> impl Iterator<Item = &TierSamples> {
-        let at = FINEST_FIRST.iter().position(|own| *own == tier_id);
+        let at = Tier::finest_first().iter().position(|own| *own == tier_id);
         self.types.iter().filter_map(move |tiers| tiers.0[at?].as_ref())
     }
 
@@ -242,8 +263,8 @@ impl DownsampledDay {
     /// Removes the periods of the finest tier that a time range touches.
     pub(crate) fn delete(&mut self, first_ms: i64, last_ms: i64) {
         for tiers in &mut self.types {
-            for (tier, tier_id) in tiers.0.iter_mut().zip(FINEST_FIRST) {
-                *tier = tier.take().map(|tier| tier.without(tier_id.layout().around(first_ms, last_ms)));
+            for (tier, tier_id) in tiers.0.iter_mut().zip(Tier::finest_first()) {
+                *tier = tier.take().map(|tier| tier.without(tier_id.around(first_ms, last_ms)));
             }
             tiers.complete();
         }
@@ -263,8 +284,9 @@ impl DownsampledDay {
             all.labels.clone_from(&raw.labels);
             return Some(CombinedDay::Raw(all));
         }
-        let tier_ids = FINEST_FIRST.map(|tier_id| Some(tier_id).filter(|tier_id| self.has(*tier_id)));
+        let tier_ids = Tier::finest_first().map(|tier_id| Some(tier_id).filter(|tier_id| self.has(*tier_id)));
         let finest = tier_ids.into_iter().flatten().next();
+        let has_sketches = self.plan().has_sketches;
         for (of_type, times) in [&raw.timestamps, &raw.histograms.timestamps].into_iter().enumerate() {
             let known =
                 self.types[of_type].finest().map_or((&[][..], &[][..]), |(_, tier)| tier.sample_times());
@@ -277,7 +299,10 @@ impl DownsampledDay {
                     Some(tier_id).filter(|tier_id| !is_light || Some(*tier_id) != finest),
                 );
                 new.iter().for_each(|piece| {
-                    tier.push_downsampled(tier_id, &downsample(raw, (of_type, piece.clone()), downsampling))
+                    tier.push_downsampled(
+                        tier_id,
+                        &downsample(raw, (of_type, piece.clone()), downsampling, has_sketches),
+                    )
                 });
                 tier
             };
@@ -309,24 +334,23 @@ fn downsample(
     raw: &SeriesColumns,
     (of_type, piece): (usize, Range<usize>),
     tier_id: Option<Tier>,
+    has_sketches: bool,
 ) -> DownsampledSamples {
-    let (mut samples, histograms) = (DownsampledSamples::default(), &raw.histograms);
+    let histograms = &raw.histograms;
     let times = &[&raw.timestamps, &histograms.timestamps][of_type][piece.clone()];
-    match (tier_id, of_type) {
-        (Some(tier_id), 0) => samples.downsample(
-            tier_id.layout(),
-            is_counter_name(raw.labels.metric_name()),
-            times,
-            &raw.values[piece],
-        ),
-        (Some(tier_id), _) => {
-            samples.downsample_histograms(tier_id.layout(), times, &histograms.values[piece])
-        }
-        (None, 0) => samples.columns.values = raw.values[piece].to_vec(),
-        (None, _) => samples.columns.histograms = histograms.values[piece].to_vec(),
-    }
-    if tier_id.is_none() {
-        (samples.timestamps, samples.columns.omitted) = (times.to_vec(), vec![0; times.len()]);
+    let Some(tier_id) = tier_id else {
+        return DownsampledSamples::without_gaps(times, |columns| match of_type {
+            0 => columns.values = raw.values[piece].to_vec(),
+            _ => columns.histograms = histograms.values[piece].to_vec(),
+        });
+    };
+
+    let mut samples = DownsampledSamples::default();
+    if of_type == 0 {
+        let traits = SeriesTraits { is_counter: is_counter_name(raw.labels.metric_name()), has_sketches };
+        samples.downsample(tier_id, traits, times, &raw.values[piece]);
+    } else {
+        samples.downsample_histograms(tier_id, times, &histograms.values[piece]);
     }
     samples
 }

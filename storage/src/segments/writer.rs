@@ -14,16 +14,12 @@ use crate::error::StorageError;
 use crate::exchange::hash::SeriesHash;
 use crate::rocks::{Rocks, TableWriter};
 use crate::segments::downsampling::DownsampledSamples;
-use crate::segments::keys::{Segment, SegmentKey, SeriesKey, Span, Window};
+use crate::segments::keys::{Segment, SegmentFlags, SegmentKey, SeriesKey, Span, Window};
 use crate::segments::page::{CHUNK_SAMPLES_MAX, EncodedValues, FinishedPage, PageWriter};
 
 /// Maximum number of samples of one series in a segment: one per millisecond of a 2 h window. This lets pages
 /// number its chunks.
 pub(crate) const SERIES_SAMPLES_MAX: usize = if cfg!(test) { 20_000 } else { 7_200_000 };
-
-/// Maximum number of samples in a downsampled chunk: about a week of the 30-minute tier. A read of one day
-/// then decodes little extra.
-pub(crate) const DOWNSAMPLED_CHUNK_SAMPLES_MAX: usize = 1024;
 
 /// The floats and histograms of one series. Timestamps are strictly ascending, and none occurs in both.
 #[derive(Clone, Copy, Debug, Default)]
@@ -166,6 +162,7 @@ impl<'t, 'a> SegmentWriter<'t, 'a> {
             last_ms: i64::MIN,
             ordinals: RoaringBitmap::new(),
             is_downsampled: false,
+            flags: SegmentFlags::default(),
             checksums: None,
         };
         Self { table, written, checksums: PeriodChecksums::new(key.window, span) }
@@ -229,16 +226,13 @@ impl<'t, 'a> SegmentWriter<'t, 'a> {
         ordinal: u32,
         downsampled: &DownsampledSamples,
     ) -> Result<u16, StorageError> {
-        let mut from = 0;
-        while from < downsampled.timestamps.len() {
-            let to = from + downsampled.columns.next_chunk(from, DOWNSAMPLED_CHUNK_SAMPLES_MAX);
-            let timestamps = &downsampled.timestamps[from..to];
-            if let Some(page) =
-                self.table.pages.push_downsampled((series, part), timestamps, (&downsampled.columns, from))
-            {
+        for chunk in downsampled.chunks() {
+            let columns = (&downsampled.columns, chunk.start);
+            let timestamps = &downsampled.timestamps[chunk];
+            if let Some(page) = self.table.pages.push_downsampled((series, part), timestamps, columns) {
                 self.table.file.put(self.written.key, &page)?;
             }
-            (part, from) = (part + 1, to);
+            part += 1;
         }
         self.add(ordinal, &downsampled.timestamps);
         Ok(part)

@@ -63,7 +63,8 @@
     <Loading text="Re-evaluating the rule" />
   {:then rows}
     {#if end - start > SECONDS_MAX}<p class="quiet">The last 3 hours of the time range.</p>{/if}
-    <div class="scroll lines" {@attach asCards}>
+    <!-- svelte-ignore a11y_no_noninteractive_tabindex (scrollable regions must be reachable by keyboard) -->
+    <div class="scroll lines" role="group" aria-label="Evaluations" tabindex="0" {@attach asCards}>
       <table>
         <thead><tr><th>Time</th><th>State</th><th>Series</th><th>Reason</th></tr></thead>
         <tbody>

@@ -11,11 +11,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
 use saturn_benches::{
-    DownsamplingResult, Load, LoadOptions, PeerSystem, SERIES_PER_HOST, ScanResult, SystemUnderTest,
+    DownsamplingResult, Fleet, Load, LoadOptions, PeerSystem, SERIES_PER_HOST, ScanResult, SystemUnderTest,
     check_count, describe_machine, measure_backfill, measure_downsampling, measure_engine, measure_scan,
-    record, send_all,
+    measure_tier_sizes, record, send_all,
 };
 use saturn_chaos_tests::{Endpoint, now_ms};
+use saturn_model::Tier;
 
 /// Scrape rounds per day, at one sample every 15 s.
 const ROUNDS_PER_DAY: usize = 5760;
@@ -79,6 +80,12 @@ enum Command {
         #[arg(long, default_value_t = 10)]
         hosts: usize,
     },
+    /// The engine alone: the size of each downsampling tier.
+    Tiers {
+        /// Hosts with a hundred series each.
+        #[arg(long, default_value_t = 4)]
+        hosts: usize,
+    },
     /// Many series: CPU, memory, selectors, and the start after SIGKILL, of Saturn and the peers.
     Million {
         /// Number of series.
@@ -104,6 +111,7 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
         Command::Backfill { series, days } => backfill(series, days).await,
         Command::Scan => scan().await,
         Command::Kept { hosts } => downsampling(hosts).await,
+        Command::Tiers { hosts } => tier_sizes(hosts).await,
         Command::Million { series, rounds, peer } => million(series, rounds, &peer).await,
     }
 }
@@ -255,6 +263,25 @@ async fn downsampling(hosts: usize) -> Result<()> {
         );
     }
     println!("| all | {downsampled_ms:.0} | {raw_ms:.0} | {:.0} x less | |", raw_ms / downsampled_ms);
+    Ok(())
+}
+
+async fn tier_sizes(hosts: usize) -> Result<()> {
+    let fleet = Fleet::new(hosts);
+    println!("Bytes per series and day, of {} series.\n", hosts * SERIES_PER_HOST);
+    println!("| Interval | Sketches | Raw | {} |", Tier::finest_first().map(Tier::name).join(" | "));
+    println!("|---|---|---|{}", "---|".repeat(Tier::COUNT));
+
+    for seconds in [1, 15] {
+        for has_sketches in [false, true] {
+            let dir = tempfile::tempdir()?;
+            let sizes = measure_tier_sizes(&fleet, seconds * 1000, has_sketches, dir.path()).await?;
+            let sizes = Vec::from_iter(
+                sizes.iter().map(|bytes| (bytes / (hosts * SERIES_PER_HOST) as u64).to_string()),
+            );
+            println!("| {seconds} s | {} | {} |", if has_sketches { "Yes" } else { "No" }, sizes.join(" | "));
+        }
+    }
     Ok(())
 }
 

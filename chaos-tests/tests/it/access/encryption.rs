@@ -95,6 +95,10 @@ async fn work(deployment: &ReferenceDeployment, end_ms: i64) -> Result<()> {
     deployment.cluster.flush_and_compact().await?;
     write(workload.times.start + 10 * MINUTE_MS).await?;
 
+    // Only a head of some size gets a checkpoint.
+    let pod = |pod: u32| Series::new(&[("__name__", "up"), ("pod", &pod.to_string())], &[(end_ms, 1.0)]);
+    endpoints[0].write(&Vec::from_iter((0..10_000).map(pod))).await?.check(204, "")?;
+
     let config = deployment.cluster.dir().join("alertmanager.yml");
     let hook = format!(
         "{{url: 'https://hooks.invalid/{end_ms}', http_config: {{basic_auth: {{username: u, password: {PASSWORD}}}}}}}"
@@ -136,20 +140,16 @@ async fn no_file_reveals_anything_once_a_running_cluster_has_turned_on_encryptio
     let copy = data_dirs[0].join("quorum-loss.json");
     eventually("the node has copied the receiver", LIMIT, async || Ok(copy.exists().then_some(()))).await?;
 
+    // A start moves the index from RocksDB's log into table files.
+    deployment.cluster.terminate(0).await?;
+    deployment.cluster.restart(0).await?;
     deployment.cluster.terminate(0).await?;
     let found = search(&data_dirs[0])?;
     ensure!(found.len() == PLANTED.len(), "{found:#?}");
     let files: BTreeSet<&str> = found.values().flatten().map(String::as_str).collect();
-    for kind in [
-        "wal/.wal",
-        "rocks/.sst",
-        "checkpoint",
-        "backfills",
-        "raft/.log",
-        "placement.json",
-        "quorum-loss",
-        "audit/",
-    ] {
+    for kind in
+        ["wal/.wal", "rocks/.sst", "checkpoint", "backfills", "raft/", "placement", "quorum-loss", "audit/"]
+    {
         ensure!(files.iter().any(|file| file.contains(kind)), "{kind} is not among {files:#?}");
     }
 
@@ -180,7 +180,7 @@ async fn no_file_reveals_anything_once_a_running_cluster_has_turned_on_encryptio
         Ok(Some(()))
     })
     .await?;
-    ensure!(deployment.cluster.log_text(0)?.matches("from_checkpoint=true").count() == 2);
+    ensure!(deployment.cluster.log_text(0)?.matches("from_checkpoint=true").count() == 3);
     let audit = deployment.cluster.saturnctl(0, &["audit", "search", "--action", "/config/v1/rules"])?;
     ensure!(audit.matches("/config/v1/rules/web").count() == 2, "{audit}");
     wait_for_doctor(&deployment.cluster, "notifies hook", 3).await?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use prometheus_client::registry::Registry;
-use saturn_model::{Fingerprint, Labels, Sample, ShardBatch, TimestampMs};
+use saturn_model::{Fingerprint, Labels, Sample, ShardBatch, Tier, TimestampMs};
 use saturn_promql::{EvalParams, parse};
 use saturn_storage::{Engine, EngineOptions, Retention, RetentionPolicy};
 
@@ -37,11 +37,8 @@ fn errors(start: i64, end: i64) -> f64 {
 /// Returns an engine that has no data finer than `period` left.
 fn downsampled(dir: &Path, period: i64) -> Result<Engine> {
     let samples = Some(Duration::from_secs(2 * 86_400));
-    let tiers = RetentionPolicy {
-        samples,
-        thirty_minutes: samples.filter(|_| period > HOUR),
-        ..RetentionPolicy::default()
-    };
+    let tiers = RetentionPolicy { samples, ..RetentionPolicy::default() }
+        .with_tier(Tier::THIRTY_MINUTES, samples.filter(|_| period > HOUR));
     let retention = Retention { default: tiers, ..Retention::default() };
     let options = EngineOptions { reserve_bytes: 0, retention, ..EngineOptions::new(dir) };
     let engine = Engine::open(options, &mut Registry::default())?;

@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, ensure};
 use prometheus_client::registry::Registry;
 use saturn_model::{
     Buckets, Fingerprint, Histogram, Labels, Resolutions, STALE_NAN_BITS, Sample, Selection, SeriesColumns,
-    ShardBatch, ShardId, TenantId, TimestampMs,
+    ShardBatch, ShardId, TenantId, Tier, TimestampMs,
 };
 use saturn_promql::ast::Expr;
 use saturn_promql::{EvalParams, Queryable, SelectorRequest, SourceError, Value, evaluate, parse};
@@ -169,9 +169,12 @@ fn histograms(random: &mut Rng) -> Vec<(i64, Arc<Histogram>)> {
     samples.collect()
 }
 
-/// Returns a retention in which half of the series also have the 5-minute tier.
+/// Returns a retention in which half of the series also have the optional tiers.
 fn retention(default: RetentionPolicy) -> Result<Retention> {
-    let tiers = RetentionPolicy { five_minutes: Duration::MAX, ..default };
+    let tiers = Tier::ALL
+        .into_iter()
+        .filter(|tier| tier.is_optional())
+        .fold(default, |policy, tier| policy.with_tier(tier, None));
     let matchers = saturn_promql::parse_selector(r#"{j=~"1|2"}"#)?;
     let series = vec![SeriesRetention { tenant: tenant(), matchers, policy: tiers }];
     Ok(Retention { default, series, ..Retention::default() })
@@ -342,12 +345,10 @@ fn results_after_raw_samples_expire_are_equal_or_reported_as_coarser() -> Result
     let [raw, downsampled] = engines;
     let (raw, downsampled) = (raw?, downsampled?);
     let days = |days: u64| Some(Duration::from_secs(days * 24 * 3600));
-    let retention = retention(RetentionPolicy {
-        samples: days(2),
-        thirty_minutes: days(400),
-        six_hours: days(900),
-        ..RetentionPolicy::default()
-    })?;
+    let policy = RetentionPolicy::raw_only(days(2))
+        .with_tier(Tier::THIRTY_MINUTES, days(400))
+        .with_tier(Tier::SIX_HOURS, days(900));
+    let retention = retention(policy)?;
     downsampled.set_tenants(retention, PerTenant::default(), PerTenant::default());
     // The last two days keep their raw samples. The other days are joined later.
     downsampled.maintain(TimestampMs(FROM + DAYS * DAY + 2 * HOUR))?;

@@ -1,6 +1,7 @@
 //! Checks that the tenant's retention covers an import.
 
 use anyhow::bail;
+use saturn_model::Tier;
 use saturn_promql::parse_duration;
 use saturn_proto::import::DAY_MS;
 use saturn_proto::report::{TenantReport, TenantSettingReport};
@@ -9,8 +10,6 @@ use super::args::JobArgs;
 use crate::api::ApiClient;
 use crate::terminal::output::print_stderr;
 use crate::time::{now_ms, rfc3339};
-
-const TIER_SETTINGS: [&str; 3] = ["retention_five_minutes", "retention_half_hours", "retention_quarter_days"];
 
 /// The start of a tenant's retention. Older samples would be downsampled or deleted soon after their import.
 #[derive(Clone, Default)]
@@ -51,7 +50,7 @@ impl Limit {
 
     fn of_tiers(tenant: &str, retention: &TenantSettingReport, settings: &[TenantSettingReport]) -> Self {
         let applies = |tier: &&TenantSettingReport| {
-            TIER_SETTINGS.contains(&tier.name.as_str())
+            Tier::ALL.map(Tier::setting).contains(&tier.name.as_str())
                 && (retention.origin != "tenant" || tier.origin == "tenant")
         };
         let longest = settings

@@ -5,6 +5,8 @@ use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+use super::sketch::Sketch;
+
 /// The time windows `(end - range, end]` in which a query evaluates a series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct QueryWindows {
@@ -37,7 +39,7 @@ pub enum GapAggregate {
     ResetCorrection,
     /// The number of counter resets, from the sample before the gap to the sample after it.
     Resets,
-    /// Every value. A query that needs this reads the raw samples, if they still exist.
+    /// Every value. A query that needs this reads the raw samples, or else the sketches of the gaps.
     Values,
 }
 
@@ -59,6 +61,8 @@ pub struct OmittedSamples {
     pub counts: Vec<u32>,
     /// The requested aggregate of each gap, parallel to `counts`. Empty if the query requested none.
     pub aggregates: Vec<f64>,
+    /// The sketch of each gap, parallel to `counts`. Empty unless the query needs every value and a gap has one.
+    pub sketches: Vec<Sketch>,
     /// Whether copies of the series differ in a range with omitted samples. The raw samples must then be
     /// read.
     pub differs: bool,
@@ -92,7 +96,8 @@ pub struct Resolution {
     pub until_ms: i64,
 }
 
-/// The resolutions of several time ranges, with at most one entry per period. Only a few periods are in use.
+/// The resolutions of several time ranges, with at most one entry per period. The number of entries is
+/// part of the protocol between nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Resolutions([Resolution; 3]);
 
@@ -114,9 +119,28 @@ impl Resolutions {
     pub fn add(&mut self, new: Resolution) {
         let mut entries = self.0.iter_mut();
         let entry = entries.find(|existing| existing.period_ms == new.period_ms || existing.period_ms == 0);
-        if let Some(entry) = entry {
-            let until_ms = if entry.period_ms == 0 { new.until_ms } else { entry.until_ms.max(new.until_ms) };
-            *entry = Resolution { until_ms, ..new };
+        let Some(entry) = entry else { return self.add_to_full(new) };
+        let until_ms = if entry.period_ms == 0 { new.until_ms } else { entry.until_ms.max(new.until_ms) };
+        *entry = Resolution { until_ms, ..new };
+    }
+
+    /// Makes room by dropping an entry that a coarser one covers, or else by extending the coarsest over the next.
+    fn add_to_full(&mut self, new: Resolution) {
+        let mut all = Vec::from_iter(self.iter().chain([new]));
+        all.sort_by_key(|resolution| std::cmp::Reverse(resolution.period_ms));
+
+        let is_covered = |at: &usize| all[..*at].iter().any(|coarser| coarser.until_ms >= all[*at].until_ms);
+        let dropped = match (1..all.len()).find(is_covered) {
+            Some(at) => all.remove(at),
+            None => {
+                all[0].until_ms = all[1].until_ms;
+                all.remove(1)
+            }
+        };
+
+        // The order of the entries counts in comparisons, so it stays if the new entry changes nothing.
+        if dropped != new || !self.0.contains(&all[0]) {
+            self.0.copy_from_slice(&all);
         }
     }
 
@@ -196,6 +220,7 @@ impl OmittedSamples {
     pub fn clear(&mut self) {
         self.counts.clear();
         self.aggregates.clear();
+        self.sketches.clear();
         self.differs = false;
         self.is_condensed = false;
         self.resolutions = Resolutions::default();
@@ -209,6 +234,7 @@ impl OmittedSamples {
             if !self.aggregates.is_empty() {
                 self.aggregates.resize(len, 0.0);
             }
+            self.pad_sketches();
         }
     }
 
@@ -219,9 +245,33 @@ impl OmittedSamples {
         }
         self.counts.resize(len, 0);
         self.counts.extend_from_slice(&other.counts[range.clone()]);
-        if let Some(figures) = other.aggregates.get(range) {
+        if let Some(figures) = other.aggregates.get(range.clone()) {
             self.aggregates.resize(len, 0.0);
             self.aggregates.extend_from_slice(figures);
+        }
+        if let Some(sketches) = other.sketches.get(range) {
+            self.sketches.resize(len, Sketch::default());
+            self.sketches.extend_from_slice(sketches);
+        }
+        self.pad_sketches();
+    }
+
+    /// Makes the sketches as long as the counts, unless there are none.
+    pub fn pad_sketches(&mut self) {
+        if !self.sketches.is_empty() {
+            self.sketches.resize(self.counts.len(), Sketch::default());
+        }
+    }
+
+    /// Takes the sketches that only an otherwise equal copy has.
+    fn complete_sketches(&mut self, other: &Self) {
+        if other.sketches.is_empty() {
+            return;
+        }
+
+        self.sketches.resize(self.counts.len(), Sketch::default());
+        for (own, other) in self.sketches.iter_mut().zip(&other.sketches).filter(|(own, _)| own.is_empty()) {
+            own.clone_from(other);
         }
     }
 
@@ -250,6 +300,10 @@ impl OmittedSamples {
         let mut joined = self.clone();
         joined.counts.truncate(same);
         joined.aggregates.truncate(same);
+        joined.sketches.truncate(same);
+        if is_same {
+            joined.complete_sketches(other);
+        }
         joined.differs |= other.differs || !is_same;
         joined.resolutions.join(&other.resolutions);
         joined.unread = self.unread.join(other.unread);
@@ -276,6 +330,24 @@ mod tests {
         assert!(resolutions.cover(&others) && resolutions.cover(&Resolutions::default()));
         others.add(Resolution { until_ms: 101, ..finer });
         assert!(!resolutions.cover(&others) && others.cover(&resolutions));
+    }
+
+    #[test]
+    fn more_resolutions_than_entries_never_claim_finer_data() {
+        let all = [(1, 400), (5, 300), (30, 350), (60, 200), (360, 100)]
+            .map(|(period_ms, until_ms)| Resolution { period_ms, until_ms });
+        for first in 0..all.len() {
+            let mut resolutions = Resolutions::default();
+            all.iter().cycle().skip(first).take(all.len()).for_each(|new| resolutions.add(*new));
+
+            for Resolution { period_ms, until_ms } in all {
+                assert!(resolutions.period_at(until_ms) >= Some(period_ms), "{resolutions:?}");
+                let mut one = Resolutions::default();
+                one.add(Resolution { period_ms, until_ms });
+                assert!(resolutions.cover(&one), "{resolutions:?} {one:?}");
+            }
+            assert_eq!([400, 401].map(|time| resolutions.period_at(time)), [Some(1), None]);
+        }
     }
 
     #[test]

@@ -7,7 +7,7 @@
 
 use std::ops::Range;
 
-use super::{GapAggregate, OmittedSamples, SeriesColumns};
+use super::{GapAggregate, OmittedSamples, SeriesColumns, Sketch};
 
 /// The timestamps of stored samples, and the number of omitted samples before each. Missing counts are zero.
 pub type SampleTimes<'a> = (&'a [i64], &'a [u32]);
@@ -47,6 +47,7 @@ struct Gap {
     end_ms: i64,
     count: u32,
     aggregate: f64,
+    sketch: Sketch,
 }
 
 /// The timestamps and the gaps of a union. Raw samples from the archive pass through it, so the work for a
@@ -69,6 +70,7 @@ impl UnionSamples {
                 end_ms: times[at],
                 count: omitted.counts[at],
                 aggregate: omitted.aggregates.get(at).copied().unwrap_or(GapAggregate::UNKNOWN),
+                sketch: sketch_of(versions, times[at], omitted.counts[at]).cloned().unwrap_or_default(),
             }));
             timestamps.extend_from_slice(&times[piece]);
         }
@@ -93,14 +95,27 @@ impl UnionSamples {
         let length = if gaps.is_empty() { 0 } else { times.len() };
         omitted.counts = vec![0; length];
         omitted.aggregates = vec![0.0; if self.has_aggregates { length } else { 0 }];
+        let has_sketches = gaps.iter().any(|(_, gap)| !gap.sketch.is_empty());
+        omitted.sketches = vec![Sketch::default(); if has_sketches { length } else { 0 }];
         for (at, gap) in &gaps {
             omitted.counts[*at] = gap.count;
+            if has_sketches {
+                omitted.sketches[*at] = gap.sketch.clone();
+            }
             if self.has_aggregates {
                 omitted.aggregates[*at] = gap.aggregate;
             }
         }
         omitted.resolutions.remove_before(gaps.first().map_or(i64::MAX, |(_, gap)| gap.end_ms));
     }
+}
+
+/// The sketch of a gap, from whichever version has one.
+fn sketch_of<'a>(versions: [(&[i64], &'a OmittedSamples); 2], end_ms: i64, count: u32) -> Option<&'a Sketch> {
+    let with_sketches = versions.into_iter().filter(|(_, omitted)| !omitted.sketches.is_empty());
+    let mut sketches =
+        with_sketches.filter_map(|(times, omitted)| omitted.sketches.get(times.binary_search(&end_ms).ok()?));
+    sketches.find(|sketch| sketch.count() == u64::from(count))
 }
 
 impl SeriesColumns {
@@ -144,6 +159,7 @@ impl SeriesColumns {
         clip(&mut self.values, &floats);
         clip(&mut self.omitted.counts, &floats);
         clip(&mut self.omitted.aggregates, &floats);
+        clip(&mut self.omitted.sketches, &floats);
         let own = &mut self.histograms;
         let histograms = kept(&own.timestamps, &own.omitted);
         clip(&mut own.timestamps, &histograms);

@@ -286,6 +286,7 @@ impl Windows<'_> {
                     omitted: OmittedWindow {
                         counts: floats.of(&columns.omitted.counts),
                         aggregates: floats.of(&columns.omitted.aggregates),
+                        sketches: floats.of(&columns.omitted.sketches),
                     },
                     time,
                     start,

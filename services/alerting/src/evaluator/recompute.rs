@@ -167,8 +167,8 @@ impl Evaluator {
         let of_series = configs.series_retentions().into_iter();
         let of_inputs =
             of_series.filter(|(tenant, selector, _)| *tenant == self.tenant() && may_be_input(selector));
-        let retentions = of_inputs.map(|(.., retentions)| retentions[0]);
-        let raw_ms = retentions.fold(configs.retentions(Some(self.tenant()))[0], u64::min);
+        let retentions = of_inputs.map(|(.., retentions)| retentions.raw);
+        let raw_ms = retentions.fold(configs.retentions(Some(self.tenant())).raw, u64::min);
         // The oldest interval needs the samples before it.
         let raw_ms = raw_ms - GAP_MS_MAX.unsigned_abs().min(raw_ms / 2);
         let past_ms = u64::try_from(configs.limits(self.tenant()).past_max.as_millis()).unwrap_or(u64::MAX);

@@ -5,8 +5,8 @@ use std::ops::RangeInclusive;
 
 use anyhow::{Result, ensure};
 use saturn_model::{
-    Fingerprint, Labels, MatchOp, Matcher, QueryWindows, Selection, SeriesColumns, ShardBatch, TenantId,
-    TimestampMs,
+    Fingerprint, Labels, MatchOp, Matcher, QueryWindows, Selection, SeriesColumns, ShardBatch, Sketch,
+    TenantId, TimestampMs,
 };
 
 use crate::cluster::SHARD;
@@ -69,9 +69,8 @@ pub(crate) struct ReferenceModel {
 }
 
 impl ReferenceModel {
-    pub(crate) fn delete(&mut self, series: usize, range: &RangeInclusive<i64>) {
-        let widened =
-            period_end(*range.start(), HOUR / 2) - HOUR / 2 + 1..=period_end(*range.end(), HOUR / 2);
+    pub(crate) fn delete(&mut self, series: usize, range: &RangeInclusive<i64>, period: i64) {
+        let widened = period_end(*range.start(), period) - period + 1..=period_end(*range.end(), period);
         self.must.retain(|(of, time)| *of != series || !widened.contains(time));
         self.may.retain(|(of, time)| *of != series || !range.contains(time));
     }
@@ -102,6 +101,12 @@ impl ReferenceModel {
             );
             ensure!(*read_value == value(*time), "series {series}: wrong value at {}", format_time(*time));
             let left_out = read.omitted.counts.get(at).copied().unwrap_or(0);
+            let sketched = read.omitted.sketches.get(at).map_or(0, Sketch::count);
+            ensure!(
+                [0, u64::from(left_out)].contains(&sketched),
+                "series {series}: wrong sketch at {}",
+                format_time(*time)
+            );
             add(
                 *time,
                 0,

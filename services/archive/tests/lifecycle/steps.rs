@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_archive::{ArchiveSpan, sample_objects};
-use saturn_model::{GapAggregate, QueryWindows, SeriesColumns, ShardBatch, ShardId, TimestampMs};
+use saturn_model::{GapAggregate, QueryWindows, SeriesColumns, ShardBatch, ShardId, Tier, TimestampMs};
 use saturn_storage::{Engine, Retention, RetentionPolicy};
 use tempfile::TempDir;
 
@@ -27,6 +27,10 @@ const ALL: RangeInclusive<i64> = 1..=DAYS * DAY;
 enum TenantRetention {
     Unlimited,
     DownsampledOnly,
+    /// Downsampled data in all tiers, with sketches.
+    AllTiers,
+    /// The standard tiers expire with the raw samples.
+    OptionalTiers,
     Short,
 }
 
@@ -41,6 +45,8 @@ pub(crate) struct Sequence {
     /// The replicas that may have missed writes.
     lagging: BTreeSet<usize>,
     retention: [TenantRetention; 2],
+    /// Whether the 30-minute tier may expire.
+    has_hourly_periods: bool,
     is_archive_unavailable: bool,
     /// Days of which the store has lost an object that is not replaced yet.
     lost_days: BTreeSet<i64>,
@@ -71,6 +77,7 @@ impl Sequence {
             archived: ReferenceModel::default(),
             lagging: BTreeSet::new(),
             retention: [TenantRetention::Unlimited; 2],
+            has_hourly_periods: seed % 3 == 1,
             is_archive_unavailable: false,
             lost_days: BTreeSet::new(),
             archive_floor: BTreeMap::new(),
@@ -219,10 +226,11 @@ impl Sequence {
         for (_, time) in self.archived.may.range((series, *range.start())..=(series, *range.end())) {
             *self.deleted.entry(time / DAY).or_default() += 1;
         }
-        self.reference.delete(series, &range);
+        let period = if self.has_hourly_periods { HOUR } else { HOUR / 2 };
+        self.reference.delete(series, &range, period);
         // Until the next upload, a restore may bring the deleted samples back.
         let may = self.archived.may.clone();
-        self.archived.delete(series, &range);
+        self.archived.delete(series, &range, period);
         self.archived.may = may;
         if self.below(2) == 0 {
             self.cluster.up().iter().try_for_each(|(_, engine)| engine.clean_tombstones())?;
@@ -234,8 +242,12 @@ impl Sequence {
         let of_tenant = self.one_of(2);
         self.retention[of_tenant] = [
             TenantRetention::DownsampledOnly,
-            TenantRetention::DownsampledOnly,
-            TenantRetention::DownsampledOnly,
+            TenantRetention::AllTiers,
+            if self.has_hourly_periods {
+                TenantRetention::OptionalTiers
+            } else {
+                TenantRetention::DownsampledOnly
+            },
             TenantRetention::Unlimited,
             TenantRetention::Short,
         ][self.one_of(5)];
@@ -251,6 +263,12 @@ impl Sequence {
             TenantRetention::DownsampledOnly => {
                 RetentionPolicy { samples: short, ..RetentionPolicy::default() }
             }
+            TenantRetention::AllTiers => {
+                RetentionPolicy { samples: short, tiers: [None; Tier::COUNT], has_sketches: true }
+            }
+            TenantRetention::OptionalTiers => RetentionPolicy::raw_only(short)
+                .with_tier(Tier::ONE_HOUR, None)
+                .with_tier(Tier::ONE_DAY, None),
             TenantRetention::Short => RetentionPolicy::raw_only(short),
         };
         let tenants = (0..2).map(|series| (tenant(series), ladder(self.retention[series]))).collect();
@@ -476,7 +494,9 @@ impl Sequence {
             aggregate: Some(figure),
         };
         let looks = [
+            windows(DAY, GapAggregate::Sum),
             windows(6 * HOUR, GapAggregate::Sum),
+            windows(HOUR, GapAggregate::Sum),
             windows(HOUR / 2, GapAggregate::Sum),
             QueryWindows::for_raw_samples(*ALL.start(), *ALL.end()),
         ];

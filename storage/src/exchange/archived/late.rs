@@ -16,7 +16,7 @@ use crate::error::StorageError;
 use crate::exchange::digest::series_hash;
 use crate::exchange::snapshot::ShardSnapshot;
 use crate::rocks::SegmentReader;
-use crate::segments::keys::{Segment, SegmentKey, SeriesKey, Span, Window};
+use crate::segments::keys::{Segment, SegmentFlags, SegmentKey, SeriesKey, Span, Window};
 use crate::segments::mask::TombstoneMask;
 
 /// The number of series whose pages are fetched together.
@@ -128,6 +128,7 @@ impl<'a> ArchivedSamples<'_, 'a> {
             last_ms: *self.times.end(),
             ordinals: RoaringBitmap::new(),
             is_downsampled: true,
+            flags: SegmentFlags::default(),
             checksums: None,
         };
         Ok(FetchedPages {

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use saturn_model::{
     Buckets, Fingerprint, GapAggregate, Histogram, MatchOp, Matcher, QueryWindows, Sample, Selection,
-    SeriesColumns, ShardBatch, ShardId, TimestampMs,
+    SeriesColumns, ShardBatch, ShardId, Tier, TimestampMs,
 };
 
 use super::*;
@@ -28,12 +28,9 @@ const SHARD: ShardId = ShardId(3);
 
 fn open(dir: &Path) -> Engine {
     let days = |days: u64| Some(Duration::from_secs(days * 24 * 3600));
-    let policy = RetentionPolicy {
-        samples: days(30),
-        thirty_minutes: days(60),
-        six_hours: days(90),
-        ..RetentionPolicy::default()
-    };
+    let policy = RetentionPolicy::raw_only(days(30))
+        .with_tier(Tier::THIRTY_MINUTES, days(60))
+        .with_tier(Tier::SIX_HOURS, days(90));
     let options = EngineOptions {
         retention: Retention { default: policy, ..Retention::default() },
         maintenance_interval: Duration::from_secs(86_400),

@@ -13,9 +13,8 @@ use crate::engine::archive::{ArchivedRow, StoredObject};
 use crate::error::StorageError;
 use crate::exchange::digest::series_hash;
 use crate::exchange::snapshot::{ExportChunk, ExportedSeries, OpenWindow, ShardExport};
-use crate::segments::downsampling::Tier;
 use crate::segments::keys::SeriesKey;
-use crate::segments::tiers::{CombinedDay, DownsampledDay};
+use crate::segments::tiers::{CombinedDay, DownsampledDay, TierPlan};
 
 /// A series of the union.
 pub(super) struct UnionSeries {
@@ -25,8 +24,8 @@ pub(super) struct UnionSeries {
     pub(super) raw: SeriesColumns,
     /// The downsampled data of the whole day, if some of its raw samples no longer exist anywhere.
     pub(super) downsampled: Option<DownsampledDay>,
-    /// Whether an object or this node has the five-minute tier of the series.
-    pub(super) has_five_minutes: bool,
+    /// The tiers and sketches of the series in the objects, and in this node's downsampled day.
+    pub(super) stored: TierPlan,
     /// Whether this node has samples that the objects lack.
     pub(super) is_extended: bool,
     /// Raw samples of the objects that their deletions remove.
@@ -109,6 +108,7 @@ impl<'s, 'a, 'o> Union<'s, 'a, 'o> {
             DownsampledDay::from_chunks(&series.tier_data).ok_or_else(|| corrupt("downsampled data"))
         };
         let mut tenant = None;
+        let mut stored = TierPlan::default();
         for source in &mut self.sources {
             let Some(mut series) = source.take(key)? else { continue };
             let mut tier_data = decode(&series)?;
@@ -119,11 +119,11 @@ impl<'s, 'a, 'o> Union<'s, 'a, 'o> {
                 tier_data.delete(*removed.start(), *removed.end());
             }
             deleted += (before - series.columns.len()) as u64;
+            stored.add(tier_data.plan());
             downsampled.add(tier_data);
             add_raw(&mut raw, series.columns);
             tenant = Some(series.tenant);
         }
-        let mut has_five_minutes = downsampled.has(Tier::FiveMinutes);
         let mut archived = combine(downsampled, &mut raw)?;
         let archived_hash = series_hash(key.fingerprint(), &raw);
         let mut is_extended = false;
@@ -131,8 +131,9 @@ impl<'s, 'a, 'o> Union<'s, 'a, 'o> {
             self.next_local = self.export.read(&mut self.open)?;
             let count_before = archived.as_ref().map_or(raw.len() as u64, DownsampledDay::count);
             let mut downsampled = archived.unwrap_or_default();
-            downsampled.add(decode(&local)?);
-            has_five_minutes |= downsampled.has(Tier::FiveMinutes);
+            let tier_data = decode(&local)?;
+            stored.add(tier_data.plan());
+            downsampled.add(tier_data);
             add_raw(&mut raw, local.columns);
             archived = combine(downsampled, &mut raw)?;
             is_extended = archived.as_ref().map_or(raw.len() as u64, DownsampledDay::count) > count_before
@@ -140,15 +141,7 @@ impl<'s, 'a, 'o> Union<'s, 'a, 'o> {
             tenant = Some(local.tenant);
         }
         let tenant = tenant.expect("the series is in an object or on this node");
-        Ok(Some(UnionSeries {
-            key,
-            tenant,
-            raw,
-            downsampled: archived,
-            has_five_minutes,
-            is_extended,
-            deleted,
-        }))
+        Ok(Some(UnionSeries { key, tenant, raw, downsampled: archived, stored, is_extended, deleted }))
     }
 }
 

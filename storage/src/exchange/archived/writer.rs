@@ -1,9 +1,7 @@
 //! Writes the rows of an archived object, and compares a shard's samples with existing objects.
 
-use std::collections::HashSet;
 use std::ops::RangeInclusive;
 
-use roaring::RoaringBitmap;
 use saturn_model::{SeriesColumns, TenantId, TimestampMs};
 
 use super::reader::names_in;
@@ -15,8 +13,7 @@ use crate::error::StorageError;
 use crate::exchange::digest::series_hash;
 use crate::exchange::export_format::EXPORT_CHUNK_BYTES_MAX;
 use crate::exchange::snapshot::{ExportChunk, ExportCursor, ExportedSeries, ShardSnapshot};
-use crate::segments::downsampling::Tier;
-use crate::segments::keys::{SeriesKey, Span, Window};
+use crate::segments::keys::{Span, Window};
 use crate::segments::page::{FinishedPage, PageWriter};
 use crate::segments::tiers::{DownsampledChunk, DownsampledDay};
 use crate::segments::writer::{Samples, push_samples};
@@ -68,7 +65,8 @@ impl<'a> ShardSnapshot<'a> {
         mut put: impl FnMut(&[u8], &[u8]) -> Result<(), StorageError>,
     ) -> Result<ArchivedStats, StorageError> {
         let (_, span) = span_of(start, end)?;
-        let (mut union, with_five_minutes) = self.union(start.0..=end.0 - 1, span == Span::Day, replaced)?;
+        let retention = self.store.retention();
+        let mut union = self.union(start.0..=end.0 - 1, span == Span::Day, replaced)?;
         let mut pages =
             if span == Span::Day { PageWriter::with_whole_keys(start.0) } else { PageWriter::new(start.0) };
         let mut archived = ArchivedStats::default();
@@ -77,18 +75,17 @@ impl<'a> ShardSnapshot<'a> {
         let (mut tier_data, mut tier_bytes): (Vec<ExportedSeries>, usize) = (Vec::new(), 0);
         while let Some(mut series) = union.next()? {
             reduce(&mut series)?;
-            let UnionSeries {
-                key, tenant: own, raw: columns, downsampled, has_five_minutes, deleted, ..
-            } = series;
+            let UnionSeries { key, tenant: own, raw: columns, downsampled, stored, deleted, .. } = series;
             archived.deleted += deleted;
             archived.downsampled_series += u64::from(downsampled.is_some());
             let of_day = match downsampled {
                 Some(downsampled) => downsampled.to_chunks().ok_or_else(|| corrupt("downsampled data"))?,
                 None if span < Span::Day => Vec::new(),
-                None if has_five_minutes || with_five_minutes.contains(&key) => {
-                    DownsampledDay::chunks_of_raw(&columns, &Tier::ALL)
+                None => {
+                    let mut plan = retention.tier_plan(&own, &columns.labels);
+                    plan.add(stored);
+                    DownsampledDay::chunks_of_raw(&columns, &plan)
                 }
-                None => DownsampledDay::chunks_of_raw(&columns, &Tier::STANDARD),
             };
             if !of_day.is_empty() {
                 let size = |chunk: &DownsampledChunk| chunk.bytes.len() + 8 * chunk.timestamps.len();
@@ -142,7 +139,7 @@ impl<'a> ShardSnapshot<'a> {
         objects: &[StoredObject],
     ) -> Result<bool, StorageError> {
         let is_day = span_of(start, end).is_ok_and(|(_, span)| span == Span::Day);
-        let (mut union, _) = self.union(start.0..=end.0 - 1, is_day, objects)?;
+        let mut union = self.union(start.0..=end.0 - 1, is_day, objects)?;
         while let Some(series) = union.next()? {
             if series.is_extended {
                 return Ok(true);
@@ -162,7 +159,7 @@ impl<'a> ShardSnapshot<'a> {
         object: &dyn ObjectRows,
     ) -> Result<bool, StorageError> {
         let mut names = names_in(object.read(ArchivedRow::Names))?;
-        let (mut union, _) = self.union(start.0..=end.0 - 1, false, &[])?;
+        let mut union = self.union(start.0..=end.0 - 1, false, &[])?;
         while let Some(UnionSeries { key, raw, .. }) = union.next()? {
             while names.next_key().is_some_and(|next| next < key) {
                 names.take()?;
@@ -188,7 +185,7 @@ impl<'a> ShardSnapshot<'a> {
         objects: &[StoredObject],
         mut each: impl FnMut(&TenantId, &SeriesColumns) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let (mut union, _) = self.union(range, false, objects)?;
+        let mut union = self.union(range, false, objects)?;
         while let Some(series) = union.next()? {
             if !series.raw.is_empty() {
                 each(&series.tenant, &series.raw)?;
@@ -197,25 +194,19 @@ impl<'a> ShardSnapshot<'a> {
         Ok(())
     }
 
-    /// Opens a cursor over the union of local and archived samples. Also returns the series for which this
-    /// node stores the five-minute tier.
+    /// Opens a cursor over the union of local and archived samples.
     fn union<'o>(
         &self,
         range: RangeInclusive<i64>,
         is_day: bool,
         objects: &'o [StoredObject],
-    ) -> Result<(Union<'_, 'a, 'o>, HashSet<SeriesKey>), StorageError> {
+    ) -> Result<Union<'_, 'a, 'o>, StorageError> {
         let first = Window::of(*range.start()).ok_or_else(|| StorageError::Invalid {
             reason: format!("{} ms is out of range", range.start()),
         })?;
         let export = self.of_windows(Vec::new());
         let open = export.open_span(first, range.clone(), is_day)?;
-        let finest = self.tier_data.iter().filter(|tier_data| {
-            tier_data.tier == Tier::FiveMinutes && tier_data.segment.touches(*range.start(), *range.end())
-        });
-        let with_five_minutes = open
-            .keys_of(&finest.fold(RoaringBitmap::new(), |all, tier_data| all | &tier_data.segment.ordinals));
-        Ok((Union::new(export, open, (range, is_day), objects)?, with_five_minutes))
+        Union::new(export, open, (range, is_day), objects)
     }
 
     fn downsampled_row(&self, start: TimestampMs, series: Vec<ExportedSeries>) -> Vec<u8> {

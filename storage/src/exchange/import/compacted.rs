@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use saturn_model::{Fingerprint, TimestampMs};
+use saturn_model::{Fingerprint, Tier, TimestampMs};
 
 use super::pages::{PageReceiver, damaged};
 use super::{ImportStats, Importer, IncomingSeries, rows};
@@ -17,8 +17,7 @@ use crate::exchange::archived::span_of;
 use crate::exchange::compacted_days::{END, PAGE, RecordReader, SERIES};
 use crate::exchange::downsampled_days::{self, DownsampledSeries};
 use crate::exchange::snapshot::{ExportChunk, ExportedSeries};
-use crate::segments::downsampling::Tier;
-use crate::segments::keys::{Segment, SegmentKey, SeriesKey, Span, TierSegment, Window};
+use crate::segments::keys::{Segment, SegmentKey, SeriesKey, Span, TierSegment, Window, tier_number};
 use crate::segments::live::{self, Replacement};
 use crate::segments::tiers::DownsampledDay;
 use crate::segments::writer::{LazyTable, SegmentWriter};
@@ -87,12 +86,16 @@ impl Importer<'_> {
         records: &mut RecordReader<'_>,
     ) -> Result<ReceivedSeries, StorageError> {
         let (store, day, mut received) = (self.store, key.window, ReceivedSeries::default());
-        let path = |tier: Tier| store.table_path(day, tier.number(key.segment));
+        let path = |tier: Tier| store.table_path(day, tier_number(tier, key.segment));
         let mut tables = Tier::ALL.map(|tier| LazyTable::new(&store.rocks, path(tier), day));
         let writer = |(tier, table): (Tier, _)| {
             (
                 tier,
-                SegmentWriter::new(table, SegmentKey { segment: tier.number(key.segment), ..key }, Span::Day),
+                SegmentWriter::new(
+                    table,
+                    SegmentKey { segment: tier_number(tier, key.segment), ..key },
+                    Span::Day,
+                ),
             )
         };
         let mut writers: Vec<_> = Tier::ALL.into_iter().zip(&mut tables).map(writer).collect();
@@ -113,7 +116,7 @@ impl Importer<'_> {
         }
         for (tier, writer) in writers {
             let segment = Arc::new(writer.finish_even_if_empty()?);
-            if Tier::STANDARD.contains(&tier) || !segment.ordinals.is_empty() {
+            if !tier.is_optional() || !segment.ordinals.is_empty() {
                 received.tiers.push(TierSegment { tier, segment });
             }
         }

@@ -6,7 +6,7 @@ use std::slice;
 
 use super::{IncomingSeries, invalid};
 use crate::error::StorageError;
-use crate::segments::keys::{Segment, SegmentKey, SeriesKey, Span};
+use crate::segments::keys::{Segment, SegmentFlags, SegmentKey, SeriesKey, Span};
 use crate::segments::page::{FinishedPage, Page};
 use crate::segments::writer::LazyTable;
 
@@ -35,6 +35,7 @@ impl<'a> PageReceiver<'a> {
             last_ms: i64::MIN,
             ordinals: series.iter().map(|series| series.ordinal).collect(),
             is_downsampled: false,
+            flags: SegmentFlags::default(),
             checksums: None,
         };
         segment.ordinals.optimize();

@@ -7,13 +7,15 @@ use std::time::Duration;
 use prometheus_client::registry::Registry;
 use saturn_model::{
     Fingerprint, GapAggregate, Labels, MatchOp, Matcher, QueryWindows, Sample, Selection, SeriesColumns,
-    ShardBatch, ShardId, TenantId, TimestampMs,
+    ShardBatch, ShardId, TenantId, Tier, TimestampMs,
 };
 
 use super::*;
 use crate::exchange::snapshot::ExportScope;
 use crate::segments::disk_index;
 use crate::{Engine, EngineOptions, RetentionPolicy, SeriesRetention};
+
+mod tiers;
 
 const MINUTE: i64 = 60_000;
 const HOUR: i64 = 60 * MINUTE;
@@ -23,7 +25,9 @@ const SHARD: ShardId = ShardId(1);
 fn days(samples: u64, thirty_minutes: u64, six_hours: u64) -> RetentionPolicy {
     let [samples, thirty_minutes, six_hours] =
         [samples, thirty_minutes, six_hours].map(|days| Some(Duration::from_secs(days * 24 * 3600)));
-    RetentionPolicy { samples, thirty_minutes, six_hours, ..RetentionPolicy::default() }
+    RetentionPolicy::raw_only(samples)
+        .with_tier(Tier::THIRTY_MINUTES, thirty_minutes)
+        .with_tier(Tier::SIX_HOURS, six_hours)
 }
 
 fn open(dir: &Path, retention: Retention) -> Engine {
@@ -362,29 +366,4 @@ fn corrupt_downsampled_day_does_not_block_other_days() {
         matches!(exported, Some(StorageError::Corrupt { .. })),
         "nobody takes a copy for whole: {exported:?}"
     );
-}
-
-#[test]
-fn five_minute_tier_starts_on_the_day_it_is_enabled() {
-    let dir = tempfile::tempdir().expect("temporary directory");
-    let engine = open(dir.path(), of_all(days(2, 200, 400)));
-    let add_day = |day: i64| {
-        append(&engine, "a", day * 1440 + 1..(day + 1) * 1440);
-        engine.flush().expect("flushed");
-        engine.maintain(TimestampMs((day + 2) * DAY)).expect("merged");
-    };
-    add_day(0);
-    let policy = RetentionPolicy { five_minutes: Duration::from_hours(50 * 24), ..days(2, 200, 400) };
-    engine.set_tenants(of_all(policy), crate::PerTenant::default(), crate::PerTenant::default());
-    (1..3).for_each(add_day);
-    let is_exact = |day: i64| {
-        let (_, known, is_exact) = read(&engine, day * DAY + HOUR, 5 * MINUTE)[0];
-        assert_eq!(known, 3 * 1439, "no day is missing");
-        is_exact
-    };
-    // The days are downsampled, then compacted by tier, then expire.
-    for (now, exact) in [(10, [false, true]), (40, [false, true]), (90, [false, false])] {
-        engine.maintain(TimestampMs(now * DAY)).expect("maintained");
-        assert_eq!([0, 1].map(is_exact), exact, "day {now}");
-    }
 }

@@ -172,13 +172,41 @@ pub(crate) fn quantile(phi: f64, values: &mut [f64]) -> f64 {
         return f64::INFINITY;
     }
 
-    let order = |a: &f64, b: &f64| b.is_nan().cmp(&a.is_nan()).then_with(|| a.total_cmp(b));
     let rank = phi * count_to_float(values.len() - 1);
-    let (_, lower, above) = values.select_nth_unstable_by(to_index(rank.floor()), order);
-    let upper = above.iter().copied().min_by(order).unwrap_or(*lower);
+    let (_, lower, above) = values.select_nth_unstable_by(to_index(rank.floor()), nan_first);
+    let upper = above.iter().copied().min_by(nan_first).unwrap_or(*lower);
+    interpolate_rank(rank, *lower, upper)
+}
 
+/// [`quantile`] of values that each occur as often as their count says. At least one must occur.
+pub(crate) fn weighted_quantile(phi: f64, values: &mut [(f64, u32)]) -> f64 {
+    if !(0.0..=1.0).contains(&phi) {
+        return quantile(phi, &mut [0.0]);
+    }
+
+    values.sort_unstable_by(|a, b| nan_first(&a.0, &b.0));
+    let value_at = |position: usize| {
+        let mut passed = 0;
+        values.iter().find_map(|(value, count)| {
+            passed += *count as usize;
+            (passed > position).then_some(*value)
+        })
+    };
+
+    let total: usize = values.iter().map(|(_, count)| *count as usize).sum();
+    let rank = phi * count_to_float(total - 1);
+    let lower = value_at(to_index(rank.floor())).unwrap_or(f64::NAN);
+    let upper = value_at(to_index(rank.floor()) + 1).unwrap_or(lower);
+    interpolate_rank(rank, lower, upper)
+}
+
+fn nan_first(a: &f64, b: &f64) -> std::cmp::Ordering {
+    b.is_nan().cmp(&a.is_nan()).then_with(|| a.total_cmp(b))
+}
+
+fn interpolate_rank(rank: f64, lower: f64, upper: f64) -> f64 {
     let weight = rank - rank.floor();
-    *lower * (1.0 - weight) + upper * weight
+    lower * (1.0 - weight) + upper * weight
 }
 
 /// Converts a non-negative integral float to an index.

@@ -79,6 +79,7 @@ pub(crate) fn without_stale_markers(columns: &SeriesColumns) -> Option<SeriesCol
         omitted: OmittedSamples {
             counts: kept(&columns.omitted.counts, &keep),
             aggregates: kept(&columns.omitted.aggregates, &keep),
+            sketches: kept(&columns.omitted.sketches, &keep),
             is_condensed: columns.omitted.is_condensed,
             ..OmittedSamples::default()
         },

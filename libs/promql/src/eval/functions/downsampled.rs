@@ -5,9 +5,9 @@
 //! of them that the function needs. The results are therefore bit-identical to those from all samples, except
 //! that sums add the same numbers in a different order.
 
-use saturn_model::GapAggregate;
+use saturn_model::{GapAggregate, Sketch};
 
-use crate::eval::base::numerics::KahanSum;
+use crate::eval::base::numerics::{KahanSum, quantile, weighted_quantile};
 use crate::eval::base::window::Window;
 use crate::eval::functions::extrapolate::{ChangeFunction, PlainTiming};
 use crate::eval::functions::over_time::{differ, larger, smaller};
@@ -24,11 +24,12 @@ pub(crate) enum SampleUse {
     Windows(Option<GapAggregate>),
 }
 
-/// The count and aggregate of the samples omitted before each float of a window. Both are empty for raw data.
+/// The count, aggregate and sketch of the samples omitted before each float of a window. All are empty for raw data.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct OmittedWindow<'a> {
     pub(crate) counts: &'a [u32],
     pub(crate) aggregates: &'a [f64],
+    pub(crate) sketches: &'a [Sketch],
 }
 
 impl SampleUse {
@@ -72,7 +73,7 @@ pub(crate) fn depends_on_omitted(function: FunctionId) -> bool {
 /// Computes such a function over a window of floats. Samples omitted before the first sample are outside the
 /// window.
 pub(crate) fn value(function: FunctionId, window: Window<'_>) -> Option<f64> {
-    let (values, OmittedWindow { counts, aggregates }) = (window.values, window.omitted);
+    let Window { values, omitted: OmittedWindow { counts, aggregates, .. }, .. } = window;
     let ([first, ..], [.., last]) = (values, values) else { return None };
     let needs_aggregates = matches!(SampleUse::of(function), SampleUse::Windows(Some(_)));
     let is_unknown = |at: usize| {
@@ -135,6 +136,24 @@ pub(crate) fn value(function: FunctionId, window: Window<'_>) -> Option<f64> {
         FunctionId::MaxOverTime => extreme(larger),
         _ => None,
     }
+}
+
+/// Computes `quantile_over_time`. If only some gaps have sketches, the samples around the others stand for them, so that
+/// all parts of the window weigh as much as their samples.
+pub(crate) fn quantile_over_time(phi: f64, window: Window<'_>) -> f64 {
+    let Window { values, omitted: OmittedWindow { counts, sketches, .. }, .. } = window;
+    if sketches.iter().skip(1).all(Sketch::is_empty) {
+        return quantile(phi, &mut values.to_vec());
+    }
+
+    let mut weighted = Vec::from_iter(values.iter().map(|value| (*value, 1)));
+    for at in (1..values.len()).filter(|at| counts[*at] > 0) {
+        match sketches[at].entries() {
+            [] => weighted.extend([(values[at - 1], counts[at] / 2), (values[at], counts[at].div_ceil(2))]),
+            entries => weighted.extend_from_slice(entries),
+        }
+    }
+    weighted_quantile(phi, &mut weighted)
 }
 
 /// The number of samples in a window, including omitted ones.

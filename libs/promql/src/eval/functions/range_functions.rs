@@ -13,10 +13,11 @@ use crate::eval::base::annotator::Annotator;
 use crate::eval::base::block::Block;
 use crate::eval::base::grid::Grid;
 use crate::eval::base::names::Duplicates;
-use crate::eval::base::numerics::{Fold, mean, means, quantile, sums};
+use crate::eval::base::numerics::{Fold, mean, means, sums};
 use crate::eval::base::params::SampleValue;
 use crate::eval::base::window::{Window, WindowSample};
 use crate::eval::engine::Evaluator;
+use crate::eval::functions::downsampled::quantile_over_time;
 use crate::eval::functions::extended::extended_change;
 use crate::eval::functions::extrapolate::{ChangeFunction, extrapolated_change};
 use crate::eval::functions::histogram_change::{InstantChange, instant_change};
@@ -78,7 +79,7 @@ impl Evaluator<'_> {
             FunctionId::MinOverTime => extremes(ranges, span, MIN),
             FunctionId::QuantileOverTime => map_floats(ranges, span, None, &mut |step, window| {
                 self.warn_invalid_quantiles(&scalars[0][step..=step], span);
-                Some(quantile(scalars[0][step], &mut window.values.to_vec()))
+                Some(quantile_over_time(scalars[0][step], window))
             }),
             FunctionId::PredictLinear => {
                 map_floats(ranges, span, None, &mut |step, window| predict_linear(window, scalars[0][step]))

@@ -152,7 +152,8 @@ impl Windows<'_> {
                 histograms: HistogramWindow::default(),
                 omitted: OmittedWindow {
                     counts: series.omitted.counts.get(samples.clone()).unwrap_or_default(),
-                    aggregates: series.omitted.aggregates.get(samples).unwrap_or_default(),
+                    aggregates: series.omitted.aggregates.get(samples.clone()).unwrap_or_default(),
+                    sketches: series.omitted.sketches.get(samples).unwrap_or_default(),
                 },
                 time: self.shape.grid.time(step),
                 start,

@@ -50,7 +50,7 @@ fn tenants_have_their_own_retention() {
     let names = ["long", "short", "ever"].map(|name| TenantId::new(name).expect("valid"));
     let hours = |n: u64| RetentionPolicy::raw_only(Some(Duration::from_secs(n * 3600)));
     let tenants = [(names[1].clone(), hours(4)), (names[2].clone(), hours(24))].into();
-    let retention = Retention { default: hours(8), tenants, series: Vec::new() };
+    let retention = Retention { default: hours(8), tenants, ..Retention::default() };
     let engine = open_with(dir.path(), retention.clone());
     let write = |engine: &Engine, tenant: &TenantId, time: i64| {
         let mut batch = ShardBatch::new(tenant.clone(), ShardId(1));

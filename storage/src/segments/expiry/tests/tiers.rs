@@ -1,0 +1,121 @@
+//! Tests of optional tiers and sketches that are enabled after days were compacted.
+
+use super::*;
+use crate::{PerTenant, SeriesSketches};
+
+fn for_days(days: u64) -> Option<Duration> {
+    Some(Duration::from_hours(24 * days))
+}
+
+fn set_retention(engine: &Engine, retention: Retention) {
+    engine.set_tenants(retention, PerTenant::default(), PerTenant::default());
+}
+
+/// Adds and compacts a day of the series `a` and `b`.
+fn add_day(engine: &Engine, day: i64) {
+    for job in ["a", "b"] {
+        append(engine, job, day * 1440 + 1..(day + 1) * 1440);
+    }
+    engine.flush().expect("flushed");
+    maintain(engine, day + 2);
+}
+
+/// Expiry may ask for a compaction, which the next round runs.
+fn maintain(engine: &Engine, day: i64) {
+    (0..3).for_each(|_| engine.maintain(TimestampMs(day * DAY)).expect("maintained"));
+}
+
+/// For each series, the resolution of a day in minutes, and the number of samples in its sketches.
+fn stored(engine: &Engine, day: i64) -> Vec<(i64, u64)> {
+    let [start, end] = [day * DAY + 1, (day + 1) * DAY - 1];
+    let windows = Some(QueryWindows::for_raw_samples(start, end));
+    let selection = Selection {
+        tenant: tenant(),
+        matchers: Vec::new(),
+        start: TimestampMs(start),
+        end: TimestampMs(end),
+        windows,
+    };
+    let mut series = engine.select(SHARD, &selection, 100).expect("selected");
+    series.sort_by(|a, b| a.labels.cmp(&b.labels));
+
+    let describe = |series: &SeriesColumns| {
+        assert_eq!(series.len() + series.omitted.counts.iter().sum::<u32>() as usize, 1439);
+        let minutes = series.resolutions().period_at(start).unwrap_or(0) / MINUTE;
+        (minutes, series.omitted.sketches.iter().map(saturn_model::Sketch::count).sum())
+    };
+    series.iter().map(describe).collect()
+}
+
+fn resolutions(engine: &Engine, days: std::ops::Range<i64>) -> Vec<Option<i64>> {
+    days.map(|day| stored(engine, day).first().map(|(minutes, _)| *minutes)).collect()
+}
+
+#[test]
+fn raw_days_get_the_tiers_and_sketches_that_were_enabled_after_their_compaction() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let engine = open(dir.path(), of_all(days(30, 30, 30)));
+    add_day(&engine, 0);
+
+    let matchers = vec![Matcher::new("job", MatchOp::Equal, "b").expect("valid")];
+    let sketches = vec![SeriesSketches { tenant: tenant(), matchers, has_sketches: true }];
+    set_retention(
+        &engine,
+        Retention { sketches, ..of_all(days(2, 2, 2).with_tier(Tier::ONE_HOUR, for_days(365))) },
+    );
+    maintain(&engine, 10);
+
+    assert_eq!(stored(&engine, 0), [(60, 0), (60, 1439 - 4 * 24)]);
+    assert_eq!(engine.store().rocks.tables(), 2, "only the hourly tier of each series is left");
+}
+
+#[test]
+fn a_day_without_raw_samples_keeps_another_tier_instead_of_a_new_one() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let engine = open(dir.path(), of_all(days(2, 200, 400)));
+    add_day(&engine, 0);
+    add_day(&engine, 2);
+    maintain(&engine, 10);
+
+    // The new tier has the days before and after one that it lacks.
+    let hourly = of_all(days(2, 2, 2).with_tier(Tier::ONE_HOUR, for_days(365)));
+    set_retention(&engine, hourly);
+    add_day(&engine, 1);
+    add_day(&engine, 3);
+    maintain(&engine, 10);
+    assert_eq!(resolutions(&engine, 0..4), [30, 60, 30, 60].map(Some));
+    maintain(&engine, 100);
+    assert_eq!(resolutions(&engine, 0..4), [30, 60, 30, 60].map(Some), "after the tier compaction");
+
+    set_retention(&engine, of_all(days(2, 2, 2).with_tier(Tier::ONE_DAY, for_days(1000))));
+    maintain(&engine, 500);
+    assert!(resolutions(&engine, 0..4).iter().all(Option::is_some));
+    maintain(&engine, 1040);
+    assert_eq!(resolutions(&engine, 0..4), [None; 4]);
+    assert_eq!(engine.store().rocks.tables(), 0);
+}
+
+#[test]
+fn each_tier_expires_in_turn() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let policy = Tier::finest_first()
+        .into_iter()
+        .zip([10, 20, 30, 40, 50, 60])
+        .fold(days(2, 2, 2), |policy, (tier, days)| policy.with_tier(tier, for_days(days)));
+    let engine = open(dir.path(), of_all(policy));
+    add_day(&engine, 0);
+
+    // The two finest tiers keep all of these samples.
+    for (now, expected) in [
+        (5, Some(0)),
+        (15, Some(0)),
+        (25, Some(30)),
+        (35, Some(60)),
+        (45, Some(360)),
+        (55, Some(1440)),
+        (65, None),
+    ] {
+        maintain(&engine, now);
+        assert_eq!(resolutions(&engine, 0..1), [expected], "day {now}");
+    }
+}
