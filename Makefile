@@ -56,8 +56,13 @@ own-checkout: $(PAGES)
 
 # Compiled once for all profiles and checkouts; `.cargo/local.toml` tells plain cargo commands where it is.
 .PHONY: rocksdb
-rocksdb: build-deps own-checkout
+rocksdb: librdkafka
 	@$(XTASK) rocksdb $(CACHE) $(CARGO_TARGET_DIR)
+
+# Likewise, with `.cargo/kafka.toml`.
+.PHONY: librdkafka
+librdkafka: build-deps own-checkout
+	@$(XTASK) librdkafka $(CACHE)
 
 .PHONY: build
 build: build-server ## build release binaries into ./bin/ (INCREMENTAL=1 for tuning, WITHOUT_UI=1 if there is no Node.js)
@@ -88,7 +93,7 @@ dist: build dist-deps ## build release packages into ./dist/: archive, Debian pa
 	$(XTASK) dist
 
 .PHONY: run
-run: build-deps own-checkout ## build without optimization and run a three-node demo until Ctrl-C
+run: librdkafka ## build without optimization and run a three-node demo until Ctrl-C
 	@rocksdb=$$($(XTASK) rocksdb-demo $(CACHE)); \
 	echo "== compiling Saturn without optimisation; for production, use make build"; \
 	ROCKSDB_LIB_DIR=$$rocksdb ROCKSDB_STATIC=1 cargo build --locked --profile demo --package saturn-node --package saturn-ctl --package saturn-agent

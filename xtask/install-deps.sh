@@ -26,6 +26,7 @@ if ! have cargo; then
 fi
 need g++ g++
 have_libclang || missing+=(libclang-dev)
+have cc && [[ $(cc -print-file-name=libssl.a) == /* ]] || missing+=(libssl-dev)
 if [[ $what == test ]]; then
     need git git
 fi

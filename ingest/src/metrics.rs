@@ -168,7 +168,7 @@ impl WriteMetrics {
         );
         counter(
             "kafka_failures",
-            "Failed reads from Kafka, including reads while a partition is stopped",
+            "Failed reads from Kafka, and checks that found a partition without progress",
             &self.kafka_failures,
         );
         counter(

@@ -1,10 +1,11 @@
 //! `cargo xtask`: repository tasks. `tidy` checks the rules that the compiler, clippy and rustfmt do not;
-//! `rocksdb` compiles RocksDB for all builds on this machine; `dist` builds the release packages, and
+//! `rocksdb` and `librdkafka` compile these libraries for all builds on this machine; `dist` builds the release packages, and
 //! `licences` prints the licences of the libraries.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command line tool talks to its terminal")]
 
 mod dist;
+mod librdkafka;
 mod rocksdb;
 mod shell;
 mod tidy;
@@ -14,7 +15,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 
-const USAGE: &str = "usage: cargo xtask tidy | dist [BINARIES_DIR OUT_DIR] | licences | rocksdb CACHE_DIR TARGET_DIR | rocksdb-demo CACHE_DIR";
+const USAGE: &str = "usage: cargo xtask tidy | dist [BINARIES_DIR OUT_DIR] | licences | rocksdb CACHE_DIR TARGET_DIR | rocksdb-demo CACHE_DIR | librdkafka CACHE_DIR";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -34,6 +35,9 @@ fn main() -> ExitCode {
                 println!("{}", library.display());
                 ExitCode::SUCCESS
             })
+        }
+        ["librdkafka", cache] => {
+            root().and_then(|root| librdkafka::provide(&root, cache.as_ref())).map(|()| ExitCode::SUCCESS)
         }
         _ => Err(anyhow::anyhow!(USAGE)),
     };

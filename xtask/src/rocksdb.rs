@@ -107,7 +107,7 @@ fn library(root: &Path, cache: &Path, variant: &Variant) -> Result<PathBuf> {
 }
 
 /// The version and the source directory of a dependency.
-fn package(metadata: &Metadata, name: &str) -> Result<(String, PathBuf)> {
+pub(crate) fn package(metadata: &Metadata, name: &str) -> Result<(String, PathBuf)> {
     let package = metadata.packages.iter().find(|package| *package.name == name);
     let package = package.with_context(|| format!("Saturn does not depend on {name} any more"))?;
     let folder = package.manifest_path.parent().context("a manifest lies in a folder")?;

@@ -5,6 +5,7 @@ mod clients;
 #[path = "../../../libs/formats/tests/it/expected.rs"]
 mod expected;
 mod failover;
+mod kafka;
 mod other_systems;
 mod pushgateway;
 mod recorded;

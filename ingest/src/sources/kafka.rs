@@ -7,293 +7,224 @@
 //! A record in a newer version of its format is not invalid, and all records after it are likely to be the
 //! same. It stops its partition, so that they stay in the topic.
 
-use std::collections::HashMap;
-use std::time::Duration;
+mod client;
+mod progress;
+mod records;
 
-use anyhow::{Context as _, ensure};
-use krafka::Kafka;
-use krafka::auth::{AuthConfig, TlsConfig};
-use krafka::consumer::{AutoOffsetReset, Consumer, ConsumerRecord, IsolationLevel};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result};
+use parking_lot::Mutex;
+use rdkafka::consumer::{CommitMode, Consumer as _};
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::{Offset, TopicPartitionList};
 use saturn_cluster::tasks::until_true;
-use saturn_formats::decoders::isolation::TENANT_HEADERS;
-use saturn_formats::decoders::{ContentEncoding, ExpositionFormat, IngestFormat, Points};
-use saturn_model::{MemoryPool, TenantId};
 
-use super::{FLUSH_BYTES, RETRY_INTERVAL, Source, reject};
-use crate::leader_state::total::DeltaSource;
-use crate::sources::config::{KafkaSasl, KafkaTls, RecordFormat, SaslMechanism, TopicConfig};
+use self::client::{Client, Consumer, FETCH_BYTES_MAX, Isolation};
+use self::records::Record;
+use super::{RETRY_INTERVAL, Source};
+use crate::sources::config::TopicConfig;
 
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout for leaving the consumer group.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of records per poll.
-const RECORDS_MAX: i32 = 5000;
-const FETCH_BYTES_MAX: i32 = 8 << 20;
-/// Maximum size of a decompressed record.
-const RECORD_BYTES_MAX: usize = 32 << 20;
-const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+const RECORDS_MAX: usize = 5000;
+const CREDENTIALS_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(source: Source, config: TopicConfig) {
-    let mut topic = Topic {
-        source: &source,
-        config: &config,
-        consumer: None,
-        reported: Vec::new(),
-        stopped: HashMap::new(),
-    };
-    let reading = async {
+    let assigned = Mutex::default();
+    let mut reader = Reader { source: &source, config: &config, assigned: &assigned, session: None };
+    let running = async {
         // A node that cannot store samples must not take partitions from nodes that can.
         source.buffer(&config.tenant).await;
+        tokio::join!(reader.run(), progress::watch(&source, &config, &assigned))
+    };
+
+    tokio::select! {
+        _ = running => {}
+        () = until_true(source.stop.clone()) => {}
+    }
+    reader.leave().await;
+}
+
+impl Source {
+    fn kafka_failure(&self, what: &'static str, error: &str) {
+        self.ingest.metrics.kafka_failures.inc();
+        self.warn(what, error);
+    }
+}
+
+struct Reader<'a> {
+    source: &'a Source,
+    config: &'a TopicConfig,
+    /// The partitions that this node reads.
+    assigned: &'a Mutex<BTreeSet<i32>>,
+    session: Option<Session>,
+}
+
+/// A membership in the consumer group.
+struct Session {
+    client: Client,
+    credentials_checked: Instant,
+    /// The offsets that were committed since the last rebalance.
+    committed: BTreeMap<i32, i64>,
+    /// The offset at which each stopped partition has stopped, with the reason. Later records are discarded.
+    stopped: HashMap<i32, (i64, String)>,
+}
+
+/// The result of a poll.
+#[derive(Default)]
+struct Batch {
+    records: Vec<Record>,
+    /// For each partition, the offset after its records and after the markers of transactions.
+    positions: BTreeMap<i32, i64>,
+    /// After a rebalance: the assigned partitions, which are read from their committed offsets.
+    assigned: Option<BTreeSet<i32>>,
+    /// An error from which the client recovers by itself.
+    error: Option<KafkaError>,
+}
+
+impl Reader<'_> {
+    async fn run(&mut self) {
         loop {
-            if let Err(error) = topic.read().await {
-                source.ingest.metrics.kafka_failures.inc();
-                source.warn("cannot read from Kafka; reconnecting", &format!("{error:#}"));
-                topic.leave().await;
+            if let Err(error) = self.read().await {
+                self.source.kafka_failure("cannot read from Kafka; reconnecting", &format!("{error:#}"));
+                self.leave().await;
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
-    };
-    tokio::select! {
-        () = reading => {}
-        () = until_true(source.stop.clone()) => {}
     }
-    topic.leave().await;
-}
 
-struct Topic<'a> {
-    source: &'a Source,
-    config: &'a TopicConfig,
-    consumer: Option<Consumer>,
-    /// The labels under which the lag is reported.
-    reported: Vec<[(&'static str, String); 2]>,
-    /// The reason for each stopped partition.
-    stopped: HashMap<i32, String>,
-}
-
-impl Topic<'_> {
     async fn leave(&mut self) {
-        self.report(Vec::new());
-        self.stopped.clear();
-        if let Some(consumer) = self.consumer.take() {
-            // If this fails, the group notices after the session timeout.
-            let _ = tokio::time::timeout(LEAVE_TIMEOUT, consumer.close()).await;
+        self.assigned.lock().clear();
+        if let Some(session) = self.session.take() {
+            session.client.close().await;
         }
     }
 
     /// Reads some records, stores them, and commits their offsets.
-    async fn read(&mut self) -> anyhow::Result<()> {
-        let Some(consumer) = &self.consumer else {
-            self.consumer = Some(connect(self.config).await?);
-            return Ok(());
+    async fn read(&mut self) -> Result<()> {
+        let Self { source, config, .. } = *self;
+        if self.session.as_mut().is_some_and(|session| session.has_old_credentials(config)) {
+            self.leave().await;
+        }
+        let session = match &mut self.session {
+            Some(session) => session,
+            None => self.session.insert(Session::join(config).await?),
         };
-        let (topic, mut records) = (&self.config.topic, consumer.poll(POLL_TIMEOUT).await?);
-        if !records.is_empty() {
-            let unsupported = first_unsupported(self.config, &records);
-            records.retain(|record| {
-                unsupported.get(&record.partition).is_none_or(|(offset, _)| record.offset < *offset)
-            });
-            for (partition, (offset, reason)) in unsupported {
-                consumer.seek(topic, partition, offset).await?;
-                consumer.pause(topic, &[partition]).await;
-                self.stopped.insert(partition, format!("partition {partition}, offset {offset}: {reason}"));
-            }
-            self.store(&records).await;
-            consumer.commit().await.context("cannot commit Kafka offsets")?;
+
+        let Batch { mut records, mut positions, assigned, error } = session.client.call(poll).await?;
+        if let Some(assigned) = assigned {
+            *self.assigned.lock() = assigned;
+            session.committed.clear();
+            session.stopped.clear();
         }
-        if !self.stopped.is_empty() {
-            // A rebalance takes partitions away, and their next consumer stops at the same record.
-            let paused = consumer.paused_partitions().await;
-            self.stopped.retain(|partition, _| paused.contains(&(topic.clone(), *partition)));
+        if let Some(error) = error {
+            source.kafka_failure("cannot read from Kafka; retrying", &error.to_string());
         }
-        if let Some(reason) = self.stopped.values().next() {
-            self.source.ingest.metrics.kafka_failures.inc();
-            self.source.warn("cannot read from Kafka; the partition is stopped", reason);
+
+        session.stop_at_unsupported(config, &mut records, &mut positions);
+        if let Some((partition, (offset, reason))) = session.stopped.iter().next() {
+            let text = format!("partition {partition}, offset {offset}: {reason}");
+            source.kafka_failure("cannot read from Kafka; the partition is stopped", &text);
         }
-        let lags = consumer.lag().await.into_iter().filter_map(|(of, lag)| Some((of.partition, lag.lag?)));
-        self.report(lags.collect());
+
+        records::store(source, config, &records).await;
+        // The next commit includes these offsets, unless a rebalance has given their partitions away.
+        if let Err(error) = session.commit(&config.topic, positions).await {
+            source.kafka_failure("cannot read from Kafka; retrying", &format!("{error:#}"));
+        }
         Ok(())
     }
+}
 
-    fn report(&mut self, lags: Vec<(i32, u64)>) {
-        let (gauges, before) = (&self.source.ingest.metrics.kafka_lag, std::mem::take(&mut self.reported));
-        for (partition, lag) in lags {
-            let labels = [("topic", self.config.topic.clone()), ("partition", partition.to_string())];
-            gauges.get_or_create(&labels).set(lag.cast_signed());
-            self.reported.push(labels);
-        }
-        before
-            .iter()
-            .filter(|labels| !self.reported.contains(labels))
-            .for_each(|labels| _ = gauges.remove(labels));
+impl Session {
+    async fn join(config: &TopicConfig) -> Result<Self> {
+        let client = Client::new(config, Isolation::Committed)?;
+        let topic = config.topic.clone();
+        client.call(move |consumer| Ok(consumer.subscribe(&[&topic])?)).await?;
+        Ok(Self {
+            client,
+            credentials_checked: Instant::now(),
+            committed: BTreeMap::new(),
+            stopped: HashMap::new(),
+        })
     }
 
-    async fn store(&self, records: &[ConsumerRecord]) {
-        let Self { source, config, .. } = self;
-        let mut by_tenant: HashMap<TenantId, Vec<&ConsumerRecord>> = HashMap::new();
-        for record in records {
-            by_tenant
-                .entry(tenant_of(config, record).unwrap_or_else(|_| config.tenant.clone()))
-                .or_default()
-                .push(record);
+    fn has_old_credentials(&mut self, config: &TopicConfig) -> bool {
+        if self.credentials_checked.elapsed() < CREDENTIALS_CHECK_INTERVAL {
+            return false;
         }
-        for (tenant, records) in by_tenant {
-            let mut records = records.into_iter();
-            while records.len() > 0 {
-                let mut points = source.buffer(&tenant).await;
-                while points.bytes() < FLUSH_BYTES
-                    && let Some(record) = records.next()
-                {
-                    points.now_ms =
-                        if record.timestamp > 0 { record.timestamp } else { source.ingest.clock.now_ms() };
-                    let (named, position) = (points.skipped.messages.len(), || {
-                        format!("partition {}, offset {}", record.partition, record.offset)
-                    });
-                    let (samples, invalid) = (points.iter().len(), points.skipped.count);
-                    match tenant_of(config, record).and_then(|_| decode(config.format, record, &mut points)) {
-                        Ok(()) => points.skipped.messages[named..]
-                            .iter_mut()
-                            .for_each(|text| *text = format!("{}: {text}", position())),
-                        Err(error) => reject(&mut points, format!("{}: {error}", position())),
-                    }
-                    if points.iter().len() == samples && points.skipped.count > invalid {
-                        source.ingest.metrics.kafka_skipped_records.inc();
-                    }
-                }
-                source.store(&tenant, points, DeltaSource::Client).await;
-            }
-        }
+        self.credentials_checked = Instant::now();
+        self.client.has_old_credentials(config)
     }
-}
 
-/// Returns the offset of each partition's first record that must stop it, with the reason.
-fn first_unsupported(config: &TopicConfig, records: &[ConsumerRecord]) -> HashMap<i32, (i64, String)> {
-    let mut found = HashMap::new();
-    for record in records.iter().filter(|_| !config.skip_unsupported_versions) {
-        if let Err(error) = check_version(config.format, record) {
-            found.entry(record.partition).or_insert_with(|| (record.offset, error.to_string()));
+    /// Removes the records from each partition's first unsupported one on, and keeps its position there.
+    fn stop_at_unsupported(
+        &mut self,
+        config: &TopicConfig,
+        records: &mut Vec<Record>,
+        positions: &mut BTreeMap<i32, i64>,
+    ) {
+        for (partition, stop) in records::first_unsupported(config, records) {
+            self.stopped.entry(partition).or_insert(stop);
         }
-    }
-    found
-}
-
-fn check_version(format: RecordFormat, record: &ConsumerRecord) -> anyhow::Result<()> {
-    let header = record.header("Version").flatten().filter(|_| format == RecordFormat::Mimir);
-    let version = header.and_then(|bytes| bytes[..].try_into().ok()).map_or(0, u32::from_be_bytes);
-    ensure!(
-        version <= 1,
-        "Mimir record version {version} is not supported: set -ingest-storage.kafka.producer-record-version=1 in Mimir \
-         (err-saturn-kafka-record-version)"
-    );
-    Ok(())
-}
-
-fn tenant_of(config: &TopicConfig, record: &ConsumerRecord) -> anyhow::Result<TenantId> {
-    let header = |name: &str| record.header_str(name).or_else(|| record.header_str(&name.to_lowercase()));
-    let mut in_headers = TENANT_HEADERS.into_iter().filter_map(header);
-    let in_header = in_headers.next();
-    anyhow::ensure!(
-        in_headers.all(|other| Some(other) == in_header),
-        "record headers specify conflicting tenants"
-    );
-    let named = in_header.or(record.key_str().filter(|_| config.format == RecordFormat::Mimir));
-    Ok(named.map_or_else(|| Ok(config.tenant.clone()), TenantId::new)?)
-}
-
-fn decode(format: RecordFormat, record: &ConsumerRecord, points: &mut Points) -> anyhow::Result<()> {
-    check_version(format, record)?;
-    let Some(value) = &record.value else { return Ok(()) };
-    let format = match format {
-        RecordFormat::RemoteWrite => {
-            let encoding =
-                if value.starts_with(&ZSTD_MAGIC) { ContentEncoding::Zstd } else { ContentEncoding::Snappy };
-            let request =
-                encoding.decompress(value, RECORD_BYTES_MAX, &MemoryPool::unlimited().empty_reservation())?;
-            return Ok(IngestFormat::RemoteWrite.decode(&request, points)?);
-        }
-        RecordFormat::Mimir => IngestFormat::RemoteWrite,
-        RecordFormat::OtlpProto => IngestFormat::Otlp,
-        RecordFormat::OtlpJson => IngestFormat::OtlpJson,
-        RecordFormat::Influx => IngestFormat::Influx { precision_ns: None, database: Default::default() },
-        RecordFormat::Graphite => IngestFormat::Graphite,
-        RecordFormat::Text => IngestFormat::Text(ExpositionFormat::Classic),
-        RecordFormat::Json => IngestFormat::Json,
-        RecordFormat::PrometheusKafkaAdapter => IngestFormat::KafkaAdapter,
-    };
-    Ok(format.decode(value, points)?)
-}
-
-async fn connect(config: &TopicConfig) -> anyhow::Result<Consumer> {
-    let mut security = config.sasl.as_ref().map_or_else(|| Ok(AuthConfig::plaintext()), sasl)?;
-    if let Some(KafkaTls { ca_file, cert_file, key_file }) = &config.tls {
-        let mut tls = ca_file
-            .as_ref()
-            .map_or_else(|| TlsConfig::new().with_native_roots(), |file| TlsConfig::new().with_ca_cert(file));
-        if let Some(certificate) = cert_file {
-            tls = tls.with_client_cert(certificate, key_file.as_ref().unwrap_or(certificate));
-        }
-        security = security.with_tls(tls);
-    }
-    let kafka =
-        Kafka::builder(config.brokers.join(",")).client_id("saturn").security(security).connect().await?;
-    let consumer = kafka
-        .consumer(config.group.clone().unwrap_or_else(|| format!("saturn-{}", config.topic)))
-        .enable_auto_commit(false)
-        .isolation_level(IsolationLevel::ReadCommitted)
-        .auto_offset_reset(AutoOffsetReset::Earliest)
-        .session_timeout(config.session_timeout)
-        .heartbeat_interval(config.session_timeout / 10)
-        .max_poll_records(RECORDS_MAX)
-        .max_buffered_records(RECORDS_MAX)
-        .fetch_max_bytes(FETCH_BYTES_MAX)
-        .metrics_push(false)
-        .build()
-        .await?;
-    consumer.subscribe([&config.topic]).await?;
-    Ok(consumer)
-}
-
-fn sasl(KafkaSasl { mechanism, username, password_file }: &KafkaSasl) -> anyhow::Result<AuthConfig> {
-    let password = saturn_formats::text_file::read_secret(password_file)
-        .with_context(|| format!("cannot read {}", password_file.display()))?;
-    Ok(match mechanism {
-        SaslMechanism::Plain => AuthConfig::sasl_plain(username, password),
-        SaslMechanism::ScramSha256 => AuthConfig::sasl_scram_sha256(username, password),
-        SaslMechanism::ScramSha512 => AuthConfig::sasl_scram_sha512(username, password),
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use krafka::Record;
-    use krafka::testing::FakeBroker;
-
-    use super::*;
-
-    /// The broker of the black-box tests does not report aborted transactions, so this uses the library's.
-    #[tokio::test]
-    async fn aborted_transactions_are_skipped() -> anyhow::Result<()> {
-        let broker = FakeBroker::start().await?;
-        broker.create_topic("lines", 1);
-        let kafka = Kafka::builder(broker.bootstrap_servers()).connect().await?;
-        let producer = kafka.producer().build_transactional("test").await?;
-        for (line, is_committed) in [("a value=1", false), ("b value=1", true)] {
-            producer.begin()?;
-            let _ = producer.send(Record::new("lines", line)).await?;
-            if is_committed { producer.commit().await? } else { producer.abort().await? }
-        }
-        let text = format!(
-            "{{brokers: ['{}'], topic: lines, format: influx, tenant: a}}",
-            broker.bootstrap_servers()
-        );
-        let consumer = connect(&saturn_formats::yaml::from_str(&text)?).await?;
-        let first = tokio::time::timeout(Duration::from_secs(30), async {
-            loop {
-                if let Some(record) = consumer.poll(POLL_TIMEOUT).await?.into_iter().next() {
-                    return anyhow::Ok(record);
-                }
-            }
+        records.retain(|record| {
+            self.stopped.get(&record.partition).is_none_or(|(offset, _)| record.offset < *offset)
         });
-        assert_eq!(first.await??.value.as_deref(), Some(&b"b value=1"[..]));
+        positions.extend(self.stopped.iter().map(|(partition, (offset, _))| (*partition, *offset)));
+    }
+
+    async fn commit(&mut self, topic: &str, mut positions: BTreeMap<i32, i64>) -> Result<()> {
+        positions.retain(|partition, offset| self.committed.get(partition) != Some(offset));
+        if positions.is_empty() {
+            return Ok(());
+        }
+
+        let mut list = TopicPartitionList::new();
+        for (partition, offset) in &positions {
+            list.add_partition_offset(topic, *partition, Offset::Offset(*offset))?;
+        }
+        let commit = move |consumer: &Consumer| {
+            consumer.commit(&list, CommitMode::Sync).context("cannot commit Kafka offsets")
+        };
+        self.client.call(commit).await?;
+        self.committed.extend(positions);
         Ok(())
     }
+}
+
+/// Waits for a record, and adds those that have already arrived.
+fn poll(consumer: &Consumer) -> Result<Batch> {
+    let mut batch = Batch::default();
+    let mut bytes = 0;
+    while batch.records.len() < RECORDS_MAX && bytes < FETCH_BYTES_MAX {
+        let timeout = if batch.records.is_empty() { POLL_TIMEOUT } else { Duration::ZERO };
+        match consumer.poll(timeout) {
+            Some(Ok(message)) => {
+                let record = Record::of(&message);
+                bytes += record.value.as_ref().map_or(0, Vec::len);
+                batch.records.push(record);
+                continue;
+            }
+            Some(Err(error @ KafkaError::MessageConsumptionFatal(_))) => return Err(error.into()),
+            Some(Err(error)) if !is_of_one_connection(&error) => batch.error = Some(error),
+            Some(Err(_)) | None => {}
+        }
+        break;
+    }
+
+    // A rebalance ends a poll. The next owner of the partitions reads these records again.
+    if consumer.context().take_rebalance() {
+        let assigned = consumer.assignment()?.elements().iter().map(|element| element.partition()).collect();
+        return Ok(Batch { assigned: Some(assigned), ..Batch::default() });
+    }
+    batch.positions = progress::by_partition(&consumer.position()?)?;
+    Ok(batch)
+}
+
+/// Whether an error says only that a broker is away. That is no failure while the others have all partitions.
+fn is_of_one_connection(error: &KafkaError) -> bool {
+    use RDKafkaErrorCode::{AllBrokersDown, BrokerTransportFailure, Resolve};
+    matches!(error.rdkafka_error_code(), Some(AllBrokersDown | BrokerTransportFailure | Resolve))
 }

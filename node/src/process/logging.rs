@@ -30,15 +30,12 @@ impl LogLevel {
     }
 }
 
-/// Builds the log filter. Libraries log only warnings and errors, with three exceptions. h2 logs only errors,
+/// Builds the log filter. Libraries log only warnings and errors, with two exceptions. h2 logs only errors,
 /// because it warns about clients that disconnect. openraft is off, because it logs an error for every
-/// unanswered vote request, and the errors that matter are returned as results. Kafka connections are off,
-/// because they log an error when a broker restarts.
+/// unanswered vote request, and the errors that matter are returned as results.
 fn filter(level: &str) -> anyhow::Result<EnvFilter> {
     // The target `saturn` is a prefix that matches all of Saturn's crates.
-    format!("warn,openraft=off,krafka::network::connection=off,h2=error,saturn={level}")
-        .parse()
-        .context("cannot parse the log level")
+    format!("warn,openraft=off,h2=error,saturn={level}").parse().context("cannot parse the log level")
 }
 
 /// A filter for messages below `level`, and the handle that changes it.

@@ -13,6 +13,7 @@ use crate::shell::run;
 const HEAD: &str = "\
 Saturn contains the software below. The source of each crate is at https://crates.io/crates/NAME/VERSION.
 Where its authors offer a choice with the GPL, as those of RocksDB and zstd do, Saturn takes the other licence.
+The server also contains OpenSSL (https://www.openssl.org), under the Apache License 2.0.
 
 ";
 /// The licence file that the build of the web UI writes. It is missing if the UI was not built.
