@@ -1,7 +1,7 @@
 //! Authentication and authorization of HTTP requests.
 //!
 //! The middleware in `../guard.rs` is the entry point. `authenticator.rs` identifies a caller by API key, password (`basic_auth.rs`),
-//! token (`jwt.rs`), session cookie (`session.rs`, `oidc.rs`) or client certificate, as `web_config.rs` configures
+//! token (`jwt.rs`), session cookie (`session.rs`, `oidc.rs`, `command_line.rs`) or client certificate, as `web_config.rs` configures
 //! them. `tenant.rs` resolves the tenants of the request.
 
 pub(crate) mod audit;
@@ -9,6 +9,7 @@ pub(crate) mod audit_search;
 pub(crate) mod authenticator;
 mod basic_auth;
 pub(crate) mod caller;
+pub(crate) mod command_line;
 mod failure_limiter;
 pub(crate) mod freshness;
 mod jwt;
@@ -20,5 +21,6 @@ mod roles;
 mod session;
 pub(crate) mod sign_in;
 pub(crate) mod signed_token;
+mod stored_keys;
 pub(crate) mod tenant;
 pub(crate) mod web_config;

@@ -49,6 +49,8 @@ pub(crate) enum SettingError {
     InvalidRole { entry: usize, problem: String },
     #[error("issuer {0} has both keys_file and keys_url: remove one")]
     TwoKeySources(String),
+    #[error("invalid session_lifetime: expected 1m to 30d")]
+    InvalidSessionLifetime,
     #[error("invalid URL {url:?}: {reason}")]
     InvalidUrl { url: String, reason: String },
     #[error("keys_file is not a valid JSON Web Key Set: {0}")]

@@ -18,8 +18,8 @@ use tower::ServiceBuilder;
 use crate::auth::authenticator::Authenticator;
 use crate::auth::caller::Caller;
 use crate::auth::permission::Permission;
-use crate::auth::sign_in;
 use crate::auth::tenant::Tenants;
+use crate::auth::{command_line, sign_in};
 use crate::error::ApiError;
 use crate::filters::Filtering;
 use crate::form::FORM_BYTES_MAX;
@@ -146,7 +146,8 @@ pub struct Pipeline {
 impl Pipeline {
     /// The endpoints of the pipeline itself: signing in and out, and the base URLs of the API.
     pub fn routes(&self) -> Vec<RouteGroup> {
-        let routes = sign_in::routes(Arc::clone(&self.authenticator));
+        let routes = sign_in::routes(Arc::clone(&self.authenticator))
+            .merge(command_line::routes(Arc::clone(&self.authenticator)));
         vec![RouteGroup::new(Permission::Public, Filtering::Applied, routes).root_only(), base_url_routes()]
     }
 

@@ -10,6 +10,7 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{NamedGroup, RootCertStore, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
 use saturn_formats::text_file;
+use saturn_proto::report::{CredentialKind, CredentialReport};
 use serde::Deserialize;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
@@ -90,8 +91,10 @@ pub(crate) struct Tls {
     client_auth: ClientAuth,
     /// If not empty, a client certificate must contain one of these names.
     allowed_names: Vec<String>,
-    /// Expiry of the server certificate, in Unix seconds.
+    /// The earliest expiry in the server's chain, in Unix seconds.
     expires: i64,
+    chain: Vec<CertificateDer<'static>>,
+    client_authorities: Option<Vec<CertificateDer<'static>>>,
 }
 
 impl TlsSettings {
@@ -114,10 +117,10 @@ impl TlsSettings {
 
     pub(crate) fn load(&self, files: &TlsFiles, http2: bool) -> Result<Tls, SettingError> {
         let certificates = certificates("cert_file", &files.certificate)?;
-        let (_, own) = x509_parser::parse_x509_certificate(&certificates[0]).map_err(|error| {
-            SettingError::InvalidCertificate { key: "cert_file", reason: error.to_string() }
+        let expires = saturn_tls::earliest_expiry(&certificates, &[]).ok_or_else(|| {
+            SettingError::InvalidCertificate { key: "cert_file", reason: "it cannot be parsed".to_owned() }
         })?;
-        let expires = own.validity().not_after.timestamp();
+        let chain = certificates.clone();
         let identity = saturn_tls::identity(certificates, &files.key).map_err(SettingError::InvalidKey)?;
         let provider = Arc::new(self.provider()?);
         let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
@@ -137,6 +140,11 @@ impl TlsSettings {
             client_auth: self.client_auth_type,
             allowed_names: self.client_allowed_sans.clone(),
             expires,
+            chain,
+            client_authorities: files
+                .client_authorities
+                .as_deref()
+                .and_then(|pem| saturn_tls::certificates(pem).ok()),
         })
     }
 
@@ -225,6 +233,21 @@ impl Tls {
     /// Expiry of the server certificate, in Unix seconds.
     pub(crate) fn expires(&self) -> i64 {
         self.expires
+    }
+
+    /// Checks the server's certificate as far as that is possible without its clients' CAs and host names. The expiry
+    /// includes the time at which no client CA is left.
+    pub(crate) fn report(&self) -> CredentialReport {
+        let authorities = self.client_authorities.iter().flatten();
+        let of_clients =
+            authorities.filter_map(|own| saturn_tls::earliest_expiry(std::slice::from_ref(own), &[])).max();
+        let problem = saturn_tls::check_server_certificate(&self.chain[0]).err();
+        CredentialReport {
+            kind: CredentialKind::Web,
+            name: String::new(),
+            problem: problem.map(|error| format!("clients would reject cert_file: {error}")),
+            expires: of_clients.into_iter().chain([self.expires]).min(),
+        }
     }
 
     /// Performs the handshake, and also returns the names in the client's certificate. Fails if the client

@@ -43,6 +43,7 @@ pub use metadata::tenant_sync::{SettingParsers, TenantFlag, per_shard_limit};
 pub use node_state::{Lifecycle, NodeContext, NodeState, NotReady, Serving};
 pub use operator::api_keys::{IssuedKey, is_api_key};
 pub use operator::backup::ClusterSettings;
+pub use operator::credentials::PeerHandshakes;
 pub use operator::health::ClusterHealth;
 pub use operator::missing::AcceptedLoss;
 pub use operator::tenants::TenantUsage;

@@ -4,6 +4,7 @@ pub(crate) mod api_keys;
 pub(crate) mod backup;
 pub(crate) mod blocked;
 pub(crate) mod canary;
+pub(crate) mod credentials;
 pub(crate) mod deletions;
 mod growth;
 pub(crate) mod health;

@@ -1,5 +1,7 @@
-//! Access control commands: API keys, certificates and the audit log.
+//! Access control commands: API keys, sessions, certificates and the audit log.
 
 pub(crate) mod audit;
 pub(crate) mod certificate;
 pub(crate) mod key;
+pub(crate) mod login;
+pub(crate) mod session;

@@ -72,7 +72,7 @@ pub(crate) fn parse_label(text: &str) -> Result<(String, String), String> {
 pub(crate) struct Credentials {
     /// The cluster secret, if there is one.
     pub(crate) secret: Option<Vec<u8>>,
-    /// An API key.
+    /// An API key, or the token of a session.
     pub(crate) key: Option<String>,
     /// A user name and password, if the nodes have users.
     pub(crate) user: Option<(String, String)>,
@@ -176,6 +176,12 @@ impl ApiError {
     }
 }
 
+/// An address with a scheme, and without a trailing slash.
+pub(crate) fn base_url(address: &str) -> String {
+    let scheme = if address.contains("://") { "" } else { "http://" };
+    format!("{scheme}{}", address.trim_end_matches('/'))
+}
+
 impl ApiClient {
     pub(crate) fn new(address: &str, credentials: &Credentials) -> anyhow::Result<Self> {
         let secret = credentials.secret.as_deref().map(operator::authorization);
@@ -204,9 +210,7 @@ impl ApiClient {
             .default_headers(headers)
             .tls_backend_preconfigured(tls.build()?)
             .build()?;
-        let with_scheme =
-            if address.contains("://") { address.to_owned() } else { format!("http://{address}") };
-        let base = with_scheme.trim_end_matches('/').to_owned();
+        let base = base_url(address);
         let address = without_password(&base);
         let tenant = credentials.tenant.clone();
         Ok(Self { http, address, base, authorization, is_operator: false, tenant, is_own: true, node: None })
@@ -458,7 +462,7 @@ pub(crate) fn without_password(address: &str) -> String {
 /// Adds a hint to errors about credentials or the disabled admin API.
 fn with_hint(status: StatusCode, mut text: String) -> String {
     if status == StatusCode::UNAUTHORIZED {
-        text.push_str("; pass credentials with --secret-file, --key-file, or --user and --password-file");
+        text.push_str("; pass credentials with --secret-file, --key-file, or --user and --password-file, or run `saturnctl login`");
     } else if text == "admin APIs disabled" {
         text.push_str(": start the node with --web.enable-admin-api");
     }

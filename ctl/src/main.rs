@@ -35,7 +35,7 @@ use reqwest::header::{HeaderName, HeaderValue};
 use saturn_model::text::Encoding;
 use saturn_proto::report::ReloadReport;
 
-use crate::access::{audit, certificate, key};
+use crate::access::{audit, certificate, key, login, session};
 use crate::alerting::{alerts, rules};
 use crate::api::{ApiClient, ClientCertificate, Credentials, NodeArg};
 use crate::cluster::{archive, clock, doctor, maintenance, ring, shard, storage};
@@ -132,6 +132,13 @@ enum Command {
     /// Create, list, rotate and revoke API keys.
     #[command(subcommand)]
     Key(key::KeyCommand),
+    /// Sign in with the cluster's single sign-on. Later commands without other credentials use the session.
+    Login(login::LoginArgs),
+    /// Remove the session of `saturnctl login` from this host.
+    Logout,
+    /// Revoke the sessions of users.
+    #[command(subcommand)]
+    Session(session::SessionCommand),
     /// Make the cluster match files: replication factor, tenants, keys, rules, SLOs, Alertmanager configurations and
     /// dashboards.
     Apply(apply::ApplyArgs),
@@ -247,8 +254,9 @@ fn read_password(file: &Path) -> anyhow::Result<String> {
     line.map(str::to_owned).with_context(|| format!("{} contains no secret", file.display()))
 }
 
-/// Loads the credentials. Any credential on the command line replaces all of those in the profile.
-fn credentials(cli: &Cli, profile: &Profile) -> anyhow::Result<Credentials> {
+/// Loads the credentials. Any credential on the command line replaces all of those in the profile. Without any, the
+/// session at the address applies.
+fn credentials(cli: &Cli, profile: &Profile, address: &str) -> anyhow::Result<Credentials> {
     let is_given = cli.secret_file.is_some() || cli.key_file.is_some() || cli.user.is_some();
     let Profile { secret_file, key_file, user, password_file, .. } = if is_given {
         let (secret_file, key_file) = (cli.secret_file.clone(), cli.key_file.clone());
@@ -264,9 +272,12 @@ fn credentials(cli: &Cli, profile: &Profile) -> anyhow::Result<Credentials> {
         let found = saturn_tls::certificates(&pem).ok().map(saturn_tls::Trust::SystemAnd);
         found.with_context(|| format!("{} contains no PEM certificate", file.display()))
     });
+
+    let uses_session = secret_file.is_none() && user.is_none() && !matches!(cli.command, Command::Login(_));
+    let session = || login::stored_token(address).filter(|_| uses_session);
     Ok(Credentials {
         secret: secret_file.as_deref().map(read_secret).transpose()?,
-        key: key_file.as_deref().map(read_password).transpose()?,
+        key: key_file.as_deref().map(read_password).transpose()?.or_else(session),
         user: user.zip(password),
         tenant: profile.tenant.clone(),
         headers: cli.header.iter().cloned().collect(),
@@ -334,7 +345,7 @@ async fn run(matches: &ArgMatches) -> anyhow::Result<Exit> {
     let address = cli.address.as_ref().or(profile.address.as_ref()).map_or(ADDRESS, String::as_str);
     // Defer errors, because offline commands need no credentials: `certificate create` creates the file that
     // SATURN_CA_FILE names.
-    let connect = || credentials(&cli, &profile).and_then(|login| ApiClient::new(address, &login));
+    let connect = || credentials(&cli, &profile, address).and_then(|own| ApiClient::new(address, &own));
     if let Command::Kubernetes(command) = &cli.command {
         return kubernetes::run(&connect, command).await;
     }
@@ -349,6 +360,9 @@ async fn run(matches: &ArgMatches) -> anyhow::Result<Exit> {
         Command::Metrics(command) => metrics::run(&api?, &command, cli.output).await,
         Command::Tenant(command) => tenant::run(&api?, &command, cli.output).await,
         Command::Key(command) => key::run(&api?, &command, cli.output).await,
+        Command::Login(args) => login::login(&api?, &args, cli.output).await,
+        Command::Logout => login::logout(&api?, cli.output),
+        Command::Session(command) => session::run(&api?, &command, cli.output).await,
         Command::Apply(args) => apply::run(api, &args, cli.output).await,
         Command::Kubernetes(_) | Command::Profile(_) => unreachable!("it is handled above"),
         Command::Completion { shell } => completion(shell),

@@ -89,7 +89,7 @@ impl Profile {
     }
 }
 
-fn path() -> Option<PathBuf> {
+pub(crate) fn path() -> Option<PathBuf> {
     let named =
         |variable: &str| std::env::var_os(variable).filter(|value| !value.is_empty()).map(PathBuf::from);
     named("SATURNCTL_CONFIG").or_else(|| {

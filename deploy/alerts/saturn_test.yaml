@@ -567,6 +567,19 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="SaturnEncryptionIncomplete", alertstate="firing", severity="ticket", job="s", instance="a"}', value: 1}
 
+  - name: SaturnCredentialCheckFails ignores a short failure, and SaturnCertificateExpires covers regions
+    interval: 1m
+    input_series:
+      - {series: 'saturn_credential_valid{job="s", instance="a", kind="peers"}', values: '0x70'}
+      - {series: 'saturn_credential_valid{job="s", instance="b", kind="peers"}', values: '1x60 0x10'}
+      - {series: 'saturn_credential_expiry_timestamp_seconds{job="s", instance="a", kind="region", name="us"}', values: '86400x70'}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 65m
+        exp_samples:
+          - {labels: 'ALERTS{alertname="SaturnCredentialCheckFails", alertstate="firing", severity="ticket", job="s", instance="a", kind="peers"}', value: 1}
+          - {labels: 'ALERTS{alertname="SaturnCertificateExpires", alertstate="firing", severity="ticket", job="s", instance="a", kind="region", name="us"}', value: 1}
+
   - name: SaturnReloadFailed fires for an invalid file
     interval: 1m
     input_series:

@@ -13,6 +13,7 @@ pub(crate) mod query_costs;
 pub(crate) mod rejections;
 pub(crate) mod ring;
 pub(crate) mod routes;
+mod sessions;
 pub(crate) mod status;
 pub(crate) mod storage;
 pub(crate) mod tenants;
@@ -29,6 +30,7 @@ use saturn_regions::Replicator;
 use saturn_ring::{NodeId, Zone};
 
 use crate::archiver::Archiver;
+use crate::credentials::CredentialMonitor;
 use crate::encryption::EncryptionMonitor;
 use crate::reload::Reloader;
 
@@ -39,6 +41,7 @@ pub(crate) struct AdminState {
     pub(crate) replicator: Arc<Replicator>,
     pub(crate) state: NodeState,
     pub(crate) authenticator: Arc<Authenticator>,
+    pub(crate) credentials: Arc<CredentialMonitor>,
     pub(crate) audit: AuditLog,
     pub(crate) limiter: Arc<Limiter>,
     /// Held from the check of a change's conditions until it is in effect.

@@ -10,6 +10,7 @@ mod admin;
 mod archiver;
 mod canary;
 mod config;
+mod credentials;
 mod dashboards;
 mod demo;
 mod encryption;

@@ -184,8 +184,8 @@ pub(crate) async fn serve(
     let _reloading =
         TaskGuard::spawn("configuration reload", Arc::clone(&reloader).reload_on_hangup(reload_signal));
     let _open = TaskGuard::spawn("authentication warning", warn_if_unauthenticated(config.clone()));
-    let _web =
-        TaskGuard::spawn("web configuration", web.watch(Arc::clone(&node.registry), node.audit.clone()));
+    let watching = web.watch(Arc::clone(&node.registry), node.audit.clone(), node.data.clone());
+    let _web = TaskGuard::spawn("web configuration", watching);
     let mut http = tokio::spawn(listener.serve(http, config.cors.apply(router), until_true(drained)));
     let watching = memory::watch(node.memory.clone(), reloader.memory_bytes_max());
     let _memory = TaskGuard::spawn("memory budget", watching);

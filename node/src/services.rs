@@ -20,6 +20,7 @@ use crate::admin::{
 use crate::archiver::{self, Archiver};
 use crate::canary::Canary;
 use crate::config::Config;
+use crate::credentials::CredentialMonitor;
 use crate::dashboards::Dashboards;
 use crate::encryption::EncryptionMonitor;
 use crate::fleet::Fleet;
@@ -99,6 +100,8 @@ impl NodeServices {
         authenticator.pending_restore().set(archiver.is_some());
         let canary = |tenant| Arc::new(Canary::new(tenant, state.clone(), appender.clone(), registry));
         let canary = config.canary.clone().map(canary);
+        let credentials =
+            CredentialMonitor::new(state.clone(), Arc::clone(&authenticator), Arc::clone(&regions), registry);
         let replicator =
             Replicator::new(context.clone(), regions, ingest.clone(), Arc::clone(&limiter), registry);
         let admin = AdminState {
@@ -106,6 +109,7 @@ impl NodeServices {
             alerting: Arc::clone(&alerting),
             state: state.clone(),
             authenticator: Arc::clone(&authenticator),
+            credentials,
             audit,
             limiter: Arc::clone(&limiter),
             conditional_changes: Arc::default(),
@@ -194,6 +198,7 @@ impl NodeServices {
             TaskGuard::spawn("fleet", Arc::clone(&self.fleet).run()),
             TaskGuard::spawn("region checks", Arc::clone(&self.queries.global_view().regions).run()),
             TaskGuard::spawn("regions", Arc::clone(&self.admin.replicator).run()),
+            TaskGuard::spawn("credential checks", Arc::clone(&self.admin.credentials).run()),
             TaskGuard::spawn("usage", Arc::clone(&self.usage).run()),
             TaskGuard::spawn("read metrics", Arc::clone(&self.usage).record_reads()),
         ];

@@ -3,6 +3,7 @@
 
 mod activity;
 mod archive;
+mod credentials;
 mod missing;
 
 use std::collections::BTreeMap;
@@ -16,6 +17,7 @@ pub use activity::{
 pub use archive::{
     ArchiveNodeReport, ArchiveReport, DeletionReport, PendingObjectReport, RestorePlanReport, RestoreReport,
 };
+pub use credentials::{CredentialKind, CredentialReport, LoginReport, RevocationReport};
 pub use missing::{MissingRangeReport, MissingState};
 
 /// The ring as one node sees it.
@@ -228,6 +230,9 @@ pub struct NodeReport {
     /// The state of its data directory's encryption, if that is turned on.
     #[serde(default)]
     pub encryption: Option<EncryptionReport>,
+    /// The last checks whether it could connect with its certificates and keys.
+    #[serde(default)]
+    pub credentials: Vec<CredentialReport>,
 }
 
 /// The encryption of a node's data directory.

@@ -77,6 +77,7 @@ pub use records::regions::{
     TimedDeletion,
 };
 pub use records::repair::{ComparisonOutcome, RepairRound};
+pub use records::revoked_sessions::{RevocationError, SESSION_LIFETIME_MS_MAX};
 pub use records::settings_log::{SettingsLog, SettingsRow};
 pub use records::shard_generations::{SHARDS_MAX, ShardCountError, ShardGeneration, ShardGenerations};
 pub use records::shard_meta::{RecordChange, SealedWindow, ShardCommand, ShardMeta};

@@ -14,6 +14,7 @@ pub(crate) mod region_changes;
 mod region_deletions;
 pub(crate) mod regions;
 pub(crate) mod repair;
+pub(crate) mod revoked_sessions;
 pub(crate) mod settings_log;
 pub(crate) mod shard_generations;
 pub(crate) mod shard_meta;

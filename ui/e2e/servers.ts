@@ -1,8 +1,9 @@
-/** Servers around Saturn for the end-to-end tests: a reverse proxy and an OpenID provider. They end with the test. */
+/** Servers around Saturn for the end-to-end tests: a reverse proxy and OpenID providers. They end with the test. */
 import { generateKeyPairSync, sign } from 'node:crypto';
 import { createServer, request, type RequestListener } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { text } from 'node:stream/consumers';
+import Provider from 'oidc-provider';
 import { onTestFinished } from 'vitest';
 import { BASE_URL } from './browser';
 
@@ -66,4 +67,22 @@ export async function startProvider(): Promise<{ url: string; hasSession: boolea
     return outgoing.writeHead(200, { 'Content-Type': 'text/html' }).end(`<a href="${granted}">Continue</a>`);
   });
   return provider;
+}
+
+/** Starts a certified provider for the client `saturn`. It accepts any password, and reports the current `groups`. */
+export async function startRealProvider(secret: string): Promise<{ url: string; groups: string[] }> {
+  let handle: RequestListener | undefined;
+  const state = { url: await serve((incoming, outgoing) => handle?.(incoming, outgoing)), groups: ['sre'] };
+  const provider = new Provider(state.url, {
+    clients: [
+      { client_id: 'saturn', client_secret: secret, redirect_uris: [`${BASE_URL}-/sign-in/callback`] },
+    ],
+    claims: { email: ['email', 'email_verified'], groups: ['groups'] },
+    findAccount: (_, sub) => ({
+      accountId: sub,
+      claims: () => ({ sub, email: `${sub}@example.com`, email_verified: true, groups: state.groups }),
+    }),
+  });
+  handle = provider.callback();
+  return state;
 }

@@ -33,6 +33,7 @@ pub(super) fn config(tls: &TlsConfig) -> anyhow::Result<ClientConfig> {
         disable_tls12: tls.min_version.as_deref() == Some("TLS13"),
         disable_tls13: tls.max_version == Some(TlsVersion::Tls12),
         http2: false,
+        seen_expiry: None,
     };
     let mut config = options.build().context("invalid tls_config")?;
     // Session resumption is not needed, because connections stay open.

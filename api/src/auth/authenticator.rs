@@ -9,21 +9,22 @@ use axum::http::{HeaderMap, Uri};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 use saturn_cluster::{NodeState, clock};
+use saturn_model::shorten_message;
 use saturn_proto::audit::AuditEntry;
-use saturn_proto::report::KeyExpiryReport;
+use saturn_proto::report::{CredentialReport, KeyExpiryReport};
 
 use super::audit::AuditLog;
 use super::basic_auth::name_and_password;
 use super::caller::{Authentication, Caller, default_grant};
 use super::failure_limiter::FailureLimiter;
 use super::freshness::{Freshness, PendingRestore, unverified};
-use super::jwt::TokenError;
+use super::jwt::{TokenError, TokenSubject};
 use super::key_uses::{KeyExpiries, KeyUses, LapsedKey};
 use super::origin::{ForeignSite, SitePolicy};
 use super::permission::Permission;
 use super::roles::Principal;
-use super::session::SessionUser;
-use super::signed_token;
+use super::session::{COMMAND_LINE_PREFIX, SESSION, SessionUser};
+use super::signed_token::{self, verify_token};
 use super::web_config::{ActiveWebConfig, WebConfig};
 use crate::client::{certificate_names, client_address};
 use crate::error::ApiError;
@@ -91,6 +92,11 @@ impl Authenticator {
     /// When the TLS certificate of the HTTP listener expires, in Unix seconds.
     pub fn certificate_expires(&self) -> Option<i64> {
         self.web.expires()
+    }
+
+    /// The state of the listener's certificates and of the token issuers.
+    pub fn credentials(&self) -> Vec<CredentialReport> {
+        self.web.current().credentials()
     }
 
     /// Creates an authenticator. With `allows_anonymous`, clients on other hosts need no credentials.
@@ -235,7 +241,7 @@ impl Authenticator {
         if let Some(identity) = self.check_key(&credential)? {
             return Ok(identity);
         }
-        if let Some(caller) = check_token(&web, &credential, permission).await? {
+        if let Some(caller) = self.check_token(&web, &credential, permission).await? {
             return Ok((caller, None));
         }
 
@@ -262,11 +268,15 @@ impl Authenticator {
             return Err(if must_retry { ApiError::unavailable(text) } else { ApiError::too_many(text) });
         }
         if self.failures.count(subjects, header) {
-            let (who, what) = (name, "sign-in refused".to_owned());
+            let reason = token_problem(&web, &credential).await;
+            if let Some(reason) = &reason {
+                tracing::info!(from, reason, "rejected a token");
+            }
             self.audit.record_in_background(AuditEntry {
-                who,
+                who: name,
                 from,
-                what,
+                what: "sign-in refused".to_owned(),
+                with: reason.unwrap_or_default(),
                 status: 401,
                 ..AuditEntry::default()
             });
@@ -296,13 +306,11 @@ impl Authenticator {
 
     /// Identifies the caller by its session cookie or client certificate, or as anonymous.
     fn without_header(&self, web: &ActiveWebConfig, parts: &Parts) -> Result<Caller, ApiError> {
-        if let Some(issuer) = web.provider.as_ref().map(|provider| provider.issuer.name())
-            && let Some(person) = SessionUser::from_cookie(&parts.headers, &self.cookie_keys()?, issuer)
+        if web.provider.is_some()
+            && let Some(caller) =
+                self.caller_of_session(web, SESSION.read(&parts.headers, &self.cookie_keys()?))
         {
-            return Ok(Caller::authenticated(
-                format!("person {}", person.name),
-                web.roles.grants(person.principals(issuer, &web.roles)),
-            ));
+            return Ok(caller);
         }
         let names = certificate_names(parts);
         if let Some(name) = names.first().filter(|_| !web.roles.is_empty()) {
@@ -318,6 +326,69 @@ impl Authenticator {
             return Ok(Caller::operator());
         }
         Ok(Caller::anonymous(default_grant(self.has_secret)))
+    }
+
+    /// Returns a signed session unless it is of another provider, too old, or revoked.
+    pub(crate) fn valid_session(
+        &self,
+        web: &ActiveWebConfig,
+        user: Option<SessionUser>,
+    ) -> Option<SessionUser> {
+        let provider = web.provider.as_ref()?;
+        user.filter(|user| {
+            user.is_of(provider.issuer.name())
+                && !user.time_left(provider.session_lifetime()).is_zero()
+                && !self.state.serving().is_ok_and(|serving| user.is_revoked(&serving.coordinator.tenants()))
+        })
+    }
+
+    fn caller_of_session(&self, web: &ActiveWebConfig, user: Option<SessionUser>) -> Option<Caller> {
+        let user = self.valid_session(web, user)?;
+        let grants = web.roles.grants(user.principals(web.provider.as_ref()?.issuer.name(), &web.roles));
+        Some(Caller::authenticated(format!("person {}", user.name), grants))
+    }
+
+    fn is_revoked(&self, subject: &TokenSubject) -> bool {
+        self.state.serving().is_ok_and(|serving| {
+            let tenants = serving.coordinator.tenants();
+            subject
+                .email
+                .iter()
+                .chain([&subject.name])
+                .any(|name| tenants.is_session_revoked(name, subject.issued_ms))
+        })
+    }
+
+    /// Authenticates a session of `saturnctl`, or a token of an external issuer.
+    async fn check_token(
+        &self,
+        web: &ActiveWebConfig,
+        credential: &Credential,
+        permission: Permission,
+    ) -> Result<Option<Caller>, ApiError> {
+        let Credential::Token(token) = credential else { return Ok(None) };
+        if let Some(signed) = token.strip_prefix(COMMAND_LINE_PREFIX) {
+            let user = verify_token(COMMAND_LINE_PREFIX, signed, &self.cookie_keys()?);
+            let ended = || {
+                ApiError::unauthorized("the session has expired or was revoked (err-saturn-unauthenticated)")
+            };
+            return self.caller_of_session(web, user).map(Some).ok_or_else(ended);
+        }
+
+        let mut unknown = None;
+        for issuer in &web.issuers {
+            match issuer.subject(token).await {
+                Ok(subject) if self.is_revoked(&subject) => {}
+                Ok(subject) => {
+                    let grants = web.roles.grants(subject.names.iter().cloned());
+                    return Ok(Some(Caller::authenticated(format!("subject {}", subject.name), grants)));
+                }
+                Err(TokenError::Invalid) => {}
+                Err(TokenError::KeyNotPublished(_) | TokenError::NotValidYet) if !permission.is_write() => {}
+                Err(temporary) => unknown = Some(unverified(temporary)),
+            }
+        }
+        unknown.map_or(Ok(None), Err)
     }
 
     /// Authenticates an API key.
@@ -371,26 +442,23 @@ fn is_local_web_ui(from: &str, headers: &HeaderMap) -> bool {
     is_here && headers.get("sec-fetch-site").is_some_and(|site| site == "same-origin")
 }
 
-/// Authenticates a token of an external issuer.
-async fn check_token(
-    web: &ActiveWebConfig,
-    credential: &Credential,
-    permission: Permission,
-) -> Result<Option<Caller>, ApiError> {
-    let Credential::Token(token) = credential else { return Ok(None) };
-    let mut unknown = None;
-    for issuer in &web.issuers {
-        match issuer.subject(token).await {
-            Ok(subject) => {
-                let grants = web.roles.grants(subject.names.iter().cloned());
-                return Ok(Some(Caller::authenticated(format!("subject {}", subject.name), grants)));
-            }
-            Err(TokenError::Invalid) => {}
-            Err(TokenError::KeyNotPublished(_) | TokenError::NotValidYet) if !permission.is_write() => {}
-            Err(temporary) => unknown = Some(unverified(temporary)),
-        }
-    }
-    unknown.map_or(Ok(None), Err)
+/// Explains why a token is rejected, if it is a JWT and the node has issuers.
+async fn token_problem(web: &ActiveWebConfig, credential: &Credential) -> Option<String> {
+    let Credential::Token(token) = credential else { return None };
+    let claims = jsonwebtoken::dangerous::insecure_decode::<serde_json::Value>(token).ok()?.claims;
+
+    // Of the entries with the token's issuer, that with its audience comes first.
+    let own = web.issuers.iter().filter_map(|issuer| Some((issuer, issuer.claim_problem(token)?)));
+    let reason = match own.min_by_key(|(_, problem)| problem.is_some()) {
+        None => "its issuer is not in token_issuers, or it has no subject".to_owned(),
+        Some((_, Some(problem))) => problem,
+        Some((issuer, None)) => match issuer.subject(token).await {
+            Ok(_) => "it was revoked".to_owned(),
+            Err(TokenError::Invalid) => "its signature is invalid".to_owned(),
+            Err(error) => error.to_string(),
+        },
+    };
+    Some(shorten_message(format!("token of {} for {}: {reason}", claims["iss"], claims["sub"])))
 }
 
 /// Finds an API key where the clients of InfluxDB, Grafana Cloud or Datadog put theirs.

@@ -10,9 +10,12 @@ use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, JwkSet, KeyAlgo
 use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use parking_lot::Mutex;
 use reqwest::{Client, Url, redirect};
+use rustls::pki_types::CertificateDer;
 use saturn_model::format_bytes;
-use serde::Deserialize;
+use saturn_proto::report::{CredentialKind, CredentialReport};
+use saturn_tls::{ClientOptions, SeenExpiry, Trust};
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::roles::Principal;
@@ -42,6 +45,9 @@ pub(crate) struct IssuerSettings {
     pub(crate) keys_file: Option<PathBuf>,
     #[serde(default)]
     pub(crate) keys_url: Option<String>,
+    /// The CAs to trust instead of the system's.
+    #[serde(default)]
+    pub(crate) ca_file: Option<PathBuf>,
     #[serde(default = "default_claim")]
     pub(crate) groups_claim: String,
 }
@@ -51,7 +57,7 @@ pub(crate) fn default_claim() -> String {
 }
 
 /// The issuer's OpenID configuration.
-#[derive(Clone, Debug, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Endpoints {
     issuer: String,
     jwks_uri: String,
@@ -59,6 +65,13 @@ pub(crate) struct Endpoints {
     pub(crate) authorization_endpoint: Option<String>,
     pub(crate) token_endpoint: Option<String>,
     pub(crate) userinfo_endpoint: Option<String>,
+}
+
+/// The documents that an issuer publishes.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Published {
+    keys: JwkSet,
+    endpoints: Option<Endpoints>,
 }
 
 /// A public key and the only algorithm that it may be used with.
@@ -72,9 +85,12 @@ struct TokenKey {
 #[derive(Default)]
 struct IssuerState {
     keys: Option<Arc<[TokenKey]>>,
-    endpoints: Option<Endpoints>,
+    published: Option<Published>,
     fetched: Option<Instant>,
-    last_error: String,
+    /// Why the last fetch has failed.
+    problem: Option<String>,
+    /// The earliest expiry in the certificates of the last fetch, in Unix seconds.
+    expires: Option<i64>,
     /// The key id that the last fetch was made for.
     fetched_for: Option<String>,
     /// The subjects of verified tokens, by token.
@@ -86,6 +102,10 @@ pub(crate) struct TokenSubject {
     /// The name in the audit log.
     pub(crate) name: String,
     pub(crate) names: Vec<Principal>,
+    /// The address in the token, even if it is not verified.
+    pub(crate) email: Option<String>,
+    /// When the token was issued, in Unix milliseconds; 0 if it does not say.
+    pub(crate) issued_ms: i64,
     /// Expiry of the token, in Unix seconds.
     expires: u64,
 }
@@ -93,6 +113,7 @@ pub(crate) struct TokenSubject {
 /// An issuer whose tokens are accepted.
 pub(crate) struct Issuer {
     settings: IssuerSettings,
+    authorities: Option<Vec<CertificateDer<'static>>>,
     state: Mutex<IssuerState>,
     /// The time of the last fetch for an unknown key id. It is locked during that fetch.
     refetched: tokio::sync::Mutex<Option<Instant>>,
@@ -121,6 +142,13 @@ impl Claims {
     pub(crate) fn is_omitted(&self, claim: &str) -> bool {
         self.get(claim).is_none()
             && self.others.get("_claim_names").is_some_and(|names| names.get(claim).is_some())
+    }
+
+    /// The user's email address, if the issuer has verified it.
+    pub(crate) fn verified_email(&self) -> Option<String> {
+        // Amazon Cognito sends the flag as a string.
+        let is_verified = self.get("email_verified").is_some_and(|flag| flag == true || flag == "true");
+        self.strings("email").pop().filter(|_| is_verified)
     }
 
     /// The values of a claim that is a string or a list of strings.
@@ -190,8 +218,12 @@ impl From<reqwest::Error> for ProviderError {
 }
 
 impl Issuer {
-    /// Creates an issuer. `keys` is the content of its `keys_file`.
-    pub(crate) fn new(settings: IssuerSettings, keys: Option<&[u8]>) -> Result<Self, SettingError> {
+    /// Creates an issuer. `keys` and `ca` are the contents of its `keys_file` and `ca_file`.
+    pub(crate) fn new(
+        settings: IssuerSettings,
+        keys: Option<&[u8]>,
+        ca: Option<&[u8]>,
+    ) -> Result<Self, SettingError> {
         let url = settings.keys_url.as_ref().unwrap_or(&settings.issuer);
         if settings.keys_file.is_none() {
             check_url(url)?;
@@ -199,8 +231,10 @@ impl Issuer {
             return Err(SettingError::TwoKeySources(settings.issuer));
         }
         let keys = keys.map(|keys| parse_keys(keys).map(Arc::from)).transpose()?;
+        let authorities = ca.map(|pem| saturn_tls::certificates(&String::from_utf8_lossy(pem))).transpose();
         Ok(Self {
             settings,
+            authorities: authorities.map_err(|_| SettingError::NoCertificate("ca_file"))?,
             refetched: tokio::sync::Mutex::default(),
             state: Mutex::new(IssuerState { keys, ..IssuerState::default() }),
         })
@@ -212,7 +246,48 @@ impl Issuer {
     }
 
     pub(crate) fn endpoints(&self) -> Option<Endpoints> {
-        self.state.lock().endpoints.clone()
+        self.state.lock().published.as_ref()?.endpoints.clone()
+    }
+
+    /// Identifies where the keys are fetched. `None` if they come from a file.
+    pub(crate) fn key_source(&self) -> Option<String> {
+        let IssuerSettings { issuer, keys_file, keys_url, .. } = &self.settings;
+        keys_file.is_none().then(|| format!("{issuer} {}", keys_url.as_deref().unwrap_or_default()))
+    }
+
+    pub(crate) fn published(&self) -> Option<Published> {
+        self.state.lock().published.clone()
+    }
+
+    /// Uses the keys of an earlier fetch until one succeeds.
+    pub(crate) fn adopt(&self, published: &Published) {
+        let mut state = self.state.lock();
+        if state.keys.is_none() {
+            state.keys = Some(supported_keys(&published.keys).into());
+            state.published = Some(published.clone());
+        }
+    }
+
+    /// The result of the last fetch, which has used a new connection.
+    pub(crate) fn report(&self) -> CredentialReport {
+        let state = self.state.lock();
+        CredentialReport {
+            kind: CredentialKind::Issuer,
+            name: self.name().to_owned(),
+            problem: state
+                .problem
+                .as_ref()
+                .map(|problem| format!("cannot fetch the signing keys: {problem}")),
+            expires: state.expires,
+        }
+    }
+
+    /// A new HTTP client for this issuer. It does not follow redirects.
+    pub(crate) fn client(&self, seen_expiry: Option<SeenExpiry>) -> Result<Client, ProviderError> {
+        let trust = Trust::Only(self.authorities.clone().unwrap_or_else(saturn_tls::system_certificates));
+        let tls = ClientOptions { trust, seen_expiry, ..ClientOptions::default() };
+        let builder = Client::builder().redirect(redirect::Policy::none()).timeout(FETCH_TIMEOUT);
+        Ok(builder.tls_backend_preconfigured(tls.build().expect("the options are valid")).build()?)
     }
 
     fn has_key(&self, id: &str) -> bool {
@@ -246,21 +321,27 @@ impl Issuer {
         }
     }
 
-    /// Whether the claims of a token allow it to be valid. If not, its key does not matter.
-    fn is_plausible(&self, token: &str) -> bool {
-        let Ok(unverified) = jsonwebtoken::dangerous::insecure_decode::<Claims>(token) else { return false };
-        let claims = unverified.claims;
-        let expires = claims.get("exp").and_then(Value::as_f64).unwrap_or_default();
+    /// Returns why the claims of a token rule it out, whatever its key. `Some(None)` if they do not, and `None` if it is
+    /// not a token of this issuer.
+    pub(crate) fn claim_problem(&self, token: &str) -> Option<Option<String>> {
+        let claims = jsonwebtoken::dangerous::insecure_decode::<Claims>(token).ok()?.claims;
+        claims.get("iss").filter(|issuer| *issuer == self.name())?;
 
-        claims.get("iss").and_then(Value::as_str) == Some(self.name())
-            && claims.strings("aud").contains(&self.settings.audience)
-            && expires + LEEWAY_SECONDS as f64 >= jsonwebtoken::get_current_timestamp() as f64
+        let audiences = claims.strings("aud");
+        let expires = claims.get("exp").and_then(Value::as_f64).unwrap_or_default();
+        Some(if !audiences.contains(&self.settings.audience) {
+            Some(format!("its audience is {audiences:?} instead of {:?}", self.settings.audience))
+        } else if expires + (LEEWAY_SECONDS as f64) < jsonwebtoken::get_current_timestamp() as f64 {
+            Some("it has expired".to_owned())
+        } else {
+            None
+        })
     }
 
     /// Returns the claims of a token if this issuer signed it for the configured audience.
     pub(crate) async fn verify(&self, token: &str) -> Result<Claims, TokenError> {
         let id = jsonwebtoken::decode_header(token).map_err(|_| TokenError::Invalid)?.kid;
-        if !self.is_plausible(token) {
+        if self.claim_problem(token) != Some(None) {
             return Err(TokenError::Invalid);
         }
         if let Some(id) = &id {
@@ -296,9 +377,12 @@ impl Issuer {
         let claims = self.verify(token).await?;
         let groups = claims.strings(&self.settings.groups_claim);
         let groups = groups.iter().map(|group| Principal::group(self.name(), group));
-        let names = groups.chain([Principal::subject(self.name(), &claims.sub)]).collect();
+        let address = claims.verified_email().map(|address| Principal::email(self.name(), &address));
+        let names = groups.chain([Principal::subject(self.name(), &claims.sub)]).chain(address).collect();
+        let email = claims.strings("email").pop();
+        let issued_ms = claims.get("iat").and_then(Value::as_i64).unwrap_or_default().saturating_mul(1000);
         let expires = claims.others.get("exp").and_then(Value::as_u64).unwrap_or_default();
-        let subject = Arc::new(TokenSubject { name: claims.sub, names, expires });
+        let subject = Arc::new(TokenSubject { name: claims.sub, names, email, issued_ms, expires });
         let subjects = &mut self.state.lock().subjects;
         if subjects.len() >= TOKENS_MAX {
             subjects.clear();
@@ -320,17 +404,23 @@ impl Issuer {
 
     /// Fetches the keys, and returns whether that succeeded.
     async fn fetch_keys(&self) -> bool {
-        let fetched = self.fetch().await;
+        let seen = SeenExpiry::default();
+        let fetched = self.fetch(seen.clone()).await;
         let mut state = self.state.lock();
         match fetched {
-            Ok((keys, endpoints)) => {
-                let (keys, fetched) = (Some(keys.into()), Some(Instant::now()));
-                *state = IssuerState { keys, endpoints, fetched, ..IssuerState::default() };
+            Ok(published) => {
+                *state = IssuerState {
+                    keys: Some(supported_keys(&published.keys).into()),
+                    published: Some(published),
+                    fetched: Some(Instant::now()),
+                    expires: seen.get(),
+                    ..IssuerState::default()
+                };
                 true
             }
             Err(error) => {
-                let error = error.to_string();
-                if error != state.last_error {
+                let error = Some(error.to_string());
+                if error != state.problem {
                     let issuer = &self.settings.issuer;
                     tracing::error!(
                         issuer,
@@ -338,14 +428,14 @@ impl Issuer {
                         "cannot fetch the signing keys of a token issuer; retrying"
                     );
                 }
-                state.last_error = error;
+                state.problem = error;
                 false
             }
         }
     }
 
-    async fn fetch(&self) -> Result<(Vec<TokenKey>, Option<Endpoints>), ProviderError> {
-        let client = client()?;
+    async fn fetch(&self, seen: SeenExpiry) -> Result<Published, ProviderError> {
+        let client = self.client(Some(seen))?;
         let (url, endpoints) = match &self.settings.keys_url {
             Some(url) => (url.clone(), None),
             None => {
@@ -359,16 +449,13 @@ impl Issuer {
                 (endpoints.jwks_uri.clone(), Some(endpoints))
             }
         };
-        let keys = supported_keys(&fetch(client.get(url)).await?);
-        if keys.is_empty() { Err(ProviderError::NoKeys) } else { Ok((keys, endpoints)) }
+        let keys = fetch(client.get(url)).await?;
+        if supported_keys(&keys).is_empty() {
+            Err(ProviderError::NoKeys)
+        } else {
+            Ok(Published { keys, endpoints })
+        }
     }
-}
-
-/// An HTTP client that does not follow redirects.
-pub(crate) fn client() -> Result<Client, ProviderError> {
-    let builder = Client::builder().redirect(redirect::Policy::none()).timeout(FETCH_TIMEOUT);
-    let tls = saturn_tls::ClientOptions::default().build().expect("the default options are valid");
-    Ok(builder.tls_backend_preconfigured(tls).build()?)
 }
 
 pub(crate) async fn fetch<T: DeserializeOwned>(request: reqwest::RequestBuilder) -> Result<T, ProviderError> {
@@ -439,190 +526,4 @@ fn supported_keys(set: &JwkSet) -> Vec<TokenKey> {
 }
 
 #[cfg(test)]
-mod tests {
-    use jsonwebtoken::{EncodingKey, Header, encode, get_current_timestamp};
-    use serde_json::json;
-
-    use super::*;
-
-    fn issuer(keys: &str) -> Issuer {
-        let settings = IssuerSettings {
-            issuer: "https://login.example.com".to_owned(),
-            audience: "saturn".to_owned(),
-            keys_file: Some("keys.pem".into()),
-            keys_url: None,
-            groups_claim: default_claim(),
-        };
-        Issuer::new(settings, Some(keys.as_bytes())).expect("valid")
-    }
-
-    /// An Ed25519 key pair: the signing key, and the public key in PEM.
-    fn key() -> (EncodingKey, String) {
-        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).expect("a key");
-        (EncodingKey::from_ed_pem(pair.serialize_pem().as_bytes()).expect("the same"), pair.public_key_pem())
-    }
-
-    fn claims() -> Value {
-        let now = get_current_timestamp();
-        json!({
-            "iss": "https://login.example.com", "aud": ["saturn", "other"], "sub": "ann", "exp": now + 60, "nbf": now,
-            "groups": ["sre"],
-        })
-    }
-
-    #[tokio::test]
-    async fn a_key_of_each_kind_is_read_from_a_file() {
-        type Read = fn(&[u8]) -> jsonwebtoken::errors::Result<EncodingKey>;
-        let kinds: [(_, _, Read); 3] = [
-            (&rcgen::PKCS_ED25519, Algorithm::EdDSA, EncodingKey::from_ed_pem),
-            (&rcgen::PKCS_ECDSA_P256_SHA256, Algorithm::ES256, EncodingKey::from_ec_pem),
-            (&rcgen::PKCS_RSA_SHA256, Algorithm::RS256, EncodingKey::from_rsa_pem),
-        ];
-        for (kind, algorithm, read) in kinds {
-            let pair = rcgen::KeyPair::generate_for(kind).expect("a key");
-            let key = read(pair.serialize_pem().as_bytes()).expect("the same");
-            let token = encode(&Header::new(algorithm), &claims(), &key).expect("signs");
-            assert!(issuer(&pair.public_key_pem()).verify(&token).await.is_ok(), "{algorithm:?}");
-        }
-        let other =
-            rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P384_SHA384).expect("a key").public_key_pem();
-        assert!(parse_keys(other.as_bytes()).is_err(), "no token could match this key");
-    }
-
-    #[tokio::test]
-    async fn a_token_names_its_subject() {
-        let (key, public) = key();
-        let (issuer, header) = (issuer(&public), Header::new(Algorithm::EdDSA));
-        let token = encode(&header, &claims(), &key).expect("signs");
-        let (first, again) = (issuer.subject(&token).await.unwrap(), issuer.subject(&token).await.unwrap());
-        assert_eq!(
-            first.names,
-            [Principal::group(issuer.name(), "sre"), Principal::subject(issuer.name(), "ann")]
-        );
-        assert!(Arc::ptr_eq(&first, &again), "its signature is checked once");
-        assert!(issuer.subject(&token[..token.len() - 4]).await.is_err());
-    }
-
-    /// Each case changes one property of a valid token.
-    #[tokio::test]
-    async fn invalid_tokens_are_rejected() {
-        let ((key, public), (foreign, _)) = (key(), key());
-        let (issuer, now) = (issuer(&public), get_current_timestamp());
-        let signed = |claims: &Value, key: &EncodingKey| {
-            encode(&Header::new(Algorithm::EdDSA), claims, key).expect("signs")
-        };
-        for (claim, value) in [
-            ("iss", json!("https://other.example.com")),
-            ("aud", json!("other")),
-            ("exp", json!(now - 61)),
-            ("nbf", json!(now + 61)),
-            ("exp", Value::Null),
-            ("iss", Value::Null),
-            ("aud", Value::Null),
-            ("sub", Value::Null),
-        ] {
-            let mut claims = claims();
-            match value {
-                Value::Null => drop(claims.as_object_mut().expect("an object").remove(claim)),
-                value => claims[claim] = value,
-            }
-            assert!(issuer.verify(&signed(&claims, &key)).await.is_err(), "{claims}");
-        }
-        assert!(issuer.verify(&signed(&claims(), &foreign)).await.is_err());
-        // Algorithm confusion: the public key as an HMAC secret.
-        let secret = EncodingKey::from_secret(public.as_bytes()).expect("a key");
-        let tricked = encode(&Header::new(Algorithm::HS256), &claims(), &secret).expect("signs");
-        assert!(issuer.verify(&tricked).await.is_err());
-        let good = signed(&claims(), &key);
-        let (_, rest) = good.split_once('.').expect("three parts");
-        let unsigned = format!("eyJhbGciOiJub25lIn0.{}.", rest.split_once('.').expect("three parts").0);
-        for token in [unsigned.as_str(), "", "a.b.c", &good[..good.len() - 4]] {
-            assert!(issuer.verify(token).await.is_err(), "{token}");
-        }
-        assert!(issuer.verify(&good).await.is_ok());
-    }
-
-    #[test]
-    fn keys_are_fetched_only_over_https_or_loopback() {
-        for good in ["https://login.example.com", "http://localhost:8080/x", "http://127.0.0.1"] {
-            assert!(check_url(good).is_ok(), "{good}");
-        }
-        for bad in [
-            "http://login.example.com",
-            "file:///etc/passwd",
-            "login.example.com",
-            "http://localhost.evil.com",
-        ] {
-            assert!(check_url(bad).is_err(), "{bad}");
-        }
-    }
-
-    #[test]
-    fn claims_are_found_by_name_or_by_path() {
-        let claims = json!({"sub": "a", "exp": 1, "realm_access": {"roles": ["sre"]}, "https://example.com/groups": "dev"});
-        let claims: Claims = serde_json::from_value(claims).unwrap();
-        assert_eq!(claims.strings("realm_access.roles"), ["sre"]);
-        assert_eq!(claims.strings("https://example.com/groups"), ["dev"]);
-        assert!(claims.strings("realm_access.other").is_empty());
-    }
-
-    #[tokio::test]
-    async fn issuer_without_sign_in_endpoints_can_change_its_key() {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (url, keys) =
-            (format!("http://{}", listener.local_addr().unwrap()), Arc::new(Mutex::new(Value::Null)));
-        let (discovery, published) =
-            (json!({"issuer": url, "jwks_uri": format!("{url}/keys")}), Arc::clone(&keys));
-        let routes = axum::Router::new()
-            .route("/.well-known/openid-configuration", axum::routing::get(discovery.to_string()))
-            .route("/keys", axum::routing::get(async move || published.lock().to_string()));
-        tokio::spawn(async move { axum::serve(listener, routes).await });
-        let rotate = |id: &str| {
-            let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
-            let x = base64::Engine::encode(&base64::prelude::BASE64_URL_SAFE_NO_PAD, pair.public_key_raw());
-            *keys.lock() = json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": id, "x": x}]});
-            let (mut header, mut claims) = (Header::new(Algorithm::EdDSA), claims());
-            (header.kid, claims["iss"]) = (Some(id.to_owned()), json!(url));
-            encode(&header, &claims, &EncodingKey::from_ed_pem(pair.serialize_pem().as_bytes()).unwrap())
-                .unwrap()
-        };
-        let settings = serde_json::from_value(json!({"issuer": url, "audience": "saturn"})).unwrap();
-        let (issuer, first) = (Issuer::new(settings, None).unwrap(), rotate("first"));
-        issuer.refresh().await;
-        assert!(issuer.verify(&first).await.is_ok());
-        assert!(issuer.verify(&rotate("second")).await.is_ok());
-        // It is too early for another fetch, so the client must be told to retry.
-        *issuer.refetched.lock().await = Instant::now().checked_add(Duration::from_secs(60));
-        assert!(matches!(issuer.verify(&rotate("third")).await, Err(TokenError::KeysUnknown(_))));
-
-        // A fetch that misses a key does not prevent the next one.
-        let before = keys.lock().clone();
-        let early = rotate("fourth");
-        let after = std::mem::replace(&mut *keys.lock(), before);
-        *issuer.refetched.lock().await = None;
-        assert!(matches!(issuer.verify(&early).await, Err(TokenError::KeyNotPublished(_))));
-        *keys.lock() = after;
-        *issuer.refetched.lock().await = None;
-        assert!(issuer.verify(&early).await.is_ok());
-    }
-
-    #[tokio::test]
-    async fn only_a_token_that_can_become_valid_fails_temporarily() {
-        let (key, public) = key();
-        let header = Header { kid: Some("new".into()), ..Header::new(Algorithm::EdDSA) };
-        let token = |claim: &str, value: Value| {
-            let mut claims = claims();
-            claims[claim] = value;
-            encode(&header, &claims, &key).expect("signs")
-        };
-        let early = token("nbf", json!(get_current_timestamp() + 3600));
-        assert_eq!(issuer(&public).verify(&early).await.unwrap_err(), TokenError::NotValidYet);
-
-        let old_keys = json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": "old", "x": "A".repeat(43)}]});
-        let issuer = issuer(&old_keys.to_string());
-        assert!(matches!(issuer.verify(&early).await, Err(TokenError::KeyNotPublished(_))));
-        for hopeless in [token("exp", json!(1)), token("aud", json!("other"))] {
-            assert_eq!(issuer.verify(&hopeless).await.unwrap_err(), TokenError::Invalid);
-        }
-    }
-}
+mod tests;

@@ -1,6 +1,7 @@
 //! OpenID Connect client for signing users in to the web UI.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use oauth2::basic::{
     BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse, BasicTokenType,
@@ -11,10 +12,12 @@ use oauth2::{
     ExtraTokenFields, HttpRequest, HttpResponse, PkceCodeChallenge, PkceCodeVerifier, RedirectUrl, Scope,
     StandardRevocableToken, StandardTokenResponse, TokenResponse as _, TokenUrl,
 };
-use serde::{Deserialize, Serialize};
+use saturn_ring::SESSION_LIFETIME_MS_MAX;
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::jwt::{self, Claims, Endpoints, Issuer, IssuerSettings, check_url};
-use super::session::SessionUser;
+use super::roles::Principal;
+use super::session::{SESSION_LIFETIME, SessionUser};
 use crate::auth::jwt::ProviderError;
 use crate::config_error::SettingError;
 
@@ -33,6 +36,34 @@ pub(crate) struct SignInSettings {
     scopes: Vec<String>,
     #[serde(default = "jwt::default_claim")]
     groups_claim: String,
+    /// The CAs to trust instead of the system's.
+    #[serde(default)]
+    pub(crate) ca_file: Option<PathBuf>,
+    #[serde(default = "default_lifetime", deserialize_with = "duration")]
+    session_lifetime: Duration,
+    /// Whether the provider must authenticate a user again who has signed out.
+    #[serde(default)]
+    login_after_sign_out: bool,
+}
+
+fn default_lifetime() -> Duration {
+    SESSION_LIFETIME
+}
+
+fn duration<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
+    let ms = saturn_promql::parse_duration(&String::deserialize(from)?).map_err(serde::de::Error::custom)?;
+    Ok(Duration::from_millis(ms.unsigned_abs()))
+}
+
+/// How the provider is to interact with the user.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Prompt {
+    /// As it sees fit.
+    Default,
+    /// Not at all: it returns an error instead. This renews a session.
+    None,
+    /// It authenticates the user even if it has a session.
+    Login,
 }
 
 /// With these scopes, users are shown by name or email address instead of by an opaque id.
@@ -82,20 +113,30 @@ type Client = oauth2::Client<
 >;
 
 impl OidcProvider {
-    /// Creates a provider. `secret` is the content of `client_secret_file`.
-    pub(crate) fn new(settings: SignInSettings, secret: Option<&[u8]>) -> Result<Self, SettingError> {
+    /// Creates a provider. `secret` and `ca` are the contents of `client_secret_file` and `ca_file`.
+    pub(crate) fn new(
+        settings: SignInSettings,
+        secret: Option<&[u8]>,
+        ca: Option<&[u8]>,
+    ) -> Result<Self, SettingError> {
         check_url(&settings.url)?;
+        let lifetimes = Duration::from_secs(60)..=Duration::from_millis(SESSION_LIFETIME_MS_MAX);
+        if !lifetimes.contains(&settings.session_lifetime) {
+            return Err(SettingError::InvalidSessionLifetime);
+        }
+
         let secret = secret.map(|secret| String::from_utf8_lossy(secret).trim().to_owned());
         let issuer = IssuerSettings {
             issuer: settings.issuer.clone(),
             audience: settings.client_id.clone(),
             keys_file: None,
             keys_url: None,
+            ca_file: settings.ca_file.clone(),
             groups_claim: settings.groups_claim.clone(),
         };
         let path = Url::parse(&settings.url).map(|url| url.path().trim_end_matches('/').to_owned());
         Ok(Self {
-            issuer: Issuer::new(issuer, None)?,
+            issuer: Issuer::new(issuer, None, ca)?,
             settings,
             secret,
             path_prefix: path.unwrap_or_default(),
@@ -105,6 +146,19 @@ impl OidcProvider {
     /// Whether browsers connect with TLS.
     pub(crate) fn is_secure(&self) -> bool {
         self.settings.url.starts_with("https:")
+    }
+
+    /// The external URL of Saturn, without a trailing slash.
+    pub(crate) fn url(&self) -> &str {
+        self.settings.url.trim_end_matches('/')
+    }
+
+    pub(crate) fn session_lifetime(&self) -> Duration {
+        self.settings.session_lifetime
+    }
+
+    pub(crate) fn needs_login_after_sign_out(&self) -> bool {
+        self.settings.login_after_sign_out
     }
 
     fn endpoints(&self) -> Result<Endpoints, ProviderError> {
@@ -117,7 +171,7 @@ impl OidcProvider {
             check_url(&url)?;
             Ok::<_, ProviderError>(url)
         };
-        let callback = format!("{}/-/sign-in/callback", self.settings.url.trim_end_matches('/'));
+        let callback = format!("{}/-/sign-in/callback", self.url());
         let mut client = oauth2::Client::new(ClientId::new(self.settings.client_id.clone()));
         if let Some(secret) = &self.secret {
             client = client.set_client_secret(ClientSecret::new(secret.clone()));
@@ -131,9 +185,8 @@ impl OidcProvider {
             .set_redirect_uri(RedirectUrl::new(callback)?))
     }
 
-    /// Starts a sign-in. Returns the provider's URL for the browser. For a renewal, the provider returns an
-    /// error instead of asking the user anything.
-    pub(crate) fn begin(&self, is_renewal: bool) -> Result<(Url, SignInAttempt), ProviderError> {
+    /// Starts a sign-in. Returns the provider's URL for the browser.
+    pub(crate) fn begin(&self, prompt: Prompt) -> Result<(Url, SignInAttempt), ProviderError> {
         let client = self.client(&self.endpoints()?)?;
         let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
         let nonce = CsrfToken::new_random().into_secret();
@@ -143,10 +196,13 @@ impl OidcProvider {
             .add_scopes(scopes.map(Scope::new))
             .add_extra_param("nonce", &nonce)
             .set_pkce_challenge(challenge);
-        if is_renewal {
-            request = request.add_extra_param("prompt", "none");
+        match prompt {
+            Prompt::Default => {}
+            Prompt::None => request = request.add_extra_param("prompt", "none"),
+            Prompt::Login => request = request.add_extra_param("prompt", "login"),
         }
 
+        let is_renewal = prompt == Prompt::None;
         let (url, state) = request.url();
         Ok((
             url,
@@ -154,16 +210,16 @@ impl OidcProvider {
         ))
     }
 
-    /// Completes a sign-in with the authorization code from the callback. `has_role` says whether a subject
-    /// has a role without its groups.
+    /// Completes a sign-in with the authorization code from the callback. `has_role` says whether a principal
+    /// has a role.
     pub(crate) async fn finish(
         &self,
         attempt: SignInAttempt,
         code: String,
-        has_role: impl Fn(&str) -> bool,
+        has_role: impl Fn(Principal) -> bool,
     ) -> Result<SessionUser, ProviderError> {
         let endpoints = self.endpoints()?;
-        let http = jwt::client()?;
+        let http = self.issuer.client(None)?;
         let send = |request: HttpRequest| send(http.clone(), request);
         let client = self.client(&endpoints)?;
         let request = client.exchange_code(AuthorizationCode::new(code));
@@ -183,14 +239,18 @@ impl OidcProvider {
                 claims.others.extend(more.others);
             }
         }
-        if claims.is_omitted(groups) && !has_role(&claims.sub) {
+
+        let issuer = self.issuer.name();
+        let email = claims.verified_email();
+        let own = email.iter().map(|address| Principal::email(issuer, address));
+        if claims.is_omitted(groups) && !own.chain([Principal::subject(issuer, &claims.sub)]).any(has_role) {
             return Err(ProviderError::TooManyGroups(groups.clone()));
         }
         let readable =
             ["email", "preferred_username", "name"].iter().find_map(|claim| claims.strings(claim).pop());
         let name = readable.unwrap_or_else(|| claims.sub.clone());
         let groups = claims.strings(groups);
-        Ok(SessionUser::new(self.issuer.name(), claims.sub, name, groups))
+        Ok(SessionUser::new(issuer, claims.sub, name, groups).with_email(email))
     }
 }
 

@@ -28,6 +28,9 @@ pub(crate) struct RoleSettings {
     groups: Vec<String>,
     #[serde(default)]
     subjects: Vec<String>,
+    /// Addresses that their issuer has verified.
+    #[serde(default)]
+    emails: Vec<String>,
     #[serde(default)]
     certificates: Vec<String>,
     /// The issuers whose groups and subjects are meant. Empty means all.
@@ -37,7 +40,7 @@ pub(crate) struct RoleSettings {
 
 impl RoleSettings {
     fn has_token_members(&self) -> bool {
-        !self.groups.is_empty() || !self.subjects.is_empty()
+        !self.groups.is_empty() || !self.subjects.is_empty() || !self.emails.is_empty()
     }
 
     fn members(&self, configured: &BTreeSet<&str>) -> Vec<Principal> {
@@ -47,6 +50,7 @@ impl RoleSettings {
             if self.issuers.is_empty() || self.issuers.iter().any(|listed| listed == issuer) {
                 members.extend(self.groups.iter().map(|name| Principal::group(issuer, name)));
                 members.extend(self.subjects.iter().map(|name| Principal::subject(issuer, name)));
+                members.extend(self.emails.iter().map(|address| Principal::email(issuer, address)));
             }
         }
         members
@@ -54,7 +58,7 @@ impl RoleSettings {
 
     fn check_issuers(&self, configured: &BTreeSet<&str>) -> Result<(), String> {
         if !self.issuers.is_empty() && !self.has_token_members() {
-            return Err("has issuers, which apply only to groups and subjects".to_owned());
+            return Err("has issuers, which apply only to groups, subjects and emails".to_owned());
         }
         match self.issuers.iter().find(|issuer| !configured.contains(issuer.as_str())) {
             Some(unknown) => {
@@ -69,7 +73,7 @@ impl RoleSettings {
         if configured.len() < 2 || !self.issuers.is_empty() || !self.has_token_members() {
             return None;
         }
-        let members = [&self.groups[..], &self.subjects[..]].concat().join(", ");
+        let members = [&self.groups[..], &self.subjects[..], &self.emails[..]].concat().join(", ");
         let issuers = Vec::from_iter(configured.iter().copied()).join(", ");
         Some(format!("roles entry {entry} matches {members} at each of the issuers {issuers}"))
     }
@@ -109,6 +113,11 @@ pub(crate) enum Principal {
         issuer: String,
         name: String,
     },
+    /// A verified email address, in lower case.
+    Email {
+        issuer: String,
+        address: String,
+    },
     /// A name in a client certificate.
     Certificate(String),
 }
@@ -116,6 +125,11 @@ pub(crate) enum Principal {
 impl Principal {
     pub(crate) fn subject(issuer: &str, name: &str) -> Self {
         Self::Subject { issuer: issuer.to_owned(), name: name.to_owned() }
+    }
+
+    pub(crate) fn email(issuer: &str, address: &str) -> Self {
+        // Unicode has other letters whose lower case is ASCII.
+        Self::Email { issuer: issuer.to_owned(), address: address.to_ascii_lowercase() }
     }
 
     pub(crate) fn group(issuer: &str, name: &str) -> Self {
@@ -151,7 +165,7 @@ impl Roles {
             }
             check_selectors(&one.selectors).map_err(|reason| problem(&format!("is invalid: {reason}")))?;
             if one.users.is_empty() && one.certificates.is_empty() && !one.has_token_members() {
-                return Err(problem("has no members: set users, groups, subjects or certificates"));
+                return Err(problem("has no members: set users, groups, subjects, emails or certificates"));
             }
             one.check_issuers(issuers).map_err(|reason| problem(&reason))?;
 
@@ -221,7 +235,7 @@ mod tests {
             ("{role: reader, tenants: [a/b], users: [a]}", "roles entry 1 has an invalid tenant"),
             ("{role: reader, all_tenants: true}", "has no members"),
             ("{role: reader, all_tenants: true, groups: [a], issuers: [liv]}", "unknown issuer \"liv\""),
-            ("{role: reader, all_tenants: true, users: [a], issuers: [live]}", "only to groups and subjects"),
+            ("{role: reader, all_tenants: true, users: [a], issuers: [live]}", "only to groups, subjects"),
             ("{role: owner, all_tenants: true, users: [a]}", "owner"),
         ] {
             let problem = roles(&format!("- {entry}\n")).err().expect(entry);

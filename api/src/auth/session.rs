@@ -7,6 +7,8 @@ use std::time::Duration;
 use axum::http::header::COOKIE;
 use axum::http::{HeaderMap, HeaderValue};
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine as _};
+use saturn_cluster::clock;
+use saturn_ring::TenantConfigs;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -15,14 +17,20 @@ use super::roles::{Principal, Roles};
 use super::signed_token::SigningKeys;
 use crate::auth::signed_token::{sign_token, verify_token};
 
+/// The default lifetime of a session, and that of all sessions of older releases.
+pub(crate) const SESSION_LIFETIME: Duration = Duration::from_secs(8 * 3600);
 /// The session cookie. Users keep their groups until it expires and they sign in again.
-pub(crate) const SESSION: Cookie = Cookie::new("saturn_session", Duration::from_secs(8 * 3600));
+pub(crate) const SESSION: Cookie = Cookie::new("saturn_session", SESSION_LIFETIME);
 /// The cookie of the latest sign-in in progress, which nodes of older releases read. It lasts long enough to type
 /// a password.
 pub(crate) const ATTEMPT: Cookie = Cookie::new("saturn_sign_in", Duration::from_secs(600));
 /// Marks a browser whose user has not signed out, so that the web UI asks the provider for a new session. It grants
 /// nothing.
 pub(crate) const RENEWAL: Cookie = Cookie::new("saturn_renewal", Duration::from_secs(7 * 86_400));
+/// Marks a browser whose user has signed out, if the provider must then authenticate the next one.
+pub(crate) const SIGNED_OUT: Cookie = Cookie::new("saturn_signed_out", Duration::from_secs(365 * 86_400));
+/// The beginning, and the purpose, of a bearer token that holds a session of `saturnctl`.
+pub(crate) const COMMAND_LINE_PREFIX: &str = "session_";
 
 /// Each sign-in in progress also has a cookie of its own, because several tabs may sign in at once.
 const ATTEMPT_PREFIX: &str = "saturn_sign_in_";
@@ -30,7 +38,7 @@ const ATTEMPT_PREFIX: &str = "saturn_sign_in_";
 const ATTEMPTS_MAX: usize = 4;
 
 /// Browsers drop a cookie above 4,096 bytes. The groups may take this much before the cookie is encoded.
-const GROUPS_BYTES_MAX: usize = 2400;
+const GROUPS_BYTES_MAX: usize = 2200;
 const DIGEST_BYTES: usize = 8;
 const NAME_BYTES_MAX: usize = 100;
 
@@ -54,6 +62,12 @@ pub(crate) struct SessionUser {
     /// The digest of the provider's issuer, in Base64. The cookies of older releases lack it.
     #[serde(default)]
     provider: Option<String>,
+    /// The email address, if the provider has verified it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) email: Option<String>,
+    /// When the user signed in, in Unix milliseconds. The cookies of older releases lack it.
+    #[serde(default)]
+    issued_ms: Option<i64>,
 }
 
 fn digest(name: &str) -> [u8; DIGEST_BYTES] {
@@ -63,14 +77,37 @@ fn digest(name: &str) -> [u8; DIGEST_BYTES] {
 impl SessionUser {
     pub(crate) fn new(issuer: &str, sub: String, name: String, groups: Vec<String>) -> Self {
         let provider = Some(BASE64_STANDARD_NO_PAD.encode(digest(issuer)));
-        Self { sub, name, groups, digests: String::new(), provider }
+        Self {
+            sub,
+            name,
+            groups,
+            digests: String::new(),
+            provider,
+            email: None,
+            issued_ms: Some(clock::unix_ms()),
+        }
     }
 
-    /// Returns the user of the request's session cookie, unless it signed in at another issuer.
-    pub(crate) fn from_cookie(headers: &HeaderMap, keys: &SigningKeys, issuer: &str) -> Option<Self> {
-        let user: Self = SESSION.read(headers, keys)?;
-        let expected = BASE64_STANDARD_NO_PAD.encode(digest(issuer));
-        user.provider.as_ref().is_none_or(|provider| *provider == expected).then_some(user)
+    pub(crate) fn with_email(self, email: Option<String>) -> Self {
+        Self { email, ..self }
+    }
+
+    /// Whether the user signed in at this issuer.
+    pub(crate) fn is_of(&self, issuer: &str) -> bool {
+        self.provider
+            .as_ref()
+            .is_none_or(|provider| *provider == BASE64_STANDARD_NO_PAD.encode(digest(issuer)))
+    }
+
+    /// How much of a lifetime is left. A shortened lifetime also applies to existing sessions.
+    pub(crate) fn time_left(&self, lifetime: Duration) -> Duration {
+        let age_ms = self.issued_ms.map_or(0, |issued_ms| clock::unix_ms() - issued_ms);
+        lifetime.saturating_sub(Duration::from_millis(age_ms.try_into().unwrap_or(0)))
+    }
+
+    pub(crate) fn is_revoked(&self, tenants: &TenantConfigs) -> bool {
+        let mut names = [&self.sub, &self.name].into_iter().chain(&self.email);
+        names.any(|name| tenants.is_session_revoked(name, self.issued_ms.unwrap_or(0)))
     }
 
     /// Makes the user fit into a cookie. If not even the digests of all groups fit, those that have a role
@@ -91,7 +128,7 @@ impl SessionUser {
         }
     }
 
-    /// The user's subject, and at least those of its groups that have a role.
+    /// The user's subject and address, and at least those of its groups that have a role.
     pub(crate) fn principals<'a>(
         &'a self,
         issuer: &'a str,
@@ -104,6 +141,7 @@ impl SessionUser {
         groups
             .map(move |group| Principal::group(issuer, group))
             .chain([Principal::subject(issuer, &self.sub)])
+            .chain(self.email.iter().map(move |address| Principal::email(issuer, address)))
     }
 }
 
@@ -116,6 +154,10 @@ fn cookies(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
 impl Cookie {
     const fn new(name: &'static str, lifetime: Duration) -> Self {
         Self { name: Cow::Borrowed(name), path: Cow::Borrowed("/"), lifetime }
+    }
+
+    pub(crate) fn with_lifetime(self, lifetime: Duration) -> Self {
+        Self { lifetime, ..self }
     }
 
     fn attempt_named(name: String, path_prefix: &str) -> Self {
@@ -175,7 +217,7 @@ mod tests {
     fn a_cookie_is_valid_only_for_its_purpose_and_lifetime() {
         let (old, new) = (vec![[1; 32]], vec![[2; 32]]);
         let user = || SessionUser::new("live", "1".into(), "ann".into(), vec!["sre".into()]);
-        let read = |headers: &HeaderMap, keys: &SigningKeys| SessionUser::from_cookie(headers, keys, "live");
+        let read = |headers: &HeaderMap, keys: &SigningKeys| SESSION.read::<SessionUser>(headers, keys);
         // The request headers of a browser that received this cookie.
         let sent = |kept: HeaderValue| {
             let pair = kept.to_str().expect("plain").split(';').next().expect("a pair").to_owned();
@@ -187,7 +229,10 @@ mod tests {
         let both = [&new[..], &old[..]].concat();
         assert!(read(&headers, &both).is_some_and(|user| user.groups == ["sre"]));
         assert!(read(&headers, &new).is_none());
-        assert!(SessionUser::from_cookie(&headers, &old, "another issuer").is_none());
+        assert!(user().is_of("live") && !user().is_of("another issuer"));
+        let earlier = SessionUser { issued_ms: Some(clock::unix_ms() - 61_000), ..user() };
+        assert!(earlier.time_left(Duration::from_secs(60)).is_zero());
+        assert!(!earlier.time_left(Duration::from_secs(600)).is_zero());
         let of_older_release = serde_json::json!({"sub": "1", "name": "ann", "groups": []});
         assert!(read(&sent(SESSION.set(of_older_release, &old, true)), &old).is_some());
         assert!(read(&sent(ATTEMPT.set(user(), &old, true)), &old).is_none());

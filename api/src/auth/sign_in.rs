@@ -14,9 +14,8 @@ use serde::Deserialize;
 
 use super::authenticator::Authenticator;
 use super::caller::Caller;
-use super::oidc::{OidcProvider, SignInAttempt};
-use super::roles::Principal;
-use super::session::{ATTEMPT, Cookie, RENEWAL, SESSION, SessionUser};
+use super::oidc::{OidcProvider, Prompt, SignInAttempt};
+use super::session::{ATTEMPT, Cookie, RENEWAL, SESSION, SIGNED_OUT, SessionUser};
 use super::signed_token::SigningKeys;
 use super::web_config::ActiveWebConfig;
 use crate::auth::permission::Permission;
@@ -92,15 +91,21 @@ async fn begin(
     let to = format!("{prefix}{}", to.as_deref().unwrap_or("/"));
     let is_secure = provider.is_secure();
 
+    let keys = authenticator.cookie_keys()?;
+    let prompt = match SIGNED_OUT.read::<bool>(&headers, &keys) {
+        _ if params.renew => Prompt::None,
+        Some(_) if provider.needs_login_after_sign_out() => Prompt::Login,
+        _ => Prompt::Default,
+    };
+
     // A renewal is tried only once, so that a failing one cannot loop.
     let mut cookies = vec![RENEWAL.clear(is_secure)];
-    let (url, attempt) = match provider.begin(params.renew) {
+    let (url, attempt) = match provider.begin(prompt) {
         Ok(begun) => begun,
         Err(_) if params.renew => return Ok(redirect_with(&to, cookies)),
         Err(error) => return Err(ApiError::unavailable(error.to_string())),
     };
 
-    let keys = authenticator.cookie_keys()?;
     cookies.extend(Cookie::of_excess_attempts(&headers, prefix).iter().map(|cookie| cookie.clear(is_secure)));
     for cookie in [ATTEMPT, Cookie::of_attempt(&attempt.state, prefix)] {
         cookies.push(cookie.set((&attempt, &to), &keys, is_secure));
@@ -156,13 +161,13 @@ async fn finish(
     }
     let (Some((attempt, to)), Some(code)) = (begun, params.code) else {
         // Another tab may have signed in meanwhile.
-        if SessionUser::from_cookie(&parts.headers, &keys, issuer).is_some() {
+        if authenticator.valid_session(&web, SESSION.read(&parts.headers, &keys)).is_some() {
             return Ok(redirect_with(&format!("{prefix}/"), cookies));
         }
         return Err(denied("sign-in was started in another browser or more than 10 minutes ago".to_owned()));
     };
 
-    let has_role = |subject: &str| !web.roles.grants([Principal::subject(issuer, subject)]).is_empty();
+    let has_role = |principal| !web.roles.grants([principal]).is_empty();
     let user = provider.finish(attempt, code, has_role).await.map_err(|error| denied(error.to_string()))?;
     let has_role = !web.roles.grants(user.principals(issuer, &web.roles)).is_empty();
     authenticator.audit.record_in_background(AuditEntry {
@@ -176,7 +181,14 @@ async fn finish(
         return Err(no_role(&user));
     }
 
-    cookies.push(SESSION.set(user.compact(issuer, &web.roles), &keys, is_secure));
+    if provider.needs_login_after_sign_out() {
+        cookies.push(SIGNED_OUT.clear(is_secure));
+    }
+    cookies.push(SESSION.with_lifetime(provider.session_lifetime()).set(
+        user.compact(issuer, &web.roles),
+        &keys,
+        is_secure,
+    ));
     cookies.push(RENEWAL.set(true, &keys, is_secure));
     cookies.push(ATTEMPT.clear(is_secure));
     Ok(redirect_with(&to, cookies))
@@ -188,10 +200,11 @@ fn no_role(user: &SessionUser) -> ApiError {
     } else {
         user.groups.join(", ")
     };
+    let email = user.email.as_deref().unwrap_or("none verified by the provider");
     ApiError::forbidden(format!(
-        "user {} has no role (groups: {groups}): ask an administrator to add one to the roles section of \
+        "user {} has no role (groups: {groups}; subject: {}; email: {email}): ask an administrator to add one to the roles section of \
          the web configuration (err-saturn-no-role)",
-        user.name
+        user.name, user.sub
     ))
 }
 
@@ -219,6 +232,7 @@ async fn whoami(
         "defaultTenant": authenticator.state.serving().ok().and_then(|serving| serving.coordinator.tenants().default_tenant.clone()),
         "hasRegions": caller.is_some() && authenticator.state.serving().is_ok_and(|serving| !serving.coordinator.tenants().regions.is_empty()),
         "canSignIn": web.provider.is_some(),
+        "signInUrl": web.provider.as_ref().map(|provider| format!("{}/-/sign-in", provider.url())),
         "canRenew": can_renew,
         "needsCredentials": !web.is_open(authenticator.allows_anonymous),
         "version": env!("CARGO_PKG_VERSION"),
@@ -231,8 +245,12 @@ async fn whoami(
 /// `GET /-/sign-out`: removes the session cookie, and stops its renewal.
 async fn sign_out(State(authenticator): State<Arc<Authenticator>>) -> Result<Response, ApiError> {
     let web = authenticator.web.current();
-    let is_secure = configured(&web)?.is_secure();
-    let cookies = [SESSION, RENEWAL].map(|cookie| (SET_COOKIE, cookie.clear(is_secure)));
+    let provider = configured(&web)?;
+    let is_secure = provider.is_secure();
+    let mut cookies = Vec::from([SESSION, RENEWAL].map(|cookie| (SET_COOKIE, cookie.clear(is_secure))));
+    if provider.needs_login_after_sign_out() {
+        cookies.push((SET_COOKIE, SIGNED_OUT.set(true, &authenticator.cookie_keys()?, is_secure)));
+    }
     Ok((AppendHeaders(cookies), "You are signed out.\n").into_response())
 }
 

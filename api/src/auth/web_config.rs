@@ -15,8 +15,10 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use parking_lot::{Mutex, RwLock};
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use saturn_cluster::DataDir;
 use saturn_formats::text_file;
 use saturn_proto::audit::AuditEntry;
+use saturn_proto::report::CredentialReport;
 use serde::Deserialize;
 
 use super::audit::AuditLog;
@@ -24,6 +26,7 @@ use super::basic_auth::Users;
 use super::jwt::{Issuer, IssuerSettings};
 use super::oidc::{OidcProvider, SignInSettings};
 use super::roles::{RoleSettings, Roles};
+use super::stored_keys::{PublishedKeys, StoredKeys};
 use crate::config_error::{ConfigFileError, SettingError};
 use crate::tls::{Tls, TlsFiles, TlsSettings};
 
@@ -56,10 +59,12 @@ impl Settings {
         saturn_formats::yaml::from_str(&text).map_err(|error| ConfigFileError::new(path, error))
     }
 
-    /// The files with the keys of token issuers, and with the client secret.
+    /// The files with the keys and CAs of token issuers, and with the client secret.
     fn key_files(&self) -> impl Iterator<Item = &PathBuf> {
-        let keys = self.token_issuers.iter().filter_map(|issuer| issuer.keys_file.as_ref());
-        keys.chain(self.sign_in.iter().filter_map(|sign_in| sign_in.client_secret_file.as_ref()))
+        let of_issuers = self.token_issuers.iter().flat_map(|issuer| [&issuer.keys_file, &issuer.ca_file]);
+        let of_provider =
+            self.sign_in.iter().flat_map(|sign_in| [&sign_in.client_secret_file, &sign_in.ca_file]);
+        of_issuers.chain(of_provider).flatten()
     }
 }
 
@@ -115,10 +120,35 @@ impl ActiveWebConfig {
         !self.has_principals() && (allows_anonymous || self.requires_client_certificate())
     }
 
+    fn all_issuers(&self) -> impl Iterator<Item = &Issuer> {
+        self.issuers.iter().chain(self.provider.iter().map(|provider| &provider.issuer))
+    }
+
     /// Fetches the keys that token issuers publish.
     async fn refresh(&self) {
-        let provider = self.provider.iter().map(|provider| &provider.issuer);
-        futures::future::join_all(self.issuers.iter().chain(provider).map(Issuer::refresh)).await;
+        futures::future::join_all(self.all_issuers().map(Issuer::refresh)).await;
+    }
+
+    fn published_keys(&self) -> PublishedKeys {
+        self.all_issuers().filter_map(|issuer| issuer.key_source().zip(issuer.published())).collect()
+    }
+
+    fn adopt_keys(&self, keys: &PublishedKeys) {
+        for issuer in self.all_issuers() {
+            if let Some(published) = issuer.key_source().and_then(|source| keys.get(&source)) {
+                issuer.adopt(published);
+            }
+        }
+    }
+
+    /// The state of the listener's certificates, and of each issuer whose keys are fetched.
+    pub(crate) fn credentials(&self) -> Vec<CredentialReport> {
+        let fetched = self.all_issuers().filter(|issuer| issuer.key_source().is_some());
+        let mut issuers = Vec::from_iter(fetched.map(Issuer::report));
+        // An issuer may be listed for several audiences.
+        issuers.sort_by_key(|report| (report.name.clone(), report.problem.is_none()));
+        issuers.dedup_by(|one, other| one.name == other.name);
+        self.tls.iter().map(Tls::report).chain(issuers).collect()
     }
 }
 
@@ -191,11 +221,15 @@ impl WebConfig {
 
     /// Reloads the files and the issuers' keys when they change. Never returns. Removed passwords are
     /// rejected after the reload.
-    pub async fn watch(self, registry: Arc<Mutex<Registry>>, audit: AuditLog) {
+    pub async fn watch(self, registry: Arc<Mutex<Registry>>, audit: AuditLog, data: DataDir) {
         let Some(path) = self.path.clone() else { return std::future::pending().await };
+        let mut stored = StoredKeys::new(&data);
+        self.current().adopt_keys(&stored.read().unwrap_or_default());
+
         let keys = async {
             loop {
                 self.current().refresh().await;
+                stored.write(self.current().published_keys()).await;
                 tokio::time::sleep(RELOAD_INTERVAL).await;
             }
         };
@@ -230,6 +264,7 @@ impl WebConfig {
         let Some(web) = changed.expect("reading files does not panic")? else { return Ok(()) };
         // Fetch the keys first, or tokens would be rejected for a moment.
         web.refresh().await;
+        web.adopt_keys(&self.current().published_keys());
         *self.active.write() = Arc::new(web);
         tracing::info!(path = %path.display(), "web configuration reloaded");
         audit.record_in_background(AuditEntry {
@@ -307,10 +342,13 @@ impl Files {
         }
         let users = Users::new(basic_auth_users).map_err(problem)?;
         let content = |file: &Option<PathBuf>| file.as_ref().map(|file| self.named[file].as_slice());
-        let issuer = |one: &IssuerSettings| Issuer::new(one.clone(), content(&one.keys_file));
+        let issuer =
+            |one: &IssuerSettings| Issuer::new(one.clone(), content(&one.keys_file), content(&one.ca_file));
         let issuers: Result<Vec<_>, _> = self.settings.token_issuers.iter().map(issuer).collect();
         let provider = self.settings.sign_in.as_ref();
-        let provider = provider.map(|one| OidcProvider::new(one.clone(), content(&one.client_secret_file)));
+        let provider = provider.map(|one| {
+            OidcProvider::new(one.clone(), content(&one.client_secret_file), content(&one.ca_file))
+        });
         let (issuers, provider) = (issuers.map_err(problem)?, provider.transpose().map_err(problem)?);
         let all_issuers = issuers.iter().chain(provider.iter().map(|provider| &provider.issuer));
         let roles =
@@ -372,6 +410,14 @@ mod tests {
             ("tls_server_config: {}\n", "cert_file"),
             ("sign_in: {issuer: 'http://a.example', client_id: a, url: 'https://b'}\n", "expected https://"),
             ("token_issuers: [{issuer: 'https://a', audience: b}]\n", "roles is required"),
+            (
+                "token_issuers: [{issuer: 'https://a', audience: b, ca_file: web.yml}]\n",
+                "ca_file contains no PEM",
+            ),
+            (
+                "sign_in: {issuer: 'https://a', client_id: a, url: 'https://b', session_lifetime: 31d}\n",
+                "1m to 30d",
+            ),
             (
                 "token_issuers: [{issuer: 'https://a', audience: b, keys_file: none.pem}]\n",
                 "none.pem: No such file",

@@ -18,8 +18,9 @@ use prost::Message;
 use saturn_model::{TenantId, format_bytes, format_duration, shorten_message};
 use saturn_proto::region::{ReplicatedTenant, Status};
 use saturn_proto::region_report::RegionReport;
+use saturn_proto::report::{CredentialKind, CredentialReport};
 use saturn_ring::Region;
-use saturn_tls::{ClientOptions, Trust};
+use saturn_tls::{ClientOptions, SeenExpiry, Trust};
 
 use super::tenants::ReplicatedTenants;
 use super::wire::{MEDIA_TYPE, PROTOCOL_VERSION, decode_message};
@@ -121,6 +122,18 @@ impl<'a> RegionCall<'a> {
         }
     }
 
+    /// A request for the region's status. It omits the tenants if they have the `known` hash.
+    fn status(known: Option<u64>) -> Self {
+        Self {
+            path: "status",
+            tenant: None,
+            parameter: known.map(|hash| ("known", hash.to_string())),
+            body: None,
+            timeout: CHECK_TIMEOUT,
+            bytes_max: RESPONSE_BYTES_MAX,
+        }
+    }
+
     /// A `POST` for a tenant.
     pub fn post(path: &'a str, tenant: &'a TenantId, body: Vec<u8>, timeout: Duration) -> Self {
         Self { body: Some(body.into()), ..Self::get(path, tenant, timeout) }
@@ -159,7 +172,7 @@ impl RegionLink {
         let preferred = AtomicUsize::new(usize::from(RandomState::new().hash_one(()) as u16));
         Self {
             name: name.to_owned(),
-            http: http_client(&config),
+            http: http_client(&config, None),
             config,
             preferred,
             health: Mutex::default(),
@@ -223,14 +236,7 @@ impl RegionLink {
     /// If none of its URLs responds with a status.
     pub async fn check(&self) -> Result<Status, RegionError> {
         let known = self.health.lock().tenants_hash;
-        let call = RegionCall {
-            path: "status",
-            tenant: None,
-            parameter: known.map(|hash| ("known", hash.to_string())),
-            body: None,
-            timeout: CHECK_TIMEOUT,
-            bytes_max: RESPONSE_BYTES_MAX,
-        };
+        let call = RegionCall::status(known);
         let (mut began, mut outcome) =
             (Instant::now(), Err(RegionError::new(&self.name, None, "it has no URL")));
         for _ in &self.config.urls {
@@ -252,6 +258,49 @@ impl RegionLink {
             }
         }
         outcome
+    }
+
+    /// Checks each URL with a new connection, because an open one outlives its certificates. A URL that is down is no
+    /// problem while another responds, and neither is a region that is known to be down.
+    pub async fn check_credentials(&self) -> CredentialReport {
+        let seen = SeenExpiry::default();
+        let http = http_client(&self.config, Some(seen.clone()));
+        let fresh = Self { http, ..Self::new(&self.name, self.config.clone(), LinkMetrics::default()) };
+        let call = RegionCall::status(self.health.lock().tenants_hash);
+
+        let probe = async |url: &String| {
+            let late = |_| Err((None, format!("no response from {url}")));
+            tokio::time::timeout(call.timeout, fresh.send::<Status>(url, &call))
+                .await
+                .unwrap_or_else(late)
+                .err()
+        };
+        let outcomes = futures::future::join_all(self.config.urls.iter().map(probe)).await;
+        let failures = Vec::from_iter(outcomes.into_iter().flatten());
+
+        let mut problem = failures.iter().find(|(status, reason)| is_rejection(*status, reason));
+        if problem.is_none() && failures.len() == self.config.urls.len() {
+            let is_open = async |url| {
+                tokio::time::timeout(call.timeout, self.send::<Status>(url, &call))
+                    .await
+                    .is_ok_and(|sent| sent.is_ok())
+            };
+            let open =
+                futures::future::join_all(self.config.urls.iter().map(|url| is_open(url.as_str()))).await;
+            problem = failures.first().filter(|_| open.contains(&true));
+        }
+
+        let certificates = |pem: &str| saturn_tls::certificates(pem).unwrap_or_default();
+        let own = saturn_tls::earliest_expiry(
+            &certificates(&self.config.client_identity),
+            &certificates(&self.config.ca),
+        );
+        CredentialReport {
+            kind: CredentialKind::Region,
+            name: self.name.clone(),
+            problem: problem.map(|(_, reason)| shorten_message(reason.clone())),
+            expires: own.into_iter().chain(seen.get()).min(),
+        }
     }
 
     /// Sends a request, which may arrive several times. Fails at once while the checks of the region fail.
@@ -353,6 +402,14 @@ fn is_temporary(error: &RegionError) -> bool {
     error.status.is_none_or(|status| status.is_server_error())
 }
 
+/// Whether a request has failed because of a certificate or a key. reqwest exposes TLS errors only as text.
+fn is_rejection(status: Option<StatusCode>, reason: &str) -> bool {
+    match status {
+        Some(status) => [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&status),
+        None => reason.contains("certificate") || reason.contains("fatal alert"),
+    }
+}
+
 fn describe_response(url: &str, status: StatusCode, body: &[u8]) -> String {
     let json = serde_json::from_slice::<serde_json::Value>(body).ok();
     match json.as_ref().and_then(|json| json["error"].as_str()) {
@@ -369,8 +426,8 @@ fn root_cause(error: &dyn std::error::Error) -> String {
     std::iter::successors(Some(error), |error| error.source()).last().unwrap_or(error).to_string()
 }
 
-fn http_client(config: &Region) -> Result<reqwest::Client, String> {
-    let mut tls = ClientOptions { http2: true, ..ClientOptions::default() };
+fn http_client(config: &Region, seen_expiry: Option<SeenExpiry>) -> Result<reqwest::Client, String> {
+    let mut tls = ClientOptions { http2: true, seen_expiry, ..ClientOptions::default() };
     if !config.ca.is_empty() {
         tls.trust = Trust::Only(
             saturn_tls::certificates(&config.ca).map_err(|error| format!("invalid CA: {error}"))?,

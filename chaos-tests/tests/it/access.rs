@@ -1,6 +1,7 @@
 //! Tests of authentication, authorization and the audit log.
 
 pub(crate) mod audit;
+mod credentials;
 pub(crate) mod encryption;
 pub(crate) mod isolation;
 pub(crate) mod keys;

@@ -203,6 +203,11 @@ impl DataDir {
         self.path.join("recovery.json")
     }
 
+    /// Where the node keeps the public keys of token issuers.
+    pub fn issuer_keys_path(&self) -> PathBuf {
+        self.path.join("issuer-keys.json")
+    }
+
     /// Where the node remembers the time.
     pub fn clock_path(&self) -> PathBuf {
         self.path.join("clock.json")

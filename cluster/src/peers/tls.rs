@@ -2,7 +2,7 @@
 //!
 //! The certificate must come from the cluster's own CA and have the name [`NODE_NAME`]. All nodes may share
 //! one. The files are reloaded while the node runs; existing connections keep the certificate that they began
-//! with.
+//! with. So they hide a certificate that no longer works, and only new handshakes can show that it does.
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,15 +15,18 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, RwLock};
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use rustls::client::verify_server_name;
+use rustls::client::danger::ServerCertVerifier;
+use rustls::client::{Resumption, WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::version::TLS13;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use saturn_proto::operator::NODE_NAME;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use saturn_proto::report::{CredentialKind, CredentialReport};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tonic::transport::server::Connected;
@@ -33,6 +36,8 @@ const FILES: [&str; 3] = ["ca.crt", "tls.crt", "tls.key"];
 /// The first byte of a connection with TLS.
 const HANDSHAKE: u8 = 0x16;
 const HTTP2: &[u8] = b"h2";
+/// The first bytes of an HTTP/2 client, with empty settings.
+const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 /// Interval between checks of the files.
 const RELOAD_EVERY: Duration = Duration::from_secs(5);
 /// Time between two log lines about nodes that connect without TLS.
@@ -56,6 +61,8 @@ struct NodeTlsState {
     is_optional: bool,
     current: RwLock<Arc<Certificates>>,
     last_warning: Mutex<Option<Instant>>,
+    /// Why the files were not loaded at the last attempt.
+    reload_problem: Mutex<Option<String>>,
 }
 
 /// The loaded TLS configuration, with the file contents that it came from.
@@ -63,7 +70,10 @@ struct Certificates {
     files: [Vec<u8>; 3],
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
-    /// When this node's certificate expires, in Unix seconds.
+    chain: Vec<CertificateDer<'static>>,
+    client_verifier: Arc<dyn ClientCertVerifier>,
+    server_verifier: Arc<WebPkiServerVerifier>,
+    /// When this node's certificate or one of its issuers expires, in Unix seconds.
     expires: i64,
 }
 
@@ -91,8 +101,13 @@ impl NodeTls {
     /// If a file is missing or invalid.
     pub fn read(dir: PathBuf, is_optional: bool) -> Result<Self, NodeTlsError> {
         let current = Certificates::load(&dir, read(&dir)?)?;
-        let (current, last_warning) = (RwLock::new(Arc::new(current)), Mutex::default());
-        Ok(Self(Arc::new(NodeTlsState { dir, is_optional, current, last_warning })))
+        Ok(Self(Arc::new(NodeTlsState {
+            dir,
+            is_optional,
+            current: RwLock::new(Arc::new(current)),
+            last_warning: Mutex::default(),
+            reload_problem: Mutex::default(),
+        })))
     }
 
     fn current(&self) -> Arc<Certificates> {
@@ -104,23 +119,61 @@ impl NodeTls {
         self.current().expires
     }
 
+    /// Checks whether the node could start and connect with its files.
+    pub(crate) fn report(&self) -> CredentialReport {
+        let current = self.current();
+        let own_problem = || Some(current.verify(&self.0.dir).err()?.to_string());
+        let problem = self.0.reload_problem.lock().clone().or_else(own_problem);
+        CredentialReport {
+            kind: CredentialKind::Node,
+            name: String::new(),
+            problem,
+            expires: Some(current.expires),
+        }
+    }
+
+    /// Makes a full handshake with another node, and waits until it accepts the connection. Fails only if one of them
+    /// rejects the other's certificate.
+    pub(crate) async fn probe(&self, address: SocketAddr) -> Result<(), rustls::Error> {
+        let mut config = ClientConfig::clone(&self.current().client);
+        config.resumption = Resumption::disabled();
+        let exchange = async {
+            let stream = TcpStream::connect(address).await?;
+            let mut stream = TlsConnector::from(Arc::new(config)).connect(node_name(), stream).await?;
+            // In TLS 1.3, the server checks the client's certificate after the client's handshake has ended.
+            let _ = stream.write_all(HTTP2_PREFACE).await;
+            stream.read_u8().await
+        };
+
+        let Err(error) = exchange.await else { return Ok(()) };
+        match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+            Some(cause @ (rustls::Error::InvalidCertificate(_) | rustls::Error::AlertReceived(_))) => {
+                Err(cause.clone())
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Reloads the files whenever they change, forever.
     pub(crate) async fn watch_files(self, registry: Arc<Mutex<Registry>>) {
         let expires = Gauge::<i64>::default();
         let help = "Unix time at which the certificate for connections between nodes expires";
         registry.lock().register("saturn_node_certificate_expiry_timestamp_seconds", help, expires.clone());
-        let mut last_error = String::new();
+        if let Some(problem) = self.report().problem {
+            tracing::error!(problem, "other nodes may reject the node certificate");
+        }
+
         loop {
             expires.set(self.expires());
             tokio::time::sleep(RELOAD_EVERY).await;
             let own = self.clone();
             let renewed = tokio::task::spawn_blocking(move || own.reload()).await;
-            let problem = renewed.expect("reading files does not panic").err();
-            let problem = problem.map(|problem| problem.to_string()).unwrap_or_default();
-            if !problem.is_empty() && problem != last_error {
+            let problem =
+                renewed.expect("reading files does not panic").err().map(|problem| problem.to_string());
+            let before = std::mem::replace(&mut *self.0.reload_problem.lock(), problem.clone());
+            if problem.is_some() && problem != before {
                 tracing::error!(problem, "the node certificate is invalid; keeping the last valid one");
             }
-            last_error = problem;
         }
     }
 
@@ -128,6 +181,9 @@ impl NodeTls {
         let files = read(&self.0.dir)?;
         if files != self.current().files {
             let renewed = Certificates::load(&self.0.dir, files)?;
+            if self.current().verify(&self.0.dir).is_ok() {
+                renewed.verify(&self.0.dir)?;
+            }
             *self.0.current.write() = Arc::new(renewed);
             tracing::info!("reloaded the node certificate");
         }
@@ -207,8 +263,9 @@ impl Certificates {
         let problem = |name: &str, text: String| NodeTlsError { file: dir.join(name), text };
         let [authority, certificate, key] = &files;
         let mut roots = RootCertStore::empty();
-        for root in certificates(authority).map_err(|text| problem(FILES[0], text))? {
-            roots.add(root).map_err(|error| problem(FILES[0], error.to_string()))?;
+        let authorities = certificates(authority).map_err(|text| problem(FILES[0], text))?;
+        for root in &authorities {
+            roots.add(root.clone()).map_err(|error| problem(FILES[0], error.to_string()))?;
         }
         let roots = Arc::new(roots);
         let own = certificates(certificate).map_err(|text| problem(FILES[1], text))?;
@@ -217,33 +274,55 @@ impl Certificates {
             let text = format!("is not a node certificate: its DNS names must include {NODE_NAME}");
             return Err(problem(FILES[1], text));
         }
-        let (_, dates) = x509_parser::parse_x509_certificate(&own[0])
-            .map_err(|error| problem(FILES[1], error.to_string()))?;
-        let expires = dates.validity().not_after.timestamp();
+        let expires = saturn_tls::earliest_expiry(&own, &authorities);
+        let expires = expires.ok_or_else(|| problem(FILES[1], "has an invalid certificate".to_owned()))?;
         let private = || {
             PrivateKeyDer::from_pem_slice(key)
                 .map_err(|error| problem(FILES[2], format!("has no key: {error}")))
         };
         let provider = Arc::new(aws_lc_rs::default_provider());
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider));
-        let verifier = verifier.build().map_err(|error| problem(FILES[0], error.to_string()))?;
+        let client_verifier = verifier.build().map_err(|error| problem(FILES[0], error.to_string()))?;
+        let verifier = WebPkiServerVerifier::builder_with_provider(roots, Arc::clone(&provider));
+        let server_verifier = verifier.build().map_err(|error| problem(FILES[0], error.to_string()))?;
         let mismatch =
             |error: rustls::Error| problem(FILES[2], format!("does not match the certificate: {error}"));
         let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&[&TLS13])
             .expect("the provider has it")
-            .with_client_cert_verifier(verifier)
+            .with_client_cert_verifier(Arc::clone(&client_verifier))
             .with_single_cert(own.clone(), private()?)
             .map_err(mismatch)?;
         server.alpn_protocols = vec![HTTP2.to_vec()];
         let mut client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&TLS13])
             .expect("the provider has it")
-            .with_root_certificates(roots)
-            .with_client_auth_cert(own, private()?)
+            .with_webpki_verifier(Arc::clone(&server_verifier))
+            .with_client_auth_cert(own.clone(), private()?)
             .map_err(mismatch)?;
         client.alpn_protocols = vec![HTTP2.to_vec()];
-        Ok(Self { files, server: Arc::new(server), client: Arc::new(client), expires })
+        Ok(Self {
+            files,
+            server: Arc::new(server),
+            client: Arc::new(client),
+            chain: own,
+            client_verifier,
+            server_verifier,
+            expires,
+        })
+    }
+
+    /// Checks the certificate as a node with the same files would, both as a client and as a server.
+    fn verify(&self, dir: &Path) -> Result<(), NodeTlsError> {
+        let (own, issuers) = self.chain.split_first().expect("a chain is not empty");
+        let now = UnixTime::now();
+        let as_server = self.server_verifier.verify_server_cert(own, issuers, &node_name(), &[], now);
+        let as_client = self.client_verifier.verify_client_cert(own, issuers, now);
+
+        as_server.map(drop).and(as_client.map(drop)).map_err(|error| NodeTlsError {
+            file: dir.join(FILES[1]),
+            text: format!("other nodes would reject it: {error}"),
+        })
     }
 }
 
@@ -324,7 +403,6 @@ impl AsyncWrite for PeerStream {
 #[cfg(test)]
 mod tests {
     use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;
 
     use super::*;
@@ -338,8 +416,11 @@ mod tests {
     }
 
     fn write(dir: &Path, authority: &Authority, name: &str) {
+        write_with(dir, authority, &CertificateParams::new([name.to_owned()]).expect("valid"));
+    }
+
+    fn write_with(dir: &Path, authority: &Authority, params: &CertificateParams) {
         let key = KeyPair::generate().expect("a key");
-        let params = CertificateParams::new([name.to_owned()]).expect("valid");
         let own = params.signed_by(&key, authority).expect("signs");
         for (file, text) in FILES.into_iter().zip([authority.pem(), own.pem(), key.serialize_pem()]) {
             std::fs::write(dir.join(file), text).expect("writes");
@@ -400,6 +481,34 @@ mod tests {
             [(optional(), None), (None, optional()), (strict(), optional()), (optional(), strict())]
         {
             assert!(can_connect(server, client).await);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_renewal_that_peers_would_reject_is_not_loaded() {
+        let own = authority();
+        let tls = node(&own, false);
+        let changes: [(fn(&mut CertificateParams), _); 3] = [
+            (
+                |params| params.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ServerAuth],
+                "client auth",
+            ),
+            (
+                |params| params.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ClientAuth],
+                "server auth",
+            ),
+            (|params| params.not_after = rcgen::date_time_ymd(2020, 1, 1), "expired"),
+        ];
+        for (change, reason) in changes {
+            let mut params = CertificateParams::new([NODE_NAME.to_owned()]).expect("valid");
+            change(&mut params);
+            write_with(&tls.0.dir, &own, &params);
+
+            let problem = tls.reload().expect_err(reason).to_string();
+            assert!(problem.contains(reason), "{problem}");
+            assert!(can_connect(Some(tls.clone()), Some(tls.clone())).await);
+            let restarted = NodeTls::read(tls.0.dir.clone(), false).expect("it starts");
+            assert_eq!(restarted.report().problem, Some(problem));
         }
     }
 

@@ -50,6 +50,8 @@ pub struct Intervals {
     pub failover_hold: Duration,
     /// A node that has had no quorum for this long notifies the operator.
     pub quorum_loss: Duration,
+    /// Between two rounds of new handshakes with peers and regions.
+    pub credentials: Duration,
 }
 
 impl Intervals {
@@ -71,6 +73,7 @@ impl Intervals {
         handover: Duration::from_secs(60),
         failover_hold: Duration::from_secs(300),
         quorum_loss: Duration::from_secs(120),
+        credentials: Duration::from_secs(20),
     };
 
     /// The intervals of this process.
@@ -107,6 +110,7 @@ impl Intervals {
                 "handover" => &mut intervals.handover,
                 "failover_hold" => &mut intervals.failover_hold,
                 "quorum_loss" => &mut intervals.quorum_loss,
+                "credentials" => &mut intervals.credentials,
                 "usage" => &mut intervals.usage,
                 "key_cut_off" => &mut intervals.key_cut_off,
                 "rule_balancing" => &mut intervals.rule_balancing,

@@ -5,6 +5,7 @@
 //! of its replicas, on different hosts and in different zones. It warns of API keys and configurations that will cause an
 //! outage later.
 
+mod credentials;
 mod encryption;
 mod finding;
 mod keys;
@@ -33,8 +34,6 @@ const CLOCK_OFFSET_MS_MAX: i64 = 1000;
 /// A disk slower than this delays every acknowledgement visibly.
 const FSYNC_MS_MAX: f64 = 100.0;
 const HUNG_DISK_MS: f64 = 5000.0;
-/// A certificate that expires sooner than this is a warning.
-const CERTIFICATE_SECONDS_MIN: i64 = 14 * 86_400;
 /// Timeout for a member's response.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -293,6 +292,7 @@ fn evaluate_report(
     };
     let mut findings = vec![reachable, finding(clock, id, "clock", uncertainty), disk];
     findings.extend(reported_problems(id, report));
+    findings.extend(credentials::findings(id, report));
     if let Some(receiver) = &report.quorum_loss_receiver {
         findings.push(match &report.quorum_loss_problem {
             Some(problem) => {
@@ -338,24 +338,6 @@ fn reported_problems(id: &str, report: &NodeReport) -> Vec<Finding> {
              confirm` if it is correct"
         );
         add(Severity::Fail, "clock", detail);
-    }
-    for (expires, consequence, files) in [
-        (report.web_certificate_expires, "clients", "set in --web.config.file"),
-        (report.node_certificate_expires, "other nodes", "in --cluster.tls-dir"),
-    ] {
-        let Some(seconds) = expires.map(|end| end - report.unix_ms / 1000) else { continue };
-        let (verdict, when) = match seconds / 86_400 {
-            _ if seconds >= CERTIFICATE_SECONDS_MIN => continue,
-            _ if seconds <= 0 => {
-                (Severity::Fail, format!("has expired, so {consequence} cannot connect to this node"))
-            }
-            days => (
-                Severity::Warn,
-                format!("expires in {days} days, after which {consequence} cannot connect to this node"),
-            ),
-        };
-        let detail = format!("{when}. Replace the files {files}; no restart is needed");
-        add(verdict, "certificate", detail);
     }
     for (member, reason) in &report.unreachable {
         let advice = format!(
@@ -493,6 +475,7 @@ mod tests {
             expiring_keys: Vec::new(),
             invalid_configs: Vec::new(),
             encryption: None,
+            credentials: Vec::new(),
         }
     }
 

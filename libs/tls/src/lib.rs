@@ -7,6 +7,7 @@
 //! - [`identity`] pairs a certificate of any X.509 version with its private key.
 //! - [`host_names`] lists the names that a certificate is valid for.
 
+mod expiry;
 mod verifier;
 
 #[cfg(test)]
@@ -23,7 +24,9 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use x509_parser::extensions::GeneralName;
 
+pub use expiry::{SeenExpiry, earliest_expiry};
 use verifier::Verifier;
+pub use verifier::check_server_certificate;
 
 /// An invalid certificate, key or TLS setting. Callers add the name of the file or setting.
 #[derive(Debug, thiserror::Error)]
@@ -105,6 +108,11 @@ fn host_name(name: &GeneralName<'_>) -> Option<String> {
     }
 }
 
+/// Reads the system's CA certificates again. [`Trust::System`] reads them only once.
+pub fn system_certificates() -> Vec<CertificateDer<'static>> {
+    rustls_native_certs::load_native_certs().certs
+}
+
 /// The certificates that a client trusts.
 #[derive(Clone, Debug, Default)]
 pub enum Trust {
@@ -134,6 +142,8 @@ pub struct ClientOptions {
     pub disable_tls13: bool,
     /// Whether to offer HTTP/2.
     pub http2: bool,
+    /// Receives the expiry of the servers' certificates.
+    pub seen_expiry: Option<SeenExpiry>,
 }
 
 impl ClientOptions {
@@ -148,7 +158,8 @@ impl ClientOptions {
             .server_name
             .map(|name| ServerName::try_from(name.clone()).map_err(|_| TlsError::InvalidServerName(name)));
         let verifier =
-            Verifier::new(self.trust, name.transpose()?, provider.signature_verification_algorithms);
+            Verifier::new(self.trust, name.transpose()?, provider.signature_verification_algorithms)
+                .recording(self.seen_expiry);
         let versions: Vec<_> = [(&TLS13, self.disable_tls13), (&TLS12, self.disable_tls12)]
             .into_iter()
             .filter_map(|(version, is_disabled)| (!is_disabled).then_some(version))

@@ -26,6 +26,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::x509::X509Version;
 
 use crate::Trust;
+use crate::expiry::{SeenExpiry, earliest_expiry};
 
 /// The system's CA certificates. They are loaded on first use, because many clients never use TLS.
 static SYSTEM_ROOTS: LazyLock<RootCertStore> =
@@ -59,6 +60,7 @@ pub(crate) struct Verifier {
     roots: RootCertStore,
     name: Option<ServerName<'static>>,
     algorithms: WebPkiSupportedAlgorithms,
+    seen_expiry: Option<SeenExpiry>,
 }
 
 impl Verifier {
@@ -74,7 +76,11 @@ impl Verifier {
                 RootCertStore { roots: [&store(listed).roots[..], &SYSTEM_ROOTS.roots].concat() }
             }
         };
-        Self { trust, roots, name, algorithms }
+        Self { trust, roots, name, algorithms, seen_expiry: None }
+    }
+
+    pub(crate) fn recording(self, seen_expiry: Option<SeenExpiry>) -> Self {
+        Self { seen_expiry, ..self }
     }
 
     /// Verifies that a certificate chains to a trusted one.
@@ -171,6 +177,15 @@ fn verify_listed(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(),
     }
 }
 
+/// Checks that a certificate is valid now, and may be used by a server.
+///
+/// # Errors
+///
+/// With the reason why clients would reject it.
+pub fn check_server_certificate(certificate: &CertificateDer<'_>) -> Result<(), Error> {
+    Ok(verify_listed(&parse(certificate)?, UnixTime::now())?)
+}
+
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
@@ -180,13 +195,19 @@ impl ServerCertVerifier for Verifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let is_listed = match &self.trust {
+        let listed = match &self.trust {
             Trust::Any => return Ok(ServerCertVerified::assertion()),
-            Trust::System => false,
-            Trust::Only(listed) | Trust::SystemAnd(listed) => {
-                listed.iter().any(|one| one[..] == certificate[..])
-            }
+            Trust::System => &[][..],
+            Trust::Only(listed) | Trust::SystemAnd(listed) => listed,
         };
+        if let Some(seen) = &self.seen_expiry {
+            seen.record(earliest_expiry(
+                &[std::slice::from_ref(certificate), intermediates].concat(),
+                listed,
+            ));
+        }
+
+        let is_listed = listed.iter().any(|one| one[..] == certificate[..]);
         let parsed = parse(certificate)?;
         if parsed.version() == X509Version::V1 {
             return Err(Error::Other(OtherError(Arc::new(VersionOne))));

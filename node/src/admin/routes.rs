@@ -8,7 +8,7 @@ use saturn_ring::AccessScope;
 
 use super::{
     AdminState, archive, audit, forwarding, inventories, keys, missing, queries, query_costs, rejections,
-    ring, status, storage, tenants,
+    ring, sessions, status, storage, tenants,
 };
 
 /// All routes of the admin and status API.
@@ -122,6 +122,7 @@ fn changes(admin: AdminState) -> Router {
         .route("/api/v1/admin/inventories", get(inventories::list))
         .route("/api/v1/admin/inventories/{name}", get(inventories::show).post(inventories::change))
         .route("/api/v1/admin/keys/{id}/{action}", post(keys::change))
+        .route("/api/v1/admin/sessions/revocations", get(sessions::list).post(sessions::revoke))
         .route("/api/v1/admin/recover", post(ring::recover))
         .route("/api/v1/admin/ring/{action}", post(ring::change))
         .route("/api/v1/admin/shards/accept_loss", post(missing::accept_loss))

@@ -210,6 +210,7 @@ pub(crate) async fn node(State(admin): State<AdminState>) -> Result<Response, Ap
         expiring_keys: admin.authenticator.expiring_keys(),
         invalid_configs: invalid_configs(&admin),
         encryption: admin.encryption.as_ref().map(|monitor| monitor.report()),
+        credentials: admin.credentials.reports(),
     };
     Ok(success_of(&report, &Warnings::default()))
 }

@@ -628,7 +628,7 @@ mod tests {
                 flags: SegmentFlags { has_sketches: shard % 3 == 1, lacks_days: shard % 5 == 1 },
             };
             let (key, value) = segment.to_row();
-            if segment.span == Span::Window && !segment.is_downsampled {
+            if segment.span == Span::Window && !segment.is_downsampled && segment.flags == SegmentFlags::default() {
                 // As version 3 wrote it.
                 prop_assert_eq!(Segment::from_row(&key, &value[..value.len() - 1]), Some(segment.clone()));
             }

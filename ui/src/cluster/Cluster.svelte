@@ -11,6 +11,7 @@
   import MissingRanges from './MissingRanges.svelte';
   import Regions from './Regions.svelte';
   import Ring from './Ring.svelte';
+  import SecurityDialog from './SecurityDialog.svelte';
   import type { RingChange, RingStatus, Shard } from './status';
 
   const POLL_INTERVAL_MS = 3000;
@@ -20,6 +21,7 @@
   let shards = $state.raw<Shard[]>([]);
   let history = $state.raw<RingChange[]>([]);
   let errorMessage = $state('');
+  let showsSecurity = $state(false);
 
   async function refresh(): Promise<void> {
     if (!canViewCluster()) return;
@@ -112,6 +114,10 @@
       </section>
     </div>
     <MemberTable {ring} onchange={refresh} />
+    <div><button onclick={() => (showsSecurity = true)}>Encryption and certificates</button></div>
+    {#if showsSecurity}
+      <SecurityDialog nodes={ring.members.map(({ id }) => id)} onclose={() => (showsSecurity = false)} />
+    {/if}
     <Regions />
     {#if shards.length}
       <section class="card moves" aria-label="Moves">

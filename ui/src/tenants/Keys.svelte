@@ -6,10 +6,11 @@
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
-  import { currentTenant } from '../session.svelte';
+  import { currentTenant, session } from '../session.svelte';
   import { localTime, timeAgo } from '../time.svelte';
   import { type ApiKey, expiryWarning, fetchKeys } from './keys';
   import KeySnippets from './KeySnippets.svelte';
+  import Sessions from './Sessions.svelte';
 
   const SCOPES = {
     read: 'query data, as Grafana does',
@@ -131,6 +132,8 @@
 {:else if keys}<Notice>
     No API keys yet. Remote clients such as Prometheus and Grafana need one to authenticate.
   </Notice>{:else if !errorMessage}<Loading />{/if}
+
+{#if session.caller?.canSignIn}<Sessions />{/if}
 
 {#if isCreating}
   <Dialog title="New API key" onclose={() => (isCreating = false)}>

@@ -18,7 +18,9 @@
   }
   const path = $derived(`api/v1/admin/tenants/${encodeURIComponent(currentTenant())}`);
   let settings = $state.raw<Setting[]>([]);
-  const shown = $derived(settings.filter(({ name }) => /^(retention|quantile_sketches)/.test(name) === isRetention));
+  const shown = $derived(
+    settings.filter(({ name }) => /^(retention|quantile_sketches)/.test(name) === isRetention),
+  );
   let edited = $state('');
   let value = $state('');
   let errorMessage = $state('');

@@ -24,8 +24,8 @@ const EDGES: &[(&str, &[&str])] = &[
     ("promql", &["model"]),
     ("aggregation", &["promql", "formats", "model"]),
     ("replication", &["ring", "model"]),
-    ("cluster", &["replication", "ring", "storage", "proto", "encryption", "model"]),
-    ("api", &["cluster", "replication", "ring", "promql", "proto", "formats", "tls", "model"]),
+    ("cluster", &["replication", "ring", "storage", "proto", "encryption", "tls", "model"]),
+    ("api", &["cluster", "replication", "ring", "promql", "proto", "formats", "tls", "encryption", "model"]),
     ("query-frontend", &["api", "cluster", "replication", "ring", "promql", "proto", "formats", "model"]),
     ("ingest", &["aggregation", "api", "cluster", "replication", "ring", "promql", "formats", "model"]),
     // Rule files and Alertmanager configurations use the YAML reader in `formats`.

@@ -43,17 +43,19 @@ impl Brokers {
         settings
     }
 
-    /// Writes a record for each number: a gauge without a timestamp, and a delta of 1.
+    /// Writes a record for each number: a gauge, and a delta of 1.
     fn produce(&self, numbers: Range<i32>) -> Result<()> {
         let codec = CODECS[usize::try_from(numbers.start / 100)? % CODECS.len()];
         let producer: BaseProducer = self.settings().set("compression.codec", codec).create()?;
         for number in numbers {
             let partition = number % PARTITIONS;
             let time_ms = self.start_ms + i64::from(number) * 10;
-            let point = |value: i32| json!({"asInt": value, "attributes": [{"key": "p", "value": {"intValue": partition}}]});
+            let point = |value: i32| {
+                let attributes = json!([{"key": "p", "value": {"intValue": partition}}]);
+                json!({"asInt": value, "timeUnixNano": time_ms * 1_000_000, "attributes": attributes})
+            };
             let mut delta = point(1);
             delta["startTimeUnixNano"] = json!((time_ms - 60) * 1_000_000);
-            delta["timeUnixNano"] = json!(time_ms * 1_000_000);
             let metrics = json!([
                 {"name": "number", "gauge": {"dataPoints": [point(number)]}},
                 {"name": "orders", "sum": {"aggregationTemporality": 1, "isMonotonic": true, "dataPoints": [delta]}},

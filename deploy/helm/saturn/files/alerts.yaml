@@ -529,12 +529,22 @@ groups:
         expr: |
           (saturn_web_certificate_expiry_timestamp_seconds > 0) - time() < 14 * 86400
             or saturn_node_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+            or saturn_credential_expiry_timestamp_seconds{kind=~"region|issuer"} - time() < 14 * 86400
         for: 1h
         labels: {severity: ticket}
         annotations:
           summary: A certificate of {{ $labels.instance }} expires soon
           description: A certificate of node {{ $labels.instance }} expires in {{ $value | humanizeDuration }}. After that, TLS connections from clients or other nodes will fail.
           runbook_url: docs/alerts.md#saturncertificateexpires
+
+      - alert: SaturnCredentialCheckFails
+        expr: saturn_credential_valid == 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} cannot make new connections of the kind {{ $labels.kind }}"
+          description: A certificate, key or token issuer of node {{ $labels.instance }} no longer works. Open connections and cached keys may hide that until the next restart.
+          runbook_url: docs/alerts.md#saturncredentialcheckfails
 
       - alert: SaturnEncryptionKeyInvalid
         expr: saturn_encryption_key_file_valid == 0

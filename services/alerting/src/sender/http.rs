@@ -194,6 +194,7 @@ fn with_tls(builder: ClientBuilder, config: &TlsConfig, http2: bool) -> Result<C
         disable_tls13: !disable_tls12 && config.max_version == Some(TlsVersion::Tls12),
         http2,
         server_name: None,
+        seen_expiry: None,
     };
     Ok(builder.tls_backend_preconfigured(options.build().map_err(SendError::permanent)?))
 }

@@ -1,3 +1,5 @@
+//! Tests of RocksDB's encrypted files.
+
 use proptest::prelude::*;
 
 use super::*;

@@ -51,12 +51,16 @@ fn tenant() -> TenantId {
 
 /// Appends a counter with one sample per minute.
 fn append(engine: &Engine, job: &str, minutes: std::ops::Range<i64>) {
+    append_with(engine, job, minutes, |minute| minute);
+}
+
+fn append_with(engine: &Engine, job: &str, minutes: std::ops::Range<i64>, value_at: fn(f64) -> f64) {
     let mut batch = ShardBatch::new(tenant(), SHARD);
     let labels = Labels::from_pairs([("__name__", "c_total"), ("job", job)]).expect("valid");
     batch.push_series(Fingerprint::of(&tenant(), labels.as_encoded()));
     batch.labels.push((0, labels));
     for minute in minutes {
-        let value = f64::from(i32::try_from(minute).expect("small"));
+        let value = value_at(f64::from(i32::try_from(minute).expect("small")));
         batch.push_sample(Sample { timestamp: TimestampMs(minute * MINUTE), value });
     }
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");

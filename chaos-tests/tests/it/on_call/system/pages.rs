@@ -29,7 +29,14 @@ async fn links_survive_signing_in_and_explore_shows_what_was_asked() -> Result<(
     let admin = key(&["admin", "--scope=write", "--scope=rules", "--scope=admin", "--all-tenants"])?;
     let shop = key(&["shop", "--tenant", "shop"])?;
 
-    let environment = [("ADMIN_KEY", admin.as_str()), ("SHOP_KEY", &shop), ("WEB_CONFIG", &web_config)];
+    let saturnctl = cluster.binaries().saturnctl.display().to_string();
+    let environment = [
+        ("ADMIN_KEY", admin.as_str()),
+        ("SHOP_KEY", &shop),
+        ("WEB_CONFIG", &web_config),
+        ("SATURNCTL", &saturnctl),
+    ];
     run_browser_tests("shell", &cluster.url(0), &environment).await?;
+    run_browser_tests("sessions", &cluster.url(0), &environment).await?;
     cluster.finish().await
 }

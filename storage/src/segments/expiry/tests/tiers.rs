@@ -11,10 +11,10 @@ fn set_retention(engine: &Engine, retention: Retention) {
     engine.set_tenants(retention, PerTenant::default(), PerTenant::default());
 }
 
-/// Adds and compacts a day of the series `a` and `b`.
+/// Adds and compacts a day of the series `a` and `b`. Their values compress badly, so that tiers are smaller.
 fn add_day(engine: &Engine, day: i64) {
     for job in ["a", "b"] {
-        append(engine, job, day * 1440 + 1..(day + 1) * 1440);
+        append_with(engine, job, day * 1440 + 1..(day + 1) * 1440, f64::sqrt);
     }
     engine.flush().expect("flushed");
     maintain(engine, day + 2);
@@ -105,10 +105,10 @@ fn each_tier_expires_in_turn() {
     let engine = open(dir.path(), of_all(policy));
     add_day(&engine, 0);
 
-    // The two finest tiers keep all of these samples.
+    // The finest tier keeps all of these samples.
     for (now, expected) in [
         (5, Some(0)),
-        (15, Some(0)),
+        (15, Some(5)),
         (25, Some(30)),
         (35, Some(60)),
         (45, Some(360)),

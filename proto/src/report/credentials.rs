@@ -1,0 +1,76 @@
+//! Reports about certificates, token issuers and sessions.
+
+use serde::{Deserialize, Serialize};
+
+/// The connections that a credential is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CredentialKind {
+    /// The files in `--cluster.tls-dir`.
+    Node,
+    /// Connections to other nodes.
+    Peers,
+    /// The certificates of the HTTP listener.
+    Web,
+    /// Connections to another region.
+    Region,
+    /// Connections to a token issuer or sign-in provider.
+    Issuer,
+    /// A kind of a later release.
+    #[serde(other)]
+    Other,
+}
+
+impl CredentialKind {
+    /// The name in metrics and in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Node => "node",
+            Self::Peers => "peers",
+            Self::Web => "web",
+            Self::Region => "region",
+            Self::Issuer => "issuer",
+            Self::Other => "other",
+        }
+    }
+}
+
+/// The result of a node's last check of a credential.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CredentialReport {
+    /// The connections that it is for.
+    pub kind: CredentialKind,
+    /// The name of the region or issuer, or else empty.
+    pub name: String,
+    /// Why a new connection would fail.
+    pub problem: Option<String>,
+    /// The earliest expiry in its certificate chains, in Unix seconds.
+    pub expires: Option<i64>,
+}
+
+/// The revocation of a user's sessions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RevocationReport {
+    /// The subject, email address or name, in lower case.
+    pub user: String,
+    /// Sessions and tokens that were issued until this time are rejected, in RFC 3339.
+    pub revoked: String,
+}
+
+/// A session of `saturnctl`.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoginReport {
+    /// The user's name.
+    pub name: String,
+    /// The bearer token.
+    pub token: String,
+    /// When it expires, in Unix seconds.
+    pub expires: i64,
+}
+
+/// Omits the token.
+impl std::fmt::Debug for LoginReport {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LoginReport").field("name", &self.name).finish_non_exhaustive()
+    }
+}
