@@ -9,6 +9,7 @@ use saturn_encryption::{KeyStore, KeyStoreError, SecretFile, Secrets};
 
 use crate::cipher::Cipher;
 use crate::config::agent::SpoolConfig;
+use crate::output::host_tags;
 use crate::{fs_util, spool};
 
 fn secrets(settings: &SpoolConfig) -> anyhow::Result<Option<Secrets>> {
@@ -67,7 +68,9 @@ fn encrypt_directory(directory: &Path, cipher: &Cipher) -> io::Result<()> {
         let name = path.file_stem().unwrap_or_default().to_string_lossy();
         if path.is_dir() && (name == "saturn" || name.starts_with("remote-write-")) {
             spool::encrypt_files(&path, cipher)?;
-        } else if name == "totals" || name == "remote-configuration" || name.starts_with("aggregate-") {
+        } else if ["totals", "remote-configuration", host_tags::FILE].contains(&&*name)
+            || name.starts_with("aggregate-")
+        {
             fs_util::encrypt_state(&path, cipher)?;
         }
     }

@@ -1,5 +1,5 @@
-//! Heartbeats to the cluster. The agent reports its status, and receives the cluster's time and the remote
-//! configuration to run.
+//! Heartbeats to the cluster. The agent reports its status, and receives the cluster's time, its host tags and
+//! the remote configuration to run.
 
 pub(crate) mod trial;
 
@@ -94,6 +94,9 @@ pub(crate) async fn run_heartbeats(
         let Some(response) = response else { continue };
         if now_ms() - sent_ms < ROUND_TRIP_MS_MAX {
             heartbeat.clock_offset_ms = sent_ms.midpoint(now_ms()).saturating_sub(response.now_ms);
+        }
+        if let Some(tags) = response.host_tags {
+            output.set_host_tags(tags);
         }
         if remote.handle_offer(response.offer.filter(|_| settings.remote.enabled), output, |text| {
             Config::new(local, Some(text)).map(drop)

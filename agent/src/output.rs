@@ -5,11 +5,13 @@
 mod aggregate;
 mod aggregator;
 mod endpoint;
+pub(crate) mod host_tags;
 mod queues;
 mod receiver;
 mod rewrite;
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -80,7 +82,18 @@ impl Output {
 
     /// The send queues for `agent.endpoints`, if any are configured.
     pub(crate) fn cluster(&self) -> Option<&SendQueues> {
-        self.receivers.iter().find(|receiver| receiver.entry.is_none()).map(|receiver| &receiver.queues)
+        self.cluster_receiver().map(|receiver| &receiver.queues)
+    }
+
+    fn cluster_receiver(&self) -> Option<&Receiver> {
+        self.receivers.iter().find(|receiver| receiver.entry.is_none())
+    }
+
+    /// Sets the fleet tags that are added to the samples for the cluster.
+    pub(crate) fn set_host_tags(&self, tags: BTreeMap<String, String>) {
+        if let Some(receiver) = self.cluster_receiver() {
+            receiver.set_host_tags(tags, &self.cipher);
+        }
     }
 
     pub(crate) fn series(&self) -> usize {

@@ -58,7 +58,7 @@ enum AgentsCommand {
         name: String,
     },
     /// Set tags on an agent. Tags select remote configurations and are added as labels to alerts about silent
-    /// hosts.
+    /// hosts. Those in the tenant's ingest setting `host_tags` are also added to the host's samples.
     Tag {
         /// Name of the agent.
         name: String,

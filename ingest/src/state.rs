@@ -100,6 +100,13 @@ impl Ingest {
         rules.all.writer_of(metric).map(|rule| rule.delay_ms)
     }
 
+    /// The names of the fleet tags that a tenant's agents add to their samples. `None` if the settings are unknown.
+    pub fn host_tags(&self, tenant: &TenantId) -> Option<Vec<String>> {
+        let configs = self.state.serving().ok()?.coordinator.tenants();
+        let (settings, _) = self.settings.get(&configs, tenant).ok()?;
+        Some(settings.host_tags.clone())
+    }
+
     /// Returns the observed delays of writes, which tell rules how long to wait for samples.
     pub fn delays(&self) -> Arc<IngestDelays> {
         Arc::clone(&self.delays)

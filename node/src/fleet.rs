@@ -29,7 +29,7 @@ use saturn_cluster::{
     LeaderMap, Leadership, NodeContext, ServiceCall, ServiceError, Serving, StandbyService,
 };
 use saturn_formats::fleet::Heartbeat;
-use saturn_ingest::Appender;
+use saturn_ingest::{Appender, Ingest};
 use saturn_model::{Fingerprint, ShardId, TenantId};
 use serde::de::DeserializeOwned;
 use serde_json::value::{RawValue, to_raw_value};
@@ -50,6 +50,7 @@ const ENTRIES: [KeyFamily; 2] = [
 /// The fleet service of a node.
 pub(crate) struct Fleet {
     node: NodeContext,
+    ingest: Ingest,
     appender: Appender,
     outages: Arc<Outages>,
     /// The inventories that this node leads.
@@ -105,12 +106,13 @@ struct LoadedFleet {
 
 impl Fleet {
     /// Creates and registers the service.
-    pub(crate) fn new(node: NodeContext, appender: Appender, outages: Arc<Outages>) -> Arc<Self> {
+    pub(crate) fn new(node: NodeContext, ingest: Ingest, outages: Arc<Outages>) -> Arc<Self> {
         let fleet = Arc::new(Self {
             loaded: node.services.leader_map(),
             coordinating: node.services.leader_map(),
             node,
-            appender,
+            appender: ingest.appender(),
+            ingest,
             outages,
             handed_over: Mutex::default(),
             batches: Batches::default(),

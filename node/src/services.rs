@@ -125,11 +125,11 @@ impl NodeServices {
             node: context.clone(),
             limiter: Arc::clone(&limiter),
             queries: queries.clone(),
-            appender: appender.clone(),
+            appender,
             limit_usage: LimitUsage::new(registry),
         });
         Ok(Self {
-            fleet: Fleet::new(context.clone(), appender, alerting.outages()),
+            fleet: Fleet::new(context.clone(), ingest.clone(), alerting.outages()),
             alerting,
             context: context.clone(),
             dashboards: Dashboards::new(context.clone(), pool.clone()),

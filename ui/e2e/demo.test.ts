@@ -86,6 +86,28 @@ test('an alert is created from a graph after a preview of the last week', async 
   await close();
 });
 
+test('an anomaly rule is created after a preview of the last week', async () => {
+  const { page, open, close } = await newSession();
+  await open('explore?q=sum(rate(http_requests_total[5m]))');
+  await page.getByRole('button', { name: 'Create alert rule' }).click();
+  const dialog = page.getByRole('dialog', { name: 'Create alert rule' });
+  await dialog.getByLabel('Type').selectOption('Anomaly');
+  await dialog.getByText(/It would (not )?have fired/).waitFor();
+  await dialog.getByLabel('Baseline').selectOption('Last day');
+  await dialog.getByLabel('Tolerance').fill('0.5');
+  await dialog.getByText('"recent", 0.5) > 1').waitFor();
+  await dialog.getByText(/It would have fired/).waitFor();
+
+  await dialog.getByLabel('Name', { exact: true }).fill('UnusualTraffic');
+  const saved = page.waitForRequest('**/config/v1/rules/alerts');
+  await dialog.getByRole('button', { name: 'Create rule' }).click();
+  expect((await saved).postDataJSON()).toMatchObject({
+    rules: [{ expr: 'anomaly_score(sum(rate(http_requests_total[5m])), "recent", 0.5) > 1', for: '10m' }],
+  });
+  await page.getByRole('heading', { name: 'alerts / UnusualTraffic' }).waitFor();
+  await close();
+});
+
 test('a receiver is tested and a recording rule is backfilled', async () => {
   const { page, open, close } = await newSession();
   await open('alerts/routes');

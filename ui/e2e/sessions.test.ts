@@ -40,7 +40,7 @@ async function configure(issuer: string): Promise<void> {
     client_id: 'saturn',
     client_secret_file: 'secret',
     scopes: ['email', 'groups'],
-    session_lifetime: '1h',
+    session_lifetime: '8h',
     login_after_sign_out: true,
   };
   const roles = [

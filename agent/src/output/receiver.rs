@@ -1,7 +1,8 @@
-//! A receiver of samples: the Saturn cluster or a `remote_write` entry. It applies external labels and write
+//! A receiver of samples: the Saturn cluster or a `remote_write` entry. It applies external labels, host tags and write
 //! relabelling to each collection, and adds stale markers.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,6 +12,7 @@ use saturn_formats::prometheus::relabel::{LabelMap, relabel};
 use saturn_model::STALE_NAN_BITS;
 
 use super::endpoint::{self, Endpoint, QueueKind, Transport};
+use super::host_tags::HostTags;
 use super::queues::SendQueues;
 use super::rewrite::{Rewrite, SourceCache};
 use crate::cipher::Cipher;
@@ -34,6 +36,8 @@ pub(crate) struct Receiver {
     config: Arc<Config>,
     /// The receiver's index in `remote_write`; `None` for the cluster.
     pub(super) entry: Option<usize>,
+    /// Only the cluster has any.
+    host_tags: RefCell<HostTags>,
     rewrites: RefCell<SourceCache<Rewrite>>,
     metadata_sent_at: RefCell<SourceCache<Option<Instant>>>,
     synced_at: Cell<Instant>,
@@ -94,15 +98,30 @@ impl Receiver {
         );
         let queues = SendQueues::new(spool, transport, endpoints, Arc::clone(health));
         queues.is_in_order.set(entry.is_some());
+        let host_tags = if entry.is_none() { HostTags::load(config, cipher) } else { HostTags::default() };
         let (rewrites, metadata_sent_at) = Default::default();
         Self {
             name,
             queues,
             config: Arc::clone(config),
             entry,
+            host_tags: host_tags.into(),
             rewrites,
             metadata_sent_at,
             synced_at: Instant::now().into(),
+        }
+    }
+
+    /// Changes the labels of all series from their next collection on. The old series get stale markers.
+    pub(super) fn set_host_tags(&self, tags: BTreeMap<String, String>, cipher: &Cipher) {
+        let mut host_tags = self.host_tags.borrow_mut();
+        if !host_tags.replace(tags) {
+            return;
+        }
+
+        self.rewrites.take();
+        if let Err(error) = host_tags.save(&self.config, cipher) {
+            tracing::warn!(%error, "cannot save the host tags; after a restart, they are missing until the first heartbeat");
         }
     }
 
@@ -138,14 +157,16 @@ impl Receiver {
         let (external, entry) =
             (&self.config.global.external_labels, self.entry.map(|at| &self.config.remote_write[at]));
         let rules = entry.map_or(&[][..], |entry| &entry.write_relabel_configs);
+        let host_tags = self.host_tags.borrow();
         let change = |series: DictionaryEntry| {
-            let pairs =
-                external.iter().map(|(name, value)| (&name[..], &value[..])).chain(series.labels.iter());
+            // Later pairs replace earlier ones.
+            let added = external.iter().chain(host_tags.of(&series.labels));
+            let pairs = added.map(|(name, value)| (&name[..], &value[..])).chain(series.labels.iter());
             let mut labels: LabelMap<'_> = pairs.map(|(name, value)| (name.into(), value.into())).collect();
             relabel(rules, &mut labels)
                 .then(|| DictionaryEntry { labels: labels_of(&labels), ..series.clone() })
         };
-        let mut collection = if external.is_empty() && rules.is_empty() {
+        let mut collection = if external.is_empty() && host_tags.is_empty() && rules.is_empty() {
             collection.clone()
         } else {
             self.rewrites

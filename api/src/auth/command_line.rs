@@ -73,8 +73,7 @@ async fn exchange_code(
     let keys = authenticator.cookie_keys()?;
     let web = authenticator.web.current();
     let expected = BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(field("verifier")));
-    let signed: Option<(SessionUser, String)> =
-        verify_token(CODE_PURPOSE, field("code"), &keys);
+    let signed: Option<(SessionUser, String)> = verify_token(CODE_PURPOSE, field("code"), &keys);
     let user = signed.filter(|(_, challenge)| *challenge == expected).map(|(user, _)| user);
     let (user, provider) =
         authenticator.valid_session(&web, user).zip(web.provider.as_ref()).ok_or_else(no_session)?;

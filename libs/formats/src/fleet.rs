@@ -71,6 +71,9 @@ pub struct HeartbeatResponse {
     pub now_ms: i64,
     /// The remote configuration to run. With `None`, the agent runs only its local file.
     pub offer: Option<ConfigOffer>,
+    /// The tags that the agent adds to its samples. With `None`, it keeps those that it has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_tags: Option<BTreeMap<String, String>>,
 }
 
 /// A version of a remote configuration.

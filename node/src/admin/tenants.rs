@@ -209,6 +209,9 @@ pub(crate) async fn store_ingest(
             serving.cluster.require_setting(&format!("ha_pairs.{key}"))?;
         }
     }
+    if section("host_tags").is_some() {
+        serving.cluster.require_setting("host_tags")?;
+    }
     if section("aggregation").is_some() && !serving.cluster.has_aggregation() {
         return Err(ApiError::unavailable(
             "aggregation rules require that all nodes are upgraded (err-saturn-upgrade-incomplete)",

@@ -332,7 +332,7 @@ impl Inventory {
     ) -> Result<HeartbeatResponse, InventoryError> {
         if heartbeat.retires {
             self.retire(&heartbeat.name);
-            return Ok(HeartbeatResponse { now_ms, offer: None });
+            return Ok(HeartbeatResponse { now_ms, offer: None, host_tags: None });
         }
         let known = self.agents.get(&heartbeat.name);
         if known.is_none() && !self.partitions.has_room(self.agents.len() as u64, agents_max) {
@@ -357,7 +357,9 @@ impl Inventory {
                 self.changed.insert(format!("configs/{name}"));
             }
         }
-        self.put(report).map(|()| HeartbeatResponse { now_ms, offer })
+
+        let host_tags = Some(report.tags.clone());
+        self.put(report).map(|()| HeartbeatResponse { now_ms, offer, host_tags })
     }
 
     fn report(&self, listing: &Listing) -> FleetReport {

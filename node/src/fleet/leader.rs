@@ -11,14 +11,14 @@
 //!
 //! Each partition has these entries in its own shard.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use saturn_cluster::families::EntryKind;
 use saturn_cluster::{Cluster, LeaderTask, Leadership, Locked, Serving, StoreEntry};
-use saturn_formats::fleet::Heartbeat;
+use saturn_formats::fleet::{Heartbeat, HeartbeatResponse};
 use saturn_ingest::AppendError;
 use saturn_model::{ShardId, TenantId, TimestampMs};
 use saturn_promql::{SampleValue, VectorSample};
@@ -147,9 +147,28 @@ impl Fleet {
             true => serving.cluster.check_room(fleet.leadership, tenant, limits, EntryKind::Agents)?,
             false => Ok(()),
         };
-        Ok(room
-            .map_err(|error| InventoryError::OverLimit(error.to_string()))
-            .and_then(|()| fleet.inventory.handle(request, limits.hosts_max, self.node.clock.now_ms())))
+        if let Err(error) = room {
+            return Ok(Err(InventoryError::OverLimit(error.to_string())));
+        }
+
+        let mut response = fleet.inventory.handle(request, limits.hosts_max, self.node.clock.now_ms());
+        if let Ok(FleetResponse::Heartbeat(HeartbeatResponse { host_tags, .. })) = &mut response {
+            *host_tags = host_tags.take().and_then(|tags| self.chosen_tags(tenant, tags));
+        }
+        Ok(response)
+    }
+
+    /// The tags that the tenant's ingest setting `host_tags` names.
+    fn chosen_tags(
+        &self,
+        tenant: &TenantId,
+        mut tags: BTreeMap<String, String>,
+    ) -> Option<BTreeMap<String, String>> {
+        if !tags.is_empty() {
+            let names = self.ingest.host_tags(tenant)?;
+            tags.retain(|name, _| names.contains(name));
+        }
+        Some(tags)
     }
 
     async fn tick(&self, serving: &Serving, tenant: &TenantId, leadership: Leadership) -> Result<()> {

@@ -14,7 +14,14 @@
   import { queryScope } from '../session.svelte';
   import { formatDuration, parseDuration, type TimeRange } from '../time.svelte';
   import { isConflict, writeIf } from './conditional';
-  import { joinCondition, OPERATORS, splitCondition } from './condition';
+  import {
+    anomalyCondition,
+    BASELINES,
+    joinCondition,
+    OPERATORS,
+    splitCondition,
+    type Anomaly,
+  } from './condition';
   import NoReceiverNotice from './NoReceiverNotice.svelte';
 
   let { query, onclose }: { query: string; onclose: () => void } = $props();
@@ -23,10 +30,14 @@
   const STEP = 120;
   const DEBOUNCE_MS = 400;
   const ROWS_MAX = 12;
+  /** An anomaly must last longer, so that a single spike does not fire. */
+  const PENDING_PERIODS = { threshold: '5m', anomaly: '10m' };
 
   // svelte-ignore state_referenced_locally (the dialog keeps the query that it was opened with)
   const condition = $state(splitCondition(query));
-  let duration = $state('5m');
+  const anomaly = $state<Anomaly>({ mode: 'weekly', deviations: '4' });
+  let type = $state<keyof typeof PENDING_PERIODS>('threshold');
+  let duration = $state(PENDING_PERIODS.threshold);
   let name = $state('');
   let severity = $state('warning');
   let summary = $state('');
@@ -43,7 +54,18 @@
     source_regions: scope.isGlobal ? ['*'] : undefined,
   };
 
-  const expand = async () => expandForRule(joinCondition(condition));
+  const lacksThreshold = $derived(type === 'threshold' && condition.threshold === '');
+
+  const expand = async () =>
+    expandForRule(
+      type === 'anomaly' ? anomalyCondition(condition.operand, anomaly) : joinCondition(condition),
+    );
+
+  /** Keeps a pending period that the user has changed. */
+  function setType(next: typeof type): void {
+    if (duration === PENDING_PERIODS[type]) duration = PENDING_PERIODS[next];
+    type = next;
+  }
 
   function pendingSeconds(): number {
     const seconds = parseDuration(duration.trim());
@@ -53,10 +75,10 @@
   }
 
   $effect(() => {
-    void [condition.operator, duration];
+    void [type, condition.operator, condition.threshold, anomaly.mode, anomaly.deviations, duration];
     preview = undefined;
     expression = errorMessage = '';
-    if (condition.threshold === '') return;
+    if (lacksThreshold) return;
     const controller = new AbortController();
     const timer = setTimeout(() => void loadPreview(controller.signal), DEBOUNCE_MS);
     return () => {
@@ -142,13 +164,32 @@
     <pre class="card query">{expression || condition.operand}</pre>
     <div class="row">
       <label class="field">
-        Condition <select bind:value={condition.operator}>
-          {#each OPERATORS as option (option)}<option>{option}</option>{/each}
+        Type <select bind:value={() => type, setType}>
+          <option value="threshold">Fixed limit</option><option value="anomaly">Anomaly</option>
         </select>
       </label>
-      <label class="field">
-        Threshold <input bind:value={condition.threshold} inputmode="decimal" required size="10" />
-      </label>
+      {#if type === 'anomaly'}
+        <label class="field">
+          Baseline <select bind:value={anomaly.mode}>
+            {#each Object.entries(BASELINES) as [mode, text] (mode)}<option value={mode}>
+                {text}
+              </option>{/each}
+          </select>
+        </label>
+        <label class="field">
+          Tolerance (standard deviations)
+          <input bind:value={anomaly.deviations} inputmode="decimal" required size="4" />
+        </label>
+      {:else}
+        <label class="field">
+          Condition <select bind:value={condition.operator}>
+            {#each OPERATORS as option (option)}<option>{option}</option>{/each}
+          </select>
+        </label>
+        <label class="field">
+          Threshold <input bind:value={condition.threshold} inputmode="decimal" required size="10" />
+        </label>
+      {/if}
       <label class="field">Pending period <input bind:value={duration} size="6" required /></label>
       <label class="field">
         Severity <select bind:value={severity}>
@@ -156,10 +197,13 @@
         </select>
       </label>
     </div>
+    {#if type === 'anomaly' && anomaly.mode !== 'recent'}
+      <p class="quiet">
+        This baseline needs 23 days of history. With less than two weeks, it is the last day.
+      </p>
+    {/if}
     <section class="preview" aria-label="Preview of the last week">
-      {#if condition.threshold === ''}<p class="quiet">
-          Enter a threshold to preview when the alert would have fired.
-        </p>
+      {#if lacksThreshold}<p class="quiet">Enter a threshold to preview when the alert would have fired.</p>
       {:else if !preview}{#if !errorMessage}<Loading text="Evaluating the last week" />{/if}
       {:else}
         <p role="status">

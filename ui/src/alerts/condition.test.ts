@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { joinCondition, splitCondition } from './condition';
+import { anomalyCondition, joinCondition, splitCondition } from './condition';
 
 test.each([
   ['sum(a) / sum(b)', 'sum(a) / sum(b) > 100'],
@@ -18,4 +18,16 @@ test('a comparison of the whole query supplies the threshold', () => {
 
 test.each(['0,5', '5%', '010 or x', '5m', ''])('the threshold %s is rejected', (threshold) => {
   expect(() => joinCondition({ operand: 'a', operator: '>', threshold })).toThrow('not a number');
+});
+
+test.each(['sum(a) / sum(b)', 'sum(a) / sum(b) > 3', 'sum(a) / sum(b) # errors'])(
+  'an anomaly rule scores the values of %s',
+  (query) => {
+    const expression = anomalyCondition(splitCondition(query).operand, { mode: 'recent', deviations: ' 5 ' });
+    expect(expression).toBe('anomaly_score(sum(a) / sum(b), "recent", 5) > 1');
+  },
+);
+
+test.each(['0', '-1', '4,5', '4) or (x', ''])('the tolerance %s is rejected', (deviations) => {
+  expect(() => anomalyCondition('a', { mode: 'weekly', deviations })).toThrow('Invalid tolerance');
 });

@@ -11,6 +11,18 @@ export interface Condition {
   threshold: string;
 }
 
+/** The baselines of `anomaly_score`, by mode. */
+export const BASELINES = {
+  weekly: 'Same time in past weeks',
+  'weekly-agile': 'Past weeks, at the current level',
+  recent: 'Last day',
+};
+
+export interface Anomaly {
+  mode: keyof typeof BASELINES;
+  deviations: string;
+}
+
 /** Returns the outermost expression. Variables such as `$__rate_interval` are read as numbers of their length. */
 function rootOf(query: string): SyntaxNode | null {
   const text = query.replace(/\$__\w+|\$\{__\w+\}/g, (name) => '1'.repeat(name.length));
@@ -37,17 +49,30 @@ export function splitCondition(query: string): Condition {
   return { operand: query.trim(), operator: '>', threshold: '' };
 }
 
+/** A comment at the end of an operand would swallow what follows on its line. */
+function withoutFinalComment(operand: string): string {
+  const root = rootOf(operand);
+  const expression = root ? operand.slice(0, root.to) : operand;
+  if (operand.slice(expression.length).replace(/#.*/g, '').trim()) throw new Error('The query is invalid.');
+  return expression;
+}
+
+/** Returns the expression that is true while the operand is anomalous. Throws if `deviations` is not positive. */
+export function anomalyCondition(operand: string, { mode, deviations }: Anomaly): string {
+  const number = deviations.trim();
+  if (!NUMBER.test(number) || Number(number) <= 0)
+    throw new Error(`Invalid tolerance "${deviations}". Use a positive number such as 4.`);
+
+  return `anomaly_score(${withoutFinalComment(operand)}, "${mode}", ${number}) > 1`;
+}
+
 /** Returns the expression that compares the whole operand. Throws if the threshold is not a number. */
 export function joinCondition({ operand, operator, threshold }: Condition): string {
   const number = threshold.trim();
   if (!NUMBER.test(number))
     throw new Error(`The threshold ${threshold} is not a number. Write it as 1500, 0.05 or 1e9.`);
 
-  // A comment at the end of the operand would swallow what follows on its line.
-  const root = rootOf(operand);
-  const expression = root ? operand.slice(0, root.to) : operand;
-  if (operand.slice(expression.length).replace(/#.*/g, '').trim()) throw new Error('The query is invalid.');
-
+  const expression = withoutFinalComment(operand);
   const plain = `${expression} ${operator} ${number}`;
   return operationOf(plain)?.right === number ? plain : `(${expression}) ${operator} ${number}`;
 }

@@ -148,3 +148,41 @@ mod exclusive {
         }
     }
 }
+
+fn set_ingest(cluster: &Cluster, settings: &str) -> Result<String> {
+    let file = cluster.dir().join("ingest.yml");
+    std::fs::write(&file, settings)?;
+    cluster.saturnctl(0, &["tenant", "ingest", "--tenant", TENANT, "--file", &file.display().to_string()])
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn chosen_tags_label_the_samples_of_a_host_also_after_a_start_during_an_outage() -> Result<()> {
+    let mut cluster = small_cluster(1).await?;
+    let mut agent = start(&cluster, 0)?;
+    let store = cluster.endpoint(0, TENANT);
+    let tags = ["agents", "tag", "host-00", "team=db", "owner=ada", "mode=tag"];
+    until("it is tagged", async || cluster.saturnctl(0, &tags).map(drop)).await?;
+    for invalid in ["[instance]", "[__name__]", "['a b']", "team", "[a, b, c, d, e, f, g, h, i]"] {
+        ensure!(set_ingest(&cluster, &format!("host_tags: {invalid}")).is_err(), "{invalid}");
+    }
+
+    set_ingest(&cluster, "host_tags: [team, mode, unused]")?;
+    wait_for_value(&store, "count(node_load1{team='db', owner='', unused=''})", "1").await?;
+    wait_for_value(&store, "count(node_load1)", "1").await?;
+    wait_for_value(&store, "group(node_cpu_seconds_total{team='db', mode='idle'})", "1").await?;
+
+    cluster.kill9_all()?;
+    agent.process()?.kill9()?;
+    let stopped = now_ms() / 1000 + 1;
+    agent.restart()?;
+    tokio::time::sleep(Duration::from_secs(4)).await;
+    let window = format!("[2s] @ {}", stopped + 2);
+    cluster.restart_all().await?;
+    wait_for_value(&store, &format!("count(count_over_time(node_load1{{team='db'}}{window}))"), "1").await?;
+    wait_for_value(&store, &format!("count(count_over_time(node_load1{window}))"), "1").await?;
+
+    set_ingest(&cluster, "host_tags: []")?;
+    wait_for_value(&store, "count(node_load1{team=''}) * count(node_load1)", "1").await?;
+    drop(agent);
+    cluster.finish().await
+}

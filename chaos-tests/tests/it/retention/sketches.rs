@@ -167,3 +167,28 @@ async fn percentiles_survive_a_failover() -> Result<()> {
     check(&us.endpoint()).await?;
     pair.finish().await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_second_samples_are_kept_for_a_day_and_minutes_for_a_month() -> Result<()> {
+    let cluster = start(1, Vec::new()).await?;
+    let endpoint = cluster.endpoint(0, "old");
+    set(&cluster, "retention=forever")?;
+    write(&endpoint).await?;
+    set(&cluster, "retention=1d retention_1m=30d")?;
+
+    let [recent, expired] = &*DAYS;
+    let maximum = recent.values[3600..3660].iter().copied().fold(f64::MIN, f64::max);
+    eventually("only the minutes of the last month are left", LIMIT, async || {
+        cluster.flush_and_compact().await?;
+        let response = endpoint.query("max_over_time(latency[1m])", recent.start_ms + 61 * MINUTE_MS).await?;
+        ensure!(response.single()?.parse::<f64>()? == maximum, "{response:?}");
+
+        let response = endpoint.query("count_over_time(latency[10s])", recent.start_ms + 30_000).await?;
+        ensure!(response.warnings.concat().contains("1m resolution"), "{response:?}");
+
+        let response = endpoint.query("absent_over_time(latency[1d])", expired.start_ms + DAY_MS).await?;
+        Ok((response.single()? == "1").then_some(()))
+    })
+    .await?;
+    cluster.finish().await
+}

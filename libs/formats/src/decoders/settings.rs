@@ -5,6 +5,7 @@ use std::time::Duration;
 use saturn_model::METRIC_NAME;
 use serde::{Deserialize, Deserializer};
 
+use crate::prometheus::exposition::is_legacy_name;
 use crate::prometheus::relabel::RelabelRule;
 
 /// The attributes that `recommended` promotes: the list in Prometheus's guide.
@@ -32,6 +33,10 @@ const RECOMMENDED: [&str; 19] = [
 
 /// Maximum length of `replica_labels`. Each request is searched for all of them.
 const REPLICA_LABELS_MAX: usize = 8;
+/// Maximum length of `host_tags`. Each becomes a label of all series of a host.
+const HOST_TAGS_MAX: usize = 8;
+/// Labels that identify a target, or that have a meaning in PromQL.
+const RESERVED_LABELS: [&str; 4] = ["instance", "job", "le", "quantile"];
 
 /// The relabeling, HA deduplication and translation settings of a tenant. See `docs/ingest/relabeling.md`.
 #[derive(Debug, Default, Deserialize)]
@@ -44,6 +49,9 @@ pub struct IngestSettings {
     pub ha_pairs: HaPairs,
     /// Whether a counter that has just started gets a sample 0 at its start time.
     pub created_timestamp_zero_ingestion: bool,
+    /// The fleet tags that agents add to their samples.
+    #[serde(deserialize_with = "host_tags")]
+    pub host_tags: Vec<String>,
     /// The aggregation rules need a PromQL parser, so the ruler reads them.
     #[serde(rename = "aggregation")]
     _aggregation: serde::de::IgnoredAny,
@@ -132,6 +140,26 @@ fn replica_labels<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::
             "invalid replica label {name:?}: expected a list such as [replica, prometheus_replica]"
         ))),
     }
+}
+
+fn host_tags<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
+    let names = Vec::<String>::deserialize(from)?;
+    if names.len() > HOST_TAGS_MAX {
+        return Err(serde::de::Error::custom(format!("more than {HOST_TAGS_MAX} host tags")));
+    }
+
+    for name in &names {
+        if !is_legacy_name(name, '_') {
+            let text = format!("invalid host tag {name:?}: expected a list of names such as [role, team]");
+            return Err(serde::de::Error::custom(text));
+        }
+        if name.starts_with("__") || RESERVED_LABELS.contains(&name.as_str()) {
+            return Err(serde::de::Error::custom(format!(
+                "the label {name} is reserved, and cannot be a host tag"
+            )));
+        }
+    }
+    Ok(names)
 }
 
 /// Deserialises a duration of one second to one hour, such as `30s`.

@@ -1,7 +1,9 @@
 //! Tests of optional tiers and sketches that are enabled after days were compacted.
 
+use saturn_model::{Buckets, Histogram};
+
 use super::*;
-use crate::{PerTenant, SeriesSketches};
+use crate::{EXPORT_CHUNK_BYTES_MAX, ExportChunk, PerTenant, SeriesSketches};
 
 fn for_days(days: u64) -> Option<Duration> {
     Some(Duration::from_hours(24 * days))
@@ -105,10 +107,10 @@ fn each_tier_expires_in_turn() {
     let engine = open(dir.path(), of_all(policy));
     add_day(&engine, 0);
 
-    // The finest tier keeps all of these samples.
+    // The two finest tiers keep all of these samples.
     for (now, expected) in [
         (5, Some(0)),
-        (15, Some(5)),
+        (15, Some(0)),
         (25, Some(30)),
         (35, Some(60)),
         (45, Some(360)),
@@ -118,4 +120,47 @@ fn each_tier_expires_in_turn() {
         maintain(&engine, now);
         assert_eq!(resolutions(&engine, 0..1), [expected], "day {now}");
     }
+}
+
+/// Adds a day of a histogram with the most buckets that OpenTelemetry's SDKs send by default, and counts that do not
+/// compress.
+fn add_histogram_day(engine: &Engine) {
+    let mut batch = ShardBatch::new(tenant(), SHARD);
+    let labels = Labels::from_pairs([("__name__", "latency")]).expect("valid");
+    batch.push_series(Fingerprint::of(&tenant(), labels.as_encoded()));
+    batch.labels.push((0, labels));
+
+    let mut random = fastrand::Rng::with_seed(1);
+    let mut buckets = || Buckets::from_indexed((0..160).map(|index| (index, random.f64())));
+    for time in (1..DAY).step_by(20_000) {
+        let histogram = Histogram { positive: buckets(), negative: buckets(), ..Histogram::default() };
+        batch.push_histogram(TimestampMs(time), Arc::new(histogram));
+    }
+
+    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+    runtime.block_on(engine.append(vec![Arc::new(batch)])).expect("appended");
+    engine.flush().expect("flushed");
+}
+
+#[test]
+fn the_one_minute_tier_of_a_large_histogram_can_be_moved() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let retention = || of_all(days(1, 1, 1).with_tier(Tier::ONE_MINUTE, for_days(30)));
+    let source = open(&dir.path().join("source"), retention());
+    add_histogram_day(&source);
+    maintain(&source, 10);
+
+    let target = open(&dir.path().join("target"), retention());
+    let mut importer = target.importer(SHARD, 0).expect("known series");
+    let snapshot = source.snapshot(SHARD);
+    let mut largest = 0;
+    for chunk in snapshot.export(ExportScope::Shard, None, EXPORT_CHUNK_BYTES_MAX).expect("a scope") {
+        let bytes = chunk.expect("exported").to_bytes();
+        largest = largest.max(bytes.len());
+        importer.ingest(&[ExportChunk::from_bytes(&bytes).expect("within the limits")]).expect("imported");
+    }
+
+    assert!(largest > 4 << 20, "{largest}");
+    let histograms = |engine: &Engine| select(engine, None).remove(0).histograms.values;
+    assert!(histograms(&source).len() >= 3 * 1440 && histograms(&target) == histograms(&source));
 }
