@@ -17,7 +17,7 @@ use saturn_model::{SeriesColumns, TimestampMs};
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::exchange::downsampled_days::{self, DownsampledDayReader};
-use crate::exchange::export_format::{EXPORT_CHUNK_BYTES_MAX, pack, unpack};
+use crate::exchange::export_format::{EXPORT_BYTES_MAX, EXPORT_CHUNK_BYTES_MAX, pack, unpack};
 use crate::exchange::snapshot::{ExportChunk, ExportCursor, ExportedSeries, ShardSnapshot};
 use crate::head::shard::Shard;
 use crate::segments::keys::{CompactionScope, Segment, Span, TierSegment, Tombstone};
@@ -29,7 +29,7 @@ pub(super) const END: u8 = b'e';
 /// Length of a record's kind and length.
 const HEADER_BYTES: usize = 5;
 /// Maximum length of a record. No page is as large.
-const RECORD_BYTES_MAX: usize = 16 << 20;
+const RECORD_BYTES_MAX: usize = EXPORT_BYTES_MAX;
 
 /// Whether a segment is a compacted day with its downsampled data, and without deleted samples.
 fn is_exportable(segment: &Segment, tier_data: &[TierSegment], tombstones: &[Arc<Tombstone>]) -> bool {

@@ -3,7 +3,7 @@
 //! | field | bytes | content |
 //! |---|---|---|
 //! | kind | 1 | `s`: samples, an [`ExportChunk`]; `k`: the same with downsampled data; `n`: exemplars and metadata, [`ExportedAuxiliary`]; `d`: a piece of compacted days (`compacted_days.rs`) |
-//! | size | 4 | of the payload, unpacked, at most 2^22 |
+//! | size | 4 | of the payload, unpacked, at most 24 MiB |
 //! | payload | n | an LZ4 block |
 //! | checksum | 4 | CRC-32C of all before |
 //!
@@ -47,13 +47,13 @@ use crate::segments::tiers::DownsampledChunk;
 use crate::wire::Reader;
 
 /// Maximum size of an encoded chunk, if the requested size was at most [`EXPORT_CHUNK_BYTES_MAX`]. The downsampled
-/// day of a series is never split, and that of a large native histogram takes megabytes in the one-minute tier.
-pub const EXPORT_BYTES_MAX: usize = 16 << 20;
+/// day of a series is never split, and `downsampling.rs` limits its size.
+pub const EXPORT_BYTES_MAX: usize = 24 << 20;
 /// Maximum chunk size to request from an export whose chunks are encoded. It leaves space for the largest
 /// histogram and the longest usual label set.
 pub const EXPORT_CHUNK_BYTES_MAX: usize = 512 << 10;
 /// Largest payload, unpacked.
-const PAYLOAD_BYTES_MAX: usize = 24 << 20;
+const PAYLOAD_BYTES_MAX: usize = EXPORT_BYTES_MAX;
 const KIND_SAMPLES: u8 = b's';
 const KIND_DOWNSAMPLED: u8 = b'k';
 const KIND_AUXILIARY: u8 = b'n';
@@ -380,7 +380,7 @@ mod tests {
         let rejected = |bytes: &[u8]| ExportChunk::from_bytes(bytes).expect_err("refused").to_string();
         assert!(
             rejected(&vec![0; EXPORT_BYTES_MAX + 1])
-                .contains("chunk of 16777217 bytes exceeds the limit of 16777216")
+                .contains("chunk of 25165825 bytes exceeds the limit of 25165824")
         );
         let bomb = pack(KIND_SAMPLES, &vec![0; PAYLOAD_BYTES_MAX + 1]);
         assert!(bomb.len() < EXPORT_BYTES_MAX);

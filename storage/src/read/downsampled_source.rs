@@ -10,7 +10,7 @@ use super::tier_choice;
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::rocks::{CacheHint, SegmentReader};
-use crate::segments::downsampling::raw_range_needed;
+use crate::segments::downsampling::{effective_tier, raw_range_needed};
 use crate::segments::keys::{Segment, SeriesKey, Span, TierSegment};
 use crate::segments::mask::TombstoneMask;
 
@@ -167,7 +167,7 @@ impl<'a> DownsampledSource<'a> {
         }
         self.load(key, range)?;
         let Some(unknown) = self.raw_range_needed(day) else { return Ok(false) };
-        let tier = self.tier_data.tier;
+        let tier = self.tier_of(day);
         // A query between two retained samples gets at least the first sample of the period, which shows that
         // samples were omitted.
         let seen_from = match self.hints.windows {
@@ -199,6 +199,21 @@ impl<'a> DownsampledSource<'a> {
         Ok(true)
     }
 
+    /// The tier whose samples the loaded series has on a day.
+    fn tier_of(&self, day: &Segment) -> Tier {
+        let histograms = &self.columns.histograms;
+        let from = histograms.timestamps.partition_point(|time| *time < day.key.window.start());
+        let to = histograms.timestamps.partition_point(|time| *time < day.end());
+        if from == to {
+            return self.tier_data.tier;
+        }
+        effective_tier(
+            self.tier_data.tier,
+            &histograms.timestamps[from..to],
+            &histograms.omitted.counts[from..to],
+        )
+    }
+
     /// See [`raw_range_needed`]. Returns `None` if the series has no downsampled data on the day.
     fn raw_range_needed(&self, day: &Segment) -> Option<Option<Option<(i64, i64)>>> {
         let (start, end) = (day.key.window.start(), day.end());
@@ -217,7 +232,7 @@ impl<'a> DownsampledSource<'a> {
             return Some(None);
         }
         let windows = self.hints.windows.as_ref();
-        Some(windows.and_then(|windows| raw_range_needed(self.tier_data.tier, windows, (start, end), first)))
+        Some(windows.and_then(|windows| raw_range_needed(self.tier_of(day), windows, (start, end), first)))
     }
 
     /// Loads the downsampled data of a series, once for all days.

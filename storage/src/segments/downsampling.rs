@@ -11,6 +11,9 @@
 //! also for those that begin one scrape earlier. Where a window cuts a gap, the whole period is read from the
 //! raw samples.
 //!
+//! The downsampled data of a series and day is always copied as a whole, so its size is limited. Where a tier of a very
+//! wide histogram would be too large, it holds the samples of a coarser tier. [`effective_tier`] recognizes that.
+//!
 //! This file does no IO and knows no segments. A sample at the first millisecond of a day belongs to the last
 //! period of the previous day, but to the segments of the new day, where it forms a period of its own.
 
@@ -38,6 +41,28 @@ const COUNTER_DECREASE_SHARE: usize = 8;
 /// An optional tier keeps all samples if that takes no more space, and queries then read at most this many times as
 /// many values.
 const RAW_SAMPLES_FACTOR_MAX: usize = 8;
+
+/// The maximum size of a day of one series in a tier. Those of all tiers together fit into `EXPORT_BYTES_MAX`.
+fn tier_bytes_max(tier: Tier) -> usize {
+    if tier == Tier::ONE_MINUTE { 8 << 20 } else { 4 << 20 }
+}
+
+/// Tiers with this period retain so few samples that they need no limit.
+const UNLIMITED_PERIOD_MS: i64 = Tier::SIX_HOURS.period_ms();
+
+/// `tier` and all coarser ones, finest first.
+fn tiers_from(tier: Tier) -> impl Iterator<Item = Tier> {
+    Tier::finest_first().into_iter().skip_while(move |finer| *finer != tier)
+}
+
+/// The tier whose samples were selected for data that is stored in `tier`. No gap spans two of its periods.
+pub(crate) fn effective_tier(tier: Tier, timestamps: &[i64], omitted: &[u32]) -> Tier {
+    let fits = |tier: &Tier| {
+        let mut gaps = timestamps.windows(2).zip(omitted.iter().skip(1)).filter(|(_, count)| **count > 0);
+        gaps.all(|(ends, _)| ends[1] <= tier.period_end(ends[0]))
+    };
+    tiers_from(tier).find(fits).unwrap_or(tier)
+}
 
 /// If more than one in this many periods must be read raw, the whole day is.
 pub(crate) const RAW_SHARE: i64 = 4;
@@ -101,10 +126,23 @@ impl DownsampledSamples {
         timestamps: &[i64],
         values: &[Arc<Histogram>],
     ) {
-        let decreases_often = self.select(tier, Decreases::Rare, timestamps, values);
-        self.columns.histograms.extend(self.positions.iter().map(|position| Arc::clone(&values[*position])));
-        self.columns.set_histograms_decrease(decreases_often);
+        for effective in tiers_from(tier) {
+            let decreases_often = self.select(effective, Decreases::Rare, timestamps, values);
+            self.columns.is_compact = tier.needs_version_12();
+            self.columns
+                .histograms
+                .extend(self.positions.iter().map(|position| Arc::clone(&values[*position])));
+            self.columns.set_histograms_decrease(decreases_often);
+            if effective.period_ms() >= UNLIMITED_PERIOD_MS || self.histograms_fit(tier_bytes_max(tier)) {
+                break;
+            }
+        }
         self.keep_all_if_no_larger(tier, timestamps, |columns| columns.histograms = values.to_vec());
+    }
+
+    fn histograms_fit(&self, bytes_max: usize) -> bool {
+        let in_memory: usize = self.columns.histograms.iter().map(|histogram| histogram.size_bytes()).sum();
+        in_memory <= bytes_max || self.encoded_bytes() <= bytes_max
     }
 
     /// Samples without gaps. `fill` adds their values.

@@ -11,7 +11,7 @@ use std::ops::Range;
 use saturn_model::{SampleTimes, SeriesColumns, Tier, union_pieces};
 
 use crate::codec::{DownsampledPart, Effort, Scratch};
-use crate::segments::downsampling::{DownsampledSamples, SeriesTraits};
+use crate::segments::downsampling::{DownsampledSamples, SeriesTraits, effective_tier};
 
 /// Late samples are stored without downsampling while the finest tier stays below this weight. A day of a
 /// series must fit into one frame of an export.
@@ -264,7 +264,9 @@ impl DownsampledDay {
     pub(crate) fn delete(&mut self, first_ms: i64, last_ms: i64) {
         for tiers in &mut self.types {
             for (tier, tier_id) in tiers.0.iter_mut().zip(Tier::finest_first()) {
-                *tier = tier.take().map(|tier| tier.without(tier_id.around(first_ms, last_ms)));
+                *tier = tier.take().map(|tier| {
+                    tier.without(effective_tier(tier_id, &tier.times, &tier.counts).around(first_ms, last_ms))
+                });
             }
             tiers.complete();
         }

@@ -545,7 +545,7 @@ async fn damaged_oversized_or_missing_frames_are_rejected() {
         (vec![samples(damaged)], "chunk checksum mismatch"),
         (
             vec![samples(vec![0; EXPORT_BYTES_MAX + 1])],
-            "chunk of 16777217 bytes exceeds the limit of 16777216",
+            "chunk of 25165825 bytes exceeds the limit of 25165824",
         ),
         (vec![Part::Notes(bytes::Bytes::from_static(b"?"))], "chunk is truncated at 1 bytes"),
         (vec![samples(of_another.to_bytes())], "a frame is not at the requested position"),

@@ -122,45 +122,50 @@ fn each_tier_expires_in_turn() {
     }
 }
 
-/// Adds a day of a histogram with the most buckets that OpenTelemetry's SDKs send by default, and counts that do not
-/// compress.
-fn add_histogram_day(engine: &Engine) {
+/// Adds a day of a histogram whose counts do not compress, and returns its number of samples.
+fn add_histogram_day(engine: &Engine, buckets: i32, interval_ms: usize) -> usize {
     let mut batch = ShardBatch::new(tenant(), SHARD);
     let labels = Labels::from_pairs([("__name__", "latency")]).expect("valid");
     batch.push_series(Fingerprint::of(&tenant(), labels.as_encoded()));
     batch.labels.push((0, labels));
 
     let mut random = fastrand::Rng::with_seed(1);
-    let mut buckets = || Buckets::from_indexed((0..160).map(|index| (index, random.f64())));
-    for time in (1..DAY).step_by(20_000) {
-        let histogram = Histogram { positive: buckets(), negative: buckets(), ..Histogram::default() };
+    let times = (1..DAY).step_by(interval_ms);
+    for (number, time) in (0..).zip(times.clone()) {
+        let positive =
+            Buckets::from_indexed((0..buckets).map(|index| (index, f64::from(number) + random.f64())));
+        let histogram = Histogram { positive, ..Histogram::default() };
         batch.push_histogram(TimestampMs(time), Arc::new(histogram));
     }
 
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
     runtime.block_on(engine.append(vec![Arc::new(batch)])).expect("appended");
     engine.flush().expect("flushed");
+    times.count()
 }
 
 #[test]
-fn the_one_minute_tier_of_a_large_histogram_can_be_moved() {
-    let dir = tempfile::tempdir().expect("temporary directory");
-    let retention = || of_all(days(1, 1, 1).with_tier(Tier::ONE_MINUTE, for_days(30)));
-    let source = open(&dir.path().join("source"), retention());
-    add_histogram_day(&source);
-    maintain(&source, 10);
+fn wide_histograms_get_a_resolution_at_which_they_can_be_moved() {
+    for (buckets, interval_ms, minutes) in [(160, 12_000, 1), (600, 12_000, 5), (2000, 60_000, 30)] {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let retention = || of_all(days(1, 1, 1).with_tier(Tier::ONE_MINUTE, for_days(30)));
+        let source = open(&dir.path().join("source"), retention());
+        let samples = add_histogram_day(&source, buckets, interval_ms);
+        maintain(&source, 10);
 
-    let target = open(&dir.path().join("target"), retention());
-    let mut importer = target.importer(SHARD, 0).expect("known series");
-    let snapshot = source.snapshot(SHARD);
-    let mut largest = 0;
-    for chunk in snapshot.export(ExportScope::Shard, None, EXPORT_CHUNK_BYTES_MAX).expect("a scope") {
-        let bytes = chunk.expect("exported").to_bytes();
-        largest = largest.max(bytes.len());
-        importer.ingest(&[ExportChunk::from_bytes(&bytes).expect("within the limits")]).expect("imported");
+        let target = open(&dir.path().join("target"), retention());
+        let mut importer = target.importer(SHARD, 0).expect("known series");
+        let snapshot = source.snapshot(SHARD);
+        for chunk in snapshot.export(ExportScope::Shard, None, EXPORT_CHUNK_BYTES_MAX).expect("a scope") {
+            let chunk = ExportChunk::from_bytes(&chunk.expect("exported").to_bytes());
+            importer.ingest(&[chunk.expect("within the limits")]).expect("imported");
+        }
+
+        let read = |engine| select(engine, Some(QueryWindows::for_raw_samples(1, DAY - 1))).remove(0);
+        let moved = read(&target);
+        let omitted: u32 = moved.histograms.omitted.counts.iter().sum();
+        assert_eq!(moved.len() + omitted as usize, samples, "{buckets} buckets");
+        assert_eq!(moved.resolutions().period_at(1), Some(minutes * MINUTE), "{buckets} buckets");
+        assert!(moved.histograms.values == read(&source).histograms.values);
     }
-
-    assert!(largest > 4 << 20, "{largest}");
-    let histograms = |engine: &Engine| select(engine, None).remove(0).histograms.values;
-    assert!(histograms(&source).len() >= 3 * 1440 && histograms(&target) == histograms(&source));
 }
