@@ -11,7 +11,7 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::Subcommand;
-use saturn_model::TenantId;
+use saturn_model::{TenantId, Tier};
 use saturn_promql::parse_duration;
 use saturn_proto::report::{BlockedQueryReport, TenantReport, TenantSettingReport, TenantShardsReport};
 use saturn_ring::{RETENTION, split_selector};
@@ -332,12 +332,23 @@ pub(crate) fn confirm_deletion(shorter: &str, only_warn: bool) -> anyhow::Result
 pub(crate) fn shortened(current: &TenantReport, proposed: &TenantReport) -> String {
     let named = |name: &str| current.settings.iter().find(|setting| setting.name == name);
     let ms = |value: &str| parse_duration(value).unwrap_or(i64::MAX);
-    let line = |new: &TenantSettingReport| {
+    let line = |new: TenantSettingReport| {
         let old = named(&new.name).or_else(|| named(split_selector(&new.name)?.0))?;
         (ms(&new.value) < ms(&old.value))
             .then(|| format!("{}: {} instead of {}\n", new.name, new.value, old.value))
     };
-    proposed.settings.iter().filter(|setting| setting.name.starts_with(RETENTION)).filter_map(line).collect()
+    let retentions = proposed.settings.iter().filter(|setting| setting.name.starts_with(RETENTION));
+    let added = retentions.clone().filter(|setting| named(&setting.name).is_none());
+    let implied = added.flat_map(|setting| implied_tiers(proposed, setting));
+    retentions.cloned().chain(implied).filter_map(line).collect()
+}
+
+/// The raw retention of a selector also limits those of its tiers that have no setting.
+fn implied_tiers(report: &TenantReport, raw: &TenantSettingReport) -> Vec<TenantSettingReport> {
+    let Some((RETENTION, selector)) = split_selector(&raw.name) else { return Vec::new() };
+    let names = Tier::ALL.map(|tier| format!("{}{selector}", tier.setting()));
+    let is_unset = |name: &String| report.settings.iter().all(|setting| setting.name != *name);
+    names.into_iter().filter(is_unset).map(|name| TenantSettingReport { name, ..raw.clone() }).collect()
 }
 
 /// Returns the ingest settings of a tenant or of all tenants, after replacing them with `new` if given.
@@ -536,7 +547,8 @@ mod tests {
         let proposed = report("retention=60d retention_half_hours=60d retention{a='b'}=3d query_timeout=1m");
         assert_eq!(
             shortened(&current, &proposed),
-            "retention_half_hours: 60d instead of forever\nretention{a='b'}: 3d instead of 30d\n"
+            "retention_half_hours: 60d instead of forever\nretention{a='b'}: 3d instead of 30d\n\
+             retention_half_hours{a='b'}: 3d instead of forever\n"
         );
     }
 

@@ -24,6 +24,7 @@ use crate::membership::metadata_version::SUPPORTED_VERSION;
 use crate::membership::peer_health::PeerHealth;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::GroupId;
+use crate::metadata::series_retention::{self, Rule};
 use crate::runtime::clock::{self, Clock};
 
 /// Interval between checks for changed settings.
@@ -138,9 +139,15 @@ fn retention_of(tenants: &TenantConfigs, parsers: SettingParsers) -> Retention {
     let own = tenants.records.keys().map(|tenant| (tenant.clone(), of_tenant(Some(tenant))));
 
     // The selectors were validated when they were set.
-    let series = tenants.series_retentions().into_iter().filter_map(|(tenant, selector, retention)| {
-        let matchers = (parsers.selector)(selector).ok()?;
-        Some(SeriesRetention { tenant: tenant.clone(), matchers, policy: policy(Some(tenant), retention) })
+    let selectors = tenants.series_retentions();
+    let series = selectors.chunk_by(|one, next| one.0 == next.0).flat_map(|of_tenant| {
+        let tenant = of_tenant[0].0;
+        let rules = of_tenant.iter().filter_map(|(_, selector, retentions)| {
+            Some(Rule { matchers: (parsers.selector)(selector).ok()?, retentions: *retentions })
+        });
+        series_retention::resolve(rules).into_iter().map(move |Rule { matchers, retentions }| {
+            SeriesRetention { tenant: tenant.clone(), matchers, policy: policy(Some(tenant), retentions) }
+        })
     });
     let sketches = tenants.series_sketches().into_iter().filter_map(|(tenant, selector, has_sketches)| {
         Some(SeriesSketches {

@@ -39,6 +39,13 @@ impl Retentions {
         Self { raw: value(RETENTION), tiers: Tier::ALL.map(|tier| value(tier.setting())) }
     }
 
+    /// The longer retention of raw samples, and of each tier.
+    #[must_use]
+    pub fn longest_of_each(self, other: Self) -> Self {
+        let tiers = std::array::from_fn(|tier| self.tiers[tier].max(other.tiers[tier]));
+        Self { raw: self.raw.max(other.raw), tiers }
+    }
+
     /// The time for which any data is kept.
     pub fn longest(&self) -> u64 {
         self.tiers.into_iter().fold(self.raw, u64::max)
@@ -198,8 +205,8 @@ impl TenantConfigs {
         Retentions::from_settings(|name| self.value_by_name(tenant, name))
     }
 
-    /// Returns the per-series retention overrides as tenant, selector and retentions. If several selectors
-    /// match a series, the longest raw retention applies, so it is sorted first.
+    /// Returns the per-series retention overrides as tenant, selector and retentions, sorted by tenant and with the
+    /// longest raw retention first.
     pub fn series_retentions(&self) -> Vec<(&TenantId, &str, Retentions)> {
         let mut all = Vec::new();
         for (tenant, record) in &self.records {
