@@ -157,7 +157,8 @@ impl EncryptionMonitor {
         let storage = self.data.storage_path();
         let used =
             [storage.join("rocks"), storage.join("wal"), storage.join("checkpoint"), self.data.raft_path()];
-        let all = PlainFile::list(self.data.path())?;
+        // An unknown number must not look like a finished activation.
+        let all = PlainFile::list(self.data.path()).inspect_err(|_| _ = self.plain_files.set(1))?;
         let count = all.len();
         let (in_use, set_aside): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|file| used.iter().any(|path| file.path.starts_with(path)));

@@ -67,7 +67,11 @@ impl PlainFile {
 fn collect(path: &Path, found: &mut Vec<PlainFile>) -> io::Result<()> {
     let mut visit = || {
         if path.is_dir() {
-            return fs::read_dir(path)?.try_for_each(|entry| collect(&entry?.path(), found));
+            return match fs::read_dir(path) {
+                // The node has stored nothing in such a directory, as `lost+found` of a volume.
+                Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
+                entries => entries?.try_for_each(|entry| collect(&entry?.path(), found)),
+            };
         }
         if let Some(kind) = Kind::of(path)
             && kind.is_plain(path)?

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::Read as _;
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -311,5 +312,30 @@ async fn a_running_node_follows_a_rotation_and_reports_plain_copies() -> Result<
     cluster.kill9(0)?;
     cluster.restart(0).await?;
     ensure_sample(&cluster).await?;
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unreadable_directory_of_the_volume_does_not_stop_the_activation() -> Result<()> {
+    let mut cluster = start_with_a_sample(Vec::new()).await?;
+    cluster.terminate(0).await?;
+    let unreadable = cluster.nodes()[0].data_dir.join("lost+found");
+    fs::DirBuilder::new().mode(0o000).create(&unreadable)?;
+    if fs::read_dir(&unreadable).is_ok() {
+        // The test runs as root, so the node must give up the capabilities that bypass permissions.
+        let wrapper = cluster.dir().join("unprivileged");
+        let saturn = cluster.binaries().saturn.display();
+        let script =
+            format!("#!/bin/sh\nexec setpriv --inh-caps=-all --bounding-set=-all '{saturn}' \"$@\"\n");
+        fs::write(&wrapper, script)?;
+        fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755))?;
+        cluster.set_binary(0, Some(&wrapper));
+    }
+
+    let key = KeyFile::create("first")?;
+    cluster.add_arg(0, key.flag());
+    cluster.restart(0).await?;
+    wait_for_doctor(&cluster, "no plain file is left", 1).await?;
+    fs::remove_dir(unreadable)?;
     cluster.finish().await
 }
