@@ -7,6 +7,7 @@
 //! A record in a newer version of its format is not invalid, and all records after it are likely to be the
 //! same. It stops its partition, so that they stay in the topic.
 
+mod batch_size;
 mod client;
 mod progress;
 mod records;
@@ -21,7 +22,8 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::{Offset, TopicPartitionList};
 use saturn_cluster::tasks::until_true;
 
-use self::client::{Client, Consumer, FETCH_BYTES_MAX, Isolation};
+use self::batch_size::BatchSize;
+use self::client::{Client, Consumer, Isolation};
 use self::records::Record;
 use super::{RETRY_INTERVAL, Source};
 use crate::sources::config::TopicConfig;
@@ -33,15 +35,22 @@ const CREDENTIALS_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(source: Source, config: TopicConfig) {
     let assigned = Mutex::default();
-    let mut reader = Reader { source: &source, config: &config, assigned: &assigned, session: None };
-    let running = async {
+    let mut reader = Reader {
+        source: &source,
+        config: &config,
+        assigned: &assigned,
+        batch_size: BatchSize::default(),
+        session: None,
+    };
+    let reading = async {
         // A node that cannot store samples must not take partitions from nodes that can.
         source.buffer(&config.tenant).await;
-        tokio::join!(reader.run(), progress::watch(&source, &config, &assigned))
+        reader.run().await;
     };
 
     tokio::select! {
-        _ = running => {}
+        () = reading => {}
+        () = progress::watch(&source, &config, &assigned) => {}
         () = until_true(source.stop.clone()) => {}
     }
     reader.leave().await;
@@ -59,6 +68,7 @@ struct Reader<'a> {
     config: &'a TopicConfig,
     /// The partitions that this node reads.
     assigned: &'a Mutex<BTreeSet<i32>>,
+    batch_size: BatchSize,
     session: Option<Session>,
 }
 
@@ -113,7 +123,9 @@ impl Reader<'_> {
             None => self.session.insert(Session::join(config).await?),
         };
 
-        let Batch { mut records, mut positions, assigned, error } = session.client.call(poll).await?;
+        let bytes_max = self.batch_size.bytes();
+        let batch = session.client.call(move |consumer| poll(consumer, bytes_max)).await?;
+        let Batch { mut records, mut positions, assigned, error } = batch;
         if let Some(assigned) = assigned {
             *self.assigned.lock() = assigned;
             session.committed.clear();
@@ -129,7 +141,10 @@ impl Reader<'_> {
             source.kafka_failure("cannot read from Kafka; the partition is stopped", &text);
         }
 
+        let began = Instant::now();
         records::store(source, config, &records).await;
+        self.batch_size.adjust(records.iter().map(Record::bytes).sum(), began.elapsed());
+
         // The next commit includes these offsets, unless a rebalance has given their partitions away.
         if let Err(error) = session.commit(&config.topic, positions).await {
             source.kafka_failure("cannot read from Kafka; retrying", &format!("{error:#}"));
@@ -195,15 +210,15 @@ impl Session {
 }
 
 /// Waits for a record, and adds those that have already arrived.
-fn poll(consumer: &Consumer) -> Result<Batch> {
+fn poll(consumer: &Consumer, bytes_max: usize) -> Result<Batch> {
     let mut batch = Batch::default();
     let mut bytes = 0;
-    while batch.records.len() < RECORDS_MAX && bytes < FETCH_BYTES_MAX {
+    while batch.records.len() < RECORDS_MAX && bytes < bytes_max {
         let timeout = if batch.records.is_empty() { POLL_TIMEOUT } else { Duration::ZERO };
         match consumer.poll(timeout) {
             Some(Ok(message)) => {
                 let record = Record::of(&message);
-                bytes += record.value.as_ref().map_or(0, Vec::len);
+                bytes += record.bytes();
                 batch.records.push(record);
                 continue;
             }

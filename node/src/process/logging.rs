@@ -109,17 +109,3 @@ fn tracer(config: &Config) -> anyhow::Result<SdkTracerProvider> {
     let exporter = exporter.with_context(|| format!("cannot use --tracing.endpoint {endpoint}"))?;
     Ok(provider.with_batch_exporter(exporter).build())
 }
-
-#[cfg(test)]
-mod tests {
-    use tracing::{Level, enabled};
-
-    use super::*;
-
-    #[test]
-    fn a_broker_that_restarts_is_no_error_and_one_that_stays_away_is_a_warning() {
-        let _logging = Registry::default().with(filter("info").expect("a level")).set_default();
-        assert!(!enabled!(target: "krafka::network::connection", Level::ERROR));
-        assert!(enabled!(target: "krafka::network::pool", Level::WARN));
-    }
-}

@@ -69,19 +69,23 @@ impl Brokers {
         Ok(producer.flush(LIMIT)?)
     }
 
+    fn committed(consumer: &BaseConsumer) -> Result<i64> {
+        let mut list = TopicPartitionList::new();
+        list.add_partition_range(TOPIC, 0, PARTITIONS - 1);
+        let list = consumer.committed_offsets(list, Duration::from_secs(5))?;
+        let offsets = list.elements().into_iter().filter_map(|element| element.offset().to_raw());
+        Ok(offsets.map(|offset| offset.max(0)).sum())
+    }
+
     async fn wait_for_commits(&self, records: i64) -> Result<()> {
+        self.wait_for_commits_in(records..records + 1).await
+    }
+
+    async fn wait_for_commits_in(&self, records: Range<i64>) -> Result<()> {
         let consumer: BaseConsumer = self.settings().set("group.id", format!("saturn-{TOPIC}")).create()?;
-        eventually("all offsets are committed", LIMIT, async || {
-            let mut list = TopicPartitionList::new();
-            list.add_partition_range(TOPIC, 0, PARTITIONS - 1);
-            let list = consumer.committed_offsets(list, Duration::from_secs(5))?;
-            let committed: i64 = list
-                .elements()
-                .iter()
-                .filter_map(|element| element.offset().to_raw())
-                .map(|offset| offset.max(0))
-                .sum();
-            ensure!(committed == records, "{committed} of {records}");
+        eventually("offsets are committed", LIMIT, async || {
+            let committed = Self::committed(&consumer)?;
+            ensure!(records.contains(&committed), "{committed} instead of {records:?}");
             Ok(Some(()))
         })
         .await
@@ -159,5 +163,21 @@ async fn every_lack_of_progress_counts_as_a_failure() -> Result<()> {
 
     (1..=3).try_for_each(|broker| brokers.mock.broker_down(broker))?;
     wait_for_failures(&cluster, "the brokers do not report offsets").await?;
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backlog_behind_a_rate_limit_is_committed_in_small_steps() -> Result<()> {
+    let brokers = Brokers::start()?;
+    let mut cluster = cluster_with(&[brokers.sources("otlp_json")]).await?;
+    cluster.tolerate(LogTolerance::Warnings);
+    cluster
+        .saturnctl(0, &["tenant", "set", "--tenant", "shop", "write_rate_max=50", "write_burst_max=50"])?;
+
+    brokers.produce(0..3000)?;
+    brokers.wait_for_commits_in(1..200).await?;
+    cluster.saturnctl(0, &["tenant", "unset", "--tenant", "shop", "write_rate_max", "write_burst_max"])?;
+    brokers.wait_for_commits(3000).await?;
+    wait_for_value(&cluster.endpoint(0, "shop"), "sum(last_over_time(orders_total[1h]))", "3000").await?;
     cluster.finish().await
 }

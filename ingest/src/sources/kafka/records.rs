@@ -40,6 +40,10 @@ impl Record {
         }
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        self.value.as_ref().map_or(0, Vec::len)
+    }
+
     fn header(&self, name: &str) -> Option<&[u8]> {
         self.headers.iter().find(|(key, _)| key == name).map(|(_, value)| &value[..])
     }
