@@ -338,7 +338,7 @@ impl Authenticator {
         user.filter(|user| {
             user.is_of(provider.issuer.name())
                 && !user.time_left(provider.session_lifetime()).is_zero()
-                && !self.state.serving().is_ok_and(|serving| user.is_revoked(&serving.coordinator.tenants()))
+                && !self.state.cluster().is_ok_and(|cluster| user.is_revoked(&cluster))
         })
     }
 
@@ -349,14 +349,10 @@ impl Authenticator {
     }
 
     fn is_revoked(&self, subject: &TokenSubject) -> bool {
-        self.state.serving().is_ok_and(|serving| {
-            let tenants = serving.coordinator.tenants();
-            subject
-                .email
-                .iter()
-                .chain([&subject.name])
-                .any(|name| tenants.is_session_revoked(name, subject.issued_ms))
-        })
+        let mut names = subject.email.iter().chain([&subject.name]);
+        self.state
+            .cluster()
+            .is_ok_and(|cluster| names.any(|name| cluster.is_session_revoked(name, subject.issued_ms)))
     }
 
     /// Authenticates a session of `saturnctl`, or a token of an external issuer.

@@ -7,8 +7,7 @@ use std::time::Duration;
 use axum::http::header::COOKIE;
 use axum::http::{HeaderMap, HeaderValue};
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine as _};
-use saturn_cluster::clock;
-use saturn_ring::TenantConfigs;
+use saturn_cluster::{Cluster, clock};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -105,9 +104,9 @@ impl SessionUser {
         lifetime.saturating_sub(Duration::from_millis(age_ms.try_into().unwrap_or(0)))
     }
 
-    pub(crate) fn is_revoked(&self, tenants: &TenantConfigs) -> bool {
+    pub(crate) fn is_revoked(&self, cluster: &Cluster) -> bool {
         let mut names = [&self.sub, &self.name].into_iter().chain(&self.email);
-        names.any(|name| tenants.is_session_revoked(name, self.issued_ms.unwrap_or(0)))
+        names.any(|name| cluster.is_session_revoked(name, self.issued_ms.unwrap_or(0)))
     }
 
     /// Makes the user fit into a cookie. If not even the digests of all groups fit, those that have a role

@@ -63,6 +63,13 @@ impl Cluster {
         live.filter_map(|member| Some((member.id, member.grpc_address?.parse().ok()?))).collect()
     }
 
+    /// Whether a session that a user got at this time is revoked. A node that waits for the others knows the
+    /// revocations from before its restart.
+    pub fn is_session_revoked(&self, user: &str, issued_ms: i64) -> bool {
+        self.leader_client()
+            .is_ok_and(|client| client.placement.load().tenants.is_session_revoked(user, issued_ms))
+    }
+
     /// Ends the sessions and tokens that a user has got so far. Returns when that is in force.
     ///
     /// # Errors

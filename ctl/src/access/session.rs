@@ -14,7 +14,8 @@ const REVOCATIONS: &str = "/api/v1/admin/sessions/revocations";
 pub(crate) enum SessionCommand {
     /// End a user's sessions in browsers and in saturnctl, and reject the tokens issued to the user so far.
     ///
-    /// The user can sign in again, with the groups that the provider then reports.
+    /// The user can sign in again, with the groups that the provider then reports. Saturn has no list of users, so
+    /// a misspelled name is no error: copy it from `saturnctl audit search`.
     #[command(after_help = "\
 Example:
   saturnctl session revoke ann@example.com")]
@@ -33,7 +34,10 @@ pub(crate) async fn run(api: &ApiClient, command: &SessionCommand, output: Outpu
         SessionCommand::Revoke { user } => {
             let mut all: Vec<RevocationReport> =
                 api.admin_post(REVOCATIONS, &[("user", user.clone())]).await?;
-            all.retain(|revocation| revocation.user == user.trim().to_lowercase());
+            let typed = user.trim().to_lowercase();
+            all.retain(|revocation| {
+                typed == revocation.user || typed.ends_with(&format!(" {}", revocation.user))
+            });
             all
         }
     };

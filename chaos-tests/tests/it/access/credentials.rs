@@ -148,3 +148,32 @@ async fn tokens_survive_an_outage_of_their_issuer_until_they_are_revoked() -> Re
     wait_for_status(&cluster, &issuer.token("saturn", true)?, 200).await?;
     cluster.finish().await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_revocation_by_the_audit_name_holds_on_a_node_that_waits_for_the_others() -> Result<()> {
+    let issuer = Issuer::start().await?;
+    let mut cluster = new_cluster(3, true)?;
+    let web = cluster.dir().join("web.yml");
+    let roles = json!([{"role": "admin", "all_tenants": true, "subjects": ["7"]}]);
+    let issuers = json!([{"issuer": issuer.url, "audience": "saturn"}]);
+    std::fs::write(&web, json!({"token_issuers": issuers, "roles": roles}).to_string())?;
+    (0..3).for_each(|index| cluster.add_arg(index, format!("--web.config.file={}", web.display())));
+    cluster.restart_all().await?;
+    let revoked = issuer.token("saturn", true)?;
+    wait_for_status(&cluster, &revoked, 200).await?;
+
+    ensure!(cluster.saturnctl(0, &["session", "revoke", "subject 7"])?.contains("\n7 "));
+    cluster.kill9_all()?;
+    cluster.spawn(0)?;
+    tokio::time::sleep(Duration::from_secs(1)).await;
+
+    let flags = async |token: &str| {
+        cluster.endpoint(0, "shop").with_key(token).get("/api/v1/status/flags", &[]).await
+    };
+    eventually("only the new token is accepted", LIMIT, async || {
+        flags(&issuer.token("saturn", true)?).await?.check(200, "")?;
+        flags(&revoked).await?.check(401, "").map(Some)
+    })
+    .await?;
+    cluster.finish().await
+}
