@@ -40,7 +40,7 @@ async function configure(issuer: string): Promise<void> {
     client_id: 'saturn',
     client_secret_file: 'secret',
     scopes: ['email', 'groups'],
-    session_lifetime: '8h',
+    session_lifetime: '12h',
     login_after_sign_out: true,
   };
   const roles = [
@@ -72,7 +72,7 @@ test(
     await page.getByRole('button', { name: 'Continue' }).click();
     await page.getByRole('button', { name: /person ann@example.com/ }).waitFor();
     const cookie = (await page.context().cookies()).find(({ name }) => name === 'saturn_session');
-    expect(Math.round((cookie!.expires - Date.now() / 1000) / 600)).toBe(6);
+    expect(Math.round((cookie!.expires - Date.now() / 1000) / 3600)).toBe(12);
 
     expect(await saturnctl('key', 'ls').result).toContain('saturnctl login');
     const login = await beginLogin();

@@ -225,7 +225,7 @@ mod tests {
         let found = finding("storage", "saturn-ring").expect("found");
         assert_eq!(
             found,
-            "a/Cargo.toml:7: storage must not depend on ring: of the workspace it may use model"
+            "a/Cargo.toml:7: storage must not depend on ring: of the workspace it may use encryption, model"
         );
         let found = finding("model", "saturn-proto").expect("found");
         assert!(found.ends_with("it may use nothing"), "{found}");

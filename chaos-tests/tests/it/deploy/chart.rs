@@ -127,7 +127,10 @@ fn renders_are_identical_even_without_the_defaults_of_new_values() -> Result<()>
     let added = std::fs::read_to_string(chart_dir().join("files/added-values.yaml"))?;
     let mut unset = Vec::new();
     for (key, value) in objects(&added)?[0].as_object().context("no values")? {
-        match value.as_object().filter(|_| ["agent", "frontends", "serviceAccount"].contains(&&key[..])) {
+        match value
+            .as_object()
+            .filter(|_| ["agent", "frontends", "serviceAccount", "storage"].contains(&&key[..]))
+        {
             Some(inner) => unset.extend(inner.keys().map(|inner| format!("--set={key}.{inner}=null"))),
             None => unset.push(format!("--set={key}=null")),
         }

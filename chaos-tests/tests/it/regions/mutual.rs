@@ -29,10 +29,7 @@ async fn each_region_is_the_standby_of_the_other_and_nothing_counts_twice() -> R
     let refused = pair.eu.run("region replicate shop --to us").await;
     ensure!(refused.is_err_and(|error| format!("{error:#}").contains("--as")));
 
-    let group = "{name: g, interval: 5s, source_tenants: [shop], rules: [{record: total, expr: 'sum(count_over_time(load[1d]))'}]}";
     pair.eu.set("rule_interval_min=1s").await?;
-    set_rules(&pair.eu.endpoint(), "shop", group).await?;
-
     pair.eu.run("region replicate shop --to us --as shop.eu").await?;
     pair.us.run("region replicate shop --to eu --as shop.us").await?;
     let views = [&pair.eu, &pair.us].map(|region| region.endpoint());
@@ -46,6 +43,10 @@ async fn each_region_is_the_standby_of_the_other_and_nothing_counts_twice() -> R
         let counted = counts(view).await?;
         ensure!(counted == ["eu=11", "us=20"], "{view:?}: {counted:?}");
     }
+
+    // The rule begins only now, because a verification counts samples on their way as repaired.
+    let group = "{name: g, interval: 5s, source_tenants: [shop], rules: [{record: total, expr: 'sum(count_over_time(load[1d]))'}]}";
+    set_rules(&pair.eu.endpoint(), "shop", group).await?;
 
     // The clients of eu keep their key and their tenant name.
     pair.us.run("region failover shop.eu --yes").await?;
