@@ -259,10 +259,11 @@ lint: rocksdb $(UI_LINTED) ### check formatting, and run clippy and cargo xtask 
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 	$(XTASK) tidy
 
-# Nothing is linked, so RocksDB is not compiled.
+# Nothing is linked, so RocksDB and librdkafka are not compiled, and OpenSSL is not needed.
 .PHONY: check-aarch64
 check-aarch64: build-deps own-checkout ### check that everything compiles for aarch64; needs that Rust target and g++-aarch64-linux-gnu
-	ROCKSDB_LIB_DIR=$(CACHE) cargo check --locked --workspace --all-targets --profile demo --target aarch64-unknown-linux-gnu
+	ROCKSDB_LIB_DIR=$(CACHE) cargo check --locked --workspace --all-targets --profile demo --target aarch64-unknown-linux-gnu \
+		$(foreach library,rdkafka openssl,--config 'target.aarch64-unknown-linux-gnu.$(library).rustc-link-lib=[]')
 
 .PHONY: fmt
 fmt: ## format the code

@@ -20,7 +20,7 @@ jobs:
       - name: Install the build tools
         run: |
           sudo apt-get update
-          sudo apt-get install --yes --no-install-recommends g++ libclang-dev
+          sudo apt-get install --yes --no-install-recommends g++ libclang-dev libssl-dev
       - name: Run the tests that need no root
         run: make test test-models CI=false
 
@@ -32,7 +32,7 @@ jobs:
       - name: Install the cross-compilers
         run: |
           sudo apt-get update
-          sudo apt-get install --yes --no-install-recommends g++-aarch64-linux-gnu libclang-dev
+          sudo apt-get install --yes --no-install-recommends g++-aarch64-linux-gnu libclang-dev libssl-dev
           rustup toolchain install
           rustup target add aarch64-unknown-linux-gnu
       - name: Check the workspace

@@ -29,7 +29,7 @@ jobs:
         run: |
           apt-get update
           DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends \
-            binutils build-essential ca-certificates curl debhelper docker.io git libclang-dev python3
+            binutils build-essential ca-certificates curl debhelper docker.io git libclang-dev libssl-dev python3
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           curl --fail --silent --show-error https://sh.rustup.rs | sh -s -- -y --default-toolchain none
           echo "$HOME/.cargo/bin" >> "$GITHUB_PATH"
