@@ -37,3 +37,14 @@ jobs:
           rustup target add aarch64-unknown-linux-gnu
       - name: Check the workspace
         run: make check-aarch64
+
+  dependencies:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+        with: {persist-credentials: false}
+      - name: Check advisories, licenses and sources
+        run: |
+          rustup toolchain install
+          cargo install --locked cargo-deny@0.20
+          cargo deny check
