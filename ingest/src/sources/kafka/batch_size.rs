@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use super::client::FETCH_BYTES_MAX;
 
-/// The time in which a batch should be stored.
-const TARGET: Duration = Duration::from_secs(2);
+/// The time in which a batch should be stored. It is far above the latency of slow disks, against which smaller batches
+/// would not help.
+const TARGET: Duration = Duration::from_secs(10);
 const INITIAL_BYTES: usize = 4 << 10;
 
 pub(super) struct BatchSize(usize);
