@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use saturn_chaos_tests::placement::settled;
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::workload::{DAY_MS, HOUR_MS, MINUTE_MS, TENANTS, Workload, deliver, write_requests};
@@ -16,6 +16,8 @@ use super::cache_consistency::count;
 const LIMIT: Duration = Duration::from_secs(120);
 const HITS: &str = "saturn_query_frontend_window_cache_hits_total";
 const LOOKUPS: &str = "saturn_query_frontend_window_cache_requests_total";
+const FALLBACKS: &str = "saturn_query_frontend_scan_fallbacks_total";
+const CHECKS_MAX: usize = 10;
 const QUERIES: [&str; 9] = [
     "increase(http_requests_total[$window])",
     "sum by (job) (rate(http_requests_total[$window]))",
@@ -50,10 +52,19 @@ async fn check_window(endpoint: &Endpoint, window: &str, time_ms: i64) -> Result
     Ok(())
 }
 
+/// Counts the cache lookups of a check. A read that overlaps a change of its shard's record falls back to raw samples,
+/// and a deletion changes the records after its response too. So a check with a fallback is repeated.
 async fn lookups_of_check(cluster: &Cluster, time_ms: i64) -> Result<f64> {
-    let before = count(cluster, LOOKUPS).await?;
-    check(&cluster.endpoint(0, TENANTS[0]), time_ms).await?;
-    Ok(count(cluster, LOOKUPS).await? - before)
+    for _ in 0..CHECKS_MAX {
+        let fallbacks = count(cluster, FALLBACKS).await?;
+        let lookups = count(cluster, LOOKUPS).await?;
+        check(&cluster.endpoint(0, TENANTS[0]), time_ms).await?;
+
+        if count(cluster, FALLBACKS).await? <= fallbacks {
+            return Ok(count(cluster, LOOKUPS).await? - lookups);
+        }
+    }
+    bail!("scans fell back to raw samples in {CHECKS_MAX} consecutive checks")
 }
 
 async fn write_without_first_node(cluster: &mut Cluster, series: &[Series]) -> Result<()> {
