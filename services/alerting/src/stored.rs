@@ -12,19 +12,25 @@
 //! event/TENANT/TIME/NUMBER                   a history event or annotation
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use saturn_cluster::StoreEntry;
 use saturn_cluster::documents::Document;
 use saturn_cluster::families::Backup::{Deferred, NotForDrills, OnChange};
 use saturn_cluster::families::Standby::{Exported, Local};
 use saturn_cluster::families::{EntryKind, KeyFamily, Quota, family};
-use saturn_cluster::store::{key, put};
+use saturn_cluster::store::{key, parts, put};
 use saturn_model::{Fingerprint, ShardId, TenantId, TimestampMs};
 use saturn_ruler::alertmanager::state::AlertId;
 use saturn_ruler::rules::GroupStateEntry;
 use saturn_ruler::slo::{SLO_NAMESPACE, Slo};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+
+/// Retention of history events.
+const EVENTS_KEPT_MS: i64 = 90 * 86_400_000;
+/// Maximum number of history events in a shard, divided evenly among its tenants.
+const EVENTS_KEPT_MAX: usize = 50_000;
 
 pub(crate) const ENTRIES: [KeyFamily; 9] = [
     family("desk/TENANT/rules/*/*", Quota::Of(EntryKind::Rules), OnChange, Exported),
@@ -81,7 +87,7 @@ pub(crate) struct Event {
 }
 
 /// The kind of a history event.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum EventKind {
     /// The condition holds, but not yet for the rule's `for` duration.
@@ -182,6 +188,27 @@ pub(crate) fn event_entry(tenant: &TenantId, event: &Event) -> StoreEntry {
     put(key(["event", tenant.as_str(), &format!("{:015}", event.at.0), &format!("{number:08x}")]), event)
 }
 
+/// The keys of a shard's events that are too old or too many. Annotations are never too many: they have their own
+/// quota, and a flapping alert must not displace them.
+pub(crate) fn expired_events(
+    events: Vec<(String, Vec<u8>)>,
+    now: TimestampMs,
+) -> impl Iterator<Item = String> {
+    let tenants: BTreeSet<_> = events.iter().filter_map(|(key, _)| parts(key).into_iter().nth(1)).collect();
+    let kept_max = EVENTS_KEPT_MAX / tenants.len().max(1);
+
+    let mut counts = BTreeMap::<String, usize>::new();
+    events.into_iter().rev().filter_map(move |(key, value)| {
+        let [_, tenant, time, _] = &parts(&key)[..] else { return None };
+        let count = counts.entry(tenant.clone()).or_default();
+        *count += 1;
+
+        let is_old = time.parse::<i64>().is_ok_and(|time| time < now.0 - EVENTS_KEPT_MS);
+        let is_excess = *count > kept_max && event_quota(&value) == EntryKind::History;
+        (is_old || is_excess).then_some(key)
+    })
+}
+
 fn event_quota(value: &[u8]) -> EntryKind {
     match serde_json::from_slice(value) {
         Ok(Event { kind: EventKind::Annotation, .. }) => EntryKind::Annotations,
@@ -203,8 +230,6 @@ pub(crate) struct HistoryProgress {
 
 #[cfg(test)]
 mod tests {
-    use saturn_cluster::store::parts;
-
     use super::*;
 
     #[test]
@@ -221,5 +246,22 @@ mod tests {
         assert_eq!(state_key(&format!("{prefix}text")), None);
         let key = key(["desk", "é/\n", "%"]);
         assert_eq!(parts(&key), ["desk", "é/\n", "%"]);
+    }
+
+    #[test]
+    fn a_flapping_alert_displaces_its_own_events_but_no_annotation() {
+        let tenant = TenantId::new("shop").expect("valid");
+        let now_ms = 2 * EVENTS_KEPT_MS;
+        let entry = |at_ms: i64, kind: &str| {
+            let event = serde_json::json!({"at": at_ms, "what": kind, "labels": {}});
+            let entry = event_entry(&tenant, &serde_json::from_value(event).expect("an event"));
+            (String::from_utf8(entry.key).expect("text"), entry.value.expect("a value"))
+        };
+
+        let mut events = vec![entry(0, "marked"), entry(now_ms - 2, "marked"), entry(now_ms - 1, "firing")];
+        let expected = [events[2].0.clone(), events[0].0.clone()];
+        events.extend((0..EVENTS_KEPT_MAX).map(|_| entry(now_ms, "firing")));
+
+        assert_eq!(Vec::from_iter(expired_events(events, TimestampMs(now_ms))), expected);
     }
 }
