@@ -209,6 +209,10 @@ random-queries: build test-deps test-binaries ### compare 50,000 random queries 
 differential: build-server peers test-binaries ### compare 50,000 generated queries with Prometheus 3, half on one node and half on six (QUERIES=n, SATURN_SEED=n)
 	SATURN_BIN_DIR=$(CURDIR)/bin SATURN_TEST_QUERIES=$$(($(QUERIES) / 2)) $(LONG_TEST) -E 'test(generated_queries_agree)'
 
+.PHONY: openapi
+openapi: system-deps test-binaries ### send 100 generated requests to each endpoint, and check the responses against the OpenAPI document (root, EXAMPLES=n, SATURN_SEED=n)
+	SATURN_TEST_EXAMPLES=$(or $(EXAMPLES),100) $(LONG_TEST) -E 'test(system::schemathesis::)'
+
 .PHONY: healing
 healing: test-binaries ### run 200 sequences of damaged files, snapshots, moves and restores (SEQUENCES=n, SATURN_SEED=n)
 	SATURN_SEEDS=$(or $(SEQUENCES),200) $(LONG_TEST) -E 'test(healing::sequences::)'
@@ -249,7 +253,7 @@ fuzz: build-deps ### fuzz each parser of tenants' input for ten minutes (FUZZ_TA
 
 # Repeated only after a change in ui/. The folders are listed too, so that a deleted file counts.
 UI_LINTED := ui/node_modules/.linted
-$(UI_LINTED): $(PAGES) $(wildcard ui/.prettier*) $(shell find ui/src ui/e2e)
+$(UI_LINTED): $(PAGES) docs/reference/openapi.json $(wildcard ui/.prettier*) $(shell find ui/src ui/e2e)
 	cd ui && npm run lint --silent
 	@touch $@
 

@@ -24,3 +24,4 @@ pub(crate) mod signed_token;
 mod stored_keys;
 pub(crate) mod tenant;
 pub(crate) mod web_config;
+pub(crate) mod whoami;

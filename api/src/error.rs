@@ -9,8 +9,10 @@ use saturn_cluster::{CallError, ClusterError, NotReady, Rejection};
 use saturn_model::work::OverWork;
 use saturn_model::{OutOfMemory, OverBudget, shorten_message};
 use saturn_replication::ReadError;
+use schemars::JsonSchema;
+use serde::Serialize;
 
-use super::response::{Warnings, json_response};
+use super::response::{Warnings, json_response, to_json};
 
 /// Maximum `Retry-After` of an overloaded node, in seconds.
 const WAIT_SECONDS_MAX: u64 = 4;
@@ -23,6 +25,18 @@ pub struct ApiError {
     message: String,
     /// The `Retry-After` value, if it is known.
     wait_seconds: Option<u64>,
+}
+
+/// An error in the format of Prometheus.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ErrorResponse<'a> {
+    /// The message. An ID such as `err-saturn-permission-denied` in it names an entry of the error reference.
+    error: &'a str,
+    /// The kind of error, such as `bad_data` or `unavailable`.
+    error_type: &'a str,
+    #[schemars(extend("const" = "error"))]
+    status: &'a str,
 }
 
 /// A random `Retry-After` value in seconds, so that clients that were rejected together do not retry
@@ -199,12 +213,8 @@ impl From<ReadError> for ApiError {
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        let body = serde_json::json!({
-            "status": "error",
-            "errorType": self.error_type,
-            "error": self.message,
-        });
-        let mut response = json_response(self.status, &Warnings::default(), body.to_string().into());
+        let body = ErrorResponse { error: &self.message, error_type: self.error_type, status: "error" };
+        let mut response = json_response(self.status, &Warnings::default(), to_json(&body).into());
         let is_overload = self.status == StatusCode::SERVICE_UNAVAILABLE;
         let wait_seconds = self.wait_seconds.or_else(|| is_overload.then(jittered_retry_after));
         let headers = response.headers_mut();

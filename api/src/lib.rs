@@ -3,13 +3,15 @@
 //! A request passes [`HttpListener`] (connections, TLS and timeouts), and then the layers of the [`Pipeline`]
 //! (tracing, authentication, tenants, work budget, audit log, rate limits). Its handler reads [`Params`], and
 //! responds with [`success`] or an [`ApiError`]. [`FairQueue`] shares a node's capacity among tenants,
-//! and [`WorkPool`] runs their CPU-heavy work. [`Regions`] is the client for other regions.
+//! and [`WorkPool`] runs their CPU-heavy work. [`Regions`] is the client for other regions. Each of the [`Routes`]
+//! has an [`Endpoint`], from which [`ApiDescription`] builds the OpenAPI document.
 
 mod auth;
 mod body;
 mod client;
 mod config_error;
 mod cors;
+mod endpoint;
 mod error;
 mod fair_queue;
 mod filters;
@@ -21,6 +23,8 @@ mod label_policy;
 mod limits;
 mod listener;
 mod metering;
+mod openapi;
+pub mod parameters;
 mod params;
 mod pipeline;
 mod precondition;
@@ -28,6 +32,7 @@ mod regions;
 mod rejections;
 mod request_line;
 mod response;
+mod routes;
 mod sampling;
 mod text_body;
 mod tls;
@@ -46,6 +51,7 @@ pub use auth::web_config::WebConfig;
 pub use body::{BodyError, read_body};
 pub use config_error::ConfigFileError;
 pub use cors::CorsPolicy;
+pub use endpoint::{Endpoint, HTML, JSON, PROTOBUF, TEXT, YAML};
 pub use error::{ApiError, jittered_retry_after};
 pub use fair_queue::{FairQueue, Permit, QueueFull, QueueLimits, Requester};
 pub use filters::Filtering;
@@ -59,18 +65,23 @@ pub use limits::token_bucket::Resource;
 pub use limits::{Charge, Limiter};
 pub use listener::HttpListener;
 pub use metering::is_simple;
+pub use openapi::ApiDescription;
 pub use params::{Params, UrlParams, form_routes};
 pub use pipeline::{AdminApi, Pipeline, RouteGroup};
 pub use precondition::{Precondition, entity_tag};
 pub use regions::link::{RegionCall, RegionError, RegionLink};
 pub use regions::tenants::describe_replication;
-pub use regions::wire::{check_region_request, decode_message, encode_message, message_response};
+pub use regions::wire::{
+    check_region_request, decode_message, encode_message, message_response, region_endpoint,
+};
 pub use regions::{Holder, Holders, REGION_LABEL, Regions, check_region_name};
 pub use rejections::reason::RejectionReason;
 pub use rejections::{REJECTION_EXAMPLES_MAX, RejectedWrite, RejectionLog, WriteSender};
 pub use response::{
-    CHUNK_BYTES, ListFrame, Warnings, forwarded, success, success_of, success_streamed, to_json,
+    CHUNK_BYTES, Empty, ListFrame, TraceSpan, Warnings, forwarded, success, success_of, success_streamed,
+    to_json,
 };
+pub use routes::Routes;
 pub use saturn_proto::report::RejectionExample;
 pub use text_body::TextBody;
 pub use work_pool::WorkPool;

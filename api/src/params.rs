@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use axum::Router;
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::request::Parts;
 use saturn_formats::decoders::isolation::reject_filters;
@@ -15,6 +14,7 @@ use super::error::ApiError;
 use super::filters::{self, Filtering};
 use crate::form::{FORM_BYTES_MAX, FormUsed, has_form};
 use crate::label_filters::LabelFilters;
+use crate::routes::Routes;
 
 /// The parameters of a request, in their original order.
 pub struct Params {
@@ -217,9 +217,9 @@ fn float_to_ms(seconds: f64) -> Option<i64> {
 const PARAMETERS_MAX: usize = 10_000;
 
 /// Compresses the responses of these routes if the client accepts that.
-pub fn form_routes<S: Clone + Send + Sync + 'static>(routes: Router<S>) -> Router<S> {
+pub fn form_routes<S: Clone + Send + Sync + 'static>(routes: Routes<S>) -> Routes<S> {
     let compression = CompressionLayer::new().gzip(true).zstd(true).quality(CompressionLevel::Fastest);
-    routes.layer(compression)
+    routes.layered(|router| router.layer(compression))
 }
 
 #[cfg(test)]

@@ -11,7 +11,6 @@ use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::Uri;
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::Response;
-use axum::routing::get;
 use saturn_ring::AccessScope;
 use tower::ServiceBuilder;
 
@@ -19,7 +18,8 @@ use crate::auth::authenticator::Authenticator;
 use crate::auth::caller::Caller;
 use crate::auth::permission::Permission;
 use crate::auth::tenant::Tenants;
-use crate::auth::{command_line, sign_in};
+use crate::auth::{command_line, sign_in, whoami};
+use crate::endpoint::{Endpoint, TEXT};
 use crate::error::ApiError;
 use crate::filters::Filtering;
 use crate::form::FORM_BYTES_MAX;
@@ -27,6 +27,8 @@ use crate::guard::{self, Guard};
 use crate::limits::token_bucket::Resource;
 use crate::limits::{Charge, Limiter};
 use crate::metering::Metering;
+use crate::parameters::text;
+use crate::routes::Routes;
 use crate::sampling::{self, Sampling};
 use crate::work_pool::WorkPool;
 
@@ -57,13 +59,12 @@ pub enum AdminApi {
 
 /// Routes that need the same permission and the same layers.
 pub struct RouteGroup {
-    /// The permission that callers need.
-    pub permission: Permission,
+    pub(crate) permission: Permission,
     /// The routes, without any layer of the pipeline.
-    pub routes: Router,
+    pub(crate) routes: Routes,
     filtering: Filtering,
-    is_root_only: bool,
-    needs_admin_api: bool,
+    pub(crate) is_root_only: bool,
+    pub(crate) needs_admin_api: bool,
     is_rate_limited: bool,
     /// `None` if the handlers read their bodies themselves.
     body_bytes_max: Option<usize>,
@@ -73,7 +74,7 @@ pub struct RouteGroup {
 
 impl RouteGroup {
     /// Creates a group that exists at the root and below each prefix.
-    pub fn new(permission: Permission, filtering: Filtering, routes: Router) -> Self {
+    pub fn new(permission: Permission, filtering: Filtering, routes: Routes) -> Self {
         Self {
             permission,
             routes,
@@ -146,8 +147,8 @@ pub struct Pipeline {
 impl Pipeline {
     /// The endpoints of the pipeline itself: signing in and out, and the base URLs of the API.
     pub fn routes(&self) -> Vec<RouteGroup> {
-        let routes = sign_in::routes(Arc::clone(&self.authenticator))
-            .merge(command_line::routes(Arc::clone(&self.authenticator)));
+        let routes = sign_in::routes().merge(command_line::routes()).merge(whoami::routes());
+        let routes = routes.with_state(Arc::clone(&self.authenticator));
         vec![RouteGroup::new(Permission::Public, Filtering::Applied, routes).root_only(), base_url_routes()]
     }
 
@@ -198,17 +199,23 @@ impl Pipeline {
             .layer(from_fn_with_state((group.filtering, group.permission), Filtering::enforce))
             .option_layer(is_disabled.then(|| from_fn(admin_api_disabled)))
             .option_layer(group.is_rate_limited.then(|| from_fn_with_state(limiter, limit_queries)));
-        group.routes.layer(layers)
+        group.routes.into_router().layer(layers)
     }
 }
 
 /// Some clients test their connection with a request for the base URL, where Prometheus has its web UI.
 fn base_url_routes() -> RouteGroup {
     let read = Permission::Tenant(AccessScope::Read);
-    let mut routes = Router::new();
-    for prefix in PREFIXES.iter().chain(account_prefixes(read)) {
-        routes = routes.route(&format!("{prefix}/"), get(base_url));
-    }
+    let paths =
+        Vec::from_iter(PREFIXES.iter().chain(account_prefixes(read)).map(|prefix| format!("{prefix}/")));
+    let endpoint = Endpoint::get(&paths[0], "Confirms that a base URL and its credentials work.")
+        .aliases(&Vec::from_iter(paths[1..].iter().map(String::as_str)))
+        .parameters(&[
+            text("tenant", "The tenant.").in_path(),
+            text("account", "The tenant, as VictoriaMetrics names it.").in_path(),
+        ])
+        .returns_media(TEXT);
+    let routes = Routes::new().route(base_url, endpoint);
     RouteGroup::new(read, Filtering::Applied, routes).root_only().light()
 }
 

@@ -5,6 +5,7 @@ use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use saturn_model::work;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Serialize;
 
 /// The start of a successful response.
@@ -23,7 +24,49 @@ pub struct Warnings {
     /// cached.
     pub missing: Vec<String>,
     /// The query trace, if the client asked for one.
-    pub trace: Option<serde_json::Value>,
+    pub trace: Option<TraceSpan>,
+}
+
+/// A step of a query, with its parts.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct TraceSpan {
+    /// Its duration in milliseconds.
+    pub duration_msec: f64,
+    /// The node and the step.
+    pub message: String,
+    /// Its parts, in the order of their start.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub children: Vec<TraceSpan>,
+}
+
+/// An object without fields.
+#[derive(Serialize, JsonSchema)]
+pub struct Empty {}
+
+/// The fields of a successful response besides its `data`.
+#[derive(JsonSchema)]
+#[expect(dead_code, reason = "only describes the JSON, which is written piece by piece")]
+struct Success {
+    #[schemars(extend("const" = "success"))]
+    status: String,
+    /// Reasons why the data may be incomplete or approximate.
+    #[schemars(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+    #[schemars(skip_serializing_if = "Vec::is_empty")]
+    infos: Vec<String>,
+    #[schemars(skip_serializing_if = "Option::is_none")]
+    trace: Option<TraceSpan>,
+}
+
+/// The schema of a successful response whose data is a `T`.
+pub(crate) fn success_schema<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
+    let data = generator.subschema_for::<T>();
+    envelope_schema(generator, &data)
+}
+
+fn envelope_schema(generator: &mut SchemaGenerator, data: &Schema) -> Schema {
+    let with_data = json_schema!({"type": "object", "properties": {"data": data}, "required": ["data"]});
+    json_schema!({"allOf": [generator.subschema_for::<Success>(), with_data]})
 }
 
 /// The JSON text before and after a list in the data of a response.

@@ -139,6 +139,15 @@ impl Cluster {
         &self.0.node.me.id
     }
 
+    /// Whether `node` is a member or takes part in gossip.
+    pub fn has_node(&self, node: &NodeId) -> Result<bool, ClusterError> {
+        if self.0.view.borrow().member(node).is_some() {
+            return Ok(true);
+        }
+        let placement = self.leader_client()?.placement.load();
+        Ok(placement.members.iter().any(|member| member.id == *node))
+    }
+
     pub(crate) fn leader_client(&self) -> Result<LeaderClient, ClusterError> {
         let leader_client = self.0.stage.borrow().leader_client().cloned();
         let not_yet = || ClusterError::Unavailable("this node has not joined a cluster yet".into());

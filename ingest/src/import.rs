@@ -17,12 +17,17 @@ mod rounding;
 mod samples;
 pub(crate) mod tier_marks;
 
-use axum::Router;
-use axum::routing::{get, post};
-use saturn_api::{Filtering, Permission, RouteGroup};
-use saturn_cluster::imports::protocol::{COUNTS_PATH, LIST_PATH, PROGRESS_PATH, SAMPLES_PATH};
+use std::collections::BTreeMap;
+
+use saturn_api::parameters::{DRY_RUN, count, flag, text};
+use saturn_api::{Endpoint, Filtering, Permission, RouteGroup, Routes};
+use saturn_cluster::imports::protocol::{
+    BATCH_TYPE, BatchReport, COUNTS_PATH, CountReport, CountRequest, ImportStatus, LIST_PATH, PROGRESS_PATH,
+    ProgressUpdate, SAMPLES_PATH,
+};
 use saturn_ring::AccessScope;
 
+use crate::protocols::EXTRA_LABEL;
 use crate::state::Ingest;
 
 const JSON_BYTES_MAX: usize = 512 << 10;
@@ -30,17 +35,50 @@ const JSON_BYTES_MAX: usize = 512 << 10;
 impl Ingest {
     /// The routes of the bulk import API.
     pub fn import_routes(&self) -> Vec<RouteGroup> {
-        let group = |scope, filtering, routes: Router<Ingest>| {
+        let group = |scope, filtering, routes: Routes<Ingest>| {
+            let routes = routes.each(|endpoint| endpoint.manual("migrate/history.md"));
             RouteGroup::new(Permission::Tenant(scope), filtering, routes.with_state(self.clone()))
         };
-        let samples = Router::new().route(SAMPLES_PATH, post(samples::import));
-        let progress = Router::new().route(PROGRESS_PATH, get(progress::checkpoints).post(progress::save));
-        let reads =
-            Router::new().route(COUNTS_PATH, post(counts::count)).route(LIST_PATH, get(progress::list));
         vec![
-            group(AccessScope::Write, Filtering::Applied, samples).unmetered(),
-            group(AccessScope::Write, Filtering::Applied, progress).body_limit(JSON_BYTES_MAX),
-            group(AccessScope::Read, Filtering::Rejected, reads).body_limit(JSON_BYTES_MAX),
+            group(AccessScope::Write, Filtering::Applied, sample_routes()).unmetered(),
+            group(AccessScope::Write, Filtering::Applied, progress_routes()).body_limit(JSON_BYTES_MAX),
+            group(AccessScope::Read, Filtering::Rejected, read_routes()).body_limit(JSON_BYTES_MAX),
         ]
     }
+}
+
+fn sample_routes() -> Routes<Ingest> {
+    let endpoint = Endpoint::post(SAMPLES_PATH, "Stores a batch of one day for `saturnctl import`.")
+        .parameters(&[
+            count("day", "The start of the day in UTC, in Unix milliseconds.").required(),
+            flag(
+                "interleave",
+                "Adds samples between those of another writer, instead of only filling its gaps.",
+            ),
+            flag("rounded", "The source has rounded the values."),
+            DRY_RUN,
+            EXTRA_LABEL,
+        ])
+        .body(BATCH_TYPE)
+        .returns::<BatchReport>();
+    Routes::new().route(samples::import, endpoint)
+}
+
+fn progress_routes() -> Routes<Ingest> {
+    let checkpoints = Endpoint::get(PROGRESS_PATH, "Returns the checkpoints of an import.")
+        .parameters(&[text("name", "The name of the import.").required()])
+        .returns::<BTreeMap<String, String>>();
+    let save = Endpoint::post(PROGRESS_PATH, "Saves the status and checkpoints of an import.")
+        .json_body::<ProgressUpdate>()
+        .returns::<()>();
+    Routes::new().route(progress::checkpoints, checkpoints).route(progress::save, save)
+}
+
+fn read_routes() -> Routes<Ingest> {
+    let count = Endpoint::post(COUNTS_PATH, "Counts the samples of a day by metric.")
+        .json_body::<CountRequest>()
+        .returns::<CountReport>();
+    let list =
+        Endpoint::get(LIST_PATH, "Lists the tenant's last 256 imports.").returns::<Vec<ImportStatus>>();
+    Routes::new().route(counts::count, count).route(progress::list, list)
 }

@@ -37,6 +37,7 @@ use restore::progress::RestoreProgress;
 use schedule::{RoundPlan, Schedule};
 
 pub(crate) use restore::job::{RestoreOptions, RestoreScope};
+pub(crate) use restore::start::RestoreConflict;
 pub(crate) use schedule::SaveOptions;
 pub(crate) use service::{ArchiveRequest, INDEX, SERVICE, handle};
 

@@ -5,6 +5,7 @@
 pub(crate) mod api;
 mod built_in;
 mod links;
+mod responses;
 mod store;
 
 use std::collections::BTreeSet;

@@ -21,6 +21,7 @@ use saturn_ingest::parse_settings;
 use saturn_model::{METRIC_NAME, TenantId, TimestampMs};
 use saturn_promql::{SampleValue, Value, format_duration, quote};
 use saturn_query_frontend::{LabelUsage, QueryContext, QueryTime};
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use self::readers::Readers;
@@ -58,7 +59,7 @@ pub(crate) struct Recommender {
 }
 
 /// A change that saves series of one metric.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 struct Recommendation {
     metric: String,
@@ -71,7 +72,7 @@ struct Recommendation {
 }
 
 /// The keys of an aggregation rule that depend on the metric.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 struct Aggregation {
     /// `by` or `without`.
     grouping: &'static str,
@@ -80,8 +81,9 @@ struct Aggregation {
     interval: String,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[schemars(rename = "RecommendationsReport")]
 struct Report {
     /// The tenant's active series.
     series: u64,

@@ -1,59 +1,43 @@
 //! The routes of all services. `saturn_api::Pipeline` wraps each group in its layers.
 
-use saturn_api::{Filtering, Permission, RouteGroup};
+#[cfg(test)]
+pub(crate) mod reference;
+
+use saturn_api::{ApiDescription, Filtering, Permission, RouteGroup};
 
 use crate::services::NodeServices;
 use crate::{admin, dashboards, fleet, recommendations, ui, usage};
 
-/// All routes of the HTTP listener.
+const STATUS: &str = "Status";
+
+/// All routes of the HTTP listener, including that of their OpenAPI document.
 pub(crate) fn groups(services: &NodeServices) -> Vec<RouteGroup> {
-    let groups = [
-        services.pipeline.routes(),
-        services.ingest.routes(),
-        services.queries.routes(),
-        services.alerting.routes(),
-        services.ingest.import_routes(),
-        admin::routes::routes(&services.admin),
-        dashboards::api::routes(&services.dashboards),
-        fleet::api::routes(&services.fleet),
-        services.admin.replicator.routes(),
-        usage::api::routes(&services.usage),
-        recommendations::api::routes(&services.recommender().into()),
-        vec![RouteGroup::new(Permission::Public, Filtering::Applied, ui::routes()).root_only()],
+    let pages = RouteGroup::new(Permission::Public, Filtering::Applied, ui::routes()).root_only();
+    let by_topic = [
+        ("Writes", services.ingest.routes()),
+        ("Queries", services.queries.routes()),
+        ("Bulk imports", services.ingest.import_routes()),
+        ("Rules and alerts", services.alerting.routes()),
+        ("Dashboards", dashboards::api::routes(&services.dashboards)),
+        ("Agents", fleet::api::routes(&services.fleet)),
+        ("Usage and cost", usage::api::routes(&services.usage)),
+        ("Usage and cost", recommendations::api::routes(&services.recommender().into())),
+        (STATUS, admin::routes::status_routes(&services.admin)),
+        ("Administration", admin::routes::change_routes(&services.admin)),
+        ("Regions", services.admin.replicator.routes()),
+        ("Sign-in and web UI", services.pipeline.routes()),
+        ("Sign-in and web UI", vec![pages]),
     ];
-    groups.into_iter().flatten().collect()
-}
 
-/// The paths with their methods and permissions, as table rows for the reference documentation.
-#[cfg(test)]
-pub(crate) async fn table(services: &NodeServices) -> String {
-    use axum::extract::Request;
-    use axum::middleware::{self, Next};
-    use tower::ServiceExt as _;
-
-    let mut rows = std::collections::BTreeSet::new();
-    for RouteGroup { permission, routes, .. } in groups(services) {
-        let needs = match permission {
-            Permission::Public => "nothing".to_owned(),
-            Permission::Tenant(scope) => format!("`{}`", scope.name()),
-            Permission::AnyTenant(scope) => format!("`{}` for any tenant", scope.name()),
-            Permission::Cluster(scope) => format!("`{}` for all tenants", scope.name()),
-            Permission::Operate => "the cluster secret, or `admin` for all tenants".to_owned(),
-        };
-        // A router shows its paths only in its debug form.
-        let shown = format!("{routes:?}");
-        let routes = routes.layer(middleware::from_fn(async |_: Request, _: Next| "no handler runs"));
-        for path in shown.split('"').filter(|path| path.starts_with('/')) {
-            // A router lists its methods when it rejects another one.
-            let request = Request::trace(path.replace(['{', '}', '*'], "")).body(axum::body::Body::empty());
-            let Ok(response) = routes.clone().oneshot(request.expect("valid")).await;
-            if let Some(methods) = response.headers().get("allow").and_then(|methods| methods.to_str().ok()) {
-                rows.insert(format!(
-                    "| `{path}` | {} | {needs} |\n",
-                    methods.replace(",HEAD", "").replace(',', ", ")
-                ));
-            }
+    let mut description = ApiDescription::default();
+    let mut all = Vec::new();
+    for (topic, groups) in by_topic {
+        for group in groups {
+            description.add(topic, &group);
+            all.push(group);
         }
     }
-    rows.into_iter().collect()
+
+    all.push(description.into_route(STATUS));
+    all
 }

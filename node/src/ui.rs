@@ -4,7 +4,6 @@
 //! The files hold no data and need no permission: the UI calls the API with the browser's credentials. All
 //! its links are relative, so it also works below the path prefix of a proxy.
 
-use axum::Router;
 use axum::extract::Path;
 use axum::http::header::{
     ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG,
@@ -12,9 +11,9 @@ use axum::http::header::{
 };
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::get;
 use rust_embed::{Embed, EmbeddedFile};
-use saturn_api::ApiError;
+use saturn_api::parameters::text;
+use saturn_api::{ApiError, Endpoint, HTML, Routes};
 
 /// The output of `npm run build` in `ui/`. Most files have a compressed copy.
 #[derive(Embed)]
@@ -37,12 +36,18 @@ pub(crate) fn is_embedded() -> bool {
 
 /// The routes of the web UI. Links in alerts lead to `/graph` and `/query`, the paths of Prometheus's
 /// expression browser.
-pub(crate) fn routes() -> Router {
-    Router::new()
-        .route("/", get(index))
-        .route("/graph", get(index))
-        .route("/query", get(index))
-        .route("/ui/{file}", get(asset))
+pub(crate) fn routes() -> Routes {
+    let page = Endpoint::get("/", "The web UI.")
+        .aliases(&["/graph", "/query"])
+        .manual("query/web-ui.md")
+        .returns_media(HTML);
+    let file = Endpoint::get("/ui/{file}", "A script, style sheet or image of the web UI.")
+        .parameters(&[text("file", "The name of the file.").in_path()])
+        .returns_media("*/*");
+    Routes::new()
+        .route(index, page)
+        .route(asset, file)
+        .each(|endpoint| endpoint.returns_status(StatusCode::NOT_MODIFIED))
 }
 
 /// The single page of the web UI.
@@ -106,7 +111,7 @@ mod tests {
 
     async fn get_it(path: &str, header: (axum::http::HeaderName, &str)) -> Response {
         let request = Request::get(path).header(header.0, header.1).body(Body::empty()).expect("valid");
-        routes().oneshot(request).await.expect("it always answers")
+        routes().into_router().oneshot(request).await.expect("it always answers")
     }
 
     #[tokio::test]

@@ -167,12 +167,7 @@ impl UsageRecorder {
             filters: LabelFilters::default(),
             is_part: false,
         };
-        let response = self
-            .queries
-            .global_view()
-            .query(request, &BTreeSet::new())
-            .await
-            .map_err(|error| ApiError::unavailable(error.to_string()))?;
+        let response = self.queries.global_view().query(request, &BTreeSet::new()).await?;
         response
             .missing
             .into_iter()

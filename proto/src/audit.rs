@@ -4,6 +4,7 @@
 //! A line that was changed, removed or inserted later breaks the chain. An attacker who can write the file
 //! can recompute the whole chain, so operators who need to detect that must keep the last hash elsewhere.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -14,7 +15,7 @@ const HASH_FIELD: &str = ",\"hash\":\"";
 const HASH_CHARS: usize = 64;
 
 /// An action that a caller performed or attempted.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditEntry {
     /// The time, in RFC 3339.
     pub time: String,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Stores a batch of samples.
@@ -38,7 +39,7 @@ pub struct BatchParameters {
 }
 
 /// Sample counts by outcome. Each sample counts once.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct SampleCounts {
     /// They were new.
@@ -86,7 +87,7 @@ impl std::ops::AddAssign for SampleCounts {
 }
 
 /// The outcome of a batch.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct BatchReport {
     /// The outcome of its samples.
@@ -100,7 +101,7 @@ pub struct BatchReport {
 }
 
 /// The samples of one metric in a batch.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct MetricCounts {
     /// They were new.
     pub stored: u64,
@@ -109,7 +110,7 @@ pub struct MetricCounts {
 }
 
 /// A request for the numbers of samples in a time range within one day.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub struct CountRequest {
     /// The first millisecond.
@@ -125,7 +126,7 @@ pub struct CountRequest {
 }
 
 /// The counts of some shards.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CountReport {
     /// Samples by metric.
     pub metrics: BTreeMap<String, u64>,
@@ -134,7 +135,7 @@ pub struct CountReport {
 }
 
 /// How far an import has come.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ImportState {
     /// It sends samples.
@@ -151,7 +152,7 @@ pub enum ImportState {
 }
 
 /// The status of an import.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ImportStatus {
     /// The name under which its progress is saved.
@@ -173,7 +174,7 @@ pub struct ImportStatus {
 }
 
 /// Saves the progress of an import.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ProgressUpdate {
     /// The new status.

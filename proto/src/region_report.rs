@@ -1,12 +1,13 @@
 //! The JSON reports about regions and replicated tenants.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A standby that lags by more than this needs attention.
 pub const LAG_SECONDS_MAX: f64 = 300.0;
 
 /// `/api/v1/status/regions`
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RegionsReport {
     /// The name of this region, if it has one.
@@ -20,7 +21,7 @@ pub struct RegionsReport {
 }
 
 /// Another region, as the reporting node sees it.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RegionReport {
     /// The region's name.
@@ -36,12 +37,13 @@ pub struct RegionReport {
 }
 
 /// This region's side of a tenant's replication.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReplicationReport {
     /// The tenant.
     pub tenant: String,
     /// `primary`, `standby` or `promoting`.
+    #[schemars(extend("enum" = ["primary", "standby", "promoting"]))]
     pub role: String,
     /// The other region.
     pub peer: String,
@@ -70,7 +72,7 @@ pub struct ReplicationReport {
 }
 
 /// The state of the comparison of a tenant's two copies. All times are Unix milliseconds.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct VerificationReport {
     /// The start of the verified time range. `None` if it includes the oldest sample.
@@ -90,7 +92,7 @@ pub struct VerificationReport {
 }
 
 /// The plan or the result of a failover or failback.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PromotionReport {
     /// This region, which becomes the primary.
@@ -102,7 +104,7 @@ pub struct PromotionReport {
 }
 
 /// The body of `POST /api/v1/admin/regions/NAME`.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
 pub struct RegionSettings {
     /// The base URLs of the region's nodes or load balancers.

@@ -8,6 +8,7 @@ mod missing;
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use activity::{
@@ -21,7 +22,7 @@ pub use credentials::{CredentialKind, CredentialReport, LoginReport, RevocationR
 pub use missing::{MissingRangeReport, MissingState};
 
 /// The ring as one node sees it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RingReport {
     /// The cluster's UUID; `None` while it is not formed.
@@ -79,7 +80,7 @@ impl RingReport {
 }
 
 /// An increase of the number of shards.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ShardGenerationReport {
     /// The number of shards before.
@@ -91,7 +92,7 @@ pub struct ShardGenerationReport {
 }
 
 /// One member of the ring.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MemberReport {
     /// The node id.
@@ -102,6 +103,7 @@ pub struct MemberReport {
     #[serde(default)]
     pub cell: Option<u16>,
     /// `alive`, `suspect`, `down`, or `unknown` if gossip has not reported it since this node started.
+    #[schemars(extend("enum" = ["alive", "suspect", "down", "unknown"]))]
     pub state: String,
     /// Number of shards in which it holds a slot.
     pub shards_owned: usize,
@@ -110,6 +112,7 @@ pub struct MemberReport {
     /// Number of shards that are moving away from it.
     pub shards_leaving: usize,
     /// The member status: `active`, `draining`, `frontend`, or `stranger` if it is not a member.
+    #[schemars(extend("enum" = ["active", "draining", "frontend", "stranger"]))]
     pub standing: String,
     /// Its share of data relative to the other nodes of its zone, or 0 if it is not a member.
     pub weight: u32,
@@ -132,7 +135,7 @@ pub struct MemberReport {
 }
 
 /// The result of reloading a node's settings.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReloadReport {
     /// Settings that have changed and are in force, by flag.
@@ -142,7 +145,7 @@ pub struct ReloadReport {
 }
 
 /// The health and size of one node.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeReport {
     /// The node id.
@@ -236,7 +239,7 @@ pub struct NodeReport {
 }
 
 /// The encryption of a node's data directory.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EncryptionReport {
     /// Identifies the secret that the node needs to start.
@@ -254,7 +257,7 @@ pub struct EncryptionReport {
 }
 
 /// The end of an API key that clients use.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct KeyExpiryReport {
     /// The key's id.
@@ -270,7 +273,7 @@ pub struct KeyExpiryReport {
 }
 
 /// The settings of a tenant, or the defaults.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TenantReport {
     /// The tenant's name, or `None` for the defaults.
@@ -283,7 +286,7 @@ pub struct TenantReport {
 }
 
 /// A rule that rejects queries.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BlockedQueryReport {
     /// A query, or a regular expression.
@@ -295,7 +298,7 @@ pub struct BlockedQueryReport {
 }
 
 /// Requests or notifications that one limit or security check has blocked on a node.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BlockedReport {
     /// The flag or tenant setting that allows them.
@@ -307,7 +310,7 @@ pub struct BlockedReport {
 }
 
 /// A setting of a tenant.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TenantSettingReport {
     /// The setting's name.
@@ -321,7 +324,7 @@ pub struct TenantSettingReport {
 }
 
 /// An API key, without its secret.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct KeyReport {
     /// The key's id.
@@ -353,7 +356,7 @@ pub struct KeyReport {
 }
 
 /// A key with its secret, which is shown only once.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NewKeyReport {
     /// The key's id.
@@ -363,7 +366,7 @@ pub struct NewKeyReport {
 }
 
 /// The result of revoking a key.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RevokedKeyReport {
     /// The key's id.
@@ -373,7 +376,7 @@ pub struct RevokedKeyReport {
 }
 
 /// The shards that a tenant uses.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TenantShardsReport {
     /// The tenant's name.
@@ -385,7 +388,7 @@ pub struct TenantShardsReport {
 }
 
 /// One shard of a tenant.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TenantShard {
     /// Its number.
@@ -399,7 +402,7 @@ pub struct TenantShard {
 }
 
 /// A planned move of a slot.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PlannedMoveReport {
     /// The shard.
@@ -413,7 +416,7 @@ pub struct PlannedMoveReport {
 }
 
 /// The effects of a change of the member list, before it is made.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PlanReport {
     /// The moves, by shard.
@@ -435,7 +438,7 @@ pub struct PlanReport {
 }
 
 /// The new cluster that the surviving nodes form after the loss of a majority.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RecoveryReport {
     /// The ID of the cluster that lost its majority.
@@ -453,7 +456,7 @@ pub struct RecoveryReport {
 }
 
 /// One shard's metadata.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ShardReport {
     /// Its number.
@@ -477,7 +480,7 @@ pub struct ShardReport {
 }
 
 /// The result of comparing a node's shards with the other nodes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RepairReport {
     /// Shards compared.
@@ -489,7 +492,7 @@ pub struct RepairReport {
 }
 
 /// A move of a slot that is in progress.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SlotMoveReport {
     /// The slot's index.
@@ -503,7 +506,7 @@ pub struct SlotMoveReport {
 }
 
 /// The progress of a shard transfer on its target node.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MoveProgress {
     /// Seconds since the move started.
@@ -519,7 +522,7 @@ pub struct MoveProgress {
 }
 
 /// One change of the member list or of a shard's record.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct HistoryEntry {
     /// The time, in RFC 3339.
@@ -531,7 +534,7 @@ pub struct HistoryEntry {
 }
 
 /// The shard and the nodes that hold a series.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct OwnersReport {
     /// The tenant.
@@ -549,21 +552,21 @@ pub struct OwnersReport {
 }
 
 /// One of the nodes that hold a series.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct OwnerReport {
     /// The node id.
     pub node: String,
     /// Its zone.
     pub zone: String,
-    /// As in [`MemberReport::state`].
+    /// `alive`, `suspect`, `down` or `unknown`.
     pub state: String,
     /// `slot N`, or `moving to slot N`.
     pub role: String,
 }
 
 /// The metrics of a tenant that have the most active series, and the labels that cause them.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CardinalityReport {
     /// Active series, over all metrics.
@@ -577,7 +580,7 @@ pub struct CardinalityReport {
 }
 
 /// A metric and its labels.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MetricReport {
     /// The metric name.
@@ -589,7 +592,7 @@ pub struct MetricReport {
 }
 
 /// A label or metric name with a count.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct LabelReport {
     /// The name of a label or a metric.
@@ -599,9 +602,10 @@ pub struct LabelReport {
 }
 
 /// New series that a limit rejected.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[serde(rename = "RefusedReport")]
+#[schemars(rename = "RejectedSeriesReport")]
 pub struct RejectedSeriesReport {
     /// The number of rejected series by metric.
     pub metrics: Vec<LabelReport>,
@@ -610,8 +614,9 @@ pub struct RejectedSeriesReport {
 }
 
 /// The requests and samples that one limit has rejected.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "RefusedCount")]
+#[schemars(rename = "RejectedCount")]
 pub struct RejectedCount {
     /// Whole requests.
     pub requests: u64,
@@ -620,7 +625,7 @@ pub struct RejectedCount {
 }
 
 /// A tenant's usage in a time range.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UsageReport {
     /// The tenant.
@@ -647,7 +652,7 @@ pub struct UsageReport {
 }
 
 /// A query that is running on a node, or has recently finished there.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct QueryReport {
     /// The id with which the query can be cancelled: the node and a number.
@@ -673,7 +678,7 @@ pub struct QueryReport {
 }
 
 /// An estimate of the data that a query will read.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct QueryPlanReport {
     /// One estimate for each selector and tenant.
@@ -683,7 +688,7 @@ pub struct QueryPlanReport {
 }
 
 /// An estimate of the data that one selector will read.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReadReport {
     /// The selector, in PromQL.
@@ -710,7 +715,7 @@ pub struct ReadReport {
 }
 
 /// The operations that are applied to series while they are read.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StageReport {
     /// The expression that runs on the nodes that store the series.
@@ -722,7 +727,7 @@ pub struct StageReport {
 }
 
 /// Metrics that have active series but are never read.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct UnusedReport {
     /// Active series, over all metrics.

@@ -12,6 +12,8 @@ pub(crate) mod regions;
 pub(crate) mod remote_read;
 mod results;
 mod scan;
+pub(crate) mod schema;
+mod stats;
 mod trace;
 pub(crate) mod unsupported;
 pub(crate) mod user_limits;

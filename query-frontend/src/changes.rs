@@ -20,6 +20,7 @@ mod timeline;
 
 use saturn_api::ApiError;
 use saturn_promql::ast::Expr;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use self::attributes::{Attribute, Attributes};
@@ -40,7 +41,7 @@ const HINT_DEVIATIONS: f64 = 2.0;
 const PART_RELATIVE_SIZE_MIN: f64 = 0.75;
 
 /// The result of an analysis.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ChangeReport {
     outcome: ChangeOutcome,
@@ -59,7 +60,7 @@ pub(crate) struct ChangeReport {
     metrics: Vec<RelatedMetric>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 enum ChangeOutcome {
     /// The selected range or the time before it has too few values.
@@ -72,7 +73,7 @@ enum ChangeOutcome {
 }
 
 /// The mean of the total between two Unix times in seconds.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 struct PeriodMean {
     start: f64,
     end: f64,
@@ -80,7 +81,7 @@ struct PeriodMean {
 }
 
 /// A label value whose series account for much more of the change than of the total.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 struct ChangeCause {
     #[serde(flatten)]

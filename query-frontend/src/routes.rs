@@ -1,42 +1,69 @@
 //! The routes of the Prometheus-compatible query API.
 
-use axum::Router;
-use axum::routing::{get, post};
-use saturn_api::{Filtering, Permission, RouteGroup, form_routes};
+mod listings;
+
+use axum::http::StatusCode;
+use saturn_api::parameters::{LABEL_FILTERS, Parameter, count, duration, flag, text, time};
+use saturn_api::{
+    Endpoint, Filtering, PROTOBUF, Permission, RouteGroup, Routes, TEXT, form_routes, region_endpoint,
+};
+use saturn_proto::report::QueryPlanReport;
 use saturn_ring::AccessScope;
 
 use super::routing;
-use crate::api::lists::{active_series, cardinality, metadata, search};
-use crate::api::{
-    QueryApi, changes, exemplars, export, federate, query, regions, remote_read, unsupported, user_limits,
-};
+use crate::api::schema::{QueryData, SeriesExemplars, SyntaxNode};
+use crate::api::{QueryApi, changes, exemplars, export, federate, query, regions, remote_read, unsupported};
+use crate::changes::ChangeReport;
+
+const QUERY: Parameter = text("query", "The PromQL expression.").required().example("up");
+const TIME: Parameter = time("time", "The evaluation time. Default: now.");
+const SELECTORS: Parameter = text("match[]", "A series selector.").repeated().example("up");
+const REGIONS: Parameter = text("regions", "The regions to read, separated by commas, or `*` for all.");
+const PARTIAL_RESPONSE: [Parameter; 2] = [
+    flag(
+        "partial_response",
+        "With `false`, fails with 503 instead of returning incomplete data with a warning.",
+    ),
+    flag("deny_partial_response", "With `true`, the same."),
+];
+const EVALUATION: [Parameter; 8] = [
+    duration("timeout", "Shortens the tenant's query timeout."),
+    duration("lookback_delta", "How far back a selector looks for a sample."),
+    count("limit", "The maximum number of series. 0 means no limit."),
+    text("stats", "Adds statistics to the response. With `all`, also for each step."),
+    flag("nocache", "Bypasses the results cache."),
+    text("max_source_resolution", "`0s` reads raw samples instead of downsampled data. Default: `auto`."),
+    flag("trace", "Adds a `trace` with the time spent on each node."),
+    REGIONS,
+];
 
 impl QueryApi {
     /// The routes of the query API.
     pub fn routes(&self) -> Vec<RouteGroup> {
         let read = Permission::Tenant(AccessScope::Read);
-        let syntax = Router::new()
-            .route("/api/v1/format_query", get(query::format).post(query::format))
-            .route("/api/v1/parse_query", get(query::parse).post(query::parse));
-        // This report covers a whole tenant, such as its rejected series, which label filters cannot restrict.
-        let report = Router::new().route("/api/v1/cardinality/metrics", get(cardinality::metrics));
-        let of_regions = Router::new()
-            .route("/api/v1/region/query", post(regions::serve_query))
-            .route("/api/v1/region/list", post(regions::serve_list));
-        let analysis = Router::new().route("/api/v1/changes", get(changes::changes).post(changes::changes));
+        let filtered = |routes: Routes<Self>| {
+            let routes = routes.each(|endpoint| endpoint.parameters(&LABEL_FILTERS));
+            RouteGroup::new(read, Filtering::Applied, routes.with_state(self.clone())).rate_limited()
+        };
+        // Remote read has its own compression.
+        let reads =
+            form_routes(queries().merge(raw_samples()).merge(listings::routes())).merge(remote_read());
+
         vec![
-            RouteGroup::new(read, Filtering::Applied, form_routes(analysis).with_state(self.clone()))
-                .rate_limited(),
-            RouteGroup::new(read, Filtering::Applied, read_routes().with_state(self.clone()))
-                .rate_limited()
-                .light(),
-            RouteGroup::new(read, Filtering::Applied, of_regions.with_state(self.clone()))
+            filtered(form_routes(analysis())),
+            filtered(reads).light(),
+            RouteGroup::new(read, Filtering::Applied, of_regions().with_state(self.clone()))
                 .root_only()
                 .with_suspended_tenants()
                 .rate_limited(),
-            RouteGroup::new(read, Filtering::Applied, form_routes(syntax)),
-            RouteGroup::new(read, Filtering::Rejected, form_routes(report).with_state(self.clone()))
-                .rate_limited(),
+            RouteGroup::new(read, Filtering::Applied, form_routes(syntax())),
+            // This report covers a whole tenant, such as its rejected series, which label filters cannot restrict.
+            RouteGroup::new(
+                read,
+                Filtering::Rejected,
+                form_routes(listings::report()).with_state(self.clone()),
+            )
+            .rate_limited(),
             RouteGroup::new(read, Filtering::Applied, unsupported::routes()),
             RouteGroup::new(
                 Permission::Cluster(AccessScope::Read),
@@ -53,38 +80,123 @@ impl QueryApi {
     }
 }
 
-/// The endpoints that read series and apply label filters.
-fn read_routes() -> Router<QueryApi> {
-    let reading = Router::new()
-        .route("/api/v1/query", get(query::instant).post(query::instant))
-        .route("/api/v1/query_range", get(routing::range).post(routing::range))
-        .route("/api/v1/explain_query", get(query::explain).post(query::explain))
-        .route("/api/v1/query_exemplars", get(exemplars::query).post(exemplars::query))
-        .route("/api/v1/metadata", get(metadata::metadata))
-        .route("/api/v1/series", get(query::series).post(query::series))
-        .route("/api/v1/labels", get(query::labels).post(query::labels))
-        .route("/api/v1/label/{name}/values", get(query::label_values))
-        .route("/api/v1/search/metric_names", get(search::metric_names).post(search::metric_names))
-        .route("/api/v1/search/label_names", get(search::label_names).post(search::label_names))
-        .route("/api/v1/search/label_values", get(search::label_values).post(search::label_values))
-        .route("/api/v1/status/tsdb", get(cardinality::tsdb))
+fn queries() -> Routes<QueryApi> {
+    let instant = Endpoint::get_or_post("/api/v1/query", "Evaluates a query at one time.")
+        .manual("query/promql.md")
+        .parameters(&[QUERY, TIME])
+        .parameters(&EVALUATION)
+        .parameters(&PARTIAL_RESPONSE)
+        .returns::<QueryData>();
+    let range =
+        Endpoint::get_or_post("/api/v1/query_range", "Evaluates a query at each step of a time range.")
+            .manual("query/promql.md")
+            .parameters(&[
+                QUERY,
+                time("start", "The first step.").required(),
+                time("end", "The end of the range.").required(),
+                duration("step", "The time between steps.").required(),
+            ])
+            .parameters(&EVALUATION)
+            .parameters(&PARTIAL_RESPONSE)
+            .returns::<QueryData>();
+    let explain = Endpoint::get_or_post(
+        "/api/v1/explain_query",
+        "Returns the plan of a query, and estimates what it will read.",
+    )
+    .parameters(&[
+        QUERY,
+        TIME,
+        time("start", "The first step of a range query."),
+        time("end", "The end of its range."),
+        duration("step", "The time between steps. Makes it a range query."),
+    ])
+    .returns::<QueryPlanReport>();
+    let exemplars =
+        Endpoint::get_or_post("/api/v1/query_exemplars", "Returns the exemplars of a query's series.")
+            .manual("query/traces-and-logs.md")
+            .parameters(&[
+                QUERY,
+                time("start", "The earliest exemplar."),
+                time("end", "The latest exemplar."),
+                REGIONS,
+            ])
+            .parameters(&PARTIAL_RESPONSE)
+            .returns::<Vec<SeriesExemplars>>()
+            .returns_status(StatusCode::NO_CONTENT);
+
+    Routes::new()
+        .route(query::instant, instant)
+        .route(routing::range, range)
+        .route(query::explain, explain)
+        .route(exemplars::query, exemplars)
+}
+
+fn raw_samples() -> Routes<QueryApi> {
+    let export = Endpoint::get_or_post("/api/v1/export", "Streams raw samples as JSON lines.")
+        .manual("reference/http-api.md#export")
+        .parameters(&[
+            SELECTORS.required(),
+            text("start", "The first sample: a time, Unix milliseconds, or a relative time such as `-1h`."),
+            text("end", "The last sample, in the same formats."),
+            count("max_rows_per_line", "The number of samples per line, at most 50,000."),
+        ])
+        .returns_media("application/stream+json");
+    let federate =
+        Endpoint::get("/federate", "Returns the newest sample of each series, without native histograms.")
+            .manual("reference/http-api.md#federation")
+            .parameters(&[SELECTORS])
+            .returns_media(TEXT);
+
+    Routes::new().route(export::export, export).route(federate::federate, federate)
+}
+
+fn remote_read() -> Routes<QueryApi> {
+    let endpoint = Endpoint::post("/api/v1/read", "Prometheus remote read, sampled or streamed.")
+        .aliases(&["/api/v1/prom/remote/read"])
+        .manual("reference/http-api.md#remote-read")
+        .parameters(&[flag("partial_response", "Returns incomplete data instead of an error.")])
+        .body(PROTOBUF)
+        .returns_media(PROTOBUF)
+        .returns_media("application/x-streamed-protobuf");
+    Routes::new().route(remote_read::read, endpoint)
+}
+
+fn analysis() -> Routes<QueryApi> {
+    let endpoint = Endpoint::get_or_post(
+        "/api/v1/changes",
+        "Finds the label values and metrics that explain a change in a query.",
+    )
+    .manual("alerting/incidents.md#what-changed")
+    .parameters(&[
+        QUERY,
+        time("start", "The start of the range with the change.").required(),
+        time("end", "Its end.").required(),
+        REGIONS,
+    ])
+    .parameters(&PARTIAL_RESPONSE)
+    .returns::<ChangeReport>();
+    Routes::new().route(changes::changes, endpoint)
+}
+
+fn syntax() -> Routes {
+    let format = Endpoint::get_or_post("/api/v1/format_query", "Formats a query.").returns::<String>();
+    let parse = Endpoint::get_or_post("/api/v1/parse_query", "Returns the syntax tree of a query.")
+        .returns::<SyntaxNode>();
+    Routes::new()
+        .route(query::format, format)
+        .route(query::parse, parse)
+        .each(|endpoint| endpoint.parameters(&[QUERY]))
+}
+
+fn of_regions() -> Routes<QueryApi> {
+    Routes::new()
         .route(
-            "/api/v1/cardinality/label_names",
-            get(cardinality::label_names).post(cardinality::label_names),
+            regions::serve_query,
+            Endpoint::post("/api/v1/region/query", "Runs a part of another region's query."),
         )
         .route(
-            "/api/v1/cardinality/label_values",
-            get(cardinality::label_values).post(cardinality::label_values),
+            regions::serve_list,
+            Endpoint::post("/api/v1/region/list", "Lists series or labels for another region."),
         )
-        .route(
-            "/api/v1/cardinality/active_series",
-            get(active_series::active_series).post(active_series::active_series),
-        )
-        .route("/api/v1/export", get(export::export).post(export::export))
-        .route("/api/v1/user_limits", get(user_limits::user_limits))
-        .route("/federate", get(federate::federate));
-    // Remote read has its own compression.
-    form_routes(reading)
-        .route("/api/v1/read", post(remote_read::read))
-        .route("/api/v1/prom/remote/read", post(remote_read::read))
+        .each(region_endpoint)
 }

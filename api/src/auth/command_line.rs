@@ -7,12 +7,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Query, State};
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::{Redirect, Response};
-use axum::routing::{get, post};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use saturn_cluster::clock;
 use saturn_proto::report::LoginReport;
@@ -22,8 +20,11 @@ use sha2::{Digest as _, Sha256};
 use super::authenticator::Authenticator;
 use super::session::{COMMAND_LINE_PREFIX, SESSION, SessionUser};
 use super::signed_token::{sign_token, verify_token};
+use crate::endpoint::Endpoint;
 use crate::error::ApiError;
+use crate::parameters::{count, text};
 use crate::response::{Warnings, success_of};
+use crate::routes::Routes;
 
 const CODE_PURPOSE: &str = "saturnctl code";
 /// Long enough to copy the link from a browser on another host.
@@ -31,12 +32,23 @@ const CODE_LIFETIME: Duration = Duration::from_secs(300);
 /// A code holds the content of a session cookie.
 const FORM_BYTES_MAX: usize = 64 << 10;
 
-pub(crate) fn routes(authenticator: Arc<Authenticator>) -> Router {
-    Router::new()
-        .route("/-/sign-in/cli", get(issue_code))
-        .route("/-/sign-in/token", post(exchange_code))
-        .layer(DefaultBodyLimit::max(FORM_BYTES_MAX))
-        .with_state(authenticator)
+pub(crate) fn routes() -> Routes<Arc<Authenticator>> {
+    let code =
+        Endpoint::get("/-/sign-in/cli", "Redirects a signed-in browser to `saturnctl login`, with a code.")
+            .parameters(&[
+                count("port", "The loopback port of `saturnctl`.").required(),
+                text("challenge", "The SHA-256 of its verifier, in Base64.").required(),
+            ])
+            .returns_status(StatusCode::SEE_OTHER);
+    let token = Endpoint::post("/-/sign-in/token", "Exchanges the code of `saturnctl login` for a token.")
+        .parameters(&[
+            text("code", "The code from the redirect.").required(),
+            text("verifier", "The secret from which the challenge was made.").required(),
+        ])
+        .returns::<LoginReport>();
+
+    let routes = Routes::new().route(issue_code, code).route(exchange_code, token);
+    routes.layered(|router| router.layer(DefaultBodyLimit::max(FORM_BYTES_MAX)))
 }
 
 fn no_session() -> ApiError {

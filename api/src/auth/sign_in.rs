@@ -2,38 +2,50 @@
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::{Query, Request, State};
-use axum::http::header::{ACCEPT, CACHE_CONTROL, SET_COOKIE};
+use axum::http::header::{ACCEPT, SET_COOKIE};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue, Method};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use axum::response::{AppendHeaders, IntoResponse as _, Redirect, Response};
-use axum::routing::get;
 use saturn_proto::audit::AuditEntry;
 use serde::Deserialize;
 
 use super::authenticator::Authenticator;
-use super::caller::Caller;
 use super::oidc::{OidcProvider, Prompt, SignInAttempt};
 use super::session::{ATTEMPT, Cookie, RENEWAL, SESSION, SIGNED_OUT, SessionUser};
 use super::signed_token::SigningKeys;
 use super::web_config::ActiveWebConfig;
-use crate::auth::permission::Permission;
 use crate::client::client_address;
+use crate::endpoint::{Endpoint, TEXT};
 use crate::error::ApiError;
-use crate::response::{Warnings, success_of};
+use crate::parameters::{flag, text};
+use crate::routes::Routes;
 
 /// A longer link to return to would not fit into a cookie.
 const LINK_BYTES_MAX: usize = 2500;
 
-/// The routes of the sign-in flow, and `/-/whoami`.
-pub(crate) fn routes(authenticator: Arc<Authenticator>) -> Router {
-    Router::new()
-        .route("/-/sign-in", get(begin))
-        .route("/-/sign-in/callback", get(finish))
-        .route("/-/sign-out", get(sign_out))
-        .route("/-/whoami", get(whoami))
-        .with_state(authenticator)
+/// The routes of the sign-in flow.
+pub(crate) fn routes() -> Routes<Arc<Authenticator>> {
+    let begin_endpoint = Endpoint::get("/-/sign-in", "Redirects a browser to the single sign-on provider.")
+        .parameters(&[
+            text("to", "The local link to return to."),
+            flag("renew", "Returns without a prompt if the provider's session has ended."),
+        ])
+        .returns_status(StatusCode::SEE_OTHER);
+    let finish_endpoint =
+        Endpoint::get("/-/sign-in/callback", "Completes the sign-in, and sets the session cookie.")
+            .parameters(&[
+                text("code", "The provider's authorization code."),
+                text("state", "Identifies the sign-in."),
+                text("error", "The provider's error code."),
+                text("error_description", "The provider's error message."),
+            ])
+            .returns_status(StatusCode::SEE_OTHER);
+
+    Routes::new()
+        .route(begin, begin_endpoint)
+        .route(finish, finish_endpoint)
+        .route(sign_out, Endpoint::get("/-/sign-out", "Removes the session cookie.").returns_media(TEXT))
 }
 
 /// The redirect to the sign-in for a browser that requests a page, if sign-in is configured.
@@ -206,40 +218,6 @@ fn no_role(user: &SessionUser) -> ApiError {
          the web configuration (err-saturn-no-role)",
         user.name, user.sub
     ))
-}
-
-/// `GET /-/whoami`: the caller's permissions, so that the web UI shows only the actions that are allowed.
-async fn whoami(
-    State(authenticator): State<Arc<Authenticator>>,
-    request: Request,
-) -> Result<Response, ApiError> {
-    let (parts, _) = request.into_parts();
-    let caller = match authenticator.authenticate(&parts, Permission::Public).await {
-        Ok((caller, _)) => Some(caller),
-        Err(error) if error.is_unauthorized() => None,
-        Err(error) => return Err(error),
-    };
-    let web = authenticator.web.current();
-    let can_renew = web.provider.is_some()
-        && authenticator
-            .cookie_keys()
-            .is_ok_and(|keys| RENEWAL.read::<bool>(&parts.headers, &keys).is_some());
-    let identity = serde_json::json!({
-        "name": caller.as_ref().map(|caller| &caller.name),
-        // The tenants of each scope; null means all tenants.
-        "scopes": caller.as_ref().map(Caller::scopes).unwrap_or_default(),
-        "operates": caller.as_ref().is_some_and(|caller| caller.check(Permission::Operate).is_ok()),
-        "defaultTenant": authenticator.state.serving().ok().and_then(|serving| serving.coordinator.tenants().default_tenant.clone()),
-        "hasRegions": caller.is_some() && authenticator.state.serving().is_ok_and(|serving| !serving.coordinator.tenants().regions.is_empty()),
-        "canSignIn": web.provider.is_some(),
-        "signInUrl": web.provider.as_ref().map(|provider| format!("{}/-/sign-in", provider.url())),
-        "canRenew": can_renew,
-        "needsCredentials": !web.is_open(authenticator.allows_anonymous),
-        "version": env!("CARGO_PKG_VERSION"),
-    });
-    let mut response = success_of(&identity, &Warnings::default());
-    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    Ok(response)
 }
 
 /// `GET /-/sign-out`: removes the session cookie, and stops its renewal.

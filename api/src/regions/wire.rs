@@ -6,7 +6,9 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
 use prost::Message;
 
+use crate::endpoint::Endpoint;
 use crate::error::ApiError;
+use crate::parameters::{choice, text};
 use crate::params::Params;
 
 /// The only version of the protocol so far.
@@ -42,6 +44,15 @@ pub fn decode_message<M: Message + Default>(bytes: &[u8], bytes_max: usize) -> R
 /// The response to another region.
 pub fn message_response(message: &impl Message) -> Response {
     ([(CONTENT_TYPE, MEDIA_TYPE)], encode_message(message)).into_response()
+}
+
+/// Completes the description of an endpoint that other regions call.
+pub fn region_endpoint(endpoint: Endpoint) -> Endpoint {
+    let parameters = [
+        choice("protocol", &[PROTOCOL_VERSION], "The version of the protocol between regions.").required(),
+        text("region", "The name of the region that is called.").required(),
+    ];
+    endpoint.parameters(&parameters).body(MEDIA_TYPE).returns_media(MEDIA_TYPE)
 }
 
 /// Checks that the request of another region has a known protocol version, and is meant for the region `name`.

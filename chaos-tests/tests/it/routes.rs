@@ -1,9 +1,10 @@
 //! The routes of the HTTP API, for tests that visit all of them.
 
 use anyhow::{Context as _, Result, ensure};
+use serde_json::Value;
 
-/// `make reference` generates this page from the router, and a test of the server fails if they differ.
-const ENDPOINTS_DOC: &str = "../docs/reference/endpoints.md";
+/// `make reference` generates this document from the routes, and a test of the server fails if they differ.
+const DOCUMENT: &str = "../docs/reference/openapi.json";
 
 /// One method of an endpoint.
 #[derive(Debug)]
@@ -11,7 +12,7 @@ pub(crate) struct Route {
     pub(crate) method: String,
     /// The path, with its parameters in braces.
     pub(crate) path: String,
-    /// The required scope, as the page describes it.
+    /// The required scope, as the document describes it.
     pub(crate) scope: String,
 }
 
@@ -28,16 +29,17 @@ impl Route {
     }
 }
 
+pub(crate) fn document() -> Result<Value> {
+    Ok(serde_json::from_str(&std::fs::read_to_string(DOCUMENT)?)?)
+}
+
 pub(crate) fn all() -> Result<Vec<Route>> {
     let mut routes = Vec::new();
-    for row in std::fs::read_to_string(ENDPOINTS_DOC)?.lines().filter(|line| line.starts_with("| `/")) {
-        let cells: Vec<&str> = row.split('|').map(str::trim).collect();
-        let [path, methods, scope] = cells[1..].first_chunk().context("three columns")?;
-        routes.extend(methods.split(", ").map(|method| Route {
-            method: method.to_owned(),
-            path: path.trim_matches('`').to_owned(),
-            scope: scope.replace('`', ""),
-        }));
+    for (path, item) in document()?["paths"].as_object().context("paths")? {
+        for (method, operation) in item.as_object().context("operations")? {
+            let scope = operation["x-saturn-scope"].as_str().context("a scope")?.replace('`', "");
+            routes.push(Route { method: method.to_uppercase(), path: path.clone(), scope });
+        }
     }
     ensure!(routes.len() > 200, "only {routes:?}");
     Ok(routes)

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Where agents send a [`Heartbeat`].
@@ -15,7 +16,7 @@ pub const AGENT_HEADER: &str = "x-saturn-agent";
 pub const REPLAY_RATE_HEADER: &str = "x-saturn-replay-rate";
 
 /// The status that an agent reports periodically.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Heartbeat {
     /// The `instance` label of its host.
@@ -53,19 +54,21 @@ pub struct Heartbeat {
 }
 
 /// A remote configuration that an agent rejected or rolled back.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "RefusedConfig")]
+#[schemars(rename = "RejectedConfig")]
 pub struct RejectedConfig {
-    /// See [`ConfigOffer::id`].
+    /// `NAME@VERSION`.
     pub id: String,
     /// A human-readable reason.
     pub reason: String,
 }
 
 /// The response to a heartbeat.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[serde(rename = "HeartbeatAnswer")]
+#[schemars(rename = "HeartbeatResponse")]
 pub struct HeartbeatResponse {
     /// The cluster's time.
     pub now_ms: i64,
@@ -77,8 +80,9 @@ pub struct HeartbeatResponse {
 }
 
 /// A version of a remote configuration.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename = "Offer")]
+#[schemars(rename = "ConfigOffer")]
 pub struct ConfigOffer {
     /// `NAME@VERSION`.
     pub id: String,
@@ -87,7 +91,7 @@ pub struct ConfigOffer {
 }
 
 /// The cluster's record of one agent.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct AgentReport {
     /// Its last heartbeat.
@@ -104,7 +108,7 @@ pub struct AgentReport {
 }
 
 /// A list of a tenant's agents, those with problems first, and the tenant's remote configurations.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct FleetReport {
     /// The matching agents, up to the requested limit.
     pub agents: Vec<AgentReport>,
@@ -117,10 +121,10 @@ pub struct FleetReport {
 }
 
 /// The rollout progress of the latest version of a remote configuration.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ConfigReport {
-    /// See [`ConfigOffer::id`].
+    /// `NAME@VERSION`.
     pub id: String,
     /// The labels, tags or facts that select its agents.
     pub selector: BTreeMap<String, String>,

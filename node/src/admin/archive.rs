@@ -9,7 +9,9 @@ use saturn_model::{Selection, TenantId};
 use saturn_proto::report::{ArchiveNodeReport, ArchiveReport};
 
 use super::AdminState;
-use crate::archiver::{ArchiveRequest, Archiver, RestoreOptions, RestoreScope, SERVICE, SaveOptions};
+use crate::archiver::{
+    ArchiveRequest, Archiver, RestoreConflict, RestoreOptions, RestoreScope, SERVICE, SaveOptions,
+};
 
 /// Default maximum age of the raw samples that are restored.
 const DEFAULT_RAW_AGE_MS: i64 = 30 * 86_400_000;
@@ -78,7 +80,8 @@ pub(crate) async fn plan_restore(
 }
 
 fn cannot_restore(error: anyhow::Error) -> ApiError {
-    ApiError::unavailable(format!("cannot restore: {error:#}"))
+    let message = format!("cannot restore: {error:#}");
+    if error.is::<RestoreConflict>() { ApiError::conflict(message) } else { ApiError::unavailable(message) }
 }
 
 fn restore_options(params: &Params) -> Result<RestoreOptions, ApiError> {

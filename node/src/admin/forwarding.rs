@@ -76,6 +76,10 @@ pub(super) async fn forward(
 
 async fn call(admin: &AdminState, node: NodeId, request: Request) -> Result<Response, ApiError> {
     let cluster = admin.state.cluster()?;
+    if !cluster.has_node(&node)? {
+        return Err(ApiError::not_found(format!("there is no node {node}: see `saturnctl ring status`")));
+    }
+
     let (parts, body) = request.into_parts();
     // The metering layer has read the body already, within its limit.
     let body = axum::body::to_bytes(body, usize::MAX)

@@ -12,12 +12,22 @@ use saturn_cluster::{Cluster, IssuedKey, clock};
 use saturn_model::TenantId;
 use saturn_proto::report::{KeyReport, NewKeyReport, RevokedKeyReport};
 use saturn_ring::{AccessScope, ApiKey, Grant, TenantLabel, TenantSetting};
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use super::{AdminState, tenants};
 
 /// Maximum length of a key's name.
 const NAME_CHARS_MAX: usize = 200;
 const ID_BYTES_MAX: usize = 32;
+
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct PutKeyReport {
+    /// Whether the key differs from the stored one.
+    is_changed: bool,
+    has_tenant_label: bool,
+}
 
 /// `GET /api/v1/admin/keys`: all keys, without their secrets. `lastUsed` is the last use on this node.
 pub(crate) async fn list(State(admin): State<AdminState>) -> Result<Response, ApiError> {
@@ -113,11 +123,8 @@ pub(crate) async fn change(
         }
         "put" => {
             let is_changed = put(&cluster, &id, &params).await?;
-            let has_label = params.get("tenant_label").is_some();
-            Ok(success_of(
-                &serde_json::json!({"isChanged": is_changed, "hasTenantLabel": has_label}),
-                &Warnings::default(),
-            ))
+            let has_tenant_label = params.get("tenant_label").is_some();
+            Ok(success_of(&PutKeyReport { is_changed, has_tenant_label }, &Warnings::default()))
         }
         other => {
             Err(ApiError::not_found(format!("unknown action {other:?}: expected rotate, revoke, set or put")))

@@ -1,5 +1,6 @@
 //! Status endpoints of the node: health, readiness, metrics, configuration, ring and build information.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::extract::{RawQuery, State};
@@ -12,12 +13,59 @@ use saturn_api::{ApiError, Params, Warnings, success_of};
 use saturn_cluster::{Lifecycle, clock};
 use saturn_model::{MatchOp, Matcher};
 use saturn_proto::report::NodeReport;
+use saturn_ruler::alertmanager::api::types::VersionInfo;
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use super::AdminState;
 use crate::process::exposition;
 
 /// A node whose disk hangs reports that without the sizes of its data after this time.
 const STATS_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Notification {
+    text: String,
+    date: String,
+    active: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct BuildInfo {
+    application: &'static str,
+    #[serde(flatten)]
+    version: VersionInfo,
+    features: BTreeMap<&'static str, &'static str>,
+}
+
+/// The fields that are specific to Go or to Prometheus's storage are empty.
+#[derive(Default, Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct RuntimeInfo {
+    start_time: String,
+    #[serde(rename = "CWD")]
+    directory: String,
+    hostname: String,
+    server_time: String,
+    reload_config_success: bool,
+    last_config_time: String,
+    corruption_count: u64,
+    goroutine_count: u64,
+    #[serde(rename = "GOMAXPROCS")]
+    cores: usize,
+    #[serde(rename = "GOMEMLIMIT")]
+    go_memory_limit: u64,
+    #[serde(rename = "GOGC")]
+    go_gc: String,
+    #[serde(rename = "GODEBUG")]
+    go_debug: String,
+    storage_retention: String,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct EffectiveConfig {
+    yaml: String,
+}
 
 /// `GET /-/healthy`, with Prometheus's response text.
 pub(crate) async fn healthy() -> &'static str {
@@ -60,8 +108,8 @@ pub(crate) async fn notifications(State(admin): State<AdminState>) -> Result<Res
         Err(error) => vec![error.to_string()],
     };
     let date = jiff::Timestamp::now().to_string();
-    let notification = |text: &String| serde_json::json!({"text": text, "date": date, "active": true});
-    Ok(success_of(&problems.iter().map(notification).collect::<Vec<_>>(), &Warnings::default()))
+    let notification = |text| Notification { text, date: date.clone(), active: true };
+    Ok(success_of(&Vec::from_iter(problems.into_iter().map(notification)), &Warnings::default()))
 }
 
 /// `GET /api/v1/status/self_metrics`: the contents of `/metrics` as JSON, filtered by `metric_name_pattern`.
@@ -106,45 +154,35 @@ pub(crate) async fn reload(State(admin): State<AdminState>) -> Result<Response, 
 
 /// `GET /api/v1/status/buildinfo`.
 pub(crate) async fn buildinfo() -> Response {
-    let info = serde_json::json!({
-        "application": "Saturn",
-        "version": env!("CARGO_PKG_VERSION"),
-        "revision": "",
-        "branch": "",
-        "buildUser": "",
-        "buildDate": "",
-        "goVersion": "",
+    let info = BuildInfo {
+        application: "Saturn",
+        version: VersionInfo { version: env!("CARGO_PKG_VERSION").to_owned(), ..VersionInfo::default() },
         // Grafana lets users edit rules only if these features are present.
-        "features": {"ruler_config_api": "true", "alertmanager_config_api": "true"},
-    });
+        features: BTreeMap::from([("ruler_config_api", "true"), ("alertmanager_config_api", "true")]),
+    };
     success_of(&info, &Warnings::default())
 }
 
-/// `GET /api/v1/status/runtimeinfo`. The fields that are specific to Go are empty.
+/// `GET /api/v1/status/runtimeinfo`.
 pub(crate) async fn runtimeinfo(State(admin): State<AdminState>) -> Response {
     let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let directory = std::env::current_dir().unwrap_or_default();
-    let info = serde_json::json!({
-        "startTime": admin.info.started.to_string(),
-        "CWD": directory.display().to_string(),
-        "hostname": hostname.trim(),
-        "serverTime": jiff::Timestamp::now().to_string(),
-        "reloadConfigSuccess": admin.reloader.is_valid(),
-        "lastConfigTime": clock::rfc3339(admin.reloader.last_success_ms()),
-        "corruptionCount": 0,
-        "goroutineCount": 0,
-        "GOMAXPROCS": std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
-        "GOMEMLIMIT": 0,
-        "GOGC": "",
-        "GODEBUG": "",
-        "storageRetention": "",
-    });
+    let info = RuntimeInfo {
+        start_time: admin.info.started.to_string(),
+        directory: directory.display().to_string(),
+        hostname: hostname.trim().to_owned(),
+        server_time: jiff::Timestamp::now().to_string(),
+        reload_config_success: admin.reloader.is_valid(),
+        last_config_time: clock::rfc3339(admin.reloader.last_success_ms()),
+        cores: std::thread::available_parallelism().map_or(1, std::num::NonZero::get),
+        ..RuntimeInfo::default()
+    };
     success_of(&info, &Warnings::default())
 }
 
 /// `GET /api/v1/status/config`: the effective settings, as a configuration file.
 pub(crate) async fn config(State(admin): State<AdminState>) -> Response {
-    success_of(&serde_json::json!({ "yaml": admin.reloader.effective().yaml() }), &Warnings::default())
+    success_of(&EffectiveConfig { yaml: admin.reloader.effective().yaml() }, &Warnings::default())
 }
 
 /// `GET /api/v1/status/flags`: the effective settings, by flag.

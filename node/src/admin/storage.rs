@@ -8,7 +8,8 @@ use axum::response::{IntoResponse as _, Response};
 use saturn_api::{ApiError, Params, Tenant, Warnings, success_of};
 use saturn_model::{Selection, TimestampMs};
 use saturn_storage::{Corruption, Engine, StorageError};
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use super::AdminState;
 
@@ -79,21 +80,55 @@ async fn run_blocking<T: Send + 'static>(
     }
 }
 
+/// The amount of data that a scrub has verified, and the damage.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct ScrubReport {
+    segments: u64,
+    samples: u64,
+    rows: u64,
+    bytes: u64,
+    damage: Vec<Damage>,
+    /// The number of further damaged places.
+    more_damage: u64,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct Damage {
+    file: String,
+    shard: Option<u16>,
+    segment: Option<u64>,
+    first_ms: Option<i64>,
+    last_ms: Option<i64>,
+    /// The first unreadable series, if it is known.
+    series: Option<String>,
+    series_count: u64,
+    /// A description of the problem.
+    what: String,
+}
+
 /// `POST /api/v1/admin/tsdb/scrub`: verifies the checksums of all data on this node's disk, and reports any
 /// damage.
 pub(crate) async fn scrub(State(admin): State<AdminState>) -> Result<Response, ApiError> {
     let report = run_blocking(&admin, "scrub", Engine::scrub).await?;
-    let damage = |damage: &Corruption| {
-        json!({
-            "file": damage.file, "shard": damage.shard.map(|shard| shard.0), "segment": damage.segment,
-            "firstMs": damage.range_ms.map(|range| range.0), "lastMs": damage.range_ms.map(|range| range.1),
-            "series": damage.series, "seriesCount": damage.series_count, "what": damage.description,
-        })
+    let damage = |damage: Corruption| Damage {
+        file: damage.file,
+        shard: damage.shard.map(|shard| shard.0),
+        segment: damage.segment,
+        first_ms: damage.range_ms.map(|range| range.0),
+        last_ms: damage.range_ms.map(|range| range.1),
+        series: damage.series,
+        series_count: damage.series_count,
+        what: damage.description,
     };
-    let damage: Vec<serde_json::Value> = report.corruptions.iter().map(damage).collect();
-    let data = json!({
-        "segments": report.segments, "samples": report.samples, "rows": report.rows, "bytes": report.bytes,
-        "damage": damage, "moreDamage": report.unlisted_corruptions,
-    });
+    let data = ScrubReport {
+        segments: report.segments,
+        samples: report.samples,
+        rows: report.rows,
+        bytes: report.bytes,
+        damage: report.corruptions.into_iter().map(damage).collect(),
+        more_damage: report.unlisted_corruptions,
+    };
     Ok(success_of(&data, &Warnings::default()))
 }

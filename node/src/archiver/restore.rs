@@ -15,4 +15,4 @@ mod fetch;
 pub(super) mod job;
 mod merge;
 pub(super) mod progress;
-mod start;
+pub(super) mod start;

@@ -5,53 +5,113 @@ use std::sync::Arc;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use axum::{Router, routing};
+use saturn_api::parameters::{PRECONDITIONS, Parameter, count, flag, text, time};
 use saturn_api::{
-    ApiError, Caller, Filtering, Params, Permission, RouteGroup, Tenant, TextBody, UrlParams, Warnings,
-    form_routes, parse_json, success_of,
+    ApiError, Caller, Empty, Endpoint, Filtering, Params, Permission, RouteGroup, Routes, Tenant, TextBody,
+    UrlParams, Warnings, YAML, form_routes, parse_json, success_of,
 };
+use saturn_cluster::Reply;
 use saturn_cluster::documents::Document;
-use saturn_cluster::{Reply, clock};
 use saturn_dashboards::{DASHBOARD_BYTES_MAX, InvalidDashboard, Report};
 use saturn_model::{TimestampMs, format_bytes, work};
 use saturn_ring::AccessScope;
-use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
-use serde_json::{Value, json};
+use serde::Deserialize;
+use serde_json::value::to_raw_value;
+use serde_json::{Map, Value};
 use uuid::Uuid;
 
+use super::responses::{
+    CheckedDashboard, DashboardChange, DashboardList, DashboardSummary, DashboardVersion, DashboardVersions,
+    SavedDashboard, StoredDashboard,
+};
 use super::{Dashboards, links};
-use crate::dashboards::built_in::{BUILT_IN, BuiltInDashboard, summary};
+use crate::dashboards::built_in::{BUILT_IN, summary};
 use crate::dashboards::store::{Dashboard, DashboardRequest, compress, decompress};
+
+const UID: Parameter = text("uid", "The uid of the dashboard.").in_path();
+const TEMPLATES_PATH: &str = "/api/v1/link_templates";
 
 /// The routes of the dashboard API.
 pub(crate) fn routes(dashboards: &Arc<Dashboards>) -> Vec<RouteGroup> {
-    let group = |scope, routes| {
+    let group = |scope, filtering, routes| {
         let routes = form_routes(routes).with_state(Arc::clone(dashboards));
-        RouteGroup::new(Permission::Tenant(scope), Filtering::Rejected, routes)
+        RouteGroup::new(Permission::Tenant(scope), filtering, routes)
     };
-    let reads = Router::new()
-        .route("/api/v1/dashboards", routing::get(list))
-        .route("/api/v1/dashboards/{uid}", routing::get(show))
-        .route("/api/v1/dashboards/{uid}/versions", routing::get(versions))
-        .route("/api/v1/link_templates", routing::get(links::show));
-    let resolving = Router::new().route("/api/v1/links", routing::get(links::resolve));
-    let changes = Router::new()
-        .route("/api/v1/dashboards", routing::post(set))
-        .route("/api/v1/dashboards/{uid}", routing::delete(delete))
-        .route("/api/v1/link_templates", routing::post(links::set).delete(links::delete));
-    let checks = Router::new().route("/api/v1/check_dashboard", routing::post(check));
+    let resolving =
+        Endpoint::get("/api/v1/links", "Returns the links to traces and logs for a set of labels.")
+            .manual("query/traces-and-logs.md")
+            .parameters(&[
+                text("label", "`NAME=VALUE`.").repeated(),
+                time("start", "The start of the links' time range. Default: an hour before its end."),
+                time("end", "Its end. Default: now."),
+            ])
+            .returns::<links::Links>();
+    let checking = Endpoint::post(
+        "/api/v1/check_dashboard",
+        "Returns the import report of a dashboard without storing it.",
+    )
+    .json_body::<Map<String, Value>>()
+    .returns::<CheckedDashboard>();
+
     vec![
-        group(AccessScope::Read, reads),
+        group(AccessScope::Read, Filtering::Rejected, read_routes()),
         // Links contain nothing but the labels of the request, so keys with selectors may have them.
-        RouteGroup::new(
-            Permission::Tenant(AccessScope::Read),
-            Filtering::Applied,
-            form_routes(resolving).with_state(Arc::clone(dashboards)),
-        ),
-        group(AccessScope::Read, checks).body_limit(DASHBOARD_BYTES_MAX),
-        group(AccessScope::Rules, changes).body_limit(DASHBOARD_BYTES_MAX),
+        group(AccessScope::Read, Filtering::Applied, Routes::new().route(links::resolve, resolving)),
+        group(AccessScope::Read, Filtering::Rejected, Routes::new().route(check, checking))
+            .body_limit(DASHBOARD_BYTES_MAX),
+        group(AccessScope::Rules, Filtering::Rejected, change_routes()).body_limit(DASHBOARD_BYTES_MAX),
     ]
+}
+
+fn read_routes() -> Routes<Arc<Dashboards>> {
+    let all = Endpoint::get("/api/v1/dashboards", "Lists the dashboards.")
+        .parameters(&[flag("deleted", "Lists the deleted ones instead.")])
+        .returns::<DashboardList>();
+    let one = Endpoint::get("/api/v1/dashboards/{uid}", "Returns a dashboard.")
+        .parameters(&[
+            UID,
+            count("version", "The version. Default: the latest."),
+            flag("convert", "Converts it to Grafana's current classic schema."),
+        ])
+        .returns::<StoredDashboard<'_>>();
+    let history = Endpoint::get("/api/v1/dashboards/{uid}/versions", "Lists the versions of a dashboard.")
+        .parameters(&[UID])
+        .returns::<DashboardVersions>();
+    let templates =
+        Endpoint::get(TEMPLATES_PATH, "Returns the link templates, with an `ETag`.").returns_media(YAML);
+
+    Routes::new().route(list, all).route(show, one).route(versions, history).route(links::show, templates)
+}
+
+fn change_routes() -> Routes<Arc<Dashboards>> {
+    let saving = Endpoint::post(
+        "/api/v1/dashboards",
+        "Stores a dashboard in Grafana's format. Its field `folder` sets its folder.",
+    )
+    .manual("query/dashboards.md")
+    .parameters(&[
+        count(
+            "version",
+            "Fails if the dashboard has changed since this version. With 0, fails if it exists.",
+        ),
+        flag("copy", "Stores it under a new uid."),
+    ])
+    .json_body::<Map<String, Value>>()
+    .returns::<SavedDashboard>();
+    let deletion =
+        Endpoint::delete("/api/v1/dashboards/{uid}", "Deletes a dashboard, and keeps its versions.")
+            .parameters(&[UID])
+            .returns::<DashboardChange>();
+    let templates = Endpoint::post(TEMPLATES_PATH, "Stores the link templates.")
+        .manual("query/traces-and-logs.md#link-templates")
+        .body(YAML);
+
+    Routes::new()
+        .route(links::set, templates)
+        .route(links::delete, Endpoint::delete(TEMPLATES_PATH, "Deletes the link templates."))
+        .each(|endpoint| endpoint.parameters(&PRECONDITIONS).returns::<Empty>())
+        .route(set, saving)
+        .route(delete, deletion)
 }
 
 /// `GET /api/v1/dashboards`: all dashboards, without their JSON. With `deleted=true`, the deleted ones instead.
@@ -72,30 +132,15 @@ async fn list(
 
     let built_in =
         BUILT_IN.iter().filter(|built_in| !lists_deleted && own.iter().all(|own| own.uid != built_in.uid));
-    let built_in = built_in.map(|built_in| {
-        let BuiltInDashboard { uid, title, tags, needs, .. } = built_in;
-        json!({"uid": uid, "title": title, "tags": tags, "folder": "", "version": 0, "needs": needs})
-    });
-    let own = own.iter().map(|Dashboard { uid, title, tags, folder, document }| {
-        let (time, by) = (clock::rfc3339(document.at.0), &document.by);
-        let version = document.version;
-        json!({"uid": uid, "title": title, "tags": tags, "folder": folder, "version": version, "time": time, "by": by})
-    });
-    let all: Vec<Value> = own.chain(built_in).collect();
-    Ok(success_of(&json!({ "dashboards": all }), &warnings))
+    let built_in = Vec::from_iter(built_in.map(DashboardSummary::of_built_in));
+    let all = own.into_iter().map(DashboardSummary::of_stored).chain(built_in);
+    Ok(success_of(&DashboardList { dashboards: all.collect() }, &warnings))
 }
 
 /// The dashboard uid in a path, which may also contain the tenant.
 #[derive(Deserialize)]
 struct DashboardPath {
     uid: String,
-}
-
-/// A dashboard in a response. Its JSON is passed on without building a tree.
-#[derive(Serialize)]
-struct Shown<'a> {
-    dashboard: &'a RawValue,
-    version: u64,
 }
 
 /// `GET /api/v1/dashboards/{uid}`: the current version, or the one in the parameter `version`. With `convert=true`, it
@@ -113,11 +158,12 @@ async fn show(
     work::reserve_bytes(text.len())?;
     if params.get("convert") == Some("true") {
         let stored = parse_json(&text).map_err(|error| ApiError::internal(error.to_string()))?;
-        let dashboard = saturn_dashboards::convert(stored).map_err(invalid)?;
-        return Ok(success_of(&json!({"dashboard": dashboard, "version": version}), &warnings));
+        let converted = saturn_dashboards::convert(stored).map_err(invalid)?;
+        let converted = to_raw_value(&converted).map_err(|error| ApiError::internal(error.to_string()))?;
+        return Ok(success_of(&StoredDashboard { dashboard: &converted, version }, &warnings));
     }
     let dashboard = serde_json::from_str(&text).map_err(|error| ApiError::internal(error.to_string()))?;
-    Ok(success_of(&Shown { dashboard, version }, &warnings))
+    Ok(success_of(&StoredDashboard { dashboard, version }, &warnings))
 }
 
 /// The text and version of the dashboard in a reply, or else of the built-in one.
@@ -166,11 +212,8 @@ fn import_report(dashboard: Value) -> Result<Report, ApiError> {
 async fn check(TextBody(body): TextBody) -> Result<Response, ApiError> {
     let dashboard = parse(&body)?;
     let (uid, title, _) = summary(&dashboard);
-    let Report { panels, issues } = import_report(dashboard)?;
-    Ok(success_of(
-        &json!({"uid": uid, "title": title, "panels": panels, "issues": issues}),
-        &Warnings::default(),
-    ))
+    let report = import_report(dashboard)?;
+    Ok(success_of(&CheckedDashboard { uid, title, report }, &Warnings::default()))
 }
 
 /// `POST /api/v1/dashboards`: stores a dashboard, and returns its import report. With the parameter `version`, the
@@ -199,7 +242,7 @@ async fn set(
         let limit = format_bytes(DASHBOARD_BYTES_MAX as u64);
         return Err(ApiError::bad_data(format!("the dashboard exceeds the limit of {limit}")));
     }
-    let Report { panels, issues } = import_report(json)?;
+    let report = import_report(json)?;
     let document = Document {
         version: 0,
         at: TimestampMs(0),
@@ -209,10 +252,7 @@ async fn set(
     let dashboard = Dashboard { uid: uid.clone(), title, tags, folder, document };
     let request = DashboardRequest::Set { dashboard, based_on: version_parameter(&params, "version")? };
     let version: u64 = dashboards.call(&tenant.0.id, request).await?;
-    Ok(success_of(
-        &json!({"uid": uid, "version": version, "panels": panels, "issues": issues}),
-        &Warnings::default(),
-    ))
+    Ok(success_of(&SavedDashboard { change: DashboardChange { uid, version }, report }, &Warnings::default()))
 }
 
 /// `DELETE /api/v1/dashboards/{uid}`: keeps the version history. A built-in dashboard returns to its original
@@ -225,7 +265,7 @@ async fn delete(
 ) -> Result<Response, ApiError> {
     let request = DashboardRequest::Delete { uid: uid.clone(), by: caller.name };
     let version: u64 = dashboards.call(&tenant.0.id, request).await?;
-    Ok(success_of(&json!({"uid": uid, "version": version}), &Warnings::default()))
+    Ok(success_of(&DashboardChange { uid, version }, &Warnings::default()))
 }
 
 /// `GET /api/v1/dashboards/{uid}/versions`: newest first.
@@ -235,9 +275,6 @@ async fn versions(
     Path(DashboardPath { uid }): Path<DashboardPath>,
 ) -> Result<Response, ApiError> {
     let versions: Vec<Document> = dashboards.call(&tenant.0.id, DashboardRequest::Versions(uid)).await?;
-    let shown = versions.iter().map(|document| {
-        let time = clock::rfc3339(document.at.0);
-        json!({"version": document.version, "time": time, "by": document.by, "isDeleted": document.text.is_none()})
-    });
-    Ok(success_of(&json!({ "versions": shown.collect::<Vec<_>>() }), &Warnings::default()))
+    let versions = versions.into_iter().map(DashboardVersion::of).collect();
+    Ok(success_of(&DashboardVersions { versions }, &Warnings::default()))
 }

@@ -7,17 +7,23 @@ use axum::extract::State;
 use axum::http::header::{CONTENT_TYPE, ETAG};
 use axum::response::{IntoResponse as _, Response};
 use saturn_api::{
-    ApiError, Caller, Params, Precondition, Tenant, TextBody, Warnings, entity_tag, success_of,
+    ApiError, Caller, Empty, Params, Precondition, Tenant, TextBody, Warnings, entity_tag, success_of,
 };
-use saturn_dashboards::{LINKS_BYTES_MAX, LinkTemplates};
+use saturn_dashboards::{LINKS_BYTES_MAX, Link, LinkTemplates};
 use saturn_model::{TenantId, format_bytes};
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use super::Dashboards;
 use super::store::DashboardRequest;
 
 /// The default length of the time range of links.
 const RANGE_MS: i64 = 3_600_000;
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Links {
+    links: Vec<Link>,
+}
 
 fn parse(text: &str) -> Result<LinkTemplates, ApiError> {
     saturn_formats::yaml::from_str(text)
@@ -51,7 +57,7 @@ impl Dashboards {
 
         let tag = text.as_deref().map(|text| [(ETAG, entity_tag(text))]);
         self.call::<()>(tenant, DashboardRequest::SetLinks { text, by, condition }).await?;
-        Ok((tag, success_of(&json!({}), &Warnings::default())).into_response())
+        Ok((tag, success_of(&Empty {}, &Warnings::default())).into_response())
     }
 }
 
@@ -109,5 +115,6 @@ pub(super) async fn resolve(
     // A template can repeat a value any number of times.
     let longest = labels.values().map(String::len).max().unwrap_or(0);
     saturn_model::work::charge_bytes(longest * text.len())?;
-    Ok(success_of(&json!({"links": parse(&text)?.links(&labels, [start_ms, end_ms])}), &Warnings::default()))
+    let links = parse(&text)?.links(&labels, [start_ms, end_ms]);
+    Ok(success_of(&Links { links }, &Warnings::default()))
 }

@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::{DefaultBodyLimit, Path, Query, State};
 use axum::response::Response;
-use axum::routing::{delete, get, post};
+use saturn_api::parameters::{count, duration, flag, text};
 use saturn_api::{
-    ApiError, Caller, Filtering, Params, Permission, RouteGroup, Tenant, TextBody, Warnings, success_of,
+    ApiError, Caller, Empty, Endpoint, Filtering, Params, Permission, RouteGroup, Routes, Tenant, TextBody,
+    Warnings, YAML, success_of,
 };
-use saturn_formats::fleet::{HEARTBEAT_PATH, Heartbeat};
+use saturn_formats::fleet::{ConfigOffer, HEARTBEAT_PATH, Heartbeat, HeartbeatResponse};
 use saturn_formats::prometheus::exposition::is_legacy_name;
 use saturn_model::{TenantId, format_bytes};
 use saturn_ring::AccessScope;
@@ -19,7 +19,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::Fleet;
-use super::inventory::{FleetRequest, InventoryError};
+use super::inventory::{FleetRequest, InventoryError, StoredConfig};
 use super::listing::{Listing, Page, parse_cursor};
 use super::rollout::RolloutSpec;
 
@@ -39,40 +39,85 @@ struct NamePath {
 
 /// The routes of the fleet API.
 pub(crate) fn routes(fleet: &Arc<Fleet>) -> Vec<RouteGroup> {
-    let group = |scope, routes| RouteGroup::new(Permission::Tenant(scope), Filtering::Rejected, routes);
+    let group = |scope, routes: Routes<Arc<Fleet>>| {
+        RouteGroup::new(Permission::Tenant(scope), Filtering::Rejected, routes.with_state(Arc::clone(fleet)))
+    };
     vec![
-        group(AccessScope::Write, write_routes(Arc::clone(fleet))).unmetered(),
-        group(AccessScope::Read, read_routes(Arc::clone(fleet))),
-        group(AccessScope::Admin, admin_routes(Arc::clone(fleet))),
+        group(AccessScope::Write, write_routes()).unmetered(),
+        group(AccessScope::Read, read_routes()),
+        group(AccessScope::Admin, admin_routes()),
     ]
 }
 
-fn write_routes(fleet: Arc<Fleet>) -> Router {
-    Router::new()
-        .route(HEARTBEAT_PATH, post(heartbeat))
-        .layer(DefaultBodyLimit::max(HEARTBEAT_BYTES_MAX))
-        .with_state(fleet)
+fn write_routes() -> Routes<Arc<Fleet>> {
+    let endpoint =
+        Endpoint::post(HEARTBEAT_PATH, "Receives an agent's status, and returns its remote configuration.")
+            .json_body::<Heartbeat>()
+            .returns::<HeartbeatResponse>();
+    Routes::new()
+        .route(heartbeat, endpoint)
+        .layered(|router| router.layer(DefaultBodyLimit::max(HEARTBEAT_BYTES_MAX)))
 }
 
-fn read_routes(fleet: Arc<Fleet>) -> Router {
-    Router::new().route("/api/v1/agents", get(list)).with_state(fleet)
+fn read_routes() -> Routes<Arc<Fleet>> {
+    let endpoint =
+        Endpoint::get("/api/v1/agents", "Lists the agents, those with problems first, and the rollouts.")
+            .manual("agent/fleet.md")
+            .parameters(&[
+                text("label", "`NAME=VALUE`. Lists only agents with this label, tag or fact.").repeated(),
+                flag("silent", "Lists only agents that have missed two heartbeats."),
+                text("search", "A part of the name."),
+                count("limit", "The number of agents per page. Default: 1,000. Maximum: 10,000."),
+                text("after", "The `next` of the previous page."),
+            ])
+            .returns::<Page>();
+    Routes::new().route(list, endpoint)
 }
 
-fn admin_routes(fleet: Arc<Fleet>) -> Router {
+fn admin_routes() -> Routes<Arc<Fleet>> {
+    const HOST: &str = "/api/v1/agents/hosts/{name}";
+    const CONFIG: &str = "/api/v1/agents/configs/{name}";
+
     let about = |request: fn(String) -> FleetRequest| {
         async move |fleet, tenant, Path(NamePath { name })| forward(fleet, tenant, request(name)).await
     };
-    Router::new()
+    let tagging = Endpoint::post(HOST, "Sets tags on a host.").parameters(&[text(
+        "tag",
+        "`NAME=VALUE`. An empty value removes the tag.",
+    )
+    .repeated()]);
+    let hosts = Routes::new()
+        .route(tag, tagging)
+        .route(about(FleetRequest::Retire), Endpoint::delete(HOST, "Retires a host."))
+        .each(|endpoint| {
+            endpoint.parameters(&[text("name", "The name of the host.").in_path()]).returns::<Empty>()
+        });
+
+    let rollout = Endpoint::post(CONFIG, "Stores a remote configuration, and begins its rollout.")
+        .manual("agent/fleet.md")
+        .parameters(&[
+            text("label", "`NAME=VALUE`. Selects the agents with this label, tag or fact.").repeated(),
+            duration("step", "The time between the stages of the rollout. Default: `10m`."),
+            flag("at_once", "Skips the stages."),
+        ])
+        .body(YAML)
+        .returns::<StoredConfig>();
+    let configs = Routes::new()
+        .route(set_config, rollout)
         .route(
-            "/api/v1/admin/agents",
-            delete(async |fleet, tenant| forward(fleet, tenant, FleetRequest::Clear).await),
+            about(FleetRequest::GetConfig),
+            Endpoint::get(CONFIG, "Returns a remote configuration.").returns::<ConfigOffer>(),
         )
-        .route("/api/v1/agents/hosts/{name}", delete(about(FleetRequest::Retire)).post(tag))
         .route(
-            "/api/v1/agents/configs/{name}",
-            get(about(FleetRequest::GetConfig)).post(set_config).delete(about(FleetRequest::DeleteConfig)),
+            about(FleetRequest::DeleteConfig),
+            Endpoint::delete(CONFIG, "Deletes a remote configuration.").returns::<Empty>(),
         )
-        .with_state(fleet)
+        .each(|endpoint| endpoint.parameters(&[text("name", "The name of the configuration.").in_path()]));
+
+    let clear = async |fleet, tenant| forward(fleet, tenant, FleetRequest::Clear).await;
+    let clearing =
+        Endpoint::delete("/api/v1/admin/agents", "Removes all of the tenant's agents and configurations.");
+    hosts.merge(configs).route(clear, clearing.returns::<Empty>())
 }
 
 async fn forward(

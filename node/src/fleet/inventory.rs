@@ -12,9 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use saturn_formats::fleet::{AgentReport, FleetReport, Heartbeat, HeartbeatResponse};
+use saturn_formats::fleet::{AgentReport, ConfigOffer, FleetReport, Heartbeat, HeartbeatResponse};
 use saturn_model::SeriesColumns;
 use saturn_ruler::rules::CATCH_UP_MS_MAX;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -72,14 +73,20 @@ impl FleetRequest {
     }
 }
 
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct StoredConfig {
+    /// `NAME@VERSION`.
+    id: String,
+}
+
 /// The response to a [`FleetRequest`], as the `data` of the HTTP response.
 #[derive(Serialize)]
 #[serde(untagged)]
 pub(crate) enum FleetResponse {
     Heartbeat(HeartbeatResponse),
     List(FleetReport),
-    Config { id: String, text: String },
-    ConfigStored { id: String },
+    Config(ConfigOffer),
+    ConfigStored(StoredConfig),
     Status(PartitionStatus),
     Documents(BTreeMap<String, String>),
     Done {},
@@ -201,7 +208,7 @@ impl Inventory {
             FleetRequest::GetConfig(name) => {
                 let Version { id, spec } =
                     &self.configs.get(&name).ok_or_else(|| missing("configuration", &name))?.latest;
-                return Ok(FleetResponse::Config { id: id.clone(), text: spec.text.clone() });
+                return Ok(FleetResponse::Config(ConfigOffer { id: id.clone(), text: spec.text.clone() }));
             }
             FleetRequest::Tag(name, mut tags) => {
                 let agent = self.agents.get(&name).ok_or_else(|| missing("agent", &name))?;
@@ -224,7 +231,7 @@ impl Inventory {
                 let (id, before) = (format!("{name}@{}", self.last_version), self.configs.remove(&name));
                 self.changed.insert(format!("configs/{name}"));
                 self.configs.insert(name, Rollout::new(Version { id: id.clone(), spec }, before, now_ms));
-                return Ok(FleetResponse::ConfigStored { id });
+                return Ok(FleetResponse::ConfigStored(StoredConfig { id }));
             }
             FleetRequest::Export => return Ok(FleetResponse::Documents(self.export())),
             FleetRequest::CopyConfig(name, rollout) => self.copy_config(name, rollout),

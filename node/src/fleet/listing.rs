@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use saturn_formats::fleet::{AgentReport, FleetReport, Heartbeat};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::fleet::rollout::selects;
@@ -53,10 +54,12 @@ pub(crate) fn parse_cursor(cursor: &str) -> Option<(u8, String)> {
 }
 
 /// A listing, and the cursor of its next page.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "FleetPage")]
 pub(crate) struct Page {
     #[serde(flatten)]
     report: FleetReport,
+    /// The `after` of the next page, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     next: Option<String>,
 }

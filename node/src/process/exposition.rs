@@ -1,24 +1,38 @@
 //! The node's own metrics as JSON.
 
 use saturn_formats::prometheus::exposition::SampleLine;
+use schemars::JsonSchema;
+use serde::Serialize;
 use serde_json::{Value, json};
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct MetricFamily {
+    name: String,
+    help: String,
+    r#type: String,
+    /// The series, in the JSON encoding of Prometheus's client model.
+    metric: Vec<Value>,
+}
 
 /// Converts the Prometheus text format to the JSON of Prometheus's `self_metrics` endpoint. `is_wanted`
 /// filters by metric name.
-pub(crate) fn families(classic: &str, is_wanted: impl Fn(&str) -> bool) -> Vec<Value> {
-    let mut families: Vec<Value> = Vec::new();
+pub(crate) fn families(classic: &str, is_wanted: impl Fn(&str) -> bool) -> Vec<MetricFamily> {
+    let mut families: Vec<MetricFamily> = Vec::new();
     let mut help = "";
     for line in classic.lines() {
         match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
             ["#", "HELP", _, text] => help = text,
             ["#", "TYPE", name, kind] if is_wanted(name) => {
-                families.push(json!({"name": name, "help": help, "type": kind.to_uppercase(), "metric": []}));
+                families.push(MetricFamily {
+                    name: name.to_owned(),
+                    help: help.to_owned(),
+                    r#type: kind.to_uppercase(),
+                    metric: Vec::new(),
+                });
             }
             ["#", ..] => {}
             _ => {
-                let family = families.last_mut();
-                let family = family
-                    .filter(|family| family["name"].as_str().is_some_and(|name| line.starts_with(name)));
+                let family = families.last_mut().filter(|family| line.starts_with(&family.name));
                 if let Some((family, line)) = family.zip(SampleLine::parse(line).ok()) {
                     put_metric(family, &line);
                 }
@@ -29,11 +43,11 @@ pub(crate) fn families(classic: &str, is_wanted: impl Fn(&str) -> bool) -> Vec<V
 }
 
 /// Adds a line to its family. All lines of a histogram are one metric.
-fn put_metric(family: &mut Value, line: &SampleLine) {
-    let kind = family["type"].as_str().unwrap_or_default().to_lowercase();
+fn put_metric(family: &mut MetricFamily, line: &SampleLine) {
+    let kind = family.r#type.to_lowercase();
     let labels = line.labels.iter().filter(|(name, _)| name != "le");
     let labels: Vec<Value> = labels.map(|(name, value)| json!({"name": name, "value": value})).collect();
-    let Some(metrics) = family["metric"].as_array_mut() else { return };
+    let metrics = &mut family.metric;
     if kind != "histogram" {
         metrics.push(json!({"label": labels, kind: {"value": line.value}}));
         return;
@@ -75,6 +89,6 @@ mod tests {
                    "metric": [{"label": [{"name": "x", "value": "1"}], "counter": {"value": 3.0}}]}),
             json!({"name": "h", "help": "Times.", "type": "HISTOGRAM", "metric": [{"label": [], "histogram": histogram}]}),
         ];
-        assert_eq!(families(text, |name| name != "b"), expected);
+        assert_eq!(json!(families(text, |name| name != "b")), json!(expected));
     }
 }

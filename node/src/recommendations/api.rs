@@ -1,26 +1,65 @@
 //! HTTP API of cost recommendations, and of the aggregation rules in effect.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::Response;
-use axum::routing::{get, post};
 use saturn_aggregation::{AggregationRule, InputStorage};
+use saturn_api::parameters::{duration, text};
 use saturn_api::{
-    ApiError, Filtering, Params, Permission, RouteGroup, Tenant, Warnings, form_routes, success_of,
+    ApiError, Endpoint, Filtering, Params, Permission, RouteGroup, Routes, Tenant, Warnings, form_routes,
+    success_of,
 };
 use saturn_ingest::parse_settings;
 use saturn_model::TenantId;
 use saturn_ring::AccessScope;
-use serde::Deserialize;
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::retention::InputRetention;
 use super::{Recommender, Report, settings};
 use crate::admin::tenants::store_ingest;
-use crate::usage::api::usage_period_ms;
+use crate::usage::api::{USAGE_PERIOD, usage_period_ms};
+
+#[derive(Serialize, JsonSchema)]
+struct AggregationRules {
+    rules: Vec<AggregationRuleReport>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct AggregationRuleReport {
+    r#match: String,
+    /// `by` or `without`.
+    grouping: &'static str,
+    labels: BTreeSet<String>,
+    /// The names of the metrics that the rule writes.
+    outputs: Vec<String>,
+    interval_seconds: f64,
+    delay_seconds: f64,
+    keeps_input: bool,
+    retain_input_seconds: i64,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct RecommendationPreview {
+    #[serde(flatten)]
+    report: Report,
+    /// The current ingest settings.
+    before: String,
+    /// The ingest settings with the recommendations.
+    after: String,
+    /// The value for `confirm`.
+    preview: String,
+    is_applied: bool,
+    retain_input_seconds: i64,
+    /// The series that stay active.
+    retained_series: u64,
+    notes: Vec<String>,
+}
 
 pub(crate) fn routes(recommender: &Arc<Recommender>) -> Vec<RouteGroup> {
     let group = |permission, routes| {
@@ -30,10 +69,28 @@ pub(crate) fn routes(recommender: &Arc<Recommender>) -> Vec<RouteGroup> {
             form_routes(routes).with_state(Arc::clone(recommender)),
         )
     };
-    let reads = Router::new()
-        .route("/api/v1/cardinality/recommendations", get(list))
-        .route("/api/v1/aggregation_rules", get(aggregation_rules));
-    let changes = Router::new().route("/api/v1/admin/recommendations/{name}", post(apply));
+    let recommendations =
+        Endpoint::get("/api/v1/cardinality/recommendations", "Recommends metrics to aggregate or drop.")
+            .manual("operate/cost.md")
+            .parameters(&[USAGE_PERIOD])
+            .returns::<Report>();
+    let rules = Endpoint::get("/api/v1/aggregation_rules", "Lists the tenant's aggregation rules.")
+        .manual("ingest/aggregation.md")
+        .returns::<AggregationRules>();
+    let change =
+        Endpoint::post("/api/v1/admin/recommendations/{name}", "Previews recommendations, or applies them.")
+            .manual("operate/cost.md")
+            .parameters(&[
+                text("name", "The tenant.").in_path(),
+                text("metric", "A metric whose recommendation is wanted. Default: all.").repeated(),
+                USAGE_PERIOD,
+                duration("retain_input", "How long the input of the aggregations is kept."),
+                text("confirm", "The `preview` of an earlier response. Applies it."),
+            ])
+            .returns::<RecommendationPreview>();
+
+    let reads = Routes::new().route(list, recommendations).route(aggregation_rules, rules);
+    let changes = Routes::new().route(apply, change);
     vec![
         group(Permission::Tenant(AccessScope::Read), reads).rate_limited(),
         group(Permission::Operate, changes),
@@ -59,18 +116,19 @@ async fn aggregation_rules(
         .map_err(|error| ApiError::internal(error.to_string()))?;
     let describe = |rule: &Arc<AggregationRule>| {
         let retain_ms = if let InputStorage::Retained(ms) = rule.input { ms } else { 0 };
-        json!({
-            "match": rule.selector,
-            "grouping": if rule.is_by { "by" } else { "without" },
-            "labels": rule.labels,
-            "outputs": Vec::from_iter(rule.output_names()),
-            "intervalSeconds": rule.interval_ms as f64 / 1000.0,
-            "delaySeconds": rule.delay_ms as f64 / 1000.0,
-            "keepsInput": rule.input == InputStorage::Kept,
-            "retainInputSeconds": retain_ms / 1000,
-        })
+        AggregationRuleReport {
+            r#match: rule.selector.clone(),
+            grouping: if rule.is_by { "by" } else { "without" },
+            labels: rule.labels.clone(),
+            outputs: rule.output_names().collect(),
+            interval_seconds: rule.interval_ms as f64 / 1000.0,
+            delay_seconds: rule.delay_ms as f64 / 1000.0,
+            keeps_input: rule.input == InputStorage::Kept,
+            retain_input_seconds: retain_ms / 1000,
+        }
     };
-    Ok(success_of(&json!({"rules": Vec::from_iter(rules.all().iter().map(describe))}), &Warnings::default()))
+    let rules = rules.all().iter().map(describe).collect();
+    Ok(success_of(&AggregationRules { rules }, &Warnings::default()))
 }
 
 #[derive(Deserialize)]
@@ -114,10 +172,15 @@ async fn apply(
     if is_applied {
         store_ingest(&serving, Some(tenant), &after).await?;
     }
-    let response = json!({
-        "series": series, "since": since, "recommendations": recommendations,
-        "before": before, "after": after, "preview": preview, "isApplied": is_applied,
-        "retainInputSeconds": retention.retain_ms / 1000, "retainedSeries": retention.series, "notes": retention.notes,
-    });
+    let response = RecommendationPreview {
+        report: Report { series, since, recommendations },
+        before,
+        after,
+        preview,
+        is_applied,
+        retain_input_seconds: retention.retain_ms / 1000,
+        retained_series: retention.series,
+        notes: retention.notes,
+    };
     Ok(success_of(&response, &Warnings::default()))
 }

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::State;
 use axum::response::Response;
-use axum::routing::get;
+use saturn_api::parameters::{Parameter, duration, text, time};
 use saturn_api::{
-    ApiError, Filtering, Params, Permission, RouteGroup, Tenant, Tenants, Warnings, form_routes, success_of,
+    ApiError, Endpoint, Filtering, Params, Permission, RouteGroup, Routes, Tenant, Tenants, Warnings,
+    form_routes, success_of,
 };
 use saturn_cluster::clock;
 use saturn_model::TenantId;
@@ -28,17 +28,36 @@ const UNUSED_MS: i64 = 30 * 86_400_000;
 /// Minimum of that time, because reads are recorded once an hour.
 const UNUSED_MS_MIN: i64 = 3_600_000;
 
+/// The parameter that [`usage_period_ms`] reads.
+pub(crate) const USAGE_PERIOD: Parameter =
+    duration("last", "The time within which a read counts. Default: `30d`.");
+const PERIODS: [Parameter; 3] = [
+    time("start", "The start of the time range. Default: a day before its end."),
+    time("end", "Its end. Default: now."),
+    duration("step", "The length of each period. Default: `1h`. Minimum: `1m`."),
+];
+
 /// The routes of the usage API.
 pub(crate) fn routes(recorder: &Arc<UsageRecorder>) -> Vec<RouteGroup> {
-    let group = |permission, path, handler| {
-        let routes = form_routes(Router::new().route(path, handler)).with_state(Arc::clone(recorder));
-        RouteGroup::new(permission, Filtering::Rejected, routes)
+    let group = |permission, routes| {
+        RouteGroup::new(permission, Filtering::Rejected, form_routes(routes).with_state(Arc::clone(recorder)))
     };
+    let own = Endpoint::get("/api/v1/usage", "Returns the usage of the request's tenants.")
+        .parameters(&PERIODS)
+        .returns::<Vec<UsageReport>>();
+    let all = Endpoint::get("/api/v1/status/usage", "Returns the usage of all tenants.")
+        .parameters(&PERIODS)
+        .parameters(&[text("tenant", "Returns only these tenants.").repeated()])
+        .returns::<Vec<UsageReport>>();
+    let unread =
+        Endpoint::get("/api/v1/cardinality/unused", "Lists the active metrics that nothing has read.")
+            .parameters(&[USAGE_PERIOD])
+            .returns::<UnusedReport>();
+
     vec![
-        group(Permission::Tenant(AccessScope::Read), "/api/v1/usage", get(usage_of_tenant)),
-        group(Permission::Cluster(AccessScope::Read), "/api/v1/status/usage", get(usage_of_all)),
-        group(Permission::Tenant(AccessScope::Read), "/api/v1/cardinality/unused", get(unused))
-            .rate_limited(),
+        group(Permission::Tenant(AccessScope::Read), Routes::new().route(usage_of_tenant, own)),
+        group(Permission::Cluster(AccessScope::Read), Routes::new().route(usage_of_all, all)),
+        group(Permission::Tenant(AccessScope::Read), Routes::new().route(unused, unread)).rate_limited(),
     ]
 }
 

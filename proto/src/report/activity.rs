@@ -1,11 +1,12 @@
 //! Reports that merge the records of all nodes: rejected writes, the cost of queries, and the audit log.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::audit::AuditEntry;
 
 /// The rejected writes that the nodes have on record.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RejectionsReport {
     /// The latest first.
@@ -17,7 +18,7 @@ pub struct RejectionsReport {
 }
 
 /// The writes of one sender to one tenant that were rejected for one reason.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RejectionReport {
     /// `None` if the credentials are unknown, or do not determine a tenant.
@@ -47,7 +48,7 @@ pub struct RejectionReport {
 }
 
 /// The error for one series or request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RejectionExample {
     /// The labels of the series, if the error concerns one.
     pub series: Option<String>,
@@ -56,7 +57,7 @@ pub struct RejectionExample {
 }
 
 /// The most expensive queries of all nodes.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct QueryCostsReport {
     /// The most expensive first.
@@ -70,7 +71,7 @@ pub struct QueryCostsReport {
 }
 
 /// All runs of one PromQL expression for the same tenants.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct QueryCostReport {
     /// The queried tenants, or the first of them.
@@ -151,7 +152,7 @@ impl QueryCost {
 }
 
 /// The result of a search in the audit logs of all nodes.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AuditSearchReport {
     /// The latest first.

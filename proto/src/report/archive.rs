@@ -1,9 +1,10 @@
 //! Reports of the archive and of restores.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The status of the archive, with each node's part.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ArchiveReport {
     /// The archive's URL.
@@ -15,7 +16,7 @@ pub struct ArchiveReport {
 }
 
 /// One node's archiving status, for the shards whose Raft groups it leads.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ArchiveNodeReport {
     /// The node id.
@@ -68,7 +69,7 @@ pub struct ArchiveNodeReport {
 }
 
 /// A day or window of a shard that the archive lacks.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PendingObjectReport {
     /// The shard.
@@ -82,7 +83,7 @@ pub struct PendingObjectReport {
 }
 
 /// The progress of a restore on one node.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RestoreReport {
     /// Whether the restore is still running.
@@ -98,7 +99,7 @@ pub struct RestoreReport {
 }
 
 /// The plan of a restore.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RestorePlanReport {
     /// When the restored state was archived (Unix milliseconds).
@@ -120,7 +121,7 @@ pub struct RestorePlanReport {
 }
 
 /// A deletion that a restore would undo or repeat.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DeletionReport {
     /// About when it was made (Unix milliseconds), if that is known.

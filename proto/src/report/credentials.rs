@@ -1,9 +1,10 @@
 //! Reports about certificates, token issuers and sessions.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The connections that a credential is for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum CredentialKind {
     /// The files in `--cluster.tls-dir`.
@@ -36,7 +37,7 @@ impl CredentialKind {
 }
 
 /// The result of a node's last check of a credential.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct CredentialReport {
     /// The connections that it is for.
     pub kind: CredentialKind,
@@ -49,7 +50,7 @@ pub struct CredentialReport {
 }
 
 /// The revocation of a user's sessions.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RevocationReport {
     /// The subject, email address or name, in lower case.
     pub user: String,
@@ -58,7 +59,7 @@ pub struct RevocationReport {
 }
 
 /// A session of `saturnctl`.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LoginReport {
     /// The user's name.
     pub name: String,

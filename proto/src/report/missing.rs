@@ -1,9 +1,10 @@
 //! Reports of missing ranges.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A time range in which one replica of a shard may lack samples.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MissingRangeReport {
     /// The shard.
@@ -25,7 +26,7 @@ pub struct MissingRangeReport {
 }
 
 /// The state of a missing range.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MissingState {
     /// The replica is copying the samples.

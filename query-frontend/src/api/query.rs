@@ -11,7 +11,7 @@ use saturn_api::{
 };
 use saturn_cluster::Serving;
 use saturn_model::{Labels, LimitedList, Matcher, SampleBudget, Selection, TenantId, TimestampMs};
-use saturn_promql::{SampleStats, StagePlan, Value};
+use saturn_promql::{StagePlan, Value};
 use saturn_proto::region::list_request::Kind;
 use saturn_proto::report::{QueryPlanReport, ReadReport, StageReport};
 use saturn_replication::{ListBounds, ReadError, ReadResult};
@@ -21,10 +21,11 @@ use super::QueryApi;
 use super::partial::PartialResponse;
 use super::regions;
 use super::results::{query_response, write_labels, write_string};
+use super::stats::QueryStats;
 use super::trace::Trace;
 use crate::admission::QueryContext;
 use crate::estimate::PlannedRead;
-use crate::frontend::{CacheMode, QueryRequest, QueryResponse, QueryTime, QueryTimings, ReadResolution};
+use crate::frontend::{CacheMode, QueryRequest, QueryResponse, QueryTime, ReadResolution};
 use crate::global::lists::{ListQuery, Lists};
 use crate::tenants::{self, OWN_TENANT_LABEL, TENANT_LABEL};
 
@@ -103,40 +104,12 @@ async fn run(
     if limit.is_some_and(|limit| truncate(&mut value, limit)) {
         warnings.push(TRUNCATED.into());
     }
-    let stats = params.get("stats").map(|detail| query_stats(&timings, &samples, detail == "all"));
+    let stats = params.get("stats").map(|detail| QueryStats::new(&timings, &samples, detail == "all"));
     let trace = match traced {
         Some(trace) => Some(trace.tree(&serving.cluster).await),
         None => None,
     };
     Ok(query_response(value, stats.as_ref(), &Warnings { warnings, infos, missing, trace }, memory))
-}
-
-/// Prometheus's `stats`, with times in seconds. Sorting is part of the evaluation, so its time is zero.
-fn query_stats(timings: &QueryTimings, samples: &SampleStats, per_step: bool) -> serde_json::Value {
-    let seconds = |duration: Duration| duration.as_secs_f64();
-    let mut counts = serde_json::json!({
-        "totalQueryableSamples": samples.queryable(),
-        "samplesRead": samples.read(),
-        "peakSamples": samples.peak,
-    });
-    if per_step {
-        let steps = |counts: &[(i64, u64)]| -> serde_json::Value {
-            counts.iter().map(|(time, count)| serde_json::json!([*time as f64 / 1000.0, count])).collect()
-        };
-        counts["totalQueryableSamplesPerStep"] = steps(&samples.queryable_per_step);
-        counts["samplesReadPerStep"] = steps(&samples.read_per_step);
-    }
-    serde_json::json!({
-        "timings": {
-            "evalTotalTime": seconds(timings.preparation + timings.evaluation),
-            "resultSortTime": 0.0,
-            "queryPreparationTime": seconds(timings.preparation),
-            "innerEvalTime": seconds(timings.evaluation),
-            "execQueueTime": seconds(timings.queue),
-            "execTotalTime": seconds(timings.total),
-        },
-        "samples": counts,
-    })
 }
 
 /// Truncates a result to `limit` series. Returns whether it had more.

@@ -7,11 +7,13 @@ use saturn_api::{ListFrame, Warnings, success, success_streamed, to_json};
 use saturn_model::{Exemplar, Histogram, Labels, MemoryReservation, SeriesColumns};
 use saturn_promql::{SampleValue, Value, VectorSample, format_value, histogram_buckets, push_value};
 
+use super::stats::QueryStats;
+
 /// The response for a query result: `{"resultType":...,"result":...,"stats":...}`. `memory` accounts for the
 /// result.
 pub(crate) fn query_response(
     value: Value,
-    stats: Option<&serde_json::Value>,
+    stats: Option<&QueryStats>,
     extras: &Warnings,
     memory: MemoryReservation,
 ) -> Response {

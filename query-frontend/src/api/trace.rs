@@ -4,10 +4,9 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use saturn_api::{ApiError, Params};
+use saturn_api::{ApiError, Params, TraceSpan};
 use saturn_cluster::{Cluster, spans};
 use saturn_proto::peer;
-use serde_json::{Value, json};
 use tracing::Span;
 
 /// The trace of a query that asked for one.
@@ -26,46 +25,44 @@ impl Trace {
     }
 
     /// Builds the tree of the spans that have ended.
-    pub(crate) async fn tree(self, cluster: &Cluster) -> Value {
+    pub(crate) async fn tree(self, cluster: &Cluster) -> TraceSpan {
         let took = self.begun.elapsed();
         let (trace, id) = spans::ids(&self.span);
         tree(&format!("{}: query", cluster.id()), id, took, cluster.spans(trace).await)
     }
 }
 
-fn tree(text: &str, root: u64, took: Duration, mut spans: Vec<peer::Span>) -> Value {
+fn tree(text: &str, root: u64, took: Duration, mut spans: Vec<peer::Span>) -> TraceSpan {
     spans.sort_by_key(|span| span.start_us);
     let mut by_parent: HashMap<u64, Vec<&peer::Span>> = HashMap::new();
     for span in &spans {
         by_parent.entry(span.parent).or_default().push(span);
     }
     // Children are removed from the map, so that a span cannot be its own descendant.
-    node_json(text, took.as_secs_f64() * 1000.0, by_parent.remove(&root), &mut by_parent)
+    subtree(text, took.as_secs_f64() * 1000.0, by_parent.remove(&root), &mut by_parent)
 }
 
-fn node_json(
+fn subtree(
     text: &str,
     ms: f64,
     own: Option<Vec<&peer::Span>>,
     by_parent: &mut HashMap<u64, Vec<&peer::Span>>,
-) -> Value {
-    let children: Vec<Value> = own
+) -> TraceSpan {
+    let children = own
         .into_iter()
         .flatten()
         .map(|span| {
             let own = by_parent.remove(&span.id);
-            node_json(&span.text, span.duration_us as f64 / 1000.0, own, by_parent)
+            subtree(&span.text, span.duration_us as f64 / 1000.0, own, by_parent)
         })
         .collect();
-    let mut value = json!({ "duration_msec": ms, "message": text });
-    if !children.is_empty() {
-        value["children"] = Value::Array(children);
-    }
-    value
+    TraceSpan { duration_msec: ms, message: text.to_owned(), children }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
@@ -82,6 +79,6 @@ mod tests {
         let leaf = |text: &str| json!({"duration_msec": 1.5, "message": text});
         let expected = json!({"duration_msec": 20.0, "message": "a: query", "children": [
             {"duration_msec": 1.5, "message": "n2", "children": [leaf("n4")]}, leaf("n3")]});
-        assert_eq!(whole, expected);
+        assert_eq!(json!(whole), expected);
     }
 }

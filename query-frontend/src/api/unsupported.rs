@@ -1,48 +1,55 @@
 //! Empty responses for the Prometheus endpoints about scraping and other features that Saturn does not have,
 //! so that clients that call them keep working.
 
-use axum::Router;
 use axum::response::Response;
-use axum::routing::{MethodRouter, get, put};
-use saturn_api::{ApiError, Params, Warnings, success_of};
+use saturn_api::parameters::text;
+use saturn_api::{ApiError, Endpoint, Params, Routes, Warnings, success_of};
 use serde_json::{Value, json};
 
-fn always(data: fn() -> Value) -> MethodRouter {
-    get(async move || success_of(&data(), &Warnings::default()))
+/// A route whose data never changes.
+fn always(path: &str, summary: &'static str, data: fn() -> Value) -> Routes {
+    let handler = async move || success_of(&data(), &Warnings::default());
+    Routes::new().route(handler, Endpoint::get(path, summary).returns::<Value>())
 }
 
 /// The endpoints that every tenant may call.
-pub(crate) fn routes() -> Router {
+pub(crate) fn routes() -> Routes {
+    let no_scraping = "Returns empty lists, because nodes do not scrape.";
     let targets = || json!({"activeTargets": [], "droppedTargets": [], "droppedTargetCounts": {}});
-    Router::new()
-        .route("/api/v1/export/native", get(no_native_export).post(no_native_export))
-        .route("/api/v1/targets", always(targets))
-        .route("/api/v1/targets/metadata", always(|| json!([])))
-        .route("/api/v1/targets/relabel_steps", get(no_pool))
-        .route("/api/v1/scrape_pools", always(|| json!({"scrapePools": []})))
-        .route("/api/v1/scrape_pools/config", get(no_pool))
-        // Saturn sends notifications itself, not through a separate Alertmanager.
-        .route(
-            "/api/v1/alertmanagers",
-            always(|| json!({"activeAlertmanagers": [], "droppedAlertmanagers": []})),
-        )
-        .route(
-            "/api/v1/features",
-            always(|| json!(["exemplar-storage", "native-histograms", "remote-write-receiver"])),
-        )
+    let alertmanagers = || json!({"activeAlertmanagers": [], "droppedAlertmanagers": []});
+    let features = || json!(["exemplar-storage", "native-histograms", "remote-write-receiver"]);
+    let export = Endpoint::get_or_post("/api/v1/export/native", "Fails with 400: use `/api/v1/export`.");
+    let pool = Endpoint::get("/api/v1/scrape_pools/config", "Fails with 404, because nodes do not scrape.")
+        .aliases(&["/api/v1/targets/relabel_steps"])
+        .parameters(&[text("scrapePool", "The name of a scrape pool.").required()]);
+
+    Routes::new()
+        .route(no_native_export, export)
+        .route(no_pool, pool)
+        .merge(always("/api/v1/targets", no_scraping, targets))
+        .merge(always("/api/v1/targets/metadata", no_scraping, || json!([])))
+        .merge(always("/api/v1/scrape_pools", no_scraping, || json!({"scrapePools": []})))
+        .merge(always("/api/v1/alertmanagers", "Returns empty lists.", alertmanagers))
+        .merge(always("/api/v1/features", "Lists features under Prometheus's names.", features))
 }
 
 /// The TSDB status endpoints, for operators.
-pub(crate) fn storage_routes() -> Router {
-    Router::new()
-        .route("/api/v1/status/tsdb/blocks", always(|| json!({"blocks": []})))
-        // `/-/ready` reports the progress of a start. A node that responds here has finished its replay.
-        .route("/api/v1/status/walreplay", always(|| json!({"min": 0, "max": 0, "current": 0})))
+pub(crate) fn storage_routes() -> Routes {
+    let blocks = always("/api/v1/status/tsdb/blocks", "Returns an empty list.", || json!({"blocks": []}));
+    // A node that responds here has finished its replay.
+    let replay = || json!({"min": 0, "max": 0, "current": 0});
+    blocks.merge(always(
+        "/api/v1/status/walreplay",
+        "Returns zeros. `/-/ready` reports the progress of a start.",
+        replay,
+    ))
 }
 
 /// The snapshot endpoint, for operators who have enabled the admin API.
-pub(crate) fn snapshot_routes() -> Router {
-    Router::new().route("/api/v1/admin/tsdb/snapshot", put(no_snapshot).post(no_snapshot))
+pub(crate) fn snapshot_routes() -> Routes {
+    let endpoint =
+        Endpoint::post_or_put("/api/v1/admin/tsdb/snapshot", "Fails with 404: back up with the archive.");
+    Routes::new().route(no_snapshot, endpoint.manual("operate/backup.md"))
 }
 
 async fn no_pool(params: Params) -> Result<Response, ApiError> {

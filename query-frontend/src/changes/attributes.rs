@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use saturn_model::{Labels, METRIC_NAME, MatchOp, Matcher};
 use saturn_promql::ast::Expr;
 use saturn_promql::quote;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::contribution::Contribution;
@@ -41,7 +42,8 @@ const INFO_METRICS: [InfoMetric; 5] = [
 ];
 
 /// A label value of a series.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, JsonSchema)]
+#[schemars(rename = "ChangeAttribute")]
 pub(super) struct Attribute {
     /// The info metric that has the label. `None` if the series has it.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use saturn_model::{METRIC_NAME, MatchOp, SeriesColumns};
 use saturn_promql::ast::Expr;
 use saturn_promql::format_duration;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::contribution::Contribution;
@@ -28,7 +29,7 @@ const SKIPPED: &str =
     "ALERTS.*|.*_(bucket|info|labels|created|timestamp|timestamp_seconds|time|start_time_seconds)";
 
 /// A metric that changed.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 pub(super) struct RelatedMetric {
     name: String,
     before: f64,

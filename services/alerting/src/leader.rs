@@ -19,7 +19,7 @@ use serde::de::DeserializeOwned;
 use super::cleanup::{self, Cleanup};
 use super::evaluator::Evaluator;
 use super::rpc::GroupReport;
-use super::stored::{GroupName, REMOVED_PREFIX, StoredGroup, state_key};
+use super::stored::{GroupName, REMOVED_PREFIX, StoredGroup, expired_events, state_key};
 use super::tenant_store::TenantStore;
 use crate::error::AlertingError;
 use crate::evaluator::context::EvaluationContext;
@@ -30,10 +30,6 @@ use crate::evaluator::{BusyTime, InitialState};
 use crate::source_tenants::SourceTenants;
 use crate::tenant_store::context::NotificationContext;
 
-/// Retention of history events.
-const EVENTS_KEPT_MS: i64 = 90 * 86_400_000;
-/// Maximum number of history events in a shard, divided evenly among its tenants.
-const EVENTS_KEPT_MAX: usize = 50_000;
 /// How long a change of a group waits for its evaluation in progress, before it cancels that.
 const EVALUATION_WAIT_MAX: Duration = Duration::from_secs(3);
 
@@ -483,25 +479,13 @@ impl ShardLeader {
 
     /// Removes events that have expired or exceed the limit, and old deletion records.
     pub(crate) async fn remove_expired(&self) {
-        let oldest = self.evaluation.now().0 - EVENTS_KEPT_MS;
         let (Ok(events), Ok(groups), Ok(tenant_stores)) =
             (self.store.scan("event/"), self.store.scan("group/"), self.store.scan(documents::KEY_PREFIX))
         else {
             return;
         };
-        let mut old = Vec::new();
-        let tenant_of = |key: &str| parts(key).into_iter().nth(1);
-        let tenants: BTreeSet<_> = events.iter().filter_map(|(key, _)| tenant_of(key)).collect();
-        let kept_max = EVENTS_KEPT_MAX / tenants.len().max(1);
-        let mut kept: BTreeMap<String, usize> = BTreeMap::new();
-        for (key, _) in events.into_iter().rev() {
-            let [_, tenant, time, _] = &parts(&key)[..] else { continue };
-            let count = kept.entry(tenant.clone()).or_default();
-            *count += 1;
-            if *count > kept_max || time.parse::<i64>().is_ok_and(|time| time < oldest) {
-                old.push(remove(key));
-            }
-        }
+
+        let mut old = Vec::from_iter(expired_events(events, self.evaluation.now()).map(remove));
         for (key, value) in groups.into_iter().chain(tenant_stores) {
             let stored = read::<StoredGroup>(&key, &value);
             if stored.is_ok_and(|stored| stored.is_expired_deletion(self.evaluation.now())) {

@@ -15,6 +15,7 @@ use saturn_ruler::alertmanager::notifier::AlertSource;
 use saturn_ruler::alertmanager::state::{AlertId, NotificationTarget};
 use saturn_ruler::rules::{EvaluationTiming, GroupState, RuleKey};
 use saturn_ruler::template::fingerprint;
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -200,7 +201,7 @@ pub(crate) struct AlertmanagerReply {
 }
 
 /// The receivers of an alert, and when they are notified.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct RoutePreview {
     pub(crate) receivers: Vec<String>,
     pub(crate) timeline: Vec<String>,

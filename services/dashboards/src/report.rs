@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -14,7 +15,7 @@ const LOCATIONS_MAX: usize = 10;
 const PARSED_QUERIES_MAX: usize = 2000;
 
 /// The import report of a dashboard: its panels, and the features that are not supported.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, JsonSchema)]
 pub struct Report {
     /// The number of panels, without rows.
     pub panels: usize,
@@ -23,7 +24,8 @@ pub struct Report {
 }
 
 /// One difference from Grafana.
-#[derive(Debug, PartialEq, Eq, Serialize)]
+#[derive(Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "ImportIssue")]
 pub struct Issue {
     /// A sentence that describes it.
     pub message: String,

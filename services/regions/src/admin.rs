@@ -3,17 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::Response;
-use axum::routing::{get, post};
+use saturn_api::parameters::{choice, flag, text};
 use saturn_api::{
-    ApiError, Filtering, Params, Permission, RouteGroup, TextBody, Warnings, check_region_name, form_routes,
-    success_of,
+    ApiError, Endpoint, Filtering, Params, Permission, RouteGroup, Routes, TextBody, Warnings,
+    check_region_name, form_routes, success_of,
 };
 use saturn_cluster::ClusterError;
 use saturn_model::TenantId;
-use saturn_proto::region_report::RegionSettings;
+use saturn_proto::region_report::{PromotionReport, RegionSettings, RegionsReport};
 use saturn_ring::{AccessScope, CopyState, Region, Replication, ReplicationRole};
 use serde::Deserialize;
 use url::Url;
@@ -45,18 +44,57 @@ impl Replicator {
         let group = |permission, routes| {
             RouteGroup::new(permission, Filtering::Rejected, form_routes(routes).with_state(Arc::clone(self)))
         };
-        let changes = Router::new()
-            .route("/api/v1/admin/regions/{name}", post(add).delete(remove))
-            .route("/api/v1/admin/replication/{name}/{action}", post(change_replication));
+        let report = Endpoint::get(
+            "/api/v1/status/regions",
+            "Lists the other regions, and the replicated tenants with their lag.",
+        )
+        .manual("operate/regions.md")
+        .returns::<RegionsReport>();
         let own = [
-            group(
-                Permission::Cluster(AccessScope::Read),
-                Router::new().route("/api/v1/status/regions", get(status)),
-            ),
-            group(Permission::Operate, changes).body_limit(SETTINGS_BYTES_MAX),
+            group(Permission::Cluster(AccessScope::Read), Routes::new().route(status, report)),
+            group(Permission::Operate, change_routes()).body_limit(SETTINGS_BYTES_MAX),
         ];
         own.into_iter().chain(crate::api::routes(self)).collect()
     }
+}
+
+fn change_routes() -> Routes<Arc<Replicator>> {
+    const ACTIONS: [&str; 6] = ["start", "stop", "verify", "failover", "failback", "cancel"];
+
+    let region = [text("name", "The name of the region.").in_path()];
+    let registration =
+        Endpoint::post("/api/v1/admin/regions/{name}", "Registers a region, or replaces its settings.")
+            .manual("operate/regions.md#connect-regions")
+            .parameters(&region)
+            .json_body::<RegionSettings>();
+    let removal = Endpoint::delete("/api/v1/admin/regions/{name}", "Removes a region.").parameters(&region);
+    let replication =
+        Endpoint::post("/api/v1/admin/replication/{name}/{action}", "Manages the replication of a tenant.")
+            .manual("operate/regions.md#replicate-a-tenant-to-a-standby")
+            .parameters(&[
+                text("name", "The tenant.").in_path(),
+                choice(
+                    "action",
+                    &ACTIONS,
+                    "`verify` compares the copies. `cancel` rolls back a running promotion.",
+                )
+                .in_path(),
+                text("to", "For `start`, the region of the standby."),
+                text("as", "For `start`, the name of the tenant there."),
+                flag(
+                    "copy_settings",
+                    "For `start`, whether the standby adopts the tenant's settings and keys.",
+                ),
+                flag("force", "Promotes the standby in spite of the risks in its plan."),
+                flag("dry_run", "For `failover` and `failback`, only returns the plan."),
+            ])
+            .returns::<PromotionReport>();
+
+    Routes::new()
+        .route(add, registration)
+        .route(remove, removal)
+        .route(change_replication, replication)
+        .each(Endpoint::returns::<RegionsReport>)
 }
 
 /// `GET /api/v1/status/regions`

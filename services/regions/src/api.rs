@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::{FromRequest, FromRequestParts, State};
 use axum::http::request::Parts;
 use axum::response::Response;
-use axum::routing::{get, post};
 use bytes::Bytes;
 use prost::Message;
+use saturn_api::parameters::text;
 use saturn_api::{
-    ApiError, Caller, Charge, Filtering, Params, Permission, Resource, RouteGroup, Tenant, UrlParams,
-    check_region_request, decode_message, describe_replication, message_response, read_body,
+    ApiError, Caller, Charge, Endpoint, Filtering, Params, Permission, Resource, RouteGroup, Routes, Tenant,
+    UrlParams, check_region_request, decode_message, describe_replication, message_response, read_body,
+    region_endpoint,
 };
 use saturn_cluster::Serving;
 use saturn_model::{MemoryReservation, ShardId, TenantId};
@@ -48,44 +48,77 @@ impl FromRequestParts<Arc<Replicator>> for RegionParams {
 
 /// The routes for other regions.
 pub(crate) fn routes(replicator: &Arc<Replicator>) -> Vec<RouteGroup> {
-    let group = |permission, routes: Router<Arc<Replicator>>| {
-        RouteGroup::new(permission, Filtering::Rejected, routes.with_state(Arc::clone(replicator)))
-            .root_only()
+    let group = |permission, routes: Routes<Arc<Replicator>>| {
+        let routes = routes.each(region_endpoint).with_state(Arc::clone(replicator));
+        RouteGroup::new(permission, Filtering::Rejected, routes).root_only()
     };
-    let set = |request: fn(Sums) -> Request| {
-        get(move |this, tenant, params| documents(this, tenant, params, request))
-    };
-    // Otherwise a key for rules could read what only agents and administrators may.
-    let private_set = |request: fn(Sums) -> Request| {
-        get(async move |this, tenant, caller: Caller, params| {
-            caller.check(Permission::Tenant(AccessScope::Write))?;
-            documents(this, tenant, params, request).await
-        })
-    };
+    let status_endpoint =
+        Endpoint::get("/api/v1/region/status", "Describes this region and its replicated tenants.")
+            .parameters(&[text(
+                "known",
+                "The hash of the tenants that the caller has. They are omitted if it matches.",
+            )]);
+    let reads = Routes::new()
+        .route(state, Endpoint::get("/api/v1/region/state", "Returns the state of a tenant's replication."))
+        .route(sums, Endpoint::post("/api/v1/region/sums", "Returns checksums of time ranges."))
+        .route(digests, Endpoint::post("/api/v1/region/digests", "Returns digests of series."));
+    let writes = Routes::new()
+        .route(samples, Endpoint::post("/api/v1/region/samples", "Stores recent samples."))
+        .route(history, Endpoint::post("/api/v1/region/history", "Stores older and downsampled samples."))
+        .route(auxiliary, Endpoint::post("/api/v1/region/auxiliary", "Stores exemplars and metadata."));
 
-    let reads = Router::new()
-        .route("/api/v1/region/state", get(state))
-        .route("/api/v1/region/sums", post(sums))
-        .route("/api/v1/region/digests", post(digests));
-    let rules = Router::new()
-        .route("/api/v1/region/documents", set(Request::Documents))
-        .route("/api/v1/region/deletions", set(Request::Deletions))
-        .route("/api/v1/region/settings", private_set(Request::Settings))
-        .route("/api/v1/region/agents", private_set(Request::Agents))
-        .route("/api/v1/region/refresh", post(refresh));
-    let writes = Router::new()
-        .route("/api/v1/region/samples", post(samples))
-        .route("/api/v1/region/history", post(history))
-        .route("/api/v1/region/auxiliary", post(auxiliary));
     vec![
-        group(
-            Permission::AnyTenant(AccessScope::Read),
-            Router::new().route("/api/v1/region/status", get(status)),
-        ),
+        group(Permission::AnyTenant(AccessScope::Read), Routes::new().route(status, status_endpoint)),
         group(Permission::Tenant(AccessScope::Read), reads),
-        group(Permission::Tenant(AccessScope::Rules), rules),
+        group(Permission::Tenant(AccessScope::Rules), document_routes()),
         group(Permission::Tenant(AccessScope::Write), writes).unmetered(),
     ]
+}
+
+fn document_routes() -> Routes<Arc<Replicator>> {
+    let set =
+        |request: fn(Sums) -> Request| move |this, tenant, params| documents(this, tenant, params, request);
+    // Otherwise a key for rules could read what only agents and administrators may.
+    let private_set = |request: fn(Sums) -> Request| {
+        async move |this, tenant, caller: Caller, params| {
+            caller.check(Permission::Tenant(AccessScope::Write))?;
+            documents(this, tenant, params, request).await
+        }
+    };
+    let hashes =
+        text("hashes", "The caller's checksums in hexadecimal, separated by `-`.").required().example("0");
+
+    Routes::new()
+        .route(
+            set(Request::Documents),
+            Endpoint::get("/api/v1/region/documents", "Returns changed rules, silences and dashboards."),
+        )
+        .route(
+            set(Request::Deletions),
+            Endpoint::get("/api/v1/region/deletions", "Returns deletions of series."),
+        )
+        .route(
+            private_set(Request::Settings),
+            Endpoint::get(
+                "/api/v1/region/settings",
+                "Returns changed settings and keys. Also requires `write`.",
+            ),
+        )
+        .route(
+            private_set(Request::Agents),
+            Endpoint::get(
+                "/api/v1/region/agents",
+                "Returns changed agent configurations. Also requires `write`.",
+            ),
+        )
+        .each(|endpoint| endpoint.parameters(&[hashes]))
+        .route(
+            refresh,
+            Endpoint::post(
+                "/api/v1/region/refresh",
+                "Makes this region fetch the caller's state of a tenant.",
+            ),
+        )
 }
 
 async fn status(

@@ -37,7 +37,7 @@ Examples:
 Example:
   saturnctl alerts why web latency HighLatency --last 30m")]
     Why(WhyArgs),
-    /// Acknowledge alerts, which stops repeat notifications until they resolve.
+    /// Acknowledge alerts, which pauses their repeat notifications.
     #[command(after_help = "\
 Example:
   saturnctl alerts ack '{alertname=\"DiskFull\", instance=\"db-1\"}' --comment 'adding a disk'")]

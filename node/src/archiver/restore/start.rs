@@ -21,6 +21,15 @@ pub(super) struct ArchivedState {
     settings: ClusterSettings,
 }
 
+/// A reason why a restore cannot begin, and which repeating the request does not remove.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct RestoreConflict(String);
+
+fn conflict(reason: impl Into<String>) -> RestoreConflict {
+    RestoreConflict(reason.into())
+}
+
 /// The starting point of a restore.
 pub(super) struct Plan {
     pub(super) latest: ArchivedState,
@@ -49,12 +58,14 @@ impl Archiver {
                 true => error.context("the latest state is unreadable: restore an earlier one with --at"),
                 false => error,
             })?;
-            let latest = latest.context("the archive is empty, or lacks shard 0: check --archive.url")?;
+            let latest =
+                latest.context(conflict("the archive is empty, or lacks shard 0: check --archive.url"))?;
             return Ok((latest.clone(), latest));
         };
 
         let chosen = self.read_state(catalogues.at(at_ms).await?).await?;
-        let chosen = chosen.context("the archive has no state for that time: pass a later time with --at")?;
+        let chosen = chosen
+            .context(conflict("the archive has no state for that time: pass a later time with --at"))?;
         match latest {
             Err(error) if !ArchiveError::is_lost_object(&error) => Err(error),
             latest => Ok((latest.ok().flatten().unwrap_or_else(|| chosen.clone()), chosen)),
@@ -70,12 +81,12 @@ impl Archiver {
         let own = cluster.settings()?;
         let (latest, chosen) = self.read_states(options.at_ms).await?;
         if chosen.settings.shards != own.shards {
-            bail!(
+            bail!(conflict(format!(
                 "the archive's cluster was formed with {archived} shards, but this one with {}: form a new cluster with \
                  --cluster.shards {archived} (err-saturn-archive-shard-count)",
                 own.shards,
                 archived = chosen.settings.shards,
-            );
+            )));
         }
 
         let bucket = self.view.bucket();
@@ -83,10 +94,10 @@ impl Archiver {
         let is_foreign = !is_recovered && !Owner::has_been(bucket, own.cluster).await?;
         ensure!(
             is_foreign || !options.is_read_only,
-            "--read-only cannot be used on the cluster that wrote the archive"
+            conflict("--read-only cannot be used on the cluster that wrote the archive")
         );
 
-        let current = Owner::read(bucket).await?.context("the archive has no owner")?;
+        let current = Owner::read(bucket).await?.context(conflict("the archive has no owner"))?;
         let next = Owner { number: current.number + 1, cluster: own.cluster, is_inferred: false };
         let claim = Some(next).filter(|_| current.cluster != own.cluster && !options.is_read_only);
         Ok(Plan { latest, chosen, claim, owner: claim.unwrap_or(current).number, is_foreign })
@@ -98,7 +109,7 @@ impl Archiver {
         let Plan { latest, chosen, claim, owner, is_foreign } = self.plan(serving, &options).await?;
         ensure!(
             options.scope.is_everything() || cluster.restoring_ranges() == 0,
-            "another restore is not finished: see `saturnctl shard missing`"
+            conflict("another restore is not finished: see `saturnctl shard missing`")
         );
 
         cluster.import_generations(&latest.settings.tenants.generations).await?;

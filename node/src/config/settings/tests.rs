@@ -63,8 +63,8 @@ A flag overrides its environment variable, which overrides the YAML file. See
 {of_nodes}
 ## Tenant settings
 
-Change these with `saturnctl tenant set`, which applies them on all nodes without a restart. Give sizes as a
-number of bytes. See [Multi-tenancy](../concepts/multi-tenancy.md).
+Change these with `saturnctl tenant set`, which applies them on all nodes without a restart. Give sizes in bytes,
+or with a unit such as `256MiB`. See [Multi-tenancy](../concepts/multi-tenancy.md).
 
 | Setting | Default | Values | Description |
 |---|---|---|---|

@@ -16,8 +16,8 @@ use saturn_model::{
     Cardinality, CardinalityFilter, LabelCardinality, METRIC_NAME, MatchOp, Matcher, top_counts,
 };
 use saturn_proto::report::{CardinalityReport, LabelReport, MetricReport, RejectedSeriesReport};
+use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::json;
 
 use crate::admission::QueryContext;
 use crate::api::partial::PartialResponse;
@@ -38,7 +38,8 @@ const LABELS_NAMED: usize = 3;
 const NODE_ENTRIES_MIN: usize = 1000;
 
 /// A name and its count.
-#[derive(Debug, PartialEq, Eq, Serialize)]
+#[derive(Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[schemars(rename = "NamedCount")]
 struct Entry {
     name: String,
     value: u64,
@@ -46,7 +47,7 @@ struct Entry {
 
 /// Statistics of the head. Times are in milliseconds, with Prometheus's sentinel values if there is no
 /// sample.
-#[derive(Debug, PartialEq, Eq, Serialize)]
+#[derive(Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 struct HeadStats {
     num_series: u64,
@@ -57,14 +58,47 @@ struct HeadStats {
 }
 
 /// The response of `/api/v1/status/tsdb`.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-struct TsdbStatus {
+pub(crate) struct TsdbStatus {
     head_stats: HeadStats,
     series_count_by_metric_name: Vec<Entry>,
     label_value_count_by_label_name: Vec<Entry>,
     memory_in_bytes_by_label_name: Vec<Entry>,
     series_count_by_label_value_pair: Vec<Entry>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct LabelNamesCardinality {
+    label_values_count_total: u64,
+    label_names_count: usize,
+    cardinality: Vec<ValuesOfLabel>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct ValuesOfLabel {
+    label_name: String,
+    label_values_count: u64,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(crate) struct LabelValuesCardinality {
+    series_count_total: u64,
+    labels: Vec<SeriesOfLabel>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct SeriesOfLabel {
+    label_name: String,
+    label_values_count: u64,
+    series_count: u64,
+    cardinality: Vec<SeriesOfValue>,
+}
+
+#[derive(Serialize, JsonSchema)]
+struct SeriesOfValue {
+    label_value: String,
+    series_count: u64,
 }
 
 /// `GET /api/v1/status/tsdb`
@@ -98,12 +132,15 @@ pub(crate) async fn label_names(
     let limit = mimir_limit(&params)?;
     let counted = CardinalityFilter { matchers: selector(&params)?, ..CardinalityFilter::default() };
     let counts = count(&api, &tenant, &params, &counted, NODE_ENTRIES_MIN).await?;
-    let entry = |label: &LabelCardinality| json!({"label_name": label.name, "label_values_count": label.values.count()});
-    Ok(Json(json!({
-        "label_values_count_total": counts.label_pairs.count(),
-        "label_names_count": counts.labels.len(),
-        "cardinality": counts.labels.iter().take(limit).map(entry).collect::<Vec<_>>(),
-    }))
+    let entry = |label: &LabelCardinality| ValuesOfLabel {
+        label_name: label.name.clone(),
+        label_values_count: label.values.count(),
+    };
+    Ok(Json(LabelNamesCardinality {
+        label_values_count_total: counts.label_pairs.count(),
+        label_names_count: counts.labels.len(),
+        cardinality: counts.labels.iter().take(limit).map(entry).collect(),
+    })
     .into_response())
 }
 
@@ -132,16 +169,16 @@ pub(crate) async fn label_values(
         let counts = count(&api, &tenant, &params, &counted, limit.max(NODE_ENTRIES_MIN)).await?;
         let entry = |(pair, series): &(String, u64)| {
             let value = pair.split_once('=').map_or("", |(_, value)| value);
-            json!({"label_value": value, "series_count": series})
+            SeriesOfValue { label_value: value.to_owned(), series_count: *series }
         };
-        labels.push(json!({
-            "label_name": name,
-            "label_values_count": counts.labels.first().map_or(0, |label| label.values.count()),
-            "series_count": counts.series,
-            "cardinality": counts.series_by_pair.iter().take(limit).map(entry).collect::<Vec<_>>(),
-        }));
+        labels.push(SeriesOfLabel {
+            label_name: name.to_owned(),
+            label_values_count: counts.labels.first().map_or(0, |label| label.values.count()),
+            series_count: counts.series,
+            cardinality: counts.series_by_pair.iter().take(limit).map(entry).collect(),
+        });
     }
-    Ok(Json(json!({"series_count_total": total, "labels": labels})).into_response())
+    Ok(Json(LabelValuesCardinality { series_count_total: total, labels }).into_response())
 }
 
 /// `GET /api/v1/cardinality/metrics`: the metrics with the most active series, their labels with the most

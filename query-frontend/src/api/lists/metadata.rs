@@ -9,6 +9,7 @@ use saturn_cluster::Serving;
 use saturn_model::{METRIC_NAME, MetricMetadata, Selection, TimestampMs};
 use saturn_proto::region::list_request::Kind;
 use saturn_replication::ListBounds;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::admission::QueryContext;
@@ -21,8 +22,10 @@ use crate::global::lists::ListQuery;
 const SUFFIXES: [&str; 8] = ["", "_total", "_bucket", "_sum", "_count", "_gsum", "_gcount", "_info"];
 
 /// One variant of a metric's metadata.
-#[derive(Debug, PartialEq, Eq, Serialize)]
-struct Entry {
+#[derive(Debug, PartialEq, Eq, Serialize, JsonSchema)]
+#[serde(rename = "Entry")]
+#[schemars(rename = "MetadataEntry")]
+pub(crate) struct MetadataEntry {
     r#type: String,
     help: String,
     unit: String,
@@ -103,14 +106,18 @@ fn number(params: &Params, name: &'static str) -> Result<Option<usize>, ApiError
     Ok(usize::try_from(number).ok())
 }
 
-fn by_metric(all: Vec<MetricMetadata>, limit: usize, per_metric: usize) -> BTreeMap<String, Vec<Entry>> {
-    let mut metrics: BTreeMap<String, Vec<Entry>> = BTreeMap::new();
+fn by_metric(
+    all: Vec<MetricMetadata>,
+    limit: usize,
+    per_metric: usize,
+) -> BTreeMap<String, Vec<MetadataEntry>> {
+    let mut metrics: BTreeMap<String, Vec<MetadataEntry>> = BTreeMap::new();
     for MetricMetadata { metric, kind, help, unit } in all {
         if !metrics.contains_key(&metric) && metrics.len() >= limit {
             continue;
         }
         let known = metrics.entry(metric).or_default();
-        let entry = Entry { r#type: kind.to_string(), help, unit };
+        let entry = MetadataEntry { r#type: kind.to_string(), help, unit };
         if known.len() < per_metric && !known.contains(&entry) {
             known.push(entry);
         }

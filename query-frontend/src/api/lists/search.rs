@@ -7,11 +7,12 @@ use std::collections::{BTreeSet, HashMap};
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
-use saturn_api::{ApiError, Params, Tenants};
+use saturn_api::{ApiError, Params, Tenants, to_json};
 use saturn_cluster::Serving;
-use saturn_model::{METRIC_NAME, MatchOp, Matcher, TimestampMs, work};
+use saturn_model::{METRIC_NAME, MatchOp, Matcher, MetricMetadata, TimestampMs, work};
 use saturn_replication::{ListBounds, ReadResult};
-use serde_json::{Map, Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use super::metadata::visible_metadata;
 use crate::admission::QueryContext;
@@ -54,6 +55,48 @@ enum Order {
     Ascending,
     Descending,
     BestFirst,
+}
+
+/// A line of a response. The last one has the status.
+#[derive(Serialize, JsonSchema)]
+#[serde(untagged)]
+pub(crate) enum SearchLine<'a> {
+    Results {
+        results: &'a [SearchResult],
+    },
+    End {
+        status: &'static str,
+        has_more: bool,
+        #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+        warnings: BTreeSet<String>,
+    },
+}
+
+/// A metric or label `name`, or a label `value`.
+#[derive(Default, Serialize, JsonSchema)]
+pub(crate) struct SearchResult {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    score: Option<f64>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    r#type: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    help: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    unit: String,
+}
+
+impl SearchResult {
+    fn of_name(name: String) -> Self {
+        Self { name: Some(name), ..Self::default() }
+    }
+
+    fn of_value(value: String) -> Self {
+        Self { value: Some(value), ..Self::default() }
+    }
 }
 
 impl Search {
@@ -173,15 +216,19 @@ pub(crate) async fn metric_names(
     params: Params,
 ) -> Result<Response, ApiError> {
     let with_metadata = flag(&params, "include_metadata", false)?;
-    let (mut results, rest) = search(&api, &tenants, &params, Some(METRIC_NAME), "name").await?;
+    let (mut results, rest) =
+        search(&api, &tenants, &params, Some(METRIC_NAME), SearchResult::of_name).await?;
     if with_metadata {
         let by_metric = metadata(&api, &tenants, &params).await?;
         for result in &mut results {
-            let more = result.get("name").and_then(Value::as_str).and_then(|name| by_metric.get(name));
-            result.extend(more.cloned().into_iter().flatten());
+            if let Some(metadata) = result.name.as_ref().and_then(|name| by_metric.get(name)) {
+                result.r#type = metadata.kind.to_string();
+                result.help.clone_from(&metadata.help);
+                result.unit.clone_from(&metadata.unit);
+            }
         }
     }
-    lines(&params, results, rest)
+    lines(&params, &results, rest)
 }
 
 /// `/api/v1/search/label_names`
@@ -190,8 +237,8 @@ pub(crate) async fn label_names(
     tenants: Tenants,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let (results, rest) = search(&api, &tenants, &params, None, "name").await?;
-    lines(&params, results, rest)
+    let (results, rest) = search(&api, &tenants, &params, None, SearchResult::of_name).await?;
+    lines(&params, &results, rest)
 }
 
 /// `/api/v1/search/label_values`
@@ -202,21 +249,18 @@ pub(crate) async fn label_values(
 ) -> Result<Response, ApiError> {
     let label =
         params.get("label").ok_or_else(|| ApiError::parameter("label", "a label name is required"))?;
-    let (results, rest) = search(&api, &tenants, &params, Some(label), "value").await?;
-    lines(&params, results, rest)
+    let (results, rest) = search(&api, &tenants, &params, Some(label), SearchResult::of_value).await?;
+    lines(&params, &results, rest)
 }
 
-type Results = Vec<Map<String, Value>>;
-
-/// Searches label names, or the values of a label. Returns the results as objects with the string under
-/// `key`, and the final line of the response.
+/// Searches label names, or the values of a label. Returns the results, and the final line of the response.
 async fn search(
     api: &QueryApi,
     tenants: &Tenants,
     params: &Params,
     label: Option<&str>,
-    key: &str,
-) -> Result<(Results, Value), ApiError> {
+    result_of: fn(String) -> SearchResult,
+) -> Result<(Vec<SearchResult>, SearchLine<'static>), ApiError> {
     regions::reject(params)?;
     let (search, order, scored) =
         (Search::new(params)?, order(params)?, flag(params, "include_score", false)?);
@@ -259,17 +303,8 @@ async fn search(
     }
     let has_more = best.len() > limit;
     best.truncate(limit);
-    let result = |(text, score): (String, f64)| {
-        let mut result = Map::from_iter([(key.to_owned(), Value::from(text))]);
-        if scored {
-            result.insert("score".to_owned(), json!(score));
-        }
-        result
-    };
-    let mut rest = json!({"status": "success", "has_more": has_more});
-    if !warnings.is_empty() {
-        rest["warnings"] = json!(warnings);
-    }
+    let result = |(text, score)| SearchResult { score: scored.then_some(score), ..result_of(text) };
+    let rest = SearchLine::End { status: "success", has_more, warnings };
     Ok((best.into_iter().map(result).collect(), rest))
 }
 
@@ -278,23 +313,19 @@ async fn metadata(
     api: &QueryApi,
     tenants: &Tenants,
     params: &Params,
-) -> Result<HashMap<String, Map<String, Value>>, ApiError> {
+) -> Result<HashMap<String, MetricMetadata>, ApiError> {
     let mut by_metric = HashMap::new();
     for metadata in visible_metadata(api, tenants, params, (None, usize::MAX)).await?.0 {
-        let texts = [("type", metadata.kind.to_string()), ("help", metadata.help), ("unit", metadata.unit)];
-        let texts = texts.into_iter().filter(|(_, text)| !text.is_empty());
-        by_metric
-            .entry(metadata.metric)
-            .or_insert_with(|| texts.map(|(name, text)| (name.to_owned(), Value::from(text))).collect());
+        by_metric.entry(metadata.metric.clone()).or_insert(metadata);
     }
     Ok(by_metric)
 }
 
 /// Formats the results in batches, one per line, followed by the final line.
-fn lines(params: &Params, results: Results, rest: Value) -> Result<Response, ApiError> {
+fn lines(params: &Params, results: &[SearchResult], rest: SearchLine<'_>) -> Result<Response, ApiError> {
     let per_line = number(params, "batch_size")?.unwrap_or(RESULTS).max(1);
-    let some = results.chunks(per_line).map(|some| json!({"results": some}));
-    let text: String = some.chain([rest]).map(|line| format!("{line}\n")).collect();
+    let some = results.chunks(per_line).map(|results| SearchLine::Results { results });
+    let text: String = some.chain([rest]).map(|line| to_json(&line) + "\n").collect();
     Ok(([(CONTENT_TYPE, "application/x-ndjson")], text).into_response())
 }
 

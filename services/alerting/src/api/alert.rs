@@ -12,18 +12,21 @@ use saturn_api::{ApiError, Params, Tenant, success_of};
 use saturn_cluster::clock::rfc3339;
 use saturn_model::TenantId;
 use saturn_promql::format_value;
+use saturn_ruler::alertmanager::api::types::{AlertStatus, GettableAlert, GettableSilence};
 use saturn_ruler::alertmanager::matchers::{LabelSet, MatcherSyntax, parse_matchers};
 use saturn_ruler::alertmanager::state::AlertId;
 use saturn_ruler::rules::{AlertState, RuleHealth, RuleKind};
 use saturn_ruler::template::fingerprint;
+use schemars::JsonSchema;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use self::graph::AlertGraph;
 use self::origin::Origin;
 use self::search::HistorySearch;
-use super::history::{Events, event_json};
-use super::notifications::{self, acknowledgement_json, failure_json};
+use super::history::{Events, HistoryEvent};
+use super::notifications::{self, Acknowledgement, DeliveryFailure};
 use super::rules::GroupWithState;
 use crate::rpc::TenantRequest;
 use crate::service::Alerting;
@@ -38,13 +41,13 @@ pub(super) struct AlertPath {
     fingerprint: String,
 }
 
-#[derive(Default, Serialize)]
+#[derive(Default, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-struct AlertDetails {
+pub(super) struct AlertDetails {
     fingerprint: String,
     labels: LabelSet,
     annotations: LabelSet,
-    /// `pending`, `firing`, `silenced`, `inhibited`, `muted` or `resolved`.
+    #[schemars(extend("enum" = ["pending", "firing", "silenced", "inhibited", "muted", "resolved"]))]
     state: &'static str,
     /// When the condition began to hold, the last time that it did.
     active_at: Option<String>,
@@ -54,36 +57,30 @@ struct AlertDetails {
     generator_url: Option<String>,
     /// `None` if the built-in Alertmanager does not have the alert.
     receivers: Option<Vec<String>>,
-    silences: Vec<Value>,
-    acknowledgement: Option<Value>,
-    failures: Vec<Value>,
-    rule: Option<Value>,
+    silences: Vec<GettableSilence>,
+    acknowledgement: Option<Acknowledgement>,
+    failures: Vec<DeliveryFailure>,
+    rule: Option<RuleOfAlert>,
     graph: Option<AlertGraph>,
-    last_delivery: Option<Value>,
+    last_delivery: Option<HistoryEvent>,
     /// Of the failed notifications with the same error, only the latest.
-    events: Vec<Value>,
+    events: Vec<HistoryEvent>,
     is_history_truncated: bool,
 }
 
-/// An alert of the Alertmanager API.
-#[derive(Deserialize)]
+#[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-struct PostedAlert {
-    labels: LabelSet,
-    annotations: LabelSet,
-    starts_at: String,
-    #[serde(rename = "generatorURL")]
-    generator_url: Option<String>,
-    receivers: Vec<Value>,
-    status: PostedStatus,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct PostedStatus {
-    silenced_by: Vec<String>,
-    inhibited_by: Vec<String>,
-    muted_by: Vec<String>,
+struct RuleOfAlert {
+    namespace: String,
+    group: String,
+    /// Its position in the group.
+    index: usize,
+    name: String,
+    query: String,
+    /// Its `for`, in seconds.
+    duration: f64,
+    shadow: bool,
+    last_error: Option<String>,
 }
 
 pub(super) async fn show(
@@ -140,31 +137,35 @@ pub(super) async fn show(
     }
     if let Some(posted) = posted {
         if !posted.status.silenced_by.is_empty() {
-            let is_applied =
-                |silence: &Value| posted.status.silenced_by.iter().any(|id| silence["id"] == **id);
-            details.silences =
-                list(&alerting, &tenant.id, "silences").await?.into_iter().filter(is_applied).collect();
+            details.silences = list(&alerting, &tenant.id, "silences").await?;
+            details.silences.retain(|silence| posted.status.silenced_by.contains(&silence.id));
         }
         details.add_posted(posted);
     }
 
     let status = notifications::read(&alerting, &tenant.id, &mut warnings).await?;
     let failures = status.failures.iter().filter(|failure| failure.alerts.contains(&sent_id));
-    details.failures = failures.map(failure_json).collect();
+    details.failures = failures.map(DeliveryFailure::of).collect();
     let acknowledgements =
         status.acknowledgements.iter().filter(|acknowledged| acknowledged.alert == sent_id);
     details.acknowledgement =
-        acknowledgements.max_by_key(|acknowledged| acknowledged.at).map(acknowledgement_json);
+        acknowledgements.max_by_key(|acknowledged| acknowledged.at).map(Acknowledgement::of);
     warnings.missing = history.missing;
     warnings.warnings.retain(|text| !warnings.missing.contains(text));
     Ok(success_of(&details, &warnings))
 }
 
 /// A list of the Alertmanager API.
-async fn list(alerting: &Alerting, tenant: &TenantId, path: &str) -> Result<Vec<Value>, ApiError> {
+async fn list<T: DeserializeOwned>(
+    alerting: &Alerting,
+    tenant: &TenantId,
+    path: &str,
+) -> Result<Vec<T>, ApiError> {
     let request = TenantRequest::Alertmanager { path: path.to_owned(), parameters: Vec::new() };
     match alerting.client.call_alertmanager(tenant, request).await?.body {
-        Value::Array(items) => Ok(items),
+        items @ Value::Array(_) => {
+            serde_json::from_value(items).map_err(|error| ApiError::internal(error.to_string()))
+        }
         error => Err(ApiError::unavailable(format!("cannot list the {path}: {error}"))),
     }
 }
@@ -173,11 +174,10 @@ async fn posted_alert(
     alerting: &Alerting,
     tenant: &TenantId,
     id: AlertId,
-) -> Result<Option<PostedAlert>, ApiError> {
+) -> Result<Option<GettableAlert>, ApiError> {
     let wanted = format_fingerprint(id);
-    let found =
-        list(alerting, tenant, "alerts").await?.into_iter().find(|alert| alert["fingerprint"] == *wanted);
-    found.map(serde_json::from_value).transpose().map_err(|error| ApiError::internal(error.to_string()))
+    let alerts: Vec<GettableAlert> = list(alerting, tenant, "alerts").await?;
+    Ok(alerts.into_iter().find(|alert| alert.fingerprint == wanted))
 }
 
 fn matches(matcher: &str, labels: &LabelSet) -> bool {
@@ -209,9 +209,9 @@ impl AlertDetails {
         self.resolved_at = last_end.map(|event| rfc3339(event.at.0));
 
         self.last_delivery =
-            events.iter().copied().find(|event| event.kind == EventKind::Notified).map(event_json);
+            events.iter().copied().find(|event| event.kind == EventKind::Notified).map(HistoryEvent::of);
         self.is_history_truncated = history.is_truncated || events.len() > EVENTS_SHOWN_MAX;
-        self.events = events.into_iter().take(EVENTS_SHOWN_MAX).map(event_json).collect();
+        self.events = events.into_iter().take(EVENTS_SHOWN_MAX).map(HistoryEvent::of).collect();
     }
 
     fn add_rule(&mut self, origin: &Origin<'_>, groups: &[GroupWithState]) {
@@ -222,16 +222,16 @@ impl AlertDetails {
             RuleHealth::Failed(reason) | RuleHealth::Incomplete { missing: reason, .. } => Some(reason),
             RuleHealth::New | RuleHealth::Ok => None,
         });
-        self.rule = Some(json!({
-            "namespace": stored.name.namespace,
-            "group": group.name,
-            "index": origin.index,
-            "name": rule.name,
-            "query": rule.query,
-            "duration": options.for_ms as f64 / 1000.0,
-            "shadow": group.is_shadow,
-            "lastError": error,
-        }));
+        self.rule = Some(RuleOfAlert {
+            namespace: stored.name.namespace.clone(),
+            group: group.name.clone(),
+            index: origin.index,
+            name: rule.name.clone(),
+            query: rule.query.clone(),
+            duration: options.for_ms as f64 / 1000.0,
+            shadow: group.is_shadow,
+            last_error: error.cloned(),
+        });
         self.graph = AlertGraph::of(origin, groups);
 
         let Some(alert) = origin.alert else {
@@ -252,15 +252,13 @@ impl AlertDetails {
         }
     }
 
-    fn add_posted(&mut self, posted: PostedAlert) {
-        let PostedStatus { silenced_by, inhibited_by, muted_by } = posted.status;
+    fn add_posted(&mut self, posted: GettableAlert) {
+        let AlertStatus { silenced_by, inhibited_by, muted_by, .. } = posted.status;
         let suppressions = [(silenced_by, "silenced"), (inhibited_by, "inhibited"), (muted_by, "muted")];
         self.state =
             suppressions.iter().find(|(causes, _)| !causes.is_empty()).map_or("firing", |(_, state)| state);
 
-        let names =
-            posted.receivers.iter().filter_map(|receiver| Some(receiver["name"].as_str()?.to_owned()));
-        self.receivers = Some(names.collect());
+        self.receivers = Some(posted.receivers.into_iter().map(|receiver| receiver.name).collect());
         self.annotations = posted.annotations;
         self.generator_url = posted.generator_url;
         self.active_at.get_or_insert(posted.starts_at);

@@ -1,12 +1,12 @@
 //! Alertmanager's API v2, and the configuration API of Mimir and Cortex.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::{Path, State};
 use axum::http::header::CACHE_CONTROL;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::{MethodRouter, get};
 use saturn_api::{
     ApiError, Caller, Params, Precondition, Tenant, TextBody, Warnings, parse_json, success_of,
 };
@@ -14,7 +14,8 @@ use saturn_cluster::documents::Document;
 use saturn_model::work;
 use saturn_ruler::alertmanager::notifier::AlertSource;
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
-use serde::Deserialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -106,24 +107,27 @@ pub(crate) async fn delete_silence(
     Ok(respond(alerting.client.call_alertmanager(&tenant.id, request).await?))
 }
 
+#[derive(Serialize, JsonSchema)]
+pub(super) struct AlertmanagerBuild {
+    application: &'static str,
+    implementation: &'static str,
+    version: &'static str,
+    features: BTreeMap<&'static str, &'static str>,
+}
+
 /// `GET /am/api/v1/status/buildinfo`. Grafana treats the 404 of a tenant without a configuration as an empty
 /// configuration only if the application has Mimir's name. Other clients depend on that 404.
 pub(super) async fn build_info() -> Response {
-    let info = serde_json::json!({
-        "application": "Grafana Mimir",
-        "implementation": "Saturn",
-        "version": env!("CARGO_PKG_VERSION"),
-        "features": {"alertmanager_config_api": "true"},
-    });
+    let info = AlertmanagerBuild {
+        application: "Grafana Mimir",
+        implementation: "Saturn",
+        version: env!("CARGO_PKG_VERSION"),
+        features: BTreeMap::from([("alertmanager_config_api", "true")]),
+    };
     success_of(&info, &Warnings::default())
 }
 
-/// The routes that get, set and delete the Alertmanager configuration.
-pub(crate) fn configuration() -> MethodRouter<Arc<Alerting>> {
-    get(show).post(set).delete(remove)
-}
-
-async fn show(
+pub(super) async fn show(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     params: Params,
@@ -137,7 +141,7 @@ async fn show(
 }
 
 /// Stores the configuration. The body of the response has one line for each warning.
-async fn set(
+pub(super) async fn set(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     caller: Caller,
@@ -159,7 +163,7 @@ async fn set(
     Ok(plain(StatusCode::CREATED, &format!("warning: {}", warnings.join("\nwarning: "))))
 }
 
-async fn remove(
+pub(super) async fn remove(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     caller: Caller,

@@ -10,7 +10,8 @@ use saturn_cluster::Reply;
 use saturn_model::TimestampMs;
 use saturn_ruler::recompute::Plan;
 use saturn_ruler::rules::Schedule;
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use crate::config::INTERVAL_MS;
 use crate::evaluator::backfill::{PastQueries, Priority, next_batch_size};
@@ -21,6 +22,14 @@ use crate::tenant_store::replica::ReadConsistency;
 
 /// A request starts no further batch after this time.
 const REQUEST_TIME: Duration = Duration::from_secs(2);
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct BackfillProgress {
+    evaluations: i64,
+    samples: usize,
+    /// The `start` of the next request in Unix seconds, or `None` at the end.
+    next: Option<f64>,
+}
 
 struct Backfill<'a> {
     past: PastQueries<'a>,
@@ -130,8 +139,5 @@ pub(super) async fn backfill(
         batch = if by_range { next_batch_size(batch, &counts) } else { 1 };
     }
     let next = (next <= end).then(|| next.0 as f64 / 1000.0);
-    Ok(success_of(
-        &json!({"evaluations": evaluations, "samples": samples, "next": next}),
-        &Warnings::default(),
-    ))
+    Ok(success_of(&BackfillProgress { evaluations, samples, next }, &Warnings::default()))
 }

@@ -13,7 +13,8 @@ use saturn_ruler::rules::{
     AlertCondition, EvaluationStep, Explanation, GroupEvaluation, GroupState, RuleGroup, RuleKind,
     RuleQueryResult, Schedule,
 };
-use serde_json::json;
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use crate::config::INTERVAL_MS;
 use crate::evaluator::context::EvaluationContext;
@@ -25,6 +26,11 @@ use crate::tenant_store::replica::ReadConsistency;
 const DEFAULT_RANGE_MS: i64 = 3_600_000;
 /// Maximum number of evaluations per request.
 const EVALUATIONS_MAX: i64 = 2_000;
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Explanations {
+    slots: Vec<Explanation>,
+}
 
 /// `GET /api/v1/alerts/why`: explains the alert `rule` in `namespace` and `group`. Among rules with the same name, `index`
 /// selects the one at this position in the group.
@@ -85,7 +91,7 @@ pub(crate) async fn explain_alert(
         state = next;
         at = schedule.next_after(at);
     }
-    Ok(success_of(&json!({ "slots": explained }), &Warnings { infos, ..Warnings::default() }))
+    Ok(success_of(&Explanations { slots: explained }, &Warnings { infos, ..Warnings::default() }))
 }
 
 /// Removes all other rules from the group. Returns a note if the request leaves open which rule it means.

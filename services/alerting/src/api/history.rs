@@ -11,8 +11,8 @@ use saturn_api::{ApiError, Caller, Params, Tenant, Warnings, entity_tag, success
 use saturn_cluster::clock;
 use saturn_cluster::documents::Document;
 use saturn_model::{Matcher, TimestampMs, work};
+use schemars::JsonSchema;
 use serde::Serialize;
-use serde_json::{Value, json};
 
 use super::error_response;
 use crate::rpc::{
@@ -27,6 +27,41 @@ const DEFAULT_RANGE_MS: i64 = 86_400_000;
 const ANNOTATION_BYTES_MAX: usize = 4000;
 /// Default duration of an acknowledgement.
 const DEFAULT_ACKNOWLEDGEMENT_MS: i64 = 86_400_000;
+
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct History {
+    events: Vec<HistoryEvent>,
+    /// Whether there are more.
+    is_truncated: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct HistoryEvent {
+    time: String,
+    event: EventKind,
+    labels: BTreeMap<String, String>,
+    /// The matchers of a silence.
+    matchers: Vec<String>,
+    /// The author, if a user caused the event.
+    by: String,
+    detail: String,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct AddedAnnotation {
+    time: String,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct DeletedAnnotations {
+    deleted: usize,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct AcknowledgedCount {
+    alerts: usize,
+}
 
 /// `GET /api/v1/alerts/history`: events, newest first.
 pub(crate) async fn history(
@@ -74,7 +109,7 @@ pub(crate) async fn annotate(
         matchers: Vec::new(),
     };
     alerting.client.call_tenant_store::<()>(&tenant.id, TenantRequest::Annotate(event)).await??;
-    Ok(success_of(&json!({"time": clock::rfc3339(at.0)}), &Warnings::default()))
+    Ok(success_of(&AddedAnnotation { time: clock::rfc3339(at.0) }, &Warnings::default()))
 }
 
 /// `DELETE /api/v1/annotations`: deletes the annotations from `start` to `end`.
@@ -88,7 +123,7 @@ pub(crate) async fn delete_annotations(
         .client
         .call_tenant_store(&tenant.id, TenantRequest::DeleteAnnotations { start, end })
         .await??;
-    Ok(success_of(&json!({ "deleted": deleted }), &Warnings::default()))
+    Ok(success_of(&DeletedAnnotations { deleted }, &Warnings::default()))
 }
 
 fn labels(params: &Params) -> Result<BTreeMap<String, String>, ApiError> {
@@ -131,15 +166,17 @@ impl Events {
     }
 }
 
-pub(super) fn event_json(event: &Event) -> Value {
-    json!({
-        "time": clock::rfc3339(event.at.0),
-        "event": event.kind,
-        "labels": event.labels,
-        "matchers": event.matchers,
-        "by": event.by,
-        "detail": event.detail,
-    })
+impl HistoryEvent {
+    pub(super) fn of(event: &Event) -> Self {
+        Self {
+            time: clock::rfc3339(event.at.0),
+            event: event.kind,
+            labels: event.labels.clone(),
+            matchers: event.matchers.clone(),
+            by: event.by.clone(),
+            detail: event.detail.clone(),
+        }
+    }
 }
 
 async fn events(
@@ -164,8 +201,8 @@ async fn events(
                 .any(|matchers| matchers.iter().all(satisfies))
     };
     let mut selected = events.iter().filter(is_selected);
-    let shown = Vec::from_iter(selected.by_ref().take(limit).map(event_json));
-    let data = json!({ "events": shown, "isTruncated": is_truncated || selected.next().is_some() });
+    let shown = Vec::from_iter(selected.by_ref().take(limit).map(HistoryEvent::of));
+    let data = History { events: shown, is_truncated: is_truncated || selected.next().is_some() };
     Ok(success_of(&data, &Warnings { missing, ..Warnings::default() }))
 }
 
@@ -195,15 +232,20 @@ pub(crate) async fn acknowledge(
         .call_tenant_store::<usize>(&tenant.id, TenantRequest::Acknowledge(acknowledgement))
         .await?
     {
-        Ok(count) => Ok(success_of(&json!({"alerts": count}), &Warnings::default())),
+        Ok(count) => Ok(success_of(&AcknowledgedCount { alerts: count }, &Warnings::default())),
         Err(rejection) if rejection.status == StatusCode::NOT_FOUND => Err(rejection.into()),
         Err(rejection) => Ok(error_response(rejection)),
     }
 }
 
+#[derive(Serialize, JsonSchema)]
+pub(super) struct ConfigVersions {
+    versions: Vec<ConfigVersion>,
+}
+
 /// One version of a rule group or configuration.
-#[derive(Serialize)]
-struct Version {
+#[derive(Serialize, JsonSchema)]
+struct ConfigVersion {
     version: u64,
     time: String,
     by: String,
@@ -227,13 +269,13 @@ pub(crate) async fn versions(
     };
     let versions: Vec<Document> =
         alerting.client.call_tenant_store(&tenant.id, TenantRequest::Versions(group_key)).await??;
-    let shown = |document: Document| Version {
+    let shown = |document: Document| ConfigVersion {
         version: document.version,
         time: clock::rfc3339(document.at.0),
         by: document.by,
         etag: document.text.as_deref().map(entity_tag),
         text: document.text,
     };
-    let versions: Vec<Version> = versions.into_iter().map(shown).collect();
-    Ok(success_of(&json!({ "versions": versions }), &Warnings::default()))
+    let versions: Vec<ConfigVersion> = versions.into_iter().map(shown).collect();
+    Ok(success_of(&ConfigVersions { versions }, &Warnings::default()))
 }

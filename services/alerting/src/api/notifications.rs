@@ -7,7 +7,8 @@ use axum::response::Response;
 use saturn_api::{ApiError, Tenant, Warnings, success_of};
 use saturn_cluster::clock::rfc3339;
 use saturn_model::TenantId;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 
 use crate::rpc::{AcknowledgedAlert, FailingTarget, NotificationStatus, TenantRequest};
 use crate::service::Alerting;
@@ -26,25 +27,57 @@ pub(super) async fn read(
     Ok(alerting.client.call_tenant_store(tenant, TenantRequest::NotificationStatus).await??)
 }
 
-pub(super) fn failure_json(failure: &FailingTarget) -> Value {
-    json!({
-        "receiver": failure.target.receiver,
-        "integration": failure.target.kind,
-        "since": rfc3339(failure.since.0),
-        "lastAttempt": rfc3339(failure.last_attempt.0),
-        "error": failure.error,
-        "alerts": Vec::from_iter(failure.alerts.iter().copied().map(format_fingerprint)),
-    })
+#[derive(Serialize, JsonSchema)]
+pub(super) struct NotificationReport {
+    failures: Vec<DeliveryFailure>,
+    acknowledgements: Vec<Acknowledgement>,
 }
 
-pub(super) fn acknowledgement_json(acknowledged: &AcknowledgedAlert) -> Value {
-    json!({
-        "fingerprint": format_fingerprint(acknowledged.alert),
-        "by": acknowledged.by,
-        "comment": acknowledged.comment,
-        "time": rfc3339(acknowledged.at.0),
-        "until": rfc3339(acknowledged.until.0),
-    })
+/// An integration whose notifications fail.
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct DeliveryFailure {
+    receiver: String,
+    integration: String,
+    since: String,
+    last_attempt: String,
+    error: String,
+    /// The fingerprints of the affected alerts.
+    alerts: Vec<String>,
+}
+
+impl DeliveryFailure {
+    pub(super) fn of(failure: &FailingTarget) -> Self {
+        Self {
+            receiver: failure.target.receiver.clone(),
+            integration: failure.target.kind.clone(),
+            since: rfc3339(failure.since.0),
+            last_attempt: rfc3339(failure.last_attempt.0),
+            error: failure.error.clone(),
+            alerts: failure.alerts.iter().copied().map(format_fingerprint).collect(),
+        }
+    }
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Acknowledgement {
+    fingerprint: String,
+    by: String,
+    comment: String,
+    time: String,
+    until: String,
+}
+
+impl Acknowledgement {
+    pub(super) fn of(acknowledged: &AcknowledgedAlert) -> Self {
+        Self {
+            fingerprint: format_fingerprint(acknowledged.alert),
+            by: acknowledged.by.clone(),
+            comment: acknowledged.comment.clone(),
+            time: rfc3339(acknowledged.at.0),
+            until: rfc3339(acknowledged.until.0),
+        }
+    }
 }
 
 pub(super) async fn status(
@@ -53,9 +86,9 @@ pub(super) async fn status(
 ) -> Result<Response, ApiError> {
     let mut warnings = Warnings::default();
     let status = read(&alerting, &tenant.id, &mut warnings).await?;
-    let data = json!({
-        "failures": Vec::from_iter(status.failures.iter().map(failure_json)),
-        "acknowledgements": Vec::from_iter(status.acknowledgements.iter().map(acknowledgement_json)),
-    });
+    let data = NotificationReport {
+        failures: status.failures.iter().map(DeliveryFailure::of).collect(),
+        acknowledgements: status.acknowledgements.iter().map(Acknowledgement::of).collect(),
+    };
     Ok(success_of(&data, &warnings))
 }

@@ -11,20 +11,47 @@ use saturn_ruler::alertmanager::check;
 use saturn_ruler::alertmanager::config::AlertmanagerConfig;
 use saturn_ruler::alertmanager::routing::RouteTree;
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 
-use super::test_notification;
+use super::test_notification::{self, TestResult};
 use crate::rpc::TenantRequest;
 use crate::service::Alerting;
 
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Receivers {
+    receivers: Vec<ReceiverSummary>,
+    /// Whether the tenant has no configuration of its own.
+    is_default: bool,
+    has_external_alertmanagers: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+struct ReceiverSummary {
+    name: String,
+    /// The kind of each integration.
+    integrations: Vec<&'static str>,
+    is_routed: bool,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct ConfigCheck {
+    receivers: Vec<ReceiverSummary>,
+    warnings: Vec<String>,
+    /// The results of the test notification.
+    results: Vec<TestResult>,
+}
+
 /// The receivers with the kinds of their integrations, which hold no secrets.
-fn describe(config: &AlertmanagerConfig) -> Vec<Value> {
+fn describe(config: &AlertmanagerConfig) -> Vec<ReceiverSummary> {
     let tree = RouteTree::new(config);
     let routed: BTreeSet<&str> = tree.routes().iter().map(|route| route.receiver.as_str()).collect();
-    let receivers = config.receivers.iter().map(|receiver| {
-        let kinds =
-            Vec::from_iter(receiver.integrations.iter().map(|integration| integration.channel.kind()));
-        json!({"name": receiver.name, "integrations": kinds, "isRouted": routed.contains(&receiver.name[..])})
+    let receivers = config.receivers.iter().map(|receiver| ReceiverSummary {
+        name: receiver.name.clone(),
+        integrations: receiver.integrations.iter().map(|integration| integration.channel.kind()).collect(),
+        is_routed: routed.contains(&receiver.name[..]),
     });
     receivers.collect()
 }
@@ -39,11 +66,11 @@ pub(super) async fn list(
     let own =
         document.and_then(|document| document.text).map(|text| TenantAlertmanagerConfig::parse_stored(&text));
     let own = own.transpose().map_err(|error| ApiError::bad_data(error.to_string()))?;
-    let data = json!({
-        "receivers": describe(&own.as_ref().unwrap_or(&alerting.notification.fallback).config),
-        "isDefault": own.is_none(),
-        "hasExternalAlertmanagers": !alerting.evaluation.notifier.is_built_in(),
-    });
+    let data = Receivers {
+        receivers: describe(&own.as_ref().unwrap_or(&alerting.notification.fallback).config),
+        is_default: own.is_none(),
+        has_external_alertmanagers: !alerting.evaluation.notifier.is_built_in(),
+    };
     Ok(success_of(&data, &Warnings::default()))
 }
 
@@ -66,6 +93,6 @@ pub(super) async fn check(
         Some(_) => test_notification::deliver(&alerting, &tenant.id, &parsed, &caller, &params).await?,
         None => Vec::new(),
     };
-    let data = json!({"receivers": describe(&parsed.config), "warnings": warnings, "results": results});
+    let data = ConfigCheck { receivers: describe(&parsed.config), warnings, results };
     Ok(success_of(&data, &Warnings::default()))
 }

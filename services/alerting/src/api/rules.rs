@@ -6,7 +6,6 @@ use std::sync::Arc;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::{MethodRouter, get};
 use saturn_api::{ApiError, Caller, Params, Precondition, Tenant, Tenants, TextBody, Warnings, success_of};
 use saturn_cluster::Rejection;
 use saturn_ingest::{DelayHistogram, late_percent};
@@ -17,7 +16,8 @@ use saturn_ruler::rules::{
     namespaces_to_yaml, parse_group, rules_response,
 };
 use saturn_ruler::slo::SLO_NAMESPACE;
-use serde::Deserialize;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
 use super::{error_response, plain, tagged_yaml, yaml, yaml_consistency};
 use crate::config::INTERVAL_MS;
@@ -264,37 +264,40 @@ fn no_groups() -> Response {
 }
 
 /// The response of Mimir and Cortex to a stored change.
-fn accepted() -> Response {
-    let body = axum::Json(serde_json::json!({"status": "success"}));
-    (StatusCode::ACCEPTED, body).into_response()
+#[derive(Serialize, JsonSchema)]
+pub(super) struct Accepted {
+    status: &'static str,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+}
+
+fn accepted(warnings: Vec<String>) -> Response {
+    (StatusCode::ACCEPTED, axum::Json(Accepted { status: "success", warnings })).into_response()
 }
 
 /// The namespace in a path, which may also contain the tenant.
 #[derive(Deserialize)]
-struct NamespacePath {
+pub(super) struct NamespacePath {
     namespace: String,
 }
 
 /// The namespace and group in a path.
 #[derive(Deserialize)]
-struct GroupPath {
+pub(super) struct GroupPath {
     namespace: String,
     group: String,
 }
 
-/// The routes that list and delete the groups of a namespace, and store a group.
-pub(crate) fn namespace() -> MethodRouter<Arc<Alerting>> {
-    let show = async |State(alerting): State<Arc<Alerting>>,
-                      Tenant(tenant): Tenant,
-                      Path(NamespacePath { namespace }): Path<NamespacePath>,
-                      params: Params| {
-        let listed = listed(&alerting, &tenant.id, Some(&namespace), &params).await?;
-        Ok::<_, ApiError>(listed.unwrap_or_else(no_groups))
-    };
-    get(show).post(set_group).delete(delete_namespace)
+pub(super) async fn show_namespace(
+    State(alerting): State<Arc<Alerting>>,
+    Tenant(tenant): Tenant,
+    Path(NamespacePath { namespace }): Path<NamespacePath>,
+    params: Params,
+) -> Result<Response, ApiError> {
+    Ok(listed(&alerting, &tenant.id, Some(&namespace), &params).await?.unwrap_or_else(no_groups))
 }
 
-async fn set_group(
+pub(super) async fn set_group(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     Path(NamespacePath { namespace }): Path<NamespacePath>,
@@ -316,11 +319,7 @@ async fn set_group(
     let may_be_affected = alerting.evaluation.querier.has_ingest_rules(&tenant.id);
     let group = may_be_affected.then(|| work::unmetered(|| parse_group(&text).ok())).flatten();
     let warnings = group.map(|group| alerting.removal_warnings(&tenant.id, &group)).unwrap_or_default();
-    if warnings.is_empty() {
-        return Ok(accepted());
-    }
-    let body = serde_json::json!({"status": "success", "warnings": warnings});
-    Ok((StatusCode::ACCEPTED, axum::Json(body)).into_response())
+    Ok(accepted(warnings))
 }
 
 /// Checks that both the tenant and the caller may query the sources of a group. The tenant store reports other errors.
@@ -357,7 +356,7 @@ fn check_sources(
     }
 }
 
-async fn delete_namespace(
+pub(super) async fn delete_namespace(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     Path(NamespacePath { namespace }): Path<NamespacePath>,
@@ -371,15 +370,14 @@ async fn delete_namespace(
         precondition: Precondition::None,
     };
     let deleted: usize = alerting.client.call_tenant_store(&tenant.id, request).await??;
-    Ok(if deleted > 0 { accepted() } else { plain(StatusCode::NOT_FOUND, "group namespace does not exist") })
+    Ok(if deleted > 0 {
+        accepted(Vec::new())
+    } else {
+        plain(StatusCode::NOT_FOUND, "group namespace does not exist")
+    })
 }
 
-/// The routes that get and delete one group.
-pub(crate) fn group() -> MethodRouter<Arc<Alerting>> {
-    get(show_group).delete(delete_group)
-}
-
-async fn show_group(
+pub(super) async fn show_group(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     Path(GroupPath { namespace, group: name }): Path<GroupPath>,
@@ -392,7 +390,7 @@ async fn show_group(
     Ok(found.map_or_else(missing, |(stored, group)| tagged_yaml(group.to_yaml(), &stored.document)))
 }
 
-async fn delete_group(
+pub(super) async fn delete_group(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     Path(GroupPath { namespace, group }): Path<GroupPath>,
@@ -402,5 +400,5 @@ async fn delete_group(
     check_editable(&namespace)?;
     let request = TenantRequest::DeleteRules { namespace, group: Some(group), by: caller.name, precondition };
     alerting.client.call_tenant_store::<usize>(&tenant.id, request).await??;
-    Ok(accepted())
+    Ok(accepted(Vec::new()))
 }

@@ -13,8 +13,8 @@ use saturn_model::{METRIC_NAME, TenantId, TimestampMs, work};
 use saturn_promql::{SampleValue, Value};
 use saturn_ruler::rules::{RuleHealth, RuleQueryResult};
 use saturn_ruler::slo::{Measurement, SLI_LABEL, SLO_NAMESPACE, Slo, parse_slos};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use super::tagged_yaml;
 use crate::querier::RuleQuery;
@@ -32,8 +32,19 @@ const OWN_LABELS: [&str; 4] = ["sloth_id", "sloth_service", "sloth_slo", SLI_LAB
 
 type LabelMap = BTreeMap<String, String>;
 
+#[derive(Serialize, JsonSchema)]
+pub(super) struct SloStatuses {
+    slos: Vec<SloStatus>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct ChangedSlos {
+    /// `SERVICE/NAME` of each.
+    slos: Vec<String>,
+}
+
 /// An SLO with its current state.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 struct SloStatus {
     service: String,
@@ -61,7 +72,7 @@ struct SloStatus {
 }
 
 /// The first of these that applies.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 enum SloState {
     Error,
@@ -80,8 +91,9 @@ struct Measured {
     is_invalid: bool,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
+#[schemars(rename = "SloSeries")]
 struct SeriesStatus {
     labels: LabelMap,
     attainment: f64,
@@ -269,7 +281,7 @@ pub(super) async fn list(
         .map(|slo| alerting.slo_status((&tenant.id, &caller), (slo, reports.get(&*slo.id()).copied()), time))
         .collect();
     let slos: Vec<SloStatus> = futures::stream::iter(statuses).buffered(QUERY_CONCURRENCY).collect().await;
-    Ok(success_of(&json!({ "slos": slos }), &Warnings::default()))
+    Ok(success_of(&SloStatuses { slos }, &Warnings::default()))
 }
 
 /// `GET /api/v1/slos/{service}/{name}`: the definition, in Sloth's format.
@@ -321,7 +333,7 @@ pub(super) async fn set(
         let removals = alerting.slo_removals(&tenant.id, &slo);
         warnings.extend(removals.iter().map(|removal| format!("SLO {}: {removal}", slo.id())));
     }
-    Ok(success_of(&json!({ "slos": stored }), &Warnings { warnings, ..Warnings::default() }))
+    Ok(success_of(&ChangedSlos { slos: stored }, &Warnings { warnings, ..Warnings::default() }))
 }
 
 /// `DELETE /api/v1/slos/{service}/{name}`: keeps the recorded series.
@@ -340,6 +352,6 @@ pub(super) async fn delete(
     };
     match alerting.client.call_tenant_store::<usize>(&tenant.id, request).await?? {
         0 => Err(path.not_found()),
-        _ => Ok(success_of(&json!({ "slos": [path.id()] }), &Warnings::default())),
+        _ => Ok(success_of(&ChangedSlos { slos: vec![path.id()] }, &Warnings::default())),
     }
 }

@@ -12,7 +12,8 @@ use saturn_ruler::alertmanager::matchers::LabelSet;
 use saturn_ruler::alertmanager::payloads::RenderContext;
 use saturn_ruler::alertmanager::state::{Delivery, ReportedAlert};
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 use uuid::Uuid;
 
 use crate::rpc::TenantRequest;
@@ -23,6 +24,22 @@ use crate::ui_links;
 const ALERT_NAME: &str = "SaturnTestNotification";
 const TIMEOUT_MS: i64 = 20_000;
 const INTEGRATIONS_MAX: usize = 64;
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct TestResults {
+    results: Vec<TestResult>,
+}
+
+#[derive(Serialize, JsonSchema)]
+pub(super) struct TestResult {
+    /// The kind of the integration.
+    integration: String,
+    /// Its position among those of that kind.
+    index: usize,
+    delivered: bool,
+    /// The response of the service, or the error.
+    response: String,
+}
 
 /// Marks a tenant's test as running. Tests bypass the rate limit of notifications, so they run one at a time.
 struct RunningTest<'a>(&'a Alerting, &'a TenantId);
@@ -44,7 +61,7 @@ pub(super) async fn send(
         alerting.client.call_tenant_store(&tenant.id, TenantRequest::Configuration).await??;
     let active = work::unmetered(|| active_config(&alerting.notification, &tenant.id, document.as_ref()));
     let results = deliver(&alerting, &tenant.id, &active, &caller, &params).await?;
-    Ok(success_of(&json!({"results": results}), &Warnings::default()))
+    Ok(success_of(&TestResults { results }, &Warnings::default()))
 }
 
 /// Sends the notification that `params` describe, and returns the result of each integration.
@@ -54,7 +71,7 @@ pub(super) async fn deliver(
     active: &TenantAlertmanagerConfig,
     caller: &Caller,
     params: &Params,
-) -> Result<Vec<Value>, ApiError> {
+) -> Result<Vec<TestResult>, ApiError> {
     let (context, now) = (&alerting.notification, alerting.now());
     let name =
         params.get("receiver").ok_or_else(|| ApiError::parameter("receiver", "a value is required"))?;
@@ -90,12 +107,12 @@ pub(super) async fn deliver(
             Delivery { id, deadline, ..single_alert_delivery(integration.target(name), alert.clone()) };
         tests.push(async move {
             let report = context.sender.send(integration, &delivery, render).await;
-            json!({
-                "integration": delivery.target.kind,
-                "index": integration.index,
-                "delivered": report.is_delivered(),
-                "response": report.detail,
-            })
+            TestResult {
+                integration: delivery.target.kind,
+                index: integration.index,
+                delivered: report.is_delivered(),
+                response: report.detail,
+            }
         });
     }
     Ok(futures::future::join_all(tests).await)

@@ -5,14 +5,20 @@
 
 use jiff::Timestamp;
 use saturn_model::{TimestampMs, shorten_message, work};
+use serde::Serialize;
 use serde_json::{Value, json};
 
+use self::types::{
+    AlertStatus, AlertmanagerCluster, AlertmanagerError, AlertmanagerStatus, GettableAlert, GettableReceiver,
+    GettableSilence, OriginalConfig, ReceiverName, SilenceMatcher, SilenceStatus, VersionInfo,
+};
 use super::matchers::LabelSet;
 use super::notifier::{Inhibitor, Notifier};
 use super::silences::{Silence, SilenceState};
 use super::state::{StateChange, StoredAlert};
 
 mod query;
+pub mod types;
 mod write;
 
 pub use query::{charge_filters, get_alerts, get_groups, get_silence, get_silences};
@@ -37,18 +43,22 @@ pub struct WriteResponse {
 }
 
 impl ApiResponse {
-    fn ok(body: Value) -> Self {
-        Self { status: 200, body: Some(body) }
+    fn new(status: u16, body: &impl Serialize) -> Self {
+        Self { status, body: Some(json!(body)) }
+    }
+
+    fn ok(body: &impl Serialize) -> Self {
+        Self::new(200, body)
     }
 
     /// Status 400, for a request with invalid values.
     fn bad_request(text: impl Into<String>) -> Self {
-        Self { status: 400, body: Some(Value::String(shorten_message(text.into()))) }
+        Self::new(400, &AlertmanagerError::Text(shorten_message(text.into())))
     }
 
     /// Status 422, for a request that does not match the API schema.
     fn malformed(code: u16, text: impl Into<String>) -> Self {
-        Self { status: 422, body: Some(json!({"code": code, "message": shorten_message(text.into())})) }
+        Self::new(422, &AlertmanagerError::WithCode { code, message: shorten_message(text.into()) })
     }
 
     fn empty(status: u16) -> Self {
@@ -75,27 +85,25 @@ pub struct ServerInfo {
 
 /// `GET /api/v2/status`. Secrets in the configuration are redacted.
 pub fn get_status(notifier: &Notifier, server: &ServerInfo) -> ApiResponse {
-    ApiResponse::ok(json!({
-        "cluster": {"status": "ready", "peers": []},
-        "config": {"original": notifier.config().to_yaml()},
-        "uptime": format_time(server.started_at),
-        "versionInfo": {
-            "version": server.version,
-            "revision": server.revision,
-            "branch": "",
-            "buildUser": "",
-            "buildDate": "",
-            "goVersion": "",
+    ApiResponse::ok(&AlertmanagerStatus {
+        cluster: AlertmanagerCluster { status: "ready", peers: Vec::new() },
+        config: OriginalConfig { original: notifier.config().to_yaml().to_owned() },
+        uptime: format_time(server.started_at),
+        version_info: VersionInfo {
+            version: server.version.clone(),
+            revision: server.revision.clone(),
+            ..VersionInfo::default()
         },
-    }))
+    })
 }
 
 /// `GET /api/v2/receivers`.
 pub fn get_receivers(notifier: &Notifier) -> ApiResponse {
-    let receivers = notifier.config().receivers.iter();
-    ApiResponse::ok(
-        receivers.map(|receiver| json!({"labels": {"name": receiver.name}, "name": receiver.name})).collect(),
-    )
+    let receivers = notifier.config().receivers.iter().map(|receiver| GettableReceiver {
+        name: receiver.name.clone(),
+        labels: ReceiverName { name: receiver.name.clone() },
+    });
+    ApiResponse::ok(&Vec::from_iter(receivers))
 }
 
 fn format_time(time: TimestampMs) -> String {
@@ -107,22 +115,26 @@ fn fingerprint(labels: &LabelSet) -> String {
     format!("{:016x}", crate::template::fingerprint(labels))
 }
 
-fn silence_json(silence: &Silence, state: SilenceState) -> Value {
+fn gettable_silence(silence: &Silence, state: SilenceState) -> GettableSilence {
     let matchers = silence.matchers.iter().map(|matcher| {
         let op = matcher.op().to_string();
-        let (is_equal, is_regex) = (op.starts_with('='), op.ends_with('~'));
-        json!({"isEqual": is_equal, "isRegex": is_regex, "name": matcher.name(), "value": matcher.value()})
+        SilenceMatcher {
+            name: matcher.name().to_owned(),
+            value: matcher.value().to_owned(),
+            is_regex: op.ends_with('~'),
+            is_equal: op.starts_with('='),
+        }
     });
-    json!({
-        "id": silence.id,
-        "status": {"state": state},
-        "updatedAt": format_time(silence.updated_at),
-        "comment": silence.comment,
-        "createdBy": silence.created_by,
-        "endsAt": format_time(silence.ends_at),
-        "matchers": matchers.collect::<Vec<_>>(),
-        "startsAt": format_time(silence.starts_at),
-    })
+    GettableSilence {
+        id: silence.id.clone(),
+        matchers: matchers.collect(),
+        starts_at: format_time(silence.starts_at),
+        ends_at: format_time(silence.ends_at),
+        updated_at: format_time(silence.updated_at),
+        created_by: silence.created_by.clone(),
+        comment: silence.comment.clone(),
+        status: SilenceStatus { state },
+    }
 }
 
 /// The silences, inhibiting alerts and time intervals that suppress notifications for an alert.
@@ -162,33 +174,30 @@ impl Suppression {
     }
 }
 
-fn alert_json(alert: &StoredAlert, suppression: &Suppression, receivers: &[&str]) -> Value {
+fn gettable_alert(alert: &StoredAlert, suppression: &Suppression, receivers: &[&str]) -> GettableAlert {
     let Suppression { silenced_by, inhibited_by, muted_by } = suppression;
     let names = receivers
         .iter()
         .copied()
         .chain([silenced_by, inhibited_by, muted_by].into_iter().flatten().map(String::as_str));
     let names: usize = names.map(|name| name.len() + 64).sum();
-    // Each JSON object takes about a kilobyte, and the response is encoded as well.
+    // Each JSON object takes about a kilobyte. The texts are copied into a tree, which is encoded as well.
     let _ = work::charge_bytes((4 + receivers.len()) * 1024 + 2 * (alert.bytes() + names));
-    let receivers: Vec<Value> = receivers.iter().map(|name| json!({ "name": name })).collect();
-    let mut json = json!({
-        "annotations": alert.annotations,
-        "endsAt": format_time(alert.ends_at),
-        "fingerprint": fingerprint(&alert.labels),
-        "receivers": receivers,
-        "startsAt": format_time(alert.starts_at),
-        "status": {
-            "inhibitedBy": suppression.inhibited_by,
-            "mutedBy": suppression.muted_by,
-            "silencedBy": suppression.silenced_by,
-            "state": if suppression.is_suppressed() { "suppressed" } else { "active" },
+
+    GettableAlert {
+        fingerprint: fingerprint(&alert.labels),
+        labels: alert.labels.clone(),
+        annotations: alert.annotations.clone(),
+        starts_at: format_time(alert.starts_at),
+        ends_at: format_time(alert.ends_at),
+        updated_at: format_time(alert.updated_at),
+        generator_url: Some(alert.generator_url.clone()).filter(|url| !url.is_empty()),
+        receivers: receivers.iter().map(|name| ReceiverName { name: (*name).to_owned() }).collect(),
+        status: AlertStatus {
+            state: if suppression.is_suppressed() { "suppressed" } else { "active" }.to_owned(),
+            silenced_by: silenced_by.clone(),
+            inhibited_by: inhibited_by.clone(),
+            muted_by: muted_by.clone(),
         },
-        "updatedAt": format_time(alert.updated_at),
-        "labels": alert.labels,
-    });
-    if !alert.generator_url.is_empty() {
-        json["generatorURL"] = alert.generator_url.clone().into();
     }
-    json
 }

@@ -1,6 +1,7 @@
 //! Silences, which suppress notifications for matching alerts while they are active.
 
 use saturn_model::TimestampMs;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::matchers::{LabelSet, Matcher};
@@ -28,7 +29,7 @@ pub struct Silence {
 }
 
 /// The lifecycle state of a silence.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum SilenceState {
     /// The silence is in effect.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use saturn_model::{Labels, Matcher, TimestampMs};
 use saturn_promql::parse_selector;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
 use sha2::{Digest as _, Sha256};
 
@@ -159,9 +160,10 @@ fn limit(name: &str, value: &str) -> Result<usize, InvalidParameter> {
 }
 
 /// The response data of `GET /api/v1/rules`.
-#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[serde(rename = "RulesAnswer")]
+#[schemars(rename = "RulesResponse")]
 pub struct RulesResponse {
     /// The groups, sorted by file and name.
     pub groups: Vec<ApiRuleGroup>,
@@ -171,10 +173,11 @@ pub struct RulesResponse {
 }
 
 /// A rule group in an API response.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[expect(missing_docs, reason = "the fields are those of Prometheus's API")]
 #[serde(rename = "GroupAnswer")]
+#[schemars(rename = "RuleGroup")]
 pub struct ApiRuleGroup {
     pub name: String,
     pub file: String,
@@ -183,22 +186,25 @@ pub struct ApiRuleGroup {
     pub limit: usize,
     pub evaluation_time: f64,
     pub last_evaluation: String,
-    /// This field and the following ones are Saturn's, and are omitted unless the group sets them.
+    /// Whether the group runs in shadow mode. Prometheus has neither this field nor the other optional ones.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub shadow: bool,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub external_labels: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "InputFilter::is_empty")]
+    #[schemars(with = "String")]
     pub input_filter: InputFilter,
     #[serde(skip_serializing_if = "AlertRelabeling::is_empty")]
+    #[schemars(with = "Vec<serde_json::Value>")]
     pub alert_relabel_configs: AlertRelabeling,
 }
 
 /// A rule in an API response.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[expect(missing_docs, reason = "the fields are those of Prometheus's API")]
 #[serde(rename = "RuleAnswer")]
+#[schemars(rename = "Rule")]
 pub struct ApiRule {
     #[serde(flatten)]
     pub alerting: Option<ApiAlertingFields>,
@@ -212,15 +218,18 @@ pub struct ApiRule {
     pub evaluation_time: f64,
     pub last_evaluation: String,
     #[serde(rename = "type")]
+    #[schemars(extend("enum" = ["alerting", "recording"]))]
     pub rule_type: &'static str,
 }
 
-/// The fields of an [`ApiRule`] that only alerting rules have.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+/// The fields that only alerting rules have.
+#[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[expect(missing_docs, reason = "the fields are those of Prometheus's API")]
 #[serde(rename = "AlertingAnswer")]
+#[schemars(rename = "ApiAlertingFields")]
 pub struct ApiAlertingFields {
+    #[schemars(extend("enum" = ["unknown", "inactive", "pending", "firing"]))]
     pub state: &'static str,
     pub duration: Seconds,
     pub keep_firing_for: Seconds,
@@ -229,10 +238,11 @@ pub struct ApiAlertingFields {
 }
 
 /// A pending or firing alert in an API response.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 #[expect(missing_docs, reason = "the fields are those of Prometheus's API")]
 #[serde(rename = "AlertAnswer")]
+#[schemars(rename = "ActiveAlert")]
 pub struct ApiAlert {
     pub labels: BTreeMap<String, String>,
     pub annotations: BTreeMap<String, String>,
@@ -244,16 +254,18 @@ pub struct ApiAlert {
 }
 
 /// The response data of `GET /api/v1/alerts`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename = "AlertsAnswer")]
+#[schemars(rename = "AlertsResponse")]
 pub struct AlertsResponse {
     /// The pending and firing alerts.
     pub alerts: Vec<ApiAlert>,
 }
 
 /// A duration in milliseconds that serializes as seconds, as an integer if it has no fraction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seconds(pub i64);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
+#[schemars(inline, description = "Seconds.")]
+pub struct Seconds(#[schemars(with = "f64")] pub i64);
 
 impl Serialize for Seconds {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -4,6 +4,7 @@
 use saturn_model::{Labels, METRIC_NAME, TimestampMs};
 use saturn_promql::ast::ExprKind;
 use saturn_promql::{SampleValue, VectorSample, format_duration, format_value, parse};
+use schemars::JsonSchema;
 use serde::{Serialize, Serializer};
 
 use super::alert::{AlertState, RuleAlert};
@@ -20,12 +21,14 @@ pub struct AlertCondition {
 }
 
 /// The effect of one series on an alert at one evaluation.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 pub struct Explanation {
-    /// The evaluation time.
+    /// The evaluation time in Unix milliseconds.
+    #[schemars(with = "i64")]
     pub slot: TimestampMs,
     /// The series' labels; empty if the expression returned no series.
     #[serde(serialize_with = "as_text")]
+    #[schemars(with = "String")]
     pub series: Labels,
     /// The series' value.
     pub value: Option<String>,

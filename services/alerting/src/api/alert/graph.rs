@@ -12,6 +12,7 @@ use saturn_promql::parse;
 use saturn_query_frontend::restrict;
 use saturn_ruler::alertmanager::matchers::LabelSet;
 use saturn_ruler::rules::{Rule, RuleGroup, RuleKind};
+use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::origin::Origin;
@@ -27,7 +28,7 @@ static LABEL_REFERENCE: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(r"(^\{\{-?\s*)?(?:\$labels|\.Labels)\.(\w+)(\s*-?\}\}$)?").expect("a valid pattern")
 });
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct AlertGraph {
     conditions: Vec<Condition>,
@@ -40,7 +41,8 @@ pub(super) struct AlertGraph {
 }
 
 /// A part of an alert's expression.
-#[derive(Debug, PartialEq, Serialize)]
+#[derive(Debug, PartialEq, Serialize, JsonSchema)]
+#[schemars(rename = "AlertCondition")]
 struct Condition {
     /// The value that is compared, or else the whole part.
     query: String,

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use saturn_model::work::{self, CompiledRegex};
 use saturn_model::{MatchOp, TimestampMs};
 use saturn_promql::quote;
-use serde_json::{Value, json};
 
 use super::super::go_compat::compile_anchored;
 use super::super::matchers::{LabelSet, Matcher, MatcherSyntax, parse_matchers};
 use super::super::notifier::{Inhibitor, Notifier, compare_labels};
 use super::super::silences::SilenceState;
-use super::super::state::{AlertGroup, NotifierRecord, StoredAlert};
-use super::{ApiResponse, Suppression, alert_json, silence_json};
+use super::super::state::{NotifierRecord, StoredAlert};
+use super::types::{GettableGroup, ReceiverName};
+use super::{ApiResponse, Suppression, gettable_alert, gettable_silence};
 
 /// The decoded query parameters of a request, in order.
 type Parameters = [(String, String)];
@@ -110,11 +110,11 @@ pub fn get_alerts(notifier: &Notifier, parameters: &Parameters, now: TimestampMs
         }
         let suppression = Suppression::find(notifier, &mut inhibitor, alert, now);
         if filter.matches(alert, &suppression) {
-            listed.push(alert_json(alert, &suppression, &receivers));
+            listed.push(gettable_alert(alert, &suppression, &receivers));
         }
     }
     // Alerts are stored by fingerprint, which is Alertmanager's order.
-    ApiResponse::ok(listed.into())
+    ApiResponse::ok(&listed)
 }
 
 fn receivers<'a>(notifier: &'a Notifier, alert: &StoredAlert) -> Vec<&'a str> {
@@ -128,7 +128,7 @@ pub fn get_groups(notifier: &Notifier, parameters: &Parameters, now: TimestampMs
         Err(response) => return response,
     };
     let mut inhibitor = Inhibitor::new(notifier.config(), notifier.state(), now);
-    let mut groups: Vec<(&str, &AlertGroup, Value)> = Vec::new();
+    let mut groups = Vec::new();
     for record in notifier.state().records().take_while(|_| work::check().is_ok()) {
         let NotifierRecord::Group(group) = record else {
             continue;
@@ -145,25 +145,25 @@ pub fn get_groups(notifier: &Notifier, parameters: &Parameters, now: TimestampMs
         for alert in alerts.into_iter().take_while(|_| work::check().is_ok()) {
             let suppression = Suppression::find(notifier, &mut inhibitor, alert, now);
             if filter.matches(alert, &suppression) {
-                listed.push(alert_json(alert, &suppression, &receivers(notifier, alert)));
+                listed.push(gettable_alert(alert, &suppression, &receivers(notifier, alert)));
             }
         }
         if !listed.is_empty() {
-            let json = json!({
-                "alerts": listed,
-                "labels": group.labels,
-                "receiver": {"name": route.receiver},
-                "routeLabels": route.labels,
+            groups.push(GettableGroup {
+                labels: group.labels.clone(),
+                route_labels: route.labels.clone(),
+                receiver: ReceiverName { name: route.receiver.clone() },
+                alerts: listed,
             });
-            groups.push((&route.receiver, group, json));
         }
     }
-    groups.sort_by(|(receiver, group, _), (other_receiver, other, _)| {
+
+    groups.sort_by(|group, other| {
         let by_labels =
             group.labels.len().cmp(&other.labels.len()).then_with(|| group.labels.cmp(&other.labels));
-        by_labels.then_with(|| receiver.cmp(other_receiver))
+        by_labels.then_with(|| group.receiver.name.cmp(&other.receiver.name))
     });
-    ApiResponse::ok(groups.into_iter().map(|(_, _, json)| json).collect())
+    ApiResponse::ok(&groups)
 }
 
 /// `GET /api/v2/silences`. Active silences come first, ordered by end time.
@@ -188,7 +188,8 @@ pub fn get_silences(notifier: &Notifier, parameters: &Parameters, now: Timestamp
         };
         (state, order)
     });
-    ApiResponse::ok(silences.into_iter().map(|silence| silence_json(silence, silence.state(now))).collect())
+    let listed = silences.into_iter().map(|silence| gettable_silence(silence, silence.state(now)));
+    ApiResponse::ok(&Vec::from_iter(listed))
 }
 
 /// `GET /api/v2/silence/{id}`.
@@ -197,7 +198,7 @@ pub fn get_silence(notifier: &Notifier, id: &str, now: TimestampMs) -> ApiRespon
         return response;
     }
     match notifier.state().silences().find(|silence| silence.id == id) {
-        Some(silence) => ApiResponse::ok(silence_json(silence, silence.state(now))),
+        Some(silence) => ApiResponse::ok(&gettable_silence(silence, silence.state(now))),
         None => ApiResponse::empty(404),
     }
 }

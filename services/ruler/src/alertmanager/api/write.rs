@@ -2,11 +2,12 @@
 
 use jiff::Timestamp;
 use saturn_model::{MatchOp, TimestampMs, shorten_message};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::super::matchers::LabelSet;
 use super::super::notifier::{AlertSource, Notifier, PostedAlert, SilenceError, SilenceRequest};
 use super::query::check_id;
+use super::types::{AlertmanagerError, CreatedSilence};
 use super::{ApiResponse, WriteResponse};
 
 /// Maximum number of alerts in one request.
@@ -17,7 +18,7 @@ const ERRORS_MAX: usize = 10;
 /// Error response for a body that cannot be parsed.
 fn parse_error(body_name: &str, reason: &str) -> ApiResponse {
     let message = shorten_message(format!("parsing {body_name} body from \"\" failed, because {reason}"));
-    ApiResponse { status: 400, body: Some(json!({"code": 400, "message": message})) }
+    ApiResponse::new(400, &AlertmanagerError::WithCode { code: 400, message })
 }
 
 /// Go's name for the type of a JSON value.
@@ -198,7 +199,9 @@ pub fn post_silence(notifier: &Notifier, body: &Value, now: TimestampMs, new_id:
         Err(response) => return response.into(),
     };
     match notifier.set_silence(now, &requested, new_id) {
-        Ok((id, changes)) => WriteResponse { response: ApiResponse::ok(json!({ "silenceID": id })), changes },
+        Ok((id, changes)) => {
+            WriteResponse { response: ApiResponse::ok(&CreatedSilence { silence_id: id }), changes }
+        }
         Err(error @ SilenceError::NotFound) => {
             ApiResponse { status: 404, body: Some(error.to_string().into()) }.into()
         }
