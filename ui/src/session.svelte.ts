@@ -1,34 +1,16 @@
 /** Session state: the caller's identity and scopes, the selected tenant and the theme. */
+import type { CallerReport } from '#api';
 import { readCredential } from './credential';
 import { route, updateQuery } from './router.svelte';
 
 export type Scope = 'read' | 'write' | 'rules' | 'admin';
-
-/** The caller's identity, as returned by `-/whoami`. */
-export interface Caller {
-  name: string | null;
-  /** The tenants for which the caller has each scope. `null` means all tenants. */
-  scopes: Partial<Record<Scope, string[] | null>>;
-  /** Whether the caller may change the cluster. */
-  operates: boolean;
-  defaultTenant: string | null;
-  /** Whether the cluster has registered other regions. */
-  hasRegions: boolean;
-  /** Whether single sign-on is available. */
-  canSignIn: boolean;
-  /** Whether the browser's single sign-on has expired, and the provider may renew it. */
-  canRenew?: boolean;
-  /** Whether clients need credentials. */
-  needsCredentials?: boolean;
-  version: string;
-}
 
 export type Theme = 'system' | 'light' | 'dark';
 
 const storedSetting = (name: string) => localStorage.getItem(`saturn.${name}`) ?? '';
 
 export const session = $state({
-  caller: undefined as Caller | undefined,
+  caller: undefined as CallerReport | undefined,
   /** Whether this is `saturn demo`. */
   isDemo: false,
   /** Value of the `Authorization` header. */
@@ -46,7 +28,7 @@ export const apiUrl = (path: string): URL => new URL(path, new URL('.', document
 const joinTenants = (...names: string[]) => names.filter(Boolean).join('|');
 
 /** Returns the first of these tenants to which the caller has no access. */
-function firstForbidden(caller: Caller, tenants: string): string | undefined {
+function firstForbidden(caller: CallerReport, tenants: string): string | undefined {
   const covers = (granted: string[] | null | undefined, name: string) =>
     /^[!-~]+$/.test(name) && (granted === null || granted?.includes(name));
   const [first = '', ...others] = tenants.split('|');
@@ -60,7 +42,7 @@ export function forbiddenTenant(): string | undefined {
 }
 
 /** Returns the URL parameters of the last selection in this browser, if the caller has access to it. */
-export function preferredScope(caller: Caller): Record<string, string> | undefined {
+export function preferredScope(caller: CallerReport): Record<string, string> | undefined {
   const tenant = joinTenants(storedSetting('tenant'), storedSetting('otherTenants'));
   if (!storedSetting('tenant') || firstForbidden(caller, tenant)) return undefined;
   return { tenant, regions: storedSetting('regions') };

@@ -1,7 +1,8 @@
 /** Signing in and out, and what happens when a session ends while a page is open. */
+import type { CallerReport } from '#api';
 import { forgetCredential, onCredentialChange, readCredential, storeCredential } from './credential';
 import { linkWith, route, updateQuery } from './router.svelte';
-import { apiUrl, type Caller, preferredScope, session } from './session.svelte';
+import { apiUrl, preferredScope, session } from './session.svelte';
 import { tick } from './time.svelte';
 import { hasChanges } from './unsaved';
 
@@ -22,11 +23,11 @@ let checking: Promise<void> | undefined;
 const authorization = (credential: string): Record<string, string> =>
   credential ? { Authorization: credential } : {};
 
-async function fetchCaller(credential: string): Promise<Caller> {
+async function fetchCaller(credential: string): Promise<CallerReport> {
   const response = await fetch(apiUrl('-/whoami'), { headers: authorization(credential) });
   if (!response.ok) throw new Error((await response.text()) || response.statusText);
   session.isDemo = response.headers.has('saturn-demo');
-  return ((await response.json()) as { data: Caller }).data;
+  return ((await response.json()) as { data: CallerReport }).data;
 }
 
 /** Returns the default tenant, unless it is empty while another one has samples. */
@@ -50,7 +51,7 @@ async function tenantWithData(fallback: string, credential: string): Promise<str
 }
 
 /** Returns the tenant and the regions for a URL that names none. */
-async function initialScope(caller: Caller, credential: string): Promise<Record<string, string>> {
+async function initialScope(caller: CallerReport, credential: string): Promise<Record<string, string>> {
   const preferred = preferredScope(caller);
   if (preferred) return preferred;
 
@@ -61,7 +62,7 @@ async function initialScope(caller: Caller, credential: string): Promise<Record<
   return { tenant: (read ?? write ?? rules ?? admin)?.[0] ?? fallback };
 }
 
-async function enter(caller: Caller, credential: string): Promise<void> {
+async function enter(caller: CallerReport, credential: string): Promise<void> {
   if (!route.query.get('tenant')) {
     const scope = await initialScope(caller, credential);
     if (!route.query.get('tenant')) updateQuery(scope);

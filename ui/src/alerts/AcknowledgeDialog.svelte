@@ -1,11 +1,12 @@
 <!-- Dialog that acknowledges an alert, which suppresses repeat notifications for a period. -->
 <script lang="ts">
+  import type { GettableAlert } from '#api';
   import { post, describeError } from '../api/client';
   import Dialog from '../components/Dialog.svelte';
   import Notice from '../components/Notice.svelte';
-  import { type Alert, selectorOf } from './alerts';
+  import { selectorOf } from './alerts';
 
-  let { alert, onclose }: { alert: Pick<Alert, 'labels'>; onclose: () => void } = $props();
+  let { alert, onclose }: { alert: Pick<GettableAlert, 'labels'>; onclose: () => void } = $props();
   let comment = $state('');
   let by = $state('');
   let duration = $state('4h');

@@ -1,10 +1,10 @@
 <!-- The graphs of an alert's values and thresholds, with its rule. -->
 <script lang="ts">
+  import type { AlertCondition, AlertDetails, HistoryEvent } from '#api';
   import QueryGraph from '../changes/QueryGraph.svelte';
   import Notice from '../components/Notice.svelte';
   import { link } from '../router.svelte';
   import { formatDuration, time, zoom } from '../time.svelte';
-  import type { AlertDetails, Condition, HistoryEvent } from './alerts';
 
   interface Props {
     rule: NonNullable<AlertDetails['rule']>;
@@ -13,7 +13,7 @@
   }
   let { rule, graph, events }: Props = $props();
 
-  function linesOf({ query, threshold, operator }: Condition) {
+  function linesOf({ query, threshold, operator }: AlertCondition) {
     const series = graph?.series;
     const value = { query, name: 'value', series };
     return threshold

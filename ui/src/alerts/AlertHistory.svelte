@@ -1,19 +1,17 @@
 <!-- History tab: alert events in the selected time range. -->
 <script lang="ts">
+  import type { History, HistoryEvent } from '#api';
   import { get, describeError } from '../api/client';
   import { seriesName } from '../charts/series';
   import Loading from '../components/Loading.svelte';
   import { matchesFilter } from '../components/filter';
   import Notice from '../components/Notice.svelte';
   import { time } from '../time.svelte';
-  import type { HistoryEvent } from './alerts';
   import EventTable from './EventTable.svelte';
 
   const ROWS_MAX = 500;
   let filter = $state('');
-  const request = $derived(
-    get<{ events: HistoryEvent[]; isTruncated: boolean }>('api/v1/alerts/history', { ...time.range }),
-  );
+  const request = $derived(get<History>('api/v1/alerts/history', { ...time.range }));
 
   function filterEvents(events: HistoryEvent[]): HistoryEvent[] {
     return events.filter(({ event, labels, by, detail }) =>

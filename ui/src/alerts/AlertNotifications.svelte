@@ -1,16 +1,17 @@
 <!-- Who is notified of an alert, and which silences and acknowledgements prevent that. -->
 <script lang="ts">
+  import type { AlertDetails, GettableSilence } from '#api';
   import { describeError } from '../api/client';
   import Notice from '../components/Notice.svelte';
   import { hasScope } from '../session.svelte';
   import { localTime, timeAgo } from '../time.svelte';
-  import { type AlertDetails, expireSilence, type Silence } from './alerts';
+  import { expireSilence } from './alerts';
   import { formatMatchers } from './matchers';
   import SilenceDialog from './SilenceDialog.svelte';
 
   let { alert, onchange }: { alert: AlertDetails; onchange: () => void } = $props();
 
-  let edited = $state.raw<Silence>();
+  let edited = $state.raw<GettableSilence>();
   let errorMessage = $state('');
   const lastDelivery = $derived(alert.lastDelivery);
   const formatMinute = (time: string) => localTime(Date.parse(time) / 1000).slice(0, 16);
@@ -22,7 +23,7 @@
     return 'The built-in Alertmanager does not have this alert. It is on its way, goes to an external Alertmanager, or is dropped by relabeling.';
   }
 
-  function expire({ id }: Silence): void {
+  function expire({ id }: GettableSilence): void {
     expireSilence(id).then(onchange, (error) => (errorMessage = describeError(error)));
   }
 </script>

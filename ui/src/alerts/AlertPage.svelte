@@ -3,6 +3,7 @@
   import BookOpen from '@lucide/svelte/icons/book-open';
   import ScanSearch from '@lucide/svelte/icons/scan-search';
   import { untrack } from 'svelte';
+  import type { AlertDetails } from '#api';
   import { describeError } from '../api/client';
   import LabelTags from '../components/LabelTags.svelte';
   import Loading from '../components/Loading.svelte';
@@ -13,7 +14,7 @@
   import AlertActions from './AlertActions.svelte';
   import AlertGraph from './AlertGraph.svelte';
   import AlertNotifications from './AlertNotifications.svelte';
-  import { type AlertDetails, fetchAlert, STATE_CLASSES } from './alerts';
+  import { fetchAlert, STATE_CLASSES } from './alerts';
   import EventTable from './EventTable.svelte';
   import FailureNotices from './FailureNotices.svelte';
   import { incidentAt } from './incident';

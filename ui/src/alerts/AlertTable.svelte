@@ -1,6 +1,7 @@
 <!-- Table of active alerts. The parameter `receiver` narrows it to the alerts of a notification. -->
 <script lang="ts">
   import CircleCheckBig from '@lucide/svelte/icons/circle-check-big';
+  import type { GettableAlert, NotificationReport, RuleGroup } from '#api';
   import { describeError } from '../api/client';
   import { type Labels, seriesName } from '../charts/series';
   import { matchesFilter } from '../components/filter';
@@ -11,15 +12,11 @@
   import { ago, poll, time } from '../time.svelte';
   import AlertActions from './AlertActions.svelte';
   import {
-    type Acknowledgement,
-    type Alert,
     type AlertState,
-    type Failure,
     fetchAlert,
     fetchAlerts,
     fetchNotificationStatus,
     fetchRuleGroups,
-    type RuleGroup,
     type RuleName,
     STATE_CLASSES,
   } from './alerts';
@@ -39,7 +36,7 @@
 
   let rows = $state.raw<AlertRow[]>();
   let ruleNames = $state.raw(new Set<string>());
-  let status = $state.raw<{ failures: Failure[]; acknowledgements: Acknowledgement[] }>();
+  let status = $state.raw<NotificationReport>();
   let warnings = $state.raw<string[]>([]);
   let errorMessage = $state('');
   let filter = $derived(route.query.get('filter') ?? '');
@@ -65,7 +62,7 @@
     }
   }
 
-  function toRow({ fingerprint, labels, annotations, startsAt, receivers, status }: Alert): AlertRow {
+  function toRow({ fingerprint, labels, annotations, startsAt, receivers, status }: GettableAlert): AlertRow {
     let state: AlertState = 'firing';
     if (status.silencedBy.length) state = 'silenced';
     else if (status.inhibitedBy.length) state = 'inhibited';
@@ -81,7 +78,7 @@
   }
 
   /** The alerts that only their rules know: pending ones, and those that go to external Alertmanagers. */
-  function unsentRows(groups: RuleGroup[], sent: Alert[]): AlertRow[] {
+  function unsentRows(groups: RuleGroup[], sent: GettableAlert[]): AlertRow[] {
     const sentNames = new Set(sent.map(({ labels }) => labels.alertname));
     return groups.flatMap(({ shadow, alertRelabelConfigs, rules }) => {
       const alerts = shadow ? [] : rules.flatMap(({ alerts = [] }) => alerts);

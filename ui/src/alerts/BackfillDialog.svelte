@@ -1,11 +1,11 @@
 <!-- Dialog that evaluates a group's recording rules over a past range. Closing it stops the backfill. -->
 <script lang="ts">
   import { onDestroy } from 'svelte';
+  import type { RuleGroup } from '#api';
   import { type ApiResponse, describeError, post } from '../api/client';
   import Dialog from '../components/Dialog.svelte';
   import Notice from '../components/Notice.svelte';
   import { parseDuration } from '../time.svelte';
-  import type { RuleGroup } from './alerts';
 
   let { group, onclose }: { group: RuleGroup; onclose: () => void } = $props();
   let duration = $state('1d');

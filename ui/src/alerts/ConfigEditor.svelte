@@ -1,6 +1,7 @@
 <!-- Dialog that edits the whole Alertmanager configuration. The server validates it while the user types. -->
 <script lang="ts">
   import Plus from '@lucide/svelte/icons/plus';
+  import type { ConfigVersion } from '#api';
   import { describeError } from '../api/client';
   import Dialog from '../components/Dialog.svelte';
   import Loading from '../components/Loading.svelte';
@@ -9,14 +10,7 @@
   import { type Bundle, decodeBundle, encodeBundle } from './config';
   import { isConflict, type Tagged } from './conditional';
   import ConflictNotice from './ConflictNotice.svelte';
-  import {
-    checkConfig,
-    type ConfigVersion,
-    fetchConfig,
-    fetchConfigVersions,
-    saveConfig,
-    taggedVersion,
-  } from './receivers';
+  import { checkConfig, fetchConfig, fetchConfigVersions, saveConfig, taggedVersion } from './receivers';
 
   let { onclose }: { onclose: () => void } = $props();
 

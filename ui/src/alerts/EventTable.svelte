@@ -1,9 +1,9 @@
 <!-- Table of events from the alert history. -->
 <script lang="ts">
+  import type { HistoryEvent } from '#api';
   import LabelTags from '../components/LabelTags.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
   import { localTime } from '../time.svelte';
-  import type { HistoryEvent } from './alerts';
   import { alertLink } from './link';
 
   let {

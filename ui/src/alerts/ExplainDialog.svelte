@@ -3,6 +3,7 @@
   and merges consecutive inactive evaluations into one row.
 -->
 <script lang="ts">
+  import type { Explanation, Explanations } from '#api';
   import { get, describeError } from '../api/client';
   import { asCards } from '../components/cards';
   import Loading from '../components/Loading.svelte';
@@ -13,14 +14,6 @@
 
   let { rule, onclose }: { rule: RuleName; onclose: () => void } = $props();
 
-  interface Evaluation {
-    /** Evaluation timestamp in milliseconds. */
-    slot: number;
-    series: string;
-    state: string;
-    value: string;
-    reason: string;
-  }
   /** Limit on the explained time range. The server repeats every evaluation, so a long range is slow. */
   const SECONDS_MAX = 3 * 3600;
 
@@ -39,12 +32,12 @@
       start: Math.max(start, end - SECONDS_MAX),
       end,
     };
-    const { data } = await get<{ slots: Evaluation[] }>('api/v1/alerts/why', parameters);
+    const { data } = await get<Explanations>('api/v1/alerts/why', parameters);
     return mergeInactive(data.slots);
   }
 
-  function mergeInactive(evaluations: Evaluation[]): (Evaluation & { until: number })[] {
-    const rows: (Evaluation & { until: number })[] = [];
+  function mergeInactive(evaluations: Explanation[]): (Explanation & { until: number })[] {
+    const rows: (Explanation & { until: number })[] = [];
     for (const evaluation of evaluations.toSorted(
       (a, b) => a.series.localeCompare(b.series) || a.slot - b.slot,
     )) {

@@ -1,11 +1,12 @@
 <!-- Shows the failing notifications of the tenant, wherever its alerts are. -->
 <script lang="ts">
+  import type { DeliveryFailure } from '#api';
   import { poll } from '../time.svelte';
-  import { type Failure, fetchNotificationStatus } from './alerts';
+  import { fetchNotificationStatus } from './alerts';
   import FailureNotices from './FailureNotices.svelte';
 
   const POLL_INTERVAL_MS = 10_000;
-  let failures = $state.raw<Failure[]>([]);
+  let failures = $state.raw<DeliveryFailure[]>([]);
 
   // The alerts beside this component come from the same source, and report its errors.
   const refresh = () =>

@@ -1,10 +1,10 @@
 <!-- Notices about integrations whose notifications fail. -->
 <script lang="ts">
+  import type { DeliveryFailure } from '#api';
   import Notice from '../components/Notice.svelte';
   import { timeAgo } from '../time.svelte';
-  import type { Failure } from './alerts';
 
-  let { failures }: { failures: Failure[] } = $props();
+  let { failures }: { failures: DeliveryFailure[] } = $props();
 </script>
 
 {#each failures as { receiver, integration, since, error }, index (index)}

@@ -1,12 +1,13 @@
 <!-- Dialog that adds a receiver, and can test it first. -->
 <script lang="ts">
+  import type { TestResult } from '#api';
   import { describeError } from '../api/client';
   import Dialog from '../components/Dialog.svelte';
   import Notice from '../components/Notice.svelte';
   import { addReceiver, decodeBundle, encodeBundle } from './config';
   import type { Tagged } from './conditional';
   import { formatMatcher, parseMatchers } from './matchers';
-  import { checkConfig, fetchConfig, saveConfig, type TestResult } from './receivers';
+  import { checkConfig, fetchConfig, saveConfig } from './receivers';
   import TestResults from './TestResults.svelte';
 
   /** `replacesDefault` means that the tenant would lose the receivers of the cluster's default configuration. */

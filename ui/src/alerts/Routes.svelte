@@ -1,5 +1,6 @@
 <!-- Routing tab: shows which receivers an alert with the given labels would notify, and when. -->
 <script lang="ts">
+  import type { RoutePreview } from '#api';
   import { get, describeError } from '../api/client';
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
@@ -12,7 +13,7 @@
   let input = $derived(submitted);
   const request = $derived.by(async () => {
     const labels = Object.entries(parseLabels(submitted)).map(([name, value]) => `${name}=${value}`);
-    const { data } = await get<{ receivers: string[]; timeline: string[] }>('api/v1/alerts/route', {
+    const { data } = await get<RoutePreview>('api/v1/alerts/route', {
       label: labels,
     });
     return { data, labels };

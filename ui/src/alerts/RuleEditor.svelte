@@ -1,5 +1,6 @@
 <!-- Dialog that edits a rule group as YAML and can restore earlier versions. -->
 <script lang="ts">
+  import type { ConfigVersion, ConfigVersions } from '#api';
   import { get, describeError } from '../api/client';
   import Dialog from '../components/Dialog.svelte';
   import Notice from '../components/Notice.svelte';
@@ -20,12 +21,6 @@ rules:
     annotations:
       summary: '{{ $labels.instance }} is down'
 `;
-  interface Version {
-    version: number;
-    time: string;
-    by: string;
-    text: string | null;
-  }
 
   // svelte-ignore state_referenced_locally (the dialog keeps the group that it was opened with)
   let targetNamespace = $state(namespace);
@@ -34,7 +29,7 @@ rules:
   let loadedTag: string | undefined;
   let conflicting = $state.raw<Tagged>();
   let errorMessage = $state('');
-  let versions = $state.raw<Version[]>([]);
+  let versions = $state.raw<ConfigVersion[]>([]);
   const path = (group?: string) =>
     `config/v1/rules/${encodeURIComponent(targetNamespace)}${group ? `/${encodeURIComponent(group)}` : ''}`;
 
@@ -47,8 +42,7 @@ rules:
       const loaded = await readTagged(path(group));
       text = loadedText = loaded.text;
       loadedTag = loaded.tag;
-      versions = (await get<{ versions: Version[] }>('api/v1/alerting/versions', { namespace, group })).data
-        .versions;
+      versions = (await get<ConfigVersions>('api/v1/alerting/versions', { namespace, group })).data.versions;
     } catch (error) {
       errorMessage = describeError(error);
     }

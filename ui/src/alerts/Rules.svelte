@@ -2,6 +2,7 @@
 <script lang="ts">
   import Pencil from '@lucide/svelte/icons/pencil';
   import Plus from '@lucide/svelte/icons/plus';
+  import type { Rule, RuleGroup } from '#api';
   import { describeError } from '../api/client';
   import { formatValue } from '../charts/units';
   import Loading from '../components/Loading.svelte';
@@ -11,7 +12,7 @@
   import { link, route } from '../router.svelte';
   import { hasScope } from '../session.svelte';
   import { ago, formatDuration, time } from '../time.svelte';
-  import { fetchRuleGroups, type Rule, type RuleGroup, type RuleName, selectorOf } from './alerts';
+  import { fetchRuleGroups, type RuleName, selectorOf } from './alerts';
   import BackfillDialog from './BackfillDialog.svelte';
   import RuleEditor from './RuleEditor.svelte';
   import ExplainDialog from './ExplainDialog.svelte';

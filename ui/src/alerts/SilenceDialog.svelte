@@ -1,14 +1,15 @@
 <!-- Dialog that creates or changes a silence, and previews the alerts that it matches. -->
 <script lang="ts">
+  import type { GettableAlert, GettableSilence, SilenceMatcher } from '#api';
   import { describeError } from '../api/client';
   import { seriesName, type Labels } from '../charts/series';
   import Dialog from '../components/Dialog.svelte';
   import Notice from '../components/Notice.svelte';
   import TimeField from '../components/TimeField.svelte';
   import { localTime, parseDuration, parseTime } from '../time.svelte';
-  import { type Alert, fetchAlerts, fetchSilences, saveSilence, type Silence } from './alerts';
+  import { fetchAlerts, fetchSilences, saveSilence } from './alerts';
   import { isConflict } from './conditional';
-  import { formatMatcher, formatMatchers, type Matcher, matchersOf, parseMatchers } from './matchers';
+  import { formatMatcher, formatMatchers, matchersOf, parseMatchers } from './matchers';
 
   interface Props {
     /** The labels of an alert, from which the user chooses. */
@@ -16,7 +17,7 @@
     /** Without `labels`, the initial matchers. */
     text?: string;
     /** The silence to change. */
-    silence?: Silence;
+    silence?: GettableSilence;
     onclose: () => void;
   }
   let props: Props = $props();
@@ -35,9 +36,9 @@
   let comment = $state(silence?.comment ?? '');
   let previous = $state.raw(silence);
   let errorMessage = $state('');
-  let preview = $state.raw<{ alerts: Alert[] } | { error: string }>();
+  let preview = $state.raw<{ alerts: GettableAlert[] } | { error: string }>();
 
-  function readMatchers(): Matcher[] {
+  function readMatchers(): SilenceMatcher[] {
     if (!labels) return parseMatchers(text);
     return choices.filter(({ isSelected }) => isSelected).map(({ matcher }) => matcher);
   }

@@ -1,6 +1,7 @@
 <!-- Silences tab: lists, creates, changes and expires silences. The parameter `new` opens the form with its matchers. -->
 <script lang="ts">
   import Plus from '@lucide/svelte/icons/plus';
+  import type { GettableSilence } from '#api';
   import { describeError } from '../api/client';
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
@@ -8,14 +9,14 @@
   import { link, route } from '../router.svelte';
   import { hasScope } from '../session.svelte';
   import { localTime } from '../time.svelte';
-  import { expireSilence, fetchSilences, type Silence } from './alerts';
+  import { expireSilence, fetchSilences } from './alerts';
   import { formatMatchers } from './matchers';
   import SilenceDialog from './SilenceDialog.svelte';
 
   let reloadCount = $state(0);
   let errorMessage = $state('');
   let isCreating = $state(false);
-  let edited = $state.raw<Silence>();
+  let edited = $state.raw<GettableSilence>();
   const linkedMatchers = $derived(route.query.get('new') ?? undefined);
   const ORDER = { active: 0, pending: 1, expired: 2 };
   const request = $derived.by(() => {

@@ -1,9 +1,9 @@
 <!-- Shows the response of each integration to a test notification. -->
 <script lang="ts">
+  import type { TestResult } from '#api';
   import { describeError } from '../api/client';
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
-  import type { TestResult } from './receivers';
 
   let { request }: { request: Promise<{ results: TestResult[] }> } = $props();
 </script>

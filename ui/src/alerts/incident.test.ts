@@ -3,9 +3,9 @@ import { incidentAt } from './incident';
 
 it('finds the incident of a link after the alert has fired again', () => {
   const iso = (time: number) => new Date(time * 1000).toISOString();
-  const history = { 100: 'pending', 160: 'firing', 300: 'resolved', 900: 'pending', 960: 'firing' };
+  const history = { 100: 'pending', 160: 'firing', 300: 'resolved', 900: 'pending', 960: 'firing' } as const;
   const events = Object.entries(history)
-    .map(([time, event]) => ({ time: iso(+time), event, labels: {}, by: '', detail: '' }))
+    .map(([time, event]) => ({ time: iso(+time), event, labels: {}, matchers: [], by: '', detail: '' }))
     .reverse();
   const alert = { activeAt: iso(900), resolvedAt: null, events };
 

@@ -1,5 +1,5 @@
 /** Finds the period of an alert that a link refers to. An alert may have fired again since. */
-import type { AlertDetails } from './alerts';
+import type { AlertDetails } from '#api';
 
 /** Unix times. An incident without an end still lasts. */
 export interface Incident {

@@ -1,13 +1,7 @@
 /** Parses and formats Alertmanager's matchers. Input is either read completely, or rejected. */
+import type { SilenceMatcher } from '#api';
 import { labelName, quote } from '../api/promql';
 import type { Labels } from '../charts/series';
-
-export interface Matcher {
-  name: string;
-  value: string;
-  isRegex: boolean;
-  isEqual: boolean;
-}
 
 const QUOTED = /"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|`[^`]*`/s.source;
 /** Text without quotes must not contain anything that could begin another matcher or a string. */
@@ -27,9 +21,9 @@ function unquote(text: string): string {
 }
 
 /** Parses text such as `env=prod, instance=~"db-.*"`, with or without braces. Throws if any part is invalid. */
-export function parseMatchers(input: string): Matcher[] {
+export function parseMatchers(input: string): SilenceMatcher[] {
   const text = (/^\{(.*)\}$/s.exec(input.trim())?.[1] ?? input).trim();
-  const matchers: Matcher[] = [];
+  const matchers: SilenceMatcher[] = [];
   for (let position = 0; position < text.length; position = MATCHER.lastIndex) {
     MATCHER.lastIndex = position;
     const [, name, operator, value] = MATCHER.exec(text) ?? [];
@@ -55,15 +49,15 @@ export function parseLabels(input: string): Labels {
   return Object.fromEntries(labels);
 }
 
-export function formatMatcher({ name, value, isRegex, isEqual }: Matcher): string {
+export function formatMatcher({ name, value, isRegex, isEqual }: SilenceMatcher): string {
   const operator = isRegex ? (isEqual ? '=~' : '!~') : isEqual ? '=' : '!=';
   const escaped = value.replace(/["\\]/g, '\\$&').replaceAll('\n', '\\n');
   return `${labelName(name)}${operator}"${escaped}"`;
 }
 
-export const formatMatchers = (matchers: Matcher[]): string => matchers.map(formatMatcher).join(', ');
+export const formatMatchers = (matchers: SilenceMatcher[]): string => matchers.map(formatMatcher).join(', ');
 
 /** Returns the matchers for exactly these label values. */
-export function matchersOf(labels: Labels): Matcher[] {
+export function matchersOf(labels: Labels): SilenceMatcher[] {
   return Object.entries(labels).map(([name, value]) => ({ name, value, isRegex: false, isEqual: true }));
 }

@@ -1,29 +1,8 @@
 /** API calls for receivers and the Alertmanager configuration. */
 
+import type { ConfigVersion, ConfigVersions, Receivers, TestResult } from '#api';
 import { get, send } from '../api/client';
 import { type Tagged, writeIf } from './conditional';
-
-export interface Receivers {
-  receivers: { name: string; integrations: string[]; isRouted: boolean }[];
-  /** Whether the tenant uses the cluster's default configuration. */
-  isDefault: boolean;
-  hasExternalAlertmanagers: boolean;
-}
-
-export interface TestResult {
-  integration: string;
-  delivered: boolean;
-  response: string;
-}
-
-/** A version of the configuration. `text` is null for a deletion. */
-export interface ConfigVersion {
-  version: number;
-  time: string;
-  by: string;
-  text: string | null;
-  etag: string | null;
-}
 
 export const fetchReceivers = async (): Promise<Receivers> =>
   (await get<Receivers>('api/v1/alerts/receivers')).data;
@@ -33,7 +12,7 @@ export const notifiesAnyone = ({ receivers, hasExternalAlertmanagers }: Receiver
 
 /** Returns the versions, the current one first. */
 export const fetchConfigVersions = async (): Promise<ConfigVersion[]> =>
-  (await get<{ versions: ConfigVersion[] }>('api/v1/alerting/versions')).data.versions;
+  (await get<ConfigVersions>('api/v1/alerting/versions')).data.versions;
 
 const upload = (path: string, body: string) =>
   send(path, { method: 'POST', body, headers: { 'Content-Type': 'application/yaml' } });

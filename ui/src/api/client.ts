@@ -1,4 +1,5 @@
 /** HTTP client for the Saturn API. It adds the session's credential and tenant to every request. */
+import type { SearchLine, Success, TraceSpan } from '#api';
 import { apiUrl, currentTenant, queryScope, session } from '../session.svelte';
 import { checkSession } from '../sign-in.svelte';
 
@@ -10,14 +11,7 @@ export interface ApiResponse<T> {
   infos: string[];
   /** Whether samples may be missing because some nodes did not respond. */
   isIncomplete: boolean;
-  trace?: Span;
-}
-
-/** A span of a query trace. */
-export interface Span {
-  message: string;
-  duration_msec: number;
-  children?: Span[];
+  trace?: TraceSpan;
 }
 
 /** A failed request. The status is 0 if the server did not respond. */
@@ -28,11 +22,6 @@ export class ApiError extends Error {
   ) {
     super(message);
   }
-}
-
-/** One line of a search response. */
-export interface SearchLine {
-  results?: { name?: string; value?: string }[];
 }
 
 export type Parameters = Record<string, string | number | string[] | undefined>;
@@ -92,7 +81,7 @@ function parseErrorMessage(text: string): string {
 }
 
 async function parseResponse<T>(response: Response): Promise<ApiResponse<T>> {
-  const body = (await response.json()) as { data: T; warnings?: string[]; infos?: string[]; trace?: Span };
+  const body = (await response.json()) as Success & { data: T };
   // The server forbids caching of responses in which samples may be missing.
   const isIncomplete = response.headers.get('cache-control') === 'no-store';
   return {

@@ -1,14 +1,10 @@
 /** Fetches the exemplars of a query. */
+import type { SeriesExemplars } from '#api';
 import type { Exemplar } from '../charts/exemplars';
-import { type Labels, parseValue } from '../charts/series';
+import { parseValue } from '../charts/series';
 import type { TimeRange } from '../time.svelte';
 import { post } from './client';
 import { expandTimeVariables } from './query';
-
-interface SeriesExemplars {
-  seriesLabels: Labels;
-  exemplars: { labels: Labels; value: string; timestamp: number }[];
-}
 
 export async function fetchExemplars(
   expr: string,

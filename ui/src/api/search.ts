@@ -19,7 +19,8 @@ async function requestMatches(
     { 'search[]': text, limit: RESULTS_MAX, sort_by: 'score', ...parameters },
     signal,
   );
-  return lines.flatMap(({ results = [] }) => results.map(({ name, value }) => name ?? value ?? ''));
+  const results = lines.flatMap((line) => ('results' in line ? line.results : []));
+  return results.map(({ name, value }) => name ?? value ?? '');
 }
 
 /** Returns an arbitrary selection of names from the last hour. */

@@ -3,13 +3,14 @@
   between the Unix times `start` and `end`.
 -->
 <script lang="ts">
+  import type { ChangeAttribute, ChangeReport } from '#api';
   import { type ApiResponse, describeError } from '../api/client';
   import { formatValue, inferUnit } from '../charts/units';
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import { link, route, updateQuery } from '../router.svelte';
   import { localTime, type TimeRange } from '../time.svelte';
-  import { type Attribute, type ChangeReport, fetchChanges } from './changes';
+  import { fetchChanges } from './changes';
   import Finding from './Finding.svelte';
 
   const DEFAULT_SECONDS = 900;
@@ -50,7 +51,7 @@
     updateQuery({ q: input, start: String(start), end: String(end) }, true);
   }
 
-  const nameOf = ({ label, value }: Attribute) => `${label}=${value}`;
+  const nameOf = ({ label, value }: ChangeAttribute) => `${label}=${value}`;
   const percent = (fraction: number) => `${(100 * fraction).toFixed(Math.abs(fraction) < 0.1 ? 1 : 0)}%`;
 
   function movement(query: string, before = NaN, after = NaN): string {

@@ -1,24 +1,10 @@
 /** Converts range query results to the columns and heatmaps that charts draw. */
+import type { InstantSeries, RangeSeries } from '#api';
 
 export type Labels = Record<string, string>;
 
-/** A native histogram bucket: boundary rule, lower bound, upper bound and count. */
-export type Bucket = [number, string, string, string];
-
-export interface Histogram {
-  count: string;
-  sum: string;
-  buckets?: Bucket[];
-}
-
 /** A series of a query result, in the format of the Prometheus API. */
-export interface Series {
-  metric: Labels;
-  values?: [number, string][];
-  histograms?: [number, Histogram][];
-  value?: [number, string];
-  histogram?: [number, Histogram];
-}
+export type Series = RangeSeries & InstantSeries;
 
 export interface Column {
   name: string;

@@ -1,20 +1,20 @@
 <!-- Notices about running restores and archive errors. Renders nothing if the cluster has no archive. -->
 <script lang="ts">
+  import type { ArchiveNodeReport, ArchiveReport } from '#api';
   import { get, describeError } from '../api/client';
   import Notice from '../components/Notice.svelte';
   import { poll } from '../time.svelte';
-  import type { ArchiveNode } from './status';
 
   const POLL_INTERVAL_MS = 10_000;
 
-  let nodes = $state.raw<ArchiveNode[]>([]);
+  let nodes = $state.raw<ArchiveNodeReport[]>([]);
   let errorMessage = $state('');
 
   async function refresh(): Promise<void> {
     try {
       const flags = await get<Record<string, string>>('api/v1/status/flags');
       if (!flags.data['archive.url']) return;
-      [nodes, errorMessage] = [(await get<{ nodes: ArchiveNode[] }>('api/v1/status/archive')).data.nodes, ''];
+      [nodes, errorMessage] = [(await get<ArchiveReport>('api/v1/status/archive')).data.nodes, ''];
     } catch (error) {
       errorMessage = describeError(error);
     }

@@ -1,5 +1,6 @@
 <!-- Cluster page: ring status, members, shard moves and change history. -->
 <script lang="ts">
+  import type { HistoryEntry, RingReport, ShardReport } from '#api';
   import { get, describeError } from '../api/client';
   import { formatValue } from '../charts/units';
   import Notice from '../components/Notice.svelte';
@@ -12,14 +13,13 @@
   import Regions from './Regions.svelte';
   import Ring from './Ring.svelte';
   import SecurityDialog from './SecurityDialog.svelte';
-  import type { RingChange, RingStatus, Shard } from './status';
 
   const POLL_INTERVAL_MS = 3000;
   const CHANGES_SHOWN = 12;
 
-  let ring = $state.raw<RingStatus>();
-  let shards = $state.raw<Shard[]>([]);
-  let history = $state.raw<RingChange[]>([]);
+  let ring = $state.raw<RingReport>();
+  let shards = $state.raw<ShardReport[]>([]);
+  let history = $state.raw<HistoryEntry[]>([]);
   let errorMessage = $state('');
   let showsSecurity = $state(false);
 
@@ -27,13 +27,13 @@
     if (!canViewCluster()) return;
     try {
       const [report, changes] = await Promise.all([
-        get<RingStatus>('api/v1/status/ring'),
-        get<RingChange[]>('api/v1/status/ring/history'),
+        get<RingReport>('api/v1/status/ring'),
+        get<HistoryEntry[]>('api/v1/status/ring/history'),
       ]);
       [ring, history, errorMessage] = [report.data, changes.data.toReversed(), ''];
       const isMoving = ring.movesUnderWay > 0;
       shards = isMoving
-        ? (await get<Shard[]>('api/v1/status/shards')).data.filter(({ moving }) => moving)
+        ? (await get<ShardReport[]>('api/v1/status/shards')).data.filter(({ moving }) => moving)
         : [];
     } catch (error) {
       errorMessage = describeError(error);

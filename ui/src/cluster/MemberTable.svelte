@@ -1,15 +1,15 @@
 <!-- Table of cluster members with their actions. Every action shows its plan before it runs. -->
 <script lang="ts">
   import Ellipsis from '@lucide/svelte/icons/ellipsis';
+  import type { MemberReport, RingReport } from '#api';
   import { asCards } from '../components/cards';
   import Menu from '../components/Menu.svelte';
   import { session } from '../session.svelte';
   import { ago } from '../time.svelte';
   import PlanDialog from './PlanDialog.svelte';
   import { filterMembers } from './members';
-  import type { Member, RingStatus } from './status';
 
-  let { ring, onchange }: { ring: RingStatus; onchange: () => void } = $props();
+  let { ring, onchange }: { ring: RingReport; onchange: () => void } = $props();
 
   let pendingAction = $state.raw<{ action: string; title: string; parameters: Record<string, string> }>();
   const STATE_CLASSES: Record<string, string> = {
@@ -19,7 +19,7 @@
     unknown: 'warn',
   };
 
-  function openPlan(action: string, member: Member): void {
+  function openPlan(action: string, member: MemberReport): void {
     const titles: Record<string, string> = { drain: 'Drain', undrain: 'Undrain', forget: 'Remove' };
     pendingAction = { action, title: `${titles[action]} ${member.id}`, parameters: { node: member.id } };
   }

@@ -1,21 +1,21 @@
 <!-- The time ranges in which replicas lack samples. Renders nothing if there are none. -->
 <script lang="ts">
+  import type { MissingRangeReport } from '#api';
   import { get, describeError } from '../api/client';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
   import { localTime, poll } from '../time.svelte';
   import { describeState, worstFirst } from './missing';
-  import type { MissingRange } from './status';
 
   const POLL_INTERVAL_MS = 3000;
   const RANGES_SHOWN = 50;
 
-  let ranges = $state.raw<MissingRange[]>([]);
+  let ranges = $state.raw<MissingRangeReport[]>([]);
   let errorMessage = $state('');
 
   async function refresh(): Promise<void> {
     try {
-      ranges = worstFirst((await get<MissingRange[]>('api/v1/status/shards/missing')).data);
+      ranges = worstFirst((await get<MissingRangeReport[]>('api/v1/status/shards/missing')).data);
       errorMessage = '';
     } catch (error) {
       errorMessage = describeError(error);

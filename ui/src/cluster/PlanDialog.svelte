@@ -1,11 +1,11 @@
 <!-- Dialog that previews the moves and risks of a membership change, and applies it. -->
 <script lang="ts">
+  import type { PlanReport } from '#api';
   import { get, post, describeError } from '../api/client';
   import { formatValue } from '../charts/units';
   import Dialog from '../components/Dialog.svelte';
   import Notice from '../components/Notice.svelte';
   import { formatDuration } from '../time.svelte';
-  import type { MovePlan } from './status';
 
   interface Props {
     action: string;
@@ -18,7 +18,7 @@
   let errorMessage = $state('');
   let isForced = $state(false);
   let isBusy = $state(false);
-  const plan = $derived(get<MovePlan>('api/v1/status/ring/plan', { action, ...parameters }));
+  const plan = $derived(get<PlanReport>('api/v1/status/ring/plan', { action, ...parameters }));
 
   async function apply(): Promise<void> {
     isBusy = true;
@@ -32,7 +32,7 @@
   }
 
   /** Returns the number of replicas that each node receives. */
-  function movesByNode({ moves }: MovePlan): [string, number][] {
+  function movesByNode({ moves }: PlanReport): [string, number][] {
     const counts = new Map<string, number>();
     for (const { to } of moves) counts.set(to, (counts.get(to) ?? 0) + 1);
     return [...counts].sort();

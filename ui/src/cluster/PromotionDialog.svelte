@@ -1,17 +1,17 @@
 <!-- Dialog that shows the lag and the risks of promoting a standby, and promotes it. -->
 <script lang="ts">
+  import type { PromotionReport } from '#api';
   import { post, describeError } from '../api/client';
   import Dialog from '../components/Dialog.svelte';
   import Notice from '../components/Notice.svelte';
   import { formatDuration } from '../time.svelte';
-  import type { PromotionPlan } from './status';
 
   let { tenant, action, onclose }: { tenant: string; action: string; onclose: () => void } = $props();
 
   let acceptsRisks = $state(false);
   let promoting = $state.raw<Promise<void>>();
   const path = $derived(`api/v1/admin/replication/${encodeURIComponent(tenant)}/${action}`);
-  const plan = $derived(post<PromotionPlan>(path, { dry_run: 'true' }));
+  const plan = $derived(post<PromotionReport>(path, { dry_run: 'true' }));
 
   function promote(): void {
     promoting = post(path, { force: String(acceptsRisks) }).then(onclose);

@@ -1,17 +1,17 @@
 <!-- The other regions and the replicated tenants. Renders nothing if no region is registered. -->
 <script lang="ts">
+  import type { RegionsReport } from '#api';
   import { get, post, describeError } from '../api/client';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
   import { session } from '../session.svelte';
   import { formatDuration, poll } from '../time.svelte';
   import PromotionDialog from './PromotionDialog.svelte';
-  import type { RegionsStatus } from './status';
   import VerifiedRange from './VerifiedRange.svelte';
 
   const POLL_INTERVAL_MS = 5000;
 
-  let status = $state.raw<RegionsStatus>();
+  let status = $state.raw<RegionsReport>();
   let errorMessage = $state('');
   let promotion = $state.raw<{ tenant: string; action: 'failover' | 'failback' }>();
 
@@ -26,7 +26,7 @@
 
   async function refresh(): Promise<void> {
     try {
-      [status, errorMessage] = [(await get<RegionsStatus>('api/v1/status/regions')).data, ''];
+      [status, errorMessage] = [(await get<RegionsReport>('api/v1/status/regions')).data, ''];
     } catch (error) {
       errorMessage = describeError(error);
     }

@@ -1,9 +1,9 @@
 <!-- Ring diagram. Each node's arc is proportional to its share of the shards and coloured by zone. -->
 <script lang="ts">
+  import type { MemberReport, RingReport } from '#api';
   import { colourOf } from '../charts/colours';
-  import type { Member, RingStatus } from './status';
 
-  let { ring }: { ring: RingStatus } = $props();
+  let { ring }: { ring: RingReport } = $props();
 
   const SIZE = 300;
   const RADIUS = 96;
@@ -43,7 +43,7 @@
     `M ${point(from)} A ${RADIUS} ${RADIUS} 0 ${to - from > Math.PI ? 1 : 0} 1 ${point(to)}`;
   const circle = () =>
     `M ${point(0)} A ${RADIUS} ${RADIUS} 0 1 1 ${point(Math.PI)} A ${RADIUS} ${RADIUS} 0 1 1 ${point(0)}`;
-  const isUp = ({ state }: Member) => state === 'alive';
+  const isUp = ({ state }: MemberReport) => state === 'alive';
 </script>
 
 <svg

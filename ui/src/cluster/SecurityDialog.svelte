@@ -1,5 +1,6 @@
 <!-- Shows each node's encryption at rest, and the results of its credential checks. -->
 <script lang="ts">
+  import type { NodeReport } from '#api';
   import { describeError, get } from '../api/client';
   import Dialog from '../components/Dialog.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
@@ -7,30 +8,25 @@
 
   let { nodes, onclose }: { nodes: string[]; onclose: () => void } = $props();
 
-  interface NodeSecurity {
-    encryption?: { isComplete: boolean; keyProblem: string | null } | null;
-    credentials?: { kind: string; name: string; problem: string | null; expires: number | null }[];
-  }
-
   const WARNING_SECONDS = 14 * 86_400;
 
-  async function fetchNode(node: string): Promise<NodeSecurity> {
-    return (await get<NodeSecurity>('api/v1/status/node', { node })).data;
+  async function fetchNode(node: string): Promise<NodeReport> {
+    return (await get<NodeReport>('api/v1/status/node', { node })).data;
   }
 
-  function describeEncryption({ encryption }: NodeSecurity): string {
+  function describeEncryption({ encryption }: NodeReport): string {
     if (!encryption) return 'Off';
     return encryption.isComplete ? 'On' : 'Plain files are left';
   }
 
-  function describeExpiry({ credentials = [] }: NodeSecurity): string {
+  function describeExpiry({ credentials = [] }: NodeReport): string {
     const earliest = Math.min(...credentials.map(({ expires }) => expires ?? Infinity));
     if (earliest === Infinity) return 'No certificates';
     const isSoon = earliest - Date.now() / 1000 < WARNING_SECONDS;
     return `${localTime(earliest)}${isSoon ? ' (renew now)' : ''}`;
   }
 
-  function describeProblems({ encryption, credentials = [] }: NodeSecurity): string {
+  function describeProblems({ encryption, credentials = [] }: NodeReport): string {
     const failed = credentials.filter(({ problem }) => problem);
     const problems = failed.map(({ kind, name, problem }) => `${name || kind}: ${problem}`);
     return [encryption?.keyProblem, ...problems].filter(Boolean).join('; ') || 'None';

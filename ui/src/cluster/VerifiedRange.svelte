@@ -1,9 +1,9 @@
 <!-- The verified time range of a replicated tenant, and its last full comparison. -->
 <script lang="ts">
+  import type { VerificationReport } from '#api';
   import { formatDuration } from '../time.svelte';
-  import type { Verification } from './status';
 
-  let { verification }: { verification: Verification | null } = $props();
+  let { verification }: { verification: VerificationReport | null } = $props();
 
   const formatDay = (ms: number): string => new Date(ms).toISOString().slice(0, 10);
   const formatAge = (ms: number): string => formatDuration(Math.max(1, Math.round((Date.now() - ms) / 1000)));

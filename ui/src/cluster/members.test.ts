@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
+import type { MemberReport } from '#api';
 import { filterMembers } from './members';
-import type { Member } from './status';
 
 test('members are filtered by name, zone, health and cell', () => {
   const members = Array.from({ length: 99 }, (_, index) => ({
@@ -9,7 +9,7 @@ test('members are filtered by name, zone, health and cell', () => {
     cell: 1 + Math.floor(index / 3),
     state: index === 7 ? 'down' : 'alive',
     standing: 'active',
-  })) as Member[];
+  })) as MemberReport[];
   const counts = ['', 'node-98', ' zone-1 ', 'down', 'cell 3'].map(
     (text) => filterMembers(members, text).length,
   );

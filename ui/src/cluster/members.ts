@@ -1,8 +1,8 @@
 /** Filtering of the cluster's member table. */
-import type { Member } from './status';
+import type { MemberReport } from '#api';
 
 /** Returns the members whose name, zone, health or membership contains the text. "cell 3" selects a cell. */
-export function filterMembers(members: Member[], filter: string): Member[] {
+export function filterMembers(members: MemberReport[], filter: string): MemberReport[] {
   const text = filter.trim().toLowerCase();
   return members.filter(
     ({ id, zone, state, standing, cell }) =>

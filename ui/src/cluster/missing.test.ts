@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
+import type { MissingRangeReport } from '#api';
 import { describeState, worstFirst } from './missing';
-import type { MissingRange } from './status';
 
-const range: MissingRange = {
+const range: MissingRangeReport = {
   shard: 0,
   node: 'a',
   startMs: null,
@@ -14,7 +14,7 @@ const range: MissingRange = {
 };
 
 test('ranges that need an operator come first, with their reason', () => {
-  const ranges: MissingRange[] = [
+  const ranges: MissingRangeReport[] = [
     { ...range, windowsLeft: 12 },
     { ...range, state: 'waiting', reason: 'cannot copy from b' },
     range,

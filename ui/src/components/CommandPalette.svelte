@@ -1,5 +1,6 @@
 <!-- Command palette: searches pages, actions, dashboards and metrics by name. -->
 <script lang="ts">
+  import type { DashboardList } from '#api';
   import { get } from '../api/client';
   import { selector } from '../api/promql';
   import { search } from '../api/search';
@@ -65,7 +66,7 @@
   $effect(() => {
     dialog.showModal();
     if (!hasScope('read')) return;
-    get<{ dashboards: { uid: string; title: string }[] }>('api/v1/dashboards').then(
+    get<DashboardList>('api/v1/dashboards').then(
       ({ data }) => (dashboards = data.dashboards),
       () => {},
     );

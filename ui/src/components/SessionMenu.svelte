@@ -1,6 +1,7 @@
 <!-- Menu for switching the tenant and the theme, and for signing in and out. -->
 <script lang="ts">
   import CircleUser from '@lucide/svelte/icons/circle-user';
+  import type { UsageReport } from '#api';
   import { get } from '../api/client';
   import { shortcuts } from '../pages';
   import { link } from '../router.svelte';
@@ -39,7 +40,7 @@
   async function loadTenants(): Promise<void> {
     if (!canViewCluster() || forbiddenTenant()) return;
     try {
-      const { data } = await get<{ tenant: string }[]>('api/v1/status/usage');
+      const { data } = await get<UsageReport[]>('api/v1/status/usage');
       activeTenants = data.map(({ tenant }) => tenant);
     } catch {
       // Suggestions are optional: the input accepts any tenant name.

@@ -1,17 +1,12 @@
 <!-- Dialog that adds a panel from Explore to a new or an existing dashboard. -->
 <script lang="ts">
+  import type { DashboardSummary } from '#api';
   import { describeError } from '../api/client';
   import Dialog from '../components/Dialog.svelte';
   import Notice from '../components/Notice.svelte';
   import { navigate } from '../router.svelte';
   import { time } from '../time.svelte';
-  import {
-    type DashboardSummary,
-    fetchDashboard,
-    listDashboards,
-    newDashboard,
-    saveDashboard,
-  } from './model/api';
+  import { fetchDashboard, listDashboards, newDashboard, saveDashboard } from './model/api';
   import { asList, type PanelJson } from './model/grafana';
   import { expandRows, nestCollapsedRows, withPanel } from './model/layout';
 

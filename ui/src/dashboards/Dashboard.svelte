@@ -6,6 +6,7 @@
   import Settings from '@lucide/svelte/icons/settings';
   import Undo from '@lucide/svelte/icons/undo-2';
   import { untrack } from 'svelte';
+  import type { DashboardVersion } from '#api';
   import { ApiError, describeError } from '../api/client';
   import type { Annotation } from '../charts/overlays';
   import Loading from '../components/Loading.svelte';
@@ -29,7 +30,6 @@
     fetchDashboard,
     saveCopy,
     saveDashboard,
-    type DashboardVersion,
     fetchVersions,
     type StoredDashboard,
   } from './model/api';

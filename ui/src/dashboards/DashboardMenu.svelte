@@ -1,17 +1,12 @@
 <!-- The menu of a dashboard: export, duplication, versions and deletion. -->
 <script lang="ts">
   import ChevronDown from '@lucide/svelte/icons/chevron-down';
+  import type { DashboardVersion } from '#api';
   import Menu from '../components/Menu.svelte';
   import { download } from '../explore/share';
   import { navigate } from '../router.svelte';
   import { hasScope } from '../session.svelte';
-  import {
-    type DashboardVersion,
-    deleteDashboard,
-    fetchOriginal,
-    fetchVersions,
-    type StoredDashboard,
-  } from './model/api';
+  import { deleteDashboard, fetchOriginal, fetchVersions, type StoredDashboard } from './model/api';
   import Versions from './Versions.svelte';
 
   interface Props {

@@ -1,6 +1,7 @@
 <!-- Imports Grafana dashboards and lists their unsupported features before they are saved. -->
 <script lang="ts">
   import Upload from '@lucide/svelte/icons/upload';
+  import type { CheckedDashboard, DashboardVersion } from '#api';
   import { describeError } from '../api/client';
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
@@ -8,19 +9,12 @@
   import { hasScope } from '../session.svelte';
   import { localTime } from '../time.svelte';
   import Conflict from './Conflict.svelte';
-  import {
-    checkFile,
-    conflictOf,
-    type DashboardVersion,
-    importCopy,
-    importFile,
-    type ImportReport,
-  } from './model/api';
+  import { checkFile, conflictOf, importCopy, importFile } from './model/api';
 
   interface ImportItem {
     name: string;
     file: Blob;
-    report?: ImportReport & { title: string };
+    report?: CheckedDashboard;
     errorMessage?: string;
     /** The stored version of a dashboard with the same uid. */
     conflict?: DashboardVersion;

@@ -2,6 +2,7 @@
 <script lang="ts">
   import Import from '@lucide/svelte/icons/import';
   import Plus from '@lucide/svelte/icons/plus';
+  import type { DashboardSummary } from '#api';
   import { describeError } from '../api/client';
   import Loading from '../components/Loading.svelte';
   import { matchesFilter } from '../components/filter';
@@ -10,7 +11,7 @@
   import { hasScope } from '../session.svelte';
   import { ago } from '../time.svelte';
   import DeletedList from './DeletedList.svelte';
-  import { type DashboardSummary, fetchDashboardGroups, newDashboard, saveDashboard } from './model/api';
+  import { fetchDashboardGroups, newDashboard, saveDashboard } from './model/api';
 
   let errorMessage = $state('');
   let filter = $state(route.query.get('filter') ?? '');

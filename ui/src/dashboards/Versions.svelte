@@ -1,7 +1,7 @@
 <!-- The version history of a dashboard. -->
 <script lang="ts">
+  import type { DashboardVersion } from '#api';
   import { localTime } from '../time.svelte';
-  import type { DashboardVersion } from './model/api';
 
   interface Props {
     versions: DashboardVersion[];

@@ -1,6 +1,7 @@
 <!-- Query statistics: the data that a query reads, its timings, and its trace across nodes. -->
 <script lang="ts">
-  import { post, describeError, type Span } from '../api/client';
+  import type { QueryPlanReport, QueryStats, TraceSpan } from '#api';
+  import { post, describeError } from '../api/client';
   import { queryRange, stepFor, expandQuery } from '../api/query';
   import { formatNumber, formatValue } from '../charts/units';
   import Loading from '../components/Loading.svelte';
@@ -9,23 +10,6 @@
   import { time } from '../time.svelte';
 
   let { query }: { query: string } = $props();
-
-  interface SelectorRead {
-    selector: string;
-    start: string;
-    end: string;
-    series: number;
-    samples: number;
-    bytes: number;
-    // A node of an earlier version sends no plan.
-    round?: number;
-    nodes?: string[];
-    stages?: { onStorage: string; returns: string; joined: string | null }[];
-  }
-  interface Stats {
-    timings: Record<string, number>;
-    samples: { totalQueryableSamples: number; peakSamples: number };
-  }
 
   const request = $derived(loadStatistics(query, time.range));
 
@@ -37,14 +21,14 @@
       end: range.end,
       step,
     };
-    const explained = await post<{ reads: SelectorRead[] }>('api/v1/explain_query', parameters);
+    const explained = await post<QueryPlanReport>('api/v1/explain_query', parameters);
     const response = await queryRange(query, range, step, undefined, { stats: 'all', trace: '1' });
-    const { stats } = response.data as unknown as { stats: Stats };
+    const { stats } = response.data as unknown as { stats: QueryStats };
     return { reads: explained.data.reads, stats, trace: response.trace };
   }
 </script>
 
-{#snippet span(part: Span, totalMs: number)}
+{#snippet span(part: TraceSpan, totalMs: number)}
   <li>
     <div class="span">
       <span class="mono">{part.message}</span>

@@ -1,21 +1,17 @@
 /** The types of metrics, and the queries that suit them. */
+import type { MetadataEntry } from '#api';
 import { get } from '../api/client';
 import { grouping, type Matcher, selector } from '../api/promql';
-
-export interface Metadata {
-  type: string;
-  help: string;
-}
 
 export type MetricKind = 'counter' | 'gauge' | 'buckets' | 'histogram' | 'summary' | 'info';
 
 export interface Metric {
   name: string;
   kind: MetricKind;
-  metadata?: Metadata;
+  metadata?: MetadataEntry;
 }
 
-export type MetadataByName = Record<string, Metadata[] | undefined>;
+export type MetadataByName = Record<string, MetadataEntry[] | undefined>;
 
 const METADATA_MAX = 5000;
 

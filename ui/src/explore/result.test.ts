@@ -64,7 +64,10 @@ it('offers valid queries for any name', () => {
 });
 
 it('graphs counters as rates and histograms as quantiles', () => {
-  const metadata = { threads_count: [{ type: 'gauge', help: '' }], lag: [{ type: 'histogram', help: '' }] };
+  const metadata = {
+    threads_count: [{ type: 'gauge', help: '', unit: '' }],
+    lag: [{ type: 'histogram', help: '', unit: '' }],
+  };
   const queryOf = (name: string) => overview(describeMetric(name, metadata), [], ['job']).query;
   expect(['threads_count', 'lag_count', 'lag_bucket', 'lag'].map(queryOf)).toEqual([
     'avg by (job) (threads_count)',

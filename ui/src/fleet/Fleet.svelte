@@ -1,5 +1,6 @@
 <!-- Fleet page: the hosts that run the agent, and the rollout status of remote configurations. -->
 <script lang="ts">
+  import type { FleetPage } from '#api';
   import { get, describeError } from '../api/client';
   import { formatValue } from '../charts/units';
   import LabelTags from '../components/LabelTags.svelte';
@@ -9,12 +10,12 @@
   import AgentSetup from '../home/AgentSetup.svelte';
   import { link, linkWith, route, updateQuery } from '../router.svelte';
   import { ago, localTime, poll } from '../time.svelte';
-  import { type FleetStatus, formatProblems, parseFilter } from './status';
+  import { formatProblems, parseFilter } from './status';
 
   const POLL_INTERVAL_MS = 5000;
   const PAGE_SIZE = 200;
 
-  let fleet = $state.raw<FleetStatus>();
+  let fleet = $state.raw<FleetPage>();
   let loadedAt = $state(0);
   let errorMessage = $state('');
 
@@ -32,7 +33,7 @@
       if (isLoading) return;
       isLoading = true;
       try {
-        fleet = (await get<FleetStatus>('api/v1/agents', parameters, controller.signal)).data;
+        fleet = (await get<FleetPage>('api/v1/agents', parameters, controller.signal)).data;
         loadedAt = Date.now() / 1000;
         errorMessage = '';
       } catch (error) {

@@ -1,12 +1,12 @@
 <!-- Home page: status overview and links to dashboards. In the demo, it also shows the tour. -->
 <script lang="ts">
-  import { type ActiveAlert, fetchActiveAlerts } from '../alerts/alerts';
+  import type { ActiveAlert, CardinalityReport, DashboardSummary, RingReport } from '#api';
+  import { fetchActiveAlerts } from '../alerts/alerts';
   import FailingDeliveries from '../alerts/FailingDeliveries.svelte';
   import { ApiError, get, describeError } from '../api/client';
   import { formatValue } from '../charts/units';
-  import type { RingStatus } from '../cluster/status';
   import Notice from '../components/Notice.svelte';
-  import { type DashboardSummary, fetchDashboardGroups } from '../dashboards/model/api';
+  import { fetchDashboardGroups } from '../dashboards/model/api';
   import { link } from '../router.svelte';
   import { currentTenant, canViewCluster, session } from '../session.svelte';
   import { poll } from '../time.svelte';
@@ -14,7 +14,7 @@
 
   const POLL_INTERVAL_MS = 10_000;
 
-  let ring = $state.raw<RingStatus>();
+  let ring = $state.raw<RingReport>();
   let alerts = $state.raw<ActiveAlert[]>();
   let series = $state<number>();
   let dashboards = $state.raw<DashboardSummary[]>([]);
@@ -31,12 +31,12 @@
         errorMessage = error instanceof ApiError && error.status === 403 ? '' : describeError(error);
       },
     );
-    get<{ series: number }>('api/v1/cardinality/metrics', { limit: 1 }).then(
+    get<CardinalityReport>('api/v1/cardinality/metrics', { limit: 1 }).then(
       ({ data }) => (series = data.series),
       () => (series = undefined),
     );
     if (!canViewCluster()) return;
-    get<RingStatus>('api/v1/status/ring').then(
+    get<RingReport>('api/v1/status/ring').then(
       ({ data }) => ([ring, ringError] = [data, '']),
       (error) => ([ring, ringError] = [undefined, describeError(error)]),
     );

@@ -1,6 +1,7 @@
 <!-- Dialog with the labels of an exemplar, series or alert, and its links to traces and logs. -->
 <script lang="ts">
   import ExternalLink from '@lucide/svelte/icons/external-link';
+  import type { Links } from '#api';
   import { describeError, get } from '../api/client';
   import type { Labels } from '../charts/series';
   import Dialog from '../components/Dialog.svelte';
@@ -19,7 +20,7 @@
   let { title, labels, range, onclose }: Props = $props();
 
   const request = $derived(
-    get<{ links: { name: string; url: string }[] }>('api/v1/links', {
+    get<Links>('api/v1/links', {
       label: Object.entries(labels).map(([name, value]) => `${name}=${value}`),
       ...range,
     }),

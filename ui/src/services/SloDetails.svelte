@@ -1,6 +1,7 @@
 <!-- Page of one SLO: attainment, error budget and burn rate, with annotations and exemplars of bad events. -->
 <script lang="ts">
   import Pencil from '@lucide/svelte/icons/pencil';
+  import type { SloStatus } from '#api';
   import { fetchAnnotations } from '../api/annotations';
   import { describeError } from '../api/client';
   import { fetchExemplars } from '../api/exemplars';
@@ -18,22 +19,14 @@
   import SloEditor from './SloEditor.svelte';
   import SloGraph from './SloGraph.svelte';
   import SloState from './SloState.svelte';
-  import {
-    fetchSlos,
-    formatBudget,
-    formatBurnRate,
-    formatPeriod,
-    formatShare,
-    type Slo,
-    type SloName,
-  } from './slos';
+  import { fetchSlos, formatBudget, formatBurnRate, formatPeriod, formatShare, type SloName } from './slos';
 
   let { service, name }: SloName = $props();
 
   /** The shortest window of the burn rate alerts, in seconds. */
   const WINDOW_MIN = 300;
   const SERIES_MAX = 10;
-  let slo = $state.raw<Slo>();
+  let slo = $state.raw<SloStatus>();
   let annotations = $state.raw<Annotation[]>([]);
   let exemplars = $state.raw<Exemplar[]>([]);
   let errorMessage = $state('');
@@ -57,7 +50,7 @@
     return () => controller.abort();
   });
 
-  const burnRateQuery = ({ errorRatioQuery, objective }: Slo, seconds: number) =>
+  const burnRateQuery = ({ errorRatioQuery, objective }: SloStatus, seconds: number) =>
     `(${errorRatioQuery.replaceAll('$window', formatDuration(seconds))}) / (1 - ${objective})`;
   const worst = $derived([...(slo?.series ?? [])].sort((a, b) => a.budgetRemaining - b.budgetRemaining));
 </script>

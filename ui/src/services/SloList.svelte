@@ -1,6 +1,7 @@
 <!-- SLOs tab: all objectives with their attainment, error budget and burn rate. -->
 <script lang="ts">
   import Plus from '@lucide/svelte/icons/plus';
+  import type { SloStatus } from '#api';
   import { describeError } from '../api/client';
   import { matchesFilter } from '../components/filter';
   import LabelTags from '../components/LabelTags.svelte';
@@ -18,12 +19,11 @@
     formatBurnRate,
     formatPeriod,
     formatShare,
-    type Slo,
     sloLink,
   } from './slos';
 
   const POLL_INTERVAL_MS = 30_000;
-  let slos = $state.raw<Slo[]>();
+  let slos = $state.raw<SloStatus[]>();
   let errorMessage = $state('');
   let filter = $state('');
   let isCreating = $state(false);

@@ -1,8 +1,8 @@
 <!-- Tags for the firing alerts, the backfill, the errors and the data of an SLO. -->
 <script lang="ts">
-  import type { Slo } from './slos';
+  import type { SloStatus } from '#api';
 
-  let { slo }: { slo: Slo } = $props();
+  let { slo }: { slo: SloStatus } = $props();
 </script>
 
 <span class="row">

@@ -1,6 +1,6 @@
 /** The state of service level objectives, as the API reports it. */
+import type { SloStatus, SloStatuses } from '#api';
 import { get } from '../api/client';
-import type { Labels } from '../charts/series';
 import { formatValue } from '../charts/units';
 import { link, type QueryParameters } from '../router.svelte';
 import { formatDuration } from '../time.svelte';
@@ -10,36 +10,8 @@ export interface SloName {
   name: string;
 }
 
-export interface SloSeries {
-  labels: Labels;
-  attainment: number;
-  budgetRemaining: number;
-  /** Over the last hour. */
-  burnRate: number | null;
-}
-
-export interface Slo extends SloName {
-  description: string;
-  /** A ratio. */
-  objective: number;
-  periodSeconds: number;
-  /** In Unix seconds. `null` unless the period follows a calendar. */
-  periodStart: number | null;
-  intervalSeconds: number;
-  state: 'error' | 'invalid_data' | 'firing' | 'no_data' | 'ok';
-  series: SloSeries[];
-  /** The severities of the firing alerts. */
-  firing: string[];
-  /** The fraction of the history that is backfilled. */
-  backfilled: number | null;
-  error: string | null;
-  /** `$window` stands for a range. */
-  errorRatioQuery: string;
-  exemplarQuery: string;
-}
-
-export async function fetchSlos(parameters: Partial<SloName> & { time?: number } = {}): Promise<Slo[]> {
-  return (await get<{ slos: Slo[] }>('api/v1/slos', { ...parameters })).data.slos;
+export async function fetchSlos(parameters: Partial<SloName> & { time?: number } = {}): Promise<SloStatus[]> {
+  return (await get<SloStatuses>('api/v1/slos', { ...parameters })).data.slos;
 }
 
 export const sloPath = ({ service, name }: SloName): string =>
@@ -49,13 +21,13 @@ export const sloLink = (slo: SloName, query: QueryParameters = {}): string =>
   link(`services/slo/${sloPath(slo)}`, query);
 
 /** Formats a share of good events, with enough digits to compare it with the objective. */
-export function formatShare(share: number, { objective }: Slo): string {
+export function formatShare(share: number, { objective }: SloStatus): string {
   const decimals = Math.min(8, Math.max(1, Math.ceil(-Math.log10(1 - objective) - 1e-6)));
   return formatValue(share, 'percentunit', decimals);
 }
 
 /** Such as "in 30d". A calendar period is named by its first day. */
-export function formatPeriod({ periodSeconds, periodStart }: Slo): string {
+export function formatPeriod({ periodSeconds, periodStart }: SloStatus): string {
   if (periodStart === null) return `in ${formatDuration(periodSeconds)}`;
   return `since ${new Date(periodStart * 1000).toLocaleDateString('en', { dateStyle: 'medium' })}`;
 }

@@ -1,5 +1,6 @@
 <!-- Table of the usage of all tenants in the selected time range. -->
 <script lang="ts">
+  import type { UsageReport } from '#api';
   import { describeError } from '../api/client';
   import { stepFor } from '../api/query';
   import { formatValue } from '../charts/units';
@@ -8,13 +9,13 @@
   import ScrollArea from '../components/ScrollArea.svelte';
   import { link } from '../router.svelte';
   import { time } from '../time.svelte';
-  import { sumRejections, formatRejections, STEP_MIN, type Usage, fetchUsage } from './usage';
+  import { sumRejections, formatRejections, STEP_MIN, fetchUsage } from './usage';
 
   const STEPS = 20;
 
   /** Aggregates the steps of each tenant: counters are summed, and series and hosts take their maximum. */
-  function aggregateByTenant(all: Usage[]): Usage[] {
-    const sums = new Map<string, Usage>();
+  function aggregateByTenant(all: UsageReport[]): UsageReport[] {
+    const sums = new Map<string, UsageReport>();
     for (const usage of all) {
       const sum = sums.get(usage.tenant);
       if (!sum) {

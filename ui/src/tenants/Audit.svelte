@@ -1,5 +1,6 @@
 <!-- Audit log tab: searches the changes and denied requests that all nodes have logged. -->
 <script lang="ts">
+  import type { AuditSearchReport } from '#api';
   import { describeError, get } from '../api/client';
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
@@ -7,18 +8,6 @@
   import TimePicker from '../components/TimePicker.svelte';
   import { route, updateQuery } from '../router.svelte';
   import { localTime, setRange, tick, time } from '../time.svelte';
-
-  interface Entry {
-    time: string;
-    node: string;
-    who: string;
-    from: string;
-    what: string;
-    tenant?: string;
-    with: string;
-    /** Zero for an event. */
-    status: number;
-  }
 
   /** The URL parameter of each field. `tenant` selects the tenant of the whole page. */
   const FIELDS = [
@@ -35,7 +24,7 @@
   const term = (name: string) => route.query.get(name) ?? undefined;
 
   const searching = $derived(
-    get<{ entries: Entry[]; isTruncated: boolean }>('api/v1/admin/audit', {
+    get<AuditSearchReport>('api/v1/admin/audit', {
       start: time.range.start,
       // The clocks of the nodes may be ahead of the browser's.
       end: time.to === 'now' ? undefined : time.range.end,

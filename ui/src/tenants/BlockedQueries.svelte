@@ -1,28 +1,21 @@
 <!-- Lists the queries that are blocked for the current tenant, and blocks or unblocks them. -->
 <script lang="ts">
+  import type { BlockedQueryReport, TenantReport } from '#api';
   import { get, post, describeError } from '../api/client';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
   import { currentTenant } from '../session.svelte';
   import { isConflict } from './conflict';
 
-  interface BlockedQuery {
-    pattern: string;
-    isRegex: boolean;
-    reason: string;
-  }
-  interface Report {
-    blockedQueries: BlockedQuery[];
-  }
-  const EMPTY: BlockedQuery = { pattern: '', isRegex: false, reason: '' };
+  const EMPTY: BlockedQueryReport = { pattern: '', isRegex: false, reason: '' };
 
-  let rules = $state.raw<BlockedQuery[]>([]);
+  let rules = $state.raw<BlockedQueryReport[]>([]);
   let draft = $state({ ...EMPTY });
   let errorMessage = $state('');
 
   async function load(): Promise<void> {
     try {
-      rules = (await get<Report>(`api/v1/admin/tenants/${encodeURIComponent(currentTenant())}`)).data
+      rules = (await get<TenantReport>(`api/v1/admin/tenants/${encodeURIComponent(currentTenant())}`)).data
         .blockedQueries;
     } catch (error) {
       errorMessage = describeError(error);
@@ -31,7 +24,10 @@
   $effect(() => void load());
 
   /** Adds a rule only if it is absent, and removes one only if it is as shown. */
-  async function change(action: 'add' | 'remove', { pattern, isRegex, reason }: BlockedQuery): Promise<void> {
+  async function change(
+    action: 'add' | 'remove',
+    { pattern, isRegex, reason }: BlockedQueryReport,
+  ): Promise<void> {
     const parameters = {
       tenant: currentTenant(),
       [isRegex ? 'regex' : 'query']: pattern,
@@ -39,7 +35,8 @@
       expect_reason: action === 'add' ? '' : reason,
     };
     try {
-      rules = (await post<Report>(`api/v1/admin/blocked_queries/${action}`, parameters)).data.blockedQueries;
+      rules = (await post<TenantReport>(`api/v1/admin/blocked_queries/${action}`, parameters)).data
+        .blockedQueries;
       errorMessage = '';
     } catch (error) {
       errorMessage = describeError(error);

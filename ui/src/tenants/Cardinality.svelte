@@ -2,6 +2,7 @@
   Cardinality tab: the metrics with the most series, unused metrics, and rules that reduce them.
 -->
 <script lang="ts">
+  import type { CardinalityReport, UnusedReport } from '#api';
   import { get, describeError } from '../api/client';
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
@@ -9,21 +10,6 @@
   import { link } from '../router.svelte';
   import { aggregateWithout, countBy, dropMetrics } from './cardinality';
 
-  interface Count {
-    name: string;
-    count: number;
-  }
-  interface CardinalityReport {
-    series: number;
-    seriesMax: number | null;
-    metrics: { metric: string; series: number; labels: Count[] }[];
-    refused: { metrics: Count[]; labels: Count[] };
-  }
-  interface UnusedMetrics {
-    series: number;
-    metrics: Count[];
-    since: string | null;
-  }
   const ROWS_MAX = 20;
   /**
    * A label with more values than this, which differs in most series, may have a new value for each request.
@@ -31,7 +17,7 @@
   const HIGH_CARDINALITY = 500;
 
   const cardinality = get<CardinalityReport>('api/v1/cardinality/metrics', { limit: ROWS_MAX });
-  const unused = get<UnusedMetrics>('api/v1/cardinality/unused');
+  const unused = get<UnusedReport>('api/v1/cardinality/unused');
 
   /** Returns the label that causes a large share of all series, if there is one. */
   function highCardinalityLabel({ metrics, series }: CardinalityReport): string | undefined {

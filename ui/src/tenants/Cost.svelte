@@ -1,6 +1,7 @@
 <!-- Cost tab: the aggregation rules in effect, and recommendations that save series. -->
 <script lang="ts">
   import Pencil from '@lucide/svelte/icons/pencil';
+  import type { AggregationRules, RecommendationsReport } from '#api';
   import { describeError, get } from '../api/client';
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
@@ -8,23 +9,11 @@
   import { session } from '../session.svelte';
   import { formatDuration } from '../time.svelte';
   import IngestDialog from './IngestDialog.svelte';
-  import type { Report } from './recommendations';
   import Recommendations from './Recommendations.svelte';
 
-  interface AggregationRule {
-    match: string;
-    grouping: string;
-    labels: string[];
-    outputs: string[];
-    intervalSeconds: number;
-    keepsInput: boolean;
-    /** Zero unless the input is stored under another name. */
-    retainInputSeconds: number;
-  }
-
   const load = () => ({
-    report: get<Report>('api/v1/cardinality/recommendations'),
-    rules: get<{ rules: AggregationRule[] }>('api/v1/aggregation_rules'),
+    report: get<RecommendationsReport>('api/v1/cardinality/recommendations'),
+    rules: get<AggregationRules>('api/v1/aggregation_rules'),
   });
   let requests = $state.raw(load());
   let isEditing = $state(false);

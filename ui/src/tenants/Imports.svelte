@@ -1,23 +1,12 @@
 <!-- Imports tab: the running and recent imports of history. -->
 <script lang="ts">
+  import type { ImportStatus } from '#api';
   import { get, describeError } from '../api/client';
   import { formatValue } from '../charts/units';
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
   import { localTime, poll } from '../time.svelte';
-
-  interface ImportStatus {
-    name: string;
-    source: string;
-    state: string;
-    /** From 0 to 1. */
-    progress: number;
-    samples: number;
-    remainingSeconds: number | null;
-    problems: string[];
-    updatedMs: number;
-  }
 
   const POLL_INTERVAL_MS = 5000;
 

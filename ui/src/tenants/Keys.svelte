@@ -1,6 +1,7 @@
 <!-- Keys tab: lists, creates and revokes API keys. -->
 <script lang="ts">
   import Plus from '@lucide/svelte/icons/plus';
+  import type { KeyReport, NewKeyReport } from '#api';
   import { post, describeError } from '../api/client';
   import Dialog from '../components/Dialog.svelte';
   import Loading from '../components/Loading.svelte';
@@ -8,7 +9,7 @@
   import ScrollArea from '../components/ScrollArea.svelte';
   import { currentTenant, session } from '../session.svelte';
   import { localTime, timeAgo } from '../time.svelte';
-  import { type ApiKey, expiryWarning, fetchKeys } from './keys';
+  import { expiryWarning, fetchKeys } from './keys';
   import KeySnippets from './KeySnippets.svelte';
   import Sessions from './Sessions.svelte';
 
@@ -19,7 +20,7 @@
     admin: 'manage agents and delete data',
   };
 
-  let keys = $state.raw<ApiKey[]>();
+  let keys = $state.raw<KeyReport[]>();
   let missingNodes = $state.raw<string[]>([]);
   const ending = $derived(keys?.filter((key) => expiryWarning(key)) ?? []);
   let errorMessage = $state('');
@@ -57,7 +58,7 @@
         tenant_label: hasTenantLabel ? tenantLabel.trim() : undefined,
         tenant_prefix: hasTenantLabel ? tenantPrefix.trim() : undefined,
       };
-      createdKey = (await post<{ key: string }>('api/v1/admin/keys', parameters)).data.key;
+      createdKey = (await post<NewKeyReport>('api/v1/admin/keys', parameters)).data.key;
       errorMessage = '';
       void refresh();
     } catch (error) {
@@ -65,7 +66,7 @@
     }
   }
 
-  async function revoke({ id, name }: ApiKey): Promise<void> {
+  async function revoke({ id, name }: KeyReport): Promise<void> {
     if (!confirm(`Revoke the API key ${name}? Requests that use it will be rejected.`)) return;
     try {
       await post(`api/v1/admin/keys/${id}/revoke`);

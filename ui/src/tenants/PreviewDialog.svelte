@@ -1,5 +1,6 @@
 <!-- Dialog that previews the ingest settings with some recommendations, and applies them. -->
 <script lang="ts">
+  import type { RecommendationPreview } from '#api';
   import { describeError, post } from '../api/client';
   import Dialog from '../components/Dialog.svelte';
   import Loading from '../components/Loading.svelte';
@@ -7,23 +8,15 @@
   import ScrollArea from '../components/ScrollArea.svelte';
   import { currentTenant } from '../session.svelte';
   import { isConflict } from './conflict';
-  import { describeSaving, type Report } from './recommendations';
+  import { describeSaving } from './recommendations';
 
   let { metrics, onclose }: { metrics: string[]; onclose: (isApplied: boolean) => void } = $props();
 
-  interface Preview extends Report {
-    before: string;
-    after: string;
-    /** Identifies the change. The server applies only a change that was previewed. */
-    preview: string;
-    /** What happens to the input, and what that saves. */
-    notes: string[];
-  }
   let dropsInput = $state(false);
   let errorMessage = $state('');
 
   const request = (confirm?: string) =>
-    post<Preview>(`api/v1/admin/recommendations/${encodeURIComponent(currentTenant())}`, {
+    post<RecommendationPreview>(`api/v1/admin/recommendations/${encodeURIComponent(currentTenant())}`, {
       metric: metrics,
       retain_input: dropsInput ? '0' : undefined,
       confirm,

@@ -1,8 +1,8 @@
 <!-- Queries tab: the running queries of all nodes, the most expensive ones, and the slowest recent ones. -->
 <script lang="ts">
+  import type { QueryReport, RingReport } from '#api';
   import { get, post, describeError } from '../api/client';
   import { formatValue } from '../charts/units';
-  import type { RingStatus } from '../cluster/status';
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
@@ -12,24 +12,11 @@
   import QueryCosts from './QueryCosts.svelte';
   import QueryLink from './QueryLink.svelte';
 
-  interface Query {
-    /** The node and a number. */
-    id: string;
-    by: string;
-    tenants: string[];
-    query: string;
-    began: string;
-    seconds: number;
-    isRunning: boolean;
-    samples: number;
-    error: string | null;
-  }
-
   const POLL_INTERVAL_MS = 5000;
   const ROWS_MAX = 50;
   const ORDERS = { seconds: 'Slowest', samples: 'Most samples', began: 'Newest' };
 
-  let queries = $state.raw<Query[]>();
+  let queries = $state.raw<QueryReport[]>();
   const order = $derived(
     (Object.keys(ORDERS) as (keyof typeof ORDERS)[]).find((key) => key === route.query.get('order')) ??
       'seconds',
@@ -39,10 +26,10 @@
 
   async function refresh(): Promise<void> {
     try {
-      const { members } = (await get<RingStatus>('api/v1/status/ring')).data;
+      const { members } = (await get<RingReport>('api/v1/status/ring')).data;
       const failures: string[] = [];
       const list = (node: string) =>
-        get<Query[]>('api/v1/status/queries', { node }).then(
+        get<QueryReport[]>('api/v1/status/queries', { node }).then(
           ({ data }) => data,
           (error) => (failures.push(`${node}: ${describeError(error)}`), []),
         );
@@ -62,7 +49,7 @@
     return poll(refresh, POLL_INTERVAL_MS);
   });
 
-  async function cancel({ id }: Query): Promise<void> {
+  async function cancel({ id }: QueryReport): Promise<void> {
     const node = encodeURIComponent(id.slice(0, id.lastIndexOf('.')));
     await post(`api/v1/admin/queries/${encodeURIComponent(id)}/kill?node=${node}`).then(
       refresh,
@@ -70,12 +57,12 @@
     );
   }
 
-  const rank = (query: Query) => (order === 'began' ? Date.parse(query.began) : query[order]);
+  const rank = (query: QueryReport) => (order === 'began' ? Date.parse(query.began) : query[order]);
   const sorted = (isRunning: boolean) =>
     (queries ?? []).filter((query) => query.isRunning === isRunning).sort((a, b) => rank(b) - rank(a));
 </script>
 
-{#snippet table(label: string, rows: Query[])}
+{#snippet table(label: string, rows: QueryReport[])}
   <ScrollArea {label} isCard>
     <table>
       <thead>

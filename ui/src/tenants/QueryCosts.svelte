@@ -1,5 +1,6 @@
 <!-- Ranks the queries of all nodes by their total cost. -->
 <script lang="ts">
+  import type { QueryCostsReport } from '#api';
   import { describeError, get } from '../api/client';
   import { formatValue } from '../charts/units';
   import Loading from '../components/Loading.svelte';
@@ -11,32 +12,15 @@
   import PeriodSelect from './PeriodSelect.svelte';
   import QueryLink from './QueryLink.svelte';
 
-  interface QueryCost {
-    tenants: string[];
-    otherTenants: number;
-    query: string;
-    by: string;
-    count: number;
-    failures: number;
-    seconds: number;
-    secondsMax: number;
-    samples: number;
-    peakSamples: number;
-  }
-  interface Report {
-    queries: QueryCost[];
-    isTruncated: boolean;
-    isApproximate: boolean;
-  }
   const MEASURES = { duration: 'total time', count: 'runs', samples: 'samples read', memory: 'peak memory' };
 
   const sort = $derived(route.query.get('sort') ?? 'duration');
   const last = $derived(route.query.get('last') ?? '24h');
   const isForTenant = $derived(route.query.get('scope') === 'tenant');
 
-  async function load(): Promise<Report & { warnings: string[]; time: number }> {
+  async function load(): Promise<QueryCostsReport & { warnings: string[]; time: number }> {
     const parameters = { sort, last, tenant: isForTenant ? currentTenant() : undefined };
-    const { data, warnings } = await get<Report>('api/v1/status/query_costs', parameters);
+    const { data, warnings } = await get<QueryCostsReport>('api/v1/status/query_costs', parameters);
     return { ...data, warnings, time: Date.now() / 1000 };
   }
   let loading = $derived(load());

@@ -1,9 +1,10 @@
 <!-- Warns if writes of the current tenant were rejected in the last hour. -->
 <script lang="ts">
+  import type { RejectionsReport } from '#api';
   import { get } from '../api/client';
   import Notice from '../components/Notice.svelte';
   import { link } from '../router.svelte';
-  import { isRetried, type RejectionsReport } from './rejections';
+  import { isRetried } from './rejections';
 
   async function fetchReasons(): Promise<string[]> {
     const { data } = await get<RejectionsReport>('api/v1/rejections', { start: Date.now() / 1000 - 3600 });

@@ -1,13 +1,14 @@
 <!-- Table of cost recommendations. An operator selects some and previews them. -->
 <script lang="ts">
   import { SvelteSet } from 'svelte/reactivity';
+  import type { Recommendation, RecommendationsReport } from '#api';
   import ScrollArea from '../components/ScrollArea.svelte';
   import { session } from '../session.svelte';
   import { localTime } from '../time.svelte';
   import PreviewDialog from './PreviewDialog.svelte';
-  import { describeSaving, type Recommendation, type Report } from './recommendations';
+  import { describeSaving } from './recommendations';
 
-  let { report, onapplied }: { report: Report; onapplied: () => void } = $props();
+  let { report, onapplied }: { report: RecommendationsReport; onapplied: () => void } = $props();
 
   const ROWS_MAX = 200;
   const shown = $derived(report.recommendations.slice(0, ROWS_MAX));

@@ -1,12 +1,13 @@
 <!-- The writes of one sender that were rejected for one reason, with examples and the remedy. -->
 <script lang="ts">
+  import type { RejectionReport } from '#api';
   import { link } from '../router.svelte';
   import { session } from '../session.svelte';
   import { localTime, timeAgo } from '../time.svelte';
   import { formatCount } from './format';
-  import { isRetried, type Rejection, remedyTab } from './rejections';
+  import { isRetried, remedyTab } from './rejections';
 
-  let { rejection, showsTenant }: { rejection: Rejection; showsTenant: boolean } = $props();
+  let { rejection, showsTenant }: { rejection: RejectionReport; showsTenant: boolean } = $props();
 
   const { tenant, sender, keyName, address, reason, remedy, requests, samples, firstMs, lastMs, examples } =
     $derived(rejection);

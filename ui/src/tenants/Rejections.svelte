@@ -1,5 +1,6 @@
 <!-- Rejections tab: the writes that any node has rejected, by tenant, sender and reason. -->
 <script lang="ts">
+  import type { RejectionsReport } from '#api';
   import { type ApiResponse, describeError, get } from '../api/client';
   import Loading from '../components/Loading.svelte';
   import Notice from '../components/Notice.svelte';
@@ -8,7 +9,6 @@
   import { parseDuration, poll } from '../time.svelte';
   import PeriodSelect from './PeriodSelect.svelte';
   import RejectionCard from './RejectionCard.svelte';
-  import type { RejectionsReport } from './rejections';
 
   const POLL_INTERVAL_MS = 10_000;
 

@@ -1,5 +1,6 @@
 <!-- Table that edits some of the tenant's settings. Settings without an override use the value for all tenants. -->
 <script lang="ts">
+  import type { TenantReport, TenantSettingReport } from '#api';
   import { get, post, describeError, type Parameters } from '../api/client';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
@@ -10,14 +11,8 @@
 
   let { isRetention }: { isRetention: boolean } = $props();
 
-  interface Setting {
-    name: string;
-    value: string;
-    origin: string;
-    help: string;
-  }
   const path = $derived(`api/v1/admin/tenants/${encodeURIComponent(currentTenant())}`);
-  let settings = $state.raw<Setting[]>([]);
+  let settings = $state.raw<TenantSettingReport[]>([]);
   const shown = $derived(
     settings.filter(({ name }) => /^(retention|quantile_sketches)/.test(name) === isRetention),
   );
@@ -26,16 +21,18 @@
   let errorMessage = $state('');
   let conflict = $state('');
 
-  const valueOf = (all: Setting[], name: string) => all.find((one) => one.name === name)?.value ?? '';
+  const valueOf = (all: TenantSettingReport[], name: string) =>
+    all.find((one) => one.name === name)?.value ?? '';
   $effect(() => guardChanges(() => edited !== '' && value !== valueOf(settings, edited)));
 
   /** Asks before a change that deletes samples. */
   async function confirmRetention(change: Parameters): Promise<boolean> {
-    const { data } = await post<{ settings: Setting[] }>(path, { ...change, dry_run: 'true' });
+    const { data } = await post<TenantReport>(path, { ...change, dry_run: 'true' });
     // Series whose own retention is removed get that of the tenant.
-    const effective = (all: Setting[], name: string) =>
+    const effective = (all: TenantSettingReport[], name: string) =>
       valueOf(all, name) || valueOf(all, name.split('{')[0]!);
-    const seconds = (all: Setting[], name: string) => parseDuration(effective(all, name)) ?? Infinity;
+    const seconds = (all: TenantSettingReport[], name: string) =>
+      parseDuration(effective(all, name)) ?? Infinity;
     const shorter = shown.filter(({ name }) => seconds(data.settings, name) < seconds(settings, name));
     const list = shorter.map(({ name }) => `${name} to ${effective(data.settings, name)}`).join(', ');
     return !shorter.length || confirm(`This shortens ${list}. Older samples will be deleted. Continue?`);
@@ -43,7 +40,7 @@
 
   async function load(): Promise<void> {
     try {
-      settings = (await get<{ settings: Setting[] }>(path)).data.settings;
+      settings = (await get<TenantReport>(path)).data.settings;
     } catch (error) {
       errorMessage = describeError(error);
     }
@@ -51,12 +48,12 @@
   $effect(() => void load());
 
   /** Changes a setting, unless it no longer has the value that the table shows. */
-  async function save({ name, value: expected }: Setting, change: Parameters): Promise<void> {
+  async function save({ name, value: expected }: TenantSettingReport, change: Parameters): Promise<void> {
     const request = { ...change, expect: `${name}=${expected}` };
     [errorMessage, conflict] = ['', ''];
     try {
       if (isRetention && !(await confirmRetention(request))) return;
-      settings = (await post<{ settings: Setting[] }>(path, request)).data.settings;
+      settings = (await post<TenantReport>(path, request)).data.settings;
       if (edited === name) edited = '';
     } catch (error) {
       if (!isConflict(error)) return void (errorMessage = describeError(error));

@@ -1,5 +1,6 @@
 <!-- Usage tab: graphs of the current tenant's samples, series and queries. -->
 <script lang="ts">
+  import type { UsageReport } from '#api';
   import { describeError } from '../api/client';
   import { stepFor } from '../api/query';
   import Graph from '../charts/Graph.svelte';
@@ -8,7 +9,7 @@
   import Notice from '../components/Notice.svelte';
   import { time, zoom } from '../time.svelte';
   import RecentRejections from './RecentRejections.svelte';
-  import { sumRejections, formatRejections, STEP_MIN, type Usage, fetchUsage } from './usage';
+  import { sumRejections, formatRejections, STEP_MIN, fetchUsage } from './usage';
 
   const POINTS = 60;
   const result = $derived.by(async () => {
@@ -20,7 +21,7 @@
     return { usage: completed.length ? completed : data, step };
   });
 
-  type UsageMetric = (usage: Usage) => number;
+  type UsageMetric = (usage: UsageReport) => number;
   const GRAPHS: { title: string; name: string; metric: UsageMetric; isRate: boolean }[] = [
     { title: 'Samples written', name: 'samples per second', metric: ({ samples }) => samples, isRate: true },
     { title: 'Active series', name: 'series', metric: ({ series }) => series, isRate: false },
@@ -34,7 +35,7 @@
   ];
 
   function toColumns(
-    { usage, step }: { usage: Usage[]; step: number },
+    { usage, step }: { usage: UsageReport[]; step: number },
     name: string,
     metric: UsageMetric,
   ): Columns {

@@ -1,35 +1,23 @@
 /** Lists the API keys, and finds those that expire soon. */
+import type { KeyReport, RingReport } from '#api';
 import { get } from '../api/client';
-import type { RingStatus } from '../cluster/status';
 import { formatCount } from './format';
-
-export interface ApiKey {
-  id: string;
-  name: string;
-  scopes: string[];
-  tenants: string[] | null;
-  selectors: string[];
-  tenantLabel?: string | null;
-  tenantPrefix?: string | null;
-  expires: string | null;
-  lastUsed: string | null;
-}
 
 const KEYS = 'api/v1/admin/keys';
 const HOUR_MS = 3_600_000;
 const WARNING_HOURS = 14 * 24;
 
 /** Returns the keys with their last use on any node. Each node knows only its own. */
-export async function fetchKeys(): Promise<{ keys: ApiKey[]; missingNodes: string[] }> {
+export async function fetchKeys(): Promise<{ keys: KeyReport[]; missingNodes: string[] }> {
   const [{ data: all }, ring] = await Promise.all([
-    get<ApiKey[]>(KEYS),
-    get<RingStatus>('api/v1/status/ring'),
+    get<KeyReport[]>(KEYS),
+    get<RingReport>('api/v1/status/ring'),
   ]);
   const keys = new Map(all.map((key) => [key.id, key]));
   const missingNodes: string[] = [];
 
-  async function addUses({ id: node, state }: RingStatus['members'][number]): Promise<void> {
-    const seen = state === 'down' ? undefined : await get<ApiKey[]>(KEYS, { node }).catch(() => undefined);
+  async function addUses({ id: node, state }: RingReport['members'][number]): Promise<void> {
+    const seen = state === 'down' ? undefined : await get<KeyReport[]>(KEYS, { node }).catch(() => undefined);
     if (!seen) missingNodes.push(node);
 
     for (const { id, lastUsed } of seen?.data ?? []) {
@@ -43,7 +31,7 @@ export async function fetchKeys(): Promise<{ keys: ApiKey[]; missingNodes: strin
 
 /** Returns a warning if the key has expired, or will within 14 days. */
 export function expiryWarning(
-  { expires }: Pick<ApiKey, 'expires'>,
+  { expires }: Pick<KeyReport, 'expires'>,
   nowMs = Date.now(),
 ): { isExpired: boolean; text: string } | undefined {
   if (!expires) return undefined;

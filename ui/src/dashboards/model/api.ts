@@ -1,45 +1,26 @@
 /** API calls for the tenant's stored dashboards and the built-in ones. */
+import type {
+  CheckedDashboard,
+  DashboardList,
+  DashboardSummary,
+  DashboardVersion,
+  DashboardVersions,
+  SavedDashboard,
+} from '#api';
 import { ApiError, get, send, sendJson } from '../../api/client';
 import type { DashboardJson } from './grafana';
 
-export interface DashboardSummary {
-  uid: string;
-  title: string;
-  tags: string[];
-  folder?: string;
-  /** 0 for a built-in dashboard that has not been modified. */
-  version: number;
-  time?: string;
-  by?: string;
-  /** Selector for the series that the dashboard needs in order to show data. */
-  needs?: string;
-}
-
-export interface DashboardVersion {
-  version: number;
-  time: string;
-  by: string;
-  isDeleted: boolean;
-}
-
 const path = (uid: string) => `api/v1/dashboards/${encodeURIComponent(uid)}`;
-
-/** The import report of a dashboard file. */
-export interface ImportReport {
-  uid: string | null;
-  panels: number;
-  issues: { message: string; locations: string[]; count: number }[];
-}
 
 /** Returns the dashboards in the order of their titles. */
 export async function listDashboards(): Promise<DashboardSummary[]> {
-  const { dashboards } = (await get<{ dashboards: DashboardSummary[] }>('api/v1/dashboards')).data;
+  const { dashboards } = (await get<DashboardList>('api/v1/dashboards')).data;
   return dashboards.sort((a, b) => a.title.localeCompare(b.title, 'en', { numeric: true }));
 }
 
 /** Returns the deleted dashboards, the most recent first. */
 export const listDeletedDashboards = async (): Promise<DashboardSummary[]> =>
-  (await get<{ dashboards: DashboardSummary[] }>('api/v1/dashboards', { deleted: 'true' })).data.dashboards;
+  (await get<DashboardList>('api/v1/dashboards', { deleted: 'true' })).data.dashboards;
 
 /** Groups the dashboards into the tenant's own, built-in ones that have data, and built-in ones that do not. */
 export async function fetchDashboardGroups(): Promise<
@@ -77,18 +58,17 @@ async function postFile<T>(path: string, body: Blob): Promise<T> {
   return ((await (await send(path, { method: 'POST', body })).json()) as { data: T }).data;
 }
 
-export const checkFile = (file: Blob) =>
-  postFile<ImportReport & { title: string }>('api/v1/check_dashboard', file);
+export const checkFile = (file: Blob) => postFile<CheckedDashboard>('api/v1/check_dashboard', file);
 
 /** Stores a file. `basedOn` is as for `saveDashboard`. */
 export const importFile = (file: Blob, basedOn: number) =>
-  postFile<{ uid: string }>(`api/v1/dashboards?version=${basedOn}`, file);
+  postFile<SavedDashboard>(`api/v1/dashboards?version=${basedOn}`, file);
 
 /** Stores a file under a new uid. */
-export const importCopy = (file: Blob) => postFile<{ uid: string }>('api/v1/dashboards?copy=true', file);
+export const importCopy = (file: Blob) => postFile<SavedDashboard>('api/v1/dashboards?copy=true', file);
 
 export const fetchVersions = async (uid: string) =>
-  (await get<{ versions: DashboardVersion[] }>(`${path(uid)}/versions`)).data.versions;
+  (await get<DashboardVersions>(`${path(uid)}/versions`)).data.versions;
 
 /**
  * Saves a dashboard. The server rejects it if another version than `basedOn` is stored. With 0, it rejects it if
@@ -99,7 +79,7 @@ export async function saveDashboard(
   basedOn = 0,
 ): Promise<{ uid: string; version: number }> {
   const url = `api/v1/dashboards?version=${basedOn}`;
-  return (await sendJson<{ data: { uid: string; version: number } }>('POST', url, dashboard)).data;
+  return (await sendJson<{ data: SavedDashboard }>('POST', url, dashboard)).data;
 }
 
 /** Saves a dashboard under a new uid. */

@@ -1,10 +1,11 @@
 <!-- Links to the dashboards that have all of some tags, for the dashboard list panel and for link menus. -->
 <script lang="ts">
+  import type { DashboardSummary } from '#api';
   import { describeError } from '../../api/client';
   import { matchesFilter } from '../../components/filter';
   import Loading from '../../components/Loading.svelte';
   import { route, withTenant } from '../../router.svelte';
-  import { type DashboardSummary, listDashboards } from '../model/api';
+  import { listDashboards } from '../model/api';
   import { asList, asNumber, type Json } from '../model/grafana';
   import { parametersOf } from '../model/links';
   import type { VariableValues } from '../model/variables';
