@@ -173,6 +173,10 @@ churn: build ### check that memory stays flat under 90 minutes of series churn
 upgrade: build test-deps test-binaries $(or $(OLD),$(LAST_RELEASE)) ### test a rolling upgrade and rollback under load (OLD=path of the old server binary)
 	SATURN_BIN_DIR=$(CURDIR)/bin SATURN_OLD_SERVER=$(abspath $(or $(OLD),$(LAST_RELEASE))) $(LONG_TEST) -E 'test(compatibility::system::upgrade::)'
 
+.PHONY: drill
+drill: system-deps test-binaries $(LAST_RELEASE) ### upgrade the reference deployment, and check it through 45 minutes of faults and a failover (root, SEED=n, DRILL_FLAGS)
+	$(CARGO_TARGET_DIR)/debug/saturn-faults drill $(LAST_RELEASE) --seed=$(or $(SEED),1) $(DRILL_FLAGS)
+
 # Needs version 1 of control groups.
 .PHONY: test-kubernetes
 test-kubernetes: system-deps test-binaries $(LAST_RELEASE) ### test the chart on a Kubernetes cluster with three kubelets (root; SUITES)

@@ -95,6 +95,15 @@ impl WebhookReceiver {
         transitions
     }
 
+    /// Returns when the first alert with this label arrived.
+    pub(crate) fn first_arrival_ms(&self, name: &str, value: &str) -> Option<i64> {
+        let received = self.received.lock();
+        received
+            .iter()
+            .find(|alert| alert.labels.get(name).is_some_and(|own| own == value))
+            .map(|alert| alert.at_ms)
+    }
+
     /// Returns all alerts received so far, in order of arrival.
     pub fn received(&self) -> Vec<ReceivedAlert> {
         self.received.lock().clone()

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use reqwest::Certificate;
 use serde_json::Value;
 
 use crate::remote_write::{Series, compress, encode};
@@ -103,20 +104,30 @@ pub struct Endpoint {
 impl Endpoint {
     /// A client that names no tenant.
     pub fn plain(url: &str) -> Self {
+        Self::trusting(url, None)
+    }
+
+    /// A client that names no tenant, and trusts a CA.
+    pub(crate) fn trusting(url: &str, authority: Option<Certificate>) -> Self {
         let client = reqwest::Client::builder()
             .no_proxy()
             .timeout(REQUEST_TIMEOUT)
             .connect_timeout(CONNECT_TIMEOUT)
             // Loading the system's certificates takes longer than a request.
-            .tls_certs_only([])
+            .tls_certs_only(authority)
             .build();
-        let client = client.expect("a client without TLS needs nothing that could fail");
+        let client = client.expect("the settings are valid");
         Self { client, url: url.to_owned(), tenant: None, headers: Vec::new() }
     }
 
     /// A client that names its tenant in the header.
     pub fn for_tenant(url: &str, tenant: &str) -> Self {
-        Self { tenant: Some(tenant.to_owned()), ..Self::plain(url) }
+        Self::plain(url).with_tenant(tenant)
+    }
+
+    /// This client with a tenant in its header.
+    pub(crate) fn with_tenant(self, tenant: &str) -> Self {
+        Self { tenant: Some(tenant.to_owned()), ..self }
     }
 
     /// This client with one more header in each request.

@@ -6,7 +6,7 @@
 //! - [`Prometheus`], [`Alertmanager`], [`NodeExporter`]: the reference servers that results are compared with.
 //! - [`Exporter`]: serves the metrics of the compliance queries, or custom ones.
 //! - [`PowerCutDisk`]: a disk that loses everything unsynced.
-//! - [`Faults`]: clock jumps and disk failures in running servers.
+//! - [`Faults`]: clock jumps and disk failures in running servers. [`damage`]: flipped bits and truncated files.
 //! - [`PrivateNetwork`]: packet loss between nodes, and DNS under the test's control.
 //! - [`TwoRegions`]: two clusters with a slow link between them, in a [`WideAreaNetwork`].
 //! - [`Endpoint`], [`QueryResponse`]: a client for the HTTP API. [`compare`] compares two query results.
@@ -20,6 +20,7 @@
 //! - [`Reader`]: queries during the load, and checks that results without warnings are complete.
 //! - [`scenarios`], [`abuse`], [`excess`]: measure the impact of faults, of misbehaving clients, and of
 //!   overload.
+//! - [`drill`]: upgrades the reference deployment, and checks it through seeded faults and a failover.
 //! - [`latency`]: reports latencies, whose limits a benchmark checks.
 //! - [`write_table`]: writes measurements into the documentation.
 //! - [`placement`]: waits for shard moves and checks their outcome.
@@ -30,6 +31,7 @@
 pub mod alerting;
 mod comparison;
 pub mod crash;
+pub mod drill;
 mod endpoint;
 pub mod fixture;
 mod hosts;
@@ -43,8 +45,9 @@ pub mod workload;
 
 pub use comparison::{SeriesOrder, compare};
 pub use endpoint::{Endpoint, HttpResponse, QueryResponse};
+pub use hosts::damage;
 pub use hosts::faults::Faults;
-pub use hosts::network::{self, NameServer, PrivateNetwork, in_private_network};
+pub use hosts::network::{self, Links, NameServer, PrivateNetwork, in_private_network};
 pub use hosts::ports::free_ports;
 pub use hosts::power_cut::PowerCutDisk;
 pub use hosts::wide_area::{Site, WideAreaNetwork};

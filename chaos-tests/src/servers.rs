@@ -6,6 +6,7 @@ pub(crate) mod binaries;
 pub(crate) mod cluster;
 pub(crate) mod exporter;
 pub(crate) mod key_file;
+pub(crate) mod load_balancer;
 pub(crate) mod logs;
 pub(crate) mod object_store;
 pub(crate) mod process;

@@ -9,6 +9,7 @@ mod deployment;
 mod incident;
 mod metrics;
 mod requests;
+mod sender;
 mod series;
 mod topology;
 
@@ -18,6 +19,7 @@ pub use blocks::write_blocks;
 pub use deployment::{ReferenceDeployment, TENANTS};
 pub use incident::{Culprit, Incident};
 pub use requests::{deliver, otlp_deltas, write_requests};
+pub use sender::Sender;
 pub use series::WorkloadSeries;
 
 use topology::Topology;

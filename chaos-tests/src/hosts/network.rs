@@ -14,6 +14,8 @@ use anyhow::{Context as _, Result, ensure};
 
 use super::mounts::enter_private_mounts;
 
+/// The port on which a node with its own address receives calls.
+pub(super) const GRPC_PORT: u16 = 9095;
 /// Where the test's name server listens.
 const NAME_SERVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 53);
 
@@ -29,6 +31,29 @@ table inet faults {
     }
 }
 ";
+
+/// The links between nodes, which are named by their indexes.
+pub trait Links {
+    /// Drops the packets from one node to another, but not those in the other direction.
+    fn cut(&self, from: usize, to: usize) -> Result<()>;
+
+    /// Drops the calls of a node to all others. It still responds to theirs, and takes part in gossip.
+    fn block_calls(&self, from: usize) -> Result<()>;
+
+    /// Drops `percent` percent of all packets between nodes.
+    fn drop_percent(&self, percent: u32) -> Result<()>;
+
+    /// Stops dropping packets.
+    fn heal(&self) -> Result<()>;
+
+    /// Drops everything between a node and the others.
+    fn isolate(&self, node: usize, nodes: usize) -> Result<()> {
+        (0..nodes).filter(|other| *other != node).try_for_each(|other| {
+            self.cut(node, other)?;
+            self.cut(other, node)
+        })
+    }
+}
 
 /// The test's own network namespace, with control over the packets between nodes.
 #[derive(Debug)]
@@ -48,36 +73,6 @@ impl PrivateNetwork {
         let network = Self(());
         network.nft(RULES)?;
         Ok(network)
-    }
-
-    /// Drops the packets from one node to another, but not those in the other direction.
-    pub fn cut(&self, from: usize, to: usize) -> Result<()> {
-        let (from, to) = (Self::address(from), Self::address(to));
-        self.nft(&format!("add element inet faults cut {{ {from} . {to} }}"))
-    }
-
-    /// Drops everything between a node and the others.
-    pub fn isolate(&self, node: usize, nodes: usize) -> Result<()> {
-        (0..nodes).filter(|other| *other != node).try_for_each(|other| {
-            self.cut(node, other)?;
-            self.cut(other, node)
-        })
-    }
-
-    /// Drops the calls of a node to all others. It still responds to theirs, and takes part in gossip.
-    pub fn block_calls(&self, from: usize) -> Result<()> {
-        self.nft(&format!("add rule inet faults lossy ip saddr {} tcp dport 9095 drop", Self::address(from)))
-    }
-
-    /// Drops `percent` percent of all packets between nodes.
-    pub fn drop_percent(&self, percent: u32) -> Result<()> {
-        let between = "ip saddr 127.0.1.0/24 ip daddr 127.0.1.0/24";
-        self.nft(&format!("add rule inet faults lossy {between} numgen random mod 100 < {percent} drop"))
-    }
-
-    /// Stops dropping packets.
-    pub fn heal(&self) -> Result<()> {
-        self.nft("flush set inet faults cut\nflush chain inet faults lossy")
     }
 
     /// Starts a DNS server, and makes it the resolver of this namespace.
@@ -101,6 +96,29 @@ impl PrivateNetwork {
         child.stdin.take().context("stdin")?.write_all(commands.as_bytes())?;
         ensure!(child.wait()?.success(), "nft refuses: {commands}");
         Ok(())
+    }
+}
+
+impl Links for PrivateNetwork {
+    fn cut(&self, from: usize, to: usize) -> Result<()> {
+        let (from, to) = (Self::address(from), Self::address(to));
+        self.nft(&format!("add element inet faults cut {{ {from} . {to} }}"))
+    }
+
+    fn block_calls(&self, from: usize) -> Result<()> {
+        self.nft(&format!(
+            "add rule inet faults lossy ip saddr {} tcp dport {GRPC_PORT} drop",
+            Self::address(from)
+        ))
+    }
+
+    fn drop_percent(&self, percent: u32) -> Result<()> {
+        let between = "ip saddr 127.0.1.0/24 ip daddr 127.0.1.0/24";
+        self.nft(&format!("add rule inet faults lossy {between} numgen random mod 100 < {percent} drop"))
+    }
+
+    fn heal(&self) -> Result<()> {
+        self.nft("flush set inet faults cut\nflush chain inet faults lossy")
     }
 }
 

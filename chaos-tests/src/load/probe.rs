@@ -56,7 +56,7 @@ pub(crate) struct Client {
     /// The name of the job or the HA pair.
     pub(crate) name: String,
     /// The nodes to use, round-robin.
-    pub(crate) targets: Vec<Endpoint>,
+    pub(crate) targets: Arc<Mutex<Vec<Endpoint>>>,
     pub(crate) pause: Duration,
 }
 
@@ -75,6 +75,11 @@ fn scrape_times(after_ms: i64, until_ms: i64) -> impl Iterator<Item = i64> {
 }
 
 impl Client {
+    fn target(&self, turn: usize) -> Endpoint {
+        let targets = self.targets.lock();
+        targets[turn % targets.len()].clone()
+    }
+
     async fn send(&self, target: &Endpoint, request: Request) -> Result<HttpResponse> {
         let Request { number, time_ms, .. } = request;
         let name = self.name.as_str();
@@ -96,10 +101,10 @@ impl Client {
                 let request = target.request("PUT", &format!("/metrics/job/{name}"))?;
                 target.send(request.body(format!("pushed {number}\n"))).await
             }
-            RequestKind::Selector => target.get("/api/v1/query", &[("query", "present[1h]")]).await,
+            RequestKind::Selector => target.get("/api/v1/query", &[("query", "present[2h]")]).await,
             RequestKind::Aggregation => {
                 let end = (time_ms / 1000 + 1).to_string();
-                let query = "sum by (part) (count_over_time(present[1h]))";
+                let query = "sum by (part) (count_over_time(present[2h]))";
                 let parameters = [("query", query), ("start", &end), ("end", &end), ("step", "1")];
                 target.get("/api/v1/query_range", &parameters).await
             }
@@ -116,7 +121,6 @@ impl Client {
 
     /// Returns the first response that a client does not retry.
     async fn send_with_retries(&self, request: Request) -> HttpResponse {
-        let nodes = self.targets.len();
         let first_limit = match self.kind {
             RequestKind::Selector | RequestKind::Aggregation | RequestKind::Listing => QUERY_FAILOVER_TIMEOUT,
             _ => FAILOVER_TIMEOUT,
@@ -124,9 +128,10 @@ impl Client {
 
         let mut failures = 0;
         loop {
-            let target = &self.targets[(request.number + failures) % nodes];
+            let nodes = self.targets.lock().len();
+            let target = self.target(request.number + failures);
             let limit = if nodes == 1 { STOP_TIMEOUT } else { first_limit * (1 + failures / nodes) as u32 };
-            if let Ok(Ok(response)) = timeout(limit, self.send(target, request)).await
+            if let Ok(Ok(response)) = timeout(limit, self.send(&target, request)).await
                 && response.status < 500
             {
                 return response;
@@ -154,37 +159,39 @@ impl Client {
         Ok(())
     }
 
-    /// Fails unless each of the acknowledged requests counts exactly once.
-    async fn check_stored(&self, successes: &[Success]) -> Result<()> {
+    /// The number of stored samples that stand for a request or scrape. `None` if the client stores none.
+    async fn count_stored(&self) -> Result<Option<usize>> {
         let selector = match self.kind {
             RequestKind::Write => "plain{job",
             RequestKind::HaPair => "paired{cluster",
             RequestKind::Delta => "visits_total{job",
             RequestKind::Push => "pushed{job",
-            _ => return Ok(()),
+            _ => return Ok(None),
         };
-        let samples = samples_of(&self.targets[0], &format!("{selector}='{}'}}", self.name)).await?;
+        let samples = samples_of(&self.target(0), &format!("{selector}='{}'}}", self.name)).await?;
 
-        let stored = match self.kind {
+        Ok(Some(match self.kind {
             RequestKind::Delta => samples.last().map_or(0, |(_, total)| *total),
             // A retried push has a new timestamp.
             RequestKind::Push => samples.iter().map(|(_, number)| number).collect::<BTreeSet<_>>().len(),
             _ => samples.len(),
-        };
-        let acked = match successes.first().zip(successes.last()) {
+        }))
+    }
+
+    /// The number of samples that these requests have sent.
+    fn count_sent(&self, requests: &[Success]) -> usize {
+        match requests.first().zip(requests.last()) {
             Some((first, last)) if self.kind == RequestKind::HaPair => {
                 scrape_times(first.first_sent_ms - FIRST_SCRAPES_MS, last.first_sent_ms).count()
             }
-            _ => successes.len(),
-        };
-        ensure!(stored == acked, "{acked} samples were acknowledged, and {stored} are stored");
-        Ok(())
+            _ => requests.len(),
+        }
     }
 }
 
-/// The timestamps and values of the last hour of one series of whole numbers.
+/// The timestamps and values of the last two hours of one series of whole numbers.
 pub(crate) async fn samples_of(endpoint: &Endpoint, selector: &str) -> Result<Vec<(i64, usize)>> {
-    let found = endpoint.query(&format!("{selector}[1h]"), now_ms() + 1000).await?.complete()?;
+    let found = endpoint.query(&format!("{selector}[2h]"), now_ms() + 1000).await?.complete()?;
     let points =
         found.result[0]["values"].as_array().with_context(|| format!("{selector} has no samples"))?;
     let sample = |point: &Value| {
@@ -196,38 +203,66 @@ pub(crate) async fn samples_of(endpoint: &Endpoint, selector: &str) -> Result<Ve
         .collect()
 }
 
+/// The outcomes of a client's requests.
+#[derive(Debug, Default)]
+struct Outcomes {
+    successes: Vec<Success>,
+    /// The first wrong response since the last check.
+    wrong: Option<anyhow::Error>,
+}
+
 /// A running [`Client`].
 #[derive(Debug)]
 pub(crate) struct Probe {
     pub(crate) client: Client,
-    successes: Arc<Mutex<Vec<Success>>>,
+    outcomes: Arc<Mutex<Outcomes>>,
     stop: oneshot::Receiver<()>,
-    task: JoinHandle<Result<()>>,
+    task: JoinHandle<()>,
 }
 
 impl Probe {
     pub(crate) fn start(client: Client) -> Self {
-        let successes = Arc::default();
+        let outcomes = Arc::default();
         let (running, stop) = oneshot::channel();
-        let task = tokio::spawn(run(client.clone(), Arc::clone(&successes), running));
-        Self { client, successes, stop, task }
+        let task = tokio::spawn(run(client.clone(), Arc::clone(&outcomes), running));
+        Self { client, outcomes, stop, task }
     }
 
     /// The requests so far, by their number.
     pub(crate) fn successes(&self) -> Vec<Success> {
-        self.successes.lock().clone()
+        self.outcomes.lock().successes.clone()
     }
 
     /// The longest time without a success, from `from_ms` until now.
     pub(crate) fn longest_gap(&self, from_ms: i64) -> Duration {
-        longest_gap(self.successes.lock().iter().map(|success| success.answered_ms), from_ms, now_ms())
+        longest_gap(self.successes().iter().map(|success| success.answered_ms), from_ms, now_ms())
     }
 
-    /// Completes the current request. Fails if a response or the stored data is wrong.
-    pub(crate) async fn finish(&mut self) -> Result<()> {
+    /// Fails if a response was wrong, or unless each of the acknowledged requests counts exactly once.
+    pub(crate) async fn check(&self) -> Result<()> {
+        if let Some(error) = self.outcomes.lock().wrong.take() {
+            return Err(error);
+        }
+
+        let acked = self.client.count_sent(&self.successes());
+        let Some(stored) = self.client.count_stored().await? else { return Ok(()) };
+        let mut begun = self.successes();
+        if !self.task.is_finished() {
+            begun.push(Success { first_sent_ms: now_ms(), answered_ms: now_ms() });
+        }
+
+        let sent = self.client.count_sent(&begun);
+        ensure!(
+            (acked..=sent).contains(&stored),
+            "{acked} samples were acknowledged, and {stored} are stored"
+        );
+        Ok(())
+    }
+
+    /// Completes the current request, and sends no more.
+    pub(crate) async fn stop(&mut self) -> Result<()> {
         self.stop.close();
-        timeout(STOP_TIMEOUT, &mut self.task).await.context("the last request does not succeed")???;
-        self.client.check_stored(&self.successes()).await
+        Ok(timeout(STOP_TIMEOUT, &mut self.task).await.context("the last request does not succeed")??)
     }
 }
 
@@ -237,24 +272,22 @@ impl Drop for Probe {
     }
 }
 
-async fn run(
-    client: Client,
-    successes: Arc<Mutex<Vec<Success>>>,
-    mut running: oneshot::Sender<()>,
-) -> Result<()> {
-    let mut outcome = Ok(());
+async fn run(client: Client, outcomes: Arc<Mutex<Outcomes>>, mut running: oneshot::Sender<()>) {
+    let mut previous_ms = None;
     for number in 0.. {
-        let first_sent_ms = now_ms();
-        let previous_ms =
-            successes.lock().last().map_or(first_sent_ms - FIRST_SCRAPES_MS, |last| last.first_sent_ms);
-        let response =
-            client.send_with_retries(Request { number, time_ms: first_sent_ms, previous_ms }).await;
-        outcome = outcome.and(client.check_response(&response));
-        successes.lock().push(Success { first_sent_ms, answered_ms: now_ms() });
+        let time_ms = now_ms();
+        let request =
+            Request { number, time_ms, previous_ms: previous_ms.unwrap_or(time_ms - FIRST_SCRAPES_MS) };
+        let response = client.send_with_retries(request).await;
+        previous_ms = Some(time_ms);
+
+        if let Err(error) = client.check_response(&response) {
+            outcomes.lock().wrong.get_or_insert(error);
+        }
+        outcomes.lock().successes.push(Success { first_sent_ms: time_ms, answered_ms: now_ms() });
 
         if timeout(client.pause, running.closed()).await.is_ok() {
             break;
         }
     }
-    outcome
 }

@@ -42,7 +42,7 @@ impl Reader {
         let (stopped, counted, times) =
             (Arc::clone(&stop), Arc::clone(&complete), Arc::clone(&response_times));
         let task = tokio::spawn(async move {
-            let query = format!("sum(count_over_time({WRITER_METRIC}[1h]))");
+            let query = format!("sum(count_over_time({WRITER_METRIC}[2h]))");
             for target in targets.iter().cycle() {
                 if stopped.load(Ordering::Acquire) {
                     break;

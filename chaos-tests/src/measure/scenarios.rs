@@ -5,37 +5,29 @@
 //! like clients behind a load balancer. In the end, every acknowledged sample must be in a complete result of every node.
 //! A second tenant measures how long users wait. All its state is in shards that the affected node leads.
 
+pub(crate) mod doctor;
 mod fault;
+pub(crate) mod injection;
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 
 pub use self::fault::Fault;
+use self::injection::FaultyCluster;
+use crate::alerting::WebhookReceiver;
+use crate::load::users::{ChosenShards, Users, UsersOptions};
 pub use crate::load::users::{Observation, Observed};
-use crate::load::users::{Users, UsersOptions};
 use crate::placement::shard_leaders;
-use crate::{
-    Cluster, ClusterOptions, Faults, LogTolerance, PowerCutDisk, PrivateNetwork, Reader, Signal, Writer,
-    WriterOptions, eventually, now_ms,
-};
+use crate::{ClusterOptions, PrivateNetwork, Reader, Writer, WriterOptions, eventually, now_ms};
 
 const NODES: usize = 3;
-/// How long a cluster may take to recover.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(240);
-/// How long `doctor` must report no finding, because nodes exchange heartbeats only every few seconds.
-const HEALTHY_FOR: Duration = Duration::from_secs(4);
 /// A fault is extended by up to this time, until all clients work. Otherwise its end would hide that they are stalled.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// The pause after each node of a rolling restart.
-const RESTART_PAUSE: Duration = Duration::from_secs(3);
 const READY_INTERVAL: Duration = Duration::from_millis(250);
-const HOUR: Duration = Duration::from_secs(3600);
-const EIO: i32 = 5;
-const ENOSPC: i32 = 28;
-/// More than a data directory leaves free.
-const RESERVE_BYTES: u64 = 32 << 20;
+const RULE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The measurements for one fault.
 #[derive(Clone, Debug)]
@@ -100,11 +92,9 @@ impl FaultResult {
     }
 }
 
-/// A cluster whose disks and network can fail.
+/// Injects faults into a cluster under load.
 pub struct FaultRunner {
-    cluster: Cluster,
-    network: PrivateNetwork,
-    disks: Vec<PowerCutDisk>,
+    target: FaultyCluster,
     shards: usize,
     writers: u32,
     /// Each fault has its own, so that the load of the readers does not grow during a run.
@@ -123,39 +113,23 @@ impl FaultRunner {
         write_pause: Duration,
         user_pause: Duration,
     ) -> Result<Self> {
-        let disks: Vec<PowerCutDisk> = (0..NODES)
-            .map(|index| PowerCutDisk::create(dir, &format!("disk-{index}")))
-            .collect::<Result<_>>()?;
-        let options = ClusterOptions {
-            nodes: NODES,
-            data_dirs: disks.iter().map(|disk| disk.path().join("data")).collect(),
-            own_addresses: true,
-            extra_args: vec![format!("--cluster.shards={shards}")],
-            ..ClusterOptions::default()
-        };
-        let mut cluster = Cluster::start_with(options).await?;
-        cluster.tolerate(LogTolerance::Errors);
-        Ok(Self {
-            cluster,
-            network,
-            disks,
-            shards,
-            writers: 0,
-            tenant: String::new(),
-            write_pause,
-            user_pause,
-        })
+        let extra_args = vec![format!("--cluster.shards={shards}")];
+        let options = ClusterOptions { nodes: NODES, extra_args, ..ClusterOptions::default() };
+        let mut target = FaultyCluster::new(options, Arc::new(network), dir)?;
+        target.cluster.restart_all().await?;
+        Ok(Self { target, shards, writers: 0, tenant: String::new(), write_pause, user_pause })
     }
 
     /// Ends the cluster.
     pub async fn finish(self) -> Result<()> {
-        self.cluster.finish().await
+        self.target.cluster.finish().await
     }
 
     /// The leader of each shard.
     pub async fn leaders(&self) -> Result<Vec<usize>> {
-        let all =
-            async || Ok(Some(shard_leaders(&self.cluster, 0).await?).filter(|all| all.len() == self.shards));
+        let all = async || {
+            Ok(Some(shard_leaders(&self.target.cluster, 0).await?).filter(|all| all.len() == self.shards))
+        };
         eventually("all shards have leaders", STALL_TIMEOUT, all).await
     }
 
@@ -175,14 +149,15 @@ impl FaultRunner {
         if fault == Fault::PowerCut {
             writers.iter().for_each(Writer::distrust_acks);
         }
-        self.begin(fault, victim).await.with_context(|| fault.to_string())?;
+        self.target.begin(fault, victim).await.with_context(|| fault.to_string())?;
         let held = self.hold(fault, victim, duration, &users).await;
         writers.iter().for_each(Writer::trust_acks);
-        self.end(fault, victim).await.with_context(|| fault.to_string())?;
+        self.target.end(fault, victim).await.with_context(|| fault.to_string())?;
 
         let mut findings = held.as_ref().cloned().unwrap_or_default();
-        let recovered_after =
-            self.recovery(witness, &mut findings).await.with_context(|| fault.to_string())?;
+        let recovered_after = doctor::recovery(&self.target.cluster, witness, &mut findings)
+            .await
+            .with_context(|| fault.to_string())?;
         let mut observed = users.finish(began_ms).await.with_context(|| fault.to_string())?;
         observed.wrong.extend(held.err().map(|error| format!("{error:#}")));
         for reader in readers {
@@ -194,7 +169,8 @@ impl FaultRunner {
             let history = writer.stop().await?;
             result.acked += history.count(crate::WriteOutcome::Acked);
             for node in 0..NODES {
-                let discrepancies = history.compare(&self.cluster.endpoint(node, &self.tenant)).await?;
+                let discrepancies =
+                    history.compare(&self.target.cluster.endpoint(node, &self.tenant)).await?;
                 result.lost = result.lost.max(discrepancies.missing.len());
                 result
                     .observed
@@ -212,20 +188,26 @@ impl FaultRunner {
             return Ok(());
         }
 
-        self.cluster.terminate(leaders[0]).await?;
-        self.cluster.restart(leaders[0]).await?;
-        self.recovery(node, &mut Vec::new()).await.map(drop)
+        self.target.cluster.terminate(leaders[0]).await?;
+        self.target.cluster.restart(leaders[0]).await?;
+        doctor::recovery(&self.target.cluster, node, &mut Vec::new()).await.map(drop)
     }
 
     async fn start_users(&self, fault: Fault, victim: usize) -> Result<Users> {
         let is_hit = |node: usize| fault.hits_all() || node == victim;
-        let options = UsersOptions {
-            prefix: format!("users{}", self.writers),
-            shards: self.leaders().await?.into_iter().map(is_hit).collect(),
+        let shards = ChosenShards(self.leaders().await?.into_iter().map(is_hit).collect());
+        let tenant = shards.tenant_name(&format!("users{}", self.writers))?;
+
+        Users::start(UsersOptions {
+            nodes: (0..NODES).map(|node| self.target.cluster.endpoint(node, &tenant)).collect(),
+            tenant,
+            shards,
             pinned: (0..NODES).filter(|node| !is_hit(*node)).collect(),
             pause: self.user_pause,
-        };
-        Users::start(&self.cluster, &options).await
+            rule_interval: RULE_INTERVAL,
+            webhook: WebhookReceiver::start().await?,
+        })
+        .await
     }
 
     /// Lets a fault last, and checks the cluster meanwhile. Returns the findings of `doctor`.
@@ -251,9 +233,7 @@ impl FaultRunner {
             }
 
             let Some(check) = fault.failed_check() else { return Ok(Some(Vec::new())) };
-            let findings = self.findings((victim + 1) % NODES).await?;
-            ensure!(findings.iter().any(|finding| finding.starts_with(check)), "doctor reports {findings:?}");
-            Ok(Some(findings))
+            doctor::expect_finding(&self.target.cluster, (victim + 1) % NODES, check).await.map(Some)
         })
         .await
     }
@@ -273,7 +253,8 @@ impl FaultRunner {
     }
 
     async fn check_readiness(&self, node: usize, status: u16) -> Result<()> {
-        self.cluster
+        self.target
+            .cluster
             .endpoint(node, &self.tenant)
             .get("/-/ready", &[])
             .await?
@@ -281,30 +262,10 @@ impl FaultRunner {
             .context("readiness")
     }
 
-    /// Returns the time until `doctor` passes. If `reported` is empty, it receives the first findings.
-    async fn recovery(&self, witness: usize, reported: &mut Vec<String>) -> Result<Duration> {
-        let started = Instant::now();
-        let mut healthy_since = None;
-        eventually("doctor passes", RECOVERY_TIMEOUT, async || {
-            let findings = self.findings(witness).await?;
-            if reported.is_empty() {
-                reported.clone_from(&findings);
-            }
-            if !findings.is_empty() {
-                healthy_since = None;
-                bail!("{}", findings.join("; "));
-            }
-
-            let since = *healthy_since.get_or_insert_with(Instant::now);
-            Ok((since.elapsed() >= HEALTHY_FOR).then(|| since - started))
-        })
-        .await
-    }
-
     /// Starts the writer of node `index`. With index `NODES`, the writer rotates over all nodes.
     fn start_writer(&mut self, index: usize) -> Writer {
         self.writers += 1;
-        let all: Vec<_> = (0..NODES).map(|node| self.cluster.endpoint(node, &self.tenant)).collect();
+        let all: Vec<_> = (0..NODES).map(|node| self.target.cluster.endpoint(node, &self.tenant)).collect();
         let (targets, retries) = if index == NODES { (all, 40) } else { (vec![all[index].clone()], 0) };
         let pause = self.write_pause;
         Writer::start(WriterOptions { number: self.writers, lanes: 20, targets, retries, pause })
@@ -313,93 +274,10 @@ impl FaultRunner {
     fn start_reader(&self, node: usize, writers: &[Writer]) -> Reader {
         let counters: Vec<_> = writers.iter().map(Writer::counter).collect();
         let acked = move || counters.iter().map(|counter| counter()).sum();
-        Reader::with_pause(vec![self.cluster.endpoint(node, &self.tenant)], acked, 5 * self.write_pause)
-    }
-
-    async fn begin(&mut self, fault: Fault, victim: usize) -> Result<()> {
-        let other = (victim + 2) % NODES;
-        let faults = |faults| self.cluster.set_faults(victim, faults);
-        let everywhere = |faults| (0..NODES).try_for_each(|node| self.cluster.set_faults(node, faults));
-        let slow = Faults { sync_ms: 500, ..Faults::default() };
-        match fault {
-            Fault::Kill => self.cluster.kill9(victim),
-            Fault::Pause => self.cluster.process(victim)?.signal(Signal::Stop),
-            Fault::Isolate => self.network.isolate(victim, NODES),
-            Fault::CutOneWay => self.network.cut(victim, other),
-            Fault::CutPair => {
-                self.network.cut(victim, other)?;
-                self.network.cut(other, victim)
-            }
-            Fault::BlockedCalls => self.network.block_calls(victim),
-            Fault::Loss => self.network.drop_percent(10),
-            Fault::SlowDisk => faults(slow),
-            Fault::SlowDisks => everywhere(slow),
-            Fault::HungDisk => faults(Faults { hangs: true, ..Faults::default() }),
-            Fault::BrokenDisk => faults(Faults { sync_errno: EIO.into(), ..Faults::no_writes(EIO) }),
-            Fault::BrokenDisks => everywhere(Faults::no_writes(ENOSPC)),
-            Fault::FullDisk => self.disks[victim].fill(RESERVE_BYTES),
-            Fault::ClockAhead => faults(Faults::clock(HOUR, 1)),
-            Fault::ClockBehind => faults(Faults::clock(HOUR, -1)),
-            Fault::ClockByAYear => faults(Faults::clock(365 * 24 * HOUR, 1)),
-            Fault::RollingRestart => {
-                for node in 0..NODES {
-                    self.cluster.terminate(node).await?;
-                    self.cluster.restart(node).await?;
-                    tokio::time::sleep(RESTART_PAUSE).await;
-                }
-                Ok(())
-            }
-            Fault::KillAll => self.cluster.kill9_all(),
-            Fault::PowerCut => {
-                // An fsync that races with the cut can succeed without having written, so nothing may be acknowledged after it.
-                (0..NODES).try_for_each(|node| self.cluster.process(node)?.signal(Signal::Stop))?;
-                self.disks.iter().try_for_each(PowerCutDisk::cut)?;
-                self.cluster.kill9_all()?;
-                for disk in &self.disks {
-                    disk.remount().await?;
-                }
-                Ok(())
-            }
-        }
-    }
-
-    async fn end(&mut self, fault: Fault, victim: usize) -> Result<()> {
-        match fault {
-            Fault::Kill => self.cluster.restart(victim).await,
-            Fault::Pause => self.cluster.process(victim)?.signal(Signal::Continue),
-            Fault::Isolate | Fault::CutOneWay | Fault::CutPair | Fault::BlockedCalls | Fault::Loss => {
-                self.network.heal()
-            }
-            Fault::FullDisk => self.disks[victim].make_room(),
-            Fault::RollingRestart => Ok(()),
-            Fault::KillAll | Fault::PowerCut => self.cluster.restart_all().await,
-            _ => (0..NODES).try_for_each(|node| self.cluster.set_faults(node, Faults::default())),
-        }
-    }
-
-    /// Returns the problems that `doctor` reports through this node.
-    async fn findings(&self, through: usize) -> Result<Vec<String>> {
-        let findings = self.cluster.findings(through).await?;
-        Ok(findings.into_iter().map(|[_, check, detail]| format!("{check}: {detail}")).collect())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_rolling_restart_may_go_unreported() {
-        let unseen = |fault| FaultResult {
-            fault,
-            observed: Observed::default(),
-            recovered_after: Duration::ZERO,
-            acked: 1,
-            lost: 0,
-            findings: Vec::new(),
-        };
-        let allowed: Vec<Fault> =
-            Fault::ALL.into_iter().filter(|fault| unseen(*fault).check().is_ok()).collect();
-        assert_eq!(allowed, [Fault::RollingRestart]);
+        Reader::with_pause(
+            vec![self.target.cluster.endpoint(node, &self.tenant)],
+            acked,
+            5 * self.write_pause,
+        )
     }
 }

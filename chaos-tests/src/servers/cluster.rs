@@ -10,6 +10,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use reqwest::Certificate;
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
@@ -76,6 +77,8 @@ pub struct Node {
     source: Option<Ipv4Addr>,
     /// The server, if not the one under test.
     binary: Option<PathBuf>,
+    /// Its network namespace, if not that of the test.
+    site: Option<Site>,
 }
 
 /// A running cluster. A test that succeeds ends with [`Cluster::finish`]. Otherwise the directory with logs
@@ -92,7 +95,8 @@ pub struct Cluster {
     /// The library that is preloaded for fault injection.
     fault_library: Option<PathBuf>,
     memory_limit: Option<MemoryLimit>,
-    site: Option<Site>,
+    /// The CA of the HTTP listeners, if they use TLS.
+    authority: Option<Certificate>,
     environment: Vec<(String, String)>,
     /// The file with the cluster's secret, if it has one.
     secret: Option<PathBuf>,
@@ -134,7 +138,7 @@ impl Node {
         ];
         args.extend(more);
         let (process, logs) = (None, Vec::new());
-        Self { id, data_dir, http, args, process, logs, faults: None, source: None, binary: None }
+        Self { id, data_dir, http, args, process, logs, faults: None, source: None, binary: None, site: None }
     }
 
     fn move_to(&mut self, site: &Site) {
@@ -143,6 +147,7 @@ impl Node {
             *arg = arg.replace(&loopback, "0.0.0.0");
         }
         self.http = self.http.replace(&loopback, &site.address.to_string());
+        self.site = Some(site.clone());
     }
 }
 
@@ -224,7 +229,7 @@ impl Cluster {
             fault_library,
             memory_limit,
             ready_timeout: READY_TIMEOUT,
-            site: options.site,
+            authority: None,
             environment,
             secret,
             dir,
@@ -275,6 +280,28 @@ impl Cluster {
         (node.http, node.source) = (format!("{address}:9090"), Some(address));
     }
 
+    /// Moves a node that does not run to a site of its own, in which it has this address.
+    pub(crate) fn set_site(&mut self, index: usize, site: Site, address: Ipv4Addr) {
+        self.set_address(index, address);
+        self.nodes[index].site = Some(site);
+    }
+
+    /// Makes nodes that do not run use TLS for HTTP and between each other, with the files of `certificate create`.
+    pub(crate) fn enable_tls(&mut self, certificates: &Path) -> Result<()> {
+        let file = |name: &str| certificates.join(name).display().to_string();
+        let web = self.dir().join("web.yml");
+        let tls = serde_json::json!({"tls_server_config": {"cert_file": file("tls.crt"), "key_file": file("tls.key")}});
+        std::fs::write(&web, tls.to_string())?;
+
+        for index in 0..self.size() {
+            self.add_arg(index, format!("--cluster.tls-dir={}", certificates.display()));
+            self.add_arg(index, format!("--web.config.file={}", web.display()));
+        }
+        self.environment.push(("SATURN_CA_FILE".to_owned(), file("ca.crt")));
+        self.authority = Some(Certificate::from_pem(&std::fs::read(file("ca.crt"))?)?);
+        Ok(())
+    }
+
     /// The gossip addresses that nodes are told to join.
     pub fn join_list(&self) -> &str {
         &self.join
@@ -312,12 +339,18 @@ impl Cluster {
 
     /// The node's HTTP API as `tenant`.
     pub fn endpoint(&self, index: usize, tenant: &str) -> Endpoint {
-        Endpoint::for_tenant(&self.url(index), tenant)
+        self.client(&self.url(index)).with_tenant(tenant)
+    }
+
+    /// A client that trusts the cluster's certificates.
+    pub(crate) fn client(&self, url: &str) -> Endpoint {
+        Endpoint::trusting(url, self.authority.clone())
     }
 
     /// The URL of a node's HTTP API.
     pub fn url(&self, index: usize) -> String {
-        format!("http://{}", self.nodes[index].http)
+        let scheme = if self.authority.is_some() { "https" } else { "http" };
+        format!("{scheme}://{}", self.nodes[index].http)
     }
 
     /// `IP:PORT` of a node's HTTP API.
@@ -418,8 +451,8 @@ impl Cluster {
         ensure!(node.process.is_none(), "{} runs already", node.id);
         let log = dir.join(format!("{}.{}.log", node.id, node.logs.len() + 1));
         let binary = node.binary.as_ref().unwrap_or(&self.binaries.saturn);
-        let mut command = saturn_command(if self.site.is_some() { Path::new("nsenter") } else { binary });
-        if let Some(site) = &self.site {
+        let mut command = saturn_command(if node.site.is_some() { Path::new("nsenter") } else { binary });
+        if let Some(site) = &node.site {
             command.arg(format!("--net={}", site.namespace.display())).arg(binary);
         }
         command.arg("--data-dir").arg(&node.data_dir).args(&node.args);
@@ -448,7 +481,7 @@ impl Cluster {
     }
 
     async fn wait_node_ready(&mut self, index: usize) -> Result<()> {
-        let endpoint = Endpoint::plain(&self.url(index));
+        let endpoint = self.client(&self.url(index));
         let node = &mut self.nodes[index];
         let process = node.process.as_mut().context("the node does not run")?;
         let what = format!("{} is ready", node.id);

@@ -1,5 +1,6 @@
 //! The reference servers that results are compared with: Debian's Prometheus, Alertmanager and node_exporter.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -20,6 +21,8 @@ const START_LIMIT: Duration = Duration::from_secs(30);
 pub struct PrometheusOptions {
     /// Time between two scrapes.
     pub scrape_interval: Duration,
+    /// Labels that it adds to the series that it sends.
+    pub external_labels: BTreeMap<String, String>,
     /// Jobs, each with the addresses `HOST:PORT` that it scrapes. Prometheus adds itself as `prometheus`.
     pub scrape: Vec<(String, Vec<String>)>,
     /// URLs that every sample is written to. The tenant must be in the path or the user: Debian's build of
@@ -40,6 +43,7 @@ impl Default for PrometheusOptions {
     fn default() -> Self {
         Self {
             scrape_interval: Duration::from_secs(1),
+            external_labels: BTreeMap::new(),
             scrape: Vec::new(),
             remote_write: Vec::new(),
             remote_write_settings: String::new(),
@@ -250,8 +254,10 @@ pub fn external_binary(name: &str, package: &str) -> Result<PathBuf> {
 fn config_text(options: &PrometheusOptions, own_address: &str) -> String {
     let interval = options.scrape_interval.as_millis();
     let mut text = format!(
-        "global:\n  scrape_interval: {interval}ms\n  scrape_timeout: {}ms\n  evaluation_interval: 1m\nscrape_configs:\n",
-        interval * 9 / 10
+        "global:\n  scrape_interval: {interval}ms\n  scrape_timeout: {}ms\n  evaluation_interval: 1m\n  \
+         external_labels: {}\nscrape_configs:\n",
+        interval * 9 / 10,
+        serde_json::json!(options.external_labels)
     );
     let own = ("prometheus".to_owned(), vec![own_address.to_owned()]);
     for (job, addresses) in std::iter::once(&own).chain(&options.scrape) {

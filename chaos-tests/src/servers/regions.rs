@@ -43,7 +43,7 @@ async fn start_region(network: &WideAreaNetwork, index: u8, mut options: Cluster
 impl TwoRegions {
     /// Starts both regions, each with its options.
     pub async fn start(network: &PrivateNetwork, [first, second]: [ClusterOptions; 2]) -> Result<Self> {
-        let network = WideAreaNetwork::new(network, ROUND_TRIP)?;
+        let network = WideAreaNetwork::new(network, 2, |_, _| ROUND_TRIP)?;
         let clusters = tokio::try_join!(start_region(&network, 0, first), start_region(&network, 1, second))?;
         let regions = Self { clusters: clusters.into(), network };
         regions.register().await.map(|()| regions)

@@ -1,17 +1,18 @@
 //! Encodes and sends the workload as its senders do.
 
 use std::ops::Range;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use serde_json::{Value, json};
 
 use super::WorkloadSeries;
+use crate::Endpoint;
 use crate::remote_write::{compress, encode_labels, put_exemplar, put_histograms, put_series};
-use crate::{Endpoint, eventually};
 
 const REQUEST_BYTES: usize = 512 << 10;
-const RETRY_LIMIT: Duration = Duration::from_secs(60);
+const RETRY_LIMIT: Duration = Duration::from_secs(180);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Returns the compressed remote-write requests with the samples of a time range. `replica` names the sender if it is
 /// one of an HA pair.
@@ -86,15 +87,17 @@ pub fn otlp_deltas(name: &str, counters: &[WorkloadSeries], times: Range<i64>) -
 /// Sends requests to the endpoints in turn, like a sender behind a load balancer. It retries 5xx, and fails where a
 /// sender would drop samples.
 pub async fn deliver(endpoints: &[Endpoint], requests: &[Vec<u8>]) -> Result<()> {
-    let mut attempts = 0;
+    let mut targets = endpoints.iter().cycle();
     for request in requests {
-        let answered = eventually("a write is answered", RETRY_LIMIT, async || {
-            attempts += 1;
-            let response = endpoints[attempts % endpoints.len()].write_body(request.clone()).await?;
-            ensure!(response.status < 500, "{response:?}");
-            Ok(Some(response))
-        });
-        let response = answered.await?;
+        let deadline = Instant::now() + RETRY_LIMIT;
+        let response = loop {
+            let target = targets.next().context("no endpoint")?;
+            match target.write_body(request.clone()).await {
+                Ok(response) if response.status < 500 => break response,
+                failure => ensure!(Instant::now() < deadline, "a write is not answered: {failure:?}"),
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        };
         ensure!(response.status < 300, "a sender would drop this request: {response:?}");
     }
     Ok(())

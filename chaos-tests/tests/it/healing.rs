@@ -1,6 +1,5 @@
 //! Tests of missing ranges: damaged files, snapshots and restores.
 
-pub(crate) mod damage;
 mod deployment;
 mod encrypted;
 mod model;

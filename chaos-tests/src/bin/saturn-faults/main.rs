@@ -3,6 +3,7 @@
 #![expect(clippy::print_stdout, reason = "a command line tool talks to its terminal")]
 
 mod archive;
+mod drill;
 mod excess;
 mod faults;
 mod overload;
@@ -10,6 +11,7 @@ mod overload;
 use std::path::PathBuf;
 
 use clap::Parser;
+use saturn_chaos_tests::drill::DrillOptions;
 use saturn_chaos_tests::scenarios::Fault;
 
 /// Saturn's fault runs. FILE is the page into which a run writes its table.
@@ -17,6 +19,8 @@ use saturn_chaos_tests::scenarios::Fault;
 enum Run {
     /// An archive that is slow and then unavailable, and a restore from it.
     Archive { file: PathBuf },
+    /// An upgrade of the reference deployment, seeded faults and a failover.
+    Drill(DrillOptions),
     /// Ten times the load that a node can store.
     Excess { file: PathBuf },
     /// One fault after the other, under load. SEED chooses the nodes.
@@ -36,6 +40,7 @@ enum Run {
 fn main() -> anyhow::Result<()> {
     match Run::parse() {
         Run::Archive { file } => archive::execute(&file),
+        Run::Drill(options) => drill::execute(&options),
         Run::Excess { file } => excess::execute(&file),
         Run::Faults { file, seed, only } => faults::execute(&file, seed, &only),
         Run::Fixture { folder, name } => {

@@ -92,12 +92,12 @@ impl Fault {
     }
 
     /// Whether no node can store anything while the fault lasts.
-    pub(super) fn is_outage(self) -> bool {
+    pub(crate) fn is_outage(self) -> bool {
         matches!(self, Self::BrokenDisks | Self::KillAll | Self::PowerCut)
     }
 
     /// The check of `doctor` that must fail during the fault. `None` if `doctor` can only run after it.
-    pub(super) fn failed_check(self) -> Option<&'static str> {
+    pub(crate) fn failed_check(self) -> Option<&'static str> {
         match self {
             Self::Kill | Self::Pause => Some("reachable"),
             Self::Isolate => Some("replication"),
@@ -112,7 +112,7 @@ impl Fault {
     }
 
     /// The longest acceptable wait. There is none if all nodes are impaired at once.
-    pub(super) fn wait_limit(self, observation: Observation) -> Option<Duration> {
+    pub(crate) fn wait_limit(self, observation: Observation) -> Option<Duration> {
         let is_planned = self == Self::RollingRestart;
         let seconds = match observation {
             Observation::Writes => 2,

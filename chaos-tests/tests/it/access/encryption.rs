@@ -10,12 +10,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::alerting::set_rules;
+use saturn_chaos_tests::damage::{copy_dir, files_in};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::workload::{MINUTE_MS, ReferenceDeployment, Workload, deliver, write_requests};
 use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, KeyFile, LogTolerance, eventually, now_ms};
 use serde_json::Value;
-
-use crate::healing::damage::{copy_dir, files_in};
 
 const LIMIT: Duration = Duration::from_secs(90);
 const TENANT: &str = "payments";

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{
-    Cluster, ClusterOptions, Endpoint, LogTolerance, PrivateNetwork, QueryResponse, eventually,
+    Cluster, ClusterOptions, Endpoint, Links as _, LogTolerance, PrivateNetwork, QueryResponse, eventually,
     in_private_network, latency, now_ms, placement,
 };
 

@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
+use saturn_chaos_tests::damage::copy_dir;
 use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, LogTolerance, Signal, eventually, placement};
 use serde_json::Value;
 
-use super::damage::copy_dir;
 use super::model::{Batch, Model};
 
 pub(super) const TENANT: &str = "healing";

@@ -4,9 +4,9 @@ use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, ensure};
+use saturn_chaos_tests::damage::{files_in, flip_bit};
 use saturn_chaos_tests::{KeyFile, now_ms, placement};
 
-use super::damage::{files_in, flip_bit};
 use super::deployment::Deployment;
 use super::model::{HOUR, Model, days_ago};
 

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use saturn_chaos_tests::damage::{copy_dir, files_in};
 use saturn_chaos_tests::{eventually, now_ms};
 use serde_json::Value;
 
-use super::damage::{copy_dir, files_in};
 use super::deployment::{Deployment, LIMIT, TENANT};
 use super::model::{HOUR, Model, days_ago};
 

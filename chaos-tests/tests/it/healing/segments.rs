@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
+use saturn_chaos_tests::damage::{FileKind, files_in, flip_bit};
 use saturn_chaos_tests::{eventually, placement};
 
-use super::damage::{FileKind, files_in, flip_bit};
 use super::deployment::{Deployment, LIMIT};
 use super::model::{HOUR, Model, days_ago};
 

@@ -8,10 +8,10 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use fastrand::Rng;
 use futures::StreamExt as _;
+use saturn_chaos_tests::damage::{FileKind, damage, files_in};
 use saturn_chaos_tests::{Signal, now_ms, placement};
 use tempfile::TempDir;
 
-use super::damage::{FileKind, damage, files_in};
 use super::deployment::{Deployment, TENANT};
 use super::model::{HOUR, Model, days_ago};
 

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use saturn_chaos_tests::damage::copy_dir;
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::workload::HOUR_MS;
 use saturn_chaos_tests::{ClusterOptions, eventually, now_ms};
@@ -14,7 +15,6 @@ use super::settings::{create_key, revoke, status_of};
 use super::verification::wait_for_warning;
 use super::{LIMIT, options, query_all, write};
 use crate::alerting::set_rules;
-use crate::healing::damage::copy_dir;
 
 /// Runs `change` on the data directory while the region is stopped.
 async fn while_stopped(region: &mut Region, change: impl FnOnce(&Path) -> Result<()>) -> Result<()> {

@@ -5,16 +5,13 @@
 //! seed, the aggregation rules keep their input. With an odd seed they retain it, and the SLOs read their outputs.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use fastrand::Rng;
 use futures::StreamExt as _;
 use saturn_chaos_tests::alerting::{WebhookReceiver, configure};
-use saturn_chaos_tests::workload::{
-    HOUR_MS, MINUTE_MS, ReferenceDeployment, TENANTS, Workload, WorkloadSeries, deliver, write_requests,
-};
+use saturn_chaos_tests::workload::{HOUR_MS, MINUTE_MS, ReferenceDeployment, Sender, TENANTS, Workload};
 use saturn_chaos_tests::{ClusterOptions, Endpoint, LogTolerance, eventually, now_ms};
 
 const TENANT: &str = TENANTS[0];
@@ -43,42 +40,6 @@ enum Event {
     Reconnect(usize),
     /// A sender that was punctual begins a backlog.
     Disconnect,
-}
-
-/// A Prometheus server that scrapes some of the pods.
-struct Sender {
-    series: Vec<WorkloadSeries>,
-    /// Its scrapes fail in this range.
-    gap: Range<i64>,
-    start_ms: i64,
-    sent_until_ms: i64,
-    is_connected: bool,
-}
-
-impl Sender {
-    /// The parts of a range in which scrapes succeed.
-    fn scraped(&self, times: Range<i64>) -> [Range<i64>; 2] {
-        [times.start..times.end.min(self.gap.start), times.start.max(self.gap.end)..times.end]
-    }
-
-    async fn send_until(&mut self, endpoints: &[Endpoint], until_ms: i64) -> Result<()> {
-        for times in self.scraped(self.sent_until_ms..until_ms) {
-            deliver(endpoints, &write_requests(&self.series, times, None)).await?;
-        }
-        self.sent_until_ms = until_ms;
-        Ok(())
-    }
-
-    /// The increase of a counter, or of a histogram's count, in the samples that were sent.
-    fn increase(&self, series: &WorkloadSeries) -> f64 {
-        let mut values = Vec::new();
-        for times in self.scraped(self.start_ms..self.sent_until_ms) {
-            values.extend(series.floats(times.clone()).into_iter().map(|(_, value)| value));
-            values.extend(series.histograms(times).into_iter().map(|histogram| histogram.count));
-        }
-        values.retain(|value| !value.is_nan());
-        values.windows(2).map(|pair| if pair[1] < pair[0] { pair[1] } else { pair[1] - pair[0] }).sum()
-    }
 }
 
 /// Distributes the pods of the services to the senders.

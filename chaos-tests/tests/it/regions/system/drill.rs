@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use fastrand::Rng;
+use saturn_chaos_tests::damage::copy_dir;
 use saturn_chaos_tests::workload::{HOUR_MS, MINUTE_MS, Workload, WorkloadSeries, deliver, write_requests};
 use saturn_chaos_tests::{
     Agent, Cluster, ClusterOptions, Endpoint, PrivateNetwork, SaturnBinaries, TwoRegions, eventually,
@@ -20,7 +21,6 @@ use saturn_proto::region_report::PromotionReport;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::healing::damage::copy_dir;
 use crate::regions::pair::{SPIKY_TOTALS, day, spiky_day, spiky_totals, wait_until_downsampled};
 use crate::regions::{LIMIT, TENANT, options, write};
 

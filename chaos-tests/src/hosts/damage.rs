@@ -10,20 +10,23 @@ use fastrand::Rng;
 
 /// A kind of file in a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum FileKind {
+pub enum FileKind {
+    /// The tables with samples.
     Samples,
     /// The tables of all other column families: series, days, segments and checksums.
     Index,
     /// RocksDB's log, manifest and options.
     Database,
+    /// The write-ahead log.
     Wal,
+    /// The logs and state of the Raft groups.
     Raft,
     /// The node's identity, placement, positions and counters.
     State,
 }
 
 /// The files below a directory that are not empty, sorted.
-pub(crate) fn files_in(dir: &Path) -> Vec<PathBuf> {
+pub fn files_in(dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for path in fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()) {
         if path.is_dir() {
@@ -43,7 +46,8 @@ fn has_samples(table: &Path) -> bool {
 }
 
 impl FileKind {
-    pub(super) const ALL: [Self; 6] =
+    /// All kinds.
+    pub const ALL: [Self; 6] =
         [Self::Samples, Self::Index, Self::Database, Self::Wal, Self::Raft, Self::State];
 
     fn of(data_dir: &Path, file: &Path) -> Option<Self> {
@@ -60,12 +64,14 @@ impl FileKind {
         kinds.into_iter().find(|(applies, _)| *applies).map(|(_, kind)| kind)
     }
 
-    pub(super) fn files(self, data_dir: &Path) -> Vec<PathBuf> {
+    /// The files of this kind. If they are encrypted, all tables count as `Index`.
+    pub fn files(self, data_dir: &Path) -> Vec<PathBuf> {
         files_in(data_dir).into_iter().filter(|file| Self::of(data_dir, file) == Some(self)).collect()
     }
 }
 
-pub(super) fn flip_bit(file: &Path, offset: u64, bit: u8) -> Result<()> {
+/// Flips one bit of a file.
+pub fn flip_bit(file: &Path, offset: u64, bit: u8) -> Result<()> {
     let file = fs::File::options().read(true).write(true).open(file)?;
     let mut byte = [0];
     file.read_exact_at(&mut byte, offset)?;
@@ -73,7 +79,7 @@ pub(super) fn flip_bit(file: &Path, offset: u64, bit: u8) -> Result<()> {
 }
 
 /// Flips a bit of a file, or truncates it. Returns what it did.
-pub(super) fn damage(file: &Path, rng: &mut Rng) -> Result<String> {
+pub fn damage(file: &Path, rng: &mut Rng) -> Result<String> {
     // Logs are preallocated.
     let used = fs::read(file)?.iter().rposition(|byte| *byte != 0).unwrap_or(0) as u64 + 1;
     let offset = rng.u64(..used);
@@ -87,7 +93,7 @@ pub(super) fn damage(file: &Path, rng: &mut Rng) -> Result<String> {
 }
 
 /// Makes `to` a copy of the directory `from`.
-pub(crate) fn copy_dir(from: &Path, to: &Path) -> Result<()> {
+pub fn copy_dir(from: &Path, to: &Path) -> Result<()> {
     if to.exists() {
         fs::remove_dir_all(to)?;
     }
