@@ -82,10 +82,10 @@ image dist bench: override INCREMENTAL :=
 # Only the packages ship line tables, which are slow to compile.
 dist: export CARGO_PROFILE_RELEASE_DEBUG := line-tables-only
 
-IMAGE ?= localhost/saturn:0.3.0
+IMAGE ?= localhost/saturn:0.4.0
 
 .PHONY: image
-image: build ### build a container image (IMAGE=localhost/saturn:0.3.0) with docker, podman or buildah
+image: build ### build a container image (IMAGE=localhost/saturn:0.4.0) with docker, podman or buildah
 	deploy/image/build.sh $(IMAGE)
 
 .PHONY: dist

@@ -9,7 +9,7 @@
 name: saturn
 
 x-node: &node
-  image: localhost/saturn:0.3.0
+  image: localhost/saturn:0.4.0
   restart: always
   depends_on:
     secret: {condition: service_completed_successfully}
