@@ -47,7 +47,7 @@ impl Agents {
         self.agents[0].restart()
     }
 
-    /// Fails unless every collection until `end_ms` is stored. Each has its number in a counter.
+    /// Fails unless every collection until `end_ms` is stored. A counter rises by the same step with each.
     pub(super) async fn check(&self, endpoint: &Endpoint, end_ms: i64) -> Result<()> {
         for name in NAMES {
             let rounds =
@@ -55,11 +55,14 @@ impl Agents {
             let last_ms = rounds.last().context("no collection")?.0;
             ensure!(last_ms >= end_ms, "the samples of agent {name} end at {last_ms}");
 
+            // After a restart, the counter begins again. A busy agent may skip a collection, which it does not count.
+            let step = rounds[0].1;
             for pair in rounds.windows(2).filter(|pair| pair[0].0 < end_ms) {
-                let [(before_ms, before), (after_ms, after)] = [pair[0], pair[1]];
-                let has_restarted = name == NAMES[0]
+                let (before_ms, before) = pair[0];
+                let (after_ms, after) = pair[1];
+                let is_upgrade = name == NAMES[0]
                     && self.upgraded_ms.is_some_and(|ms| (before_ms..=after_ms).contains(&ms));
-                let expected = if has_restarted { rounds[0].1 } else { before + 1 };
+                let expected = if is_upgrade { step } else { before + step };
                 ensure!(after == expected, "agent {name} has the collections {pair:?}");
             }
         }

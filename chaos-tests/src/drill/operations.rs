@@ -82,11 +82,11 @@ impl Operator {
     }
 
     pub(super) async fn upgrade(&mut self) -> Result<()> {
-        self.roll(|cluster, node| cluster.set_binary(node, None)).await?;
-        self.clients.agents.upgrade_one()?;
         for region in Region::ALL {
             self.deployment.cluster_mut(region).set_saturnctl(SaturnBinaries::locate().saturnctl);
         }
+        self.roll(|cluster, node| cluster.set_binary(node, None)).await?;
+        self.clients.agents.upgrade_one()?;
 
         // The clients need their keys in the standby.
         for tenant in TENANTS {

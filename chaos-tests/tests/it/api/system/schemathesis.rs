@@ -29,8 +29,6 @@ for name in ("x-protobuf", "grpc", "vnd.saturn.rows.v1", "vnd.saturn.history.v1"
 /// A query that exceeds the timeout of its request gets a 503, as in Prometheus.
 const LONG_TIMEOUT: &str = "[parameters]\ntimeout = \"1m\"\n";
 const LIMIT: Duration = Duration::from_secs(60);
-/// The reads with a JSON schema that always fail here.
-const FAILING_READS: [&str; 0] = [];
 
 /// The number of random requests for each operation. With `make openapi`, it is larger, and aliases are included.
 fn examples() -> Option<String> {
@@ -102,6 +100,9 @@ selector = "up"
 start = {start}
 end = {end}
 step = 60
+last = "1h"
+limit = 10
+node = "node-1"
 namespace = "web"
 group = "checks"
 rule = "Always"
@@ -109,6 +110,10 @@ service = "web"
 uid = "orders"
 fingerprint = "{alert}"
 id = "{silence}"
+
+[[operations]]
+include-path = "/api/v1/slos/{{service}}/{{name}}"
+parameters = {{ service = "web", "path.name" = "up" }}
 "#
     ))
 }
@@ -185,8 +190,7 @@ fn reads_of_existing_objects_match_the_document() -> Result<()> {
             let has_schema =
                 item["get"]["responses"]["200"]["content"]["application/json"]["schema"].is_object();
             let is_alias = item["get"]["x-saturn-alias-of"].is_string();
-            let is_checked =
-                successful.contains(&format!("GET {path}")) || FAILING_READS.contains(&path.as_str());
+            let is_checked = successful.contains(&format!("GET {path}"));
             ensure!(is_checked || is_alias || !has_schema, "no request to {path} has succeeded");
         }
         cluster.finish().await
