@@ -97,6 +97,27 @@ impl Params {
         self.pairs.iter().filter(move |(n, _)| n == name).map(|(_, value)| value.as_str())
     }
 
+    /// A boolean, which is false if absent. Clients spell it in many ways, such as Python's `True`.
+    pub fn flag(&self, name: &str) -> Result<bool, ApiError> {
+        let Some(text) = self.get(name) else { return Ok(false) };
+        match text.to_ascii_lowercase().as_str() {
+            "true" | "t" | "1" | "yes" | "y" | "on" => Ok(true),
+            "false" | "f" | "0" | "no" | "n" | "off" => Ok(false),
+            _ => Err(ApiError::parameter(name, &format!("expected true or false, found {text:?}"))),
+        }
+    }
+
+    /// Fails if the caller expects a dry run of a change that has none.
+    pub fn reject_dry_run(&self) -> Result<(), ApiError> {
+        if self.flag("dry_run")? {
+            return Err(ApiError::parameter(
+                "dry_run",
+                "this request has no dry run, and nothing was changed",
+            ));
+        }
+        Ok(())
+    }
+
     /// A time, if given.
     pub fn time(&self, name: &'static str) -> Result<Option<TimestampMs>, ApiError> {
         let parse = |text| {

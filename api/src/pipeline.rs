@@ -212,7 +212,7 @@ fn base_url_routes() -> RouteGroup {
         .aliases(&Vec::from_iter(paths[1..].iter().map(String::as_str)))
         .parameters(&[
             text("tenant", "The tenant.").in_path(),
-            text("account", "The tenant, as VictoriaMetrics names it.").in_path(),
+            text("account", "The tenant, as `NUMBER` or `NUMBER:NUMBER` like in VictoriaMetrics.").in_path(),
         ])
         .returns_media(TEXT);
     let routes = Routes::new().route(base_url, endpoint);

@@ -35,8 +35,8 @@ pub(crate) async fn status(State(admin): State<AdminState>) -> Result<Response, 
 /// not over are included. Each `damaged` names an object to replace.
 pub(crate) async fn save(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
     let options = SaveOptions {
-        accepts_loss: params.get("accept_loss") == Some("true"),
-        includes_open_windows: params.get("all") == Some("true"),
+        accepts_loss: params.flag("accept_loss")?,
+        includes_open_windows: params.flag("all")?,
         damaged: params.all("damaged").map(str::to_owned).collect(),
     };
     report(&admin, options.into()).await
@@ -60,6 +60,7 @@ async fn report(admin: &AdminState, request: ArchiveRequest) -> Result<Response,
 /// older than `samples`, only downsampled data is restored; their raw samples are read from the archive.
 /// `tenant`, `match[]`, `start` and `end` limit it to some samples.
 pub(crate) async fn restore(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
+    params.reject_dry_run()?;
     let (archiver, serving) = (archiver(&admin)?, admin.state.serving()?);
     let options = restore_options(&params)?;
 
@@ -89,8 +90,8 @@ fn restore_options(params: &Params) -> Result<RestoreOptions, ApiError> {
     let options = RestoreOptions {
         at_ms: params.time("time")?.map(|time| time.0),
         samples: Duration::from_millis(u64::try_from(samples).unwrap_or(0)),
-        is_read_only: params.get("read_only") == Some("true"),
-        with_settings: params.get("with_settings") == Some("true"),
+        is_read_only: params.flag("read_only")?,
+        with_settings: params.flag("with_settings")?,
         scope: restore_scope(params)?,
     };
     if options.with_settings && !options.scope.is_everything() {

@@ -57,6 +57,7 @@ pub(crate) async fn list(State(admin): State<AdminState>) -> Result<Response, Ap
 /// `all_tenants=true`. It expires after `expires`, if given, and reads only series that match a `selector`,
 /// if there are any. `tenant_label` and `tenant_prefix` choose the tenant of each series that it writes.
 pub(crate) async fn create(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
+    params.reject_dry_run()?;
     let (name, grant) = name_and_grant(&params)?;
     let lifetime = duration_parameter(&params, "expires")?;
     let new = admin.state.cluster()?.create_key(name, grant, lifetime).await?;
@@ -93,7 +94,7 @@ async fn put(cluster: &Cluster, id: &str, params: &Params) -> Result<bool, ApiEr
         .ok_or_else(|| ApiError::parameter("digest", "expected the SHA-256 of the secret in Base64"))?;
     let (name, grant) = name_and_grant(params)?;
     let Some(key) = cluster.changed_key(id, name, grant, digest)? else { return Ok(false) };
-    if params.get("dry_run") != Some("true") {
+    if !params.flag("dry_run")? {
         cluster.put_key(id, key).await?;
     }
     Ok(true)
@@ -108,6 +109,10 @@ pub(crate) async fn change(
     params: Params,
 ) -> Result<Response, ApiError> {
     let cluster = admin.state.cluster()?;
+    if action != "put" {
+        params.reject_dry_run()?;
+    }
+
     match action.as_str() {
         "rotate" => {
             let overlap = duration_parameter(&params, "overlap")?.unwrap_or_default();
@@ -159,9 +164,9 @@ fn scopes(params: &Params) -> Result<BTreeSet<AccessScope>, ApiError> {
 fn tenants(params: &Params) -> Result<Option<BTreeSet<TenantId>>, ApiError> {
     let named = |name| TenantId::new(name).map_err(|error| ApiError::parameter("tenant", &error.to_string()));
     let tenants: BTreeSet<TenantId> = params.all("tenant").map(named).collect::<Result<_, _>>()?;
-    match (params.get("all_tenants"), tenants.is_empty()) {
-        (Some("true"), true) => Ok(None),
-        (None | Some("false"), false) => Ok(Some(tenants)),
+    match (params.flag("all_tenants")?, tenants.is_empty()) {
+        (true, true) => Ok(None),
+        (false, false) => Ok(Some(tenants)),
         _ => Err(ApiError::bad_data("missing, expected tenant=NAME or all_tenants=true")),
     }
 }

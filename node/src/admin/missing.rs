@@ -55,8 +55,9 @@ pub(crate) async fn accept_loss(
     State(admin): State<AdminState>,
     params: Params,
 ) -> Result<Response, ApiError> {
+    params.reject_dry_run()?;
     let cluster = admin.state.cluster()?;
-    let accepted = AcceptedLoss { shard: shard_in(&params)?, is_forced: params.get("force") == Some("true") };
+    let accepted = AcceptedLoss { shard: shard_in(&params)?, is_forced: params.flag("force")? };
     cluster.shards(accepted.shard)?;
 
     let mut ranges = Vec::new();

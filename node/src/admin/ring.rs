@@ -20,9 +20,10 @@ pub(crate) async fn change(
     path: RawPathParams,
     params: Params,
 ) -> Result<Response, ApiError> {
+    params.reject_dry_run()?;
     let action = path.iter().find(|(name, _)| *name == "action").map_or("", |(_, action)| action);
     let change = change_from(&admin, action, &params)?;
-    let force = if params.get("force") == Some("true") { Force::Yes } else { Force::No };
+    let force = if params.flag("force")? { Force::Yes } else { Force::No };
     let report = admin.state.cluster()?.change_members(change, force).await?;
     tracing::info!(action, "changed the cluster membership on operator request");
     Ok(success_of(&report, &Warnings::default()))
@@ -32,7 +33,7 @@ pub(crate) async fn change(
 /// members, separated by commas. With `dry_run=true` it only returns the plan.
 pub(crate) async fn recover(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
     let cluster = admin.state.cluster()?;
-    if params.get("dry_run") == Some("true") {
+    if params.flag("dry_run")? {
         return Ok(success_of(&cluster.plan_recovery().await?, &Warnings::default()));
     }
     let lost: Vec<&str> =
@@ -113,7 +114,7 @@ pub(crate) async fn shards(
     caller: Caller,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let is_digest_wanted = params.get("digest") == Some("true");
+    let is_digest_wanted = params.flag("digest")?;
     if is_digest_wanted {
         caller.check(Permission::Operate)?;
     }

@@ -49,7 +49,7 @@ pub(crate) async fn change(
     let _turn = conditions::begin(&admin, &params).await?;
     conditions::check_values(&params, &cluster.tenant(tenant.as_ref())?)?;
 
-    if params.get("dry_run") == Some("true") {
+    if params.flag("dry_run")? {
         return Ok(success_of(&cluster.preview_tenant(tenant.as_ref(), &changes)?, &Warnings::default()));
     }
     cluster.set_tenant(tenant.clone(), changes).await?;
@@ -73,7 +73,7 @@ pub(crate) async fn delete(
             state.peer
         )));
     }
-    if params.get("dry_run") != Some("true") {
+    if !params.flag("dry_run")? {
         if !cluster.is_deleting(&tenant) {
             cluster.begin_tenant_deletion(&tenant).await?;
         }
@@ -182,7 +182,8 @@ pub(crate) async fn set_ingest(
     path: RawPathParams,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let text = params.get("text").or((params.get("reset") == Some("true")).then_some(""));
+    params.reject_dry_run()?;
+    let text = params.get("text").or(params.flag("reset")?.then_some(""));
     let text =
         text.ok_or_else(|| ApiError::bad_data("no change requested: expected text=YAML or reset=true"))?;
     let (tenant, serving) = (tenant_in(&path)?, admin.state.serving()?);

@@ -120,7 +120,7 @@ async fn list(
     tenant: Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let lists_deleted = params.get("deleted") == Some("true");
+    let lists_deleted = params.flag("deleted")?;
     let request = if lists_deleted {
         dashboards.node.state.cluster()?.require_setting("the parameter deleted")?;
         DashboardRequest::ListDeleted
@@ -156,7 +156,7 @@ async fn show(
     let (reply, warnings) = dashboards.read::<Dashboard>(&tenant.0.id, request).await?;
     let (text, version) = stored_or_built_in(reply, &uid, version)?;
     work::reserve_bytes(text.len())?;
-    if params.get("convert") == Some("true") {
+    if params.flag("convert")? {
         let stored = parse_json(&text).map_err(|error| ApiError::internal(error.to_string()))?;
         let converted = saturn_dashboards::convert(stored).map_err(invalid)?;
         let converted = to_raw_value(&converted).map_err(|error| ApiError::internal(error.to_string()))?;
@@ -226,7 +226,7 @@ async fn set(
     TextBody(body): TextBody,
 ) -> Result<Response, ApiError> {
     let mut json = parse(&body)?;
-    if params.get("copy") == Some("true") {
+    if params.flag("copy")? {
         json["title"] = Value::String(format!("{} (copy)", json["title"].as_str().unwrap_or_default()));
         json["uid"] = Value::Null;
         json["id"] = Value::Null;

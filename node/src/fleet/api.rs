@@ -176,7 +176,7 @@ async fn list(State(fleet): State<Arc<Fleet>>, Tenant(tenant): Tenant, params: P
     });
     let listing = Listing {
         selector: pairs(&params, "label")?,
-        only_silent: params.get("silent") == Some("true"),
+        only_silent: params.flag("silent")?,
         // One more agent shows whether there is a next page.
         limit: limit + 1,
         search: params.get("search").unwrap_or_default().to_ascii_lowercase(),
@@ -229,12 +229,6 @@ async fn set_config(
     let params = Params::from_iter(params);
     let (selector, step_ms) =
         (pairs(&params, "label")?, params.duration_ms("step")?.unwrap_or(DEFAULT_STEP_MS));
-    let spec = RolloutSpec {
-        text,
-        selector,
-        by: caller.name,
-        step_ms,
-        is_at_once: params.get("at_once") == Some("true"),
-    };
+    let spec = RolloutSpec { text, selector, by: caller.name, step_ms, is_at_once: params.flag("at_once")? };
     forward(fleet, tenant, FleetRequest::SetConfig(name, spec)).await
 }

@@ -62,7 +62,8 @@ pub(crate) async fn read(
         }
     };
 
-    let (filters, allows_partial) = (params.filters()?, params.get("partial_response") == Some("true"));
+    let filters = params.filters()?;
+    let allows_partial = params.flag("partial_response")?;
     let mut results = Vec::with_capacity(request.queries.len());
     let mut downsampled = DownsampledDays::default();
     let (_permit, budget) =

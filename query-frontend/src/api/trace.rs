@@ -17,11 +17,7 @@ pub(crate) struct Trace {
 
 impl Trace {
     pub(crate) fn if_wanted(params: &Params) -> Result<Option<Self>, ApiError> {
-        match params.get("trace") {
-            None | Some("" | "0" | "false") => Ok(None),
-            Some("1" | "true") => Ok(Some(Self { span: spans::begin("query"), begun: Instant::now() })),
-            Some(_) => Err(ApiError::parameter("trace", "must be 1 or 0")),
-        }
+        Ok(params.flag("trace")?.then(|| Self { span: spans::begin("query"), begun: Instant::now() }))
     }
 
     /// Builds the tree of the spans that have ended.

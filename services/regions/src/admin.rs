@@ -197,14 +197,21 @@ async fn change_replication(
     params: Params,
 ) -> Result<Response, ApiError> {
     let tenant = TenantId::new(&name).map_err(|error| ApiError::bad_data(error.to_string()))?;
+    if !["failover", "failback"].contains(&action.as_str()) {
+        params.reject_dry_run()?;
+    }
+
     match action.as_str() {
         "start" => start(&this, &tenant, &StartOptions::of(&params, &tenant)?).await?,
         "verify" => verify(&this, &tenant).await?,
         "stop" => stop(&this, &tenant).await?,
         "cancel" => this.cancel_handover(&tenant).await?,
         "failover" | "failback" => {
-            let [is_dry_run, is_forced] = ["dry_run", "force"].map(|name| params.get(name) == Some("true"));
-            let options = PromotionOptions { is_failback: action == "failback", is_dry_run, is_forced };
+            let options = PromotionOptions {
+                is_failback: action == "failback",
+                is_dry_run: params.flag("dry_run")?,
+                is_forced: params.flag("force")?,
+            };
             return Ok(success_of(&this.fail_over(&tenant, options).await?, &Warnings::default()));
         }
         other => {

@@ -81,11 +81,12 @@ pub(super) fn records() -> AdminRoutes {
     let objects = Endpoint::get(INVENTORY_PATH, "Lists the objects that `saturnctl apply` may prune.")
         .manual("operate/apply.md")
         .parameters(&[name]);
-    let change = Endpoint::post(INVENTORY_PATH, "Changes that list.").parameters(&[
-        name,
-        text("add", "An object to add.").repeated(),
-        text("remove", "An object to remove.").repeated(),
-    ]);
+    let change = Endpoint::post(INVENTORY_PATH, "Changes the objects that `saturnctl apply` may prune.")
+        .parameters(&[
+            name,
+            text("add", "An object to add.").repeated(),
+            text("remove", "An object to remove.").repeated(),
+        ]);
 
     Routes::new()
         .route(sessions::list, revocations.returns::<Vec<RevocationReport>>())

@@ -18,7 +18,7 @@ pub(super) fn probes() -> AdminRoutes {
         "/-/ready",
         "Succeeds if the node can serve reads and writes, and else fails with 503.",
     );
-    let mimir_ready = Endpoint::get("/ready", "The same, with Mimir's text `ready`.");
+    let mimir_ready = Endpoint::get("/ready", "Like `/-/ready`, with Mimir's text `ready`.");
 
     Routes::new()
         .route(status::ready, ready.parameters(&recovered))

@@ -71,7 +71,7 @@ pub(super) fn rules() -> AdminRoutes {
     const SOURCES_PATH: &str = "/api/v1/admin/tenants/{name}/rule_sources";
 
     let sources = Endpoint::get(SOURCES_PATH, "Lists the other tenants that a tenant's rules may query.");
-    let change_sources = Endpoint::post(SOURCES_PATH, "Changes that list.")
+    let change_sources = Endpoint::post(SOURCES_PATH, "Changes the tenants that a tenant's rules may query.")
         .manual("alerting/rules.md#query-other-tenants-and-regions")
         .parameters(&[
             text("add", "A tenant to add.").repeated(),

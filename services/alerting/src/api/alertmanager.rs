@@ -132,7 +132,8 @@ pub(super) async fn show(
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let (request, consistency) = (TenantRequest::Configuration, yaml_consistency(&params));
+    let request = TenantRequest::Configuration;
+    let consistency = yaml_consistency(&params)?;
     let document: Option<Document> =
         read_tenant_store(&alerting.notification, &tenant.id, request, consistency).await?;
     let found = document.and_then(|document| Some(tagged_yaml(document.text.clone()?, &document)));

@@ -60,7 +60,7 @@ fn links() -> AlertingRoutes {
     let show = Endpoint::get(ack_link::PATH, "Shows the page behind a notification's acknowledgement link.")
         .parameters(&link)
         .returns_media(HTML);
-    let submit = Endpoint::post(ack_link::PATH, "Acknowledges the alerts of such a link.")
+    let submit = Endpoint::post(ack_link::PATH, "Acknowledges the alerts of a notification's link.")
         .parameters(&link)
         .parameters(&[text("by", "The name of the person.").required()])
         .parameters(&ACKNOWLEDGEMENT)
@@ -158,7 +158,8 @@ fn rule_groups() -> AlertingRoutes {
         new(&mimir, summary).aliases(&[&cortex, &api]).parameters(&[NAMESPACE.in_path(), GROUP.in_path()])
     };
     let all = Endpoint::get("/config/v1/rules", "Returns all rule groups by namespace, as in Mimir.");
-    let all_or_error = Endpoint::get("/rules", "Returns the same, or 404 if there are none, as in Cortex.");
+    let all_or_error =
+        Endpoint::get("/rules", "Returns all rule groups, or 404 if there are none, as in Cortex.");
     let reads = Routes::new()
         .route(rules::all_as_mimir, all)
         .route(rules::all_as_cortex, all_or_error)

@@ -210,7 +210,7 @@ async fn listed(
     namespace: Option<&str>,
     params: &Params,
 ) -> Result<Option<Response>, ApiError> {
-    let groups = alerting.stored_groups(tenant, yaml_consistency(params)).await?;
+    let groups = alerting.stored_groups(tenant, yaml_consistency(params)?).await?;
     let mut namespaces: BTreeMap<&str, Vec<&RuleGroup>> = BTreeMap::new();
     for (stored, group) in &groups {
         // Tools that sync all namespaces would delete the generated groups.
@@ -383,7 +383,7 @@ pub(super) async fn show_group(
     Path(GroupPath { namespace, group: name }): Path<GroupPath>,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let groups = alerting.stored_groups(&tenant.id, yaml_consistency(&params)).await?;
+    let groups = alerting.stored_groups(&tenant.id, yaml_consistency(&params)?).await?;
     let found =
         groups.iter().find(|(stored, group)| stored.name.namespace == namespace && group.name == name);
     let missing = || plain(StatusCode::NOT_FOUND, "group does not exist");

@@ -134,10 +134,7 @@ fn alert(
     if labels.insert("alertname".to_owned(), ALERT_NAME.to_owned()).is_some() {
         return Err(ApiError::parameter("label", &format!("alertname is always {ALERT_NAME}")));
     }
-    let is_resolved: bool = params
-        .get("resolved")
-        .map_or(Ok(false), str::parse)
-        .map_err(|_| ApiError::parameter("resolved", "expected true or false"))?;
+    let is_resolved = params.flag("resolved")?;
     let annotations = [
         ("summary", "Test notification from Saturn".to_owned()),
         ("description", format!("Sent by {}. No action is needed.", caller.name)),

@@ -42,6 +42,7 @@ async fn start_node(dir: &std::path::Path) -> Result<Cluster> {
     cluster.tolerate(LogTolerance::Warnings);
 
     fixture::configure(&cluster)?;
+    cluster.saturnctl(0, &["tenant", "set", "--tenant", TENANT, "query_rate_max=unlimited"])?;
     cluster.saturnctl(0, &["dashboard", "mark", "deployed", "--time=-1m", "--tenant", TENANT])?;
     write_samples(&cluster.endpoint(0, TENANT)).await?;
     Ok(cluster)
@@ -214,6 +215,33 @@ fn requests_that_cannot_succeed_get_a_client_error() -> Result<()> {
                 shop.request(method, path)?.header("authorization", cluster.operator_authorization()?);
             shop.send(request).await?.check(status, text)?;
         }
+        cluster.finish().await
+    })
+}
+
+#[test]
+fn no_spelling_of_a_dry_run_changes_anything() -> Result<()> {
+    in_private_network(async |_| {
+        let dir = tempfile::tempdir()?;
+        let cluster = start_node(dir.path()).await?;
+        let shop =
+            cluster.endpoint(0, TENANT).with_header("Authorization", &cluster.operator_authorization()?);
+
+        for (path, dry_run, status) in [
+            ("tenants/shop/delete", "True", 200),
+            ("tenants/shop/delete", "1", 200),
+            ("tenants/shop/delete", "ture", 400),
+            ("tsdb/delete_series?match[]=up", "true", 400),
+            ("ring/pause", "true", 400),
+            ("replication/shop/stop", "true", 400),
+            ("keys/any/revoke", "true", 400),
+        ] {
+            let response =
+                shop.post_form(&format!("/api/v1/admin/{path}"), &[("dry_run", dry_run.to_owned())]).await?;
+            response.check(status, if status == 400 { "dry_run" } else { "" })?;
+        }
+
+        ensure!(shop.query("count(up)", now_ms()).await?.complete()?.single()? == "2");
         cluster.finish().await
     })
 }

@@ -43,7 +43,7 @@ pub(super) fn reads() -> AlertingRoutes {
         Endpoint::get("/api/v2/alerts", "Lists the firing alerts, as in Alertmanager.")
             .parameters(&ALERT_FILTERS)
             .returns_json::<Vec<GettableAlert>>(OK),
-        Endpoint::get("/api/v2/alerts/groups", "Lists them by notification group.")
+        Endpoint::get("/api/v2/alerts/groups", "Lists the alerts by notification group.")
             .parameters(&ALERT_FILTERS)
             .returns_json::<Vec<GettableGroup>>(OK),
         Endpoint::get("/api/v2/silences", "Lists the silences.")
@@ -103,12 +103,17 @@ pub(super) fn management() -> AlertingRoutes {
     )
     .parameters(&[FROM_REPLICA])
     .returns_media(YAML);
-    let set = Endpoint::post(CONFIG_PATH, "Stores them. The response has a line for each warning.")
-        .manual("alerting/alertmanager.md")
+    let set = Endpoint::post(
+        CONFIG_PATH,
+        "Stores the Alertmanager configuration and templates. The response has a line for each warning.",
+    )
+    .manual("alerting/alertmanager.md")
+    .parameters(&PRECONDITIONS)
+    .body(YAML)
+    .returns_status(StatusCode::CREATED);
+    let remove = Endpoint::delete(CONFIG_PATH, "Deletes the Alertmanager configuration and templates.")
         .parameters(&PRECONDITIONS)
-        .body(YAML)
-        .returns_status(StatusCode::CREATED);
-    let remove = Endpoint::delete(CONFIG_PATH, "Deletes them.").parameters(&PRECONDITIONS).returns_status(OK);
+        .returns_status(OK);
 
     let check =
         Endpoint::post("/api/v1/alerts/check", "Validates an Alertmanager configuration without storing it.")
