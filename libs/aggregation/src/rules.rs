@@ -190,6 +190,13 @@ mod tests {
     }
 
     #[test]
+    fn an_output_may_have_the_prefix_of_retained_input_as_in_earlier_releases() {
+        let rule = "match: a, by: [], outputs: [sum], name: 'aggregation_input:a'";
+        assert!(read(&format!("- {{{rule}}}")).is_ok());
+        assert!(read(&format!("- {{{rule}, keep_input: false, retain_input: 1h}}")).is_err());
+    }
+
+    #[test]
     fn a_rule_keeps_the_id_that_earlier_releases_compute() {
         let json = r#"{"match":"a","by":[],"without":null,"outputs":["sum"],"name":null,"interval":null,"delay":null,"keep_input":false}"#;
         let rules = read("- {match: a, by: [], outputs: [sum], keep_input: false}").expect("valid");

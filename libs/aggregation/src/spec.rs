@@ -101,7 +101,7 @@ impl RuleSpec {
         let is_invalid = |name: &String| {
             name.is_empty()
                 || name.contains(['{', '}'])
-                || name.starts_with(RETAINED_PREFIX)
+                || (name.starts_with(RETAINED_PREFIX) && self.retain_input.is_some())
                 || self.outputs.len() > 1
         };
         let keeps_names = self.keep_metric_names == Some(true);
