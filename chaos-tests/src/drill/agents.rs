@@ -10,6 +10,8 @@ use crate::load::probe::samples_of;
 use crate::{Agent, Endpoint, now_ms};
 
 const NAMES: [&str; 2] = ["upgraded", "old"];
+/// Two intervals, and some jitter.
+const RESTART_GAP_MS_MAX: i64 = 11_000;
 
 pub(super) struct Agents {
     agents: Vec<Agent>,
@@ -64,6 +66,10 @@ impl Agents {
                     && self.upgraded_ms.is_some_and(|ms| (before_ms..=after_ms).contains(&ms));
                 let expected = if is_upgrade { step } else { before + step };
                 ensure!(after == expected, "agent {name} has the collections {pair:?}");
+                ensure!(
+                    !is_upgrade || after_ms - before_ms <= RESTART_GAP_MS_MAX,
+                    "its upgrade lost samples: {pair:?}"
+                );
             }
         }
         Ok(())

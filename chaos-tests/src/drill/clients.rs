@@ -198,10 +198,14 @@ impl Clients {
         self.writes.progress.insert(now_ms(), acked);
 
         let Some(until_ms) = deployment.replicated_until_ms(PLATFORM).await? else { return Ok(()) };
-        let expected = self.writes.progress.range(..until_ms).next_back().map_or(0, |(_, acked)| *acked);
+        let Some((&time_ms, &expected)) = self.writes.progress.range(..until_ms).next_back() else {
+            return Ok(());
+        };
+
+        // Later samples are not counted, because they would hide missing ones.
         let standby = deployment.operator(deployment.primary.other(), PLATFORM)?;
         let count = format!("sum(count_over_time({WRITER_METRIC}[2h])) or vector(0)");
-        let found: usize = standby.query(&count, now_ms()).await?.single()?.parse()?;
+        let found: usize = standby.query(&count, time_ms).await?.single()?.parse()?;
         ensure!(found >= expected, "the standby has {found} of the {expected} samples from before its lag");
         Ok(())
     }
@@ -235,7 +239,8 @@ impl Clients {
         let backlogs = eventually("the backlogs have arrived", LIMIT, async || {
             self.pair.check(&primary, end_ms).await?;
             self.agents.check(&primary, end_ms).await?;
-            derived.check(&payments).await.map(Some)
+            derived.check_series(&payments).await?;
+            derived.check_budget(&payments).await.map(Some)
         });
         all.wrong.extend(describe("the primary", [backlogs.await, self.agents.check_fleet(&primary).await]));
 
@@ -248,6 +253,10 @@ impl Clients {
             ("a restore", restored.endpoint(0, PLATFORM)),
         ] {
             all.wrong.extend(describe(name, self.check_samples(&copy, end_ms).await));
+        }
+        let standby = deployment.operator(deployment.primary.other(), PAYMENTS)?;
+        for (name, copy) in [("the standby", standby), ("a restore", restored.endpoint(0, PAYMENTS))] {
+            all.wrong.extend(describe(name, [derived.check_series(&copy).await]));
         }
         restored.finish().await?;
         Ok(all.wrong)

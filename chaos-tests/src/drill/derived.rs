@@ -123,21 +123,29 @@ impl DerivedSeries {
         self.senders.iter().map(of_sender).sum()
     }
 
-    /// Compares the derived series with a direct calculation.
-    pub(super) async fn check(&self, endpoint: &Endpoint) -> Result<()> {
+    /// Compares the input and the derived series with a direct calculation.
+    pub(super) async fn check_series(&self, endpoint: &Endpoint) -> Result<()> {
+        let count = format!("sum(count_over_time({REQUESTS}[2h]))");
+        let stored: usize = endpoint.query(&count, now_ms()).await?.complete()?.single()?.parse()?;
+        let sent: usize = self.senders.iter().map(Sender::sent_floats).sum();
+        ensure!(stored == sent, "{stored} of {sent} samples of {REQUESTS} are stored");
+
         for code in ["200", "500"] {
             let query = format!("sum(increase(job:{REQUESTS}{{code=\"{code}\"}}[2h] anchored))");
             let found = endpoint.query(&query, now_ms()).await?.complete()?.single()?.parse()?;
             check_near(&query, found, self.sent(code))?;
         }
 
+        self.check_recorded(endpoint).await
+    }
+
+    /// Compares the SLO's error budget with a direct calculation.
+    pub(super) async fn check_budget(&self, endpoint: &Endpoint) -> Result<()> {
         let slos = endpoint.data("/api/v1/slos", &[]).await?;
         let remaining =
             slos["slos"][0]["series"][0]["budgetRemaining"].as_f64().with_context(|| slos.to_string())?;
         let error_ratio = self.sent("500") / (self.sent("200") + self.sent("500"));
-        check_near("the used error budget", 1.0 - remaining, error_ratio / ERROR_BUDGET)?;
-
-        self.check_recorded(endpoint).await
+        check_near("the used error budget", 1.0 - remaining, error_ratio / ERROR_BUDGET)
     }
 
     async fn check_recorded(&self, endpoint: &Endpoint) -> Result<()> {

@@ -170,6 +170,6 @@ async fn cut_regions(operator: &mut Operator) -> Result<()> {
             operator.deployment.network.cut(remote, home)?;
         }
     }
-    let held = operator.hold_until_found("region", 0).await;
+    let held = operator.hold_until_found("standby", 0).await;
     operator.deployment.network.heal().and(held)
 }

@@ -4,11 +4,14 @@ use std::path::Path;
 
 use anyhow::{Result, ensure};
 
+use crate::comparison::{timestamp_ms, value};
 use crate::workload::{DAY_MS, Workload, WorkloadSeries, write_blocks};
 use crate::{Endpoint, now_ms};
 
 const METRIC: &str = "container_memory_working_set_bytes";
 const DAYS: i64 = 3;
+/// The number of series that are compared sample by sample.
+const COMPARED_SERIES: usize = 10;
 
 pub(super) struct ImportedHistory {
     tenant: &'static str,
@@ -31,7 +34,7 @@ impl ImportedHistory {
         Ok(format!("import prometheus-blocks {} --tenant={}", blocks.display(), self.tenant))
     }
 
-    /// Compares the number and the sum of the samples. The values are whole numbers, so the sum is nearly exact.
+    /// Compares the number and the sum of the samples, and some whole series. The values are whole numbers, so the sum is nearly exact.
     pub(super) async fn check(&self, endpoint: &Endpoint) -> Result<()> {
         let times = &self.workload.times;
         let samples = self.series.iter().flat_map(|series| series.floats(times.clone()));
@@ -42,6 +45,26 @@ impl ImportedHistory {
             let found: f64 = endpoint.query(&query, times.end - 1).await?.complete()?.single()?.parse()?;
             ensure!((found - expected).abs() <= 1e-12 * expected, "{query} is {found} instead of {expected}");
         }
+
+        for series in self.series.iter().step_by(self.series.len().div_ceil(COMPARED_SERIES)) {
+            self.compare_samples(endpoint, series).await?;
+        }
+        Ok(())
+    }
+
+    async fn compare_samples(&self, endpoint: &Endpoint, series: &WorkloadSeries) -> Result<()> {
+        let times = &self.workload.times;
+        let mut expected = series.floats(times.clone());
+        expected.retain(|(_, value)| !value.is_nan());
+
+        let matchers = Vec::from_iter(series.labels.iter().map(|(name, value)| format!("{name}={value:?}")));
+        let query = format!("{{{}}}[{DAYS}d]", matchers.join(","));
+        let response = endpoint.query(&query, times.end - 1).await?.complete()?;
+        let points = response.result[0]["values"].as_array().into_iter().flatten();
+        let found: Vec<(i64, f64)> =
+            points.map(|point| Ok((timestamp_ms(point)?, value(point)?))).collect::<Result<_>>()?;
+
+        ensure!(found == expected, "{query} differs from the imported samples");
         Ok(())
     }
 }

@@ -102,5 +102,8 @@ pub fn copy_dir(from: &Path, to: &Path) -> Result<()> {
         "cannot copy {}",
         from.display()
     );
+
+    // Like a restored volume, the copy survives a power cut.
+    ensure!(Command::new("sync").arg("--file-system").arg(to).status()?.success(), "cannot sync the copy");
     Ok(())
 }

@@ -151,7 +151,11 @@ impl Client {
         };
 
         let body: Value = serde_json::from_str(&response.text)?;
-        let found = body.pointer(pointer).and_then(Value::as_array).map_or(0, Vec::len);
+        let results = body.pointer(pointer).and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
+        let is_right = |series: &Value| matches!(series["values"].as_array().map(Vec::as_slice), Some([point]) if point[1] == "1");
+        ensure!(self.kind == RequestKind::Listing || results.iter().all(is_right), "wrong values: {body}");
+
+        let found = results.len();
         ensure!(
             found == PRESENT_SERIES || body["warnings"][0].is_string(),
             "{found} results without a warning"

@@ -37,6 +37,15 @@ impl Sender {
         Ok(())
     }
 
+    /// The number of float samples that were sent, without stale markers.
+    pub fn sent_floats(&self) -> usize {
+        let of_series = |series: &WorkloadSeries| {
+            let samples = self.scraped(self.start_ms..self.sent_until_ms).map(|times| series.floats(times));
+            samples.iter().flatten().filter(|(_, value)| !value.is_nan()).count()
+        };
+        self.series.iter().map(of_series).sum()
+    }
+
     /// The increase of a counter, or of a histogram's count, in the samples that were sent.
     pub fn increase(&self, series: &WorkloadSeries) -> f64 {
         let mut values = Vec::new();
