@@ -24,6 +24,7 @@ use self::clients::Clients;
 use self::deployment::{Deployment, NODES};
 pub use self::disruption::Disruption;
 use self::operations::Operator;
+pub use self::operations::PlantedDefect;
 use crate::scenarios::{Fault, Observation, Observed};
 use crate::{PrivateNetwork, now_ms};
 
@@ -33,15 +34,6 @@ const DURATION_MAX: Duration = Duration::from_mins(100);
 const LATENESS: Duration = Duration::from_mins(10);
 /// The time that is left for the failover and the failback.
 const RESERVED: Duration = Duration::from_mins(3);
-
-/// A defect that a run can contain on purpose, to show that it is found.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum PlantedDefect {
-    /// One acknowledged sample is deleted.
-    LostSample,
-    /// One alert is silenced.
-    MissedNotification,
-}
 
 /// The configuration of a drill.
 #[derive(Debug, clap::Args)]

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use fastrand::Rng;
 
-use super::PlantedDefect;
 use super::clients::Clients;
 use super::deployment::{Deployment, LIMIT, NODES, Region, saturnctl, saturnctl_patiently};
 use crate::scenarios::{Fault, doctor};
@@ -16,6 +15,15 @@ use crate::{Cluster, SaturnBinaries, eventually};
 const WATCH_INTERVAL: Duration = Duration::from_secs(5);
 /// How long `doctor` may take to notice a fault.
 const FINDING_LIMIT: Duration = Duration::from_secs(90);
+
+/// A defect that a run can contain on purpose, to show that it is found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum PlantedDefect {
+    /// One acknowledged sample is deleted.
+    LostSample,
+    /// One alert is silenced.
+    MissedNotification,
+}
 
 /// Changes the deployment while its clients run.
 pub(super) struct Operator {

@@ -185,7 +185,9 @@ fn reads_of_existing_objects_match_the_document() -> Result<()> {
         let config = existing_objects(&cluster.endpoint(0, TENANT)).await?;
 
         let args = ["--exclude-method-regex=POST|PUT|DELETE", "--mode=positive", "--phases=coverage"];
-        let successful = run(&cluster, &config, &args).await?;
+        let mut successful = run(&cluster, &config, &args).await?;
+        // Schemathesis has loaded the document, but does not count that request.
+        successful.insert("GET /api/v1/openapi.json".to_owned());
 
         for (path, item) in routes::document()?["paths"].as_object().context("paths")? {
             let has_schema =
