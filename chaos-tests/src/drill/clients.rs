@@ -225,6 +225,9 @@ impl Clients {
 
     /// Stops the clients, and returns everything that is missing or wrong in any copy of their data.
     pub(super) async fn finish(mut self, deployment: &Deployment) -> Result<Vec<String>> {
+        // The last step has just started a new writer and reader.
+        tokio::time::sleep(2 * READ_PAUSE).await;
+
         let mut all = Observed::default();
         let end_ms = now_ms();
         let mut derived = self.derived.take().context("there are no derived series")?;
