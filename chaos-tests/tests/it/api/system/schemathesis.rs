@@ -18,16 +18,21 @@ use crate::routes;
 
 const CHECKS: &str = "--checks=not_a_server_error,status_code_conformance,content_type_conformance,\
     response_headers_conformance,response_schema_conformance";
-/// Schemathesis does not know these formats, so it sends random bytes.
 const HOOKS: &str = r#"
 import schemathesis
 from hypothesis import strategies
 
+# Schemathesis does not know these formats, so it sends random bytes.
 for name in ("x-protobuf", "grpc", "vnd.saturn.rows.v1", "vnd.saturn.history.v1", "vnd.saturn.region"):
     schemathesis.openapi.media_type(f"application/{name}", strategies.binary())
+
+# A query that exceeds the timeout of its request gets a 503, as in Prometheus.
+@schemathesis.hook
+def before_call(context, case, kwargs):
+    for parameters in (case.query, case.body):
+        if isinstance(parameters, dict) and "timeout" in parameters:
+            parameters["timeout"] = "1m"
 "#;
-/// A query that exceeds the timeout of its request gets a 503, as in Prometheus.
-const LONG_TIMEOUT: &str = "[parameters]\ntimeout = \"1m\"\n";
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// The number of random requests for each operation. With `make openapi`, it is larger, and aliases are included.
@@ -92,7 +97,8 @@ async fn existing_objects(shop: &Endpoint) -> Result<String> {
     let end = now_ms() / 1000;
     let start = end - 600;
     Ok(format!(
-        r#"{LONG_TIMEOUT}
+        r#"
+[parameters]
 "path.name" = "{TENANT}"
 "query.name" = "up"
 query = "up"
@@ -148,6 +154,7 @@ async fn run(cluster: &Cluster, config: &str, args: &[&str]) -> Result<BTreeSet<
         "--suppress-health-check=all",
         "--max-redirects=0",
         "--no-shrink",
+        "--request-timeout=120",
     ]);
     command.arg(format!("--seed={}", std::env::var("SATURN_SEED").as_deref().unwrap_or("0")));
     command.arg(format!("--header=X-Scope-OrgID:{TENANT}"));
@@ -259,7 +266,7 @@ fn generated_requests_get_no_server_error_and_match_the_document() -> Result<()>
 
         // Administration comes last, because it can block queries and delete the tenant.
         for tags in ["--exclude-tag=Administration", "--exclude-tag-regex=^(?!Administration)"] {
-            let successful = run(&cluster, LONG_TIMEOUT, &[tags, phases, &count]).await?;
+            let successful = run(&cluster, "", &[tags, phases, &count]).await?;
             ensure!(successful.len() > 10, "only {successful:?} have succeeded");
         }
         cluster.finish().await
