@@ -108,6 +108,8 @@ async fn response_fields(cluster: &Cluster) -> Result<BTreeSet<String>> {
     }
     // The keys of this response are flags, which have their own list.
     fields.retain(|field| !field.starts_with("GET /api/v1/status/flags .data."));
+    // The OpenAPI document only describes the other responses.
+    fields.retain(|field| !field.starts_with("GET /api/v1/openapi.json "));
     Ok(fields)
 }
 
