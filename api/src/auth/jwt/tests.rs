@@ -54,7 +54,8 @@ async fn a_token_names_its_subject() {
     let (key, public) = key();
     let (issuer, header) = (issuer(&public), Header::new(Algorithm::EdDSA));
     let token = encode(&header, &claims(), &key).expect("signs");
-    let (first, again) = (issuer.subject(&token).await.unwrap(), issuer.subject(&token).await.unwrap());
+    let first = issuer.subject(&token).await.unwrap();
+    let again = issuer.subject(&token).await.unwrap();
     assert_eq!(
         first.names,
         [Principal::group(issuer.name(), "sre"), Principal::subject(issuer.name(), "ann")]
@@ -143,7 +144,8 @@ async fn issuer_without_sign_in_endpoints_can_change_its_key() {
         encode(&header, &claims, &EncodingKey::from_ed_pem(pair.serialize_pem().as_bytes()).unwrap()).unwrap()
     };
     let settings = serde_json::from_value(json!({"issuer": url, "audience": "saturn"})).unwrap();
-    let (issuer, first) = (Issuer::new(settings, None, None).unwrap(), rotate("first"));
+    let issuer = Issuer::new(settings, None, None).unwrap();
+    let first = rotate("first");
     issuer.refresh().await;
     assert!(issuer.verify(&first).await.is_ok());
     assert!(issuer.verify(&rotate("second")).await.is_ok());
