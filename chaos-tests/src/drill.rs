@@ -60,7 +60,7 @@ pub struct DrillOptions {
 /// The outcome of a step.
 #[derive(Debug)]
 pub struct StepReport {
-    /// What happened.
+    /// The operation or fault.
     pub name: String,
     /// The time from the start of the drill until the step began.
     pub began: Duration,
