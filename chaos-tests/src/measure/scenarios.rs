@@ -281,3 +281,23 @@ impl FaultRunner {
         )
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_rolling_restart_may_go_unreported() {
+        let unseen = |fault| FaultResult {
+            fault,
+            observed: Observed::default(),
+            recovered_after: Duration::ZERO,
+            acked: 1,
+            lost: 0,
+            findings: Vec::new(),
+        };
+        let allowed: Vec<Fault> =
+            Fault::ALL.into_iter().filter(|fault| unseen(*fault).check().is_ok()).collect();
+        assert_eq!(allowed, [Fault::RollingRestart]);
+    }
+}
