@@ -200,6 +200,20 @@ impl Endpoint {
         Ok(envelope["data"].take())
     }
 
+    /// The value of one of the server's own metrics that has no labels.
+    pub async fn own_metric(&self, name: &str) -> Result<u64> {
+        let text = self.get("/metrics", &[]).await?.text;
+        let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        Ok(value.with_context(|| format!("no {name}"))?.parse()?)
+    }
+
+    /// Whether retention has removed raw samples from the node, and no more are waiting for that.
+    pub async fn has_applied_retention(&self) -> Result<bool> {
+        let expired = self.own_metric("saturn_storage_expired_segments_total").await?;
+        let waiting = self.own_metric("saturn_storage_retention_waiting_segments").await?;
+        Ok(expired > 0 && waiting == 0)
+    }
+
     /// An instant query at a time in milliseconds.
     pub async fn query(&self, query: &str, time_ms: i64) -> Result<QueryResponse> {
         let form = [("query", query.to_owned()), ("time", seconds(time_ms))];

@@ -141,11 +141,7 @@ impl ArchiveRun {
             .saturnctl(0, &["tenant", "set", "--tenant", "old", "retention=2d", "retention_half_hours=1y"])?;
         for index in 0..3 {
             eventually("the samples have left the nodes", TIMEOUT, async || {
-                let metrics = self.cluster.endpoint(index, "old").get("/metrics", &[]).await?.text;
-                let has = |line| metrics.lines().any(|found| found == line);
-                Ok((!has("saturn_storage_expired_segments_total 0")
-                    && has("saturn_storage_retention_waiting_segments 0"))
-                .then_some(()))
+                Ok(self.cluster.endpoint(index, "old").has_applied_retention().await?.then_some(()))
             })
             .await?;
         }

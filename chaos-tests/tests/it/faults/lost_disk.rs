@@ -40,9 +40,7 @@ async fn write(cluster: &Cluster, number: u32, samples: usize) -> Result<History
 }
 
 async fn metric(cluster: &Cluster, index: usize, name: &str) -> Result<u64> {
-    let text = Endpoint::plain(&cluster.url(index)).get("/metrics", &[]).await?.text;
-    let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    Ok(value.with_context(|| format!("no {name}"))?.parse()?)
+    Endpoint::plain(&cluster.url(index)).own_metric(name).await
 }
 
 /// Deletes the metric `lost_doomed`, and waits until all nodes have confirmed the deletion.

@@ -83,6 +83,27 @@ async fn expect(cluster: &Cluster, before: &[QueryResponse]) -> Result<()> {
     Ok(())
 }
 
+/// Waits until no replica of any shard has raw samples. A query warns as soon as one shard is downsampled.
+async fn wait_downsampled(cluster: &Cluster) -> Result<()> {
+    for index in 0..3 {
+        let endpoint = old(cluster, index);
+        eventually("samples are gone from the nodes", EXPIRED_WITHIN, async || {
+            ensure!(endpoint.has_applied_retention().await?, "node {index} has raw samples");
+            for day in 0..DAYS {
+                let odd = first_day() + day * DAY + 617 * MINUTE + 123;
+                let result = endpoint.query("max_over_time(load[5m])", odd).await?;
+                ensure!(
+                    result.warnings.iter().any(|warning| warning.contains("30m resolution")),
+                    "day {day}"
+                );
+            }
+            Ok(Some(()))
+        })
+        .await?;
+    }
+    Ok(())
+}
+
 /// Pauses the object store. Writes must continue, and query results must warn about the missing data.
 async fn check_store_outage(cluster: &Cluster, store: &mut ObjectStore) -> Result<()> {
     store.pause()?;
@@ -168,21 +189,7 @@ async fn archived_samples_are_queried_and_a_lost_cluster_is_restored() -> Result
 
     let short = ["tenant", "set", "--tenant", "old", "retention=3d", "retention_half_hours=30d"];
     cluster.saturnctl(0, &short)?;
-    for index in 0..3 {
-        let endpoint = old(&cluster, index);
-        eventually("samples are gone from the nodes", EXPIRED_WITHIN, async || {
-            for day in 0..DAYS {
-                let odd = first_day() + day * DAY + 617 * MINUTE + 123;
-                let result = endpoint.query("max_over_time(load[5m])", odd).await?;
-                ensure!(
-                    result.warnings.iter().any(|warning| warning.contains("30m resolution")),
-                    "day {day}"
-                );
-            }
-            Ok(Some(()))
-        })
-        .await?;
-    }
+    wait_downsampled(&cluster).await?;
     expect(&cluster, &before).await.context("read in the archive")?;
     check_store_outage(&cluster, &mut store).await?;
     let exported = cluster.saturnctl(0, &["export", "openmetrics", "--tenant", "old", "--match", "load"])?;
