@@ -4,7 +4,8 @@ use axum::http::{Method, StatusCode};
 use axum::routing::MethodFilter;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
-use crate::parameters::Parameter;
+use crate::dry_run::DryRunCheck;
+use crate::parameters::{DRY_RUN, Parameter};
 use crate::response::success_schema;
 
 /// The media type of JSON.
@@ -173,6 +174,17 @@ impl Endpoint {
     pub fn fails_with_media(mut self, media_type: &'static str) -> Self {
         self.errors.push(Content::media(media_type));
         self
+    }
+
+    pub(crate) fn dry_run_check(&self) -> DryRunCheck {
+        let has_dry_run = self.parameters.iter().any(|parameter| parameter.name == DRY_RUN.name);
+        if has_dry_run || self.methods.contains(&Method::GET) {
+            DryRunCheck::None
+        } else if self.bodies.is_empty() {
+            DryRunCheck::UrlAndForm
+        } else {
+            DryRunCheck::Url
+        }
     }
 
     pub(crate) fn method_filter(&self) -> MethodFilter {

@@ -11,10 +11,12 @@ mod body;
 mod client;
 mod config_error;
 mod cors;
+mod dry_run;
 mod endpoint;
 mod error;
 mod fair_queue;
 mod filters;
+mod flag;
 mod form;
 mod guard;
 mod json;
@@ -66,7 +68,7 @@ pub use limits::{Charge, Limiter};
 pub use listener::HttpListener;
 pub use metering::is_simple;
 pub use openapi::ApiDescription;
-pub use params::{Params, UrlParams, form_routes};
+pub use params::{Params, UrlParams};
 pub use pipeline::{AdminApi, Pipeline, RouteGroup};
 pub use precondition::{Precondition, entity_tag};
 pub use regions::link::{RegionCall, RegionError, RegionLink};
@@ -81,7 +83,7 @@ pub use response::{
     CHUNK_BYTES, Empty, ListFrame, TraceSpan, Warnings, forwarded, success, success_of, success_streamed,
     to_json,
 };
-pub use routes::Routes;
+pub use routes::{Routes, form_routes};
 pub use saturn_proto::report::RejectionExample;
 pub use text_body::TextBody;
 pub use work_pool::WorkPool;

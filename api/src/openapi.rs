@@ -16,9 +16,8 @@ use crate::endpoint::{Content, Endpoint, JSON, TEXT};
 use crate::error::ErrorResponse;
 use crate::filters::Filtering;
 use crate::parameters::{self, Location, Parameter};
-use crate::params::form_routes;
 use crate::pipeline::RouteGroup;
-use crate::routes::Routes;
+use crate::routes::{Routes, form_routes};
 
 const INTRODUCTION: &str = "Every node serves all endpoints. Except for those that are served only at the root, they also \
     exist below `/t/TENANT`, `/prometheus` and `/api/prom`. The parameters of a form can also be sent in the URL. Later \

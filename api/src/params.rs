@@ -7,14 +7,14 @@ use axum::http::request::Parts;
 use saturn_formats::decoders::isolation::reject_filters;
 use saturn_model::{Matcher, TimestampMs};
 use saturn_promql::{parse_duration, parse_selector};
-use tower_http::CompressionLevel;
-use tower_http::compression::CompressionLayer;
 
 use super::error::ApiError;
 use super::filters::{self, Filtering};
-use crate::form::{FORM_BYTES_MAX, FormUsed, has_form};
+use crate::dry_run;
+use crate::flag::parse_flag;
+use crate::form::{FormUsed, has_form, read_form};
 use crate::label_filters::LabelFilters;
-use crate::routes::Routes;
+use crate::parameters::DRY_RUN;
 
 /// The parameters of a request, in their original order.
 pub struct Params {
@@ -44,8 +44,7 @@ impl<S: Send + Sync> FromRequest<S> for Params {
         if !has_form(&parts.headers) {
             return Self::new(&parts, b"");
         }
-        let form = axum::body::to_bytes(body, FORM_BYTES_MAX).await;
-        let form = form.map_err(|e| ApiError::bad_data(format!("cannot read the form parameters: {e}")))?;
+        let form = read_form(body).await?;
         if let Some(used) = parts.extensions.get::<FormUsed>() {
             used.set();
         }
@@ -97,25 +96,14 @@ impl Params {
         self.pairs.iter().filter(move |(n, _)| n == name).map(|(_, value)| value.as_str())
     }
 
-    /// A boolean, which is false if absent. Clients spell it in many ways, such as Python's `True`.
+    /// A boolean, which is false if absent.
     pub fn flag(&self, name: &str) -> Result<bool, ApiError> {
-        let Some(text) = self.get(name) else { return Ok(false) };
-        match text.to_ascii_lowercase().as_str() {
-            "true" | "t" | "1" | "yes" | "y" | "on" => Ok(true),
-            "false" | "f" | "0" | "no" | "n" | "off" => Ok(false),
-            _ => Err(ApiError::parameter(name, &format!("expected true or false, found {text:?}"))),
-        }
+        parse_flag(name, self.get(name).unwrap_or_default())
     }
 
-    /// Fails if the caller expects a dry run of a change that has none.
+    /// Fails if the caller expects a dry run. Only an endpoint that has one for some of its actions must call this.
     pub fn reject_dry_run(&self) -> Result<(), ApiError> {
-        if self.flag("dry_run")? {
-            return Err(ApiError::parameter(
-                "dry_run",
-                "this request has no dry run, and nothing was changed",
-            ));
-        }
-        Ok(())
+        dry_run::reject(self.get(DRY_RUN.name).unwrap_or_default())
     }
 
     /// A time, if given.
@@ -236,12 +224,6 @@ fn float_to_ms(seconds: f64) -> Option<i64> {
 
 /// Maximum number of parameters of a request.
 const PARAMETERS_MAX: usize = 10_000;
-
-/// Compresses the responses of these routes if the client accepts that.
-pub fn form_routes<S: Clone + Send + Sync + 'static>(routes: Routes<S>) -> Routes<S> {
-    let compression = CompressionLayer::new().gzip(true).zstd(true).quality(CompressionLevel::Fastest);
-    routes.layered(|router| router.layer(compression))
-}
 
 #[cfg(test)]
 mod tests {

@@ -2,8 +2,12 @@
 
 use axum::Router;
 use axum::handler::Handler;
+use axum::middleware::map_request;
 use axum::routing::{MethodRouter, on};
+use tower_http::CompressionLevel;
+use tower_http::compression::CompressionLayer;
 
+use crate::dry_run::{self, DryRunCheck};
 use crate::endpoint::Endpoint;
 
 /// Handlers with their endpoints. An endpoint defines both the route and its part of the OpenAPI document.
@@ -27,7 +31,13 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
     /// Serves `handler` at all paths of the endpoint.
     #[must_use]
     pub fn route<T: 'static>(self, handler: impl Handler<T, S>, endpoint: Endpoint) -> Self {
-        self.insert(&on(endpoint.method_filter(), handler), endpoint)
+        let handler = on(endpoint.method_filter(), handler);
+        let handler = match endpoint.dry_run_check() {
+            DryRunCheck::None => handler,
+            DryRunCheck::Url => handler.route_layer(map_request(dry_run::reject_in_url)),
+            DryRunCheck::UrlAndForm => handler.route_layer(map_request(dry_run::reject_in_url_or_form)),
+        };
+        self.insert(&handler, endpoint)
     }
 
     fn insert(mut self, handler: &MethodRouter<S>, endpoint: Endpoint) -> Self {
@@ -61,13 +71,16 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
     ///
     /// # Panics
     ///
-    /// If `describe` changes the paths, which are already routed.
+    /// If `describe` changes the paths or the check of `dry_run`, which are already routed.
     #[must_use]
     pub fn each(mut self, mut describe: impl FnMut(Endpoint) -> Endpoint) -> Self {
         for endpoint in std::mem::take(&mut self.endpoints) {
             let routed = endpoint.paths.clone();
+            let check = endpoint.dry_run_check();
+
             let described = describe(endpoint);
             assert_eq!(described.paths, routed, "aliases must be set before the endpoint is routed");
+            assert_eq!(described.dry_run_check(), check, "so must the body and `dry_run` of {routed:?}");
             self.endpoints.push(described);
         }
         self
@@ -77,4 +90,10 @@ impl<S: Clone + Send + Sync + 'static> Routes<S> {
     pub fn into_router(self) -> Router<S> {
         self.router
     }
+}
+
+/// Compresses the responses of these routes if the client accepts that.
+pub fn form_routes<S: Clone + Send + Sync + 'static>(routes: Routes<S>) -> Routes<S> {
+    let compression = CompressionLayer::new().gzip(true).zstd(true).quality(CompressionLevel::Fastest);
+    routes.layered(|router| router.layer(compression))
 }

@@ -146,17 +146,19 @@ fn influx_routes() -> Routes<Ingest> {
         text("bucket", "The bucket, which can become a label."),
         EXTRA_LABEL,
     ];
+    let lines = |endpoint: Endpoint| {
+        endpoint
+            .manual(OTHER_PROTOCOLS)
+            .parameters(&parameters)
+            .body(TEXT)
+            .returns_status(StatusCode::NO_CONTENT)
+            .fails_with::<InfluxError>()
+    };
 
-    Routes::new().route(influx::write_v1, v1).route(influx::write_v2, v2).route(influx::write_v3, v3).each(
-        |endpoint| {
-            endpoint
-                .manual(OTHER_PROTOCOLS)
-                .parameters(&parameters)
-                .body(TEXT)
-                .returns_status(StatusCode::NO_CONTENT)
-                .fails_with::<InfluxError>()
-        },
-    )
+    Routes::new()
+        .route(influx::write_v1, lines(v1))
+        .route(influx::write_v2, lines(v2))
+        .route(influx::write_v3, lines(v3))
 }
 
 fn other_routes() -> Routes<Ingest> {
@@ -205,7 +207,8 @@ fn unsupported_routes() -> Routes<Ingest> {
     let native = Endpoint::post_or_put(
         "/api/v1/import/native",
         "VictoriaMetrics's native format. Fails with 400: use `saturnctl import`.",
-    );
+    )
+    .body("application/octet-stream");
 
     Routes::new()
         .route(unsupported::block_upload, blocks)

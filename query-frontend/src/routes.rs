@@ -189,14 +189,9 @@ fn syntax() -> Routes {
 }
 
 fn of_regions() -> Routes<QueryApi> {
+    let query = Endpoint::post("/api/v1/region/query", "Runs a part of another region's query.");
+    let list = Endpoint::post("/api/v1/region/list", "Lists series or labels for another region.");
     Routes::new()
-        .route(
-            regions::serve_query,
-            Endpoint::post("/api/v1/region/query", "Runs a part of another region's query."),
-        )
-        .route(
-            regions::serve_list,
-            Endpoint::post("/api/v1/region/list", "Lists series or labels for another region."),
-        )
-        .each(region_endpoint)
+        .route(regions::serve_query, region_endpoint(query))
+        .route(regions::serve_list, region_endpoint(list))
 }

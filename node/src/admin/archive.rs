@@ -60,7 +60,6 @@ async fn report(admin: &AdminState, request: ArchiveRequest) -> Result<Response,
 /// older than `samples`, only downsampled data is restored; their raw samples are read from the archive.
 /// `tenant`, `match[]`, `start` and `end` limit it to some samples.
 pub(crate) async fn restore(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
-    params.reject_dry_run()?;
     let (archiver, serving) = (archiver(&admin)?, admin.state.serving()?);
     let options = restore_options(&params)?;
 

@@ -57,7 +57,6 @@ pub(crate) async fn list(State(admin): State<AdminState>) -> Result<Response, Ap
 /// `all_tenants=true`. It expires after `expires`, if given, and reads only series that match a `selector`,
 /// if there are any. `tenant_label` and `tenant_prefix` choose the tenant of each series that it writes.
 pub(crate) async fn create(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
-    params.reject_dry_run()?;
     let (name, grant) = name_and_grant(&params)?;
     let lifetime = duration_parameter(&params, "expires")?;
     let new = admin.state.cluster()?.create_key(name, grant, lifetime).await?;

@@ -55,7 +55,6 @@ pub(crate) async fn accept_loss(
     State(admin): State<AdminState>,
     params: Params,
 ) -> Result<Response, ApiError> {
-    params.reject_dry_run()?;
     let cluster = admin.state.cluster()?;
     let accepted = AcceptedLoss { shard: shard_in(&params)?, is_forced: params.flag("force")? };
     cluster.shards(accepted.shard)?;

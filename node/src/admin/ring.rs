@@ -20,7 +20,6 @@ pub(crate) async fn change(
     path: RawPathParams,
     params: Params,
 ) -> Result<Response, ApiError> {
-    params.reject_dry_run()?;
     let action = path.iter().find(|(name, _)| *name == "action").map_or("", |(_, action)| action);
     let change = change_from(&admin, action, &params)?;
     let force = if params.flag("force")? { Force::Yes } else { Force::No };

@@ -24,7 +24,6 @@ pub(super) async fn list(State(admin): State<AdminState>) -> Result<Response, Ap
 
 /// `POST /api/v1/admin/sessions/revocations`: ends the sessions of `user`, and returns all revocations.
 pub(super) async fn revoke(State(admin): State<AdminState>, params: Params) -> Result<Response, ApiError> {
-    params.reject_dry_run()?;
     let user = params.get("user").unwrap_or_default().trim();
     // The audit log puts the kind of caller before the name.
     let name = user.strip_prefix("person ").or_else(|| user.strip_prefix("subject ")).unwrap_or(user);

@@ -19,7 +19,6 @@ pub(crate) async fn delete_series(
     Tenant(tenant): Tenant,
     params: Params,
 ) -> Result<Response, ApiError> {
-    params.reject_dry_run()?;
     let start = params.time("start")?.unwrap_or(TimestampMs(i64::MIN));
     let end = params.time("end")?.unwrap_or(TimestampMs(i64::MAX));
     if end < start {

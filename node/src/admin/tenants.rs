@@ -182,7 +182,6 @@ pub(crate) async fn set_ingest(
     path: RawPathParams,
     params: Params,
 ) -> Result<Response, ApiError> {
-    params.reject_dry_run()?;
     let text = params.get("text").or(params.flag("reset")?.then_some(""));
     let text =
         text.ok_or_else(|| ApiError::bad_data("no change requested: expected text=YAML or reset=true"))?;

@@ -46,26 +46,32 @@ impl FromRequestParts<Arc<Replicator>> for RegionParams {
     }
 }
 
+fn get(path: &str, summary: &'static str) -> Endpoint {
+    region_endpoint(Endpoint::get(path, summary))
+}
+
+fn post(path: &str, summary: &'static str) -> Endpoint {
+    region_endpoint(Endpoint::post(path, summary))
+}
+
 /// The routes for other regions.
 pub(crate) fn routes(replicator: &Arc<Replicator>) -> Vec<RouteGroup> {
     let group = |permission, routes: Routes<Arc<Replicator>>| {
-        let routes = routes.each(region_endpoint).with_state(Arc::clone(replicator));
+        let routes = routes.with_state(Arc::clone(replicator));
         RouteGroup::new(permission, Filtering::Rejected, routes).root_only()
     };
     let status_endpoint =
-        Endpoint::get("/api/v1/region/status", "Describes this region and its replicated tenants.")
-            .parameters(&[text(
-                "known",
-                "The hash of the tenants that the caller has. They are omitted if it matches.",
-            )]);
+        get("/api/v1/region/status", "Describes this region and its replicated tenants.").parameters(&[
+            text("known", "The hash of the tenants that the caller has. They are omitted if it matches."),
+        ]);
     let reads = Routes::new()
-        .route(state, Endpoint::get("/api/v1/region/state", "Returns the state of a tenant's replication."))
-        .route(sums, Endpoint::post("/api/v1/region/sums", "Returns checksums of time ranges."))
-        .route(digests, Endpoint::post("/api/v1/region/digests", "Returns digests of series."));
+        .route(state, get("/api/v1/region/state", "Returns the state of a tenant's replication."))
+        .route(sums, post("/api/v1/region/sums", "Returns checksums of time ranges."))
+        .route(digests, post("/api/v1/region/digests", "Returns digests of series."));
     let writes = Routes::new()
-        .route(samples, Endpoint::post("/api/v1/region/samples", "Stores recent samples."))
-        .route(history, Endpoint::post("/api/v1/region/history", "Stores older and downsampled samples."))
-        .route(auxiliary, Endpoint::post("/api/v1/region/auxiliary", "Stores exemplars and metadata."));
+        .route(samples, post("/api/v1/region/samples", "Stores recent samples."))
+        .route(history, post("/api/v1/region/history", "Stores older and downsampled samples."))
+        .route(auxiliary, post("/api/v1/region/auxiliary", "Stores exemplars and metadata."));
 
     vec![
         group(Permission::AnyTenant(AccessScope::Read), Routes::new().route(status, status_endpoint)),
@@ -91,33 +97,21 @@ fn document_routes() -> Routes<Arc<Replicator>> {
     Routes::new()
         .route(
             set(Request::Documents),
-            Endpoint::get("/api/v1/region/documents", "Returns changed rules, silences and dashboards."),
+            get("/api/v1/region/documents", "Returns changed rules, silences and dashboards."),
         )
-        .route(
-            set(Request::Deletions),
-            Endpoint::get("/api/v1/region/deletions", "Returns deletions of series."),
-        )
+        .route(set(Request::Deletions), get("/api/v1/region/deletions", "Returns deletions of series."))
         .route(
             private_set(Request::Settings),
-            Endpoint::get(
-                "/api/v1/region/settings",
-                "Returns changed settings and keys. Also requires `write`.",
-            ),
+            get("/api/v1/region/settings", "Returns changed settings and keys. Also requires `write`."),
         )
         .route(
             private_set(Request::Agents),
-            Endpoint::get(
-                "/api/v1/region/agents",
-                "Returns changed agent configurations. Also requires `write`.",
-            ),
+            get("/api/v1/region/agents", "Returns changed agent configurations. Also requires `write`."),
         )
         .each(|endpoint| endpoint.parameters(&[hashes]))
         .route(
             refresh,
-            Endpoint::post(
-                "/api/v1/region/refresh",
-                "Makes this region fetch the caller's state of a tenant.",
-            ),
+            post("/api/v1/region/refresh", "Makes this region fetch the caller's state of a tenant."),
         )
 }
 

@@ -241,6 +241,7 @@ fn no_spelling_of_a_dry_run_changes_anything() -> Result<()> {
             ("tenants/shop/delete", "1", 200),
             ("tenants/shop/delete", "ture", 400),
             ("tsdb/delete_series?match[]=up", "true", 400),
+            ("tsdb/clean_tombstones", "true", 400),
             ("ring/pause", "true", 400),
             ("replication/shop/stop", "true", 400),
             ("keys/any/revoke", "true", 400),
@@ -248,6 +249,20 @@ fn no_spelling_of_a_dry_run_changes_anything() -> Result<()> {
             let response =
                 shop.post_form(&format!("/api/v1/admin/{path}"), &[("dry_run", dry_run.to_owned())]).await?;
             response.check(status, if status == 400 { "dry_run" } else { "" })?;
+        }
+
+        for (method, path) in [
+            ("DELETE", "/config/v1/rules/shop"),
+            ("DELETE", "/api/v1/dashboards/shop"),
+            ("DELETE", "/api/v1/admin/agents"),
+            ("POST", "/api/v1/slos"),
+            ("POST", "/api/v1/import/prometheus"),
+        ] {
+            let request = shop.request(method, &format!("{path}?dry_run=true"))?;
+            shop.send(request)
+                .await?
+                .check(400, "has no dry run")
+                .with_context(|| format!("{method} {path}"))?;
         }
 
         ensure!(shop.query("count(up)", now_ms()).await?.complete()?.single()? == "2");
