@@ -115,15 +115,22 @@ async fn serve_peer(api: &QueryApi, query: peer::QueryRequest) -> Option<PeerRes
         return serve_scan(api, query.part).await;
     }
     let names: Result<Vec<TenantId>, _> = query.tenants.iter().map(|name| TenantId::new(name)).collect();
-    let coordinator = &api.state.serving().ok()?.coordinator;
-    let all = names.ok()?.iter().map(|name| coordinator.tenant(name)).collect();
+    let serving = api.state.serving().ok()?;
+    let all = names.ok()?.iter().map(|name| serving.coordinator.tenant(name)).collect();
     let tenants = Tenants::forwarded(all, query.by, query.is_critical);
     let params = query.parameters.into_iter().map(|parameter| (parameter.name, parameter.value));
     let (params, first): (Params, _) = (params.collect(), tenants.iter().next()?);
     let (tenant, is_inline) = (first.id.clone(), is_simple(params.pairs().map(|(_, value)| value)));
     let (budget, own) = (api.pool.budget(&tenant, first.limits.work()), api.clone());
+    let shards = first.read_shards.ids();
+
     let running = budget.scope(async move { query::range(&own, &tenants, &params).await });
-    let reply = if is_inline { running.await } else { api.pool.run(&tenant, running).await };
+    let running = async { if is_inline { running.await } else { api.pool.run(&tenant, running).await } };
+    let reply = tokio::select! {
+        biased;
+        reply = running => reply,
+        () = serving.cluster.until_cut_off(&shards) => return None,
+    };
     if reply.as_ref().is_err_and(ApiError::is_unavailable) {
         return None;
     }

@@ -1,18 +1,23 @@
-//! Forwards a query to another member and streams its response.
+//! Forwards a query to another member, streams its response, and detects when waiting for it is futile.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join_all};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use saturn_model::ShardId;
 use saturn_proto::peer;
-use saturn_ring::NodeId;
+use saturn_ring::{NodeId, ShardRecord};
 
 use crate::handle::Cluster;
 use crate::services::queries::PeerResponse;
 
 /// The interval at which a node that has not responded yet is probed, and the timeout of each probe.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
+/// The interval at which a node that serves another node's query probes the replicas. A query can meet such a node twice:
+/// when it is forwarded, and for a scan.
+const REPLICA_PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Cluster {
     /// Forwards a query to another member. Returns `None` if that member does not respond, in which case
@@ -59,9 +64,46 @@ impl Cluster {
         })
     }
 
-    /// Waits for one interval, and sends a request that needs no work. Returns `None` without a timely response.
+    /// Returns when this node cannot reach a quorum of one of these shards that it stores. Heartbeats and keepalives
+    /// need several seconds to notice that.
+    #[inline(never)]
+    pub fn until_cut_off<'a>(&'a self, shards: &'a [ShardId]) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            loop {
+                tokio::time::sleep(REPLICA_PROBE_INTERVAL).await;
+                if !self.reaches_quorums(shards).await {
+                    return;
+                }
+            }
+        })
+    }
+
+    async fn reaches_quorums(&self, shards: &[ShardId]) -> bool {
+        let Ok(client) = self.leader_client() else { return false };
+        let placement = client.placement.load();
+        let records = shards.iter().filter_map(|shard| placement.record(*shard));
+        let own = Vec::from_iter(records.filter(|record| record.readers().any(|node| node == self.id())));
+
+        let replicas = BTreeSet::from_iter(own.iter().flat_map(|record| record.readers()));
+        let probes = replicas.into_iter().map(|node| async move {
+            let responds = node == self.id() || self.probe(node).await.is_some();
+            responds.then_some(node)
+        });
+        let reachable = BTreeSet::from_iter(join_all(probes).await.into_iter().flatten());
+
+        let has_quorum = |record: &ShardRecord| {
+            record.readers().filter(|node| reachable.contains(node)).count() >= record.quorum()
+        };
+        own.into_iter().all(has_quorum)
+    }
+
     async fn probe_later(&self, node: &NodeId) -> Option<peer::ChangesReply> {
         tokio::time::sleep(PROBE_INTERVAL).await;
+        self.probe(node).await
+    }
+
+    /// Sends a request that needs no work. Returns `None` without a timely response.
+    async fn probe(&self, node: &NodeId) -> Option<peer::ChangesReply> {
         let placement = self.leader_client().ok()?.placement.load();
         let address = self.0.view.borrow().member(node)?.member.grpc_addr;
         let cluster = Bytes::copy_from_slice(placement.cluster.0.as_bytes());

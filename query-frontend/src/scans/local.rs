@@ -54,7 +54,11 @@ pub(crate) async fn scan(part: &Arc<Part>, position: Option<&ReadPosition>) -> R
             incomplete.push((fingerprint, vec![shard]));
         }
     }
-    quorum::scan_series(part, incomplete, position).await
+    tokio::select! {
+        biased;
+        outcome = quorum::scan_series(part, incomplete, position) => outcome,
+        () = part.until_cut_off() => Err(ScanError::Declined),
+    }
 }
 
 /// Compares all but the newest samples of long windows, unless an earlier query has.
@@ -93,8 +97,11 @@ async fn compare_before(part: &Arc<Part>, before_ms: i64) -> Result<Comparison, 
 
 async fn run(part: &Arc<Part>, pass: Pass, freshness: Freshness<'_>) -> Result<Differing, ScanError> {
     let ScanContext { job, serving, owners, .. } = &*part.context;
-    let digests =
-        serving.coordinator.peer_digests(&pass.compared, job.series_max, &part.shards, freshness).await;
+    let digests = tokio::select! {
+        biased;
+        digests = serving.coordinator.peer_digests(&pass.compared, job.series_max, &part.shards, freshness) => digests,
+        () = part.until_cut_off() => return Err(ScanError::Declined),
+    };
     let mut digests = digests.map_err(QueryError::from)?.ok_or(ScanError::Declined)?;
     skip_unmatched(&part.context, &pass, &mut digests);
     // The skipped shards say nothing about the size of the others.

@@ -94,6 +94,14 @@ impl Part {
         !self.has_progressed.swap(false, Ordering::Relaxed) && self.may_hang.load(Ordering::Relaxed)
     }
 
+    /// Returns when this node should decline another node's part, because it cannot reach the other replicas.
+    pub(crate) async fn until_cut_off(&self) {
+        if self.sender.is_none() {
+            return std::future::pending().await;
+        }
+        self.context.serving.cluster.until_cut_off(&self.shards).await;
+    }
+
     /// Runs a step of the evaluation on a thread that is cancelled with the part. An abandoned attempt must not
     /// exhaust the query's work budget, so only the evaluator sees the cancellation.
     fn evaluate<T>(

@@ -19,6 +19,7 @@ struct Limit {
 const LIMITS: &[Limit] = &[
     Limit { name: "a small query", test: "small_queries_are_complete", ms: 25 },
     Limit { name: "a query beside a cut link", test: "partial_partition_is_avoided", ms: 300 },
+    Limit { name: "a query beside a node that cannot call", test: "whose_calls_are_dropped", ms: 2000 },
     Limit {
         name: "a query beside a paused node",
         test: "queries_are_complete_while_a_node_hangs",

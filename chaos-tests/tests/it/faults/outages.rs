@@ -208,4 +208,65 @@ mod system {
             Ok(())
         })
     }
+
+    mod exclusive {
+        use super::*;
+
+        /// Shorter than a node needs to give up its connections.
+        const QUERY_TIMEOUT: &str = "4s";
+        /// Enough different range queries that some are forwarded to each node.
+        const RANGE_QUERIES: usize = 30;
+
+        async fn count_series(endpoint: Endpoint, path: &str, query: String, time_ms: i64) -> Result<()> {
+            let time = (time_ms / 1000 + 1).to_string();
+            let times = ["time", "start", "end"].map(|name| (name, time.as_str()));
+            let parameters =
+                [&times[..], &[("query", &query), ("step", "1"), ("timeout", QUERY_TIMEOUT)]].concat();
+
+            let started = Instant::now();
+            let response = endpoint.get(path, &parameters).await?;
+            latency::report("a query beside a node that cannot call", started.elapsed());
+
+            response
+                .check(200, &format!("\"{SERIES}\""))
+                .with_context(|| format!("{path} on {}", endpoint.url()))?;
+            QueryResponse::parse(&response.text)?.complete().map(drop)
+        }
+
+        /// The node accepts scans and forwarded queries, but cannot compare its samples with the other replicas.
+        #[test]
+        fn queries_do_not_wait_for_a_node_whose_calls_are_dropped() -> Result<()> {
+            in_private_network(async |network| {
+                let extra_args = vec!["--cluster.shards=8".to_owned()];
+                let options = ClusterOptions {
+                    nodes: 6,
+                    zones: 3,
+                    own_addresses: true,
+                    extra_args,
+                    ..ClusterOptions::default()
+                };
+                let mut cluster = Cluster::start_with(options).await?;
+                cluster.tolerate(LogTolerance::Warnings);
+                let now = now_ms();
+                write(&cluster, 0, now).await?;
+                cluster.endpoint(0, TENANT).query("m", now).await?.complete()?;
+
+                network.block_calls(0)?;
+                let mut queries = Vec::new();
+                for node in 1..cluster.size() {
+                    let endpoint = cluster.endpoint(node, TENANT);
+                    queries.push(count_series(endpoint, "/api/v1/query", "count(m)".to_owned(), now));
+                }
+                for number in 0..RANGE_QUERIES {
+                    let endpoint = cluster.endpoint(1 + number % 5, TENANT);
+                    let query = format!("count(m) + 0 * {number}");
+                    queries.push(count_series(endpoint, "/api/v1/query_range", query, now));
+                }
+                futures::future::try_join_all(queries).await?;
+
+                network.heal()?;
+                cluster.finish().await
+            })
+        }
+    }
 }
