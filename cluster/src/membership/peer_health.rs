@@ -59,6 +59,8 @@ struct PeerState {
     frontend: Option<Instant>,
     /// When it last sent or answered a heartbeat.
     last_contact: Option<Instant>,
+    /// When it last sent one. Only that shows that its writes can reach this node.
+    last_heartbeat: Option<Instant>,
     /// Its samples before this time are still to be restored from the archive. Only releases up to 0.3.0 report it.
     restoring_before_ms: Option<i64>,
     /// The stalled voters of the Raft groups that it leads.
@@ -429,9 +431,23 @@ impl PeerHealth {
     pub(crate) fn handle_heartbeat(&self, heartbeat: peer::Greeting, cluster: ClusterId) -> peer::Greeting {
         if let Ok(node) = NodeId::new(&heartbeat.node) {
             self.observe(&node, heartbeat, None);
-            self.peers.write().entry(node).or_default().has_served = true;
+
+            let mut peers = self.peers.write();
+            let peer_state = peers.entry(node).or_default();
+            peer_state.has_served = true;
+            peer_state.last_heartbeat = Some(Instant::now());
         }
         self.heartbeat(cluster, 0)
+    }
+
+    /// The longest time since one of these nodes has sent a heartbeat. `None` if one has sent none.
+    pub(crate) fn longest_silence<'a>(&self, nodes: impl Iterator<Item = &'a NodeId>) -> Option<Duration> {
+        let peers = self.peers.read();
+        let mut longest = Duration::ZERO;
+        for node in nodes.filter(|node| **node != self.me) {
+            longest = longest.max(peers.get(node)?.last_heartbeat?.elapsed());
+        }
+        Some(longest)
     }
 
     /// Whether another node has served at any time since this one started.

@@ -117,8 +117,10 @@ impl Cluster {
         );
 
         let view = self.0.view.borrow();
-        let others =
-            record.holders().filter(|node| *node != self.id() && view.is_alive(node)).cloned().collect();
+        let others = record.holders().filter(|node| *node != self.id() && view.is_alive(node));
+        let mut others = Vec::from_iter(others.cloned());
+        // The last one is called first.
+        others.sort_by_key(|node| self.0.peer_health.is_healthy(node));
         Ok(QuorumProgress { record, times, others, counted: vec![self.id().clone()] })
     }
 
@@ -183,15 +185,28 @@ impl Cluster {
         self.sync_changed(shard, is_wanted).await
     }
 
-    /// Makes sure that this node's replica of a shard has all writes that it is known to have missed. Unlike a
-    /// repair, this needs only a quorum of the replicas.
+    /// Makes sure that this node's replica of a shard has all acknowledged writes, except those of the returned time
+    /// before the call, which is at most `age_max`. Unlike a repair, this needs only a quorum of the replicas.
     ///
     /// # Errors
     ///
     /// If this node has no complete replica, or too few others respond.
-    pub async fn catch_up_with_quorum(&self, shard: ShardId) -> anyhow::Result<()> {
+    pub async fn catch_up_with_quorum(&self, shard: ShardId, age_max: Duration) -> anyhow::Result<Duration> {
         self.quorum_progress(shard, [ALL_TIME].into())?;
-        if self.is_catching_up() { self.sync_changed(shard, |_, _| true).await } else { Ok(()) }
+
+        // A node learns of missed writes from the heartbeats of their coordinator, which a cut link stops as well.
+        let silence = self.longest_silence().filter(|silence| *silence <= age_max);
+        match silence {
+            Some(silence) if !self.is_catching_up() => Ok(silence),
+            _ => self.sync_changed(shard, |_, _| true).await.map(|()| Duration::ZERO),
+        }
+    }
+
+    /// The longest time without a heartbeat from any node that may accept writes, including frontends.
+    fn longest_silence(&self) -> Option<Duration> {
+        let view = self.0.view.borrow().clone();
+        let nodes = view.members.iter().map(|state| &state.member.id);
+        self.0.peer_health.longest_silence(nodes.filter(|node| view.is_alive(node)))
     }
 
     /// Copies from the windows that have changed on other replicas since their last repair. `is_wanted` gets the start

@@ -43,6 +43,8 @@ use crate::superseded::Superseded;
 
 /// A replica may store a write this much later than its quorum.
 const IN_FLIGHT_MS: i64 = 1000;
+/// After this time without a heartbeat from some node, a sender compares its replica with the others.
+const SILENCE_MAX: Duration = Duration::from_secs(6);
 /// A round spends about this long on older periods, before other shards and new samples get their turn.
 const BACKLOG_TIME: Duration = Duration::from_secs(2);
 /// Minimum time between two saves of the progress.
@@ -152,7 +154,7 @@ impl ShardSender {
 
     async fn send(&mut self, state: &Replication, began_ms: i64) -> Result<Round> {
         // A replica that is behind sends what it has, but cannot vouch for the rest.
-        let caught_up = self.catch_up().await;
+        let caught_up = self.catch_up(state).await;
         let periods = self.serving.engine.stored_periods(self.shard);
         self.forget_replaced(state, &periods);
 
@@ -167,7 +169,7 @@ impl ShardSender {
                 state.peer
             )));
         }
-        caught_up?;
+        let complete_ms = sent_ms.min(began_ms - caught_up?) - IN_FLIGHT_MS;
 
         if state.is_primary() {
             let outcome = self.verify(&transfer, state).await;
@@ -175,13 +177,19 @@ impl ShardSender {
         }
         // A deletion may have begun meanwhile, and the standby then lacks it.
         let is_current = replication_of(&self.serving, &self.tenant)?.deletions == state.deletions;
-        Ok(if is_current { Round::Complete(sent_ms - IN_FLIGHT_MS) } else { Round::Paused })
+        Ok(if is_current { Round::Complete(complete_ms) } else { Round::Paused })
     }
 
-    async fn catch_up(&self) -> Result<()> {
-        let outcome = self.serving.cluster.catch_up_with_quorum(self.shard).await;
-        outcome
-            .map_err(|error| ReplicationError::Unavailable(format!("its leader may lack samples: {error:#}")))
+    /// Returns the milliseconds for which this node's replica may lack writes.
+    async fn catch_up(&self, state: &Replication) -> Result<i64> {
+        // A former primary accepts no more writes, and its peer waits for the last ones.
+        let age_max = if state.is_returning { Duration::ZERO } else { SILENCE_MAX };
+        match self.serving.cluster.catch_up_with_quorum(self.shard, age_max).await {
+            Ok(age) => Ok(age.as_millis() as i64),
+            Err(error) => {
+                Err(ReplicationError::Unavailable(format!("its leader may lack samples: {error:#}")))
+            }
+        }
     }
 
     async fn context(&self, state: &Replication) -> Result<SenderContext> {

@@ -43,7 +43,7 @@ impl ShardSender {
             if self.known.unverified.is_none() && self.context(state).await?.received_ms < pass.began_ms {
                 return Ok(());
             }
-            self.catch_up().await?;
+            self.catch_up(state).await?;
             let transfer = self.transfer(state, began_ms).await?;
             self.verify(&transfer, state).await
         };
