@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use moka::future::Cache;
 use saturn_encryption::DataKey;
+use tokio::runtime::Handle;
 
 use crate::bucket::Bucket;
 use crate::error::ArchiveError;
@@ -41,8 +42,15 @@ struct CachedBlock {
 
 impl Drop for CachedBlock {
     fn drop(&mut self) {
+        let path = std::mem::take(&mut self.path);
         // If this fails, the next startup empties the directory.
-        let _ = std::fs::remove_file(&self.path);
+        let remove = move || drop(std::fs::remove_file(path));
+
+        // Evictions and cancelled queries drop blocks on async threads, which a hung disk must not block.
+        match Handle::try_current() {
+            Ok(runtime) => drop(runtime.spawn_blocking(remove)),
+            Err(_) => remove(),
+        }
     }
 }
 
@@ -219,5 +227,29 @@ impl ObjectReader {
             Ok(()) => self.blocks.insert(key, Arc::new(block)).await,
             Err(error) => tracing::debug!(%error, "cannot write to the archive cache"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cache_file_is_not_removed_on_an_async_thread() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("0");
+        std::fs::write(&path, "block").unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
+
+        runtime.block_on(async {
+            let (release, released) = std::sync::mpsc::channel::<()>();
+            tokio::task::spawn_blocking(move || released.recv());
+            drop(CachedBlock { path: path.clone(), bytes: 5 });
+            assert!(path.exists());
+
+            drop(release);
+            tokio::task::spawn_blocking(|| ()).await.unwrap();
+            assert!(!path.exists());
+        });
     }
 }
