@@ -18,8 +18,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
-use rocksdb::{DB, DBRecoveryMode, Direction, IteratorMode, Options, WriteBatch, WriteOptions};
+use rocksdb::{
+    DB, DBRecoveryMode, Direction, ErrorKind, IteratorMode, Options, ReadOptions, ReadTier, WriteBatch,
+    WriteOptions,
+};
 use saturn_encryption::Encryption;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::error::StorageError;
@@ -105,6 +109,14 @@ fn entry_key(group: u32, index: u64) -> Vec<u8> {
     key(group, ENTRY, &index.to_be_bytes())
 }
 
+/// Runs a read of the disk. On an async thread, another thread first takes over the other tasks, because the disk may hang.
+fn wait_for_disk<T>(read: impl FnOnce() -> T) -> T {
+    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(read),
+        _ => read(),
+    }
+}
+
 impl GroupLog {
     /// Opens the database at `path`, or creates it.
     ///
@@ -181,7 +193,8 @@ impl GroupLog {
     /// # Errors
     /// `Unavailable` if it cannot be read.
     pub fn value(&self, group: u32, name: u8) -> Result<Option<Vec<u8>>, StorageError> {
-        self.db.get(key(group, VALUE, &[name])).map_err(|e| self.read_error(e))
+        // A lookup that is limited to the cache may report an uncached key as absent.
+        wait_for_disk(|| self.db.get(key(group, VALUE, &[name]))).map_err(|e| self.read_error(e))
     }
 
     /// The existing log entries from one index (inclusive) to another (exclusive), ascending.
@@ -190,15 +203,10 @@ impl GroupLog {
     /// `Unavailable` if they cannot be read.
     pub fn entries(&self, group: u32, from: u64, to: u64) -> Result<Vec<(u64, Vec<u8>)>, StorageError> {
         let first = entry_key(group, from);
-        let mut entries = Vec::new();
-        for row in self.db.iterator(IteratorMode::From(&first, Direction::Forward)) {
-            let (key, value) = row.map_err(|e| self.read_error(e))?;
-            match index_of(group, &key) {
-                Some(index) if index < to => entries.push((index, value.into_vec())),
-                _ => break,
-            }
-        }
-        Ok(entries)
+        self.scan(IteratorMode::From(&first, Direction::Forward), usize::MAX, |key, value| {
+            let index = index_of(group, key).filter(|index| *index < to)?;
+            Some((index, value))
+        })
     }
 
     /// The entry with the largest index.
@@ -207,11 +215,9 @@ impl GroupLog {
     /// `Unavailable` if it cannot be read.
     pub fn last_entry(&self, group: u32) -> Result<Option<(u64, Vec<u8>)>, StorageError> {
         let end = entry_key(group, u64::MAX);
-        let Some(row) = self.db.iterator(IteratorMode::From(&end, Direction::Reverse)).next() else {
-            return Ok(None);
-        };
-        let (key, value) = row.map_err(|e| self.read_error(e))?;
-        Ok(index_of(group, &key).map(|index| (index, value.into_vec())))
+        let mode = IteratorMode::From(&end, Direction::Reverse);
+        let mut last = self.scan(mode, 1, |key, value| Some((index_of(group, key)?, value)))?;
+        Ok(last.pop())
     }
 
     /// The entries of the group's key-value store whose keys begin with `prefix`, ascending.
@@ -220,15 +226,9 @@ impl GroupLog {
     /// `Unavailable` if they cannot be read.
     pub fn store_entries(&self, group: u32, prefix: &[u8]) -> Result<Vec<KeyValue>, StorageError> {
         let (first, all) = (key(group, STORE_ENTRY, prefix), key(group, STORE_ENTRY, &[]).len());
-        let mut rows = Vec::new();
-        for row in self.db.iterator(IteratorMode::From(&first, Direction::Forward)) {
-            let (key, value) = row.map_err(|e| self.read_error(e))?;
-            if !key.starts_with(&first) {
-                break;
-            }
-            rows.push((key[all..].to_vec(), value.into_vec()));
-        }
-        Ok(rows)
+        self.scan(IteratorMode::From(&first, Direction::Forward), usize::MAX, |key, value| {
+            key.starts_with(&first).then(|| (key[all..].to_vec(), value))
+        })
     }
 
     /// The groups that have any data, ascending.
@@ -239,16 +239,35 @@ impl GroupLog {
         let mut groups = Vec::new();
         let mut from = Vec::new();
         loop {
-            let mut rows = self.db.iterator(IteratorMode::From(&from, Direction::Forward));
-            let Some(row) = rows.next() else { return Ok(groups) };
-            let (key, _) = row.map_err(|e| self.read_error(e))?;
-            let Some(group) = key.first_chunk().map(|bytes| u32::from_be_bytes(*bytes)) else {
-                return Ok(groups);
-            };
+            let mode = IteratorMode::From(&from, Direction::Forward);
+            let mut first =
+                self.scan(mode, 1, |key, _| key.first_chunk().copied().map(u32::from_be_bytes))?;
+            let Some(group) = first.pop() else { return Ok(groups) };
             groups.push(group);
             let Some(next) = group.checked_add(1) else { return Ok(groups) };
             from = next.to_be_bytes().to_vec();
         }
+    }
+
+    /// Decodes up to `limit` rows, and stops at the first that `decode` does not want.
+    fn scan<T>(
+        &self,
+        mode: IteratorMode<'_>,
+        limit: usize,
+        decode: impl Fn(&[u8], Vec<u8>) -> Option<T>,
+    ) -> Result<Vec<T>, StorageError> {
+        let read = |tier: ReadTier| -> Result<Vec<T>, rocksdb::Error> {
+            let mut options = ReadOptions::default();
+            options.set_read_tier(tier);
+            let rows = self.db.iterator_opt(mode, options).take(limit);
+            rows.map_while(|row| row.map(|(key, value)| decode(&key, value.into_vec())).transpose()).collect()
+        };
+
+        let rows = match read(ReadTier::BlockCache) {
+            Err(error) if error.kind() == ErrorKind::Incomplete => wait_for_disk(|| read(ReadTier::All)),
+            cached => cached,
+        };
+        rows.map_err(|e| self.read_error(e))
     }
 
     fn read_error(&self, error: rocksdb::Error) -> StorageError {
@@ -380,6 +399,26 @@ mod tests {
         assert_eq!(indexes(&log, 1), (3..=7).collect::<Vec<_>>());
         assert_eq!(log.entries(1, 4, 6).expect("reads").len(), 2);
         assert_eq!(indexes(&log, 2), [5]);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn reads_include_the_rows_that_are_not_cached() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let log = GroupLog::open(dir.path(), &Encryption::default()).expect("opens");
+        let large = |index| GroupLogChange::Entry(index, vec![7; 10_000]);
+        write(&log, 1, vec![large(2), large(3), large(4)]).await;
+        write(&log, 2, vec![GroupLogChange::StoreEntry("a".into(), Some(vec![7; 10_000]))]).await;
+        write(&log, 3, vec![large(8), large(9)]).await;
+        log.db.flush().expect("flushes");
+        write(&log, 1, vec![entry(1), entry(5)]).await;
+        write(&log, 3, vec![entry(7)]).await;
+
+        assert_eq!(log.entries(1, 1, 2).expect("reads").len(), 1);
+        assert_eq!(indexes(&log, 1), [1, 2, 3, 4, 5]);
+        assert_eq!(log.store_entries(2, b"").expect("reads").len(), 1);
+        assert_eq!(log.last_entry(3).expect("reads").map(|(index, _)| index), Some(9));
+        assert_eq!(log.groups().expect("reads"), [1, 2, 3]);
+        assert!(!log.has_failed());
     }
 
     #[tokio::test]

@@ -3,9 +3,13 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
+use saturn_chaos_tests::damage::files_in;
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{Cluster, ClusterOptions, Faults, LogTolerance, eventually, now_ms};
+use serde_json::json;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 
 const TENANT: &str = "disks";
 const LIMIT: Duration = Duration::from_secs(30);
@@ -116,4 +120,63 @@ async fn wait_healthy(cluster: &Cluster) -> Result<()> {
         Ok(Some(()))
     })
     .await
+}
+
+fn noise(bytes: usize) -> String {
+    std::iter::repeat_with(fastrand::alphanumeric).take(bytes).collect()
+}
+
+/// Stores dashboards until the metadata is in a table file, none of whose blocks are cached yet.
+async fn flush_metadata(cluster: &Cluster) -> Result<()> {
+    let raft = cluster.nodes()[0].data_dir.join("raft");
+    let logs = || {
+        let files = files_in(&raft).into_iter();
+        Vec::from_iter(files.filter(|file| file.extension().is_some_and(|extension| extension == "log")))
+    };
+
+    // A flush begins with a new log, and ends by deleting the old one.
+    let before = logs();
+    while logs() == before {
+        let dashboard = json!({"uid": "large", "title": "Large", "description": noise(1 << 18)});
+        cluster.endpoint(0, TENANT).post_json("/api/v1/dashboards", &dashboard).await?.check(200, "")?;
+    }
+    eventually("the flush ends", LIMIT, async || Ok(before.iter().all(|log| !log.exists()).then_some(())))
+        .await
+}
+
+#[tokio::test]
+async fn node_responds_while_reads_of_its_metadata_hang() -> Result<()> {
+    let extra_args = vec!["--cluster.shards=1".to_owned()];
+    let options = ClusterOptions { nodes: 1, with_faults: true, extra_args, ..ClusterOptions::default() };
+    let mut cluster = Cluster::start_with(options).await?;
+    cluster.tolerate(LogTolerance::Errors);
+
+    // These fill blocks that no background task reads, and in which the fleets of other tenants would be.
+    for tenant in ["a", "z"] {
+        let endpoint = cluster.endpoint(0, tenant);
+        let config = format!("# {}\n{{}}", noise(10_000));
+        endpoint
+            .send(endpoint.request("POST", "/api/v1/agents/configs/c")?.body(config))
+            .await?
+            .check(200, "")?;
+    }
+    flush_metadata(&cluster).await?;
+    cluster.set_faults(0, Faults { hangs: true, ..Faults::default() })?;
+
+    let mut listings = JoinSet::new();
+    for tenant in 0..2 * std::thread::available_parallelism()?.get() {
+        let endpoint = cluster.endpoint(0, &format!("tenant-{tenant}"));
+        listings.spawn(async move { endpoint.get("/api/v1/agents", &[]).await });
+    }
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    if let Some(result) = listings.try_join_next() {
+        bail!("a listing has not waited for the disk: {result:?}");
+    }
+
+    let loaded = timeout(LIMIT, cluster.endpoint(0, "a").get("/api/v1/agents", &[])).await;
+    loaded.context("a listing that needs no disk is blocked")??.check(200, "")?;
+
+    cluster.set_faults(0, Faults::default())?;
+    listings.join_all().await;
+    cluster.finish().await
 }
