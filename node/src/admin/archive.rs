@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::response::Response;
 use saturn_api::{ApiError, Params, Warnings, success_of};
+use saturn_cluster::{CallError, ClusterError};
 use saturn_model::{Selection, TenantId};
 use saturn_proto::report::{ArchiveNodeReport, ArchiveReport};
 
@@ -81,7 +82,21 @@ pub(crate) async fn plan_restore(
 
 fn cannot_restore(error: anyhow::Error) -> ApiError {
     let message = format!("cannot restore: {error:#}");
-    if error.is::<RestoreConflict>() { ApiError::conflict(message) } else { ApiError::unavailable(message) }
+    if is_conflict(&error) { ApiError::conflict(message) } else { ApiError::unavailable(message) }
+}
+
+/// Whether this node or the leader of a shard has rejected the restore, so that a retry cannot help.
+fn is_conflict(error: &anyhow::Error) -> bool {
+    let cluster_error = match error.downcast_ref() {
+        Some(CallError::Cluster(inner)) => Some(inner),
+        _ => error.downcast_ref(),
+    };
+
+    match cluster_error {
+        Some(ClusterError::Unavailable(_)) => false,
+        Some(_) => true,
+        None => error.is::<RestoreConflict>(),
+    }
 }
 
 fn restore_options(params: &Params) -> Result<RestoreOptions, ApiError> {

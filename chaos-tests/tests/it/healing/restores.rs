@@ -74,6 +74,27 @@ async fn a_restore_from_half_an_archive_fails_and_resumes() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_conflicts_with_an_unfinished_one_of_other_samples() -> Result<()> {
+    let archive = tempfile::tempdir()?;
+    let original = Deployment::start(1, Some(archive.path()), &[]).await?;
+    original.write(&Model::new(10).add(20, days_ago(3), 1)).await?;
+    original.retry_saturnctl(&["archive", "save", "--all"]).await?;
+    original.cluster.finish().await?;
+
+    std::fs::remove_dir_all(archive.path().join("shards/0001"))?;
+    let restored = Deployment::start(1, Some(archive.path()), &[]).await?;
+    let key = restored.saturnctl(&["key", "create", "operator", "--scope=admin", "--all-tenants"]).await?;
+    let admin = restored.endpoint(0).with_key(key.trim());
+    let restore =
+        async |scope: &[(&str, String)]| admin.post_form("/api/v1/admin/archive/restore", scope).await;
+
+    restore(&[("tenant", TENANT.to_owned())]).await?.check(200, "")?;
+    restore(&[]).await?.check(409, "another restore is not finished")?;
+    restore(&[("tenant", "other".to_owned())]).await?.check(409, "another restore is not finished")?;
+    restored.cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_maximum_lag_uploads_open_windows_without_a_command() -> Result<()> {
     let archive = tempfile::tempdir()?;
     let mut original = Deployment::start(1, Some(archive.path()), &["--archive.lag-max=5m"]).await?;
