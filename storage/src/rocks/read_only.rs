@@ -67,7 +67,7 @@ impl Rocks {
     }
 
     /// Opens a database whose files may be damaged, with the writes before the first damage in its log.
-    pub(super) fn open_damaged(path: &Path, encryption: &Encryption) -> Result<Self, StorageError> {
+    pub(crate) fn open_damaged(path: &Path, encryption: &Encryption) -> Result<Self, StorageError> {
         encrypted::require_key(path, encryption)?;
         let mut options = encrypted::apply(encryption, database_options(OPEN_FILES_MAX));
         options.set_paranoid_checks(false);

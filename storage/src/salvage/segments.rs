@@ -112,7 +112,7 @@ fn salvage_tier(
     salvage: &mut Salvage<'_>,
 ) -> Result<(), StorageError> {
     // The block cache may still have the intact data, which would hide the damage.
-    let uncached = Rocks::open_read_only(&store.options.dir.join("rocks"), &store.options.encryption)?;
+    let uncached = Rocks::open_damaged(&store.options.dir.join("rocks"), &store.options.encryption)?;
     let probe = probe(store, &uncached, shard, &tier.segment, true)?;
     if probe.lost.is_empty() {
         return Ok(());

@@ -133,3 +133,27 @@ fn corrupt_downsampled_data_is_rebuilt() {
     assert!(engine.scrub().expect("scrubbed").is_clean());
     assert!(read() < 250);
 }
+
+#[test]
+fn a_truncated_file_of_downsampled_data_is_rebuilt_while_the_engine_runs() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let engine = open(dir.path(), None);
+    append(&engine, &(0..24 * 60).map(|t| (1, i64::from(t) * 60_000, f64::from(t * t))).collect::<Vec<_>>());
+    engine.flush().expect("flushed");
+    engine.maintain(TimestampMs(FAR)).expect("merged");
+
+    let shard = engine.store().existing_shard(ShardId(1)).expect("known");
+    let damaged = shard.tier_segments()[0].segment.key;
+    let files = engine.store().rocks.data_files().expect("listed");
+    let file = files.iter().find(|file| file.holds(damaged)).expect("there");
+    fs::write(dir.path().join("rocks").join(&file.name), b"short").expect("written");
+    engine.store().rocks.suspects.add_segment(damaged);
+
+    let record = &mut |loss| panic!("{loss:?}");
+    let salvage = &mut crate::Salvage { keep_in: dir.path().join("kept"), record };
+    engine.salvage_segments(salvage).expect("salvaged");
+    assert!(!tier_numbers(&engine).contains(&damaged.segment));
+
+    engine.maintain(TimestampMs(FAR)).expect("removes the file");
+    assert!(engine.scrub().expect("scrubbed").is_clean());
+}
