@@ -7,11 +7,11 @@ use anyhow::{Context as _, Result, ensure};
 use clap::ValueEnum as _;
 use fastrand::Rng;
 
-use super::deployment::{NODES, SITES, ZONES, saturnctl, saturnctl_patiently};
+use super::deployment::{LIMIT, NODES, SITES, ZONES, saturnctl, saturnctl_patiently};
 use super::operations::Operator;
-use crate::Links as _;
 use crate::damage::{FileKind, copy_dir, damage};
 use crate::scenarios::Fault;
+use crate::{Links as _, eventually};
 
 /// The faults that impair one node.
 const NODE_FAULTS: [Fault; 12] = [
@@ -139,7 +139,12 @@ async fn damage_file(operator: &mut Operator, victim: usize) -> Result<()> {
         cluster.endpoint(victim, "any").with_header("Authorization", &cluster.operator_authorization()?);
     let scrub = node.post_form("/api/v1/admin/tsdb/scrub", &[]).await?;
     ensure!(scrub.status == 200 || scrub.status == 503, "{scrub:?}");
-    operator.hold().await
+    operator.hold().await?;
+
+    eventually("the damage is healed", LIMIT, async || {
+        Ok((node.own_metric("saturn_storage_scrub_damage").await? == 0).then_some(()))
+    })
+    .await
 }
 
 async fn drain(operator: &mut Operator, victim: usize) -> Result<()> {
