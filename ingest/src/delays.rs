@@ -20,6 +20,8 @@ const WAIT_SECONDS_MAX: usize = 30;
 const DEFAULT_WAIT_MS: i64 = 3_000;
 /// A request with older samples is a backfill, which rules do not wait for.
 const BACKFILL_AGE_MS: i64 = 600_000;
+/// After this long without a request that is too late for rules, the next one begins another backlog.
+const LATE_RUN_GAP_MS: i64 = 120_000;
 /// A request is counted for one to two of these periods.
 const PERIOD: Duration = Duration::from_secs(300);
 
@@ -39,10 +41,86 @@ struct Arrival {
     late: usize,
 }
 
+/// Selects the requests in a histogram.
+#[derive(Clone, Copy, Debug)]
+pub enum CountedRequests {
+    /// These show whether rules have missed samples.
+    All,
+    /// Without the backlog of a sender that has reconnected, which does not predict the delay of later samples.
+    Usual,
+}
+
+/// The histograms of one tenant in one period.
+#[derive(Default)]
+struct TenantDelays {
+    all: DelayHistogram,
+    usual: DelayHistogram,
+}
+
+/// A tenant's requests that were too late for rules. A long gap, or a request with older samples, begins another run.
+struct LateRun {
+    /// The arrival of the first request.
+    first_ms: i64,
+    /// The arrival of the last request.
+    last_ms: i64,
+    /// The oldest sample.
+    oldest_ms: i64,
+}
+
+/// The requests of the last two periods.
+struct RecentRequests {
+    period_start: Instant,
+    /// The current period, and the previous one.
+    periods: [HashMap<TenantId, TenantDelays>; 2],
+    late_runs: HashMap<TenantId, LateRun>,
+}
+
+impl RecentRequests {
+    fn new() -> Self {
+        Self { period_start: Instant::now(), periods: Default::default(), late_runs: HashMap::new() }
+    }
+
+    fn count(&mut self, tenant: &TenantId, oldest_ms: i64, now_ms: i64) {
+        if self.period_start.elapsed() > PERIOD {
+            self.period_start = Instant::now();
+            self.periods.swap(0, 1);
+            self.periods[0].clear();
+            self.late_runs.retain(|_, run| now_ms - run.last_ms <= LATE_RUN_GAP_MS);
+        }
+
+        let seconds = usize::try_from(now_ms.saturating_sub(oldest_ms) / 1000).unwrap_or(0);
+        if seconds >= WAIT_SECONDS_MAX {
+            self.extend_late_run(tenant, oldest_ms, now_ms);
+        }
+        // A sender that stays behind soon sends samples that are newer than its first late request.
+        let is_backlog =
+            self.late_runs.get(tenant).is_some_and(|run| oldest_ms < run.first_ms && run.first_ms <= now_ms);
+
+        let current = &mut self.periods[0];
+        if !current.contains_key(tenant) {
+            current.insert(tenant.clone(), TenantDelays::default());
+        }
+        let delays = current.get_mut(tenant).expect("it is there");
+        let bucket = seconds.min(WAIT_SECONDS_MAX - 1);
+        delays.all[bucket] += 1;
+        delays.usual[bucket] += u32::from(!is_backlog);
+    }
+
+    fn extend_late_run(&mut self, tenant: &TenantId, oldest_ms: i64, now_ms: i64) {
+        if let Some(run) = self.late_runs.get_mut(tenant)
+            && (now_ms - run.last_ms).abs() <= LATE_RUN_GAP_MS
+            && oldest_ms >= run.oldest_ms
+        {
+            run.last_ms = now_ms;
+        } else {
+            self.late_runs.insert(tenant.clone(), LateRun { first_ms: now_ms, last_ms: now_ms, oldest_ms });
+        }
+    }
+}
+
 /// The ingestion delays that this node has observed.
 pub struct IngestDelays {
-    /// The start of the current period, and the histograms of the current and the previous period.
-    counted: Mutex<(Instant, [HashMap<TenantId, DelayHistogram>; 2])>,
+    recent: Mutex<RecentRequests>,
     late: Family<TenantLabel, Counter>,
     /// The end of the last outage, and the time until which older samples count as its backlog.
     outage_end_ms: AtomicI64,
@@ -57,7 +135,7 @@ impl IngestDelays {
         let help = "Samples that arrived more than 30s after their timestamp, too late for rule evaluation";
         registry.register("saturn_rule_late_samples", help, late.clone());
         Self {
-            counted: Mutex::new((Instant::now(), Default::default())),
+            recent: Mutex::new(RecentRequests::new()),
             late,
             outage_end_ms: AtomicI64::new(i64::MIN),
             backlog_until_ms: AtomicI64::new(i64::MIN),
@@ -70,7 +148,7 @@ impl IngestDelays {
     pub fn expect_backlog(&self, outage_end_ms: i64, until_ms: i64) {
         self.outage_end_ms.store(outage_end_ms, Ordering::Relaxed);
         self.backlog_until_ms.store(until_ms, Ordering::Relaxed);
-        self.counted.lock().1 = Default::default();
+        self.recent.lock().periods = Default::default();
         self.backlogs.lock().clear();
     }
 
@@ -110,30 +188,26 @@ impl IngestDelays {
         if age_ms > BACKFILL_AGE_MS {
             return;
         }
-        let seconds = usize::try_from(age_ms / 1000).unwrap_or(0);
-        if seconds >= WAIT_SECONDS_MAX {
+        if age_ms >= WAIT_SECONDS_MAX as i64 * 1000 {
             self.late.get_or_create(&TenantLabel { tenant: tenant.to_string() }).inc_by(late as u64);
         }
-        let mut counted = self.counted.lock();
-        let (since, times) = &mut *counted;
-        if since.elapsed() > PERIOD {
-            *since = Instant::now();
-            times.swap(0, 1);
-            times[0].clear();
-        }
-        if !times[0].contains_key(tenant) {
-            times[0].insert(tenant.clone(), DelayHistogram::default());
-        }
-        let counts = times[0].get_mut(tenant).expect("it is there");
-        counts[seconds.min(WAIT_SECONDS_MAX - 1)] += 1;
+        self.recent.lock().count(tenant, oldest_ms, now_ms);
     }
 
     /// The histograms of those tenants that have recent writes.
-    pub fn histograms(&self, tenants: &[TenantId]) -> HashMap<TenantId, DelayHistogram> {
-        let counted = self.counted.lock();
+    pub fn histograms(
+        &self,
+        tenants: &[TenantId],
+        requests: CountedRequests,
+    ) -> HashMap<TenantId, DelayHistogram> {
+        let recent = self.recent.lock();
         let mut found = HashMap::new();
-        for times in &counted.1 {
-            for (tenant, counts) in tenants.iter().filter_map(|tenant| times.get_key_value(tenant)) {
+        for period in &recent.periods {
+            for (tenant, delays) in tenants.iter().filter_map(|tenant| period.get_key_value(tenant)) {
+                let counts = match requests {
+                    CountedRequests::All => &delays.all,
+                    CountedRequests::Usual => &delays.usual,
+                };
                 add_delays(found.entry(tenant.clone()).or_default(), counts);
             }
         }
@@ -171,6 +245,46 @@ pub fn late_percent(counts: &DelayHistogram) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const MINUTE: i64 = 60_000;
+
+    /// Records five minutes of a punctual sender, and the requests that `late` lists as their arrival times and ages.
+    fn delays_with(late: impl IntoIterator<Item = (i64, i64)>, requests: CountedRequests) -> DelayHistogram {
+        let delays = IngestDelays::new(&mut Registry::default());
+        let tenant = TenantId::new("a").unwrap();
+        let punctual = (0..300).map(|second| (second * 1000, 500));
+        let mut all = Vec::from_iter(punctual.chain(late));
+        all.sort_by_key(|(now_ms, _)| *now_ms);
+
+        for (now_ms, age_ms) in all {
+            delays.observe_tenant(&tenant, Arrival { oldest_ms: now_ms - age_ms, late: 0 }, now_ms);
+        }
+        delays.histograms(std::slice::from_ref(&tenant), requests)[&tenant]
+    }
+
+    /// Ten minutes of requests, which arrive within 600 ms.
+    fn backlog(at_ms: i64) -> impl Iterator<Item = (i64, i64)> {
+        (0..600).map(move |number| (at_ms + number, (600 - number) * 1000))
+    }
+
+    #[test]
+    fn backlogs_are_reported_but_do_not_prolong_the_wait() {
+        let two_backlogs = || [(0, 40_000)].into_iter().chain(backlog(MINUTE)).chain(backlog(4 * MINUTE));
+        assert_eq!(rule_wait_ms(&delays_with(two_backlogs(), CountedRequests::Usual)), 1000);
+        assert!(late_percent(&delays_with(two_backlogs(), CountedRequests::All)) > 50.0);
+    }
+
+    #[test]
+    fn rules_wait_for_senders_that_stay_late() {
+        let always_late = (0..300).map(|second| (second * 1000, 2 * MINUTE));
+        assert_eq!(rule_wait_ms(&delays_with(always_late, CountedRequests::Usual)), 30_000);
+
+        let once_a_minute = (0..5).map(|minute| (minute * MINUTE, MINUTE - 1000));
+        assert_eq!(rule_wait_ms(&delays_with(once_a_minute, CountedRequests::Usual)), 30_000);
+
+        let slower_after_a_backlog = backlog(0).chain((1..300).map(|second| (second * 1000, 12_500)));
+        assert_eq!(rule_wait_ms(&delays_with(slower_after_a_backlog, CountedRequests::Usual)), 13_000);
+    }
 
     #[test]
     fn the_wait_covers_nearly_all_requests() {

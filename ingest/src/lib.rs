@@ -48,7 +48,7 @@ mod writer;
 mod zero_copy;
 
 pub use appender::{AppendError, Appender};
-pub use delays::{DelayHistogram, IngestDelays, add_delays, late_percent, rule_wait_ms};
+pub use delays::{CountedRequests, DelayHistogram, IngestDelays, add_delays, late_percent, rule_wait_ms};
 pub use import::copied::{CopiedHistory, PreparedHistory};
 pub use settings::{parse_settings, retained_inputs};
 pub use sources::Sources;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use saturn_api::Precondition;
 use saturn_cluster::{CallError, NodeState, Rejection, Reply, Service};
-use saturn_ingest::{DelayHistogram, add_delays};
+use saturn_ingest::{CountedRequests, DelayHistogram, add_delays};
 use saturn_model::{MetricWatch, ShardId, TenantId, TimestampMs};
 use saturn_ruler::alertmanager::matchers::LabelSet;
 use saturn_ruler::alertmanager::notifier::AlertSource;
@@ -47,6 +47,8 @@ pub(crate) enum AlertingRequest {
     Events(EventQuery),
     /// To any node: returns the ingestion delays that it has observed for these tenants.
     Delays(Vec<TenantId>),
+    /// The same without backlogs. It needs metadata version 12.
+    UsualDelays(Vec<TenantId>),
     /// To any node: returns the share of its evaluation capacity that it uses.
     Busy,
     /// To a follower of this shard's Raft group: asks it to become the leader.
@@ -340,8 +342,17 @@ impl AlertingClient {
     }
 
     /// Returns the ingestion delays of tenants, summed over the nodes that respond.
-    pub(crate) async fn delays(&self, tenants: &[TenantId]) -> HashMap<TenantId, DelayHistogram> {
-        let request = AlertingRequest::Delays(tenants.to_vec());
+    pub(crate) async fn delays(
+        &self,
+        tenants: Vec<TenantId>,
+        requests: CountedRequests,
+    ) -> HashMap<TenantId, DelayHistogram> {
+        let is_upgraded = self.state.cluster().is_ok_and(|cluster| cluster.has_recomputation());
+        let request = match requests {
+            CountedRequests::Usual if is_upgraded => AlertingRequest::UsualDelays(tenants),
+            _ => AlertingRequest::Delays(tenants),
+        };
+
         let (responses, _) =
             self.call_all::<HashMap<TenantId, DelayHistogram>>(&request).await.unwrap_or_default();
         let mut all = HashMap::new();

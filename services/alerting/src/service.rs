@@ -16,7 +16,7 @@ use saturn_cluster::{
     ServiceCall, ServiceError, ServiceResult, Services, Serving, StandbyDocuments, StandbyService,
     encode_json,
 };
-use saturn_ingest::{Ingest, IngestDelays, rule_wait_ms};
+use saturn_ingest::{CountedRequests, Ingest, IngestDelays, rule_wait_ms};
 use saturn_model::{ShardId, TenantId, TimestampMs};
 use saturn_query_frontend::GlobalView;
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
@@ -299,7 +299,7 @@ impl Alerting {
             let is_due = !tenants.is_empty() && self.evaluation.outages.is_settled();
             if is_due {
                 tenants.extend(self.led_shards.source_tenants().list(&self.client.state).await);
-                let delays = self.client.delays(&Vec::from_iter(tenants)).await;
+                let delays = self.client.delays(Vec::from_iter(tenants), CountedRequests::Usual).await;
                 let waits = delays.into_iter().map(|(tenant, counts)| (tenant, rule_wait_ms(&counts)));
                 *self.evaluation.waits_ms.lock() = waits.collect();
             }
@@ -378,7 +378,12 @@ impl Alerting {
                 })
                 .await?
             }
-            AlertingRequest::Delays(tenants) => encode_json(&self.delays.histograms(&tenants)),
+            AlertingRequest::Delays(tenants) => {
+                encode_json(&self.delays.histograms(&tenants, CountedRequests::All))
+            }
+            AlertingRequest::UsualDelays(tenants) => {
+                encode_json(&self.delays.histograms(&tenants, CountedRequests::Usual))
+            }
             AlertingRequest::FindRules(search) => {
                 self.read_for(search.group.tenant.clone(), move |this| {
                     let shards = this.led_shards.shards_with_all_groups(&search.group.tenant);

@@ -70,6 +70,27 @@ async fn late_samples_are_reported_to_users() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_delivered_backlog_does_not_delay_alerts() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let endpoint = cluster.endpoint(0, "team");
+    for age_ms in (0..60).rev().map(|scrapes| scrapes * 5000) {
+        let series = Series::new(&[("__name__", "old")], &[(now_ms() - age_ms, 1.0)]);
+        endpoint.write(&[series]).await?.check(204, "")?;
+    }
+    set_rules(&endpoint, "ns", "{name: g, interval: 1s, rules: [{alert: Down, expr: up == 0}]}").await?;
+    let rules_have = async |text| endpoint.get("/api/v1/rules", &[]).await?.check(200, text);
+    rules_have("contained samples at least 30s old").await?;
+    // The node measures the delays soon after it has loaded the first rule.
+    tokio::time::sleep(Duration::from_secs(3)).await;
+
+    endpoint.write(&[Series::new(&[("__name__", "up")], &[(now_ms(), 0.0)])]).await?.check(204, "")?;
+    let below_the_longest_wait = Duration::from_secs(25);
+    eventually("the alert fires", below_the_longest_wait, async || rules_have("firing").await.map(Some))
+        .await?;
+    cluster.finish().await
+}
+
+#[tokio::test]
 async fn rules_wait_for_the_samples_of_their_source_tenants() -> Result<()> {
     const DELAY_MS: i64 = 20_000;
     let cluster = Cluster::start(1).await?;

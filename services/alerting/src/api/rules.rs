@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use saturn_api::{ApiError, Caller, Params, Precondition, Tenant, Tenants, TextBody, Warnings, success_of};
 use saturn_cluster::Rejection;
-use saturn_ingest::{DelayHistogram, late_percent};
+use saturn_ingest::{CountedRequests, DelayHistogram, late_percent};
 use saturn_model::{TenantId, work};
 use saturn_ruler::aggregation::AGGREGATION_NAMESPACE;
 use saturn_ruler::rules::{
@@ -120,7 +120,7 @@ impl Alerting {
             let sources = SourceTenants::of(groups.iter().flatten().map(|(_, group)| group));
             let mut inputs = sources.list(&self.client.state).await;
             inputs.insert(tenant.clone());
-            (groups, self.client.delays(&Vec::from_iter(inputs)).await)
+            (groups, self.client.delays(Vec::from_iter(inputs), CountedRequests::All).await)
         };
         let ((groups, delays), states) =
             tokio::join!(reading, self.client.call_all::<Vec<GroupReport>>(&request));
