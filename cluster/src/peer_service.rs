@@ -270,6 +270,7 @@ impl Peer for PeerService {
 
         // The append runs in its own task, so that it is completed even if the caller hangs up.
         let engine = replica.engine.clone();
+        let placement = Arc::clone(&replica.placement);
         let appending = async move {
             let _held = [held, expanded];
             replica.append(received.request).await
@@ -277,7 +278,7 @@ impl Peer for PeerService {
         let append = tokio::spawn(appending.in_current_span());
         let replies = append.await.map_err(|e| Status::internal(e.to_string()))?;
 
-        let is_overloaded = self.peer_health.backpressure().is_overloaded();
+        let is_overloaded = self.peer_health.backpressure().is_overloaded(placement.idle_time());
         let mut reply =
             wire::append_reply_message(replies, Some(self.positions.own_message()), is_overloaded);
         received.wanted.add_to(&mut reply, &engine);

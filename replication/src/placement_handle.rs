@@ -9,6 +9,7 @@ use std::any::Any;
 use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 use saturn_model::ShardId;
@@ -31,6 +32,8 @@ pub struct PlacementHandle {
     persist: Mutex<PersistFn>,
     /// Valid records that wait for `persist`: the task that gets it next stores them all.
     waiting: Mutex<Vec<(ShardId, ShardRecord)>>,
+    /// When `persist` last returned. `None` while it runs.
+    idle_since: Mutex<Option<Instant>>,
 }
 
 /// The members, the tenant settings and the API keys, with their version.
@@ -87,12 +90,18 @@ impl PlacementHandle {
             current: RwLock::new(Arc::new(placement)),
             persist: Mutex::new(Box::new(persist)),
             waiting: Mutex::default(),
+            idle_since: Mutex::new(Some(Instant::now())),
         }
     }
 
     /// Returns the current placement.
     pub fn load(&self) -> Arc<Placement> {
         Arc::clone(&self.current.read())
+    }
+
+    /// Returns how long no change has been waiting for the disk.
+    pub fn idle_time(&self) -> Duration {
+        self.idle_since.lock().map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Adopts a record of a shard if it is newer. Blocks while it is stored.
@@ -121,7 +130,12 @@ impl PlacementHandle {
             return Ok(Adoption::Adopted);
         }
         placement.validate()?;
-        let guard = persist(&placement).map_err(AdoptError::Persist)?;
+
+        *self.idle_since.lock() = None;
+        let persisted = persist(&placement);
+        *self.idle_since.lock() = Some(Instant::now());
+
+        let guard = persisted.map_err(AdoptError::Persist)?;
         *self.current.write() = Arc::new(placement);
         drop(guard);
         Ok(Adoption::Adopted)

@@ -49,9 +49,11 @@ impl Backpressure {
         ClientWriteGuard { backpressure: self, number }
     }
 
-    /// Whether clients of this node wait too long.
-    pub(crate) fn is_overloaded(&self) -> bool {
-        self.writes.lock().first_key_value().is_some_and(|(_, began)| began.elapsed() >= OVERLOADED_AFTER)
+    /// Whether clients of this node wait too long. The time until the placement was last stored does not count: writes
+    /// wait for that while shards move, and one slow disk would then delay the writes of all nodes.
+    pub(crate) fn is_overloaded(&self, placement_idle_time: Duration) -> bool {
+        let longest_wait = self.writes.lock().first_key_value().map(|(_, began)| began.elapsed());
+        longest_wait.is_some_and(|wait| wait.min(placement_idle_time) >= OVERLOADED_AFTER)
     }
 
     /// Records a peer's report of whether it is overloaded.
@@ -75,13 +77,22 @@ mod tests {
     fn the_oldest_write_counts() {
         let backpressure = Backpressure::default();
         let (old, new) = (backpressure.begin(), backpressure.begin());
-        assert!(!backpressure.is_overloaded());
+        assert!(!backpressure.is_overloaded(Duration::MAX));
         backpressure.writes.lock().insert(old.number, Instant::now() - OVERLOADED_AFTER);
-        assert!(backpressure.is_overloaded());
+        assert!(backpressure.is_overloaded(Duration::MAX));
         drop(old);
-        assert!(!backpressure.is_overloaded());
+        assert!(!backpressure.is_overloaded(Duration::MAX));
         drop(new);
         assert!(backpressure.writes.lock().is_empty());
+    }
+
+    #[test]
+    fn the_wait_for_the_placement_does_not_count() {
+        let backpressure = Backpressure::default();
+        let write = backpressure.begin();
+        backpressure.writes.lock().insert(write.number, Instant::now() - 5 * OVERLOADED_AFTER);
+        assert!(!backpressure.is_overloaded(OVERLOADED_AFTER / 2));
+        assert!(backpressure.is_overloaded(OVERLOADED_AFTER));
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Tests temporary disk failures: the operator is warned, and the storage recovers automatically once the
 //! disk works.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use saturn_chaos_tests::damage::files_in;
@@ -178,5 +178,35 @@ async fn node_responds_while_reads_of_its_metadata_hang() -> Result<()> {
 
     cluster.set_faults(0, Faults::default())?;
     listings.join_all().await;
+    cluster.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slow_disk_does_not_delay_the_writes_of_other_nodes_while_shards_move() -> Result<()> {
+    const SYNC_TIME: Duration = Duration::from_secs(1);
+    let options = ClusterOptions { nodes: 4, with_faults: true, ..ClusterOptions::default() };
+    let mut cluster = Cluster::start_with(options).await?;
+    cluster.tolerate(LogTolerance::Errors);
+    let write_for_a_while = async |index| {
+        let began = Instant::now();
+        let mut latencies = Vec::new();
+        while began.elapsed() < 12 * SYNC_TIME {
+            let sent = Instant::now();
+            write(&cluster, index, now_ms()).await?;
+            latencies.push(sent.elapsed());
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        anyhow::Ok(latencies)
+    };
+
+    cluster.saturnctl(1, &["ring", "drain", "node-4", "--yes"])?;
+    cluster.set_faults(0, Faults { sync_ms: SYNC_TIME.as_millis().try_into()?, ..Faults::default() })?;
+    let (of_slow_node, of_other_node) = tokio::try_join!(write_for_a_while(0), write_for_a_while(1))?;
+
+    let has_waited = |latency: &Duration| *latency >= SYNC_TIME;
+    ensure!(of_slow_node.iter().any(has_waited), "no write has waited for a move: {of_slow_node:?}");
+    ensure!(!of_other_node.windows(3).any(|three| three.iter().all(has_waited)), "{of_other_node:?}");
+
+    cluster.set_faults(0, Faults::default())?;
     cluster.finish().await
 }
