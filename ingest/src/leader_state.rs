@@ -96,4 +96,6 @@ pub(crate) struct LedPair {
     pub(crate) pair: Pair,
     /// When a majority last confirmed the leadership.
     pub(crate) confirmed: Instant,
+    /// The term of the tenant's replication. In other terms, another region may have stored samples of the pair.
+    pub(crate) replication_term: u64,
 }

@@ -1,7 +1,7 @@
 //! Elects the replica of an HA pair and decides about its samples, as the pair's shard leader.
 //!
 //! The terms of the election are stored in the leader's Raft group. The coverage of each series is only in
-//! memory, and a new leader has it rebuilt from the stored samples.
+//! memory. A new leader, or a region that has become the primary, has it rebuilt from the stored samples.
 
 use std::time::{Duration, Instant};
 
@@ -48,6 +48,12 @@ impl LeaderCache {
                 return Err(error.into());
             }
             led.confirmed = Instant::now();
+        }
+
+        let replication_term = writer.tenant.replication.as_ref().map_or(0, |state| state.term);
+        if led.replication_term != replication_term {
+            led.pair.forget_series(latest_ms(writer));
+            led.replication_term = replication_term;
         }
 
         let pair = &mut led.pair;
@@ -100,7 +106,7 @@ impl LeaderCache {
             }
         };
         let pair = Pair::new(election, horizon_ms, self.pair_series.empty_reservation());
-        Ok(Some(LedPair { pair, confirmed: Instant::now() }))
+        Ok(Some(LedPair { pair, confirmed: Instant::now(), replication_term: 0 }))
     }
 }
 

@@ -128,6 +128,14 @@ impl Pair {
         candidates.iter().map(judge).collect()
     }
 
+    /// Forgets all series, so that their coverage before `horizon_ms` is read from the stored samples.
+    pub(crate) fn forget_series(&mut self, horizon_ms: i64) {
+        self.series.clear();
+        self.indexes.clear();
+        self.reservation.resize(0);
+        self.horizon_ms = horizon_ms;
+    }
+
     /// Forgets the series that had no sample since the last call.
     pub(crate) fn evict_idle(&mut self) {
         let before = self.series.len();

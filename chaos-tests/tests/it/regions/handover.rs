@@ -157,3 +157,42 @@ async fn each_delta_counts_once_through_changes_of_the_primary() -> Result<()> {
     ensure!(increase == "22", "{increase}");
     tokio::try_join!(eu.finish(), us.finish()).map(drop)
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_scrape_of_an_ha_pair_is_stored_once_through_changes_of_the_primary() -> Result<()> {
+    const INTERVAL_MS: i64 = 15_000;
+    let (eu, us) = start_pair(options).await?;
+    let start_ms = now_ms() - 30 * INTERVAL_MS;
+    let send = async |cluster: &Cluster, replica, scrapes: std::ops::Range<i64>| {
+        let offset_ms = if replica == "a" { 0 } else { 4000 };
+        let labels = [("__name__", "paired"), ("__replica__", replica), ("cluster", "prod")];
+        let samples =
+            Vec::from_iter(scrapes.map(|scrape| (start_ms + scrape * INTERVAL_MS + offset_ms, 1.0)));
+        eventually("the scrapes are accepted", LIMIT, async || {
+            cluster
+                .endpoint(0, TENANT)
+                .write(&[Series::new(&labels, &samples)])
+                .await?
+                .check(204, "")
+                .map(Some)
+        })
+        .await
+    };
+    let check_count = async |cluster: &Cluster, expected: &str| {
+        let found = cluster.endpoint(0, TENANT).query("count_over_time(paired[1h])", now_ms()).await?;
+        let found = found.complete()?;
+        ensure!(found.single()? == expected, "{found:?}");
+        Ok(())
+    };
+
+    // In each new primary, the replica that was behind is the first to send.
+    send(&eu, "a", 0..10).await?;
+    us.saturnctl(0, &["region", "failover", TENANT, "--yes"])?;
+    send(&us, "b", 0..20).await?;
+    check_count(&us, "20").await?;
+
+    eu.saturnctl(0, &["region", "failback", TENANT, "--yes"])?;
+    send(&eu, "a", 10..30).await?;
+    check_count(&eu, "30").await?;
+    tokio::try_join!(eu.finish(), us.finish()).map(drop)
+}
