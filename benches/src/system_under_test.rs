@@ -93,9 +93,9 @@ impl SystemUnderTest {
     fn prepare(mut cluster: Cluster) -> Result<Self> {
         // Under full load a node may log warnings about its disk.
         cluster.tolerate(LogTolerance::Warnings);
-        // A node can ingest faster than the default tenant rate limit allows.
-        cluster
-            .saturnctl(0, &["tenant", "set", "--all", "write_rate_max=unlimited", "series_max=unlimited"])?;
+        // A node can ingest and answer queries faster than the default rate limits allow.
+        let limits = ["write_rate_max=unlimited", "query_rate_max=unlimited", "series_max=unlimited"];
+        cluster.saturnctl(0, &[&["tenant", "set", "--all"][..], &limits].concat())?;
         Ok(Self::Saturn(cluster))
     }
 
