@@ -235,6 +235,9 @@ async fn an_etcd_token_is_renewed_when_it_expires() -> Result<()> {
     let entry = json!({"endpoints": [url], "prefix": "/", "basic_auth": {"username": "a", "password": "b"}});
     let mut agent = Agent::start(receiver.config(json!([{"job_name": "j", "etcd_sd_configs": [entry]}])))?;
     status_has(&agent, "2 up").await?;
-    ensure!(!agent.process()?.log_text().contains("401"));
+
+    // The digits alone can also appear in a timestamp or a port.
+    let log = agent.process()?.log_text();
+    ensure!(!log.contains("401 Unauthorized"), "{log}");
     Ok(())
 }
