@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::fixture::{self, TENANT};
 use saturn_chaos_tests::remote_write::{Series2, compress, encode2};
 use saturn_chaos_tests::{Agent, Cluster, LogTolerance, SaturnBinaries, eventually, now_ms};
 use saturn_test_support::interface;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// Objects whose keys are data, and lists that are empty in some runs. `fields.txt` has the fields of the latter.
 const OPAQUE: [&str; 12] = [
@@ -76,6 +76,18 @@ fn add_fields(path: &str, value: &Value, fields: &mut BTreeSet<String>) {
     }
 }
 
+/// The parameters without which a route would omit some of its fields.
+fn own_parameters(route: &str) -> &'static str {
+    if route.ends_with("/route") || route.ends_with("/links") {
+        "&label=alertname=Always"
+    } else if route == "/api/v1/admin/audit" {
+        // Only a truncated list has warnings.
+        "&limit=1"
+    } else {
+        ""
+    }
+}
+
 async fn response_fields(cluster: &Cluster) -> Result<BTreeSet<String>> {
     let (mut fields, end) = (BTreeSet::new(), now_ms() / 1000);
     let routes = interface::read("routes");
@@ -86,12 +98,7 @@ async fn response_fields(cluster: &Cluster) -> Result<BTreeSet<String>> {
     {
         let name = if route.contains("/label/") { "job" } else { TENANT };
         let path = route.replace("{name}", name).replace("{uid}", "orders");
-        let label = if route.ends_with("/route") || route.ends_with("/links") {
-            "&label=alertname=Always"
-        } else {
-            ""
-        };
-        let request = format!("{path}?{PARAMETERS}&start={}&end={end}{label}", end - 600);
+        let request = format!("{path}?{PARAMETERS}&start={}&end={end}{}", end - 600, own_parameters(route));
         // Some endpoints need other parameters. The reference list says which endpoints must respond.
         if let Ok(response) = fixture::get(cluster, 0, TENANT, &request).await {
             add_fields(&format!("GET {route} "), &response, &mut fields);
@@ -116,11 +123,15 @@ async fn response_fields(cluster: &Cluster) -> Result<BTreeSet<String>> {
 #[tokio::test]
 async fn the_reference_has_the_fields_of_responses() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let options = saturn_chaos_tests::ClusterOptions { nodes: 1, ..fixture::options(dir.path())? };
+    let mut options = fixture::options(dir.path())?;
+    options.nodes = 1;
+    options.intervals.push(("usage", Duration::from_secs(1)));
     let mut cluster = Cluster::start_with(options).await?;
     cluster.tolerate(LogTolerance::Warnings);
     fixture::configure(&cluster)?;
-    let _agent = Agent::start(fixture::agent_config(&cluster.url(0)))?;
+    let mut agent_config = fixture::agent_config(&cluster.url(0));
+    agent_config["agent"]["interval"] = json!("1s");
+    let _agent = Agent::start(agent_config)?;
     cluster.saturnctl(0, &["dashboard", "mark", "deployed", "--time=-1m", "--tenant", TENANT])?;
     let (shop, time_ms) = (cluster.endpoint(0, TENANT), now_ms() - 2000);
     let (samples, exemplars) = (vec![(time_ms, 1.0)], vec![(vec![3, 4], 1.0, time_ms)]);
@@ -141,13 +152,16 @@ async fn the_reference_has_the_fields_of_responses() -> Result<()> {
             .then_some(()))
     })
     .await?;
-    let (listed, started, mut fields) = (interface::read("responses"), Instant::now(), BTreeSet::new());
-    while fields.is_empty() || (!listed.is_subset(&fields) && started.elapsed() < limit) {
-        fields.extend(
-            eventually("all commands succeed", limit, async || response_fields(&cluster).await.map(Some))
-                .await?,
-        );
-    }
+
+    let listed = interface::read("responses");
+    let mut fields = BTreeSet::new();
+    eventually("all listed fields appear", limit, async || {
+        fields.extend(response_fields(&cluster).await?);
+        let missing = Vec::from_iter(listed.difference(&fields));
+        ensure!(missing.is_empty(), "removed from the public interface; restore them: {missing:#?}");
+        Ok(Some(()))
+    })
+    .await?;
     interface::check_observed("responses", fields);
     cluster.finish().await
 }
