@@ -34,7 +34,7 @@ pub(crate) struct RecommendArgs {
     #[arg(long, value_name = "NAME", requires = "apply")]
     metric: Vec<String>,
     /// How long aggregation rules store their input, so that the aggregates can be corrected. 0 drops it at once, which
-    /// also saves active series. [default: 6h]
+    /// also saves active series. [default: 6h; 0 with --yes or --dry-run]
     #[arg(long, value_name = "DURATION", value_parser = retention, requires = "apply")]
     retain_input: Option<Duration>,
     /// Only show the change.
@@ -148,6 +148,10 @@ pub(super) async fn recommend(api: &ApiClient, args: &RecommendArgs, output: Out
     let path = format!("/api/v1/admin/recommendations/{}", TenantId::new(&tenant)?);
     form.extend(args.metric.iter().map(|metric| ("metric", metric.clone())));
     form.extend(args.retain_input.map(|time| ("retain_input", time.as_secs().to_string())));
+    // Scripts rely on saving active series, so only a person who confirms the preview gets the safer default.
+    let asks_for_confirmation = !args.yes && !args.dry_run;
+    form.push(("retain_input_if_possible", asks_for_confirmation.to_string()));
+
     let data: Value = api.admin_post(&path, &form).await?;
     let (report, [before, after, preview]) = (
         Report::deserialize(&data)?,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use saturn_aggregation::{AggregationRule, InputStorage};
-use saturn_api::parameters::{duration, text};
+use saturn_api::parameters::{duration, flag, text};
 use saturn_api::{
     ApiError, Endpoint, Filtering, Params, Permission, RouteGroup, Routes, Tenant, Warnings, form_routes,
     success_of,
@@ -77,17 +77,23 @@ pub(crate) fn routes(recommender: &Arc<Recommender>) -> Vec<RouteGroup> {
     let rules = Endpoint::get("/api/v1/aggregation_rules", "Lists the tenant's aggregation rules.")
         .manual("ingest/aggregation.md")
         .returns::<AggregationRules>();
-    let change =
-        Endpoint::post("/api/v1/admin/recommendations/{name}", "Previews recommendations, or applies them.")
-            .manual("operate/cost.md")
-            .parameters(&[
-                text("name", "The tenant.").in_path(),
-                text("metric", "A metric whose recommendation is wanted. Default: all.").repeated(),
-                USAGE_PERIOD,
-                duration("retain_input", "How long the input of the aggregations is kept."),
-                text("confirm", "The `preview` of an earlier response. Applies it."),
-            ])
-            .returns::<RecommendationPreview>();
+    let change = Endpoint::post(
+        "/api/v1/admin/recommendations/{name}",
+        "Previews recommendations, or applies them.",
+    )
+    .manual("operate/cost.md")
+    .parameters(&[
+        text("name", "The tenant.").in_path(),
+        text("metric", "A metric whose recommendation is wanted. Default: all.").repeated(),
+        USAGE_PERIOD,
+        duration("retain_input", "How long the input of the aggregations is kept. Default: 0."),
+        flag(
+            "retain_input_if_possible",
+            "Makes `retain_input` default to 6h, if all nodes are upgraded and `series_max` has room.",
+        ),
+        text("confirm", "The `preview` of an earlier response. Applies it."),
+    ])
+    .returns::<RecommendationPreview>();
 
     let reads = Routes::new().route(list, recommendations).route(aggregation_rules, rules);
     let changes = Routes::new().route(apply, change);

@@ -10,7 +10,9 @@ use super::Recommendation;
 
 /// The parameter with the duration. Zero drops the input at once.
 const PARAMETER: &str = "retain_input";
-const DEFAULT_MS: i64 = 6 * 3_600_000;
+/// The parameter that retains the input if no duration is given and nothing prevents it.
+const PREFERENCE: &str = "retain_input_if_possible";
+const PREFERRED_MS: i64 = 6 * 3_600_000;
 
 /// The fate of the input of some recommendations.
 pub(super) struct InputRetention {
@@ -36,6 +38,8 @@ impl InputRetention {
             return Err(ApiError::parameter(PARAMETER, "must be 0, or from 1h to 7d"));
         }
 
+        let prefers_retention = params.flag(PREFERENCE)? && requested_ms.is_none();
+
         let inputs: u64 = chosen.iter().filter(|one| one.aggregation.is_some()).map(|one| one.series).sum();
         // The original series stay active for a while beside their renamed successors.
         let obstacle = if !serving.cluster.has_recomputation() {
@@ -49,7 +53,8 @@ impl InputRetention {
             (Some(1..), Some(obstacle)) if inputs > 0 => {
                 return Err(ApiError::conflict(format!("the input cannot be retained, because {obstacle}")));
             }
-            (requested_ms, None) => requested_ms.unwrap_or(DEFAULT_MS),
+            (_, None) if prefers_retention => PREFERRED_MS,
+            (requested_ms, None) => requested_ms.unwrap_or(0),
             (_, Some(_)) => 0,
         };
 
@@ -63,12 +68,15 @@ impl InputRetention {
             ));
         } else if inputs > 0 {
             let reason =
-                obstacle.filter(|_| requested_ms.is_none()).map(|obstacle| format!(", because {obstacle}"));
+                obstacle.filter(|_| prefers_retention).map(|obstacle| format!(", because {obstacle}"));
             notes.push(format!(
                 "The input of the aggregations is dropped at once{}. That also saves active series, but the aggregates \
                  cannot be corrected, and a crash loses up to a minute of them.",
                 reason.unwrap_or_default()
             ));
+            if requested_ms.is_none() && obstacle.is_none() {
+                notes.push("To retain the input instead, pass --retain-input or retain_input.".to_owned());
+            }
         }
         if chosen.iter().any(|one| one.aggregation.is_none()) {
             notes.push(

@@ -94,6 +94,51 @@ async fn every_kind_of_reader_keeps_what_it_needs() -> Result<()> {
     cluster.finish().await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn input_is_retained_by_default_only_for_people_who_confirm() -> Result<()> {
+    let options = ClusterOptions { nodes: 1, with_secret: true, ..ClusterOptions::default() };
+    let cluster = Cluster::start_with(options).await?;
+    let endpoint = cluster.endpoint(0, "shop");
+    let now = now_ms();
+    let samples = Vec::from_iter((-8..12).map(|step| (now + step * 15_000, (step + 10) as f64)));
+    let series = |pod: usize| Series::new(&[("__name__", "orders"), ("pod", &pod.to_string())], &samples);
+    endpoint.write(&Vec::from_iter((0..60).map(series))).await?.check(204, "")?;
+    set_rules(&endpoint, "n", "{name: g, rules: [{record: r, expr: 'sum(rate(orders[5m]))'}]}").await?;
+
+    // Without a terminal, the command prints the preview and declines its own prompt.
+    let preview = |flags: &[&str]| -> Result<String> {
+        let args = [&["metrics", "recommend", "--tenant=shop", "--apply", "--metric=orders"], flags].concat();
+        Ok(String::from_utf8(cluster.saturnctl_command(0, &args).output()?.stdout)?)
+    };
+    let expect = async |flags: &[&str], wanted: &str| {
+        eventually(wanted, LIMIT, async || {
+            let text = preview(flags)?;
+            ensure!(text.contains(wanted), "{flags:?}: {text}");
+            Ok(Some(()))
+        })
+        .await
+    };
+    expect(&[], "retain_input: 6h").await?;
+    expect(&["--retain-input=0"], "dropped at once.").await?;
+    expect(&["--dry-run"], "To retain the input instead").await?;
+    expect(&["--dry-run", "--retain-input=2h"], "retain_input: 2h").await?;
+
+    let operator = endpoint.clone().with_header("Authorization", &cluster.operator_authorization()?);
+    let response = operator.post_form("/api/v1/admin/recommendations/shop", &[]).await?;
+    response.check(200, r#""retainInputSeconds":0"#)?;
+
+    cluster.saturnctl(0, &["tenant", "set", "series_max=100", "--tenant=shop"])?;
+    expect(&[], "dropped at once, because the tenant setting series_max").await?;
+    cluster.saturnctl(0, &["tenant", "set", "series_max=1000", "--tenant=shop"])?;
+    expect(&[], "retain_input: 6h").await?;
+
+    let applied = preview(&["--yes"])?;
+    ensure!(applied.contains("keep_input: false") && !applied.contains("retain_input:"), "{applied}");
+    let rules = cluster.saturnctl(0, &["metrics", "aggregations", "--tenant=shop"])?;
+    ensure!(rules.contains("dropped"), "{rules}");
+    cluster.finish().await
+}
+
 /// The label sets of the result of each query that has one.
 async fn results(endpoint: &Endpoint, queries: &[String], time_ms: i64) -> Result<BTreeSet<String>> {
     let mut all = BTreeSet::new();
@@ -143,8 +188,11 @@ async fn the_demo_saves_a_fifth_of_its_series_and_keeps_its_results() -> Result<
                 .check(200, "")
                 .and_then(|()| Ok(serde_json::from_str::<Value>(&response.text)?["data"].take()))
         };
-        let preview = post(&[]).await?["preview"].as_str().context("no preview")?.to_owned();
-        post(&[("confirm", preview)]).await.map(Some)
+        // The web UI sends this too.
+        let retention = ("retain_input_if_possible", "true".to_owned());
+        let preview = post(std::slice::from_ref(&retention)).await?;
+        let preview = preview["preview"].as_str().context("no preview")?.to_owned();
+        post(&[retention, ("confirm", preview)]).await.map(Some)
     });
     let (applied, applied_ms) = (preview.await?, now_ms());
     let rules = endpoint.data("/api/v1/rules", &[]).await?;
