@@ -51,7 +51,7 @@ async function runAxe(page: Page): Promise<axe.Result[]> {
 }
 
 export async function newSession(
-  options: { width?: number; height?: number; credential?: string } = {},
+  options: { width?: number; height?: number; credential?: string; expectedError?: RegExp } = {},
 ): Promise<BrowserSession> {
   const executablePath = BROWSER_PATHS.find(existsSync);
   if (!executablePath)
@@ -86,7 +86,7 @@ export async function newSession(
     },
     close: async () => {
       await context.close();
-      expect(errors).toEqual([]);
+      expect(errors.filter((error) => !options.expectedError?.test(error))).toEqual([]);
     },
     accessibilityViolations: async (themes) => {
       const messages: string[] = [];

@@ -84,24 +84,42 @@ test('an SLO is created and deleted', async () => {
   await close();
 });
 
-test('a recommendation is applied after its preview', async () => {
-  const { page, open, close } = await newSession();
+test('a recommendation is applied after its preview, but not after an outdated one', async () => {
+  const path = /admin\/recommendations/;
+  const { page, open, close } = await newSession({ expectedError: /status of 409 .*admin\/recommendations/ });
+  const apply = async () => {
+    const [response] = await Promise.all([
+      page.waitForResponse((one) => path.test(one.url()) && /confirm=/.test(one.request().postData() ?? '')),
+      page.getByRole('button', { name: 'Apply' }).click(),
+    ]);
+    return response;
+  };
+
   await open('tenants/cost');
   const row = page.getByRole('row', { name: /Aggregate / }).first();
   const metric = (await row.getByRole('cell').first().innerText()).trim();
   await row.getByRole('checkbox').check();
+  await page.getByRole('button', { name: 'Preview 1 selected' }).click();
+  await page.getByLabel('New ingest settings').getByText(metric).waitFor();
+
+  await page.route(
+    path,
+    (route) =>
+      route.continue({
+        postData: route
+          .request()
+          .postData()
+          ?.replace(/confirm=\w+/, 'confirm=0'),
+      }),
+    { times: 1 },
+  );
+  expect((await apply()).status()).toBe(409);
+
   // The demo's history has a longer interval than its scrapes, so the recommended interval changes twice in its first
-  // minutes. The server then rejects the preview.
-  for (let attempt = 0; attempt < 3; attempt += 1) {
-    await page.getByRole('button', { name: 'Preview 1 selected' }).click();
-    await page.getByLabel('New ingest settings').getByText(metric).waitFor();
-    const [response] = await Promise.all([
-      page.waitForResponse(/admin\/recommendations/),
-      page.getByRole('button', { name: 'Apply' }).click(),
-    ]);
-    if (response.ok()) break;
-    expect(await response.text()).toContain('changed since the preview');
-    await page.keyboard.press('Escape');
+  // minutes. That outdates a preview too.
+  for (let attempt = 0; attempt < 5; attempt += 1) {
+    await page.getByText(/Nothing was applied: .*changed since the preview/).waitFor();
+    if ((await apply()).ok()) break;
   }
   await page.getByRole('row', { name: new RegExp(`${metric}.*retained`) }).waitFor();
   await close();
