@@ -23,6 +23,9 @@ enum Excess {
     Stored,
 }
 
+/// On a busy machine, a query of some milliseconds may finish before the timer of its timeout is served.
+const SLOW_QUERY: &str = "max_over_time(quantile_over_time(0.5, many[10m])[10m:250ms])";
+
 /// For each limit: the settings that lower it, a request that exceeds it, and the expected status.
 const LIMITS: &[(&[&str], Excess, u16)] = &[
     (&["write_rate_max=1", "write_burst_max=1"], Excess::Writes, 429),
@@ -43,7 +46,7 @@ const LIMITS: &[(&[&str], Excess, u16)] = &[
     (&["query_samples_max=10"], Excess::Query("many", 600), 422),
     (&["query_memory_max=1048576"], Excess::Query("many", 600), 422),
     (&["query_series_max=1"], Excess::Query(r#"{__name__=~"many|few"}"#, 600), 422),
-    (&["query_timeout=1ms"], Excess::Query("sum(sum_over_time(many[10m]))", 600), 503),
+    (&["query_timeout=1ms"], Excess::Query(SLOW_QUERY, 600), 503),
 ];
 
 const STORED_WITHIN: Duration = Duration::from_secs(30);
