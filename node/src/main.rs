@@ -75,7 +75,8 @@ fn main() -> ExitCode {
         .on_thread_start(|| _ = rustix::process::setpriority_process(None, WORKER_NICENESS))
         .build()
         .expect("the system gives threads to a new process");
-    let outcome = runtime().block_on(async {
+    let main = runtime();
+    let outcome = main.block_on(async {
         let stop = StopSignals::install();
         let (log_level, tracer) = process::logging::start(&config)?;
         demo::die_with_parent_if_child();
@@ -87,7 +88,13 @@ fn main() -> ExitCode {
         let _ = tracer.shutdown_with_timeout(SPAN_EXPORT_TIMEOUT);
         outcome
     });
-    report(outcome)
+
+    saturn_cluster::tasks::shut_down(vec![main]);
+    let exit_code = report(outcome);
+
+    // These may wait for a failed disk, which must not hide the error.
+    saturn_cluster::tasks::shut_down(vec![workers, control]);
+    exit_code
 }
 
 fn report_invalid(error: ConfigError) -> ExitCode {

@@ -6,12 +6,15 @@
 
 use std::panic::AssertUnwindSafe;
 use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::FutureExt as _;
 use saturn_model::work::CancelOnDrop;
-use tokio::runtime::Handle;
+use tokio::runtime::{Handle, Runtime};
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinHandle};
+
+static IS_SHUTTING_DOWN: AtomicBool = AtomicBool::new(false);
 
 /// Returns how many threads can run in parallel. The value is cached, because querying it is slow.
 pub fn cores() -> usize {
@@ -24,11 +27,27 @@ pub fn cores() -> usize {
 pub fn spawn(name: &'static str, work: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
     tokio::spawn(async move {
         // The process ends before other code sees the half-finished work of the panicked task.
-        if AssertUnwindSafe(work).catch_unwind().await.is_err() {
+        if AssertUnwindSafe(work).catch_unwind().await.is_err() && !IS_SHUTTING_DOWN.load(Ordering::Acquire) {
             tracing::error!(task = name, "a background task panicked; stopping this node");
             std::process::abort();
         }
     })
+}
+
+/// Ends the runtimes of a node that has stopped, and with them its remaining tasks.
+///
+/// A task that blocks at that moment resumes without timers and blocking threads, and panics when it uses one. That only
+/// cancels it, so it no longer aborts the process.
+pub fn shut_down(runtimes: Vec<Runtime>) {
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if !panic.payload_as_str().is_some_and(|message| message.contains("it is being shutdown")) {
+            report(panic);
+        }
+    }));
+
+    IS_SHUTTING_DOWN.store(true, Ordering::Release);
+    drop(runtimes);
 }
 
 /// Runs a read on a blocking thread. Dropping the future cancels it.
@@ -113,13 +132,46 @@ impl Drop for TaskGuard {
 #[cfg(test)]
 mod tests {
     use std::os::unix::process::ExitStatusExt as _;
-    use std::process::Command;
+    use std::process::{Command, Output};
+    use std::time::Duration;
 
     use super::*;
 
-    /// Environment variable that marks the child process, which is expected to abort.
+    /// Environment variable that marks the child process, which may abort.
     const CHILD_VAR: &str = "TEST_ENDS";
     const SIGABRT: i32 = 6;
+
+    fn run_as_child(test: &str) -> Output {
+        let mut command = Command::new(std::env::current_exe().expect("this test"));
+        command.args(["--exact", &format!("runtime::tasks::tests::{test}"), "--nocapture"]);
+        command.env(CHILD_VAR, "1").output().expect("runs")
+    }
+
+    #[test]
+    fn a_task_that_blocks_during_the_shutdown_ends_quietly() {
+        if std::env::var_os(CHILD_VAR).is_none() {
+            let output = run_as_child("a_task_that_blocks_during_the_shutdown_ends_quietly");
+            assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
+            assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "{output:?}");
+            return;
+        }
+
+        let runtime = Runtime::new().expect("a runtime");
+        let (started, has_started) = std::sync::mpsc::channel();
+        let _task = runtime.block_on(async {
+            // It never yields, so only the panic of the timer can end it.
+            TaskGuard::spawn("reader", async move {
+                started.send(()).expect("the test waits");
+                loop {
+                    tokio::task::block_in_place(|| std::thread::sleep(Duration::from_millis(20)));
+                    tokio::time::sleep(Duration::from_secs(1)).now_or_never();
+                }
+            })
+        });
+
+        has_started.recv().expect("the task starts");
+        shut_down(vec![runtime]);
+    }
 
     #[tokio::test]
     async fn a_panic_ends_the_process_and_names_the_task() {
@@ -128,10 +180,7 @@ mod tests {
             let _ = spawn("sweeper", async { panic!("on purpose") }).await;
             return;
         }
-        let test = "runtime::tasks::tests::a_panic_ends_the_process_and_names_the_task";
-        let mut command = Command::new(std::env::current_exe().expect("this test"));
-        let output =
-            command.args(["--exact", test, "--nocapture"]).env(CHILD_VAR, "1").output().expect("runs");
+        let output = run_as_child("a_panic_ends_the_process_and_names_the_task");
         let text = String::from_utf8_lossy(&output.stderr) + String::from_utf8_lossy(&output.stdout);
         assert_eq!(output.status.signal(), Some(SIGABRT), "{text}");
         assert!(text.contains("task=\"sweeper\""), "{text}");
