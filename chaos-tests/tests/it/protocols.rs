@@ -22,6 +22,7 @@ use saturn_chaos_tests::{
 use serde_json::Value;
 
 pub(crate) use self::aggregation::aggregate_one_sample;
+pub(crate) use self::kafka::Brokers;
 
 const LIMIT: Duration = Duration::from_secs(60);
 

@@ -16,7 +16,7 @@ use serde_json::Value;
 
 use super::chart::{objects, render};
 use crate::alerting::{WebhookReceiver, configure, set_rules};
-use crate::protocols::wait_for_value;
+use crate::protocols::{Brokers, wait_for_value};
 use crate::tools::demo;
 
 /// Timeout for a metric to appear. Some metrics need two scrapes or a periodic event.
@@ -265,11 +265,15 @@ async fn nodes_have_the_metrics_of_rules_and_panels_and_the_reference_has_every_
         ..ClusterOptions::default()
     })?;
     cluster.tolerate(LogTolerance::Warnings);
-    // Some metrics exist only if certificates, a file with users, an archive or a standby are configured.
+    // Some metrics exist only if certificates, a file with users, Kafka, an archive or a standby are configured.
     let certificates = cluster.dir().join("certificates").display().to_string();
     cluster.saturnctl(0, &["certificate", "create", &certificates])?;
     let users = cluster.dir().join("web.yml");
     std::fs::write(&users, "basic_auth_users: {}\n")?;
+    let brokers = Brokers::start()?;
+    let sources = cluster.dir().join("sources.yml");
+    std::fs::write(&sources, brokers.sources("otlp_json").to_string())?;
+    cluster.add_arg(0, format!("--sources.file={}", sources.display()));
     for index in 0..cluster.size() {
         cluster.add_arg(index, format!("--cluster.tls-dir={certificates}"));
         cluster.add_arg(index, format!("--web.config.file={}", users.display()));
@@ -286,6 +290,8 @@ async fn nodes_have_the_metrics_of_rules_and_panels_and_the_reference_has_every_
     // These metrics appear shortly after the first rule is stored, and the reference needs them.
     queries
         .push("saturn_rule_lag_seconds saturn_rule_catch_up_slots_total saturn_notifications_total".into());
+    // This one appears once the node has been assigned a partition.
+    queries.push("saturn_node_kafka_lag_records".into());
     let wanted: BTreeSet<String> =
         queries.iter().flat_map(|query| metrics_in(query)).map(str::to_owned).collect();
     ensure!(wanted.len() > 30, "{wanted:?}");

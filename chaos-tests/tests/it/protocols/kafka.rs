@@ -16,23 +16,24 @@ use crate::protocols::{cluster_with, wait_for_value};
 
 const LIMIT: Duration = Duration::from_secs(120);
 const TOPIC: &str = "lines";
+const LAG: &str = "saturn_node_kafka_lag_records";
 const PARTITIONS: i32 = 6;
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 
-struct Brokers {
+pub(crate) struct Brokers {
     mock: MockCluster<'static, DefaultProducerContext>,
     /// The time of the first record.
     start_ms: i64,
 }
 
 impl Brokers {
-    fn start() -> Result<Self> {
+    pub(crate) fn start() -> Result<Self> {
         let mock = MockCluster::new(3)?;
         mock.create_topic(TOPIC, PARTITIONS, 3)?;
         Ok(Self { mock, start_ms: now_ms() - 60_000 })
     }
 
-    fn sources(&self, format: &str) -> Value {
+    pub(crate) fn sources(&self, format: &str) -> Value {
         let brokers = Vec::from_iter(self.mock.bootstrap_servers().split(',').map(str::to_owned));
         json!({"kafka": [{"brokers": brokers, "topic": TOPIC, "format": format, "tenant": "shop", "session_timeout": "6s"}]})
     }
@@ -69,6 +70,10 @@ impl Brokers {
         Ok(producer.flush(LIMIT)?)
     }
 
+    fn consumer(&self) -> Result<BaseConsumer> {
+        Ok(self.settings().set("group.id", format!("saturn-{TOPIC}")).create()?)
+    }
+
     fn committed(consumer: &BaseConsumer) -> Result<i64> {
         let mut list = TopicPartitionList::new();
         list.add_partition_range(TOPIC, 0, PARTITIONS - 1);
@@ -82,11 +87,30 @@ impl Brokers {
     }
 
     async fn wait_for_commits_in(&self, records: Range<i64>) -> Result<()> {
-        let consumer: BaseConsumer = self.settings().set("group.id", format!("saturn-{TOPIC}")).create()?;
+        let consumer = self.consumer()?;
         eventually("offsets are committed", LIMIT, async || {
             let committed = Self::committed(&consumer)?;
             ensure!(records.contains(&committed), "{committed} instead of {records:?}");
             Ok(Some(()))
+        })
+        .await
+    }
+
+    /// Waits until the only node reports the uncommitted part of the produced records as its lag, and returns it.
+    async fn wait_for_lag(&self, cluster: &Cluster, produced: i64) -> Result<i64> {
+        let consumer = self.consumer()?;
+        eventually("the lag is reported", LIMIT, async || {
+            let text = cluster.endpoint(0, "shop").get("/metrics", &[]).await?.text;
+            let mut lag = 0;
+            for partition in 0..PARTITIONS {
+                let series = format!(r#"{LAG}{{topic="{TOPIC}",partition="{partition}"}} "#);
+                let value = text.lines().find_map(|line| line.strip_prefix(&series));
+                lag += value.with_context(|| format!("no {series}"))?.parse::<i64>()?;
+            }
+
+            let uncommitted = produced - Self::committed(&consumer)?;
+            ensure!(lag == uncommitted, "{lag} instead of {uncommitted}");
+            Ok(Some(lag))
         })
         .await
     }
@@ -158,8 +182,11 @@ async fn every_lack_of_progress_counts_as_a_failure() -> Result<()> {
     brokers.produce(100..200)?;
     brokers.produce(200..300)?;
     wait_for_failures(&cluster, "the consumer group makes no progress").await?;
+    ensure!(brokers.wait_for_lag(&cluster, 300).await? > 0);
+
     brokers.mock.clear_request_errors(RDKafkaApiKey::Fetch);
     brokers.wait_for_commits(300).await?;
+    ensure!(brokers.wait_for_lag(&cluster, 300).await? == 0);
 
     (1..=3).try_for_each(|broker| brokers.mock.broker_down(broker))?;
     wait_for_failures(&cluster, "the brokers do not report offsets").await?;
