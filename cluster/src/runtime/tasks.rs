@@ -135,6 +135,8 @@ mod tests {
     use std::process::{Command, Output};
     use std::time::Duration;
 
+    use tokio::runtime::Builder;
+
     use super::*;
 
     /// Environment variable that marks the child process, which may abort.
@@ -156,7 +158,7 @@ mod tests {
             return;
         }
 
-        let runtime = Runtime::new().expect("a runtime");
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_time().build().expect("a runtime");
         let (started, has_started) = std::sync::mpsc::channel();
         let _task = runtime.block_on(async {
             // It never yields, so only the panic of the timer can end it.
@@ -170,6 +172,9 @@ mod tests {
         });
 
         has_started.recv().expect("the task starts");
+
+        // The timers end only if another thread has taken over the only worker. Running a second task proves that.
+        runtime.block_on(runtime.spawn(async {})).expect("the task runs");
         shut_down(vec![runtime]);
     }
 
