@@ -102,18 +102,19 @@ run: librdkafka ## build without optimization and run a three-node demo until Ct
 	@echo "== starting the demo"
 	exec ./bin/saturn demo
 
-# The programs of earlier releases, for the upgrade tests.
-RELEASES := $(CACHE)/releases
-COMMIT_0.2.0 := 921fff0
-COMMIT_0.3.0 := 9b81a4c
-LAST_RELEASE := $(RELEASES)/0.3.0/bin/saturn
-$(RELEASES)/%/bin/saturn: | rocksdb
-	xtask/build-release.sh $(COMMIT_$*) $(RELEASES)/$*
+# The programs of the last release, for the upgrade tests.
+LAST_RELEASE_COMMIT := 58685742
+LAST_RELEASE := $(CACHE)/releases/0.4.0/bin/saturn
+$(LAST_RELEASE): | rocksdb
+	xtask/build-release.sh $(LAST_RELEASE_COMMIT) $(@:/bin/saturn=)
 
-IS_CI := $(filter-out false 0,$(CI))
 .PHONY: test
-test: test-deps $(if $(IS_CI),system-deps) lint test-binaries $(if $(IS_CI),$(LAST_RELEASE)) ## run the lints, unit tests and cluster tests; CI=true adds the models and the system tests, which need root
-	SATURN_OLD_SERVER=$(LAST_RELEASE) xtask/test.sh $(if $(IS_CI),all,local)
+test: test-deps test-binaries ## run the unit tests and the cluster tests
+	xtask/test.sh local
+
+.PHONY: test-full
+test-full: system-deps test-binaries $(LAST_RELEASE) ## also run the models, the system tests and the rolling upgrade (root)
+	SATURN_OLD_SERVER=$(LAST_RELEASE) xtask/test.sh all
 
 .PHONY: test-models
 test-models: test-deps test-binaries ### run the seeded models and simulations of storage, the ring, replication and the archive
@@ -189,11 +190,11 @@ lint-workflows: ### check the workflows with actionlint
 	@xtask/install-deps.sh kubernetes
 	$(HOME)/.cache/saturn/cluster-tools/bin/actionlint
 
-# FIXTURE_BIN: the binaries of another version. FIXTURE_NAME: a name other than that of their format versions.
+# FIXTURE_BIN: the binaries of the release.
 FIXTURE_BIN ?= $(CARGO_TARGET_DIR)/debug
 .PHONY: fixture
-fixture: test-binaries ### record the data of a release or a new format version for the compatibility tests
-	SATURN_BIN_DIR=$(FIXTURE_BIN) $(CARGO_TARGET_DIR)/debug/saturn-faults fixture chaos-tests/testdata/formats $(FIXTURE_NAME)
+fixture: test-binaries ### record the data of a release for the compatibility tests (VERSION=x.y.z)
+	SATURN_BIN_DIR=$(FIXTURE_BIN) $(CARGO_TARGET_DIR)/debug/saturn-faults fixture chaos-tests/testdata/formats $(VERSION)
 
 .PHONY: rollback
 rollback: system-deps test-binaries ### measure how long 20 agents take to roll back a bad configuration
@@ -262,7 +263,7 @@ $(UI_LINTED): $(PAGES) docs/reference/openapi.json $(wildcard ui/.prettier*) $(s
 	@touch $@
 
 .PHONY: lint
-lint: rocksdb $(UI_LINTED) ### check formatting, and run clippy and cargo xtask tidy
+lint: rocksdb $(UI_LINTED) ## check formatting, and run clippy and cargo xtask tidy
 	cargo fmt --all --check
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 	$(XTASK) tidy

@@ -31,7 +31,7 @@ if [[ $what == test ]]; then
     need git git
 fi
 if [[ $what == system ]] && ((EUID != 0)); then
-    echo "the system tests need root; \`make test\` without CI=true runs all other tests" >&2
+    echo "the system tests need root; \`make test\` runs all other tests" >&2
     exit 1
 fi
 if [[ $what == system || $what == dist ]]; then

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs a tier of the tests: `changed` for `make check`, `local` for `make test`, `models` for `make test-models`, and
-# `all` for `CI=true make test`.
+# `all` for `make test-full`.
 # usage: xtask/test.sh changed|local|models|all
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -63,9 +63,9 @@ list_tests() {
 
 report_skipped() {
     if [[ $1 != all ]]; then
-        echo "== SKIPPED system tests: they need root, peers or a browser; run \`CI=true make test\`"
+        echo "== SKIPPED system tests: they need root, peers or a browser; run \`make test-full\`"
         list_tests "$system"
-        echo "== SKIPPED seeded models and simulations; run \`make test-models\` or \`CI=true make test\`"
+        echo "== SKIPPED seeded models and simulations; run \`make test-models\` or \`make test-full\`"
         list_tests 'group(models)'
     fi
     if [[ ! -d ../shared ]]; then

@@ -22,7 +22,7 @@ jobs:
           sudo apt-get update
           sudo apt-get install --yes --no-install-recommends g++ libclang-dev libssl-dev
       - name: Run the tests that need no root
-        run: make test test-models CI=false
+        run: make lint test test-models
 
   aarch64:
     runs-on: ubuntu-24.04
