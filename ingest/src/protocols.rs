@@ -142,8 +142,9 @@ fn influx_routes() -> Routes<Ingest> {
     )]);
     let parameters = [
         choice("precision", &["auto", "ns", "us", "ms", "s", "m", "h"], "The unit of the timestamps."),
-        text("db", "The database, which can become a label."),
-        text("bucket", "The bucket, which can become a label."),
+        text("db", "The database, which becomes the label `db`."),
+        text("rp", "The retention policy, which is appended to that label unless it is `autogen`."),
+        text("bucket", "The bucket, which becomes the label `db`."),
         EXTRA_LABEL,
     ];
     let lines = |endpoint: Endpoint| {

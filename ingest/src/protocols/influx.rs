@@ -55,8 +55,11 @@ async fn write(push: PushRequest) -> Result<impl IntoResponse, IngestError> {
             Err(IngestError::invalid(format!("invalid precision {other:?}: expected ns, us, ms, s, m or h")))
         }
     };
-    let database =
-        InfluxDatabase { db: push.parameters("db").pop(), bucket: push.parameters("bucket").pop() };
+    let database = InfluxDatabase {
+        db: push.parameters("db").pop(),
+        bucket: push.parameters("bucket").pop(),
+        retention_policy: push.parameters("rp").pop(),
+    };
     let rejects = push
         .store(precision_ns.map(|precision_ns| IngestFormat::Influx { precision_ns, database }))
         .await?

@@ -21,18 +21,35 @@ pub struct InfluxDatabase {
     pub db: Option<String>,
     /// The parameter of version 2.
     pub bucket: Option<String>,
+    /// The parameter `rp` of version 1.
+    pub retention_policy: Option<String>,
 }
 
 impl InfluxDatabase {
-    fn push_label(&self, settings: &IngestSettings, tags: &mut Tags) {
-        let label = &settings.influx.db_label;
-        let db = self.db.as_deref();
-        if label.is_empty() && settings.has_victoriametrics_names {
-            tags.push(Rank::Inherited, "db", db.unwrap_or_default());
-        } else {
-            tags.push(Rank::Inherited, label, db.or(self.bucket.as_deref()).unwrap_or_default());
+    /// `None` if the write names no database, or the tenant has no label for it.
+    fn label(&self, settings: &IngestSettings) -> Option<DatabaseLabel> {
+        let configured = settings.influx.db_label.as_deref();
+        let name = configured.unwrap_or("db").to_owned();
+        if settings.has_victoriametrics_names && configured.is_none() {
+            return Some(DatabaseLabel { alternative: String::new(), name, value: self.db.clone()? });
         }
+
+        let given = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
+        let mut value = given(&self.db).or_else(|| given(&self.bucket)).filter(|_| !name.is_empty())?;
+        // InfluxDB 2 names the bucket of a retention policy in the same way.
+        if let Some(policy) = given(&self.retention_policy).filter(|policy| policy != "autogen") {
+            value = format!("{value}/{policy}");
+        }
+        Some(DatabaseLabel { alternative: format!("influx_{name}"), name, value })
     }
+}
+
+/// The label that keeps the series of different databases apart.
+struct DatabaseLabel {
+    name: String,
+    /// The name for lines that have a tag called `name`. If it is empty, they get no label.
+    alternative: String,
+    value: String,
 }
 
 /// One line. A field without a number is a string.
@@ -58,10 +75,11 @@ pub(super) fn decode(
     (precision_ns, database): (Option<i64>, &InfluxDatabase),
     points: &mut Points,
 ) -> Result<(), DecodeError> {
-    let (mut line, mut tags) = (Line::default(), Tags::default());
-    database.push_label(&points.settings, &mut tags);
+    let mut line = Line::default();
+    let mut tags = Tags::default();
+    let label = database.label(&points.settings);
     let is_victoriametrics = points.settings.has_victoriametrics_names;
-    let (shared, text) = (tags.len(), std::str::from_utf8(body).unwrap_or_default());
+    let text = std::str::from_utf8(body).unwrap_or_default();
     loop {
         body = skip_blanks(body);
         let first_line = || body.split(|byte| *byte == b'\n').next().unwrap_or_default();
@@ -70,18 +88,18 @@ pub(super) fn decode(
             Some(b'#') => body = &body[first_line().len()..],
             Some(_) => {
                 let mut parser = LineParser { rest: body, text, is_victoriametrics };
-                tags.truncate(shared);
-                let mut outcome =
-                    parser.line(&mut line).and_then(|()| line.store(precision_ns, &mut tags, points));
+                let mut outcome = parser
+                    .line(&mut line)
+                    .and_then(|()| line.store(precision_ns, label.as_ref(), &mut tags, points));
                 let next = if outcome.is_ok() { parser.rest } else { &body[first_line().len()..] };
                 if matches!(outcome, Err(ItemError::Rejected(_)))
                     && let Some(text) = with_plain_spaces(first_line())
                 {
                     let mut line = Line::default();
-                    tags.truncate(shared);
                     let parsed =
                         LineParser { rest: text.as_bytes(), text: &text, is_victoriametrics }.line(&mut line);
-                    outcome = parsed.and_then(|()| line.store(precision_ns, &mut tags, points));
+                    outcome =
+                        parsed.and_then(|()| line.store(precision_ns, label.as_ref(), &mut tags, points));
                 }
                 points.record_outcome(outcome, || unparsed(first_line()))?;
                 body = next;
@@ -94,6 +112,7 @@ impl Line<'_> {
     fn store(
         &mut self,
         precision_ns: Option<i64>,
+        database: Option<&DatabaseLabel>,
         tags: &mut Tags,
         points: &mut Points,
     ) -> Result<(), ItemError> {
@@ -110,6 +129,12 @@ impl Line<'_> {
         self.tags.sort_unstable();
         if self.tags.windows(2).any(|pair| pair[0].0 == pair[1].0) {
             return Err("duplicate tags".into());
+        }
+
+        tags.truncate(0);
+        if let Some(DatabaseLabel { name, alternative, value }) = database {
+            let is_taken = self.tags.iter().any(|(key, _)| key == name);
+            tags.push(Rank::Own, if is_taken { alternative } else { name }, value);
         }
         self.tags.iter().for_each(|(key, value)| tags.push_tag(&points.settings, key, value));
         let shared = tags.len();
@@ -264,5 +289,46 @@ fn number(text: &str) -> Result<f64, &'static str> {
             Ok(_) => Err("number out of range"),
             Err(_) => Err("invalid number"),
         },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use saturn_model::{MemoryPool, decode_label_pairs};
+
+    use super::*;
+
+    fn labels(settings: &str, database: &InfluxDatabase, body: &str) -> Vec<String> {
+        let settings: IngestSettings = serde_json::from_str(settings).unwrap();
+        let memory = MemoryPool::unlimited().empty_reservation();
+        let mut points = Points::new(Arc::new(settings), 1_700_000_000_000, (1 << 20, memory));
+        decode(body.as_bytes(), (None, database), &mut points).unwrap();
+
+        let text = |labels| decode_label_pairs(labels).skip(1).map(|(name, value)| format!("{name}={value}"));
+        points.iter().map(|(labels, _)| Vec::from_iter(text(labels)).join(" ")).collect()
+    }
+
+    #[test]
+    fn databases_buckets_and_retention_policies_stay_apart() {
+        let db = InfluxDatabase { db: Some("shop".into()), ..Default::default() };
+        let with_policy = |name: &str| InfluxDatabase { retention_policy: Some(name.into()), ..db.clone() };
+        for (database, expected) in [
+            (db.clone(), "db=shop"),
+            (with_policy("autogen"), "db=shop"),
+            (with_policy("year"), "db=shop/year"),
+            (InfluxDatabase { bucket: Some("b".into()), ..Default::default() }, "db=b"),
+            (InfluxDatabase::default(), ""),
+        ] {
+            assert_eq!(labels("{}", &database, "m f=1"), [expected]);
+        }
+
+        assert_eq!(
+            labels("{}", &db, "m,db=orders f=1\nm,a=b f=1"),
+            ["db=orders influx_db=shop", "a=b db=shop"]
+        );
+        assert_eq!(labels(r#"{"influx": {"db_label": ""}}"#, &db, "m f=1"), [""]);
+        assert_eq!(labels(r#"{"influx": {"db_label": "in"}}"#, &db, "m f=1"), ["in=shop"]);
     }
 }

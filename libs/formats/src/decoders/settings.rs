@@ -199,7 +199,8 @@ pub(super) enum NameEscaping {
 #[serde(default, deny_unknown_fields)]
 #[serde(rename = "Influx")]
 pub(super) struct InfluxSettings {
-    pub(super) db_label: String,
+    /// The default is `db`. An empty name adds no label.
+    pub(super) db_label: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -1,13 +1,17 @@
 //! Decoder for pushed Prometheus expositions: the classic text format, OpenMetrics, and the protobuf that
 //! Go's client sends to a Pushgateway.
 
+use std::sync::Arc;
+
+use prost::Message as _;
 use saturn_model::{Exemplar, Labels, METRIC_NAME, MetricType, TimestampMs};
 
 use super::message::FieldValue;
-use super::points::{DecodeError, ItemError, Point, Points, Temporality, utf8};
+use super::points::{DecodeError, ItemError, Point, PointValue, Points, Temporality, utf8};
 use super::tags::{Rank, Tags};
 use super::timestamps::{WrongUnit, infer_float_ms, seconds_to_ms};
 use crate::fields::FieldReader;
+use crate::prometheus::client_model;
 use crate::prometheus::exposition::{BareNames, SampleLine, format_bound, parse_quoted};
 
 /// The exposition format of a body.
@@ -17,7 +21,7 @@ pub enum ExpositionFormat {
     Classic,
     /// OpenMetrics, with timestamps in seconds, exemplars and start timestamps.
     OpenMetrics,
-    /// Length-prefixed `MetricFamily` messages. Of a native histogram, only the count and the sum are read.
+    /// Length-prefixed `MetricFamily` messages. A native histogram also yields its count, its sum and any classic buckets.
     Protobuf,
 }
 
@@ -27,6 +31,9 @@ impl ExpositionFormat {
         if self == Self::OpenMetrics { 1_000_000_000 } else { 1_000_000 }
     }
 }
+
+/// The most memory that one byte of a histogram message takes when it is decoded: an empty bucket has two bytes.
+const DECODED_BYTES: usize = size_of::<client_model::Bucket>() / 2;
 
 type Pairs = [(String, String)];
 
@@ -95,7 +102,10 @@ impl ExpositionDecoder {
             if points.settings.has_victoriametrics_names { BareNames::Any } else { BareNames::Legacy };
         points.each_line(body, |line, points| match line.strip_prefix('#') {
             Some(comment) => self.comment(comment.trim_start(), points),
-            None => self.sample(SampleLine::parse_with_exemplar(line, names)?, points),
+            None => {
+                let (line, exemplar) = SampleLine::parse_with_exemplar(line, names)?;
+                self.sample(line, exemplar, points)
+            }
         })
     }
 
@@ -131,7 +141,8 @@ impl ExpositionDecoder {
 
     fn sample(
         &mut self,
-        (mut line, exemplar): (SampleLine, Option<SampleLine>),
+        mut line: SampleLine,
+        exemplar: Option<SampleLine>,
         points: &mut Points,
     ) -> Result<(), ItemError> {
         line.labels.sort_unstable();
@@ -210,7 +221,8 @@ impl ExpositionDecoder {
                 0 => MetricType::Counter,
                 1 => MetricType::Gauge,
                 2 => MetricType::Summary,
-                4 => MetricType::Histogram,
+                client_model::HISTOGRAM => MetricType::Histogram,
+                client_model::GAUGE_HISTOGRAM => MetricType::GaugeHistogram,
                 _ => MetricType::Unknown,
             };
             self.family = (name, metadata.kind);
@@ -220,6 +232,22 @@ impl ExpositionDecoder {
             })?;
         }
         Ok(())
+    }
+
+    fn native_histogram(
+        &self,
+        message: FieldValue<'_>,
+        points: &mut Points,
+    ) -> Result<Option<saturn_model::Histogram>, ItemError> {
+        let marks = message.get([6, 7, 9, 12])?;
+        if !marks.into_iter().any(FieldValue::is_present) {
+            return Ok(None);
+        }
+
+        points.charge(DECODED_BYTES * message.bytes().len())?;
+        let histogram = client_model::Histogram::decode(message.bytes()).map_err(ItemError::rejected)?;
+        let is_gauge = self.family.1 == MetricType::GaugeHistogram;
+        histogram.is_native().then(|| histogram.to_native(is_gauge)).transpose().map_err(ItemError::rejected)
     }
 
     fn metric(&mut self, metric: FieldValue<'_>, points: &mut Points) -> Result<(), ItemError> {
@@ -232,16 +260,23 @@ impl ExpositionDecoder {
         })?;
         let [gauge, counter, summary, untyped, time, histogram] = metric.get([2, 3, 4, 5, 6, 7])?;
         let time = time.is_present().then(|| time.number().cast_signed() as f64);
+        if let Some(native) = self.native_histogram(histogram, points)? {
+            let line =
+                SampleLine { name: self.family.0.clone(), labels: labels.clone(), value: native.sum, time };
+            let at = points.iter().len();
+            self.sample(line, None, points)?;
+            let value = Some(PointValue::Histogram(Arc::new(native)));
+            points.tail(at).for_each(|point| point.value.clone_from(&value));
+        }
+
         let mut add = |suffix: &str, bound: Option<(&str, f64)>, value: f64| {
             let labels = labels
                 .iter()
                 .cloned()
                 .chain(bound.map(|(name, bound)| (name.to_owned(), format_bound(bound))))
                 .collect();
-            self.sample(
-                (SampleLine { name: format!("{}{suffix}", self.family.0), labels, value, time }, None),
-                points,
-            )
+            let line = SampleLine { name: format!("{}{suffix}", self.family.0), labels, value, time };
+            self.sample(line, None, points)
         };
         if let Some(plain) = [gauge, counter, untyped].into_iter().find(|item| item.is_present()) {
             return add("", None, plain.get([1])?[0].double());

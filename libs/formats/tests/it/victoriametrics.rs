@@ -36,7 +36,7 @@ fn decode(format: &IngestFormat, body: &str) -> Result<Vec<String>> {
 #[test]
 fn line_protocol_has_the_field_and_the_database() -> Result<()> {
     let influx = |database| IngestFormat::Influx { precision_ns: None, database };
-    let home = influx(InfluxDatabase { db: Some("home".into()), bucket: None });
+    let home = influx(InfluxDatabase { db: Some("home".into()), ..Default::default() });
     for (line, expected) in [
         ("air.temp,room.name=hall value=21", "air.temp_value db=home room.name=hall 21"),
         ("m,db=own f=1", "m_f db=own 1"),
@@ -48,7 +48,7 @@ fn line_protocol_has_the_field_and_the_database() -> Result<()> {
         assert_eq!(decode(&home, line)?, [expected]);
     }
 
-    let bucket = influx(InfluxDatabase { db: None, bucket: Some("b".into()) });
+    let bucket = influx(InfluxDatabase { bucket: Some("b".into()), ..Default::default() });
     assert_eq!(decode(&bucket, "m f=1")?, ["m_f 1"]);
     assert_eq!(decode_with(json!({"influx": {"db_label": "in"}}), &bucket, "m f=1")?, ["m_f in=b 1"]);
     Ok(())
