@@ -111,11 +111,11 @@ impl Config {
     /// cluster.
     pub(crate) fn new(local: &str, remote: Option<&str>) -> anyhow::Result<Self> {
         let mut config: Self = parse(local)?;
+        let is_plain = !parse::<Option<BTreeMap<String, IgnoredAny>>>(local)?
+            .is_some_and(|sections| sections.contains_key("agent"));
         // A plain Prometheus file behaves as it did in Prometheus. Host metrics are off, because it may
         // already scrape a node_exporter.
-        if !config.remote_write.is_empty()
-            && !parse::<BTreeMap<String, IgnoredAny>>(local)?.contains_key("agent")
-        {
+        if is_plain && !config.remote_write.is_empty() {
             let agent = &mut config.agent;
             (agent.host.profile, agent.containers, agent.pods) = (Profile::Off, AutoMode::Off, AutoMode::Off);
         }
@@ -127,6 +127,10 @@ impl Config {
         }
         if config.agent.instance.is_empty() {
             config.agent.instance = host_name();
+        }
+        // In a group, only one agent scrapes a target, and all must agree on its labels.
+        if !is_plain && config.agent.group.is_none() {
+            config.scrape_configs.iter_mut().for_each(|job| job.host = Some(config.agent.instance.clone()));
         }
         if let Some(text) = remote {
             remote::overlay(&mut config, text)?;

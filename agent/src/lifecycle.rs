@@ -36,6 +36,8 @@ use crate::{encryption, fleet, status};
 
 /// How long the live queues may keep sending before the agent stops. Unsent samples stay in the spool.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a stopping agent may send its backlog after that. Kubernetes kills a pod after 30 seconds.
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(25);
 
 pub(crate) fn status_socket(config: &Config) -> PathBuf {
     config.agent.spool.path.join("status")
@@ -60,7 +62,7 @@ fn lock(directory: &Path) -> anyhow::Result<Option<File>> {
 }
 
 enum NextAction {
-    Stop,
+    Stop(Rc<Output>),
     /// Reload with this text of the local file.
     Reload(String),
     ApplyRemote,
@@ -79,7 +81,7 @@ pub(crate) async fn run(
     let cipher = encryption::open(&spool)?;
     let mut remote = RemoteConfigState::open(&spool.path, cipher.clone());
     let mut previous = None;
-    loop {
+    let output = loop {
         let one_configuration = async {
             let config = Config::new(&local, remote.current().map(|current| &current.text[..]))?;
             ensure!(config.agent.spool.path == spool.path, "changing agent.spool.path requires a restart");
@@ -103,8 +105,8 @@ pub(crate) async fn run(
                 }
             };
             let next = tokio::select! {
-                _ = term.recv() => NextAction::Stop,
-                _ = interrupt.recv() => NextAction::Stop,
+                _ = term.recv() => NextAction::Stop(Rc::clone(&output)),
+                _ = interrupt.recv() => NextAction::Stop(Rc::clone(&output)),
                 next = reloading => next,
                 () = fleet::run_heartbeats(&output, roots, &mut remote, &local) => NextAction::ApplyRemote,
             };
@@ -113,7 +115,7 @@ pub(crate) async fn run(
         };
         let outcome = LocalSet::new().run_until(one_configuration).await;
         match outcome {
-            Ok(NextAction::Stop) => break,
+            Ok(NextAction::Stop(output)) => break output,
             Ok(NextAction::Reload(text)) => previous = Some(std::mem::replace(&mut local, text)),
             Ok(NextAction::ApplyRemote) => {}
             // Roll back only if the remote configuration is invalid. It is not to blame for a port that is in
@@ -134,8 +136,19 @@ pub(crate) async fn run(
                 local = text;
             }
         }
-    }
+    };
     remote.close();
+
+    // The spool may not outlive the process, as in a container without a volume.
+    tokio::select! {
+        _ = timeout(BACKLOG_TIMEOUT, output.deliver_backlog()) => {}
+        _ = term.recv() => {}
+        _ = interrupt.recv() => {}
+    }
+    let samples = output.waiting_samples();
+    if samples > 0 {
+        tracing::info!(samples, "stopping with undelivered samples in the spool");
+    }
     Ok(())
 }
 

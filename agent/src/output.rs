@@ -154,6 +154,18 @@ impl Output {
     pub(crate) async fn flush(&self) {
         join_all(self.receivers.iter().map(|receiver| receiver.queues.flush())).await;
     }
+
+    /// Sends the backlog of each receiver until it is empty or a request fails. All tasks must have ended, so
+    /// that no fresh samples overtake it.
+    pub(crate) async fn deliver_backlog(&self) {
+        self.receivers.iter().for_each(|receiver| receiver.queues.reclaim());
+        join_all(self.receivers.iter().map(|receiver| receiver.queues.drain())).await;
+    }
+
+    /// The number of samples that are not delivered yet.
+    pub(crate) fn waiting_samples(&self) -> u64 {
+        self.receivers.iter().map(|receiver| receiver.queues.spool.borrow().counters.waiting).sum()
+    }
 }
 
 impl Drop for Output {

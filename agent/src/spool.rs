@@ -359,6 +359,14 @@ impl Spool {
             .for_each(|lease| self.segment_of(lease).entries[lease.index].state = RecordState::Pending);
     }
 
+    /// Returns all leased collections to the backlog. Their leases must not be used afterwards.
+    pub(crate) fn requeue_all(&mut self) {
+        let entries = self.segments.values_mut().flat_map(|segment| &mut segment.entries);
+        for entry in entries.filter(|entry| entry.state == RecordState::InFlight) {
+            entry.state = RecordState::Pending;
+        }
+    }
+
     /// Marks leased collections as delivered. `rejected` is the number of their samples that the receiver
     /// rejected permanently.
     pub(crate) fn acknowledge(&mut self, leases: &[Lease], rejected: u64) {

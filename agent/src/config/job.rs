@@ -99,13 +99,14 @@ pub(crate) struct Job {
     pub(crate) http: HttpConfig,
     #[serde(skip)]
     pub(crate) remote: Option<RemoteJob>,
+    /// The host name that replaces a loopback address in the `instance` label, which would otherwise be the
+    /// same on all hosts.
+    #[serde(skip)]
+    pub(crate) host: Option<String>,
 }
 
 /// Extra settings of a job that comes from a remote configuration.
 pub(crate) struct RemoteJob {
-    /// The host name that replaces a loopback address in the `instance` label, which would otherwise be the
-    /// same on all hosts.
-    pub(crate) host: String,
     pub(crate) may_open_sockets: bool,
 }
 

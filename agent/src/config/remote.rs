@@ -86,10 +86,9 @@ pub(super) fn overlay(local: &mut Config, text: &str) -> anyhow::Result<()> {
     local.scrape_configs.retain(|job| remote.scrape_configs.iter().all(|new| new.job_name != job.job_name));
     for job in &mut remote.scrape_configs {
         job.kubernetes_sd_configs.iter_mut().for_each(|one| one.is_remote = true);
-        job.remote = Some(RemoteJob {
-            host: local_agent.instance.clone(),
-            may_open_sockets: local_agent.remote.allow.contains(&RemotePermission::Paths),
-        });
+        job.host = Some(local_agent.instance.clone());
+        job.remote =
+            Some(RemoteJob { may_open_sockets: local_agent.remote.allow.contains(&RemotePermission::Paths) });
     }
     local.scrape_configs.append(&mut remote.scrape_configs);
     Ok(())

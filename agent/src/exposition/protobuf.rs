@@ -4,152 +4,19 @@
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use prost::Message;
+use prost::Message as _;
 use saturn_formats::collection::SampleDetail;
 use saturn_formats::prometheus::auxiliary::PbLabel;
+use saturn_formats::prometheus::client_model::{
+    Bucket, Exemplar, Family, Histogram, Metric, Number, Summary, Timestamp,
+};
 use saturn_formats::prometheus::exposition::format_bound;
-use saturn_formats::prometheus::histogram::{BucketSpan, PbHistogram};
 use saturn_model::{Labels, TimestampMs};
 
 use super::{Exposition, NO_TIME, ParseOptions};
 
 /// The metric types, indexed by their protobuf enum value.
 const TYPES: [&str; 6] = ["counter", "gauge", "summary", "untyped", "histogram", "gaugehistogram"];
-const GAUGE_HINT: i32 = 3;
-
-#[derive(Message)]
-struct Family {
-    #[prost(string, tag = "1")]
-    name: String,
-    #[prost(string, tag = "2")]
-    help: String,
-    #[prost(uint64, tag = "3")]
-    kind: u64,
-    #[prost(message, repeated, tag = "4")]
-    metrics: Vec<Metric>,
-    #[prost(string, tag = "5")]
-    unit: String,
-}
-
-#[derive(Message)]
-struct Metric {
-    #[prost(message, repeated, tag = "1")]
-    labels: Vec<PbLabel>,
-    #[prost(message, optional, tag = "2")]
-    gauge: Option<Number>,
-    #[prost(message, optional, tag = "3")]
-    counter: Option<Number>,
-    #[prost(message, optional, tag = "4")]
-    summary: Option<Summary>,
-    #[prost(message, optional, tag = "5")]
-    untyped: Option<Number>,
-    #[prost(int64, tag = "6")]
-    time_ms: i64,
-    #[prost(message, optional, tag = "7")]
-    histogram: Option<Histogram>,
-}
-
-#[derive(Message)]
-struct Number {
-    #[prost(double, tag = "1")]
-    value: f64,
-    #[prost(message, optional, tag = "2")]
-    exemplar: Option<Exemplar>,
-    #[prost(message, optional, tag = "3")]
-    start: Option<Timestamp>,
-}
-
-#[derive(Message)]
-struct Summary {
-    #[prost(uint64, tag = "1")]
-    count: u64,
-    #[prost(double, tag = "2")]
-    sum: f64,
-    #[prost(message, repeated, tag = "3")]
-    quantiles: Vec<Quantile>,
-    #[prost(message, optional, tag = "4")]
-    start: Option<Timestamp>,
-}
-
-#[derive(Message)]
-struct Quantile {
-    #[prost(double, tag = "1")]
-    quantile: f64,
-    #[prost(double, tag = "2")]
-    value: f64,
-}
-
-#[derive(Message)]
-struct Histogram {
-    #[prost(uint64, tag = "1")]
-    count: u64,
-    #[prost(double, tag = "2")]
-    sum: f64,
-    #[prost(message, repeated, tag = "3")]
-    buckets: Vec<Bucket>,
-    #[prost(double, tag = "4")]
-    count_float: f64,
-    #[prost(sint32, tag = "5")]
-    schema: i32,
-    #[prost(double, tag = "6")]
-    zero_threshold: f64,
-    #[prost(uint64, tag = "7")]
-    zero_count: u64,
-    #[prost(double, tag = "8")]
-    zero_count_float: f64,
-    #[prost(message, repeated, tag = "9")]
-    negative_spans: Vec<BucketSpan>,
-    #[prost(sint64, repeated, tag = "10")]
-    negative_deltas: Vec<i64>,
-    #[prost(double, repeated, tag = "11")]
-    negative_counts: Vec<f64>,
-    #[prost(message, repeated, tag = "12")]
-    positive_spans: Vec<BucketSpan>,
-    #[prost(sint64, repeated, tag = "13")]
-    positive_deltas: Vec<i64>,
-    #[prost(double, repeated, tag = "14")]
-    positive_counts: Vec<f64>,
-    #[prost(message, optional, tag = "15")]
-    start: Option<Timestamp>,
-    #[prost(message, repeated, tag = "16")]
-    exemplars: Vec<Exemplar>,
-}
-
-#[derive(Message)]
-struct Bucket {
-    #[prost(uint64, tag = "1")]
-    count: u64,
-    #[prost(double, tag = "2")]
-    bound: f64,
-    #[prost(message, optional, tag = "3")]
-    exemplar: Option<Exemplar>,
-    #[prost(double, tag = "4")]
-    count_float: f64,
-}
-
-#[derive(Message)]
-struct Exemplar {
-    #[prost(message, repeated, tag = "1")]
-    labels: Vec<PbLabel>,
-    #[prost(double, tag = "2")]
-    value: f64,
-    #[prost(message, optional, tag = "3")]
-    time: Option<Timestamp>,
-}
-
-#[derive(Message)]
-struct Timestamp {
-    #[prost(int64, tag = "1")]
-    seconds: i64,
-    #[prost(int64, tag = "2")]
-    nanos: i64,
-}
-
-impl Timestamp {
-    fn ms(&self) -> i64 {
-        self.seconds.saturating_mul(1000).saturating_add(self.nanos / 1_000_000)
-    }
-}
 
 fn pairs(labels: &[PbLabel]) -> impl Iterator<Item = (&str, &str)> {
     labels.iter().map(|label| (&label.name[..], &label.value[..]))
@@ -239,8 +106,7 @@ impl Writer<'_> {
         } else if let Some(histogram) = histogram {
             let is_native = self.options.native_histograms && histogram.is_native();
             if is_native {
-                let native =
-                    Some(Arc::new(histogram.native(if kind == "histogram" { 0 } else { GAUGE_HINT })?));
+                let native = Some(Arc::new(histogram.to_native(kind != "histogram")?));
                 self.put(
                     "",
                     &[],
@@ -270,37 +136,5 @@ impl Writer<'_> {
         if buckets.last().is_none_or(|last| last.bound != f64::INFINITY) {
             self.put("_bucket", &[("le", "+Inf")], count, self.detail(start, &[]));
         }
-    }
-}
-
-impl Histogram {
-    fn is_native(&self) -> bool {
-        self.positive_spans.len() + self.negative_spans.len() > 0
-            || self.zero_threshold > 0.0
-            || self.zero_count > 0
-    }
-
-    fn native(&self, reset_hint: i32) -> anyhow::Result<saturn_model::Histogram> {
-        let absolute = |deltas: &[i64], counts: &[f64]| {
-            let sums = deltas.iter().scan(0.0, |count, delta| {
-                *count += *delta as f64;
-                Some(*count)
-            });
-            sums.chain(counts.iter().copied()).collect()
-        };
-        let message = PbHistogram {
-            count_float: Some(self.count_float.max(self.count as f64)),
-            zero_count_float: Some(self.zero_count_float.max(self.zero_count as f64)),
-            sum: self.sum,
-            schema: self.schema,
-            zero_threshold: self.zero_threshold,
-            negative_spans: self.negative_spans.clone(),
-            negative_counts: absolute(&self.negative_deltas, &self.negative_counts),
-            positive_spans: self.positive_spans.clone(),
-            positive_counts: absolute(&self.positive_deltas, &self.positive_counts),
-            reset_hint,
-            ..PbHistogram::default()
-        };
-        Ok(message.to_model()?)
     }
 }

@@ -248,6 +248,12 @@ impl SendQueues {
         }
     }
 
+    /// Moves the collections that the queues held to the backlog, once their tasks have ended.
+    pub(super) fn reclaim(&self) {
+        self.fresh.take();
+        self.spool.borrow_mut().requeue_all();
+    }
+
     /// Sends the whole backlog without pausing. Returns whether it succeeded.
     pub(crate) async fn drain(&self) -> bool {
         loop {

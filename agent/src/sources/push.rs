@@ -164,6 +164,6 @@ impl PushSource {
 impl Drop for PushSource {
     fn drop(&mut self) {
         self.flush();
-        self.totals.borrow().save(&self.output);
+        self.totals.borrow_mut().save(&self.output);
     }
 }

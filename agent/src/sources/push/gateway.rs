@@ -36,6 +36,8 @@ use crate::server::{self, Request, Response, response};
 const BYTES_MAX: usize = 16 << 20;
 const MEMORY_BYTES_MAX: usize = 64 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a request with deltas waits, so that one write of all totals serves many requests.
+const SAVE_DELAY: Duration = Duration::from_millis(100);
 
 struct Rejection(StatusCode, String);
 
@@ -285,12 +287,29 @@ impl Gateway {
         points.set_labels(extra)?;
         let (deltas, others): (Vec<_>, _) =
             series_of(&points).partition(|(_, point)| matches!(point.temporality, Temporality::Delta(_)));
+        let has_deltas = !deltas.is_empty();
         self.source.totals.borrow_mut().add_once(deltas, &mut points.skipped, output);
         self.source.submit(others, queue);
         check_disk()?;
+        if has_deltas {
+            self.persist_totals().await?;
+        }
         let syncs: Vec<_> = spools().map(|spool| spool.sync_task()).collect();
         let synced = tokio::task::spawn_blocking(move || syncs.into_iter().try_for_each(|sync| sync())).await;
         synced.map_err(unavailable)?.map_err(unavailable)?;
         Ok(points)
+    }
+
+    /// Totals reach the spool only with the next collection, so their state file must have the deltas until then.
+    async fn persist_totals(&self) -> Result<(), Rejection> {
+        tokio::time::sleep(SAVE_DELAY).await;
+        let path = self.source.totals.borrow_mut().save_deltas(&self.source.output).ok_or_else(|| {
+            unavailable(
+                "the gateway cannot save its totals: run `saturn-agent status` on its host \
+                 (err-saturn-agent-spool-write)",
+            )
+        })?;
+        let synced = tokio::task::spawn_blocking(move || std::fs::File::open(path)?.sync_data()).await;
+        synced.map_err(unavailable)?.map_err(unavailable)
     }
 }

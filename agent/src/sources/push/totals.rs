@@ -39,6 +39,8 @@ pub(super) struct Totals {
     /// The first samples of new totals, until they are submitted. Without them, `rate` and `increase` would
     /// miss the first delta.
     zeros: Vec<(DictionaryEntry, Point)>,
+    /// Whether the saved totals lack deltas of the gateway.
+    has_unsaved: bool,
 }
 
 /// Creates an unlimited point buffer, for data that the agent has produced or limited itself.
@@ -76,10 +78,23 @@ fn sum(a: &PointValue, b: &PointValue) -> Option<PointValue> {
     Some(PointValue::Histogram(Arc::new(all.validate(CountKind::Float).ok()?)))
 }
 
+fn reject(rejected: &mut SkippedItems, series: &Labels, reason: &str) {
+    rejected.count += 1;
+    if rejected.messages.is_empty() {
+        rejected.messages.push(format!("{}: {reason}", series.metric_name()));
+    }
+}
+
 impl Totals {
     pub(super) fn open(output: &Output) -> Self {
         let path = output.config.agent.spool.path.join("totals");
-        let mut this = Self { path, totals: BTreeMap::new(), collected_ms: now_ms() - 2, zeros: Vec::new() };
+        let mut this = Self {
+            path,
+            totals: BTreeMap::new(),
+            collected_ms: now_ms() - 2,
+            zeros: Vec::new(),
+            has_unsaved: false,
+        };
         let mut points = unlimited_points();
         // If the saved totals cannot be read, counters restart, and their start timestamps show that.
         let _ = collection::decode_compact(
@@ -106,18 +121,22 @@ impl Totals {
             let recent = self.totals.get(&labels).map(|total| &total.recent);
             let is_too_old = recent.is_some_and(|recent| recent.is_too_old(id.time_ms));
             if is_too_old {
-                rejected.count += 1;
-                if rejected.messages.is_empty() {
-                    rejected.messages.push(format!("{}: {TOO_OLD}", labels.metric_name()));
-                }
+                reject(rejected, &labels, TOO_OLD);
             }
             if is_too_old || recent.is_some_and(|recent| recent.contains(id)) {
                 output.health.count("deltas_ignored_total", 1);
                 continue;
             }
+            let is_finite = point.value.as_ref().is_none_or(|value| value.sum().is_finite());
+            let has_room = self.totals.len() < SERIES_MAX || self.totals.contains_key(&labels);
             self.add(series, point, IDLE_MS_MAX, output);
-            if let Some(total) = self.totals.get_mut(&labels) {
+            if !is_finite {
+                reject(rejected, &labels, "a delta must be finite");
+            } else if !has_room {
+                reject(rejected, &labels, "too many delta series (err-saturn-agent-pushed-series-limit)");
+            } else if let Some(total) = self.totals.get_mut(&labels) {
                 total.recent.insert(id);
+                self.has_unsaved = true;
             }
         }
         self.submit_zeros(output);
@@ -170,7 +189,15 @@ impl Totals {
         }
     }
 
-    pub(super) fn save(&self, output: &Output) {
+    /// Saves the deltas that the gateway is about to acknowledge. Returns the file to sync, or `None` on failure.
+    pub(super) fn save_deltas(&mut self, output: &Output) -> Option<PathBuf> {
+        if self.has_unsaved {
+            self.save(output);
+        }
+        (!self.has_unsaved).then(|| self.path.clone())
+    }
+
+    pub(super) fn save(&mut self, output: &Output) {
         let collection = Collection::from_points(
             0,
             now_ms(),
@@ -178,9 +205,10 @@ impl Totals {
         );
         let content =
             collection::encode_compact(&[Collection { includes_metadata: true, ..collection }], |_| true);
-        output
-            .health
-            .record("pushed series state file", fs_util::write_state(&self.path, &content, &output.cipher));
+        let written = fs_util::write_state(&self.path, &content, &output.cipher);
+        if output.health.record("pushed series state file", written).is_some() {
+            self.has_unsaved = false;
+        }
     }
 
     pub(super) fn collection(&mut self, time_ms: i64, output: &Output) -> Collection {

@@ -244,7 +244,8 @@ fn parse_job(definition: &MonitorJob, config: &Config) -> anyhow::Result<Job> {
         anyhow::anyhow!("{}", error.to_string().trim_start_matches("line 1: "))
     })?;
     job.apply_defaults(&config.global).context("invalid settings")?;
-    job.remote = Some(RemoteJob { host: config.agent.instance.clone(), may_open_sockets: false });
+    job.host = Some(config.agent.instance.clone());
+    job.remote = Some(RemoteJob { may_open_sockets: false });
     Ok(job)
 }
 

@@ -10,6 +10,9 @@ use crate::config::units::{ConfigDuration, HttpUrl};
 use crate::exposition::layout::labels_of;
 use crate::sources::discovery::ADDRESS;
 
+/// The addresses by which every host reaches itself.
+const LOCAL_HOSTS: [&str; 5] = ["localhost", "127.0.0.1", "[::1]", "0.0.0.0", "[::]"];
+
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Target {
     pub(crate) labels: Labels,
@@ -80,14 +83,40 @@ impl Target {
             address.0.query_pairs_mut().extend_pairs(values.iter().map(|value| (name, value)));
         }
         labels.retain(|name, _| !name.starts_with("__"));
-        let remote = job
-            .remote
-            .as_ref()
-            .filter(|_| matches!(address.0.host_str(), Some("localhost" | "127.0.0.1" | "[::1]")));
-        let instance = remote
-            .zip(address.0.port_or_known_default())
-            .map_or(host, |(remote, port)| format!("{}:{port}", remote.host));
+        let is_local = address.0.host_str().is_some_and(|host| LOCAL_HOSTS.contains(&host));
+        let instance = match job.host.as_ref().zip(address.0.port_or_known_default()) {
+            Some((name, port)) if is_local => format!("{name}:{port}"),
+            _ => host,
+        };
         labels.entry("instance".into()).or_insert(instance.into());
         Ok(Some(Self { labels: labels_of(&labels), address, socket, interval, timeout }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+
+    fn instance(agent: &str, discovered: &[(&str, &str)]) -> String {
+        let config = Config::new(&format!("{agent}\nscrape_configs: [{{job_name: a}}]"), None).unwrap();
+        let discovered = Labels::from_pairs(discovered.iter().copied()).unwrap();
+        let target = Target::new(&config.scrape_configs[0], &discovered).unwrap().unwrap();
+        target.labels.get("instance").unwrap().to_owned()
+    }
+
+    #[test]
+    fn a_loopback_target_is_named_after_its_host() {
+        let agent = "agent: {instance: web-1}";
+        for address in ["127.0.0.1:80", "localhost", "[::1]:80", "0.0.0.0:80"] {
+            assert_eq!(instance(agent, &[(ADDRESS, address)]), "web-1:80");
+        }
+        assert_eq!(instance(agent, &[(ADDRESS, "db:80")]), "db:80");
+        assert_eq!(instance(agent, &[(ADDRESS, "localhost:80"), ("instance", "own")]), "own");
+
+        let group = "agent: {instance: web-1, listen: ':1', group: {name: g, peers: ['a:1']}}";
+        for unchanged in ["", group] {
+            assert_eq!(instance(unchanged, &[(ADDRESS, "localhost:80")]), "localhost:80");
+        }
     }
 }
