@@ -46,7 +46,7 @@ pub use requests::{
     AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, CompareReply, CompareRequest,
     FencedBatch, LabelItems, LabelsQuery, LabelsRequest, LabelsResponse, OverLimit, PeerError,
     PositionRecorder, ReplicaChanges, ReplicaPosition, Replies, ReplyBatcher, SelectRequest, ShardRejection,
-    ShardReply,
+    ShardReply, Unstored,
 };
 pub use tenants::Tenant;
 pub use types::{

@@ -116,9 +116,13 @@ impl QuorumTracker {
         self.set(index, node, NodeState::Stored);
     }
 
-    /// Records that `node` has stored the shard's batch, except for new series that exceed a limit.
+    /// Records that `node` has stored the shard's batch, except for any new series that exceed a limit.
     pub fn rejected(&mut self, index: usize, node: &NodeId, series: Vec<RejectedNewSeries>) {
-        self.set(index, node, NodeState::Rejected(series));
+        self.set(
+            index,
+            node,
+            if series.is_empty() { NodeState::Stored } else { NodeState::Rejected(series) },
+        );
     }
 
     /// Returns whether a node that matches `predicate` has not responded yet.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use saturn_model::{
-    Cardinality, CardinalityFilter, Fingerprint, Footprint, Labels, MetricMetadata, OverBudget, Selection,
-    SeriesExemplars, ShardBatch, ShardHashes, ShardId, TenantId, TimestampMs,
+    Cardinality, CardinalityFilter, Fingerprint, Footprint, Labels, LostSamples, MetricMetadata, OverBudget,
+    Selection, SeriesExemplars, ShardBatch, ShardHashes, ShardId, TenantId, TimestampMs,
 };
 use saturn_ring::{Epoch, NodeId, ShardRecord};
 
@@ -30,23 +30,27 @@ pub struct AppendRequest {
 /// A replica's reply for one batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BatchReply {
-    /// Every series of the batch is durable, except those at these indexes (ascending): the replica does not know
-    /// their labels, and needs these series again with labels.
-    Stored {
-        /// Indexes into the batch's series.
-        unknown: Vec<u32>,
-    },
+    /// Every sample of the batch is durable, with these exceptions.
+    Stored(Unstored),
     /// The replica holds this newer record of the shard; nothing was stored.
     Stale(ShardRecord),
     /// The replica has an older record of the shard, or none; nothing was stored.
     Behind,
     /// The record, which both sides agree on, names other nodes; nothing was stored.
     NotOwner,
-    /// Every series of the batch is durable, except those that are new and exceed a limit. There is one entry for
-    /// each of their tenants.
-    TooManySeries(Vec<OverLimit>),
     /// Any other error. It is unknown what was stored.
     Failed(String),
+}
+
+/// The parts of a batch that a replica has not stored.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Unstored {
+    /// Ascending indexes of series whose labels the replica does not know. It needs them again with labels.
+    pub unknown: Vec<u32>,
+    /// New series that exceed a limit, with one entry for each of their tenants. Empty if any series is unknown.
+    pub over_limits: Vec<OverLimit>,
+    /// Samples that have lost a conflict.
+    pub lost: Vec<LostSamples>,
 }
 
 /// The new series of one tenant that a replica has rejected.

@@ -19,6 +19,11 @@ pub trait LabelSource: Send + Sync + 'static {
     /// The labels of the series with this index in the request.
     fn labels(&self, series: u32) -> Labels;
 
+    /// Whether Saturn itself made the samples of this series, so that the request succeeds if they lose a conflict.
+    fn is_derived(&self, _series: u32) -> bool {
+        false
+    }
+
     /// Returns the bytes that the source holds in memory while a replica may still request labels.
     fn held_bytes(&self) -> usize {
         0
@@ -36,7 +41,7 @@ pub struct MissingShard {
     pub is_partly_read: bool,
 }
 
-/// New series that the replicas rejected because of a limit. The rest of the write was stored.
+/// New series that the replicas rejected because of a limit, or samples that they cannot keep. The rest of the write was stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RejectedNewSeries {
     /// Their tenant, if they were in a shared batch.
@@ -56,6 +61,8 @@ pub struct RejectedNewSeries {
 impl RejectedNewSeries {
     /// The value of `limit` if the series are not new, but have samples in a gap of their downsampled data.
     pub const DOWNSAMPLED: &str = "downsampled";
+    /// The value of `limit` if the series are not new, but have samples that lost a conflict.
+    pub const CONFLICT: &str = "conflict";
 }
 
 /// Size limits for a label, series or metadata listing.

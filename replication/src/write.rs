@@ -8,6 +8,7 @@
 //! If a replica reports that its own clients wait too long, the write briefly waits for it as well, so that
 //! the clients of faster nodes do not write more than it can follow.
 
+mod conflicts;
 mod delivery;
 pub(crate) mod groups;
 mod request;
@@ -24,6 +25,7 @@ use crate::metrics::WriteOutcome;
 use crate::quorum::{QuorumState, QuorumTracker};
 use crate::reads::progress::RESTARTS_MAX;
 use crate::{LabelSource, MissingShard, Peers, RejectedNewSeries, ShardWrite, WriteError};
+use conflicts::Conflicts;
 use delivery::Delivery;
 use groups::{Added, WAIT_MAX, WriteGroup};
 use request::{BatchOutcome, BatchResult, CombinedBatch, ReplicaReport, WriteRequest};
@@ -49,16 +51,7 @@ async fn write_shards<P: Peers>(
 ) -> Result<Vec<RejectedNewSeries>, WriteError> {
     let deadline = Instant::now() + core.settings.write_timeout;
     let placement = core.placement.load();
-    let mut records = Vec::with_capacity(shards.len());
-    for write in &shards {
-        let shard = write.batch.shard;
-        let Some(record) = placement.record(shard) else {
-            let missing = unstored(shard, "the shard does not exist".into());
-            return Err(WriteError::NoQuorum { missing: vec![missing] });
-        };
-        records.push(record);
-    }
-    let mut tracker = QuorumTracker::new(records);
+    let mut tracker = quorum_of(&placement, &shards)?;
     let (reports, mut reported) = mpsc::unbounded_channel();
     // The sender is dropped however this future ends, which signals completion to the tasks.
     let (_completion_guard, completion) = watch::channel(());
@@ -68,6 +61,7 @@ async fn write_shards<P: Peers>(
     let mut restarts = vec![0; request.shards.len()];
     let mut no_response = "has not responded yet".to_owned();
     let mut backpressure_until = None;
+    let mut conflicts = Conflicts::default();
     loop {
         let until = match tracker.state() {
             QuorumState::Pending => deadline,
@@ -92,8 +86,10 @@ async fn write_shards<P: Peers>(
                 continue; // The report is for an attempt under an older record.
             }
             match outcome {
-                BatchOutcome::Stored => tracker.stored(index, &node),
-                BatchOutcome::Rejected(series) => tracker.rejected(index, &node, series),
+                BatchOutcome::Stored { rejected, lost } => {
+                    tracker.rejected(index, &node, rejected);
+                    conflicts.add(index, lost);
+                }
                 BatchOutcome::Failed(reason) => tracker.failed(index, &node, reason),
                 BatchOutcome::Stale(record)
                     if backpressure_until.is_none()
@@ -119,11 +115,24 @@ async fn write_shards<P: Peers>(
         delivery::count_unhandled(core, &request, &report);
     }
     if tracker.state() == QuorumState::Acked {
-        return Ok(tracker.rejected_series());
+        return Ok(tracker.rejected_series().into_iter().chain(conflicts.rejections(&request)).collect());
     }
     let missing = tracker.missing(&no_response).into_iter();
     let name = |(index, reason): (usize, String)| unstored(request.shards[index].batch.shard, reason);
     Err(WriteError::NoQuorum { missing: missing.map(name).collect() })
+}
+
+fn quorum_of(placement: &Placement, shards: &[ShardWrite]) -> Result<QuorumTracker, WriteError> {
+    let mut records = Vec::with_capacity(shards.len());
+    for write in shards {
+        let shard = write.batch.shard;
+        let Some(record) = placement.record(shard) else {
+            let missing = unstored(shard, "the shard does not exist".into());
+            return Err(WriteError::NoQuorum { missing: vec![missing] });
+        };
+        records.push(record);
+    }
+    Ok(QuorumTracker::new(records))
 }
 
 fn unstored(shard: ShardId, reason: String) -> MissingShard {

@@ -1,10 +1,13 @@
-//! Reports samples that lose a conflict: a series got different values for one timestamp, and
-//! [`saturn_model::resolve`] kept one of them.
+//! Counts and logs conflicts: a series got different values for one timestamp, and [`saturn_model::resolve`] kept
+//! one of them.
 //!
-//! An append finds the conflicts with samples in the head. Looking at the disk would slow down every backfill,
-//! so conflicts with flushed samples are found when a compaction merges them.
+//! A conflict is counted where the two samples are merged: in the head, or by a compaction. An append also tells
+//! its caller which of its own samples have lost (`conflicts/losses.rs`).
+
+pub(crate) mod losses;
 
 use std::collections::HashMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,7 +15,7 @@ use parking_lot::{Mutex, RwLock};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
-use saturn_model::{Histogram, Labels, SeriesColumns, TenantId, is_retraction, is_stale_nan};
+use saturn_model::{Histogram, Labels, SeriesColumns, ShardBatch, TenantId, is_retraction, is_stale_nan};
 
 use crate::engine::options::PerTenant;
 
@@ -32,8 +35,7 @@ pub(crate) struct Conflicts {
 impl Conflicts {
     /// Compares two floats with the same timestamp.
     pub(crate) fn compare(&mut self, timestamp: i64, a: f64, b: f64) {
-        let is_same = a.to_bits() == b.to_bits() || a.is_nan() && b.is_nan();
-        if !is_same && is_value(a) && is_value(b) {
+        if !is_same(a, b) && is_value(a) && is_value(b) {
             self.add(timestamp, [a, b]);
         }
     }
@@ -81,6 +83,17 @@ impl Conflicts {
     }
 }
 
+/// The earliest and the latest of some timestamps.
+pub(crate) fn time_range<'a>(timestamps: impl IntoIterator<Item = &'a i64>) -> Option<RangeInclusive<i64>> {
+    let mut timestamps = timestamps.into_iter();
+    let first = *timestamps.next()?;
+    Some(timestamps.fold(first..=first, |range, time| *time.min(range.start())..=*time.max(range.end())))
+}
+
+fn is_same(a: f64, b: f64) -> bool {
+    a.to_bits() == b.to_bits() || a.is_nan() && b.is_nan()
+}
+
 fn is_value(float: f64) -> bool {
     !is_stale_nan(float) && !is_retraction(float)
 }
@@ -109,6 +122,11 @@ impl ConflictReporter {
             samples.clone(),
         );
         Self { samples, logged: Mutex::default(), expected: RwLock::default() }
+    }
+
+    /// Whether all series of a batch belong to a tenant that relies on conflicts.
+    pub(crate) fn are_expected_in(&self, batch: &ShardBatch) -> bool {
+        !batch.is_shared() && self.expected.read().of(&batch.tenant)
     }
 
     /// Reports the conflicts of a series. `labels` is called only for a log line.

@@ -4,6 +4,7 @@ pub(crate) mod activity;
 pub(crate) mod copy;
 pub(crate) mod corrections;
 pub(crate) mod downsampling_watermark;
+pub(crate) mod flushed_times;
 pub(crate) mod histograms;
 pub(crate) mod index;
 pub(crate) mod late_writes;

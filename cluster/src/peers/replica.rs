@@ -15,7 +15,7 @@ use saturn_model::{
 use saturn_replication::{
     AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, LabelItems, LabelsQuery, LabelsRequest,
     LabelsResponse, OverLimit, PeerError, PlacementHandle, RejectedNewSeries, ReplicaChanges,
-    ReplicaPosition, Replies, ReplyBatcher, SelectRequest, SelectSink, ShardRejection, ShardReply,
+    ReplicaPosition, Replies, ReplyBatcher, SelectRequest, SelectSink, ShardRejection, ShardReply, Unstored,
 };
 use saturn_ring::{ALL_TIME, AccessKind, Epoch, FenceDecision, NodeId, SHARDS_MAX, TenantSetting};
 use saturn_storage::{AppendOutcome, Engine, ReadLimits, SeriesLimit, SeriesStream, StorageError};
@@ -276,12 +276,12 @@ impl Replica {
 
     /// Converts the storage engine's outcome of a batch into the reply to the coordinator.
     fn reply(&self, batch: &ShardBatch, outcome: AppendOutcome) -> BatchReply {
-        let AppendOutcome { mut unknown, rejected } = outcome;
+        let AppendOutcome { mut unknown, rejected, lost } = outcome;
         if rejected.is_empty() || !unknown.is_empty() {
             // The coordinator resends all of these series with labels, and the limit then rejects them again.
             unknown.extend(rejected.iter().map(|(index, _)| *index));
             unknown.sort_unstable();
-            return BatchReply::Stored { unknown };
+            return BatchReply::Stored(Unstored { unknown, over_limits: Vec::new(), lost });
         }
 
         let mut by_tenant = BTreeMap::new();
@@ -293,7 +293,7 @@ impl Replica {
             });
             over_limit.series.push(index);
         }
-        BatchReply::TooManySeries(by_tenant.into_values().collect())
+        BatchReply::Stored(Unstored { unknown, over_limits: by_tenant.into_values().collect(), lost })
     }
 
     /// Returns the name of a limit and its error message.

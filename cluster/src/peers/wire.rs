@@ -10,14 +10,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 use saturn_model::{
-    CardinalityFilter, Fingerprint, Footprint, Labels, SeriesColumns, SeriesExemplars, ShardHashes, ShardId,
-    TimestampMs, WireError,
+    CardinalityFilter, Fingerprint, Footprint, Labels, LostSamples, SeriesColumns, SeriesExemplars,
+    ShardHashes, ShardId, TimestampMs, WireError,
 };
 use saturn_proto::{convert, peer};
 use saturn_replication::{
     AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, FencedBatch, LabelItems, LabelsQuery,
     LabelsRequest, LabelsResponse, OverLimit, PeerError, ReplicaPosition, Replies, SelectRequest,
-    ShardRejection, ShardReply,
+    ShardRejection, ShardReply, Unstored,
 };
 use saturn_ring::{
     Deletion, Epoch, LossCause, MissingRange, MoveStep, NodeId, Placement, ShardRecord, SlotMove,
@@ -76,17 +76,20 @@ pub(crate) fn append_reply_message(
         ..peer::BatchReply::default()
     };
     let message = |reply| match reply {
-        BatchReply::Stored { unknown } => peer::BatchReply { unknown, ..peer::BatchReply::default() },
-        BatchReply::Stale(record) => rejected(ShardRejection::Stale(record)),
-        BatchReply::Behind => rejected(ShardRejection::Behind),
-        BatchReply::NotOwner => rejected(ShardRejection::NotOwner),
-        BatchReply::TooManySeries(over_limits) => {
+        BatchReply::Stored(Unstored { unknown, over_limits, lost }) => {
             let mut messages = over_limits.into_iter().map(|OverLimit { series, limit, reason }| {
                 peer::BatchReply { unknown: series, limit, ..rejected(ShardRejection::TooManySeries(reason)) }
             });
-            let first = messages.next().unwrap_or_default();
-            peer::BatchReply { other_tenants: messages.collect(), ..first }
+            let first =
+                messages.next().unwrap_or(peer::BatchReply { unknown, ..peer::BatchReply::default() });
+            let lost = lost.into_iter().map(|LostSamples { series, samples, timestamp_ms }| {
+                peer::LostSamples { series, samples, timestamp_ms }
+            });
+            peer::BatchReply { other_tenants: messages.collect(), lost: lost.collect(), ..first }
         }
+        BatchReply::Stale(record) => rejected(ShardRejection::Stale(record)),
+        BatchReply::Behind => rejected(ShardRejection::Behind),
+        BatchReply::NotOwner => rejected(ShardRejection::NotOwner),
         BatchReply::Failed(text) => rejected(ShardRejection::Failed(text)),
     };
     let batches = replies.into_iter().map(message).collect();
@@ -103,11 +106,21 @@ pub(crate) fn append_reply(
     let reply = |(reply, fenced): (peer::BatchReply, &FencedBatch)| {
         let count = u32::try_from(fenced.batch.series_count()).unwrap_or(u32::MAX);
         let of_others = reply.other_tenants.iter().flat_map(|other| &other.unknown);
-        if of_others.chain(&reply.unknown).any(|index| *index >= count) {
+        let with_losses = reply.lost.iter().map(|lost| &lost.series);
+        if of_others.chain(&reply.unknown).chain(with_losses).any(|index| *index >= count) {
             return Err(mismatch("series that were not sent"));
         }
+        let lost = reply
+            .lost
+            .into_iter()
+            .map(|peer::LostSamples { series, samples, timestamp_ms }| LostSamples {
+                series,
+                samples,
+                timestamp_ms,
+            })
+            .collect();
         Ok(match reply.refusal.map(rejection_from).transpose()? {
-            None => BatchReply::Stored { unknown: reply.unknown },
+            None => BatchReply::Stored(Unstored { unknown: reply.unknown, over_limits: Vec::new(), lost }),
             Some(ShardRejection::TooManySeries(reason)) => {
                 let series = if reply.unknown.is_empty() { (0..count).collect() } else { reply.unknown };
                 let mut over_limits = vec![OverLimit { series, limit: reply.limit, reason }];
@@ -115,7 +128,7 @@ pub(crate) fn append_reply(
                     let reason = other.refusal.unwrap_or_default().text;
                     over_limits.push(OverLimit { series: other.unknown, limit: other.limit, reason });
                 }
-                BatchReply::TooManySeries(over_limits)
+                BatchReply::Stored(Unstored { unknown: Vec::new(), over_limits, lost })
             }
             Some(rejection) => rejection.into(),
         })

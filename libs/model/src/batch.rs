@@ -51,6 +51,17 @@ pub struct BatchHistograms {
     pub values: Vec<Arc<Histogram>>,
 }
 
+/// The samples of one series of a batch that have lost a conflict: their timestamps keep another value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LostSamples {
+    /// The index of the series in the batch.
+    pub series: u32,
+    /// The number of lost samples.
+    pub samples: u32,
+    /// The timestamp of one of them.
+    pub timestamp_ms: i64,
+}
+
 impl BatchHistograms {
     /// Adds a histogram to the series at `index`, which must not be below the index of any earlier call.
     pub fn push(&mut self, index: u32, timestamp: TimestampMs, histogram: Arc<Histogram>) {

@@ -43,7 +43,7 @@ mod watch;
 mod wire_error;
 pub mod work;
 
-pub use batch::{BatchHistograms, ShardBatch};
+pub use batch::{BatchHistograms, LostSamples, ShardBatch};
 pub use cardinality::{
     Cardinality, CardinalityFilter, DistinctCounter, LabelCardinality, RejectedSeries, top_counts,
 };

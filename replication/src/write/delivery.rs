@@ -9,14 +9,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use saturn_model::ShardBatch;
+use saturn_model::{LostSamples, ShardBatch};
 use saturn_ring::{Epoch, NodeId, ShardRecord};
 use tracing::Instrument as _;
 
 use super::request::{BatchOutcome, BatchResult, CombinedBatch, ReplicaReport, WriteRequest, batch_bytes};
 use crate::context::CoordinatorContext;
 use crate::metrics::{AppendErrorKind, BackgroundDrop};
-use crate::{AppendRequest, BatchReply, FencedBatch, OverLimit, PeerError, Peers, RejectedNewSeries};
+use crate::{
+    AppendRequest, BatchReply, FencedBatch, OverLimit, PeerError, Peers, RejectedNewSeries, Unstored,
+};
 
 /// One batch on its way to one replica.
 #[derive(Clone)]
@@ -29,6 +31,8 @@ struct PendingBatch {
     labelled: Option<Vec<u32>>,
     /// Whether the replica was sent this node's placement.
     pushed: bool,
+    /// The samples that the replica has reported as lost, by their series in the combined batch.
+    lost: Vec<LostSamples>,
 }
 
 /// A batch's result for each request that has a part in it, by the index of the request.
@@ -44,15 +48,26 @@ impl PendingBatch {
 
     /// The outcome of one part, if limits have rejected these series of the batch.
     fn outcome(&self, part: usize, over_limits: &[OverLimit]) -> BatchOutcome {
-        let rejected: Vec<_> = over_limits.iter().filter_map(|over| self.rejection(part, over)).collect();
-        if rejected.is_empty() { BatchOutcome::Stored } else { BatchOutcome::Rejected(rejected) }
+        let rejected = over_limits.iter().filter_map(|over| self.rejection(part, over)).collect();
+        let first = self.combined.parts[part].first;
+        let own = self.lost.iter().filter(|lost| self.combined.part_of(lost.series) == part);
+        let lost = own.map(|lost| LostSamples { series: lost.series - first, ..*lost }).collect();
+        BatchOutcome::Stored { rejected, lost }
+    }
+
+    /// The index in the combined batch of a series of the batch that was sent.
+    fn combined_index(&self, series: u32) -> u32 {
+        self.labelled.as_ref().and_then(|all| all.get(series as usize).copied()).unwrap_or(series)
+    }
+
+    fn add_lost(&mut self, lost: &[LostSamples]) {
+        for lost in lost {
+            self.lost.push(LostSamples { series: self.combined_index(lost.series), ..*lost });
+        }
     }
 
     fn rejection(&self, part: usize, over: &OverLimit) -> Option<RejectedNewSeries> {
-        let is_own = |series: &u32| {
-            let combined = self.labelled.as_ref().and_then(|all| all.get(*series as usize)).unwrap_or(series);
-            self.combined.part_of(*combined) == part
-        };
+        let is_own = |series: &u32| self.combined.part_of(self.combined_index(*series)) == part;
         let series: Vec<u32> = over.series.iter().copied().filter(is_own).collect();
         let first = *series.first()?;
 
@@ -84,9 +99,14 @@ impl<P: Peers> Delivery<P> {
         for (combined, record) in batches {
             let combined = Arc::new(combined);
             for node in record.writers() {
-                let (batch, combined) = (Arc::clone(&combined.batch), Arc::clone(&combined));
-                let item =
-                    PendingBatch { combined, epoch: record.epoch, batch, labelled: None, pushed: false };
+                let item = PendingBatch {
+                    combined: Arc::clone(&combined),
+                    epoch: record.epoch,
+                    batch: Arc::clone(&combined.batch),
+                    labelled: None,
+                    pushed: false,
+                    lost: Vec::new(),
+                };
                 by_node.entry(node).or_default().push(item);
             }
         }
@@ -147,9 +167,14 @@ impl<P: Peers> Delivery<P> {
                 Err(error) => return self.fail(node, &items, &error),
             };
             let (mut behind, mut unlabelled, mut done) = (Vec::new(), Vec::new(), Vec::new());
-            for (item, reply) in items.into_iter().zip(replies) {
+            for (mut item, reply) in items.into_iter().zip(replies) {
+                if let BatchReply::Stored(unstored) = &reply {
+                    item.add_lost(&unstored.lost);
+                }
                 match reply {
-                    BatchReply::Stored { unknown } if !unknown.is_empty() && item.labelled.is_none() => {
+                    BatchReply::Stored(Unstored { unknown, .. })
+                        if !unknown.is_empty() && item.labelled.is_none() =>
+                    {
                         let series = item.batch.series_count();
                         if unknown.is_sorted_by(|a, b| a < b)
                             && unknown.iter().all(|at| (*at as usize) < series)
@@ -184,10 +209,13 @@ impl<P: Peers> Delivery<P> {
     /// Adds the results of a final reply, and adopts a newer record if the reply has one.
     async fn add_results(&self, item: &PendingBatch, reply: BatchReply, results: &mut Results) {
         let (kind, outcome) = match reply {
-            BatchReply::Stored { unknown } if unknown.is_empty() => {
-                return item.add_results(results, |_| BatchOutcome::Stored);
+            BatchReply::Stored(Unstored { unknown, over_limits, .. }) if unknown.is_empty() => {
+                if !over_limits.is_empty() {
+                    self.core.metrics.append_error(AppendErrorKind::TooManySeries);
+                }
+                return item.add_results(results, |part| item.outcome(part, &over_limits));
             }
-            BatchReply::Stored { .. } => {
+            BatchReply::Stored(_) => {
                 let reason = "asks again for labels that it was sent".to_owned();
                 (AppendErrorKind::Failed, BatchOutcome::Failed(reason))
             }
@@ -202,10 +230,6 @@ impl<P: Peers> Delivery<P> {
             }
             BatchReply::NotOwner => {
                 (AppendErrorKind::NotOwner, BatchOutcome::Failed("does not own the shard".to_owned()))
-            }
-            BatchReply::TooManySeries(over_limits) => {
-                self.core.metrics.append_error(AppendErrorKind::TooManySeries);
-                return item.add_results(results, |part| item.outcome(part, &over_limits));
             }
             BatchReply::Failed(reason) => (AppendErrorKind::Failed, BatchOutcome::Failed(reason)),
         };

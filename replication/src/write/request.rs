@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
-use saturn_model::{Labels, ShardBatch};
+use saturn_model::{Labels, LostSamples, ShardBatch};
 use saturn_ring::{Epoch, NodeId, ShardRecord};
 use tokio::sync::{mpsc, watch};
 
@@ -46,9 +46,11 @@ pub(crate) struct BatchResult {
 
 #[derive(Clone)]
 pub(crate) enum BatchOutcome {
-    Stored,
-    /// Stored, except for new series that exceed a limit.
-    Rejected(Vec<RejectedNewSeries>),
+    /// Stored, except for new series that exceed a limit, and for samples that have lost a conflict.
+    Stored {
+        rejected: Vec<RejectedNewSeries>,
+        lost: Vec<LostSamples>,
+    },
     Stale(ShardRecord),
     Failed(String),
 }

@@ -16,7 +16,7 @@ use saturn_replication::{
     AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, CompareReply, CompareRequest,
     Coordinator, CoordinatorSettings, LabelItems, LabelSource, LabelsQuery, LabelsRequest, LabelsResponse,
     OverLimit, PeerError, Peers, PlacementHandle, PositionRecorder, ReplicaChanges, ReplicaPosition, Replies,
-    SelectRequest, SelectSink, ShardRejection, ShardReply, ShardWrite,
+    SelectRequest, SelectSink, ShardRejection, ShardReply, ShardWrite, Unstored,
 };
 use saturn_ring::{
     AccessKind, ClusterId, Epoch, FenceDecision, Generation, NodeId, Placement, PlacementMember, ShardRecord,
@@ -227,7 +227,8 @@ impl Replica {
         assert!(batch.is_consistent());
         let labels: BTreeMap<u32, &Labels> = batch.labels.iter().map(|(i, labels)| (*i, labels)).collect();
         self.appended_labels += labels.len();
-        let (mut unknown, mut rejected) = (Vec::new(), Vec::new());
+        let mut unstored = Unstored::default();
+        let mut rejected = Vec::new();
         for (index, fingerprint, timestamps, values) in batch.series() {
             let index = u32::try_from(index).expect("small");
             if let Some(labels) = labels.get(&index) {
@@ -238,19 +239,30 @@ impl Replica {
                 }
                 self.series.entry(fingerprint.0).or_insert_with(|| ((*labels).clone(), BTreeMap::new()));
             }
-            match self.series.get_mut(&fingerprint.0) {
-                Some((_, samples)) => samples.extend(timestamps.iter().copied().zip(values.iter().copied())),
-                None => unknown.push(index),
+            let Some((_, samples)) = self.series.get_mut(&fingerprint.0) else {
+                unstored.unknown.push(index);
+                continue;
+            };
+            for (time, value) in timestamps.iter().zip(values) {
+                let kept = samples.entry(*time).or_insert(*value);
+                *kept = saturn_model::resolve(*kept, *value);
+                if kept.to_bits() != value.to_bits() {
+                    unstored.lost.push(saturn_model::LostSamples {
+                        series: index,
+                        samples: 1,
+                        timestamp_ms: *time,
+                    });
+                }
             }
         }
         if !rejected.is_empty() {
-            return BatchReply::TooManySeries(vec![OverLimit {
+            unstored.over_limits.push(OverLimit {
                 series: rejected,
                 limit: "test".into(),
                 reason: String::new(),
-            }]);
+            });
         }
-        BatchReply::Stored { unknown }
+        BatchReply::Stored(unstored)
     }
 
     /// Hashes of the first windows.

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use futures::future::join_all;
-use saturn_replication::{RejectedNewSeries, WriteError};
+use saturn_replication::{BatchReply, RejectedNewSeries, WriteError};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{TestEnv, labels_of, request_of};
@@ -90,4 +90,22 @@ async fn combined_writes_follow_a_newer_record() {
     assert!(results.iter().all(Result::is_ok), "{results:?}");
     sleep(Duration::from_secs(1)).await;
     assert_eq!(env.copies(100, 1), [3; 100]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_write_that_loses_a_conflict_on_one_replica_is_told() {
+    let env = with_series(30).await;
+    env.cluster.with("a", |replica| replica.append_reply = Some(BatchReply::Failed("disk full".into())));
+    let (writes, labels) = request_of(25..27, 2, 300.0);
+    assert_eq!(env.coordinator.write(writes, labels).await, Ok(Vec::new()));
+
+    // Of the next quorum, only b has the larger value. The third write also has series that need labels.
+    env.cluster.with("a", |replica| replica.append_reply = None);
+    env.cluster.with("c", |replica| replica.append_reply = Some(BatchReply::Failed("disk full".into())));
+    let results = join_all([0..1, 0..20, 20..60].map(|series| write(&env, series, 2))).await;
+    let results: Vec<_> = results.into_iter().map(|result| result.expect("acked")).collect();
+    assert!(results[0].is_empty() && results[1].is_empty());
+    let [rejected] = &results[2][..] else { panic!("{results:?}") };
+    assert_eq!((rejected.series, rejected.samples, &rejected.limit[..]), (2, 2, "conflict"));
+    assert!([25, 26].map(|series| Some(labels_of(series))).contains(&rejected.example));
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use saturn_replication::{BatchReply, CoordinatorSettings, WriteError};
+use saturn_replication::{BatchReply, CoordinatorSettings, Unstored, WriteError};
 use saturn_ring::Epoch;
 use tokio::time::Instant;
 
@@ -160,7 +160,7 @@ async fn a_replica_that_stores_only_part_does_not_count() {
     let env = TestEnv::new(&NODES, 3);
     env.cluster.with("b", |replica| replica.append_reply = Some(BatchReply::Failed("disk full".into())));
     env.cluster.with("c", |replica| {
-        replica.append_reply = Some(BatchReply::Stored { unknown: vec![0] });
+        replica.append_reply = Some(BatchReply::Stored(Unstored { unknown: vec![0], ..Unstored::default() }));
     });
     let error = env.write(SERIES, 1, 1.0).await.expect_err("no quorum");
     assert!(error.contains("b: disk full; c: asks again for labels that it was sent"), "{error}");
@@ -170,7 +170,8 @@ async fn a_replica_that_stores_only_part_does_not_count() {
 async fn invalid_reply_counts_as_failure() {
     let env = TestEnv::new(&NODES, 3);
     env.cluster.with("b", |replica| {
-        replica.append_reply = Some(BatchReply::Stored { unknown: vec![7, 3, 4_000_000] });
+        replica.append_reply =
+            Some(BatchReply::Stored(Unstored { unknown: vec![7, 3, 4_000_000], ..Unstored::default() }));
     });
     env.write(SERIES, 1, 1.0).await.expect("the others suffice");
     env.cluster.kill("c");

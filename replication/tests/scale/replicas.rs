@@ -9,7 +9,7 @@ use saturn_model::{Fingerprint, Labels, Selection, SeriesColumns, ShardHashes, S
 use saturn_replication::{
     AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, LabelItems, LabelsRequest,
     LabelsResponse, PeerError, Peers, PositionRecorder, ReplicaChanges, ReplicaPosition, Replies,
-    SelectRequest, SelectSink, ShardReply,
+    SelectRequest, SelectSink, ShardReply, Unstored,
 };
 use saturn_ring::{NodeId, Placement};
 use tokio::sync::mpsc;
@@ -120,7 +120,7 @@ impl Peers for Replicas {
                 tracked.entry(batch.shard).or_default().insert(*time);
             }
         }
-        Ok(batches().map(|_| BatchReply::Stored { unknown: Vec::new() }).collect())
+        Ok(batches().map(|_| BatchReply::Stored(Unstored::default())).collect())
     }
 
     async fn select(

@@ -4,6 +4,7 @@ use prometheus_client::encoding::text::encode;
 use saturn_model::{Fingerprint, STALE_NAN_BITS, Sample, ShardBatch, ShardId, TimestampMs};
 
 use super::*;
+use crate::head::activity::IdleThreshold;
 use crate::{Engine, EngineOptions};
 
 /// A float, or the count of a histogram.
@@ -12,7 +13,8 @@ enum Value {
     Histogram(f64),
 }
 
-async fn append(engine: &Engine, time: i64, value: Value) {
+/// Returns whether the sample has lost.
+async fn append(engine: &Engine, time: i64, value: Value) -> bool {
     let tenant = TenantId::new("shop").unwrap();
     let (mut batch, labels) =
         (ShardBatch::new(tenant.clone(), ShardId(1)), Labels::from_pairs([("__name__", "sales")]).unwrap());
@@ -25,7 +27,11 @@ async fn append(engine: &Engine, time: i64, value: Value) {
             Arc::new(Histogram { count, zero_count: count, ..Histogram::default() }),
         ),
     }
-    engine.append(vec![Arc::new(batch)]).await.unwrap();
+    let outcomes = engine.append(vec![Arc::new(batch)]).await.unwrap();
+    assert!(
+        outcomes[0].lost.iter().all(|lost| (lost.series, lost.samples, lost.timestamp_ms) == (0, 1, time))
+    );
+    !outcomes[0].lost.is_empty()
 }
 
 fn counted(registry: &Registry) -> u64 {
@@ -78,4 +84,51 @@ async fn compaction_finds_conflicts_with_flushed_samples() {
     }
     engine.maintain(TimestampMs(7 * 24 * 3_600_000)).unwrap();
     assert_eq!(counted(&registry), 2);
+}
+
+#[tokio::test]
+async fn the_loser_is_told_wherever_the_winner_is() {
+    for place in ["head", "latest flush", "earlier flush", "before a restart", "evicted series"] {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || Engine::open(EngineOptions::new(dir.path()), &mut Registry::default()).unwrap();
+        let mut engine = open();
+        for time in [10, 30] {
+            assert!(!append(&engine, time, Value::Float(300.0)).await);
+        }
+        assert!(!append(&engine, 50, Value::Histogram(3.0)).await);
+
+        if place != "head" {
+            engine.flush().unwrap();
+        }
+        if place == "earlier flush" {
+            append(&engine, 90, Value::Float(1.0)).await;
+            engine.flush().unwrap();
+        } else if place == "before a restart" {
+            drop(engine);
+            engine = open();
+        } else if place == "evicted series" {
+            let shard = engine.store().shard(ShardId(1));
+            shard.sweep(IdleThreshold { now_ms: i64::MAX / 2, after: Duration::from_secs(1) });
+            assert_eq!(shard.index.read().len(), 0);
+        }
+
+        for (time, value, loses) in [
+            (10, Value::Float(210.0), true),
+            (10, Value::Float(300.0), false),
+            (10, Value::Float(f64::from_bits(STALE_NAN_BITS)), false),
+            // The lookup above has found a gap, which ends at 30.
+            (20, Value::Float(1.0), false),
+            (30, Value::Float(210.0), true),
+            (30, Value::Float(301.0), false),
+            (30, Value::Float(300.0), true),
+            (50, Value::Histogram(2.0), true),
+            (50, Value::Histogram(3.0), false),
+            (50, Value::Float(7.0), true),
+        ] {
+            assert_eq!(append(&engine, time, value).await, loses, "{place}, time {time}");
+        }
+
+        engine.set_expected_conflicts(PerTenant { default: true, ..PerTenant::default() });
+        assert!(!append(&engine, 10, Value::Float(210.0)).await, "{place}");
+    }
 }

@@ -3,14 +3,17 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use saturn_model::{BUCKETS_MAX, Fingerprint, Labels, ShardBatch, TenantId};
+use roaring::RoaringBitmap;
+use saturn_model::{BUCKETS_MAX, Fingerprint, Labels, LostSamples, ShardBatch, TenantId};
 
+use crate::conflicts::losses;
 use crate::engine::durability::Durability;
 use crate::engine::options::PerTenant;
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::late_writes::{self, ScreenedBatch};
 use crate::head::series_quota::{SeriesLimit, SeriesLimits};
+use crate::head::shard::Shard;
 use crate::segments::keys::Window;
 use crate::wal::AckLevel;
 
@@ -26,6 +29,8 @@ pub struct AppendOutcome {
     /// Indexes of new series that a limit rejected. Their samples are not stored, and an early retry will not
     /// help.
     pub rejected: Vec<(u32, SeriesLimit)>,
+    /// The samples whose timestamps keep another value.
+    pub lost: Vec<LostSamples>,
 }
 
 /// Implements [`crate::Engine::append`].
@@ -122,9 +127,11 @@ impl<'a> Append<'a> {
                 own.metadata.clone_from(&batch.metadata);
             }
 
-            let AppendOutcome { unknown, rejected } = self.store(&Arc::new(own)).await?;
+            let AppendOutcome { unknown, rejected, lost } = self.store(&Arc::new(own)).await?;
             outcome.unknown.extend(unknown.into_iter().map(|at| indexes[at as usize]));
             outcome.rejected.extend(rejected.into_iter().map(|(at, limit)| (indexes[at as usize], limit)));
+            let renumber = |lost: LostSamples| LostSamples { series: indexes[lost.series as usize], ..lost };
+            outcome.lost.extend(lost.into_iter().map(renumber));
         }
         outcome.unknown.sort_unstable();
         Ok(outcome)
@@ -170,7 +177,8 @@ impl<'a> Append<'a> {
             store.rejected.add(&batch.tenant, labels_of(batch, &appended.rejected));
         }
 
-        let mut outcome = AppendOutcome { unknown: appended.unknown, rejected: appended.rejected };
+        let lost = self.find_lost(shard, batch, appended.contested).await?;
+        let mut outcome = AppendOutcome { unknown: appended.unknown, rejected: appended.rejected, lost };
         if let Some(ScreenedBatch { unknown, rejected, .. }) = screened {
             outcome.unknown.extend(unknown);
             outcome.unknown.sort_unstable();
@@ -178,6 +186,28 @@ impl<'a> Append<'a> {
             outcome.rejected.extend(rejected.into_iter().map(|index| (index, SeriesLimit::Downsampled)));
         }
         Ok(outcome)
+    }
+
+    async fn find_lost(
+        &mut self,
+        shard: Arc<Shard>,
+        batch: &Arc<ShardBatch>,
+        contested: RoaringBitmap,
+    ) -> Result<Vec<LostSamples>, StorageError> {
+        if contested.is_empty() || self.store.metrics.conflicts.are_expected_in(batch) {
+            return Ok(Vec::new());
+        }
+
+        // The append may be cancelled while it waits.
+        self.record_changes();
+        let store = Arc::clone(self.store);
+        let batch = Arc::clone(batch);
+        let lookup = tokio::task::spawn_blocking(move || losses::find(&store, &shard, &batch, &contested));
+        match lookup.await.map_err(|_| StorageError::Closed)? {
+            // A sample that cannot be read wins no conflict. The replicas that can read it report the loss.
+            Err(StorageError::Corrupt { .. }) => Ok(Vec::new()),
+            lost => lost,
+        }
     }
 
     fn require_durability(&mut self, batch: &ShardBatch) {

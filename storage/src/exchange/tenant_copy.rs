@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
+use std::time::Duration;
 
 use roaring::RoaringBitmap;
 use saturn_model::{Matcher, Selection, SeriesColumns, ShardId, TenantId, TimestampMs};
@@ -79,6 +80,8 @@ pub struct RetentionHorizon {
     pub raw_from_ms: i64,
     /// The time from which any tier is kept now.
     pub from_ms: i64,
+    /// The same, or the time from which the archive keeps samples if that is earlier.
+    pub with_archive_from_ms: i64,
 }
 
 /// A window or a compacted day of a shard, with the samples of all tenants.
@@ -116,6 +119,7 @@ pub(crate) fn periods(shard: &Shard) -> Vec<StoredPeriod> {
 pub(crate) fn horizons(store: &Store, tenant: &TenantId) -> Vec<RetentionHorizon> {
     let retention = store.retention();
     let now_ms = store.options.clock.now_ms();
+    let archive = store.archive.get().map_or(Some(Duration::ZERO), |archive| archive.retention());
     let horizon = |matchers: &[Matcher], policy: &RetentionPolicy| {
         let cutoffs = retention.cutoffs(policy, now_ms);
         RetentionHorizon {
@@ -123,6 +127,7 @@ pub(crate) fn horizons(store: &Store, tenant: &TenantId) -> Vec<RetentionHorizon
             policy: *policy,
             raw_from_ms: cutoffs.samples,
             from_ms: cutoffs.everything,
+            with_archive_from_ms: retention.kept_from_ms(policy, archive, now_ms),
         }
     };
 

@@ -31,6 +31,8 @@ struct HistogramBuffer {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HistogramBuffers {
     buffers: BTreeMap<u32, HistogramBuffer>,
+    /// The keys of `buffers`. Each appended float looks up its series here.
+    ordinals: foldhash::HashSet<u32>,
     /// Sum of the weights of all histograms.
     weight: usize,
 }
@@ -81,6 +83,7 @@ impl HistogramBuffers {
         if timestamps.is_empty() {
             return 0;
         }
+        self.ordinals.insert(ordinal);
         let buffer = self.buffers.entry(ordinal).or_default();
         let before = buffer.timestamps.len();
         let newer = timestamps.is_sorted_by(|a, b| a < b) && buffer.timestamps.last() < timestamps.first();
@@ -166,7 +169,7 @@ impl HistogramHead {
 
     /// Whether the series has no histograms waiting for a flush.
     pub(crate) fn lacks(&self, ordinal: u32) -> bool {
-        !self.current.buffers.contains_key(&ordinal)
+        !self.current.ordinals.contains(&ordinal)
     }
 
     /// The series with histograms waiting for a flush, each with its latest timestamp.

@@ -33,6 +33,7 @@ use crate::head::activity::{Activity, IdleThreshold, LIVE_FOR_MS};
 use crate::head::copy::HeadCopy;
 use crate::head::corrections::Corrections;
 use crate::head::downsampling_watermark::DownsamplingWatermark;
+use crate::head::flushed_times::FlushedTimes;
 use crate::head::histograms::HistogramHead;
 use crate::head::index::{Dictionary, Index};
 use crate::head::lateness::{LateRun, Lateness};
@@ -88,6 +89,7 @@ pub(crate) struct Head {
     recent_writes: RecentWrites,
     corrections: Corrections,
     pub(crate) downsampling: DownsamplingWatermark,
+    pub(crate) flushed: FlushedTimes,
     /// Whether the replay has added samples, which the sums lack.
     has_replayed: bool,
 }
@@ -116,6 +118,8 @@ pub(crate) struct ShardAppendResult {
     pub(crate) duplicates: usize,
     /// The ordinals of the series with conflicting values.
     pub(crate) conflicts: Vec<(u32, Conflicts)>,
+    /// The ordinals of the series whose samples may have lost against other values.
+    pub(crate) contested: RoaringBitmap,
     /// The ordinals of the series with new late samples.
     pub(crate) late: Vec<(u32, LateRun)>,
     /// Growth of the head in samples, counting histograms by their weight.
@@ -197,6 +201,7 @@ impl Shard {
         }
         head.track_backfill(&plan, room.live_from_ms);
         head.insert_samples(&plan, lateness, &mut appended);
+        head.find_contested(batch, &plan, &mut appended);
         head.samples.sums.extend(sums.iter());
         head.recent_writes.add(&sums);
         appended.grown_bytes = head.bytes() - before;
@@ -351,6 +356,7 @@ impl Shard {
     pub(crate) fn add_segment(&self, segment: Arc<Segment>) {
         let mut head = self.head.lock();
         head.recent_writes.invalidate(segment.last_ms);
+        head.flushed.add_segment(segment.last_ms);
         let live = Arc::make_mut(&mut head.segments);
         live.push(segment);
         live.sort_unstable_by_key(|segment| segment.key);
@@ -359,7 +365,9 @@ impl Shard {
     /// Invalidates the sums of recent writes up to `last_ms`, because samples are being added other than by
     /// an append.
     pub(crate) fn invalidate_recent_writes(&self, last_ms: i64) {
-        self.head.lock().recent_writes.invalidate(last_ms);
+        let mut head = self.head.lock();
+        head.recent_writes.invalidate(last_ms);
+        head.flushed.add_segment(last_ms);
     }
 
     /// Removes all data of the shard, but keeps its ordinal counters. No flush may be running.
@@ -443,6 +451,7 @@ impl Shard {
         }
         head.tombstones = Arc::new(tombstones);
         head.downsampling.observe(&added);
+        head.flushed.forget_gaps();
         let live = Arc::make_mut(&mut head.segments);
         let removed: BTreeSet<&SegmentKey> = removed.iter().collect();
         let gone: Vec<_> = live.extract_if(.., |segment| removed.contains(&segment.key)).collect();

@@ -66,6 +66,10 @@ pub struct SeriesRetention {
     pub policy: RetentionPolicy,
 }
 
+fn satisfies(labels: &Labels, matchers: &[Matcher]) -> bool {
+    matchers.iter().all(|matcher| matcher.matches(labels.get(matcher.name()).unwrap_or("")))
+}
+
 /// The longer of two retention periods.
 fn longer(one: Option<Duration>, other: Option<Duration>) -> Option<Duration> {
     one.zip(other).map(|(one, other)| one.max(other))
@@ -87,13 +91,16 @@ impl RetentionPolicy {
 
     /// The tiers that a compaction writes for a span. Only whole days have any.
     pub(crate) fn enabled_tiers(self, span: Span) -> impl Iterator<Item = Tier> {
-        let is_enabled =
-            move |tier: &Tier| !tier.is_optional() || self.tiers[tier.index()] != Some(Duration::ZERO);
-        Tier::ALL.into_iter().filter(move |tier| span == Span::Day && is_enabled(tier))
+        Tier::ALL.into_iter().filter(move |tier| span == Span::Day && self.has_tier(*tier))
     }
 
-    /// The retention of a tier.
-    fn tier_retention(&self, tier: Tier) -> Option<Duration> {
+    /// Whether a tier is enabled.
+    pub fn has_tier(&self, tier: Tier) -> bool {
+        !tier.is_optional() || self.tiers[tier.index()] != Some(Duration::ZERO)
+    }
+
+    /// The retention of a tier, or that of raw samples if it is longer.
+    pub fn tier_retention(&self, tier: Tier) -> Option<Duration> {
         longer(self.samples, self.tiers[tier.index()])
     }
 
@@ -122,19 +129,25 @@ impl Retention {
         all.into_iter().collect()
     }
 
-    fn of_tenant(&self, tenant: &TenantId) -> RetentionPolicy {
+    /// The policy of a tenant's series that no override matches.
+    pub fn of_tenant(&self, tenant: &TenantId) -> RetentionPolicy {
         self.tenants.get(tenant).copied().unwrap_or(self.default)
+    }
+
+    /// The policy of a series.
+    pub fn of_series(&self, tenant: &TenantId, labels: &Labels) -> RetentionPolicy {
+        let own =
+            self.series.iter().find(|series| series.tenant == *tenant && satisfies(labels, &series.matchers));
+        own.map_or_else(|| self.of_tenant(tenant), |series| series.policy)
     }
 
     /// The downsampled data that a compaction writes for a series.
     pub(crate) fn tier_plan(&self, tenant: &TenantId, labels: &Labels) -> TierPlan {
-        let selects = |owner: &TenantId, matchers: &[Matcher]| {
-            owner == tenant
-                && matchers.iter().all(|matcher| matcher.matches(labels.get(matcher.name()).unwrap_or("")))
-        };
-        let own = self.series.iter().find(|series| selects(&series.tenant, &series.matchers));
-        let policy = own.map_or_else(|| self.of_tenant(tenant), |series| series.policy);
-        let sketches = self.sketches.iter().find(|series| selects(&series.tenant, &series.matchers));
+        let policy = self.of_series(tenant, labels);
+        let sketches = self
+            .sketches
+            .iter()
+            .find(|series| series.tenant == *tenant && satisfies(labels, &series.matchers));
 
         TierPlan {
             tiers: policy.enabled_tiers(Span::Day).collect(),
@@ -152,7 +165,9 @@ impl Retention {
         let is_long = |policy: &RetentionPolicy| {
             policy.longest().is_none_or(|retention| retention >= DAY_SEGMENTS_FROM)
         };
-        if self.policies().iter().any(is_long) { Span::Day } else { Span::Window }
+        let of_series = self.series.iter().map(|series| &series.policy);
+        let mut policies = [&self.default].into_iter().chain(self.tenants.values()).chain(of_series);
+        if policies.any(is_long) { Span::Day } else { Span::Window }
     }
 
     /// The timestamp before which samples have expired.
@@ -161,6 +176,16 @@ impl Retention {
         let cutoff = now_ms.saturating_sub(i64::try_from(retention.as_millis()).unwrap_or(i64::MAX));
         let step = self.longest_span().ms();
         cutoff.div_euclid(step).saturating_mul(step)
+    }
+
+    /// The time from which anything of a series is kept, on the nodes or in an archive with this retention.
+    pub(crate) fn kept_from_ms(
+        &self,
+        policy: &RetentionPolicy,
+        archive: Option<Duration>,
+        now_ms: i64,
+    ) -> i64 {
+        self.cutoff(longer(policy.longest(), archive), now_ms)
     }
 
     /// The expiry cutoffs of a policy at `now_ms`.

@@ -28,7 +28,7 @@ fn unknown_series_are_reported_and_the_rest_is_stored() {
         .expect("appended");
     let both = batch(&demo, SHARD, LabelMode::FingerprintsOnly, &[(&b, &[(2, 2.0)]), (&a, &[(2, 2.0)])]);
     let outcomes = append(&engine, vec![Arc::clone(&both)]).expect("appended");
-    assert_eq!(outcomes, [AppendOutcome { unknown: vec![0], rejected: vec![] }]);
+    assert_eq!(outcomes, [AppendOutcome { unknown: vec![0], ..AppendOutcome::default() }]);
     let columns = engine.select(SHARD, &everything(&demo), 10).expect("selected");
     assert_eq!(columns.len(), 1);
     assert_eq!(columns[0].timestamps, [1, 2]);
@@ -50,7 +50,7 @@ fn beyond_a_limit_new_series_are_rejected_and_existing_ones_continue() {
     let all = [(&a, samples), (&b, samples), (&c, samples)];
     let sent =
         |tenant, how| append(&engine, vec![batch(tenant, SHARD, how, &all)]).expect("appended").remove(0);
-    let refused = AppendOutcome { unknown: vec![], rejected: vec![(2, SeriesLimit::Tenant)] };
+    let refused = AppendOutcome { rejected: vec![(2, SeriesLimit::Tenant)], ..AppendOutcome::default() };
     assert_eq!(sent(&demo, LabelMode::WithLabels), refused);
     assert_eq!(sent(&demo, LabelMode::WithLabels), refused, "the others are known");
     assert_eq!(sent(&other, LabelMode::WithLabels), AppendOutcome::default());

@@ -6,7 +6,7 @@ use std::ops::Range;
 use prometheus_client::registry::Registry;
 use prost::Message as _;
 use saturn_model::{Fingerprint, Labels, Sample, Selection, ShardBatch, ShardId, TenantId, TimestampMs};
-use saturn_replication::{BatchReply, FencedBatch};
+use saturn_replication::{BatchReply, FencedBatch, Unstored};
 use saturn_ring::Epoch;
 use saturn_storage::{Engine, EngineOptions};
 use tempfile::TempDir;
@@ -41,7 +41,9 @@ impl TestReplica {
 
         let batches = received.request.batches.into_iter().map(|fenced| fenced.batch).collect();
         let outcomes = self.engine.append(batches).await.expect("stored");
-        let replies = outcomes.into_iter().map(|outcome| BatchReply::Stored { unknown: outcome.unknown });
+        let replies = outcomes
+            .into_iter()
+            .map(|outcome| BatchReply::Stored(Unstored { unknown: outcome.unknown, ..Unstored::default() }));
         let mut reply = wire::append_reply_message(replies.collect(), None, false);
         if self.is_old {
             reply.accepts_compressed = false;

@@ -72,6 +72,8 @@ impl Shard {
         if nothing && new_series.is_empty() && head.evicted.is_empty() && auxiliary.is_empty() {
             return None;
         }
+        let newest: Vec<(u32, i64)> = head.latest().collect();
+        head.flushed.add_flush(&newest);
         let next = HeadSamples::with_capacity_of(&head.samples);
         let samples = Arc::new(std::mem::replace(&mut head.samples, next));
         head.flushing = Some(Arc::clone(&samples));

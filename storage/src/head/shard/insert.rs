@@ -1,7 +1,9 @@
 //! Inserts the samples of an append into the head.
 
+use saturn_model::ShardBatch;
+
 use super::{Head, ShardAppendResult, to_i64};
-use crate::conflicts::Conflicts;
+use crate::conflicts::{Conflicts, time_range};
 use crate::head::lateness::{LateRun, Lateness};
 use crate::head::series_buffer::SeriesBuffer;
 use crate::wal::AppendPlan;
@@ -63,6 +65,53 @@ impl Head {
             appended.add_series(*ordinal, range.len(), new, conflicts, late);
         }
         appended.grown += to_i64(self.histograms.weight()) - weight;
+    }
+
+    /// Finds the series of an inserted plan whose samples may share a timestamp with another value.
+    pub(super) fn find_contested(
+        &self,
+        batch: &ShardBatch,
+        plan: &AppendPlan<'_>,
+        appended: &mut ShardAppendResult,
+    ) {
+        let contested = &mut appended.contested;
+        contested.extend(appended.conflicts.iter().map(|(ordinal, _)| *ordinal));
+
+        // Floats and histograms have separate buffers, so inserting does not compare them.
+        if !self.histograms.is_empty() {
+            let all = plan.series.iter().chain(&plan.histograms).map(|(ordinal, _)| *ordinal);
+            contested.extend(all.filter(|ordinal| self.has_both_kinds_at_one_time(*ordinal)));
+        }
+
+        if !batch.earliest_ms().is_some_and(|earliest_ms| self.flushed.reaches(earliest_ms)) {
+            return;
+        }
+        let Some(all) = time_range(batch.timestamps.iter().chain(&batch.histograms.timestamps)) else {
+            return;
+        };
+        let is_stored = self.segments.iter().any(|segment| segment.touches(*all.start(), *all.end()));
+        if !is_stored && self.flushing.is_none() {
+            return;
+        }
+        for (series, timestamps) in
+            [(&plan.series, plan.timestamps), (&plan.histograms, &plan.histogram_columns.timestamps[..])]
+        {
+            for (ordinal, range) in series {
+                let times = time_range(&timestamps[range.clone()]);
+                if times.is_some_and(|times| self.flushed.may_have(*ordinal, &times)) {
+                    contested.insert(*ordinal);
+                }
+            }
+        }
+    }
+
+    /// Whether the times of a series' floats and histograms overlap.
+    fn has_both_kinds_at_one_time(&self, ordinal: u32) -> bool {
+        if self.histograms.lacks(ordinal) {
+            return false;
+        }
+        let floats = self.samples.buffer(ordinal).and_then(SeriesBuffer::bounds);
+        floats.is_some_and(|(first_ms, last_ms)| self.histograms.touches(ordinal, first_ms, last_ms))
     }
 
     fn newest_float_ms(&self, ordinal: u32, plan: &AppendPlan<'_>) -> Option<i64> {

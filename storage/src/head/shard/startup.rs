@@ -158,6 +158,7 @@ impl Shard {
         segments.sort_unstable_by_key(|segment| segment.key);
         let mut head = self.head.lock();
         head.downsampling.observe(&segments);
+        segments.iter().for_each(|segment| head.flushed.add_segment(segment.last_ms));
         head.segments = Arc::new(segments);
     }
 }
