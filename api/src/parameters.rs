@@ -14,6 +14,15 @@ pub const PRECONDITIONS: [Parameter; 2] = [
     text("If-None-Match", "With `*`, fails with 412 if a version is stored.").at(Location::Header),
 ];
 
+/// The parameters of reads that can be incomplete. See [`crate::Params::check_complete`].
+pub const PARTIAL_RESPONSE: [Parameter; 2] = [
+    flag(
+        "partial_response",
+        "If some data is unavailable, returns the rest with a warning instead of a 503.",
+    ),
+    flag("deny_partial_response", "With `false`, the same."),
+];
+
 /// The parameter of changes that can be rehearsed.
 pub const DRY_RUN: Parameter = flag("dry_run", "Checks the request, and changes nothing.");
 

@@ -101,6 +101,29 @@ impl Params {
         parse_flag(name, self.get(name).unwrap_or_default())
     }
 
+    /// Whether the request asks for the available data if some is missing. `partial_response` is the parameter of
+    /// Thanos, and `deny_partial_response` that of VictoriaMetrics.
+    pub fn accepts_partial(&self) -> bool {
+        let given =
+            |name| self.get(name).filter(|text| !text.is_empty()).map(|text| parse_flag(name, text).ok());
+        matches!(
+            [given("partial_response"), given("deny_partial_response")],
+            [Some(Some(true)), None | Some(Some(false))] | [None, Some(Some(false))]
+        )
+    }
+
+    /// Fails if a result lacks data for the reasons `missing`, unless the request accepts that.
+    pub fn check_complete(&self, missing: &[String]) -> Result<(), ApiError> {
+        if missing.is_empty() || self.accepts_partial() {
+            return Ok(());
+        }
+        Err(ApiError::unavailable(format!(
+            "{}; to get the available data, add partial_response=true, or --partial in saturnctl \
+             (err-saturn-incomplete-result)",
+            missing.join("; ")
+        )))
+    }
+
     /// Fails if the caller expects a dry run. Only an endpoint that has one for some of its actions must call this.
     pub fn reject_dry_run(&self) -> Result<(), ApiError> {
         dry_run::reject(self.get(DRY_RUN.name).unwrap_or_default())

@@ -16,7 +16,7 @@ use saturn_model::{
     TimestampMs, UnreadRange,
 };
 use saturn_promql::ScanResult;
-use saturn_replication::{Completeness, ListBounds, ReadPosition, ShardAssignment};
+use saturn_replication::{Completeness, ListBounds, ReadPosition, ShardAssignment, Tenant};
 use saturn_ring::NodeId;
 use saturn_ring::{Replication, WidenedDeletion};
 use tracing::{Instrument as _, info_span};
@@ -341,12 +341,26 @@ fn describe_unverified(state: &Replication, selection: &Selection) -> Vec<Gap> {
         );
 
         // The plan of a forced failover names the lag.
-        let is_accepted = state.is_primary() && times.start > i64::MIN;
-        if is_accepted { Gap::Accepted(text) } else { Gap::Unexpected(text) }
+        let is_lag =
+            state.is_primary() && state.promotion.is_some_and(|promotion| promotion.at_ms == times.end);
+        if state.is_primary() && times.start > i64::MIN {
+            Gap::Accepted(text)
+        } else if !is_lag && state.copy.unverified.contains(&times) {
+            Gap::Missing(text)
+        } else {
+            // An operator has set a shorter retention, or promoted a standby before its first copy.
+            Gap::Unexpected(text)
+        }
     };
 
     let is_selected = |times: &Range<i64>| times.start <= selection.end.0 && selection.start.0 < times.end;
     state.incomplete_times().filter(is_selected).map(describe).collect()
+}
+
+/// Why a replicated tenant's result for a selection is incomplete, although all its shards respond.
+pub(crate) fn describe_lag(tenant: &Tenant, selection: &Selection) -> Vec<String> {
+    let gaps = tenant.replication.iter().flat_map(|state| describe_unverified(state, selection));
+    gaps.filter_map(|gap| if let Gap::Missing(text) = gap { Some(text) } else { None }).collect()
 }
 
 /// The warnings for the shards that a result lacks, one per reason. Empty if it is complete.

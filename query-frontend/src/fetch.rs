@@ -100,14 +100,15 @@ impl<S: SeriesSource> Frontend<S> {
             }
         };
 
-        missing.sort();
-        missing.dedup();
         for gap in &gaps {
             match gap {
+                Gap::Missing(text) => missing.push(text.clone()),
                 Gap::Unexpected(text) => result.annotations.warn(query.expr.span, text),
                 Gap::Accepted(text) => result.annotations.info(query.expr.span, text),
             }
         }
+        missing.sort();
+        missing.dedup();
         let is_approximate = execution.is_approximate() || !gaps.is_empty();
         Ok(Evaluation { result, missing, is_approximate, scanning })
     }

@@ -43,6 +43,8 @@ const RAW_AGE_MIN_MS: i64 = 24 * 3_600_000;
 /// Describes samples that the storage may lack.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Gap {
+    /// Results are incomplete for this reason.
+    Missing(String),
     /// Results get this warning.
     Unexpected(String),
     /// An operator has accepted the gap, so results only get this info.

@@ -3,7 +3,7 @@
 mod listings;
 
 use axum::http::StatusCode;
-use saturn_api::parameters::{LABEL_FILTERS, Parameter, count, duration, flag, text, time};
+use saturn_api::parameters::{LABEL_FILTERS, PARTIAL_RESPONSE, Parameter, count, duration, flag, text, time};
 use saturn_api::{
     Endpoint, Filtering, PROTOBUF, Permission, RouteGroup, Routes, TEXT, form_routes, region_endpoint,
 };
@@ -19,13 +19,6 @@ const QUERY: Parameter = text("query", "The PromQL expression.").required().exam
 const TIME: Parameter = time("time", "The evaluation time. Default: now.");
 const SELECTORS: Parameter = text("match[]", "A series selector.").repeated().example("up");
 const REGIONS: Parameter = text("regions", "The regions to read, separated by commas, or `*` for all.");
-const PARTIAL_RESPONSE: [Parameter; 2] = [
-    flag(
-        "partial_response",
-        "With `false`, fails with 503 instead of returning incomplete data with a warning.",
-    ),
-    flag("deny_partial_response", "With `true`, the same."),
-];
 const EVALUATION: [Parameter; 8] = [
     duration("timeout", "Shortens the tenant's query timeout."),
     duration("lookback_delta", "How far back a selector looks for a sample."),
@@ -141,11 +134,11 @@ fn raw_samples() -> Routes<QueryApi> {
             count("max_rows_per_line", "The number of samples per line, at most 50,000."),
         ])
         .returns_media("application/stream+json");
-    let federate =
-        Endpoint::get("/federate", "Returns the newest sample of each series, without native histograms.")
-            .manual("reference/http-api.md#federation")
-            .parameters(&[SELECTORS])
-            .returns_media(TEXT);
+    let federate = Endpoint::get("/federate", "Returns the newest sample of each series.")
+        .manual("reference/http-api.md#federation")
+        .parameters(&[SELECTORS])
+        .returns_media(TEXT)
+        .returns_media("application/vnd.google.protobuf");
 
     Routes::new().route(export::export, export).route(federate::federate, federate)
 }

@@ -56,14 +56,28 @@ pub(crate) async fn export(
     selectors.iter().for_each(|matchers| api.observe_copy(&tenant.id, matchers));
     let mut scan = Scan::new(api, tenant, selectors, (first_ms, end_ms.unwrap_or(TIME_MAX_MS)));
     // Errors up to the first samples still determine the status.
-    let first = scan.next().await?;
-    let others = stream::try_unfold(scan, async |mut scan| Ok(scan.next().await?.map(|part| (part, scan))));
+    let first = next_part(&mut scan).await?;
+    let others =
+        stream::try_unfold(scan, async |mut scan| Ok(next_part(&mut scan).await?.map(|part| (part, scan))));
     let chunks = stream::iter(first.map(Ok)).chain(others).flat_map(move |part| match part {
         Ok(part) => stream::iter(chunks(part, line_samples).map(Ok)).boxed(),
         Err(error) => abort(error).boxed(),
     });
     Ok(([(CONTENT_TYPE, "application/stream+json; charset=utf-8")], Body::from_stream(chunks))
         .into_response())
+}
+
+/// Fails if the part has native histograms, which the format cannot hold.
+async fn next_part(scan: &mut Scan) -> Result<Option<ScanPart>, ApiError> {
+    let Some(part) = scan.next().await? else { return Ok(None) };
+    match part.series.iter().find(|series| !series.histograms.timestamps.is_empty()) {
+        None => Ok(Some(part)),
+        Some(series) => Err(ApiError::execution(format!(
+            "JSON lines cannot hold the native histograms of {}: exclude them from match[], or use remote read or \
+             `saturnctl export prometheus-blocks`",
+            series.labels
+        ))),
+    }
 }
 
 /// A time in Prometheus's formats or in those that VictoriaMetrics adds: Unix milliseconds, `now`, and

@@ -25,6 +25,7 @@ use super::stats::QueryStats;
 use super::trace::Trace;
 use crate::admission::QueryContext;
 use crate::estimate::PlannedRead;
+use crate::fanout::describe_lag;
 use crate::frontend::{CacheMode, QueryRequest, QueryResponse, QueryTime, ReadResolution};
 use crate::global::lists::{ListQuery, Lists};
 use crate::tenants::{self, OWN_TENANT_LABEL, TENANT_LABEL};
@@ -235,8 +236,9 @@ pub(crate) fn select_in_tenants(
 }
 
 /// Collects the items that several selections return, and what the result does not cover.
-struct Listing<T> {
-    partial: PartialResponse,
+struct Listing<'a, T> {
+    tenants: &'a Tenants,
+    partial: PartialResponse<'a>,
     items: BTreeSet<T>,
     missing: BTreeSet<String>,
     /// Maximum number of items. No selection or shard is asked for more.
@@ -246,11 +248,12 @@ struct Listing<T> {
     budget: Arc<SampleBudget>,
 }
 
-impl<T: Ord + Send + 'static> Listing<T> {
-    fn new(tenants: &Tenants, params: &Params, budget: Arc<SampleBudget>) -> Result<Self, ApiError> {
+impl<'a, T: Ord + Send + 'static> Listing<'a, T> {
+    fn new(tenants: &'a Tenants, params: &'a Params, budget: Arc<SampleBudget>) -> Result<Self, ApiError> {
         let limit = params.limit()?.unwrap_or(usize::MAX);
         let (items, missing) = (BTreeSet::new(), BTreeSet::new());
         Ok(Self {
+            tenants,
             partial: PartialResponse::of(tenants, params),
             items,
             missing,
@@ -264,15 +267,19 @@ impl<T: Ord + Send + 'static> Listing<T> {
         ListBounds { limit: self.limit, budget: &self.budget }
     }
 
-    /// Adds the items of one selection. `shards` is the number of shards that were asked.
+    /// Adds the items of one selection.
     fn add(
         &mut self,
         response: Result<ReadResult<LimitedList<T>>, ReadError>,
-        shards: usize,
+        selection: &Selection,
         shown: impl Fn(T) -> T,
     ) -> Result<(), ApiError> {
         let ReadResult { value, completeness } = response.map_err(ApiError::from)?;
-        self.missing.extend(self.partial.missing(&completeness, shards)?);
+        let tenant = self.tenants.get(&selection.tenant);
+        self.missing.extend(self.partial.missing(&completeness, tenant.read_shards.len())?);
+        let lag = describe_lag(tenant, selection);
+        self.partial.check(&lag)?;
+        self.missing.extend(lag);
         // The items are sorted, so this is faster than inserting each.
         self.items.append(&mut value.items.into_iter().map(shown).collect());
         self.truncated |= value.truncated;
@@ -350,7 +357,7 @@ pub(crate) async fn series(
                 labels
             }
         };
-        listing.add(response, tenants.get(&selection.tenant).read_shards.len(), marked)?;
+        listing.add(response, selection, marked)?;
     }
     Ok(listing.finish(write_labels))
 }
@@ -376,7 +383,7 @@ pub(crate) async fn labels(
             TENANT_LABEL if tenants.is_federated() => OWN_TENANT_LABEL.to_owned(),
             _ => name,
         };
-        listing.add(response, tenants.get(&selection.tenant).read_shards.len(), shown)?;
+        listing.add(response, selection, shown)?;
     }
     if tenants.is_federated() && !listing.items.is_empty() {
         listing.items.insert(TENANT_LABEL.to_owned());
@@ -412,7 +419,7 @@ pub(crate) async fn label_values(
     for selection in &selections {
         api.frontend.queried_metrics.observe_listing(selection, Kind::LabelValues, name);
         let response = coordinator.label_values(selection, name, listing.bounds()).await;
-        listing.add(response, tenants.get(&selection.tenant).read_shards.len(), |value| value)?;
+        listing.add(response, selection, |value| value)?;
     }
     Ok(listing.finish(write_string))
 }

@@ -26,7 +26,7 @@ use saturn_replication::{Freshness, ReadError};
 
 use super::{QueryApi, regions};
 use crate::admission::QueryContext;
-use crate::fanout::{describe_missing, describe_unread};
+use crate::fanout::{describe_lag, describe_missing, describe_unread};
 
 /// Maximum size of a request, compressed or not. It holds only matchers and times.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
@@ -63,7 +63,6 @@ pub(crate) async fn read(
     };
 
     let filters = params.filters()?;
-    let allows_partial = params.flag("partial_response")?;
     let mut results = Vec::with_capacity(request.queries.len());
     let mut downsampled = DownsampledDays::default();
     let (_permit, budget) =
@@ -77,11 +76,7 @@ pub(crate) async fn read(
             api.observe_copy(&tenant.id, &matchers);
             let (series, missing) =
                 select(&serving, &tenant, query, matchers, &budget, &mut downsampled).await?;
-            // The protocol has no place for warnings, so an incomplete result is an error unless the client
-            // asks for a partial response.
-            if let Some(text) = missing.filter(|_| !allows_partial) {
-                return Err(ApiError::unavailable(text));
-            }
+            params.check_complete(missing.as_slice())?;
             all.extend(series);
         }
         all.sort_by(|a, b| a.labels.cmp(&b.labels));
@@ -158,7 +153,8 @@ async fn select(
     let missing = describe_missing(&response.completeness)
         .into_iter()
         .next()
-        .or_else(|| describe_unread(&response.value));
+        .or_else(|| describe_unread(&response.value))
+        .or_else(|| describe_lag(tenant, &selection).pop());
     response.value.iter().for_each(|series| downsampled.add(series, query));
 
     // Downsampled data is read in whole periods, so trim it to the range.

@@ -16,7 +16,7 @@ use saturn_replication::{Freshness, ListBounds, ReadError, Tenant};
 use super::QueryApi;
 use crate::admission::QueryContext;
 use crate::error::QueryError;
-use crate::fanout::{describe_missing, describe_unread};
+use crate::fanout::{describe_lag, describe_missing, describe_unread};
 
 /// Maximum number of samples of a read that can be split further.
 const PART_SAMPLES_MAX: usize = 4_000_000;
@@ -121,6 +121,7 @@ impl Scan {
         };
         let missing = describe_missing(&response.completeness).into_iter().next();
         let missing = missing.or_else(|| describe_unread(&response.value));
+        let missing = missing.or_else(|| describe_lag(&self.tenant, &selection).pop());
         if let Some(text) = missing {
             return Err(ApiError::unavailable(text));
         }

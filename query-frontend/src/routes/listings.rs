@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use axum::http::StatusCode;
-use saturn_api::parameters::{Parameter, choice, count, flag, text, time};
+use saturn_api::parameters::{PARTIAL_RESPONSE, Parameter, choice, count, flag, text, time};
 use saturn_api::{Endpoint, Routes};
 use saturn_proto::report::CardinalityReport;
 
-use super::{PARTIAL_RESPONSE, REGIONS, SELECTORS};
+use super::{REGIONS, SELECTORS};
 use crate::api::lists::active_series;
 use crate::api::lists::cardinality::{self, LabelNamesCardinality, LabelValuesCardinality, TsdbStatus};
 use crate::api::lists::metadata::{self, MetadataEntry};
@@ -96,6 +96,7 @@ fn counts() -> Routes<QueryApi> {
         "Counts the active series by metric and label, as in Prometheus.",
     )
     .parameters(&[count("limit", "The length of the lists. Default: 10. Maximum: 10,000.")])
+    .parameters(&PARTIAL_RESPONSE)
     .returns::<TsdbStatus>();
     let names = Endpoint::get_or_post(
         "/api/v1/cardinality/label_names",

@@ -19,6 +19,7 @@ use crate::admission::QueryContext;
 use crate::api::partial::PartialResponse;
 use crate::api::query::{WithoutMatch, selections};
 use crate::api::{QueryApi, regions};
+use crate::fanout::describe_lag;
 
 /// The default number of results, and of results per line.
 const RESULTS: usize = 100;
@@ -282,8 +283,12 @@ async fn search(
             None => coordinator.label_names(selection, bounds).await,
         };
         let ReadResult { value, completeness } = response.map_err(ApiError::from)?;
-        let shards = tenants.get(&selection.tenant).read_shards.len();
-        warnings.extend(PartialResponse::of(tenants, params).missing(&completeness, shards)?);
+        let tenant = tenants.get(&selection.tenant);
+        let partial = PartialResponse::of(tenants, params);
+        warnings.extend(partial.missing(&completeness, tenant.read_shards.len())?);
+        let lag = describe_lag(tenant, selection);
+        partial.check(&lag)?;
+        warnings.extend(lag);
         texts.extend(value.items);
     }
     // The similarity of two strings takes time in proportion to the product of their lengths.
