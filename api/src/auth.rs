@@ -4,6 +4,7 @@
 //! token (`jwt.rs`), session cookie (`session.rs`, `oidc.rs`, `command_line.rs`) or client certificate, as `web_config.rs` configures
 //! them. `tenant.rs` resolves the tenants of the request.
 
+pub(crate) mod anonymous;
 pub(crate) mod audit;
 pub(crate) mod audit_search;
 pub(crate) mod authenticator;

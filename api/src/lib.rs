@@ -40,6 +40,7 @@ mod text_body;
 mod tls;
 mod work_pool;
 
+pub use auth::anonymous::AnonymousAccess;
 pub use auth::audit::AuditLog;
 pub use auth::audit_search::{AuditMatches, AuditSearch};
 pub use auth::authenticator::Authenticator;

@@ -190,6 +190,9 @@ fn required_scope(permission: Permission) -> String {
         Permission::Public => "nothing".to_owned(),
         Permission::Tenant(scope) => format!("`{}`", scope.name()),
         Permission::AnyTenant(scope) => format!("`{}` for any tenant", scope.name()),
+        Permission::Cluster(saturn_ring::AccessScope::Metrics) => {
+            "`metrics`, or `read` for all tenants".to_owned()
+        }
         Permission::Cluster(scope) => format!("`{}` for all tenants", scope.name()),
         Permission::Operate => "the cluster secret, or `admin` for all tenants".to_owned(),
     }

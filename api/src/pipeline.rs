@@ -40,7 +40,7 @@ const PREFIXES: [&str; 3] = ["/prometheus", "/api/prom", "/t/{tenant}"];
 fn account_prefixes(permission: Permission) -> &'static [&'static str] {
     match permission {
         // The public routes with prefixes are those that InfluxDB clients call before they write.
-        Permission::Tenant(AccessScope::Write) | Permission::Public => {
+        Permission::Tenant(AccessScope::Write | AccessScope::Alerts) | Permission::Public => {
             &["/insert/{account}", "/insert/{account}/prometheus", "/insert/prometheus"]
         }
         Permission::Tenant(AccessScope::Read) => &["/select/{account}/prometheus", "/select/prometheus"],

@@ -70,8 +70,8 @@ async fn run_client(
             tries += 1;
             match response.status {
                 200..=299 => break,
-                // 429 is not retried, because the benchmark would then measure a rate limit.
-                503 if tries < TRIES_MAX => {
+                // A retry would make the benchmark measure a rate limit.
+                503 if tries < TRIES_MAX && !response.text.contains("err-saturn-rate-limit") => {
                     retries += 1;
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }

@@ -3,6 +3,7 @@
 //!
 //! If the data directory does not fit the cluster, the node stops with an error that says why.
 
+pub(crate) mod changed_flags;
 pub(crate) mod disk_check;
 mod divergence;
 pub(crate) mod formation;

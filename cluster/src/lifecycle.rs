@@ -21,7 +21,9 @@ use crate::joining::seeds::{SeedResolver, Seeds};
 use crate::joining::stage::{
     ClusterOptions, ClusterSockets, JoinStage, LocalNode, ServingHandles, ServingState,
 };
-use crate::joining::{JoinContext, RestartRequired, formation, recovery, registration, salvage};
+use crate::joining::{
+    JoinContext, RestartRequired, changed_flags, formation, recovery, registration, salvage,
+};
 use crate::membership::data_dir::{NodeRemoved, NodeRole};
 use crate::membership::durability::DurablePositions;
 use crate::membership::gossip::{self, GossipRequest, GossipView};
@@ -395,6 +397,8 @@ impl ClusterInner {
         let heartbeats =
             HeartbeatSender { peer_health: Arc::clone(&self.peer_health), peers: Arc::clone(&peers) };
         heartbeats.send_all(|_| 0).await;
+        // Nothing expires before the storage gets the settings.
+        changed_flags::apply(leader_client, &self.node.data, &self.options.tenant_flags).await?;
         let (peer_health, clock) = (Arc::clone(&self.peer_health), Arc::clone(&self.node.clock));
         let (engine, own) = (self.node.engine.clone(), Arc::clone(&self.options.tenants));
         let parsers = self.options.parsers;

@@ -6,6 +6,7 @@ pub(crate) mod blocked;
 pub(crate) mod canary;
 pub(crate) mod credentials;
 pub(crate) mod deletions;
+pub(crate) mod expiring;
 mod growth;
 pub(crate) mod health;
 pub(crate) mod ignored_flags;

@@ -36,6 +36,20 @@ impl TenantArg {
     }
 }
 
+/// Whether a command accepts an incomplete result.
+#[derive(Args)]
+pub(crate) struct PartialArg {
+    /// If some data is unavailable, print the rest with a warning and exit with code 6, instead of failing.
+    #[arg(long)]
+    partial: bool,
+}
+
+impl PartialArg {
+    pub(crate) fn parameter(&self) -> Option<(&'static str, String)> {
+        self.partial.then(|| ("partial_response", "true".to_owned()))
+    }
+}
+
 /// The node that a command applies to.
 #[derive(Args)]
 pub(crate) struct NodeArg {

@@ -11,8 +11,7 @@ pub(crate) mod pruning;
 mod settings;
 mod tenant_folders;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::IsTerminal as _;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use anyhow::{bail, ensure};
@@ -22,13 +21,13 @@ use saturn_ruler::rules::{RuleGroup, parse_group};
 use crate::alerting::rules::{options::GroupOptions, other_writers};
 use crate::api::{ApiClient, TenantArg};
 use crate::documents::{self, InputFile};
-use crate::tenant::confirm_deletion;
+use crate::tenant::expiry;
 use crate::terminal::exit::Exit;
-use crate::terminal::output::{self, Output, print_stderr};
+use crate::terminal::output::{self, Output, confirm, print_stderr};
 use crate::terminal::table::pluralize;
 use declared::{Declared, ReadOptions};
 use inventory::Object;
-use plan::{Plan, PlanOptions};
+use plan::{Consent, Plan, PlanOptions};
 use pruning::Prune;
 
 #[derive(Args)]
@@ -49,7 +48,8 @@ pub(crate) struct ApplyArgs {
     /// Only validate the files. Needs no server.
     #[arg(long, conflicts_with_all = ["dry_run", "prune"])]
     check: bool,
-    /// Delete the objects that were applied under the same --name and are no longer in the files.
+    /// Delete the objects that were applied under the same --name and are no longer in the files. Without --name,
+    /// only those of the tenants that the files mention.
     #[arg(long)]
     prune: bool,
     /// Name of this set of files, for --prune. Defaults to `default`, or `tenant-NAME` if a tenant is set.
@@ -64,7 +64,7 @@ pub(crate) struct ApplyArgs {
     /// Allow a lower replication factor.
     #[arg(long)]
     force: bool,
-    /// Do not ask for confirmation before shortening retention, which deletes samples.
+    /// Do not ask for confirmation if stored samples would expire. Required if there is no terminal.
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -74,34 +74,36 @@ pub(crate) struct ApplyArgs {
 }
 
 impl ApplyArgs {
-    fn pruning(&self, files: &[InputFile], tenant: Option<&str>) -> Prune {
+    fn pruning(&self, declared: &Declared, files: &[InputFile], tenant: Option<&str>) -> Prune {
         if !self.prune {
             return Prune::Nothing;
         }
-        if self.name.is_some() || tenant.is_some() {
+        if self.name.is_some() {
             return Prune::All;
         }
-        // The folder of one tenant shares its inventory with those of the others.
-        let tenants: Option<_> = files.iter().map(|file| tenant_folders::of_argument(file, files)).collect();
-        tenants.map_or(Prune::All, Prune::OfTenants)
+
+        let mut mentions = declared.mentions.clone();
+        mentions.documents.extend(tenant.map(str::to_owned));
+        // The settings of a tenant may be declared outside its folder.
+        if tenant.is_none() && files.iter().all(|file| tenant_folders::of_argument(file, files).is_some()) {
+            mentions.settings = None;
+        }
+        Prune::Mentioned(mentions)
     }
 }
 
-/// Warns about files that go to `tenant`, although they are in the folder of another.
-fn warn_of_other_folders(files: &[InputFile], tenant: &str, is_selected: bool) {
+/// Checks that no file goes to `tenant` although it is in the folder of another.
+fn check_folders(files: &[InputFile], tenant: &str, is_selected: bool) -> anyhow::Result<()> {
     let goes_to_tenant =
         |file: &&InputFile| is_selected || tenant_folders::of_argument(file, files).is_none();
-    let folders: BTreeSet<_> = files
-        .iter()
-        .filter(goes_to_tenant)
-        .filter_map(|file| tenant_folders::around_argument(file, files))
-        .collect();
-    for folder in folders.iter().filter(|folder| *folder != tenant) {
-        print_stderr(&format!(
-            "warning: files below tenants/{folder}/ are applied to tenant {tenant}; if that is not intended, \
-                 pass --tenant {folder}\n"
-        ));
+    let mut folders =
+        files.iter().filter(goes_to_tenant).filter_map(|file| tenant_folders::around_argument(file, files));
+    if let Some(folder) = folders.find(|folder| folder != tenant) {
+        bail!(
+            "the files below tenants/{folder}/ would be applied to tenant {tenant}: pass --tenant to select one of them"
+        );
     }
+    Ok(())
 }
 
 /// Earlier releases applied a path into `tenants/NAME/` to the default tenant. The same command must not move its objects.
@@ -128,9 +130,11 @@ async fn warn_of_other_writers(api: &ApiClient, declared: &Declared) {
     }
 }
 
+/// `has_tenant_flag` says that the tenant is on the command line, and not in a variable or profile.
 pub(crate) async fn run(
     api: anyhow::Result<ApiClient>,
     args: &ApplyArgs,
+    has_tenant_flag: bool,
     output: Output,
 ) -> anyhow::Result<Exit> {
     let input = documents::read_input(&args.files)?;
@@ -163,20 +167,22 @@ pub(crate) async fn run(
     }
 
     let api = api?;
-    if declared.needs_tenant() {
+    if declared.needs_tenant() || (args.prune && declared.mentions_unset_tenant()) {
         let is_selected = tenant.is_some();
         let tenant = match tenant {
             Some(tenant) => tenant.to_owned(),
             None => api.default_tenant().await?,
         };
-        warn_of_other_folders(files, &tenant, is_selected);
+        if !has_tenant_flag {
+            check_folders(files, &tenant, is_selected)?;
+        }
         declared.set_tenant(&tenant)?;
     }
     let name =
         args.name.clone().or_else(|| Some(format!("tenant-{}", tenant?))).unwrap_or_else(|| "default".into());
     let options = PlanOptions {
         name: &name,
-        prune: args.pruning(files, tenant),
+        prune: args.pruning(&declared, files, tenant),
         takes_over: args.prune || args.name.is_some(),
         may_lower_replication: args.force,
     };
@@ -186,6 +192,23 @@ pub(crate) async fn run(
     }
     plan.warnings.iter().for_each(|warning| print_stderr(&format!("warning: {warning}\n")));
     warn_of_other_writers(&api, &declared).await;
+    carry_out(&api, plan, args, output).await
+}
+
+/// Shows or makes the changes.
+async fn carry_out(
+    api: &ApiClient,
+    mut plan: Plan,
+    args: &ApplyArgs,
+    output: Output,
+) -> anyhow::Result<Exit> {
+    if let Some(refusal) = &plan.kept_replication {
+        output::print_error(&format!("nothing was changed: {refusal}, or pass --force"));
+        return Ok(Exit::Refused);
+    }
+    for line in &plan.expiring {
+        print_stderr(&format!("{line}\n"));
+    }
     if args.dry_run {
         output.print(&plan.changes, |changes| {
             let diffs: String = changes.iter().map(|change| format!("{change}\n{}", change.diff)).collect();
@@ -194,11 +217,16 @@ pub(crate) async fn run(
         return Ok(report(&plan.errors));
     }
 
-    if !confirm_deletion(&plan.shorter_retention, args.yes || !std::io::stdin().is_terminal())? {
-        return Ok(Exit::Refused);
+    if args.yes {
+        plan.consent = Consent::All;
+    } else if !plan.expiring.is_empty() {
+        if !confirm(expiry::PROMPT)? {
+            return Ok(Exit::Refused);
+        }
+        plan.consent = Consent::Listed;
     }
     let mut done = Vec::new();
-    let outcome = plan.execute(&api, |change| done.push(change)).await;
+    let outcome = plan.execute(api, |change| done.push(change)).await;
     output.print(&done, |done| {
         let lines: String = done.iter().map(|change| format!("{change}\n")).collect();
         format!("{lines}{} made, {} unchanged\n", pluralize(done.len(), "change"), plan.unchanged)

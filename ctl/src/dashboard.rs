@@ -11,7 +11,7 @@ use saturn_dashboards::{Issue, Report};
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::api::{ApiClient, TenantArg};
+use crate::api::{ApiClient, PartialArg, TenantArg};
 use crate::terminal::escape;
 use crate::terminal::exit::{Exit, report_warnings};
 use crate::terminal::output::{self, Output};
@@ -26,7 +26,12 @@ const LOCATIONS_SHOWN: usize = 3;
 #[derive(Subcommand)]
 pub(crate) enum DashboardCommand {
     /// List the tenant's dashboards and the built-in ones.
-    Ls(TenantArg),
+    Ls {
+        #[command(flatten)]
+        partial: PartialArg,
+        #[command(flatten)]
+        tenant: TenantArg,
+    },
     /// Print a dashboard as Grafana JSON.
     Get {
         /// Dashboard UID, as shown by `saturnctl dashboard ls`.
@@ -37,6 +42,8 @@ pub(crate) enum DashboardCommand {
         /// Print it as the web UI renders it: in the current schema, and with MetricsQL converted to PromQL.
         #[arg(long)]
         converted: bool,
+        #[command(flatten)]
+        partial: PartialArg,
         #[command(flatten)]
         tenant: TenantArg,
     },
@@ -182,8 +189,8 @@ async fn load(api: &ApiClient, args: &LoadArgs, output: Output) -> anyhow::Resul
 
 pub(crate) async fn run(api: &ApiClient, command: &DashboardCommand, output: Output) -> anyhow::Result<Exit> {
     match command {
-        DashboardCommand::Ls(tenant) => {
-            let response = api.get(PATH, tenant.name(), &[]).await?;
+        DashboardCommand::Ls { partial, tenant } => {
+            let response = api.get(PATH, tenant.name(), partial.parameter().as_slice()).await?;
             output.print(&response.data["dashboards"], |dashboards| {
                 let row = |one: &Value| {
                     let version = one["version"].as_u64().unwrap_or(0);
@@ -203,9 +210,10 @@ pub(crate) async fn run(api: &ApiClient, command: &DashboardCommand, output: Out
             })?;
             return Ok(report_warnings(&response.warnings));
         }
-        DashboardCommand::Get { uid, version, converted, tenant } => {
+        DashboardCommand::Get { uid, version, converted, partial, tenant } => {
             let mut parameters: Vec<_> =
                 version.iter().map(|version| ("version", version.to_string())).collect();
+            parameters.extend(partial.parameter());
             if *converted {
                 parameters.push(("convert", "true".into()));
             }

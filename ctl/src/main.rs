@@ -30,6 +30,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, bail};
 use clap::error::ErrorKind;
+use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use reqwest::header::{HeaderName, HeaderValue};
 use saturn_model::text::Encoding;
@@ -39,8 +40,7 @@ use crate::access::{audit, certificate, key, login, session};
 use crate::alerting::{alerts, rules};
 use crate::api::{ApiClient, ClientCertificate, Credentials, NodeArg};
 use crate::cluster::{archive, clock, doctor, maintenance, ring, shard, storage};
-use crate::profile::Profile;
-use crate::profile::overrides::confirm_overrides;
+use crate::profile::{Profile, overrides};
 use crate::query::series;
 use crate::tenant::metrics;
 use crate::terminal::exit::{self, Exit, UsageError};
@@ -94,7 +94,7 @@ struct Cli {
     /// Extra `Name: value` header to send with each request, for example for a proxy. Repeatable.
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "HEADER", value_parser = api::parse_header)]
     header: Vec<(HeaderName, HeaderValue)>,
-    /// Profile in saturnctl.yaml to use. Flags and environment variables override it.
+    /// Profile in saturnctl.yaml to use. With this flag, the SATURN_ variables are ignored. Other flags override it.
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "NAME", env = "SATURN_PROFILE")]
     profile: Option<String>,
     /// Output format.
@@ -212,7 +212,7 @@ Example:
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
-    let matches = match Cli::command().try_get_matches() {
+    let matches = match overrides::parse(Cli::command()) {
         Ok(matches) => matches,
         Err(error) => return reject(&error).into(),
     };
@@ -336,11 +336,7 @@ async fn run(matches: &ArgMatches) -> anyhow::Result<Exit> {
     }
 
     let profile = Profile::read(cli.profile.as_deref())?;
-    if let Some(name) = &cli.profile
-        && !confirm_overrides(name, &profile, matches)?
-    {
-        return Ok(Exit::Refused);
-    }
+    overrides::check_variables(&profile, matches)?;
 
     let address = cli.address.as_ref().or(profile.address.as_ref()).map_or(ADDRESS, String::as_str);
     // Defer errors, because offline commands need no credentials: `certificate create` creates the file that
@@ -363,7 +359,10 @@ async fn run(matches: &ArgMatches) -> anyhow::Result<Exit> {
         Command::Login(args) => login::login(&api?, &args, cli.output).await,
         Command::Logout => login::logout(&api?, cli.output),
         Command::Session(command) => session::run(&api?, &command, cli.output).await,
-        Command::Apply(args) => apply::run(api, &args, cli.output).await,
+        Command::Apply(args) => {
+            let tenant_source = matches.subcommand().and_then(|(_, apply)| apply.value_source("tenant"));
+            apply::run(api, &args, tenant_source == Some(ValueSource::CommandLine), cli.output).await
+        }
         Command::Kubernetes(_) | Command::Profile(_) => unreachable!("it is handled above"),
         Command::Completion { shell } => completion(shell),
         Command::Doctor => doctor::run(&api?, cli.output).await,

@@ -1,7 +1,7 @@
 //! Profiles: named connection settings for each cluster.
 //!
-//! The file is `~/.config/saturn/saturnctl.yaml`, or the one that `SATURNCTL_CONFIG` names. Flags and
-//! environment variables take precedence.
+//! The file is `~/.config/saturn/saturnctl.yaml`, or the one that `SATURNCTL_CONFIG` names. Flags take
+//! precedence, and so do environment variables unless `--profile` is given.
 
 pub(crate) mod commands;
 pub(crate) mod overrides;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::Value;
 
-use crate::api::{ApiClient, Envelope, TenantArg};
+use crate::api::{ApiClient, Envelope, PartialArg, TenantArg};
 use crate::terminal::exit::Exit;
 use crate::terminal::output::{Output, print_stderr};
 use crate::terminal::plot;
@@ -69,6 +69,8 @@ pub(crate) struct InstantQuery {
     #[arg(long, value_name = "NAME")]
     regions: Option<String>,
     #[command(flatten)]
+    partial: PartialArg,
+    #[command(flatten)]
     tenant: TenantArg,
 }
 
@@ -90,6 +92,8 @@ pub(crate) struct RangeQuery {
     /// Query these regions: names separated by commas, or '*' for all. Series get the label __region__.
     #[arg(long, value_name = "NAME")]
     regions: Option<String>,
+    #[command(flatten)]
+    partial: PartialArg,
     #[command(flatten)]
     tenant: TenantArg,
 }
@@ -119,6 +123,7 @@ async fn instant(api: &ApiClient, args: &InstantQuery, output: Output) -> anyhow
     form.extend(args.time.map(|time| ("time", time::unix_seconds(time.unix_ms(time::now_ms())))));
     form.extend(args.trace.then(|| ("trace", "1".to_owned())));
     form.extend(args.regions.clone().map(|regions| ("regions", regions)));
+    form.extend(args.partial.parameter());
     let response = api.query("/api/v1/query", args.tenant.name(), &form).await?;
     show(&response, &args.tenant, output, describe)
 }
@@ -134,6 +139,7 @@ async fn range(api: &ApiClient, args: &RangeQuery, output: Output) -> anyhow::Re
     ];
     form.extend(args.trace.then(|| ("trace", "1".to_owned())));
     form.extend(args.regions.clone().map(|regions| ("regions", regions)));
+    form.extend(args.partial.parameter());
     let response = api.query("/api/v1/query_range", args.tenant.name(), &form).await?;
     let default = if std::io::stdout().is_terminal() { RangeFormat::Graph } else { RangeFormat::Values };
     let describe = match args.form.unwrap_or(default) {

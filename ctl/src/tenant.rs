@@ -1,24 +1,23 @@
 //! `saturnctl tenant`: manages tenant settings, and shows the usage and shards of tenants.
 
+pub(crate) mod expiry;
 mod lifecycle;
 pub(crate) mod metrics;
 mod recommendations;
 mod rejections;
 mod usage;
 
-use std::io::IsTerminal as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use clap::Subcommand;
-use saturn_model::{TenantId, Tier};
-use saturn_promql::parse_duration;
+use saturn_model::TenantId;
 use saturn_proto::report::{BlockedQueryReport, TenantReport, TenantSettingReport, TenantShardsReport};
-use saturn_ring::{RETENTION, split_selector};
+use saturn_ring::RETENTION;
 
 use crate::api::ApiClient;
 use crate::terminal::exit::{Exit, UsageError};
-use crate::terminal::output::{Output, confirm, print_stderr};
+use crate::terminal::output::Output;
 use crate::terminal::table::format_table;
 
 #[derive(Subcommand)]
@@ -76,7 +75,7 @@ Examples:
         /// Change nothing, and compare the new limits with the tenant's usage in the last day.
         #[arg(long, conflicts_with = "all")]
         dry_run: bool,
-        /// Do not ask for confirmation before shortening retention, which deletes samples.
+        /// Do not ask for confirmation if stored samples would expire. Required if there is no terminal.
         #[arg(long)]
         yes: bool,
     },
@@ -87,6 +86,9 @@ Examples:
         settings: Vec<String>,
         #[command(flatten)]
         whose: TenantTarget,
+        /// Do not ask for confirmation if stored samples would expire. Required if there is no terminal.
+        #[arg(long)]
+        yes: bool,
     },
     /// Show or replace ingest settings: relabeling, HA deduplication, delta conversion and OpenTelemetry
     /// naming.
@@ -103,6 +105,9 @@ Examples:
         /// Remove the ingest settings, so that the defaults apply again.
         #[arg(long, conflicts_with = "file")]
         reset: bool,
+        /// Do not ask for confirmation if stored samples would expire. Required if there is no terminal.
+        #[arg(long)]
+        yes: bool,
     },
     /// Reject a query, or all queries that match a regular expression. This also applies to rules.
     #[command(after_help = "\
@@ -196,11 +201,14 @@ pub(crate) async fn run(api: &ApiClient, command: &TenantCommand, output: Output
         TenantCommand::Suspend { name } => return lifecycle::suspend(api, name, true, output).await,
         TenantCommand::Resume { name } => return lifecycle::suspend(api, name, false, output).await,
         TenantCommand::Delete(args) => return lifecycle::delete(api, args).await,
-        TenantCommand::Ingest { whose: target, file, reset } => {
-            let text = file.as_deref().map(crate::read).transpose()?.or(reset.then(String::new));
-            let in_force = match (ingest(api, target.tenant.as_deref(), text).await, file) {
-                (Err(error), Some(file)) => return Err(error.context(file.display().to_string())),
-                (in_force, _) => in_force?,
+        TenantCommand::Ingest { whose, file, reset, yes } => {
+            let path = ingest_path(whose.tenant.as_deref())?;
+            let in_force: String = match file {
+                Some(file) => replace_ingest(api, &path, file, *yes)
+                    .await
+                    .with_context(|| file.display().to_string())?,
+                None if *reset => expiry::post(api, &path, &[("reset", "true".to_owned())], *yes).await?,
+                None => api.admin_report(&path, &[]).await?,
             };
             output.print(&in_force, |text| {
                 if text.is_empty() { "# Nothing is set.\n".to_owned() } else { text.clone() }
@@ -226,29 +234,19 @@ pub(crate) async fn run(api: &ApiClient, command: &TenantCommand, output: Output
             dry_run: true,
             ..
         } => {
-            let current: TenantReport = api.admin_report(&path_of(name)?, &[]).await?;
-            let mut form = pairs("set", settings);
-            form.push(("dry_run", "true".to_owned()));
-            let proposed: TenantReport = api.admin_post(&path_of(name)?, &form).await?;
+            let current = settings_of(api, Some(name)).await?;
+            let proposed = preview(api, Some(name), &pairs("set", settings)).await?;
             let compared = usage::compare(api, name, &current, &proposed).await?;
-            output.print(&proposed, |_| compared)?;
+            let expiring: String = proposed.expiring.iter().map(|line| format!("{line}\n")).collect();
+            output.print(&proposed, |_| compared + &expiring)?;
             return Ok(Exit::Success);
         }
-        TenantCommand::Set { settings, whose: target, yes, .. } => {
-            let form = pairs("set", settings);
-            let report = if names_retention(settings) && !yes {
-                change_retention(api, target, &form).await?
-            } else {
-                Some(change(api, target, &form).await?)
-            };
-            let Some(report) = report else { return Ok(Exit::Refused) };
-            report
+        TenantCommand::Set { settings, whose, yes, .. } => {
+            expiry::post(api, &settings_path(whose.tenant.as_deref())?, &pairs("set", settings), *yes).await?
         }
-        TenantCommand::Unset { settings, whose: target } if names_retention(settings) => {
-            change_with_warning(api, target, &pairs("unset", settings)).await?
-        }
-        TenantCommand::Unset { settings, whose: target } => {
-            change(api, target, &pairs("unset", settings)).await?
+        TenantCommand::Unset { settings, whose, yes } => {
+            expiry::post(api, &settings_path(whose.tenant.as_deref())?, &pairs("unset", settings), *yes)
+                .await?
         }
     };
     output.print(&report, |report| match command {
@@ -284,105 +282,38 @@ pub(crate) async fn settings_of(api: &ApiClient, tenant: Option<&str>) -> anyhow
         .context("the node did not return the default tenant settings")
 }
 
-/// Changes settings that may shorten a retention. In a terminal, that needs a confirmation, and elsewhere it gives a
-/// warning. Returns `None` if the user declines.
-async fn change_retention(
-    api: &ApiClient,
-    target: &TenantTarget,
-    form: &[(&str, String)],
-) -> anyhow::Result<Option<TenantReport>> {
-    if !std::io::stdin().is_terminal() {
-        return change_with_warning(api, target, form).await.map(Some);
-    }
-
-    let current = settings_of(api, target.tenant.as_deref()).await?;
-    let proposed = change(api, target, &[form, &[("dry_run", "true".to_owned())]].concat()).await?;
-    if !confirm_deletion(&shortened(&current, &proposed), false)? {
-        return Ok(None);
-    }
-    change(api, target, form).await.map(Some)
-}
-
-fn names_retention(settings: &[String]) -> bool {
-    settings.iter().any(|setting| setting.starts_with(RETENTION))
-}
-
-/// Changes settings, and warns if that has shortened a retention.
-async fn change_with_warning(
-    api: &ApiClient,
-    target: &TenantTarget,
-    form: &[(&str, String)],
-) -> anyhow::Result<TenantReport> {
-    let current = settings_of(api, target.tenant.as_deref()).await?;
-    let report = change(api, target, form).await?;
-    confirm_deletion(&shortened(&current, &report), true)?;
-    Ok(report)
-}
-
-/// Asks whether to shorten the retentions in `shorter`, if there are any. With `only_warn`, it does not ask.
-pub(crate) fn confirm_deletion(shorter: &str, only_warn: bool) -> anyhow::Result<bool> {
-    let text = format!("{shorter}Older samples will be deleted.");
-    if only_warn && !shorter.is_empty() {
-        print_stderr(&format!("warning: {text}\n"));
-    }
-    Ok(only_warn || shorter.is_empty() || confirm(&format!("{text} Continue?"))?)
-}
-
-/// A line for each retention that gets shorter. One setting can change several.
-pub(crate) fn shortened(current: &TenantReport, proposed: &TenantReport) -> String {
-    let named = |name: &str| current.settings.iter().find(|setting| setting.name == name);
-    let ms = |value: &str| parse_duration(value).unwrap_or(i64::MAX);
-    let line = |new: TenantSettingReport| {
-        let old = named(&new.name).or_else(|| named(split_selector(&new.name)?.0))?;
-        (ms(&new.value) < ms(&old.value))
-            .then(|| format!("{}: {} instead of {}\n", new.name, new.value, old.value))
-    };
-    let retentions = proposed.settings.iter().filter(|setting| setting.name.starts_with(RETENTION));
-    let added = retentions.clone().filter(|setting| named(&setting.name).is_none());
-    let implied = added.flat_map(|setting| implied_tiers(proposed, setting));
-    retentions.cloned().chain(implied).filter_map(line).collect()
-}
-
-/// The raw retention of a selector also limits those of its tiers that have no setting.
-fn implied_tiers(report: &TenantReport, raw: &TenantSettingReport) -> Vec<TenantSettingReport> {
-    let Some((RETENTION, selector)) = split_selector(&raw.name) else { return Vec::new() };
-    let names = Tier::ALL.map(|tier| format!("{}{selector}", tier.setting()));
-    let is_unset = |name: &String| report.settings.iter().all(|setting| setting.name != *name);
-    names.into_iter().filter(is_unset).map(|name| TenantSettingReport { name, ..raw.clone() }).collect()
-}
-
-/// Returns the ingest settings of a tenant or of all tenants, after replacing them with `new` if given.
-pub(crate) async fn ingest(
+/// The settings that a tenant, or the defaults, would have after a change.
+pub(crate) async fn preview(
     api: &ApiClient,
     tenant: Option<&str>,
-    new: Option<String>,
+    form: &[(&str, String)],
+) -> anyhow::Result<TenantReport> {
+    api.admin_post(&settings_path(tenant)?, &[form, &[("dry_run", "true".to_owned())]].concat()).await
+}
+
+async fn replace_ingest(
+    api: &ApiClient,
+    path: &str,
+    file: &Path,
+    is_confirmed: bool,
 ) -> anyhow::Result<String> {
-    let path = match tenant {
+    let text = crate::read(file)?;
+    // Otherwise a failed command that was to write the file would remove all rules.
+    ensure!(!text.trim().is_empty(), "the file is empty: to remove the ingest settings, pass --reset");
+    expiry::post(api, path, &[("text", text)], is_confirmed).await
+}
+
+/// The path of the ingest settings of a tenant, or of the default ones.
+pub(crate) fn ingest_path(tenant: Option<&str>) -> anyhow::Result<String> {
+    Ok(match tenant {
         Some(name) => format!("{INGEST}/{}", TenantId::new(name)?),
         None => INGEST.to_owned(),
-    };
-    match new {
-        None => api.admin_report(&path, &[]).await,
-        Some(text) if text.is_empty() => api.admin_post(&path, &[("reset", "true".to_owned())]).await,
-        Some(text) => api.admin_post(&path, &[("text", text)]).await,
-    }
+    })
 }
 
-async fn change(
-    api: &ApiClient,
-    target: &TenantTarget,
-    form: &[(&str, String)],
-) -> anyhow::Result<TenantReport> {
-    change_settings(api, target.tenant.as_deref(), form).await
-}
-
-/// Changes the settings of a tenant, or the defaults for all tenants.
-pub(crate) async fn change_settings(
-    api: &ApiClient,
-    tenant: Option<&str>,
-    form: &[(&str, String)],
-) -> anyhow::Result<TenantReport> {
-    api.admin_post(&tenant.map_or_else(|| Ok(TENANTS.to_owned()), path_of)?, form).await
+/// The path of the settings of a tenant, or of the defaults.
+pub(crate) fn settings_path(tenant: Option<&str>) -> Result<String, UsageError> {
+    tenant.map_or_else(|| Ok(TENANTS.to_owned()), path_of)
 }
 
 fn path_of(name: &str) -> Result<String, UsageError> {
@@ -516,9 +447,15 @@ mod tests {
             tenant: None,
             settings: vec![setting("retention", "15d", "all tenants")],
             blocked_queries: Vec::new(),
+            expiring: Vec::new(),
         };
         let settings = vec![setting("retention", "30d", "tenant"), setting("shards", "8", "tenant")];
-        let one = TenantReport { tenant: Some("demo".into()), settings, blocked_queries: Vec::new() };
+        let one = TenantReport {
+            tenant: Some("demo".into()),
+            settings,
+            blocked_queries: Vec::new(),
+            expiring: Vec::new(),
+        };
         assert_eq!(
             describe_all(&[all, one.clone()]),
             "TENANT  SETTINGS\n(all)   retention=15d\ndemo    retention=30d shards=8\n"
@@ -528,27 +465,6 @@ mod tests {
             "SETTING    VALUE  SOURCE  DESCRIPTION\n\
              retention  30d    tenant  What it is.\n\
              shards     8      tenant  What it is.\n"
-        );
-    }
-
-    #[test]
-    fn each_shorter_retention_is_listed() {
-        let report = |settings: &str| {
-            let pairs = settings.split(' ').filter_map(|pair| pair.rsplit_once('='));
-            let setting = |(name, value): (&str, &str)| TenantSettingReport {
-                name: name.into(),
-                value: value.into(),
-                origin: String::new(),
-                help: String::new(),
-            };
-            TenantReport { tenant: None, settings: pairs.map(setting).collect(), blocked_queries: Vec::new() }
-        };
-        let current = report("retention=30d retention_half_hours=forever query_timeout=2m");
-        let proposed = report("retention=60d retention_half_hours=60d retention{a='b'}=3d query_timeout=1m");
-        assert_eq!(
-            shortened(&current, &proposed),
-            "retention_half_hours: 60d instead of forever\nretention{a='b'}: 3d instead of 30d\n\
-             retention_half_hours{a='b'}: 3d instead of forever\n"
         );
     }
 

@@ -124,6 +124,11 @@ impl LabelSource for SampleLabels {
     fn labels(&self, series: u32) -> Labels {
         self.0[series as usize].clone()
     }
+
+    /// After a failover or in a recomputation, Saturn writes results again that may differ from its first ones.
+    fn is_derived(&self, _: u32) -> bool {
+        true
+    }
 }
 
 /// The reason why an internal write failed.
@@ -242,8 +247,9 @@ impl Appender {
             let latest_ms = self.clock.latest_ms();
             let cache = self.fingerprints.for_tenant(&tenant.id, &tenant.limits);
             let mut builder = BatchBuilder::new(&tenant, &cache, latest_ms, all.len() * SAMPLE_BYTES);
-            if origin == Origin::OtherRegion {
-                builder.accept_old_samples();
+            match origin {
+                Origin::ThisRegion => builder.reject_expired(&serving.engine),
+                Origin::OtherRegion => builder.accept_old_samples(),
             }
             let mut labels = Vec::with_capacity(all.len());
             for series in all {

@@ -9,13 +9,14 @@
 //! finds them in the request again ([`LabelSource`]). Invalid series and samples are skipped and named in the
 //! response; the rest is stored.
 
+use std::cell::LazyCell;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
 use foldhash::HashMap;
 use saturn_api::RejectionReason;
-use saturn_cluster::Coordinator;
+use saturn_cluster::{Coordinator, Engine};
 use saturn_formats::decoders::{DecodeNotes, WrongUnit};
 use saturn_formats::prometheus::remote_write::SeriesContents;
 use saturn_model::{
@@ -28,6 +29,7 @@ use saturn_ring::WriteShards;
 use serde::{Deserialize, Serialize};
 
 use crate::dedup::DedupInterval;
+use crate::expiry::{ExpiryCheck, describe_expired};
 use crate::rejections::Rejections;
 
 /// Approximate size of a series with one sample in a request.
@@ -164,6 +166,8 @@ pub(crate) struct BatchBuilder<'a> {
     writes: ShardWrites,
     /// The accepted range of timestamps.
     timestamps: RangeInclusive<i64>,
+    /// `None` accepts samples that have expired.
+    expiry: Option<ExpiryCheck>,
     now_ms: i64,
     dedup: DedupInterval,
     /// Bytes of all labels that were hashed.
@@ -332,6 +336,7 @@ impl<'a> BatchBuilder<'a> {
             shards: &tenant.write_shards,
             fingerprints: cache.for_request(),
             timestamps: allowed_times(&tenant.limits, latest_ms),
+            expiry: None,
             now_ms: latest_ms,
             dedup: DedupInterval::OFF,
             writes,
@@ -344,6 +349,11 @@ impl<'a> BatchBuilder<'a> {
     /// Deduplicates the samples that are added from now on.
     pub(crate) fn deduplicate(&mut self, interval: DedupInterval) {
         self.dedup = interval;
+    }
+
+    /// Rejects the samples that the retention in this engine would not keep.
+    pub(crate) fn reject_expired(&mut self, engine: &Engine) {
+        self.expiry = Some(ExpiryCheck::new(engine, self.tenant, self.now_ms));
     }
 
     /// Lifts the limit on the age of samples.
@@ -409,8 +419,15 @@ impl<'a> BatchBuilder<'a> {
         let mut out_of_range: Option<(TimestampMs, usize)> = None;
         let mut invalid: Option<(InvalidHistogram, usize)> = None;
         let (range, now_ms) = (&self.timestamps, self.now_ms);
-        let is_valid =
-            |time: TimestampMs| range.contains(&time.0) && WrongUnit::detect_ms(time.0, now_ms).is_none();
+        let expiry = self.expiry.as_ref();
+        let recent_from_ms = expiry.map_or(i64::MIN, ExpiryCheck::recent_from_ms);
+        let kept_from_ms =
+            LazyCell::new(|| expiry.map_or(i64::MIN, |expiry| expiry.kept_from_ms(|| labels_of(series))));
+        let is_valid = |time: TimestampMs| {
+            range.contains(&time.0)
+                && WrongUnit::detect_ms(time.0, now_ms).is_none()
+                && (time.0 >= recent_from_ms || time.0 >= *kept_from_ms)
+        };
         let written = &mut self.written;
         let dedup = self.dedup;
         let contents = series.walk_samples(|mut sample| {
@@ -498,6 +515,9 @@ impl<'a> BatchBuilder<'a> {
     fn reject_time(&mut self, labels: &[(&str, &str)], samples: usize, timestamp: i64) {
         let reason = if WrongUnit::detect_ms(timestamp, self.now_ms).is_some() {
             RejectionReason::TIMESTAMP_UNIT
+        } else if let Some(expiry) = self.expiry.as_ref().filter(|_| self.timestamps.contains(&timestamp)) {
+            let error = describe_expired(timestamp, expiry.kept_from_ms(|| labels.to_vec()));
+            return self.reject(labels, samples, RejectionReason::EXPIRED, &error);
         } else if timestamp > *self.timestamps.end() {
             RejectionReason::TOO_NEW
         } else {
@@ -515,6 +535,12 @@ impl<'a> BatchBuilder<'a> {
     pub(crate) fn reject_unreadable(&mut self, at: usize, samples: usize, reason: &str) {
         self.written.rejects.add(samples, format!("series {at} of the request: {reason}"));
     }
+}
+
+/// The labels of a series that has passed validation.
+fn labels_of(series: &impl DecodedSeries) -> Vec<(&str, &str)> {
+    let mut labels = Vec::new();
+    series.labels_into(&mut labels).map(|()| labels).unwrap_or_default()
 }
 
 /// The accepted range of timestamps.

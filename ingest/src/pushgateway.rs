@@ -9,9 +9,11 @@ mod messages;
 use std::sync::Arc;
 
 use axum::http::Method;
+use prost::Message as _;
 use saturn_cluster::Service;
-use saturn_formats::decoders::Points;
 use saturn_formats::decoders::isolation::ExtraLabels;
+use saturn_formats::decoders::{PointValue, Points};
+use saturn_formats::prometheus::histogram::PbHistogram;
 use saturn_model::{Fingerprint, LabelsBuilder};
 
 pub(crate) use self::leader::{change_group, keep_alive};
@@ -44,12 +46,20 @@ pub(crate) async fn write(
             Method::POST => Replaces::SameNames,
             _ => Replaces::All,
         };
-        let series = points
-            .iter()
-            .filter_map(|(labels, point)| Some((labels.to_owned(), point.value.as_ref()?.sum())));
-        let (key, tenant) = (Fingerprint::of(&writer.tenant.id, &group), writer.tenant.id.to_string());
-        let change =
-            GroupChange { tenant, group, replaces: replaces.into(), time_ms, series: series.collect() };
+        let key = Fingerprint::of(&writer.tenant.id, &group);
+        let tenant = writer.tenant.id.to_string();
+        let mut change =
+            GroupChange { tenant, group, replaces: replaces.into(), time_ms, ..Default::default() };
+        for (labels, point) in points.iter() {
+            match &point.value {
+                Some(PointValue::Float(value)) => _ = change.series.insert(labels.to_owned(), *value),
+                Some(PointValue::Histogram(histogram)) => {
+                    let message = PbHistogram::from_model(0, histogram);
+                    change.histograms.insert(labels.to_owned(), message.encode_to_vec());
+                }
+                None => {}
+            }
+        }
         let shard = key.shard(writer.tenant.write_shards.initial_cluster_shards());
         match writer.serving.cluster.call_leader_protobuf(SERVICE, shard, &change).await? {
             GroupChanged { rejection: Some(reason), .. } => return Err(IngestError::invalid(reason)),

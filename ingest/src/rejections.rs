@@ -83,7 +83,9 @@ impl Rejections {
         let RejectedNewSeries { tenant, series, samples, example, reason, limit } = rejected;
         let labels = example.as_ref().map(ToString::to_string);
         let such_as = labels.as_ref().map_or_else(String::new, |labels| format!(", such as {labels}"));
-        let new = if limit == RejectedNewSeries::DOWNSAMPLED { "" } else { "new " };
+        let are_known =
+            [RejectedNewSeries::DOWNSAMPLED, RejectedNewSeries::CONFLICT].contains(&limit.as_str());
+        let new = if are_known { "" } else { "new " };
         self.messages.push(format!("{series} {new}series{such_as}: {reason}"));
         self.series += series;
         self.samples += samples;

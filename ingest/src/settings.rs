@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use saturn_aggregation::{AggregationRules, InputStorage, read_aggregation_rules};
 use saturn_formats::decoders::IngestSettings;
 use saturn_formats::yaml;
+use saturn_formats::yaml::tree::{Node, Value};
 use saturn_model::{GAP_MS_MAX, Matcher, TenantId, format_bytes};
 use saturn_ring::{NAMING, TenantConfigs};
 
@@ -46,13 +47,69 @@ pub fn parse_settings(text: &str) -> Result<(IngestSettings, AggregationRules), 
     if text.len() > TEXT_BYTES_MAX {
         return Err(SettingsError::TooLarge(text.len()));
     }
+    parse_tree(read(text)?)
+}
+
+/// Parses a tenant's settings, with the top-level keys that it inherits from the default ones.
+///
+/// # Errors
+///
+/// If a newer version of Saturn stored them.
+pub fn effective_settings(
+    tenants: &TenantConfigs,
+    tenant: &TenantId,
+) -> Result<(IngestSettings, AggregationRules), SettingsError> {
+    let own = tenants.ingest(Some(tenant));
+    let merged = with_inherited(own, tenants.ingest(None), |_| true)?;
+    parse_tree(if merged.is_some() { merged } else { read(own)? })
+}
+
+/// A tenant's file, with those inherited top-level keys that `is_wanted` accepts.
+///
+/// # Errors
+///
+/// If a newer version of Saturn stored the settings.
+pub fn settings_text(
+    tenants: &TenantConfigs,
+    tenant: &TenantId,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Result<String, SettingsError> {
+    let own = tenants.records.get(tenant).map_or("", |record| &record.ingest);
+    let merged = with_inherited(own, tenants.ingest(None), is_wanted)?;
+    Ok(merged.map_or_else(|| own.to_owned(), |root| yaml::documents::format(&root, |_| false)))
+}
+
+/// Returns `None` for a text that has only comments.
+fn read(text: &str) -> Result<Option<Node>, SettingsError> {
     if text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#')) {
-        return Ok(Default::default());
+        return Ok(None);
     }
-    let parsed = yaml::read_document(text)
-        .and_then(|root| Ok((yaml::from_node(&root)?, read_aggregation_rules(&root)?)));
-    let (settings, rules): (IngestSettings, _) =
-        parsed.map_err(|error| SettingsError::Invalid(error.to_string()))?;
+    yaml::read_document(text).map(Some).map_err(|error| SettingsError::Invalid(error.to_string()))
+}
+
+/// Returns `None` if `own` inherits nothing.
+fn with_inherited(
+    own: &str,
+    default: &str,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Result<Option<Node>, SettingsError> {
+    let Some(default) = read(default)? else { return Ok(None) };
+    let own = read(own)?;
+    let own = own.as_ref().map_or(&[][..], yaml::documents::entries);
+
+    let is_inherited = |(key, _): &&(Node, Node)| {
+        is_wanted(key.text()) && own.iter().all(|(own_key, _)| own_key.text() != key.text())
+    };
+    let inherited = yaml::documents::entries(&default).iter().filter(is_inherited);
+    let all = Vec::from_iter(own.iter().chain(inherited).cloned());
+    Ok((all.len() > own.len()).then_some(Node { value: Value::Map(all), ..default }))
+}
+
+fn parse_tree(root: Option<Node>) -> Result<(IngestSettings, AggregationRules), SettingsError> {
+    let Some(root) = root else { return Ok(Default::default()) };
+    let invalid = |error: yaml::YamlError| SettingsError::Invalid(error.to_string());
+    let settings: IngestSettings = yaml::from_node(&root).map_err(invalid)?;
+    let rules = read_aggregation_rules(&root).map_err(invalid)?;
 
     let pairs = &settings.ha_pairs;
     if pairs.replica_labels.contains(&pairs.cluster_label) {
@@ -97,12 +154,42 @@ impl SettingsCache {
             return Ok(settings.clone());
         }
 
-        let (mut settings, rules) = parse_settings(text)?;
+        let (mut settings, rules) = effective_settings(tenants, tenant)?;
         if has_victoriametrics_names {
             settings.use_victoriametrics_names();
         }
         let parsed = (Arc::new(settings), Arc::new(DroppingRules::new(rules)));
         by_text.insert(text.to_owned(), parsed.clone());
         Ok(parsed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tenant_inherits_each_key_that_its_file_omits() {
+        let shop = TenantId::new("shop").unwrap();
+        let defaults = TenantConfigs::default().with_ingest(
+            None,
+            "metric_relabel_configs: [{regex: email, action: labeldrop}]\nha_pairs: {replica_label: server}",
+        );
+        for (own, relabel_rules, replica_label) in [
+            ("", 1, "server"),
+            ("# Nothing yet.", 1, "server"),
+            ("aggregation: [{match: requests_total, without: [pod], outputs: [total]}]", 1, "server"),
+            ("{metric_relabel_configs: []}", 0, "server"),
+            ("ha_pairs: {failover_timeout: 1m}", 1, "__replica__"),
+        ] {
+            let tenants = defaults.with_ingest(Some(&shop), own);
+            let text = settings_text(&tenants, &shop, |_| true).unwrap();
+            for (settings, _) in
+                [effective_settings(&tenants, &shop).unwrap(), parse_settings(&text).unwrap()]
+            {
+                assert_eq!(settings.metric_relabel_configs.len(), relabel_rules, "{own}");
+                assert_eq!(settings.ha_pairs.replica_label, replica_label, "{own}");
+            }
+        }
     }
 }

@@ -133,8 +133,9 @@ impl TenantWriter {
         let Self { ingest, serving, tenant, .. } = self;
         let tenant = serving.coordinator.tenant(&tenant.id);
         let cache = ingest.fingerprints.for_tenant(&tenant.id, &tenant.limits);
-        Ok(fill(BatchBuilder::new(&tenant, &cache, ingest.clock.latest_ms(), bytes))
-            .map_err(DecodeError::from)?)
+        let mut builder = BatchBuilder::new(&tenant, &cache, ingest.clock.latest_ms(), bytes);
+        builder.reject_expired(&serving.engine);
+        Ok(fill(builder).map_err(DecodeError::from)?)
     }
 
     /// Returns the batches of the selected points and of all metadata.
@@ -147,6 +148,7 @@ impl TenantWriter {
         self.build(points.bytes(), |mut builder| {
             builder.deduplicate(dedup);
             let mut indexes = Vec::with_capacity(points.iter().len());
+            let mut derived = Vec::new();
             for (at, (labels, point)) in points.iter().enumerate().filter(|(_, (_, point))| is_wanted(point))
             {
                 let zero = self
@@ -154,14 +156,18 @@ impl TenantWriter {
                     .created_timestamp_zero_ingestion
                     .then(|| zero_before(point, dedup))
                     .flatten();
-                for point in zero.iter().chain([point]) {
-                    if builder.add(&Labelled(labels, point))? {
-                        indexes.push(at);
-                    }
+                if let Some(zero) = &zero
+                    && builder.add(&Labelled(labels, zero))?
+                {
+                    derived.push(indexes.len());
+                    indexes.push(at);
+                }
+                if builder.add(&Labelled(labels, point))? {
+                    indexes.push(at);
                 }
             }
             points.metadata.values().for_each(|metadata| builder.add_metadata(metadata.clone()));
-            Ok((builder.finish(), PointLabels { points: Arc::clone(points), indexes }))
+            Ok((builder.finish(), PointLabels { points: Arc::clone(points), indexes, derived }))
         })
     }
 
@@ -180,6 +186,7 @@ impl TenantWriter {
             let cache = self.ingest.fingerprints.for_tenant(&tenant.id, &tenant.limits);
             let mut builder = BatchBuilder::resume(&tenant, &cache, latest_ms, writes);
             builder.deduplicate(DedupInterval::of(&tenant.limits));
+            builder.reject_expired(&self.serving.engine);
             for series in share.series {
                 add(&mut builder, series).map_err(DecodeError::from)?;
             }
@@ -205,7 +212,7 @@ impl TenantWriter {
             }
             Ok(())
         })?;
-        Ok((batches, PointLabels { points: Arc::clone(points), indexes }))
+        Ok((batches, PointLabels { points: Arc::clone(points), indexes, derived: Vec::new() }))
     }
 
     /// Writes a client's batches to the quorum of each shard, and records how late its samples are.
@@ -256,9 +263,10 @@ impl TenantWriter {
         Ok(written)
     }
 
-    /// Writes points unchanged.
-    pub(crate) async fn write_points(&self, points: &Arc<Points>) -> Result<WriteSummary, IngestError> {
-        let (batches, labels) = self.build_points(points, DedupInterval::OFF, |_| true)?;
+    /// Writes the totals of deltas unchanged. A total that loses a conflict has its deltas in the next one.
+    pub(crate) async fn write_totals(&self, points: &Arc<Points>) -> Result<WriteSummary, IngestError> {
+        let (batches, mut labels) = self.build_points(points, DedupInterval::OFF, |_| true)?;
+        labels.derived = (0..labels.indexes.len()).collect();
         self.write(batches, Arc::new(labels)).await
     }
 
@@ -301,12 +309,18 @@ fn zero_before(point: &Point, dedup: DedupInterval) -> Option<Point> {
 pub(crate) struct PointLabels {
     points: Arc<Points>,
     pub(crate) indexes: Vec<usize>,
+    /// The ascending positions in `indexes` of samples that the client did not send, such as zeros at start times.
+    derived: Vec<usize>,
 }
 
 impl LabelSource for PointLabels {
     fn labels(&self, series: u32) -> Labels {
         Labels::from_encoded(self.points.labels(self.indexes[series as usize]))
             .expect("the series was admitted")
+    }
+
+    fn is_derived(&self, series: u32) -> bool {
+        self.derived.binary_search(&(series as usize)).is_ok()
     }
 
     fn held_bytes(&self) -> usize {

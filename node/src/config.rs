@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use saturn_alerting::AlertingConfig;
-use saturn_api::{AdminApi, CorsPolicy, SitePolicy, WebConfig};
+use saturn_api::{AdminApi, AnonymousAccess, CorsPolicy, SitePolicy, WebConfig};
 use saturn_cluster::{NodeRole, NodeTls, SecretFile, Secrets};
 use saturn_ingest::SourcesConfig;
 use saturn_model::{TenantId, format_bytes};
@@ -112,8 +112,8 @@ pub(crate) struct Config {
     pub(crate) web: WebConfig,
     /// Whether the HTTP API serves plain HTTP besides HTTPS.
     pub(crate) is_web_tls_optional: bool,
-    /// Whether the HTTP API accepts requests without credentials if the web configuration has no users.
-    pub(crate) allows_anonymous: bool,
+    /// The clients that need no credentials if the web configuration has no users.
+    pub(crate) anonymous: AnonymousAccess,
     /// The sites whose pages may use the node.
     pub(crate) sites: SitePolicy,
     /// The origins whose pages may read responses.
@@ -239,11 +239,10 @@ impl Config {
         let secret = raw.explicit(settings::CLUSTER_SECRET_FILE).map(read_secret).transpose()?;
         let web =
             raw.explicit(settings::WEB_CONFIG_FILE).map(read_web_config).transpose()?.unwrap_or_default();
-        let allows_anonymous = raw
-            .explicit(settings::ALLOW_ANONYMOUS)
-            .map_or(Ok(http_listen.ip().is_loopback()), Value::switch)?;
+        let anonymous = sites::read_anonymous(&raw)?;
         let sources = sources::read(&raw)?;
-        let is_open = secret.is_none() && allows_anonymous && !web.requires_authentication();
+        let is_open =
+            secret.is_none() && anonymous != AnonymousAccess::Denied && !web.requires_authentication();
         let listeners = [http_listen, grpc_listen].into_iter().chain(sources.addresses()).collect();
         let alerting = alerting::read(&raw, &data_dir, is_open, listeners, web.scheme())?;
         let mut config = Self {
@@ -274,7 +273,7 @@ impl Config {
             connections_max: raw.value(settings::CONNECTIONS_MAX).integer()?,
             web,
             is_web_tls_optional: raw.value(settings::WEB_TLS_OPTIONAL).switch()?,
-            allows_anonymous,
+            anonymous,
             sites: sites::read(&raw)?,
             cors: sites::read_cors(&raw)?,
             moves_bytes_per_second: NonZeroU64::new(raw.value(settings::MOVES_RATE).integer()?),
@@ -341,7 +340,7 @@ impl Config {
         let text = |setting: &Setting| match setting.flag {
             settings::NODE_ID => self.node_id.clone(),
             settings::NODE_ZONE => self.zone.clone(),
-            settings::ALLOW_ANONYMOUS => self.allows_anonymous.to_string(),
+            settings::ALLOW_ANONYMOUS => (self.anonymous != AnonymousAccess::Denied).to_string(),
             settings::CLUSTER_REPLICATION_FACTOR => self.replication_factor.to_string(),
             flag => raw.value(flag).text,
         };
@@ -397,7 +396,9 @@ impl Config {
 
     /// Whether unauthenticated clients on other hosts can use the HTTP API.
     pub(crate) fn is_open(&self) -> bool {
-        !self.http_listen.ip().is_loopback() && self.allows_anonymous && !self.web.requires_authentication()
+        !self.http_listen.ip().is_loopback()
+            && self.anonymous == AnonymousAccess::Allowed
+            && !self.web.requires_authentication()
     }
 }
 

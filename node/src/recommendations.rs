@@ -17,7 +17,7 @@ use saturn_alerting::Alerting;
 use saturn_api::{ApiError, Params, WorkPool};
 use saturn_cluster::clock;
 use saturn_formats::prometheus::relabel::{LabelMap, relabel};
-use saturn_ingest::parse_settings;
+use saturn_ingest::effective_settings;
 use saturn_model::{METRIC_NAME, TenantId, TimestampMs};
 use saturn_promql::{SampleValue, Value, format_duration, quote};
 use saturn_query_frontend::{LabelUsage, QueryContext, QueryTime};
@@ -89,6 +89,8 @@ struct Report {
     series: u64,
     /// The start of the records of queries.
     since: Option<String>,
+    /// Whether the records cover the whole period. Otherwise a drop is applied only if its metric is named.
+    covers_period: bool,
     /// The largest saving first.
     recommendations: Vec<Recommendation>,
 }
@@ -107,7 +109,7 @@ impl Recommender {
             .queries
             .count_by_metric(&serving.coordinator.tenant(tenant), &Params::from_iter([]), Vec::new())
             .await?;
-        let (settings, rules) = parse_settings(serving.coordinator.tenants().ingest(Some(tenant)))
+        let (settings, rules) = effective_settings(&serving.coordinator.tenants(), tenant)
             .map_err(|error| ApiError::internal(error.to_string()))?;
         let (mut readers, since) = Readers::find(
             &self.usage,
@@ -168,7 +170,8 @@ impl Recommender {
             }
         }
         recommendations.sort_by(|a, b| (b.saved_series, &a.metric).cmp(&(a.saved_series, &b.metric)));
-        Ok(Report { series: counts.series, since: since.map(clock::rfc3339), recommendations })
+        let covers_period = self.usage.covers_reads(tenant, last_ms).await?;
+        Ok(Report { series: counts.series, since: since.map(clock::rfc3339), covers_period, recommendations })
     }
 
     /// The rule that keeps the needed labels of a metric, and the series that it saves, if that is worthwhile and

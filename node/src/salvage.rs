@@ -57,7 +57,7 @@ fn describe(SalvageReport { losses, metadata, has_lost_deletions, kept_in }: &Sa
     }
     text.extend(kept_in.iter().map(|path| format!("The damaged files are kept in {}.\n", path.display())));
     if !losses.is_empty() {
-        text += "Start the node. It fetches what its archive has. Queries of these times warn until the samples are \
+        text += "Start the node. It fetches what its archive has. Queries of these times fail until the samples are \
                  complete, or until you run `saturnctl shard accept-loss`.\n";
     }
     text

@@ -226,7 +226,7 @@ fn authenticator(
 ) -> Arc<Authenticator> {
     let has_secret = config.secret.is_some();
     let web = (config.web.clone(), config.sites.clone());
-    let authenticator = Authenticator::new(state.clone(), has_secret, config.allows_anonymous, web, audit);
+    let authenticator = Authenticator::new(state.clone(), has_secret, config.anonymous, web, audit);
     authenticator.register(registry);
     Arc::new(authenticator)
 }

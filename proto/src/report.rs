@@ -212,9 +212,6 @@ pub struct NodeReport {
     /// Descriptions of the flags that have no effect, because the cluster has stored another value.
     #[serde(default)]
     pub ignored_flags: Vec<String>,
-    /// Descriptions of the roles that match the groups or subjects of several issuers without listing them.
-    #[serde(default)]
-    pub ambiguous_roles: Vec<String>,
     /// Why its disk keeps it from leading shards, if it hangs or is much slower than those of the other nodes.
     #[serde(default)]
     pub disk_problem: Option<String>,
@@ -283,6 +280,9 @@ pub struct TenantReport {
     /// The rules that reject its queries.
     #[serde(default)]
     pub blocked_queries: Vec<BlockedQueryReport>,
+    /// In a dry run, the retention periods that would delete stored samples.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub expiring: Vec<String>,
 }
 
 /// A rule that rejects queries.

@@ -60,7 +60,7 @@ pub use records::archive_index::{
 };
 pub use records::cluster_meta::{
     ClusterChange, ClusterCommand, ClusterMeta, LARGE_CLUSTER_VERSION, MemberChange, MemberError,
-    REPLICATION_FACTORS,
+    REPLICATION_FACTORS, SAFE_DEFAULTS_VERSION,
 };
 pub use records::missing::{
     ALL_TIME, HEALING_VERSION, LossCause, MissingChange, MissingRange, MissingRanges, TimeRanges,
@@ -82,13 +82,14 @@ pub use records::settings_log::{SettingsLog, SettingsRow};
 pub use records::shard_generations::{SHARDS_MAX, ShardCountError, ShardGeneration, ShardGenerations};
 pub use records::shard_meta::{RecordChange, SealedWindow, ShardCommand, ShardMeta};
 pub use records::tenant_controls::TenantControl;
+pub use records::tenant_retention::{Retentions, is_retention};
 pub use records::tenant_settings::{
     CRITICAL, DELAY_WRITES, DURABILITY, FOREVER, KEY_SETTINGS, NAMING, PARQUET_EXPORT, QUANTILE_SKETCHES,
     RETENTION, RETENTION_6H, RETENTION_30M, SHARDS, STANDBY_VERIFY_INTERVAL, SUSPENDED, SettingUnit,
     TENANT_SETTING_ALIASES, TENANT_SETTINGS, TENANTS_MAX, TenantSetting, UNLIMITED, split_selector,
 };
 pub use records::tenants::{
-    BlockedQuery, EarlierShardSize, Retentions, TenantChanges, TenantConfigs, TenantRecord, TenantShardSize,
+    BlockedQuery, EarlierShardSize, TenantChanges, TenantConfigs, TenantRecord, TenantShardSize,
     WidenedDeletion,
 };
 pub use voters::{GroupMembers, VoterChoice, has_majority, is_needed_for_majority};

@@ -13,6 +13,7 @@ use saturn_model::shorten_message;
 use saturn_proto::audit::AuditEntry;
 use saturn_proto::report::{CredentialReport, KeyExpiryReport};
 
+use super::anonymous::{AnonymousAccess, is_proxied};
 use super::audit::AuditLog;
 use super::basic_auth::name_and_password;
 use super::caller::{Authentication, Caller, default_grant};
@@ -29,16 +30,12 @@ use super::web_config::{ActiveWebConfig, WebConfig};
 use crate::client::{certificate_names, client_address};
 use crate::error::ApiError;
 
-/// Headers that proxies add.
-const PROXY_HEADERS: [&str; 3] = ["forwarded", "via", "x-forwarded-for"];
-
 /// Checks the credentials of requests.
 pub struct Authenticator {
     pub(crate) state: NodeState,
     /// Whether the cluster has a secret. Without one, only this host can reach the node.
     pub(crate) has_secret: bool,
-    /// Whether requests without credentials are allowed if the web configuration has no users.
-    pub(crate) allows_anonymous: bool,
+    anonymous: AnonymousAccess,
     pub(crate) web: WebConfig,
     pub(crate) sites: SitePolicy,
     pub(crate) audit: AuditLog,
@@ -99,11 +96,11 @@ impl Authenticator {
         self.web.current().credentials()
     }
 
-    /// Creates an authenticator. With `allows_anonymous`, clients on other hosts need no credentials.
+    /// Creates an authenticator.
     pub fn new(
         state: NodeState,
         has_secret: bool,
-        allows_anonymous: bool,
+        anonymous: AnonymousAccess,
         (web, sites): (WebConfig, SitePolicy),
         audit: AuditLog,
     ) -> Self {
@@ -115,7 +112,7 @@ impl Authenticator {
             unverified_writes: Counter::default(),
             state,
             has_secret,
-            allows_anonymous,
+            anonymous,
             web,
             sites,
             audit,
@@ -138,11 +135,6 @@ impl Authenticator {
         if permission.is_write() && error.is_unavailable() {
             self.unverified_writes.inc();
         }
-    }
-
-    /// Describes the roles that match the groups or subjects of several issuers without listing them.
-    pub fn ambiguous_roles(&self) -> Vec<String> {
-        self.web.current().roles.ambiguous.clone()
     }
 
     /// The switch that makes writes with unknown API keys fail temporarily.
@@ -217,22 +209,39 @@ impl Authenticator {
         ApiError::forbidden(error.to_string())
     }
 
+    /// Whether a request needs no credentials. Fails if that depends on the API keys, and the node has not loaded them yet.
+    pub(crate) fn is_open(&self, web: &ActiveWebConfig, parts: &Parts) -> Result<bool, ApiError> {
+        let is_open = web.is_open(self.anonymous != AnonymousAccess::Denied);
+        if !is_open || !self.is_visitor(web, parts) {
+            return Ok(is_open);
+        }
+
+        // Revoking the last key must not open the cluster.
+        let serving = self.state.serving()?;
+        Ok(serving.cluster.keys()?.is_empty() && !serving.coordinator.tenants().has_retired_secrets())
+    }
+
+    /// Whether a request comes through a proxy that the operator has not declared to be trustworthy.
+    fn is_visitor(&self, web: &ActiveWebConfig, parts: &Parts) -> bool {
+        self.anonymous == AnonymousAccess::Local && !web.is_open(false) && is_proxied(parts)
+    }
+
     async fn identify(&self, parts: &Parts, permission: Permission) -> Result<Identity, ApiError> {
         let web = self.web.current();
-        let is_open = web.is_open(self.allows_anonymous);
+        let is_open = self.is_open(&web, parts)?;
         let foreign = key_of_other_clients(parts).map(|key| format!("Bearer {key}"));
         let header = parts.headers.get(AUTHORIZATION).map(|header| header.as_bytes());
         let header = header.filter(|header| !is_open || !is_placeholder(header));
         let Some(header) = foreign.as_ref().map(String::as_bytes).or(header) else {
-            return Ok((self.without_header(&web, parts)?, None));
+            return Ok((self.without_header(&web, parts, is_open)?, None));
         };
         if permission.is_write() {
             // A node that is starting knows neither the cluster secret nor the API keys.
             self.state.cluster()?;
         }
 
-        // The default secret is public, so it counts only where anonymous access is allowed.
-        if (self.has_secret || is_open)
+        // The default secret is public, so it counts only for anonymous clients that the operator trusts.
+        if (self.has_secret || (is_open && !self.is_visitor(&web, parts)))
             && self.state.cluster().is_ok_and(|cluster| cluster.is_operator(header))
         {
             return Ok((Caller::operator(), None));
@@ -243,6 +252,14 @@ impl Authenticator {
         }
         if let Some(caller) = self.check_token(&web, &credential, permission).await? {
             return Ok((caller, None));
+        }
+
+        // On an open node, which has no users, the user name is the tenant.
+        if let Credential::Password(name, _) = &credential
+            && is_open
+            && !credential.is_api_key()
+        {
+            return Ok((Caller::anonymous(default_grant(self.has_secret)), Some(name.clone())));
         }
 
         let from = client_address(parts);
@@ -305,7 +322,12 @@ impl Authenticator {
     }
 
     /// Identifies the caller by its session cookie or client certificate, or as anonymous.
-    fn without_header(&self, web: &ActiveWebConfig, parts: &Parts) -> Result<Caller, ApiError> {
+    fn without_header(
+        &self,
+        web: &ActiveWebConfig,
+        parts: &Parts,
+        is_open: bool,
+    ) -> Result<Caller, ApiError> {
         if web.provider.is_some()
             && let Some(caller) =
                 self.caller_of_session(web, SESSION.read(&parts.headers, &self.cookie_keys()?))
@@ -317,12 +339,12 @@ impl Authenticator {
             let grants = web.roles.grants(names.iter().cloned().map(Principal::Certificate));
             return Ok(Caller::authenticated(format!("certificate {name}"), grants));
         }
-        if !web.is_open(self.allows_anonymous) {
+        if !is_open {
             return Err(invalid_credentials());
         }
         // A node without a secret is reachable only from this host, so a user of the web UI there may also
         // change the cluster.
-        if !self.has_secret && is_local_web_ui(&client_address(parts), &parts.headers) {
+        if !self.has_secret && !is_proxied(parts) && is_local_web_ui(&client_address(parts), &parts.headers) {
             return Ok(Caller::operator());
         }
         Ok(Caller::anonymous(default_grant(self.has_secret)))
@@ -395,8 +417,7 @@ impl Authenticator {
         Ok(Some((Caller::with_api_key(id, key), tenant)))
     }
 
-    /// Authenticates a user of the web configuration. On an open node without users, the user name is the
-    /// tenant.
+    /// Authenticates a user of the web configuration.
     async fn check_password(
         &self,
         web: &ActiveWebConfig,
@@ -404,11 +425,8 @@ impl Authenticator {
         credential: &Credential,
         is_throttled: bool,
     ) -> Option<Identity> {
-        let Credential::Password(name, password) = credential else { return None };
-        let Some(users) = &web.users else {
-            let is_open = web.is_open(self.allows_anonymous) && !saturn_cluster::is_api_key(password);
-            return is_open.then(|| (Caller::anonymous(default_grant(self.has_secret)), Some(name.clone())));
-        };
+        let Credential::Password(name, _) = credential else { return None };
+        let users = web.users.as_ref()?;
         let is_valid = match users.cached(header) {
             Some(is_valid) => is_valid,
             None => !is_throttled && users.verify(header).await,
@@ -424,11 +442,11 @@ impl Authenticator {
 
 /// Whether the request comes from Saturn's own web UI in a browser on this host.
 ///
-/// Any client can send the browser's headers, so the connection must also come from this host, and not
-/// through a proxy. A host name other than `localhost` could resolve to anything.
+/// Any client can send the browser's headers, so the connection must also come from this host.
+/// A host name other than `localhost` could resolve to anything.
 fn is_local_web_ui(from: &str, headers: &HeaderMap) -> bool {
     let is_loopback = |address: &str| address.parse().is_ok_and(|address: IpAddr| address.is_loopback());
-    if !is_loopback(from) || PROXY_HEADERS.iter().any(|header| headers.contains_key(*header)) {
+    if !is_loopback(from) {
         return false;
     }
     let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
@@ -502,8 +520,6 @@ fn invalid_credentials() -> ApiError {
 
 #[cfg(test)]
 mod tests {
-    use axum::http::HeaderValue;
-
     use super::*;
 
     #[test]
@@ -526,9 +542,7 @@ mod tests {
         }
         assert!(!is_local_web_ui("127.0.0.1", &HeaderMap::new()));
         // Any client can send these headers.
-        let mut said = headers("same-origin", ORIGIN, "http://localhost:9090");
+        let said = headers("same-origin", ORIGIN, "http://localhost:9090");
         assert!(is_local_web_ui("::1", &said) && !is_local_web_ui("10.0.0.7", &said));
-        said.insert("x-forwarded-for", HeaderValue::from_static("10.0.0.7"));
-        assert!(!is_local_web_ui("::1", &said));
     }
 }

@@ -150,7 +150,9 @@ impl Caller {
     pub fn check(&self, permission: Permission) -> Result<Grant, ApiError> {
         let Some(scope) = permission.scope() else { return Ok(Grant::everything()) };
         let is_for_all = !matches!(permission, Permission::Tenant(_) | Permission::AnyTenant(_));
-        let grant = self.grant_for(scope, is_for_all).filter(|grant| !is_for_all || grant.covers_all());
+        let grants = [Some(scope), scope.included_in()].map(|scope| self.grant_for(scope?, is_for_all));
+        let grant =
+            with_all_tenants(grants.iter().flatten()).filter(|grant| !is_for_all || grant.covers_all());
         // Without this rule, a web page on the same host could change the cluster on behalf of its visitor.
         let is_enough = permission != Permission::Operate || self.authentication != Authentication::None;
         grant.filter(|_| is_enough).ok_or_else(|| {
@@ -158,6 +160,7 @@ impl Caller {
                 Permission::Public | Permission::Tenant(_) | Permission::AnyTenant(_) => {
                     format!("the scope {}", scope.name())
                 }
+                Permission::Cluster(AccessScope::Metrics) => "the scope metrics".to_owned(),
                 Permission::Cluster(_) if self.has_selectors() => {
                     format!("the scope {} for all tenants, without selectors", scope.name())
                 }

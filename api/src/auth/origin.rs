@@ -54,7 +54,7 @@ fn header<'a>(parts: &'a Parts, name: &str) -> Option<&'a str> {
 }
 
 /// The host and port that the client asked for.
-fn authority(parts: &Parts) -> Option<&str> {
+pub(super) fn authority(parts: &Parts) -> Option<&str> {
     header(parts, HOST.as_str()).or(parts.uri.authority().map(Authority::as_str))
 }
 

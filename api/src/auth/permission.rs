@@ -29,7 +29,7 @@ impl Permission {
 
     /// Whether the requests carry data, which senders drop after a 4xx response.
     pub(crate) fn is_write(self) -> bool {
-        self.scope() == Some(AccessScope::Write)
+        matches!(self.scope(), Some(AccessScope::Write | AccessScope::Alerts))
     }
 
     /// Whether a revoked credential could do harm with this permission.

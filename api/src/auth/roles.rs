@@ -33,7 +33,7 @@ pub(crate) struct RoleSettings {
     emails: Vec<String>,
     #[serde(default)]
     certificates: Vec<String>,
-    /// The issuers whose groups and subjects are meant. Empty means all.
+    /// The issuers whose groups, subjects and emails are meant. It may be empty if there is only one.
     #[serde(default)]
     issuers: Vec<String>,
 }
@@ -60,22 +60,18 @@ impl RoleSettings {
         if !self.issuers.is_empty() && !self.has_token_members() {
             return Err("has issuers, which apply only to groups, subjects and emails".to_owned());
         }
+        if self.issuers.is_empty() && self.has_token_members() && configured.len() > 1 {
+            return Err(format!(
+                "needs `issuers`, because the same name can stand for different callers at each of {}",
+                Vec::from_iter(configured.iter().copied()).join(", ")
+            ));
+        }
         match self.issuers.iter().find(|issuer| !configured.contains(issuer.as_str())) {
             Some(unknown) => {
                 Err(format!("has the unknown issuer {unknown:?}: expected one of token_issuers or sign_in"))
             }
             None => Ok(()),
         }
-    }
-
-    /// Describes the entry if several issuers can give its role, and it does not say that this is intended.
-    fn ambiguity(&self, entry: usize, configured: &BTreeSet<&str>) -> Option<String> {
-        if configured.len() < 2 || !self.issuers.is_empty() || !self.has_token_members() {
-            return None;
-        }
-        let members = [&self.groups[..], &self.subjects[..], &self.emails[..]].concat().join(", ");
-        let issuers = Vec::from_iter(configured.iter().copied()).join(", ");
-        Some(format!("roles entry {entry} matches {members} at each of the issuers {issuers}"))
     }
 }
 
@@ -86,6 +82,8 @@ enum Role {
     Writer,
     Editor,
     Admin,
+    Monitor,
+    Alerter,
 }
 
 impl Role {
@@ -95,6 +93,8 @@ impl Role {
             Self::Writer => [AccessScope::Write].into(),
             Self::Editor => [AccessScope::Read, AccessScope::Write, AccessScope::Rules].into(),
             Self::Admin => AccessScope::ALL.into(),
+            Self::Monitor => [AccessScope::Metrics].into(),
+            Self::Alerter => [AccessScope::Alerts].into(),
         }
     }
 }
@@ -143,8 +143,6 @@ pub(crate) struct Roles {
     grants: HashMap<Principal, Vec<Grant>>,
     /// An entry turns anonymous access off even if it matches nobody, as groups do without an issuer.
     has_entries: bool,
-    /// Descriptions of the entries that match the names of several issuers without listing them.
-    pub(crate) ambiguous: Vec<String>,
 }
 
 impl Roles {
@@ -157,9 +155,8 @@ impl Roles {
             let tenants: Result<BTreeSet<TenantId>, _> =
                 one.tenants.iter().map(|name| TenantId::new(name)).collect();
             let tenants = tenants.map_err(|error| problem(&format!("has an {error}")))?;
-            if tenants.is_empty() != one.all_tenants {
-                return Err(problem("needs either `tenants: [NAME, ...]` or `all_tenants: true`"));
-            }
+            let tenants = Grant::choose_tenants(&one.role.scopes(), tenants, one.all_tenants)
+                .map_err(|reason| problem(&format!("is invalid: {reason}")))?;
             if !one.selectors.is_empty() && one.role != Role::Reader {
                 return Err(problem("has selectors, which only the role reader can have"));
             }
@@ -171,14 +168,13 @@ impl Roles {
 
             let grant = Grant {
                 scopes: one.role.scopes(),
-                tenants: (!one.all_tenants).then_some(tenants),
+                tenants,
                 selectors: one.selectors.clone(),
                 tenant_label: None,
             };
             for member in one.members(issuers) {
                 roles.grants.entry(member).or_default().push(grant.clone());
             }
-            roles.ambiguous.extend(one.ambiguity(number + 1, issuers));
         }
         Ok(roles)
     }
@@ -213,9 +209,9 @@ mod tests {
 
     #[test]
     fn a_principal_has_only_the_roles_of_its_kind() {
-        let text = "- {role: reader, all_tenants: true, groups: [sre], users: [ann]}\n\
+        let text = "- {role: reader, all_tenants: true, groups: [sre], users: [ann], issuers: [live]}\n\
                     - {role: writer, tenants: [a], certificates: [ann]}\n\
-                    - {role: admin, tenants: [a], groups: [sre]}\n";
+                    - {role: admin, tenants: [a], groups: [sre], issuers: [live]}\n";
         let roles = roles(text).expect("valid");
         let of = |name: Principal| roles.grants([name]);
         assert_eq!(of(Principal::group("live", "sre")).len(), 2);
@@ -230,8 +226,10 @@ mod tests {
     #[test]
     fn an_entry_needs_members_and_tenants() {
         for (entry, expected) in [
-            ("{role: reader, users: [a]}", "either `tenants"),
-            ("{role: reader, all_tenants: true, tenants: [a], users: [a]}", "either `tenants"),
+            ("{role: reader, users: [a]}", "either tenants"),
+            ("{role: reader, all_tenants: true, tenants: [a], users: [a]}", "either tenants"),
+            ("{role: monitor, tenants: [a], users: [a]}", "cannot be limited to tenants"),
+            ("{role: reader, tenants: [a], subjects: [bob]}", "needs `issuers`"),
             ("{role: reader, tenants: [a/b], users: [a]}", "roles entry 1 has an invalid tenant"),
             ("{role: reader, all_tenants: true}", "has no members"),
             ("{role: reader, all_tenants: true, groups: [a], issuers: [liv]}", "unknown issuer \"liv\""),
@@ -244,9 +242,8 @@ mod tests {
     }
 
     #[test]
-    fn a_role_applies_to_the_issuers_that_it_lists_or_else_to_all() {
+    fn a_role_applies_to_the_issuers_that_it_lists() {
         let text = "- {role: writer, tenants: [a], subjects: [ann], groups: [sre], issuers: [live]}\n\
-                    - {role: reader, tenants: [a], subjects: [bob]}\n\
                     - {role: reader, tenants: [a], subjects: [eve], issuers: [live, test]}\n\
                     - {role: reader, tenants: [a], users: [ann]}\n";
         let roles = roles(text).expect("valid");
@@ -255,10 +252,7 @@ mod tests {
         for issuer in ["live", "test"] {
             assert_eq!(has_role(Principal::subject(issuer, "ann")), issuer == "live");
             assert_eq!(has_role(Principal::group(issuer, "sre")), issuer == "live");
-            assert!(
-                has_role(Principal::subject(issuer, "bob")) && has_role(Principal::subject(issuer, "eve"))
-            );
+            assert!(has_role(Principal::subject(issuer, "eve")));
         }
-        assert_eq!(roles.ambiguous, ["roles entry 2 matches bob at each of the issuers live, test"]);
     }
 }

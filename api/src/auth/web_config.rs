@@ -383,13 +383,13 @@ mod tests {
 
     #[test]
     fn roles_are_ambiguous_only_with_different_issuers() {
-        for (provider, expected) in [("https://a", 0), ("https://b", 1)] {
+        for (provider, is_valid) in [("https://a", true), ("https://b", false)] {
             let text = format!(
                 "roles: [{{role: admin, all_tenants: true, groups: [sre]}}]\n\
                  token_issuers: [{{issuer: 'https://a', audience: c}}]\n\
                  sign_in: {{issuer: '{provider}', client_id: d, url: 'https://e'}}"
             );
-            assert_eq!(read(&text).expect("valid").current().roles.ambiguous.len(), expected);
+            assert_eq!(read(&text).is_ok(), is_valid, "{provider}");
         }
     }
 

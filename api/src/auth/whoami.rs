@@ -74,7 +74,7 @@ async fn whoami(
         can_sign_in: web.provider.is_some(),
         sign_in_url: web.provider.as_ref().map(|provider| format!("{}/-/sign-in", provider.url())),
         can_renew: web.provider.is_some() && has_renewal_cookie,
-        needs_credentials: !web.is_open(authenticator.allows_anonymous),
+        needs_credentials: !authenticator.is_open(&web, &parts)?,
         version: env!("CARGO_PKG_VERSION"),
         name: caller.map(|caller| caller.name),
     };

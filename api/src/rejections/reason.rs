@@ -15,8 +15,8 @@ const fn reason(name: &'static str, remedy: &'static str) -> RejectionReason {
 
 const WRITE_RATE: RejectionReason = reason(
     "write_rate_max",
-    "Send fewer samples, or raise the tenant's write_rate_max and write_burst_max. Prometheus drops these samples \
-     unless retry_on_http_429 or the tenant setting delay_writes is on.",
+    "Send fewer samples, or raise the tenant's write_rate_max and write_burst_max. Senders retry these samples \
+     unless the tenant has delay_writes=no.",
 );
 const KEY_WRITE_RATE: RejectionReason = reason(
     "key_write_rate_max",
@@ -56,6 +56,10 @@ const IMPORT_SERIES: RejectionReason =
 const DOWNSAMPLED: RejectionReason = reason(
     "downsampled",
     "The day of these samples is already downsampled. Raise the tenant's retention before you send old data.",
+);
+const CONFLICT: RejectionReason = reason(
+    "conflict",
+    "Two sources send different values for one series and timestamp. Give each its own labels, and check that relabeling keeps them.",
 );
 const DELTA_TOO_OLD: RejectionReason = reason(
     "delta_too_old",
@@ -97,7 +101,7 @@ const UNAUTHENTICATED: RejectionReason = reason(
 );
 
 /// The reasons that an error message reveals: its ID, and a further part of it where they share the ID. The first match counts.
-const BY_MESSAGE: [(&str, &str, RejectionReason); 30] = [
+const BY_MESSAGE: &[(&str, &str, RejectionReason)] = &[
     ("rate-limit", "agent_write_rate_max", AGENT_WRITE_RATE),
     ("rate-limit", "saturnctl key set", KEY_WRITE_RATE),
     ("rate-limit", "", WRITE_RATE),
@@ -110,10 +114,12 @@ const BY_MESSAGE: [(&str, &str, RejectionReason); 30] = [
     ("node-series-limit", "", NODE_SERIES),
     ("import-series-limit", "", IMPORT_SERIES),
     ("sample-downsampled", "", DOWNSAMPLED),
+    ("conflicting-samples", "", CONFLICT),
     ("label-count-limit", "", RejectionReason::LABEL_COUNT),
     ("label-length-limit", "label_name_bytes_max", RejectionReason::LABEL_NAME_LENGTH),
     ("label-length-limit", "", RejectionReason::LABEL_VALUE_LENGTH),
     ("timestamp-out-of-range", "", RejectionReason::TOO_OLD),
+    ("sample-expired", "", RejectionReason::EXPIRED),
     ("timestamp-unit", "", RejectionReason::TIMESTAMP_UNIT),
     ("delta-too-old", "", DELTA_TOO_OLD),
     ("ha-cluster-limit", "", HA_CLUSTERS),
@@ -135,6 +141,11 @@ impl RejectionReason {
     pub const TOO_OLD: Self = reason(
         "past_max",
         "Check the sender's clock and backlog. Use `saturnctl import` for history, or raise past_max.",
+    );
+    /// A sample is older than every retention period of its series.
+    pub const EXPIRED: Self = reason(
+        "retention",
+        "Raise the tenant's retention before you send old samples, or check the sender's clock.",
     );
     /// A sample is further ahead than `future_max`.
     pub const TOO_NEW: Self = reason("future_max", "Correct the sender's clock, or raise future_max.");

@@ -57,7 +57,7 @@ pub struct ClusterOptions {
     /// The tenant settings to use until the cluster has initialised its own. A new cluster takes over those
     /// of its first node.
     pub tenants: Arc<TenantConfigs>,
-    /// The tenant settings that were set by flags. They are ignored once the cluster has other values.
+    /// The tenant settings that were set by flags. See `changed_flags.rs` for those that differ from the cluster.
     pub tenant_flags: Vec<TenantFlag>,
     /// The parsers of tenant settings.
     pub parsers: SettingParsers,

@@ -208,6 +208,11 @@ impl DataDir {
         self.path.join("issuer-keys.json")
     }
 
+    /// Where the node remembers the tenant flags of its last start.
+    pub(crate) fn flags_path(&self) -> PathBuf {
+        self.path.join("flags.json")
+    }
+
     /// Where the node remembers the time.
     pub fn clock_path(&self) -> PathBuf {
         self.path.join("clock.json")

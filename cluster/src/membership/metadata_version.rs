@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// The highest metadata version that this release supports.
-pub(crate) const SUPPORTED_VERSION: u32 = saturn_ring::HEALING_VERSION;
+pub(crate) const SUPPORTED_VERSION: u32 = saturn_ring::SAFE_DEFAULTS_VERSION;
 /// The first version with tenant settings.
 pub(crate) const TENANTS_VERSION: u32 = 2;
 /// The first version with API keys.

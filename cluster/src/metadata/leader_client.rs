@@ -100,6 +100,22 @@ impl LeaderClient {
         self.change_members_at(clock::unix_ms(), change).await
     }
 
+    /// Adopts the placement that a majority of the metadata voters has. Returns false if too few of them respond.
+    pub(crate) async fn fetch_from_majority(&self) -> bool {
+        let voters = Placement::metadata_voters(&self.placement.load().members);
+        let mut missing = voters.len() / 2 + 1;
+
+        let fetch =
+            |voter: NodeId| async move { voter == self.me || self.fetch_placement(&voter).await.is_ok() };
+        let mut fetches: FuturesUnordered<_> = voters.into_iter().map(fetch).collect();
+        while missing > 0
+            && let Some(succeeded) = fetches.next().await
+        {
+            missing -= usize::from(succeeded);
+        }
+        missing == 0
+    }
+
     /// Commits a change of the member list with an explicit timestamp, from which its time-based effects are
     /// computed.
     #[inline(never)]

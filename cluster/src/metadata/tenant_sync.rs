@@ -13,13 +13,14 @@ use futures::future::BoxFuture;
 use saturn_model::{Limits, Matcher, TenantId};
 use saturn_replication::PlacementHandle;
 use saturn_ring::{
-    ApiKeys, DURABILITY, FOREVER, MemberChange, NodeId, Placement, Retentions, TenantConfigs, TenantSetting,
-    UNLIMITED,
+    ApiKeys, DURABILITY, FOREVER, MemberChange, NodeId, Placement, Retentions, TenantChanges, TenantConfigs,
+    TenantSetting, UNLIMITED,
 };
 use saturn_storage::{
     Durability, Engine, PerTenant, Retention, RetentionPolicy, SeriesLimits, SeriesRetention, SeriesSketches,
 };
 
+use crate::handle::ClusterError;
 use crate::membership::metadata_version::SUPPORTED_VERSION;
 use crate::membership::peer_health::PeerHealth;
 use crate::metadata::leader_client::LeaderClient;
@@ -127,7 +128,7 @@ fn apply_to_storage(engine: &Engine, tenants: &TenantConfigs, shards: u16, parse
 }
 
 /// Builds the retention of all tenants and of their per-series overrides.
-fn retention_of(tenants: &TenantConfigs, parsers: SettingParsers) -> Retention {
+pub(crate) fn retention_of(tenants: &TenantConfigs, parsers: SettingParsers) -> Retention {
     let retention = |ms: u64| (ms != FOREVER).then(|| Duration::from_millis(ms));
     let policy = |tenant: Option<&TenantId>, Retentions { raw, tiers }| RetentionPolicy {
         samples: retention(raw),
@@ -170,6 +171,18 @@ fn retention_of(tenants: &TenantConfigs, parsers: SettingParsers) -> Retention {
         series: inputs.chain(series).collect(),
         sketches: sketches.collect(),
     }
+}
+
+/// Stores the [tiers that `changes` must not shorten](TenantConfigs::tiers_to_keep). Call it before they are committed.
+pub(crate) async fn keep_tiers(
+    leader_client: &LeaderClient,
+    tenant: Option<&TenantId>,
+    changes: &TenantChanges,
+) -> Result<(), ClusterError> {
+    for (owner, tiers) in leader_client.placement.load().tenants.tiers_to_keep(tenant, changes) {
+        leader_client.change_members(MemberChange::SetTenant { tenant: Some(owner), changes: tiers }).await?;
+    }
+    Ok(())
 }
 
 /// Returns the other live nodes: members and frontends.

@@ -6,10 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::stream::{FuturesUnordered, StreamExt as _};
 use saturn_ring::{
-    ApiKey, ApiKeys, Grant, KEY_SETTINGS, KeyChange, MemberChange, NodeId, Placement, SecretDigest,
-    TenantChanges,
+    AccessScope, ApiKey, ApiKeys, Grant, KEY_SETTINGS, KeyChange, KeyError, MemberChange, NodeId, Placement,
+    SAFE_DEFAULTS_VERSION, SecretDigest, TenantChanges,
 };
 use sha2::{Digest as _, Sha256};
 
@@ -76,20 +75,8 @@ impl Cluster {
     /// Adopts the keys and tenant settings that a majority of the metadata voters has. Returns false if too few of them
     /// respond.
     pub async fn fetch_from_majority(&self) -> bool {
-        let Ok(leader_client) = &self.leader_client() else { return false };
-        let voters = Placement::metadata_voters(&leader_client.placement.load().members);
-        let mut missing = voters.len() / 2 + 1;
-
-        let fetch = |voter: NodeId| async move {
-            voter == leader_client.me || leader_client.fetch_placement(&voter).await.is_ok()
-        };
-        let mut fetches: FuturesUnordered<_> = voters.into_iter().map(fetch).collect();
-        while missing > 0
-            && let Some(succeeded) = fetches.next().await
-        {
-            missing -= usize::from(succeeded);
-        }
-        missing == 0
+        let Ok(leader_client) = self.leader_client() else { return false };
+        leader_client.fetch_from_majority().await
     }
 
     /// Creates a key that expires after `lifetime`, if that is given.
@@ -124,7 +111,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// If the cluster cannot have such a key now.
+    /// If the secret was replaced or revoked, or if the cluster cannot have such a key now.
     pub fn changed_key(
         &self,
         id: &str,
@@ -133,7 +120,12 @@ impl Cluster {
         digest: SecretDigest,
     ) -> Result<Option<ApiKey>, ClusterError> {
         self.check_grant(&grant)?;
-        let keys = self.keys()?;
+        let placement = self.leader_client()?.placement.load();
+        let keys = &placement.keys;
+        if placement.tenants.revives_secret(keys.get(id), &digest) {
+            return Err(ClusterError::Unsafe(KeyError::Retired(id.to_owned()).to_string()));
+        }
+
         let key = match keys.get(id) {
             Some(old) => ApiKey { name, grant, digest, ..old.clone() },
             None => {
@@ -150,10 +142,23 @@ impl Cluster {
     ///
     /// If the cluster cannot commit the change now, or has too many keys.
     pub async fn put_key(&self, id: &str, key: ApiKey) -> Result<(), ClusterError> {
+        self.require_scopes(&key.grant)?;
         self.change_key(id, KeyChange::Create(key)).await.map(drop)
     }
 
+    /// Checks that all members know the scopes of a grant.
+    pub(super) fn require_scopes(&self, grant: &Grant) -> Result<(), ClusterError> {
+        for scope in [AccessScope::Metrics, AccessScope::Alerts] {
+            if grant.scopes.contains(&scope) {
+                let what = format!("API keys cannot have the scope {}", scope.name());
+                self.require_version(SAFE_DEFAULTS_VERSION, &what)?;
+            }
+        }
+        Ok(())
+    }
+
     fn check_grant(&self, grant: &Grant) -> Result<(), ClusterError> {
+        self.require_scopes(grant)?;
         if !grant.selectors.is_empty() {
             self.require_tenant_isolation("API keys cannot have selectors")?;
         }

@@ -37,6 +37,19 @@ impl ClusterSettings {
         }
         self
     }
+
+    /// Takes the secrets of the keys from `later`, so that a return to these settings undoes no rotation or revocation.
+    #[must_use]
+    pub fn with_secrets_of(mut self, later: &Self) -> Self {
+        self.tenants.copy_retired_secrets(&later.tenants);
+        for (id, current) in &later.keys {
+            if let Some(key) = self.keys.get_mut(id) {
+                key.digest = current.digest;
+                key.former = current.former;
+            }
+        }
+        self
+    }
 }
 
 impl Cluster {
@@ -92,7 +105,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Imports the settings of another cluster. Settings and keys that only this cluster has are kept.
+    /// Imports the settings of another cluster. Settings and keys that only this cluster has are kept. No secret that
+    /// either cluster has replaced or revoked is valid afterwards.
     ///
     /// # Errors
     ///
@@ -126,9 +140,17 @@ impl Cluster {
                 leader_client.change_members(MemberChange::SetTenant { tenant, changes }).await?;
             }
         }
-        for (id, key) in &settings.keys {
-            let change = KeyChange::Create(key.clone());
-            leader_client.change_members(MemberChange::ChangeKey(id.clone(), change)).await?;
+        self.import_keys(settings).await
+    }
+
+    async fn import_keys(&self, settings: &ClusterSettings) -> Result<(), ClusterError> {
+        let leader_client = self.leader_client()?;
+        let own = leader_client.placement.load();
+        for (id, change) in key_changes(&own.tenants, &own.keys, settings) {
+            if let KeyChange::Create(key) = &change {
+                self.require_scopes(&key.grant)?;
+            }
+            leader_client.change_members(MemberChange::ChangeKey(id, change)).await?;
         }
         Ok(())
     }
@@ -155,5 +177,76 @@ impl Cluster {
             .record(shard)
             .map(|record| (record.deleted_through().0, record.deletions.clone()))
             .unwrap_or_default())
+    }
+}
+
+/// The changes that add the imported keys to a cluster, and revoke its own ones whose secret is known to be retired.
+fn key_changes(
+    tenants: &TenantConfigs,
+    keys: &ApiKeys,
+    imported: &ClusterSettings,
+) -> BTreeMap<String, KeyChange> {
+    let mut changes = BTreeMap::new();
+    for (id, key) in keys {
+        if imported.tenants.revives_secret(None, &key.digest) {
+            changes.insert(id.clone(), KeyChange::Revoke);
+        }
+    }
+    for (id, key) in &imported.keys {
+        if !tenants.revives_secret(keys.get(id), &key.digest)
+            && !imported.tenants.revives_secret(None, &key.digest)
+        {
+            changes.insert(id.clone(), KeyChange::Create(key.clone()));
+        }
+    }
+    changes
+}
+
+#[cfg(test)]
+mod tests {
+    use saturn_ring::{ApiKey, ClusterCommand, ClusterMeta, Grant, SAFE_DEFAULTS_VERSION};
+
+    use super::*;
+
+    fn apply(meta: &mut ClusterMeta, id: &str, change: KeyChange) {
+        meta.apply(ClusterCommand { at_ms: 1, change: MemberChange::ChangeKey(id.into(), change) }).unwrap();
+    }
+
+    fn backup_of(meta: &ClusterMeta) -> ClusterSettings {
+        let cluster = ClusterId(uuid::Uuid::nil());
+        ClusterSettings { cluster, shards: 1, tenants: (*meta.tenants).clone(), keys: (*meta.keys).clone() }
+    }
+
+    /// The first byte of each key's digest after an import.
+    fn restored(mut meta: ClusterMeta, imported: &ClusterSettings) -> Vec<u8> {
+        for (id, change) in key_changes(&meta.tenants, &meta.keys, imported) {
+            apply(&mut meta, &id, change);
+        }
+        meta.keys.values().map(|key| key.digest[0]).collect()
+    }
+
+    #[test]
+    fn a_restore_undoes_no_rotation_or_revocation() {
+        let empty = ClusterMeta { metadata_version: SAFE_DEFAULTS_VERSION, ..ClusterMeta::default() };
+        let mut early = empty.clone();
+        for (id, secret) in [("kept", 1), ("revoked", 2), ("rotated", 3)] {
+            let key = ApiKey {
+                name: id.into(),
+                grant: Grant::everything(),
+                created_ms: 0,
+                expires_ms: None,
+                digest: [secret; 32],
+                former: None,
+                settings: BTreeMap::new(),
+            };
+            apply(&mut early, id, KeyChange::Create(key));
+        }
+        let mut late = early.clone();
+        apply(&mut late, "revoked", KeyChange::Revoke);
+        apply(&mut late, "rotated", KeyChange::Rotate { digest: [4; 32], former_until_ms: 0 });
+
+        assert_eq!(restored(empty, &backup_of(&early).with_secrets_of(&backup_of(&late))), [1, 4]);
+        assert_eq!(restored(late.clone(), &backup_of(&early)), [1, 4]);
+        assert_eq!(restored(early, &backup_of(&late)), [1, 4]);
     }
 }

@@ -8,12 +8,13 @@ use saturn_model::{ShardId, TenantId, format_duration};
 use saturn_proto::report::{BlockedQueryReport, TenantReport, TenantSettingReport};
 use saturn_ring::{
     BlockedQuery, HEALING_VERSION, MemberChange, TENANT_SETTINGS, TenantChanges, TenantConfigs,
-    TenantControl, TenantSetting, split_selector,
+    TenantControl, TenantSetting, is_retention, split_selector,
 };
 
 use crate::handle::{Cluster, ClusterError};
 use crate::membership::metadata_version::{INGEST_SETTINGS_VERSION, TENANT_ISOLATION_VERSION};
-use crate::metadata::tenant_sync::{POLL_EVERY, POLL_FAST, live_peers, push_placement};
+use crate::metadata::tenant_sync::{POLL_EVERY, POLL_FAST, keep_tiers, live_peers, push_placement};
+use crate::operator::expiring::Expiry;
 
 /// Within this time after they know it, nodes pass a change to their storage.
 const APPLIED_WITHIN: Duration = POLL_EVERY.saturating_mul(2);
@@ -39,11 +40,12 @@ impl Cluster {
     /// Sets values for a tenant, or the defaults of all tenants. Returns when they are in force.
     ///
     /// # Errors
-    /// If a value is invalid, or if it is not in force yet.
+    /// If a value is invalid, if samples would expire against `expiry`, or if it is not in force yet.
     pub async fn set_tenant(
         &self,
         tenant: Option<TenantId>,
         changes: TenantChanges,
+        expiry: Expiry,
     ) -> Result<(), ClusterError> {
         let leader_client = self.leader_client()?;
         self.validate_changes(tenant.as_ref(), &changes)?;
@@ -53,6 +55,16 @@ impl Cluster {
                  (err-saturn-upgrade-incomplete)";
             return Err(ClusterError::Unavailable(text.into()));
         }
+
+        if changes.keys().any(|name| is_retention(name)) {
+            // This node may have missed a change that made the retention longer.
+            self.fetch_from_majority().await;
+            let current = Arc::clone(&leader_client.placement.load().tenants);
+            let after = current.with_changes_keeping_tiers(tenant.as_ref(), &changes);
+            self.check_expiry(tenant.as_ref(), &after, expiry).await?;
+            keep_tiers(&leader_client, tenant.as_ref(), &changes).await?;
+        }
+
         let change = MemberChange::SetTenant { tenant: tenant.clone(), changes: changes.clone() };
         self.commit_and_wait(change, |tenants| {
             changes.iter().all(|(name, value)| tenants.own_value(tenant.as_ref(), name) == *value)
@@ -66,8 +78,13 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// If they are not in force yet.
-    pub async fn set_ingest(&self, tenant: Option<TenantId>, text: &str) -> Result<(), ClusterError> {
+    /// If retained input would expire against `expiry`, or if they are not in force yet.
+    pub async fn set_ingest(
+        &self,
+        tenant: Option<TenantId>,
+        text: &str,
+        expiry: Expiry,
+    ) -> Result<(), ClusterError> {
         if self.0.peer_health.metadata_version().get() < INGEST_SETTINGS_VERSION {
             return Err(ClusterError::Unavailable(
                 "ingest settings cannot be changed until all members run this version of saturn \
@@ -75,6 +92,9 @@ impl Cluster {
                     .into(),
             ));
         }
+
+        let after = self.serving()?.handles.coordinator.tenants().with_ingest(tenant.as_ref(), text);
+        self.check_expiry(tenant.as_ref(), &after, expiry).await?;
         self.commit_and_wait(MemberChange::SetIngest(tenant.clone(), text.to_owned()), |tenants| {
             let record = tenant.as_ref().map_or(Some(&tenants.default), |tenant| tenants.records.get(tenant));
             record.map_or("", |record| &record.ingest) == text
@@ -238,14 +258,15 @@ impl Cluster {
     /// # Errors
     ///
     /// If a value is invalid, or if this node does not serve yet.
-    pub fn preview_tenant(
+    pub async fn preview_tenant(
         &self,
         tenant: Option<&TenantId>,
         changes: &TenantChanges,
     ) -> Result<TenantReport, ClusterError> {
         self.validate_changes(tenant, changes)?;
         let tenants = self.serving()?.handles.coordinator.tenants();
-        Ok(report_of(&tenants.with_changes(tenant, changes), tenant))
+        let after = tenants.with_changes_keeping_tiers(tenant, changes);
+        Ok(TenantReport { expiring: self.expiring(tenant, &after).await?, ..report_of(&after, tenant) })
     }
 
     /// Checks changes of a tenant's settings, or of the defaults.
@@ -296,6 +317,7 @@ impl Cluster {
                 tenant: Some(tenant.to_string()),
                 settings,
                 blocked_queries: own_rules(&tenants, Some(tenant)).iter().map(rule_report).collect(),
+                expiring: Vec::new(),
             }
         };
         Ok(std::iter::once(self.tenant(None)?).chain(tenants.records.keys().map(report)).collect())
@@ -335,6 +357,7 @@ fn report_of(tenants: &TenantConfigs, tenant: Option<&TenantId>) -> TenantReport
         tenant: tenant.map(ToString::to_string),
         settings,
         blocked_queries: tenants.blocked_queries(tenant).map(rule_report).collect(),
+        expiring: Vec::new(),
     }
 }
 

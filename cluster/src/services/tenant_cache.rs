@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use saturn_model::TenantId;
 
-pub(super) type Tenants = Arc<BTreeSet<TenantId>>;
+pub(crate) type Tenants = Arc<BTreeSet<TenantId>>;
 
 #[derive(Default)]
 pub(crate) struct TenantCache {

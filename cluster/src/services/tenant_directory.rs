@@ -109,7 +109,7 @@ impl Cluster {
     }
 
     /// While the directory has no leader, nobody can add to it, so the last copy stays in use.
-    async fn listed_tenants(&self) -> Result<Tenants, ClusterError> {
+    pub(crate) async fn listed_tenants(&self) -> Result<Tenants, ClusterError> {
         self.require_tenant_directory("tenant patterns are not available")?;
         let directory = &self.0.tenant_cache;
         if let Some(recent) = directory.copy(COPY_VALID_FOR) {

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use anyhow::Context as _;
 use clap::Subcommand;
 use saturn_proto::report::{KeyReport, MemberReport, NewKeyReport, RevokedKeyReport, RingReport};
+use saturn_ring::AccessScope;
 
 use crate::api::ApiClient;
 use crate::cluster::ring;
-use crate::terminal::exit::Exit;
+use crate::terminal::exit::{Exit, UsageError};
 use crate::terminal::output::{Output, print_error, print_stderr};
 use crate::terminal::table::{format_table, pluralize};
 use crate::time::now_ms;
@@ -19,6 +20,7 @@ pub(crate) enum KeyCommand {
     #[command(after_help = "\
 Examples:
   saturnctl key create 'Payments Prometheus' --scope write --tenant payments
+  saturnctl key create Monitoring --scope metrics
   saturnctl key create Grafana --scope read --all-tenants --expires 365d
   saturnctl key create Checkout --scope read --tenant shop --selector '{team=\"checkout\"}'
   saturnctl key create Collector --scope write --tenant kubernetes --tenant-label namespace --tenant-prefix ns-")]
@@ -26,11 +28,11 @@ Examples:
         /// Descriptive name of the key.
         #[arg(value_name = "NAME")]
         name: String,
-        /// Scope of the key: read, write, rules or admin. Repeatable.
+        /// Scope of the key: read, write, rules, admin, metrics or alerts. Repeatable.
         #[arg(long, required = true, value_name = "SCOPE")]
         scope: Vec<String>,
-        /// Tenant that the key can access. Repeatable.
-        #[arg(long, required_unless_present = "all_tenants", value_name = "NAME")]
+        /// Tenant that the key can access. Repeatable. A key with only the scope metrics has none.
+        #[arg(long, value_name = "NAME")]
         tenant: Vec<String>,
         /// Allow access to all tenants.
         #[arg(long, conflicts_with = "tenant")]
@@ -120,6 +122,13 @@ pub(crate) async fn run(api: &ApiClient, command: &KeyCommand, output: Output) -
             tenant_label,
             tenant_prefix,
         } => {
+            if tenant.is_empty()
+                && !all_tenants
+                && scope.iter().any(|scope| scope != AccessScope::Metrics.name())
+            {
+                return Err(UsageError("expected --tenant or --all-tenants".into()).into());
+            }
+
             let mut form = vec![("name", name.clone())];
             form.extend(scope.iter().map(|scope| ("scope", scope.clone())));
             form.extend(tenant.iter().map(|tenant| ("tenant", tenant.clone())));

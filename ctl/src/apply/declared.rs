@@ -13,6 +13,7 @@ use saturn_ring::REPLICATION_FACTORS;
 use saturn_ruler::alertmanager::tenant::TenantAlertmanagerConfig;
 
 use super::inventory::Object;
+use super::pruning::Mentions;
 use super::settings::{ClusterSettings, KeySettings, TenantSettings, check_setting};
 use super::tenant_folders;
 use crate::alerting::alerts::files::ConfigBundle;
@@ -38,6 +39,7 @@ pub(crate) struct Declared {
     pub(super) objects: BTreeMap<Object, Declaration>,
     /// The keys by name. Their files are read later, so that they need not exist for a check.
     pub(super) keys: BTreeMap<String, KeySettings>,
+    pub(super) mentions: Mentions,
     /// Descriptions of the files and documents for other programs.
     pub(crate) skipped: Vec<String>,
     /// The errors of the input that may be for other programs. It may also declare objects, so nothing is pruned.
@@ -102,6 +104,9 @@ impl Declared {
             match (tenant_of(file, &input.files, options), documents) {
                 (Ok(tenant), Ok(documents)) => {
                     let of_tenant = tenants.entry(tenant.clone()).or_default();
+                    if tenant != UNSET_TENANT || documents.is_empty() {
+                        declared.mentions.documents.insert(tenant.clone());
+                    }
                     for document in documents {
                         errors.extend(declared.add(file, document, &tenant, of_tenant, options).err());
                     }
@@ -113,6 +118,9 @@ impl Declared {
         for (tenant, mut files) in tenants {
             if let Some(groups) = options.groups {
                 groups.apply(&mut files.rules);
+                for (origin, _) in &files.slos {
+                    errors.extend(groups.check_unused("SLOs").context(origin.clone()).err());
+                }
             }
             errors.extend(declared.add_tenant(&tenant, files).err());
         }
@@ -145,6 +153,17 @@ impl Declared {
         let document = if accepts_vmrules { document.accept_vmrule() } else { document };
         let document = if options.accepts_pyrra { document.accept_pyrra() } else { document };
 
+        if matches!(
+            document.content,
+            Content::Rules(..)
+                | Content::Dashboard(_)
+                | Content::Slo(_)
+                | Content::Alertmanager(..)
+                | Content::Links(_)
+        ) {
+            self.mentions.documents.insert(tenant.to_owned());
+        }
+
         let origin = document.origin.clone();
         match document.content {
             Content::Rules(..) => rules::files::add_document(&mut files.rules, file, document),
@@ -170,7 +189,9 @@ impl Declared {
                 let text = text.text.trim_start_matches('\n').to_owned();
                 self.insert(Object::Links(tenant.to_owned()), Declaration { origin, text })?;
             }
-            Content::Settings(text) => self.add_settings(file, tenant, &text.read()?).context(origin)?,
+            Content::Settings(text) => {
+                self.add_settings(file, tenant, &text.read()?, options).context(origin)?
+            }
             Content::VmRule(_) => self.skipped.push(format!("{origin}: {}", documents::SKIPPED_VMRULE)),
             Content::Pyrra(_) => self.skipped.push(format!("{origin}: {}", documents::SKIPPED_PYRRA)),
             Content::Foreign(what) => self.skipped.push(format!("{origin}: {what}")),
@@ -233,20 +254,31 @@ impl Declared {
         Ok(())
     }
 
-    fn add_settings(&mut self, file: &InputFile, tenant: &str, root: &Node) -> anyhow::Result<()> {
+    fn add_settings(
+        &mut self,
+        file: &InputFile,
+        tenant: &str,
+        root: &Node,
+        options: ReadOptions<'_>,
+    ) -> anyhow::Result<()> {
         let settings: ClusterSettings = yaml::from_node(root)?;
         if tenant != UNSET_TENANT {
             settings.check_within(tenant)?;
         }
 
+        let mentioned = self.mentions.settings.get_or_insert_default();
+        mentioned.extend(documents::yaml::get(root, "defaults").map(|_| None));
+        mentioned.extend(settings.tenants.keys().cloned().map(Some));
+        mentioned.extend(settings.keys.values().flat_map(KeySettings::owners));
+
         if let Some(factor) = settings.replication_factor {
             ensure!(REPLICATION_FACTORS.contains(&factor), "replication_factor: expected 1, 3 or 5");
             ensure!(self.replication_factor.replace(factor).is_none(), "replication_factor is set twice");
         }
-        self.add_tenant_settings(file, None, settings.defaults, root)?;
+        self.add_tenant_settings(file, None, settings.defaults, root, options)?;
         for (tenant, own) in settings.tenants {
             TenantId::new(&tenant).context("tenants")?;
-            self.add_tenant_settings(file, Some(tenant), own, root)?;
+            self.add_tenant_settings(file, Some(tenant), own, root, options)?;
         }
         for (name, mut key) in settings.keys {
             key.check().with_context(|| locate(root, &["keys", &name]).0)?;
@@ -262,6 +294,7 @@ impl Declared {
         tenant: Option<String>,
         own: TenantSettings,
         root: &Node,
+        options: ReadOptions<'_>,
     ) -> anyhow::Result<()> {
         let path = tenant.as_ref().map_or_else(|| vec!["defaults"], |tenant| vec!["tenants", tenant]);
         for (name, text) in &own.settings {
@@ -276,6 +309,9 @@ impl Declared {
                 "line {}: defaults cannot have aggregation rules",
                 node.at.line
             );
+            if let Some(groups) = options.groups.filter(|_| !rules.all().is_empty()) {
+                groups.check_unused("aggregation rules")?;
+            }
             let text = documents::yaml::format(node, |_| false);
             self.insert(Object::Ingest(tenant.clone()), Declaration { origin: file.name(), text })?;
         }
@@ -304,9 +340,17 @@ impl Declared {
         self.objects().any(|object| object.tenant() == Some(UNSET_TENANT))
     }
 
+    /// Whether some documents are not below `tenants/NAME/`, even if they declare nothing.
+    pub(super) fn mentions_unset_tenant(&self) -> bool {
+        self.mentions.documents.contains(UNSET_TENANT)
+    }
+
     /// Sets the tenant of the objects that are not below `tenants/NAME/`.
     pub(crate) fn set_tenant(&mut self, name: &str) -> anyhow::Result<()> {
         TenantId::new(name)?;
+        if self.mentions.documents.remove(UNSET_TENANT) {
+            self.mentions.documents.insert(name.to_owned());
+        }
         for (mut object, declaration) in std::mem::take(&mut self.objects) {
             if let Some(tenant) = tenant_field(&mut object).filter(|tenant| *tenant == UNSET_TENANT) {
                 name.clone_into(tenant);
@@ -341,15 +385,117 @@ fn locate<'a>(root: &'a Node, path: &[&str]) -> (String, Option<&'a Node>) {
 
 #[cfg(test)]
 mod tests {
+    use clap::{Args as _, FromArgMatches as _};
+
     use super::*;
+    use crate::apply::pruning::Prune;
 
     fn read(files: &[(&str, &str)]) -> anyhow::Result<Declared> {
+        read_with(files, ReadOptions::default())
+    }
+
+    fn read_with(files: &[(&str, &str)], options: ReadOptions<'_>) -> anyhow::Result<Declared> {
         let file = |(path, text): &(&str, &str)| InputFile {
             path: path.into(),
             below: Some(path.into()),
             bytes: text.as_bytes().into(),
         };
-        Declared::read(&Input { files: files.iter().map(file).collect(), ..Input::default() })
+        Declared::read_with(&Input { files: files.iter().map(file).collect(), ..Input::default() }, options)
+    }
+
+    #[test]
+    fn each_flag_for_rules_applies_to_all_that_record_series_or_is_rejected() -> anyhow::Result<()> {
+        let rules = "groups: [{name: g, rules: [{alert: A, expr: b}]}]";
+        let manifest = |version: &str, kind: &str, rest: &str| {
+            format!("{{apiVersion: {version}, kind: {kind}, metadata: {{name: m}}, {rest}}}")
+        };
+        let slo = "{version: prometheus/v1, service: s, slos: [{name: o, objective: 99, \
+                   sli: {raw: {error_ratio_query: 'avg_over_time(e[{{.window}}])'}}}]}";
+        let pyrra =
+            "spec: {target: '99', window: 4w, indicator: {ratio: {errors: {metric: e}, total: {metric: t}}}}";
+        let groups = [
+            rules.to_owned(),
+            manifest("monitoring.coreos.com/v1", "PrometheusRule", &format!("spec: {{{rules}}}")),
+            manifest("operator.victoriametrics.com/v1beta1", "VMRule", &format!("spec: {{{rules}}}")),
+            manifest("v1", "ConfigMap", &format!("data: {{a.yml: '{rules}'}}")),
+        ];
+        let generators = [
+            slo.to_owned(),
+            manifest("v1", "ConfigMap", &format!("data: {{a.yml: {slo:?}}}")),
+            manifest("pyrra.dev/v1alpha1", "ServiceLevelObjective", pyrra),
+            "tenants: {a: {ingest: {aggregation: [{match: x, by: [], outputs: [sum]}]}}}".to_owned(),
+        ];
+        let passive = [
+            "{route: {receiver: a}, receivers: [{name: a}]}",
+            r#"{"title": "a", "panels": []}"#,
+            "links: [{preset: jaeger, url: 'https://j'}]",
+            "tenants: {a: {settings: {retention: 3d}, ingest: {ha_pairs: {enabled: no}}}}",
+        ];
+        let relabeling = tempfile::NamedTempFile::new()?;
+        std::fs::write(&relabeling, "[{action: labeldrop, regex: replica}]")?;
+
+        for (flag, key) in [
+            ("--shadow", "shadow: true"),
+            ("--external-label=site=eu", "external_labels:"),
+            ("--input-filter={site='eu'}", "input_filter:"),
+            (&format!("--alert-relabel-configs={}", relabeling.path().display()), "alert_relabel_configs:"),
+        ] {
+            let command = GroupOptions::augment_args(clap::Command::new("apply"));
+            let flags = GroupOptions::from_arg_matches(&command.try_get_matches_from([
+                "apply",
+                "--vmrules",
+                flag,
+            ])?)?;
+            let plain = ReadOptions { accepts_pyrra: true, ..ReadOptions::default() };
+            let flagged = ReadOptions { groups: Some(&flags), ..plain };
+            let texts = |text: &str, options| {
+                let objects = read_with(&[("x.yml", text)], options)?.objects;
+                anyhow::Ok(Vec::from_iter(objects.into_values().map(|declaration| declaration.text)))
+            };
+
+            for text in &groups {
+                assert!(texts(text, flagged)?[0].contains(key), "{flag}: {text}");
+            }
+            for text in &generators {
+                assert_eq!(texts(text, plain)?.len(), 1, "{text}");
+                let error = texts(text, flagged).expect_err(text).to_string();
+                assert!(error.contains(flag.split('=').next().unwrap()), "{error}");
+            }
+            for text in passive {
+                assert_eq!(texts(text, flagged)?, texts(text, plain)?, "{flag}: {text}");
+            }
+        }
+        Ok(())
+    }
+
+    #[test]
+    fn files_prune_only_in_the_tenants_that_they_mention() -> anyhow::Result<()> {
+        let old = [
+            Object::Links("a".into()),
+            Object::Links("b".into()),
+            Object::Links("unnamed".into()),
+            Object::Ingest(Some("a".into())),
+            Object::Ingest(Some("b".into())),
+            Object::Ingest(None),
+        ];
+        let folder = ("tenants/a/x.yml", "groups: []");
+        let settings = ("cluster.yml", "tenants: {b: {}}");
+        for (files, expected) in [
+            (vec![folder], vec![0]),
+            (vec![settings], vec![4]),
+            (vec![folder, settings], vec![0, 3, 4]),
+            (vec![("x.yml", "groups: []"), ("cluster.yml", "defaults: {}")], vec![2, 5]),
+        ] {
+            let mut declared = read(&files)?;
+            declared.set_tenant("unnamed")?;
+            let prune = Prune::Mentioned(declared.mentions);
+            assert_eq!(
+                Vec::from_iter((0..old.len()).filter(|at| prune.includes(&old[*at], &[]))),
+                expected,
+                "{files:?}"
+            );
+        }
+        Ok(())
     }
 
     #[test]

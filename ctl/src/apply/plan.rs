@@ -7,6 +7,7 @@ use std::fmt;
 
 use anyhow::Context as _;
 use reqwest::Method;
+use saturn_proto::report::KeyReport;
 use serde::Serialize;
 use serde_json::Value;
 use similar::TextDiff;
@@ -14,7 +15,9 @@ use similar::TextDiff;
 use super::declared::{Declared, tenant_field};
 use super::inventory::{Inventory, Object};
 use super::pruning::Prune;
+use crate::access::key::KEYS;
 use crate::api::{ApiClient, ApiError};
+use crate::tenant::expiry;
 use crate::terminal::output::print_stderr;
 
 pub(crate) struct PlanOptions<'a> {
@@ -62,8 +65,20 @@ impl fmt::Display for AppliedChange {
 enum Request {
     /// A form for a path of the admin API.
     Admin(String, Vec<(&'static str, String)>),
+    /// The same for settings by which stored samples may expire. `is_listed` says that the plan lists those.
+    Settings { path: String, form: Vec<(&'static str, String)>, is_listed: bool },
     /// A document for a path of a tenant's API.
     Tenant { method: Method, path: String, tenant: String, body: String },
+}
+
+/// The changes that may make stored samples expire. For any other, the user is asked when the server refuses it.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) enum Consent {
+    #[default]
+    Nothing,
+    /// Those of [`Plan::expiring`].
+    Listed,
+    All,
 }
 
 /// The changes that make the cluster match the files.
@@ -74,8 +89,11 @@ pub(crate) struct Plan {
     pub(crate) warnings: Vec<String>,
     /// A message for each object that cannot be pruned.
     pub(super) errors: Vec<String>,
-    /// A line for each retention that gets shorter.
-    pub(crate) shorter_retention: String,
+    /// A line for each period that would delete stored samples.
+    pub(super) expiring: Vec<String>,
+    pub(super) consent: Consent,
+    /// Why the declared replication factor is not part of the plan.
+    pub(crate) kept_replication: Option<String>,
     /// The name of the inventory. `None` if the credentials do not allow using it.
     inventory: Option<String>,
     /// The objects to add to the inventory before the changes, and to remove from it after them.
@@ -128,7 +146,14 @@ impl Plan {
         } else {
             plan.added.retain(|object| !others.values().any(|owned| owned.contains(object)));
         }
-        let pruned = plan.select_pruned(applied.difference(&wanted), declared, &others);
+        let has_keys =
+            |objects: &BTreeSet<Object>| objects.iter().any(|object| matches!(object, Object::Key(_)));
+        let stored_keys: Vec<KeyReport> = if has_keys(&wanted) || has_keys(&applied) {
+            api.admin_report(KEYS, &[]).await?
+        } else {
+            Vec::new()
+        };
+        let pruned = plan.select_pruned(declared, &others, &stored_keys);
 
         if let Some(factor) = declared.replication_factor {
             plan.compare_replication(api, factor, options.may_lower_replication)
@@ -136,7 +161,7 @@ impl Plan {
                 .context("replication_factor")?;
         }
         plan.compare_settings(api, declared, &pruned).await?;
-        plan.compare_keys(api, keys, &pruned).await?;
+        plan.compare_keys(api, keys, &stored_keys, &pruned).await?;
         plan.compare_documents(api, declared, &pruned).await?;
         // Deletions come last, so that they can wait for their replacements, and the alerts of a renamed group keep firing.
         plan.changes.sort_by_key(|change| change.action == ApplyAction::Delete);
@@ -164,25 +189,29 @@ impl Plan {
     }
 
     /// Returns those of the undeclared objects that are to be deleted.
-    fn select_pruned<'a>(
+    fn select_pruned(
         &mut self,
-        undeclared: impl Iterator<Item = &'a Object>,
         declared: &Declared,
         others: &BTreeMap<String, BTreeSet<Object>>,
+        keys: &[KeyReport],
     ) -> Vec<Object> {
-        let outside = self.undeclared.iter().filter(|object| !self.prune.includes(object)).count();
-        if outside > 0 && matches!(self.prune, Prune::OfTenants(_)) {
+        let outside = self.undeclared.iter().filter(|object| !self.prune.includes(object, keys)).count();
+        if let Some(name) = &self.inventory
+            && outside > 0
+            && matches!(self.prune, Prune::Mentioned(_))
+        {
             self.warnings.push(format!(
-                "settings, keys and other tenants are not pruned ({outside} objects): apply the folder above tenants/ for that"
+                "objects of tenants that the files do not mention are kept ({outside}). If no other files manage \
+                 them, --name {name} prunes them too"
             ));
         }
 
         let mut pruned = Vec::new();
-        for object in undeclared {
+        for object in &self.undeclared {
             if matches!(self.prune, Prune::Nothing) {
                 self.warnings.push(format!("the {object} is no longer in the files; --prune deletes it"));
             }
-            if !self.prune.includes(object) {
+            if !self.prune.includes(object, keys) {
                 continue;
             }
             if let Some(unreadable) = declared.unreadable.first() {
@@ -254,7 +283,7 @@ impl Plan {
                 continue;
             }
 
-            match send(api, &change.request).await.with_context(|| format!("cannot {change}")) {
+            match send(api, &change.request, self.consent).await.with_context(|| format!("cannot {change}")) {
                 Ok(()) => done(change),
                 Err(error) if is(&error, ApiError::is_rejection) => {
                     errors.push(format!("{error:#}"));
@@ -279,9 +308,13 @@ fn is(error: &anyhow::Error, kind: fn(&ApiError) -> bool) -> bool {
     error.downcast_ref().is_some_and(kind)
 }
 
-async fn send(api: &ApiClient, request: &Request) -> anyhow::Result<()> {
+async fn send(api: &ApiClient, request: &Request, consent: Consent) -> anyhow::Result<()> {
     match request {
         Request::Admin(path, form) => _ = api.admin_post::<Value>(path, form).await?,
+        Request::Settings { path, form, is_listed } => {
+            let is_confirmed = consent == Consent::All || (consent == Consent::Listed && *is_listed);
+            expiry::post::<Value>(api, path, form, is_confirmed).await?;
+        }
         Request::Tenant { method, path, tenant, body } => {
             let response = api.request_plain((method.clone(), path), Some(tenant), body.clone()).await?;
             if response.starts_with("warning: ") {

@@ -2,7 +2,41 @@
 
 use std::collections::BTreeSet;
 
+use saturn_proto::report::KeyReport;
+
 use super::inventory::Object;
+
+/// The tenants that a set of files is about. Other files with the same name may manage the rest.
+#[derive(Clone, Default)]
+pub(crate) struct Mentions {
+    /// The tenants with a folder or a document, such as a rule file.
+    pub(super) documents: BTreeSet<String>,
+    /// The tenants in cluster settings files, and `None` if these have defaults or a key for all tenants. Without any such
+    /// file, there is no set.
+    pub(super) settings: Option<BTreeSet<Option<String>>>,
+}
+
+impl Mentions {
+    /// Whether the files are responsible for the settings and keys of a tenant, or for those of all tenants.
+    fn has_settings_of(&self, tenant: Option<&str>) -> bool {
+        self.settings.as_ref().is_some_and(|mentioned| {
+            mentioned.contains(&tenant.map(str::to_owned))
+                || tenant.is_some_and(|name| self.documents.contains(name))
+        })
+    }
+
+    fn includes(&self, old: &Object, keys: &[KeyReport]) -> bool {
+        match old {
+            Object::Setting(..) | Object::Ingest(_) => self.has_settings_of(old.tenant()),
+            // A key that no longer exists only leaves the inventory.
+            Object::Key(id) => keys.iter().find(|key| key.id == *id).is_none_or(|key| match &key.tenants {
+                Some(tenants) => tenants.iter().all(|tenant| self.has_settings_of(Some(tenant))),
+                None => self.has_settings_of(None),
+            }),
+            _ => old.tenant().is_some_and(|tenant| self.documents.contains(tenant)),
+        }
+    }
+}
 
 /// Which of the objects that are no longer declared are deleted.
 #[derive(Clone, Default)]
@@ -10,8 +44,8 @@ pub(crate) enum Prune {
     #[default]
     Nothing,
     All,
-    /// The documents of the tenants whose folders were given. Their settings may be declared outside these folders.
-    OfTenants(BTreeSet<String>),
+    /// The objects of the tenants that the files mention.
+    Mentioned(Mentions),
     /// Dashboards or rule groups of independent sources, each with its own rule namespace. A mistake in one does not hold up the others.
     BySource {
         /// The groups of the sources that could not be read.
@@ -20,12 +54,12 @@ pub(crate) enum Prune {
 }
 
 impl Prune {
-    pub(super) fn includes(&self, old: &Object) -> bool {
+    /// `keys` are those of the cluster.
+    pub(super) fn includes(&self, old: &Object, keys: &[KeyReport]) -> bool {
         match self {
             Self::Nothing => false,
             Self::All => true,
-            Self::OfTenants(_) if matches!(old, Object::Setting(..) | Object::Ingest(_)) => false,
-            Self::OfTenants(tenants) => old.tenant().is_some_and(|tenant| tenants.contains(tenant)),
+            Self::Mentioned(mentions) => mentions.includes(old, keys),
             Self::BySource { invalid } => !invalid.iter().any(|new| self.may_replace(new, old)),
         }
     }
@@ -70,7 +104,7 @@ mod tests {
             (group("b", "mail/web", "errors"), false),
         ] {
             assert_eq!(prune.may_replace(&new, &old), is_kept, "{old}");
-            assert_eq!(prune.includes(&old), !is_kept, "{old}");
+            assert_eq!(prune.includes(&old, &[]), !is_kept, "{old}");
             assert!(Prune::All.may_replace(&new, &old));
         }
     }

@@ -1,13 +1,13 @@
 //! The cluster settings file of `saturnctl apply`: the replication factor, tenant settings and API keys.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use anyhow::{Context as _, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use saturn_formats::decoders::IngestSettings;
 use saturn_model::TenantId;
-use saturn_ring::{AccessScope, SettingUnit, TenantLabel, TenantSetting};
+use saturn_ring::{AccessScope, Grant, SettingUnit, TenantLabel, TenantSetting};
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 
@@ -94,10 +94,20 @@ pub(super) fn check_setting(name: &str, text: &str) -> anyhow::Result<(String, S
 }
 
 impl KeySettings {
+    /// The tenants of the key. `None` stands for all.
+    pub(super) fn owners(&self) -> Vec<Option<String>> {
+        if self.tenants.is_empty() { vec![None] } else { self.tenants.iter().cloned().map(Some).collect() }
+    }
+
     pub(super) fn check(&self) -> anyhow::Result<()> {
-        ensure!(!self.scopes.is_empty(), "scopes is empty: expected read, write, rules or admin");
-        ensure!(self.tenants.is_empty() == self.all_tenants, "expected either tenants or all_tenants: true");
-        self.tenants.iter().try_for_each(|tenant| TenantId::new(tenant).map(drop))?;
+        let scopes = BTreeSet::from_iter(self.scopes.iter().copied());
+        ensure!(
+            !scopes.is_empty(),
+            "scopes is empty: expected {}",
+            AccessScope::ALL.map(AccessScope::name).join(", ")
+        );
+        let tenants = self.tenants.iter().map(|tenant| TenantId::new(tenant)).collect::<Result<_, _>>()?;
+        Grant::choose_tenants(&scopes, tenants, self.all_tenants).map_err(anyhow::Error::msg)?;
         ensure!(
             self.selectors.is_empty() || self.scopes == [AccessScope::Read],
             "a key with selectors can only have the scope read"
@@ -111,7 +121,7 @@ impl KeySettings {
                 name: self.tenant_label.clone().unwrap_or_default(),
                 prefix: self.tenant_prefix.clone(),
             };
-            label.check(&self.scopes.iter().copied().collect()).map_err(anyhow::Error::msg)?;
+            label.check(&scopes).map_err(anyhow::Error::msg)?;
         }
         Ok(())
     }
@@ -138,7 +148,7 @@ impl KeySettings {
             vec![("name", name.to_owned()), ("digest", BASE64_STANDARD.encode(Sha256::digest(secret)))];
         form.extend(self.scopes.iter().map(|scope| ("scope", scope.name().to_owned())));
         form.extend(self.tenants.iter().map(|tenant| ("tenant", tenant.clone())));
-        form.extend(self.all_tenants.then(|| ("all_tenants", "true".to_owned())));
+        form.extend(self.tenants.is_empty().then(|| ("all_tenants", "true".to_owned())));
         form.extend(self.selectors.iter().map(|selector| ("selector", selector.clone())));
         if let Some(label) = &self.tenant_label {
             form.extend([("tenant_label", label.clone()), ("tenant_prefix", self.tenant_prefix.clone())]);

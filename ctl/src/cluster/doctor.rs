@@ -307,10 +307,6 @@ fn evaluate_report(
         );
         findings.push(finding(Severity::Warn, id, "configuration", detail));
     }
-    for role in &report.ambiguous_roles {
-        let detail = format!("{role}. Add `issuers` to the entry in --web.config.file");
-        findings.push(finding(Severity::Warn, id, "roles", detail));
-    }
     findings
 }
 
@@ -468,7 +464,6 @@ mod tests {
             deleting_tenants: Vec::new(),
             host: None,
             ignored_flags: Vec::new(),
-            ambiguous_roles: Vec::new(),
             disk_problem: None,
             quorum_loss_receiver: None,
             quorum_loss_problem: None,
@@ -501,7 +496,6 @@ mod tests {
             behind_since: Some("noon".into()),
             unreachable,
             resent_segments_ratio: Some(0.05),
-            ambiguous_roles: vec!["roles entry 2".into()],
             invalid_configs: vec!["--web.config.file".into()],
             ..report(1_000_000, Some(1.0))
         };
@@ -511,7 +505,6 @@ mod tests {
             "no space",
             "-1.0h",
             "cannot reload --web.config.file",
-            "roles entry 2. Add `issuers`",
             "expires in 3 days, after which clients cannot connect",
             "has expired, so other nodes cannot connect",
             "clock confirm",
@@ -522,7 +515,7 @@ mod tests {
         for part in parts {
             assert!(text.contains(part), "{part} is not in:\n{text}");
         }
-        assert!(text.ends_with("4 failed, 5 warnings.\n"), "{text}");
+        assert!(text.ends_with("4 failed, 4 warnings.\n"), "{text}");
     }
 
     #[test]

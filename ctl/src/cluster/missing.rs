@@ -57,7 +57,7 @@ pub(crate) async fn accept_loss(
     }
     if !ranges.is_empty() {
         print_stderr(&format!(
-            "{}\nQueries will no longer warn that samples of these ranges may be missing.\n",
+            "{}\nQueries of these ranges will succeed without the samples that are missing.\n",
             table(&ranges)
         ));
         if !args.yes && !confirm("Accept the loss?")? {

@@ -32,7 +32,7 @@ pub(crate) enum ShardCommand {
         after_help = "Exit codes: 0 all ranges can be filled, 3 some have no source, 1 the request failed."
     )]
     Missing,
-    /// Give up the missing ranges that have no source, so that queries of them stop warning.
+    /// Give up the missing ranges that have no source, so that queries of them succeed again.
     AcceptLoss(AcceptLossArgs),
 }
 

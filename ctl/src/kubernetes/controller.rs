@@ -146,7 +146,7 @@ async fn apply(
         &PlanOptions { name, prune, takes_over: true, may_lower_replication: false },
     )
     .await?;
-    let warnings = plan.warnings.iter().map(String::as_str).chain(plan.shorter_retention.lines());
+    let warnings = plan.warnings.iter().chain(&plan.kept_replication);
     warnings.for_each(|warning| print_stderr(&format!("warning: {warning}\n")));
     plan.execute(api, |change| print_stderr(&format!("{change}\n"))).await
 }

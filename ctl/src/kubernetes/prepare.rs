@@ -6,7 +6,7 @@ use anyhow::{Context as _, bail, ensure};
 use saturn_proto::report::RingReport;
 use serde_json::{Value, json};
 
-use super::claims::{Claim, bytes};
+use super::claims::{self, Claim, bytes};
 use super::client::KubernetesClient;
 use super::release::{GeneratedSecret, Release};
 use super::rolling_update;
@@ -40,14 +40,32 @@ pub(super) async fn run(api: anyhow::Result<ApiClient>, release: &Release) -> an
             check_storage(&kubernetes, release, &set["spec"]["volumeClaimTemplates"][0]["spec"]).await?;
         take_over_drains(&kubernetes, release, set).await?;
     }
-    if workload.stateful_set.is_some() || !workload.pods.is_empty() {
-        prepare_cluster(api, release, &workload).await?;
+
+    let claims = Claim::list_all(&kubernetes, release).await?;
+    let is_running = workload.stateful_set.is_some() || !workload.pods.is_empty();
+    let is_drained = is_running && prepare_cluster(api, release, &workload).await?;
+    if workload.stateful_set.is_none() && !is_drained {
+        check_retained_volumes(release, &claims)?;
     }
+    claims::mark_drained(&kubernetes, release, &claims, is_drained).await?;
 
     create_secrets(&kubernetes, release).await?;
     if is_resized {
         delete_stateful_set(&kubernetes, release).await?;
     }
+    Ok(())
+}
+
+/// An install continues the cluster on the volumes of an earlier release, whose shards need all their nodes.
+fn check_retained_volumes(release: &Release, claims: &[Claim]) -> anyhow::Result<()> {
+    let needed = claims::replicas_needed(claims);
+    ensure!(
+        needed <= release.replicas || release.drained,
+        "replicas is {}, but an earlier release has left the volumes of {needed} nodes: install with \
+         replicas={needed}, and reduce it afterwards. If the other nodes were drained, delete their claims, or set \
+         drained=true",
+        release.replicas
+    );
     Ok(())
 }
 
@@ -145,11 +163,12 @@ async fn delete_stateful_set(kubernetes: &KubernetesClient, release: &Release) -
     Ok(())
 }
 
+/// Returns whether the cluster has responded, and so needs none of the nodes that the release removes.
 async fn prepare_cluster(
     api: anyhow::Result<ApiClient>,
     release: &Release,
     workload: &Workload,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<bool> {
     let replicas = workload.replicas(release);
     let connect = async {
         let api = workload.client(&api?);
@@ -165,7 +184,7 @@ async fn prepare_cluster(
         // An upgrade may be what repairs the cluster.
         Err(error) => {
             print_stderr(&format!("warning: continuing without checking the cluster: {error:#}\n"));
-            return Ok(());
+            return Ok(false);
         }
     };
     ensure!(
@@ -183,5 +202,5 @@ async fn prepare_cluster(
     if release.is_rolled_by_kubernetes && !is_unchanged {
         rolling_update::wait_until_safe(&api, release).await?;
     }
-    Ok(())
+    Ok(true)
 }

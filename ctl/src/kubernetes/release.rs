@@ -96,6 +96,11 @@ impl TenantPerNamespace {
     }
 }
 
+/// The number of a pod of the StatefulSet `owner`.
+pub(super) fn ordinal(owner: &str, pod: &str) -> Option<usize> {
+    pod.strip_prefix(owner)?.strip_prefix('-')?.parse().ok()
+}
+
 impl Release {
     pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
         saturn_formats::yaml::from_str(&crate::read(path)?).with_context(|| path.display().to_string())
@@ -103,7 +108,7 @@ impl Release {
 
     /// The number of the pod that runs a member.
     pub(super) fn ordinal(&self, member: &str) -> Option<usize> {
-        member.strip_prefix(&self.name)?.strip_prefix('-')?.parse().ok()
+        ordinal(&self.name, member)
     }
 
     /// Whether a StatefulSet has the pod template of this revision.

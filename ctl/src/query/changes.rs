@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::api::{ApiClient, Envelope, TenantArg};
+use crate::api::{ApiClient, Envelope, PartialArg, TenantArg};
 use crate::terminal::exit::{Exit, report_warnings};
 use crate::terminal::output::Output;
 use crate::terminal::table::format_number;
@@ -21,11 +21,15 @@ pub(crate) struct Args {
     #[command(flatten)]
     range: RangeArgs,
     #[command(flatten)]
+    partial: PartialArg,
+    #[command(flatten)]
     tenant: TenantArg,
 }
 
 pub(super) async fn run(api: &ApiClient, args: &Args, output: Output) -> anyhow::Result<Exit> {
-    let response = fetch(api, &args.tenant, &args.query, args.range.bounds_ms(&LAST_QUARTER_HOUR)?).await?;
+    let response =
+        fetch(api, &args.tenant, &args.partial, &args.query, args.range.bounds_ms(&LAST_QUARTER_HOUR)?)
+            .await?;
     output.print(&response.data, describe)?;
     Ok(report_warnings(&response.warnings))
 }
@@ -33,11 +37,13 @@ pub(super) async fn run(api: &ApiClient, args: &Args, output: Output) -> anyhow:
 pub(crate) async fn fetch(
     api: &ApiClient,
     tenant: &TenantArg,
+    partial: &PartialArg,
     query: &str,
     (start_ms, end_ms): (i64, i64),
 ) -> anyhow::Result<Envelope> {
-    let form =
-        [("query", query.to_owned()), ("start", unix_seconds(start_ms)), ("end", unix_seconds(end_ms))];
+    let mut form =
+        vec![("query", query.to_owned()), ("start", unix_seconds(start_ms)), ("end", unix_seconds(end_ms))];
+    form.extend(partial.parameter());
     api.query("/api/v1/changes", tenant.name(), &form).await
 }
 

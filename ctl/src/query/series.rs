@@ -4,7 +4,7 @@ use clap::Args;
 use reqwest::{Method, Url};
 use serde_json::Value;
 
-use crate::api::{ApiClient, Envelope, TenantArg};
+use crate::api::{ApiClient, Envelope, PartialArg, TenantArg};
 use crate::query::{self, show};
 use crate::terminal::escape;
 use crate::terminal::exit::Exit;
@@ -19,6 +19,8 @@ struct ListScope {
     /// Maximum number of results.
     #[arg(long, value_name = "N")]
     limit: Option<usize>,
+    #[command(flatten)]
+    partial: PartialArg,
     #[command(flatten)]
     tenant: TenantArg,
 }
@@ -53,6 +55,7 @@ impl ListScope {
         let mut parameters = vec![("start", unix_seconds(start)), ("end", unix_seconds(end))];
         parameters.extend(self.limit.map(|limit| ("limit", limit.to_string())));
         parameters.extend(selectors.iter().map(|selector| ("match[]", selector.clone())));
+        parameters.extend(self.partial.parameter());
         Ok(parameters)
     }
 }

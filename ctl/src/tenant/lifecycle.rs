@@ -7,7 +7,7 @@ use clap::Args;
 use saturn_proto::report::{KeyReport, NewKeyReport, TenantReport};
 use serde_json::Value;
 
-use super::{TENANTS, path_of};
+use super::{TENANTS, expiry, path_of};
 use crate::api::ApiClient;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::{Output, confirm, print_stderr};
@@ -23,6 +23,9 @@ pub(crate) struct CreateArgs {
     /// Settings that override the defaults, such as series_max=200000.
     #[arg(value_name = "NAME=VALUE")]
     settings: Vec<String>,
+    /// Do not ask for confirmation if samples that the tenant has already written would expire.
+    #[arg(long)]
+    yes: bool,
 }
 
 #[derive(Args)]
@@ -48,7 +51,7 @@ pub(super) async fn create(api: &ApiClient, args: &CreateArgs, output: Output) -
     // A tenant only appears in lists if it has a setting of its own.
     let mut form = vec![("set", "suspended=no".to_owned())];
     form.extend(args.settings.iter().map(|setting| ("set", setting.clone())));
-    let _: TenantReport = api.admin_post(&path, &form).await?;
+    let _: TenantReport = expiry::post(api, &path, &form, args.yes).await?;
     let mut form = vec![("name", format!("tenant {name}")), ("tenant", name.clone())];
     form.extend(["write", "read", "rules"].map(|scope| ("scope", scope.to_owned())));
     let new: NewKeyReport = api.admin_post(KEYS, &form).await?;
@@ -102,7 +105,8 @@ struct TenantResources {
 impl TenantResources {
     async fn find(operator: &ApiClient, name: &str) -> anyhow::Result<Self> {
         let counted: Value = operator.report_with("/api/v1/status/tsdb", Some(name), &[]).await?;
-        let rules: Value = operator.report_with("/api/v1/rules", Some(name), &[]).await?;
+        let rules: Value =
+            operator.report_with("/api/v1/rules", Some(name), &[("exclude_alerts", "true".into())]).await?;
         let groups = rules["groups"].as_array().into_iter().flatten();
         let mut keys: Vec<KeyReport> = operator.admin_report(KEYS, &[]).await?;
         keys.retain(|key| key.tenants.as_ref().is_some_and(|tenants| *tenants == [name]));

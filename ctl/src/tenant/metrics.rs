@@ -1,9 +1,10 @@
-//! `saturnctl metrics`: finds metrics with too many series, and suggests relabel rules that reduce them.
+//! `saturnctl metrics`: finds metrics with too many series, and suggests rules that reduce them.
 
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use saturn_proto::report::{CardinalityReport, LabelReport, MetricReport, UnusedReport};
+use serde_json::json;
 
 use super::recommendations;
 use crate::api::{ApiClient, TenantArg};
@@ -21,8 +22,8 @@ const SUGGESTION_SERIES_MIN: u64 = 1000;
 
 #[derive(Subcommand)]
 pub(crate) enum MetricsCommand {
-    /// Show the metrics with the most active series, the label responsible, and a relabeling rule that drops
-    /// it.
+    /// Show the metrics with the most active series, the label responsible, and an aggregation rule that
+    /// removes it.
     Cardinality(CardinalityArgs),
     /// Show the metrics with the most new series.
     Churn(ChurnArgs),
@@ -166,21 +167,32 @@ fn describe(report: &CardinalityReport, is_churn: bool) -> String {
         Some((cause(&report.refused.labels, metric.count)?, metric.count, &metric.name))
     };
     if let Some((label, series, metric)) = known.or_else(rejected) {
-        let (label, metric) = (escape::line(label), escape::line(metric));
         text += &format!(
-            "\nLabel {label} accounts for {series} series of {metric}. If you do not need it, drop it in \
-             the scrape configuration in prometheus.yml:\n\n\
-             metric_relabel_configs:\n\
-             \x20 - action: labeldrop\n\
-             \x20   regex: {label}\n\n\
-             If that would give several series the same labels, drop the metric instead:\n\n\
-             metric_relabel_configs:\n\
-             \x20 - action: drop\n\
-             \x20   source_labels: [__name__]\n\
-             \x20   regex: {metric}\n"
+            "\nLabel {} accounts for {series} series of {}. If you do not need it, add this to the ingest settings \
+             (`saturnctl tenant ingest`). A relabel rule that only drops the label would make the series overwrite each \
+             other.\n\n{}",
+            escape::line(label),
+            escape::line(metric),
+            aggregation_without(metric, label)
         );
     }
     text
+}
+
+/// The ingest settings that replace a metric with its sum over a label. A JSON string is also valid YAML.
+fn aggregation_without(metric: &str, label: &str) -> String {
+    let is_counter = ["_total", "_count", "_sum", "_bucket"].iter().any(|suffix| metric.ends_with(suffix));
+    format!(
+        "aggregation:\n\
+         \x20 - match: {}\n\
+         \x20   without: [{}]\n\
+         \x20   outputs: [{}]\n\
+         \x20   keep_input: false\n\
+         \x20   keep_metric_names: true\n",
+        json!(format!("{{{}}}", saturn_promql::quote(metric))),
+        json!(label),
+        if is_counter { "total" } else { "sum" }
+    )
 }
 
 #[cfg(test)]
@@ -200,7 +212,15 @@ mod tests {
     }
 
     #[test]
-    fn high_cardinality_label_is_shown_with_a_drop_rule() {
+    fn the_suggested_rule_is_valid_and_keeps_the_name() {
+        let root = saturn_formats::yaml::read_document(&aggregation_without("a.b_total", "c: d")).unwrap();
+        let rules = saturn_aggregation::read_aggregation_rules(&root).unwrap();
+        assert_eq!(Vec::from_iter(rules.all()[0].output_names()), ["a.b_total"]);
+        assert!(rules.all()[0].labels.contains("c: d") && !rules.all()[0].is_by);
+    }
+
+    #[test]
+    fn high_cardinality_label_is_shown_with_an_aggregation_rule() {
         let label = |name: &str, count| LabelReport { name: name.into(), count };
         let metric = |metric: &str, series, labels| MetricReport { metric: metric.into(), series, labels };
         let report = CardinalityReport {
@@ -217,12 +237,12 @@ mod tests {
             "60100 of 100000 active series\n",
             "requests  60000   request_id=59000 job=2\n",
             "Label request_id accounts for 60000 series of requests.",
-            "    regex: request_id\n",
+            "    without: [\"request_id\"]\n    outputs: [sum]\n",
         ] {
             assert!(text.contains(part), "{part} is not in\n{text}");
         }
         let harmless = CardinalityReport { metrics: report.metrics[1..].to_vec(), ..report.clone() };
-        assert!(!describe(&harmless, false).contains("labeldrop"));
+        assert!(!text.contains("labeldrop") && !describe(&harmless, false).contains("aggregation"));
         let rejected = RejectedSeriesReport {
             metrics: vec![label("requests", 700)],
             labels: vec![label("request_id", 690)],

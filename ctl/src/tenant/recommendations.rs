@@ -30,11 +30,11 @@ pub(crate) struct RecommendArgs {
     /// Show how the ingest settings would change, ask for confirmation, and change them.
     #[arg(long)]
     apply: bool,
-    /// Apply only the recommendation for this metric. Repeatable.
+    /// Apply only the recommendation for this metric, even if reads are recorded for less than --last. Repeatable.
     #[arg(long, value_name = "NAME", requires = "apply")]
     metric: Vec<String>,
     /// How long aggregation rules store their input, so that the aggregates can be corrected. 0 drops it at once, which
-    /// also saves active series. [default: 6h; 0 with --yes or --dry-run]
+    /// also saves active series. [default: 6h]
     #[arg(long, value_name = "DURATION", value_parser = retention, requires = "apply")]
     retain_input: Option<Duration>,
     /// Only show the change.
@@ -56,9 +56,12 @@ fn retention(text: &str) -> Result<Duration, String> {
 }
 
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct Report {
     series: u64,
     since: Option<String>,
+    #[serde(default)]
+    covers_period: bool,
     recommendations: Vec<Recommendation>,
     /// The consequences of a preview.
     #[serde(default)]
@@ -101,7 +104,8 @@ struct AggregationRule {
     retain_input_seconds: i64,
 }
 
-fn describe(Report { series, since, recommendations, notes }: &Report, limit: usize) -> String {
+fn describe(report: &Report, limit: usize) -> String {
+    let Report { series, since, covers_period, recommendations, notes } = report;
     let saved: u64 = recommendations.iter().map(|one| one.saved_series).sum();
     let mut text = format!(
         "{} would save {saved} of {series} active series ({:.0}%). Queries are recorded {}.\n",
@@ -109,6 +113,9 @@ fn describe(Report { series, since, recommendations, notes }: &Report, limit: us
         100.0 * saved as f64 / (*series).max(1) as f64,
         since.as_ref().map_or_else(|| "for less than an hour".to_owned(), |since| format!("since {since}"))
     );
+    if !covers_period {
+        text += "That is less than --last, so --apply drops only the metrics that --metric names.\n";
+    }
     let row = |one: &Recommendation| {
         let action =
             one.aggregation.as_ref().map_or("drop".into(), |rule| format!("aggregate {}", rule.describe()));
@@ -148,9 +155,6 @@ pub(super) async fn recommend(api: &ApiClient, args: &RecommendArgs, output: Out
     let path = format!("/api/v1/admin/recommendations/{}", TenantId::new(&tenant)?);
     form.extend(args.metric.iter().map(|metric| ("metric", metric.clone())));
     form.extend(args.retain_input.map(|time| ("retain_input", time.as_secs().to_string())));
-    // Scripts rely on saving active series, so only a person who confirms the preview gets the safer default.
-    let asks_for_confirmation = !args.yes && !args.dry_run;
-    form.push(("retain_input_if_possible", asks_for_confirmation.to_string()));
 
     let data: Value = api.admin_post(&path, &form).await?;
     let (report, [before, after, preview]) = (

@@ -129,7 +129,12 @@ mod tests {
             };
             let settings =
                 vec![setting("series_max", series), setting("retention", retention), setting("shards", "0")];
-            TenantReport { tenant: Some("demo".into()), settings, blocked_queries: Vec::new() }
+            TenantReport {
+                tenant: Some("demo".into()),
+                settings,
+                blocked_queries: Vec::new(),
+                expiring: Vec::new(),
+            }
         };
         let usage = [UsageReport { series: 500, ..UsageReport::default() }];
         let (current, proposed) = (report("unlimited", "15d"), report("100", "30d"));

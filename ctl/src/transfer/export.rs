@@ -146,14 +146,20 @@ fn export<F: Format>(
     let skip_reason = format.without_histograms().filter(|_| histograms > 0);
     format.finish()?;
     progress.finish(&format!("exported {}", pluralize(exported, "sample")));
+    let mut exit = Exit::Success;
     if !downsampled.is_empty() {
         print_stderr(&format!(
-            "warning: these days are downsampled, so the export has only a few of their samples: {}\n",
+            "these days are downsampled, so the export has only a few of their samples: {}\n",
             describe_days(&downsampled)
         ));
+        if !what.partial {
+            print_stderr("to accept that, pass --partial\n");
+            exit = Exit::Problem;
+        }
     }
-
-    let Some(reason) = skip_reason else { return Ok(Exit::Success) };
-    print_stderr(&format!("skipped {}: {reason}\n", pluralize(histograms, "native histogram")));
-    Ok(Exit::Problem)
+    if let Some(reason) = skip_reason {
+        print_stderr(&format!("skipped {}: {reason}\n", pluralize(histograms, "native histogram")));
+        exit = Exit::Problem;
+    }
+    Ok(exit)
 }

@@ -28,7 +28,8 @@ pub(super) struct SampleSelection {
     selectors: Vec<String>,
     #[command(flatten)]
     range: RangeArgs,
-    /// If the source is a Saturn cluster without a quorum, read the data that its remaining nodes have.
+    /// If the source is a Saturn cluster without a quorum, read the data that its remaining nodes have. An export
+    /// also accepts downsampled days.
     #[arg(long)]
     pub(super) partial: bool,
 }

@@ -179,7 +179,7 @@ impl TargetTotals {
 
     async fn write(&mut self, writer: &TenantWriter) -> Result<WriteSummary, IngestError> {
         let Some(points) = &self.unwritten else { return Ok(WriteSummary::default()) };
-        let written = writer.write_points(points).await?;
+        let written = writer.write_totals(points).await?;
         self.unwritten = None;
         Ok(written)
     }

@@ -20,6 +20,7 @@ use saturn_model::{CountKind, Labels, MemoryReservation, SeriesColumns};
 use crate::aggregation::{SampleType, TOO_OLD, retained_labels};
 use crate::batch_builder::{allowed_times, check_labels, describe_invalid_time, name_series};
 use crate::error::IngestError;
+use crate::expiry::{ExpiryCheck, describe_expired};
 use crate::ha_tracker::replicas::Sender;
 use crate::pipeline::relabel_series;
 use crate::writer::TenantWriter;
@@ -55,6 +56,7 @@ pub(super) struct Batch {
     pub(super) request: BatchRequest,
     pub(super) series: BTreeMap<HistoryKey, BatchSeries>,
     now_ms: i64,
+    expiry: ExpiryCheck,
 }
 
 /// The records that have the same labels after relabeling.
@@ -88,7 +90,8 @@ impl Batch {
     pub(super) fn parse(request: BatchRequest) -> Result<(Self, BatchReport), IngestError> {
         let body = request.body.clone();
         let now_ms = request.writer.ingest.clock.latest_ms();
-        let mut batch = Self { request, series: BTreeMap::new(), now_ms };
+        let expiry = ExpiryCheck::new(&request.writer.serving.engine, &request.writer.tenant.id, now_ms);
+        let mut batch = Self { request, series: BTreeMap::new(), now_ms, expiry };
         let mut report = BatchReport::default();
 
         let mut offset = 0;
@@ -269,6 +272,13 @@ impl Batch {
                 before - series.len(),
                 &describe_invalid_time(invalid, &allowed, self.now_ms),
             );
+        }
+
+        let kept_from_ms = self.expiry.kept_from_ms(|| series.labels.iter().collect());
+        if let Some((first, _)) = series.time_bounds().filter(|(first, _)| *first < kept_from_ms) {
+            let before = series.len();
+            series.retain(|time| time >= kept_from_ms);
+            reject(report, &series.labels, before - series.len(), &describe_expired(first, kept_from_ms));
         }
 
         let histograms = std::mem::take(&mut series.histograms);

@@ -13,8 +13,11 @@ pub(crate) const KEY_PREFIX: &str = "pushed/";
 pub(crate) struct StoredGroup {
     /// The time of the push that changed the entry.
     pub(crate) at: i64,
-    /// The canonical labels of each series, and the bits of its value if it is kept alive.
+    /// The canonical labels of each series, and the bits of its value if it is a float and kept alive.
     pub(crate) series: BTreeMap<String, Option<u64>>,
+    /// The values of those series that are native histograms and kept alive: messages of remote write, in base64.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) histograms: BTreeMap<String, String>,
 }
 
 /// A group in memory.

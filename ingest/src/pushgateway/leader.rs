@@ -1,16 +1,18 @@
 //! Changes Pushgateway groups as their shard leader, and writes the values of those that are kept alive.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use prost::Message as _;
 use saturn_cluster::store::{self, ShardStore};
 use saturn_cluster::{
     Cluster, LeaderTask, Leadership, NodeContext, Protobuf, ServiceCall, ServiceError, ServiceResult,
     Serving, StoreEntry,
 };
-use saturn_formats::decoders::Point;
+use saturn_formats::decoders::{Point, PointValue};
+use saturn_formats::prometheus::histogram::PbHistogram;
 use saturn_model::{Fingerprint, METRIC_NAME, STALE_NAN_BITS, TenantId, decode_label_pairs};
 use saturn_replication::Tenant;
 
@@ -29,26 +31,56 @@ const REFRESH: LeaderTask =
 /// Maximum number of samples per write.
 const SAMPLES_PER_WRITE: usize = 10_000;
 
-/// The canonical labels of a series, a timestamp and the bits of a value.
-type Sample<'a> = (&'a str, i64, u64);
+/// The canonical labels of a series, and its sample.
+type Sample<'a> = (&'a str, Point);
 
 fn metric_name(labels: &str) -> Option<&str> {
     decode_label_pairs(labels).find(|(name, _)| *name == METRIC_NAME).map(|(_, value)| value)
 }
 
 impl GroupChange {
-    /// The series of a group after this change.
-    fn applied_to(&self, before: &StoredGroup, keeps_values: bool) -> BTreeMap<String, Option<u64>> {
-        let names: HashSet<_> = self.series.keys().map(|labels| metric_name(labels)).collect();
-        let kept = before.series.iter().filter(|(labels, _)| match self.replaces() {
+    fn labels(&self) -> impl Iterator<Item = &String> {
+        self.series.keys().chain(self.histograms.keys())
+    }
+
+    /// The group after this change, which is made at the time `at`.
+    fn applied_to(&self, before: &StoredGroup, at: i64, keeps_values: bool) -> StoredGroup {
+        let names: HashSet<_> = self.labels().map(|labels| metric_name(labels)).collect();
+        let mut next = StoredGroup { at, ..before.clone() };
+        next.series.retain(|labels, _| match self.replaces() {
             Replaces::Nothing => true,
             Replaces::SameNames => !names.contains(&metric_name(labels)),
             Replaces::All => false,
         });
-        let pushed = self.series.iter().map(|(labels, value)| (labels, Some(value.to_bits())));
-        let all = kept.map(|(labels, value)| (labels, *value)).chain(pushed);
-        all.map(|(labels, value)| (labels.clone(), value.filter(|_| keeps_values))).collect()
+        next.histograms
+            .retain(|labels, _| next.series.contains_key(labels) && !self.series.contains_key(labels));
+
+        next.series.extend(self.series.iter().map(|(labels, value)| (labels.clone(), Some(value.to_bits()))));
+        for (labels, message) in &self.histograms {
+            next.series.insert(labels.clone(), None);
+            next.histograms.insert(labels.clone(), BASE64_STANDARD.encode(message));
+        }
+        if !keeps_values {
+            next.series.values_mut().for_each(|value| *value = None);
+            next.histograms.clear();
+        }
+        next
     }
+}
+
+/// The samples that keep a group alive at a time.
+fn samples_of(group: &StoredGroup, time_ms: i64) -> impl Iterator<Item = Sample<'_>> {
+    let histogram = |text: &String| {
+        let message = PbHistogram::decode(&*BASE64_STANDARD.decode(text).ok()?).ok()?;
+        Some(PointValue::Histogram(Arc::new(message.to_model().ok()?)))
+    };
+    group.series.iter().filter_map(move |(labels, bits)| {
+        let value = match bits {
+            Some(bits) => PointValue::Float(f64::from_bits(*bits)),
+            None => histogram(group.histograms.get(labels)?)?,
+        };
+        Some((labels.as_str(), Point { time_ms, value: Some(value), ..Point::default() }))
+    })
 }
 
 /// Whether a group was pushed before this region became the tenant's primary again. The other region may have replaced or
@@ -90,13 +122,15 @@ async fn apply(
     }
 
     // Of two samples with one timestamp, the earlier one might win.
-    let (time_ms, keeps_values) =
-        (change.time_ms.max(group.written_ms + 1), !tenant.limits.push_keep_alive.is_zero());
-    let mut next = StoredGroup { at: time_ms, series: change.applied_to(&group.stored, keeps_values) };
+    let time_ms = change.time_ms.max(group.written_ms + 1);
+    let keeps_values = !tenant.limits.push_keep_alive.is_zero();
+    let mut next = change.applied_to(&group.stored, time_ms, keeps_values);
     let ended: Vec<String> =
         group.stored.series.keys().filter(|labels| !next.series.contains_key(*labels)).cloned().collect();
     let is_due = |next: &StoredGroup, stored: &StoredGroup| {
-        next.series != stored.series || !next.series.is_empty() && time_ms - stored.at > EXPIRY_MS / 2
+        next.series != stored.series
+            || next.histograms != stored.histograms
+            || !next.series.is_empty() && time_ms - stored.at > EXPIRY_MS / 2
     };
     if is_due(&next, &group.stored) {
         match cluster.check_quota(lead, &tenant.id, &tenant.limits, &[entry(&key, &next)])? {
@@ -109,14 +143,14 @@ async fn apply(
         }
     }
     group.written_ms = time_ms;
-    let markers: Vec<Sample<'_>> =
-        ended.iter().map(|labels| (labels.as_str(), time_ms, STALE_NAN_BITS)).collect();
+    let marker = Point::float(time_ms, f64::from_bits(STALE_NAN_BITS));
+    let markers: Vec<Sample<'_>> = ended.iter().map(|labels| (labels.as_str(), marker.clone())).collect();
     write(writer, &markers).await?;
     if is_due(&next, &group.stored) {
         cluster.write_entries(lead, vec![entry(&key, &next)]).await?;
         group.stored = next;
     }
-    if group.stored.series.len() == change.series.len() {
+    if group.stored.series.len() == change.labels().count() {
         group.refreshed_ms = time_ms;
     }
     Ok(GroupChanged { time_ms, rejection: None })
@@ -144,8 +178,8 @@ async fn write(writer: &TenantWriter, samples: &[Sample<'_>]) -> Result<WriteSum
     let mut written = WriteSummary::default();
     for some in samples.chunks(SAMPLES_PER_WRITE) {
         let mut points = writer.buffer(usize::MAX);
-        for (labels, time_ms, bits) in some {
-            points.push_encoded(labels, Point::float(*time_ms, f64::from_bits(*bits)))?;
+        for (labels, point) in some {
+            points.push_encoded(labels, point.clone())?;
         }
         let (batches, labels) = writer.build_points(&Arc::new(points), DedupInterval::OFF, |_| true)?;
         written.join(writer.write_unobserved(batches, Arc::new(labels)).await?);
@@ -189,10 +223,7 @@ async fn refresh(ingest: Ingest, serving: Arc<Serving>, lead: Leadership) -> Ser
         due.iter_mut().for_each(|group| group.written_ms = now_ms.max(group.written_ms + 1));
         let mut samples = Vec::new();
         for group in &due {
-            let values = group.stored.series.iter();
-            samples.extend(
-                values.filter_map(|(labels, bits)| Some((labels.as_str(), group.written_ms, (*bits)?))),
-            );
+            samples.extend(samples_of(&group.stored, group.written_ms));
         }
         match write(&writer, &samples).await {
             Ok(written) => {

@@ -1,5 +1,7 @@
 //! The messages between the node that receives a push and the leader of its group.
 
+use std::collections::BTreeMap;
+
 use prost::Message;
 
 /// The series that a change removes from its group, unless it has them again.
@@ -25,9 +27,12 @@ pub(crate) struct GroupChange {
     pub(super) replaces: i32,
     #[prost(int64, tag = "4")]
     pub(super) time_ms: i64,
-    /// The value of each series, by its canonical labels.
+    /// The value of each float series, by its canonical labels.
     #[prost(btree_map = "string, double", tag = "5")]
-    pub(super) series: std::collections::BTreeMap<String, f64>,
+    pub(super) series: BTreeMap<String, f64>,
+    /// The native histograms, as messages of remote write.
+    #[prost(btree_map = "string, bytes", tag = "6")]
+    pub(super) histograms: BTreeMap<String, Vec<u8>>,
 }
 
 #[derive(Message)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use saturn_formats::decoders::duration;
 use saturn_formats::listen::{ListenAddress, with_host};
-use saturn_model::TenantId;
+use saturn_model::{TenantId, TenantSelector};
 use serde::Deserialize;
 
 /// The sources of samples besides the HTTP listener.
@@ -48,6 +48,9 @@ pub(crate) struct TopicConfig {
     pub(crate) format: RecordFormat,
     /// The tenant of records that do not name one.
     pub(crate) tenant: TenantId,
+    /// The other tenants that records may name. Records of any further tenant are skipped.
+    #[serde(default)]
+    pub(crate) tenants: Vec<TenantSelector>,
     /// The consumer group. Defaults to `saturn-` followed by the topic.
     pub(crate) group: Option<String>,
     #[serde(default = "seconds::<45>", deserialize_with = "duration")]

@@ -90,7 +90,7 @@ pub struct Limits {
     pub dedup_interval: Duration,
     /// How far an instant selector looks back, unless the request says so.
     pub query_lookback: Duration,
-    /// Whether a request may get an incomplete result with a warning, instead of an error.
+    /// Whether a request that asks for it may get an incomplete result with a warning, instead of an error.
     pub partial_response: bool,
 }
 
@@ -250,7 +250,7 @@ impl Default for Limits {
             history_bytes_max: 24 << 20,
             agents_bytes_max: 128 << 20,
             pushed_bytes_max: 8 << 20,
-            push_keep_alive: Duration::ZERO,
+            push_keep_alive: Duration::from_secs(60),
             import_rate: 50_000_000,
             import_series_per_day_max: 100_000_000,
             dedup_interval: Duration::ZERO,

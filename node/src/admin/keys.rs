@@ -72,7 +72,8 @@ fn name_and_grant(params: &Params) -> Result<(String, Grant), ApiError> {
     let selectors = params.all("selector").map(str::to_owned).collect();
     let scopes = scopes(params)?;
     let tenant_label = tenant_label(params, &scopes)?.map(Box::new);
-    let grant = Grant { scopes, tenants: tenants(params)?, selectors, tenant_label };
+    let tenants = tenants(params, &scopes)?;
+    let grant = Grant { scopes, tenants, selectors, tenant_label };
     check_selectors(&grant.selectors).map_err(|reason| ApiError::parameter("selector", &reason))?;
     // Rules can read all series, and writes are not restricted.
     if !grant.selectors.is_empty() && grant.scopes != [AccessScope::Read].into() {
@@ -160,14 +161,11 @@ fn scopes(params: &Params) -> Result<BTreeSet<AccessScope>, ApiError> {
 }
 
 /// The tenants of a new key. `None` means all tenants.
-fn tenants(params: &Params) -> Result<Option<BTreeSet<TenantId>>, ApiError> {
+fn tenants(params: &Params, scopes: &BTreeSet<AccessScope>) -> Result<Option<BTreeSet<TenantId>>, ApiError> {
     let named = |name| TenantId::new(name).map_err(|error| ApiError::parameter("tenant", &error.to_string()));
     let tenants: BTreeSet<TenantId> = params.all("tenant").map(named).collect::<Result<_, _>>()?;
-    match (params.flag("all_tenants")?, tenants.is_empty()) {
-        (true, true) => Ok(None),
-        (false, false) => Ok(Some(tenants)),
-        _ => Err(ApiError::bad_data("missing, expected tenant=NAME or all_tenants=true")),
-    }
+    Grant::choose_tenants(scopes, tenants, params.flag("all_tenants")?)
+        .map_err(|reason| ApiError::parameter("tenant", reason))
 }
 
 fn tenant_label(params: &Params, scopes: &BTreeSet<AccessScope>) -> Result<Option<TenantLabel>, ApiError> {

@@ -26,7 +26,7 @@ pub(crate) fn status_routes(admin: &AdminState) -> Vec<RouteGroup> {
 
     vec![
         group(Permission::Public, Applied, node::probes()).root_only(),
-        group(Permission::Cluster(AccessScope::Read), Rejected, node::metrics()).root_only(),
+        group(Permission::Cluster(AccessScope::Metrics), Rejected, node::metrics()).root_only(),
         group(Permission::Tenant(AccessScope::Read), Applied, form_routes(node::version())),
         // The examples and counts concern all series of a tenant.
         group(Permission::Tenant(AccessScope::Read), Rejected, form_routes(cluster::own_rejections()))

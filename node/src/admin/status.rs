@@ -241,7 +241,6 @@ pub(crate) async fn node(State(admin): State<AdminState>) -> Result<Response, Ap
         deleting_tenants: cluster.deleting_tenants().iter().map(ToString::to_string).collect(),
         host: admin.info.host.clone(),
         ignored_flags: health.ignored_flags,
-        ambiguous_roles: admin.authenticator.ambiguous_roles(),
         disk_problem: health.disk_problem,
         quorum_loss_receiver: quorum_loss.map(QuorumLossAlert::receiver),
         quorum_loss_problem: quorum_loss.and_then(QuorumLossAlert::problem),

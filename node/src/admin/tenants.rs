@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use axum::extract::{Path, RawPathParams, State};
 use axum::response::Response;
 use saturn_api::{ApiError, Params, Warnings, success_of};
-use saturn_cluster::Serving;
+use saturn_cluster::{Expiry, Serving};
 use saturn_formats::yaml;
 use saturn_ingest::parse_settings;
 use saturn_model::{TenantId, TenantSelector};
@@ -50,9 +50,12 @@ pub(crate) async fn change(
     conditions::check_values(&params, &cluster.tenant(tenant.as_ref())?)?;
 
     if params.flag("dry_run")? {
-        return Ok(success_of(&cluster.preview_tenant(tenant.as_ref(), &changes)?, &Warnings::default()));
+        return Ok(success_of(
+            &cluster.preview_tenant(tenant.as_ref(), &changes).await?,
+            &Warnings::default(),
+        ));
     }
-    cluster.set_tenant(tenant.clone(), changes).await?;
+    cluster.set_tenant(tenant.clone(), changes, expiry(&params)?).await?;
     Ok(success_of(&cluster.tenant(tenant.as_ref())?, &Warnings::default()))
 }
 
@@ -189,7 +192,7 @@ pub(crate) async fn set_ingest(
     let _turn = conditions::begin(&admin, &params).await?;
     conditions::check_text(&params, serving.coordinator.tenants().ingest(tenant.as_ref()))?;
 
-    store_ingest(&serving, tenant, text).await?;
+    store_ingest(&serving, tenant, text, expiry(&params)?).await?;
     ingest(State(admin.clone()), path).await
 }
 
@@ -198,6 +201,7 @@ pub(crate) async fn store_ingest(
     serving: &Serving,
     tenant: Option<TenantId>,
     text: &str,
+    expiry: Expiry,
 ) -> Result<(), ApiError> {
     let (_, rules) = parse_settings(text).map_err(|error| ApiError::bad_data(error.to_string()))?;
     let root = yaml::read_document(text).ok();
@@ -232,7 +236,11 @@ pub(crate) async fn store_ingest(
             )));
         }
     }
-    Ok(serving.cluster.set_ingest(tenant, text).await?)
+    Ok(serving.cluster.set_ingest(tenant, text, expiry).await?)
+}
+
+fn expiry(params: &Params) -> Result<Expiry, ApiError> {
+    Ok(if params.flag("confirm")? { Expiry::Confirmed } else { Expiry::Refused })
 }
 
 /// Parses the parameters `set=NAME=VALUE` and `unset=NAME`. `named` looks up a setting.

@@ -110,8 +110,8 @@ pub(super) const SETTINGS: &[Setting] = &[
         max: 0,
         default: "",
         help: "Allow unauthenticated clients to read and write all tenants, unless --web.config.file \
-               defines users. Unset: true if --http.listen is a loopback address; otherwise clients must \
-               authenticate.",
+               defines users. Unset: only if --http.listen is a loopback address, and not through a proxy \
+               once the cluster has an API key.",
     },
     Setting {
         flag: ALLOWED_HOSTS,

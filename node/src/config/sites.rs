@@ -1,10 +1,12 @@
-//! Settings that say which web sites may use the node.
+//! Settings that say which web sites and anonymous clients may use the node.
 
 use reqwest::Url;
-use saturn_api::{CorsPolicy, SitePolicy};
+use saturn_api::{AnonymousAccess, CorsPolicy, SitePolicy};
 
-use super::settings::{ALERTING_EXTERNAL_URL, ALLOWED_HOSTS, ALLOWED_ORIGINS, CORS_ORIGIN, HTTP_LISTEN};
-use super::{ConfigError, RawSettings};
+use super::settings::{
+    ALERTING_EXTERNAL_URL, ALLOW_ANONYMOUS, ALLOWED_HOSTS, ALLOWED_ORIGINS, CORS_ORIGIN, HTTP_LISTEN,
+};
+use super::{ConfigError, RawSettings, Value};
 
 /// Reads the settings. The node's external URL is always allowed.
 pub(super) fn read(raw: &RawSettings) -> Result<SitePolicy, ConfigError> {
@@ -17,6 +19,14 @@ pub(super) fn read(raw: &RawSettings) -> Result<SitePolicy, ConfigError> {
     }
     let is_loopback = raw.listen_address(HTTP_LISTEN)?.ip().is_loopback();
     Ok(SitePolicy { hosts: is_loopback.then_some(hosts), origins })
+}
+
+pub(super) fn read_anonymous(raw: &RawSettings) -> Result<AnonymousAccess, ConfigError> {
+    Ok(match raw.explicit(ALLOW_ANONYMOUS).map(Value::switch).transpose()? {
+        Some(true) => AnonymousAccess::Allowed,
+        None if raw.listen_address(HTTP_LISTEN)?.ip().is_loopback() => AnonymousAccess::Local,
+        Some(false) | None => AnonymousAccess::Denied,
+    })
 }
 
 pub(super) fn read_cors(raw: &RawSettings) -> Result<CorsPolicy, ConfigError> {

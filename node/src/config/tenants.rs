@@ -1,7 +1,7 @@
 //! The flags that set tenant settings: retention, durability, shuffle shard size, and the default tenant.
 //!
 //! A new cluster adopts the flags of its first node. After that, `saturnctl tenant` changes the settings, and
-//! nodes ignore flags that differ.
+//! a node acts only on flags that have changed (`cluster/src/joining/changed_flags.rs`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

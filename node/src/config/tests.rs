@@ -157,7 +157,7 @@ fn a_node_that_runs_alone_makes_its_own_secret() {
 fn anonymous_access_from_other_hosts_must_be_enabled() {
     let secret = yaml_file("a secret of enough bytes\n");
     let open = ["--http.listen", "192.0.2.1:9090", "--cluster.secret-file", path_of(&secret)];
-    assert!(!load_with(&open, &[]).expect("callers need a key").allows_anonymous);
+    assert_eq!(load_with(&open, &[]).expect("callers need a key").anonymous, AnonymousAccess::Denied);
     assert!(load_with(&[&open[..], &["--http.allow-anonymous"]].concat(), &[]).expect("valid").is_open());
     let users =
         yaml_file("basic_auth_users: {ann: $2b$04$YgTaS3dHY4OdV1JXQ7bGHuTRNLJuqF4ZbFoYBGJWPrmCrM7vBSRS6}\n");

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use saturn_api::parameters::{PRECONDITIONS, Parameter, count, flag, text, time};
+use saturn_api::parameters::{PARTIAL_RESPONSE, PRECONDITIONS, Parameter, count, flag, text, time};
 use saturn_api::{
     ApiError, Caller, Empty, Endpoint, Filtering, Params, Permission, RouteGroup, Routes, Tenant, TextBody,
     UrlParams, Warnings, YAML, form_routes, parse_json, success_of,
@@ -66,6 +66,7 @@ pub(crate) fn routes(dashboards: &Arc<Dashboards>) -> Vec<RouteGroup> {
 fn read_routes() -> Routes<Arc<Dashboards>> {
     let all = Endpoint::get("/api/v1/dashboards", "Lists the dashboards.")
         .parameters(&[flag("deleted", "Lists the deleted ones instead.")])
+        .parameters(&PARTIAL_RESPONSE)
         .returns::<DashboardList>();
     let one = Endpoint::get("/api/v1/dashboards/{uid}", "Returns a dashboard.")
         .parameters(&[
@@ -73,6 +74,7 @@ fn read_routes() -> Routes<Arc<Dashboards>> {
             count("version", "The version. Default: the latest."),
             flag("convert", "Converts it to Grafana's current classic schema."),
         ])
+        .parameters(&PARTIAL_RESPONSE)
         .returns::<StoredDashboard<'_>>();
     let history = Endpoint::get("/api/v1/dashboards/{uid}/versions", "Lists the versions of a dashboard.")
         .parameters(&[UID])
@@ -128,6 +130,7 @@ async fn list(
         DashboardRequest::List
     };
     let (reply, warnings) = dashboards.read(&tenant.0.id, request).await?;
+    params.check_complete(&warnings.missing)?;
     let own: Vec<Dashboard> = reply.0?;
 
     let built_in =
@@ -154,6 +157,7 @@ async fn show(
     let version = version_parameter(&params, "version")?;
     let request = DashboardRequest::Show { uid: uid.clone(), version };
     let (reply, warnings) = dashboards.read::<Dashboard>(&tenant.0.id, request).await?;
+    params.check_complete(&warnings.missing)?;
     let (text, version) = stored_or_built_in(reply, &uid, version)?;
     work::reserve_bytes(text.len())?;
     if params.flag("convert")? {

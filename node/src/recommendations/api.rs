@@ -6,12 +6,13 @@ use std::sync::Arc;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use saturn_aggregation::{AggregationRule, InputStorage};
-use saturn_api::parameters::{duration, flag, text};
+use saturn_api::parameters::{duration, text};
 use saturn_api::{
     ApiError, Endpoint, Filtering, Params, Permission, RouteGroup, Routes, Tenant, Warnings, form_routes,
     success_of,
 };
-use saturn_ingest::parse_settings;
+use saturn_cluster::Expiry;
+use saturn_ingest::{parse_settings, settings_text};
 use saturn_model::TenantId;
 use saturn_ring::AccessScope;
 use schemars::JsonSchema;
@@ -19,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::retention::InputRetention;
-use super::{Recommender, Report, settings};
+use super::{Recommendation, Recommender, Report, settings};
 use crate::admin::tenants::store_ingest;
 use crate::usage::api::{USAGE_PERIOD, usage_period_ms};
 
@@ -84,13 +85,9 @@ pub(crate) fn routes(recommender: &Arc<Recommender>) -> Vec<RouteGroup> {
     .manual("operate/cost.md")
     .parameters(&[
         text("name", "The tenant.").in_path(),
-        text("metric", "A metric whose recommendation is wanted. Default: all.").repeated(),
+        text("metric", "A metric whose recommendation is wanted. Default: all, but drops only if reads are recorded for all of `last`.").repeated(),
         USAGE_PERIOD,
-        duration("retain_input", "How long the input of the aggregations is kept. Default: 0."),
-        flag(
-            "retain_input_if_possible",
-            "Makes `retain_input` default to 6h, if all nodes are upgraded and `series_max` has room.",
-        ),
+        duration("retain_input", "How long the input of the aggregations is kept. 0 drops it at once. Default: 6h."),
         text("confirm", "The `preview` of an earlier response. Applies it."),
     ])
     .returns::<RecommendationPreview>();
@@ -150,7 +147,7 @@ async fn apply(
     params: Params,
 ) -> Result<Response, ApiError> {
     let tenant = TenantId::new(&name).map_err(|error| ApiError::bad_data(error.to_string()))?;
-    let Report { series, since, mut recommendations } =
+    let Report { series, since, covers_period, mut recommendations } =
         this.recommend(&tenant, usage_period_ms(&params)?).await?;
     let wanted: Vec<&str> = params.all("metric").collect();
     recommendations.retain(|one| wanted.is_empty() || wanted.contains(&&*one.metric));
@@ -159,10 +156,19 @@ async fn apply(
     {
         return Err(ApiError::conflict(format!("there is no recommendation for metric {metric:.200}")));
     }
+    let is_premature =
+        |one: &mut Recommendation| !covers_period && wanted.is_empty() && one.aggregation.is_none();
+    let postponed = recommendations.extract_if(.., is_premature).count();
+
     let mut by_name = recommendations.clone();
     by_name.sort_by(|a, b| a.metric.cmp(&b.metric));
     let serving = this.usage.node.state.serving()?;
-    let before = serving.coordinator.tenants().ingest(Some(&tenant)).to_owned();
+    // The tenant's list of relabel rules replaces the inherited one, so it must begin with those.
+    let drops = by_name.iter().any(|one| one.aggregation.is_none());
+    let before = settings_text(&serving.coordinator.tenants(), &tenant, |key| {
+        drops && key == "metric_relabel_configs"
+    })
+    .map_err(|error| ApiError::internal(error.to_string()))?;
     let retention = InputRetention::choose(&serving, &tenant, &params, series, &by_name)?;
     let after = settings::with_recommendations(&before, &by_name, retention.retain_ms)
         .map_err(|error| ApiError::internal(error.to_string()))?;
@@ -176,17 +182,24 @@ async fn apply(
     }
     let is_applied = confirmed.is_some() && after != before;
     if is_applied {
-        store_ingest(&serving, Some(tenant), &after).await?;
+        store_ingest(&serving, Some(tenant), &after, Expiry::Refused).await?;
+    }
+    let mut notes = retention.notes;
+    if postponed > 0 {
+        notes.push(format!(
+            "Unread metrics are not dropped ({postponed}), because reads are not yet recorded for the whole period. \
+             Name them, or choose a shorter period."
+        ));
     }
     let response = RecommendationPreview {
-        report: Report { series, since, recommendations },
+        report: Report { series, since, covers_period, recommendations },
         before,
         after,
         preview,
         is_applied,
         retain_input_seconds: retention.retain_ms / 1000,
         retained_series: retention.series,
-        notes: retention.notes,
+        notes,
     };
     Ok(success_of(&response, &Warnings::default()))
 }

@@ -10,9 +10,7 @@ use super::Recommendation;
 
 /// The parameter with the duration. Zero drops the input at once.
 const PARAMETER: &str = "retain_input";
-/// The parameter that retains the input if no duration is given and nothing prevents it.
-const PREFERENCE: &str = "retain_input_if_possible";
-const PREFERRED_MS: i64 = 6 * 3_600_000;
+const DEFAULT_MS: i64 = 6 * 3_600_000;
 
 /// The fate of the input of some recommendations.
 pub(super) struct InputRetention {
@@ -33,12 +31,10 @@ impl InputRetention {
         active: u64,
         chosen: &[Recommendation],
     ) -> Result<Self, ApiError> {
-        let requested_ms = params.duration_ms(PARAMETER)?;
-        if requested_ms.is_some_and(|ms| ms != 0 && !(RETAIN_MS_MIN..=RETAIN_MS_MAX).contains(&ms)) {
+        let retain_ms = params.duration_ms(PARAMETER)?.unwrap_or(DEFAULT_MS);
+        if retain_ms != 0 && !(RETAIN_MS_MIN..=RETAIN_MS_MAX).contains(&retain_ms) {
             return Err(ApiError::parameter(PARAMETER, "must be 0, or from 1h to 7d"));
         }
-
-        let prefers_retention = params.flag(PREFERENCE)? && requested_ms.is_none();
 
         let inputs: u64 = chosen.iter().filter(|one| one.aggregation.is_some()).map(|one| one.series).sum();
         // The original series stay active for a while beside their renamed successors.
@@ -49,14 +45,12 @@ impl InputRetention {
         } else {
             None
         };
-        let retain_ms = match (requested_ms, obstacle) {
-            (Some(1..), Some(obstacle)) if inputs > 0 => {
-                return Err(ApiError::conflict(format!("the input cannot be retained, because {obstacle}")));
-            }
-            (_, None) if prefers_retention => PREFERRED_MS,
-            (requested_ms, None) => requested_ms.unwrap_or(0),
-            (_, Some(_)) => 0,
-        };
+        if let Some(obstacle) = obstacle.filter(|_| inputs > 0 && retain_ms > 0) {
+            return Err(ApiError::conflict(format!(
+                "the input of the aggregations cannot be retained, because {obstacle}: change that, or drop the input \
+                 at once with --retain-input 0"
+            )));
+        }
 
         let mut notes = Vec::new();
         if inputs > 0 && retain_ms > 0 {
@@ -67,16 +61,11 @@ impl InputRetention {
                 format_duration(retain_ms)
             ));
         } else if inputs > 0 {
-            let reason =
-                obstacle.filter(|_| prefers_retention).map(|obstacle| format!(", because {obstacle}"));
-            notes.push(format!(
-                "The input of the aggregations is dropped at once{}. That also saves active series, but the aggregates \
-                 cannot be corrected, and a crash loses up to a minute of them.",
-                reason.unwrap_or_default()
-            ));
-            if requested_ms.is_none() && obstacle.is_none() {
-                notes.push("To retain the input instead, pass --retain-input or retain_input.".to_owned());
-            }
+            notes.push(
+                "The input of the aggregations is dropped at once. That also saves active series, but the aggregates \
+                 cannot be corrected, and a crash loses up to a minute of them."
+                    .to_owned(),
+            );
         }
         if chosen.iter().any(|one| one.aggregation.is_none()) {
             notes.push(

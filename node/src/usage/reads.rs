@@ -113,6 +113,15 @@ impl UsageRecorder {
         }
     }
 
+    /// Whether a tenant's reads were already recorded `last_ms` ago.
+    pub(crate) async fn covers_reads(&self, tenant: &TenantId, last_ms: i64) -> Result<bool, ApiError> {
+        // The range bridges an outage at that time. `vector` looks a minute ahead.
+        let offset_ms = last_ms.saturating_add(MINUTE_MS);
+        let earlier =
+            format!("last_over_time(saturn_usage_series{{tenant=\"{tenant}\"}}[7d] offset {offset_ms}ms)");
+        Ok(!self.vector(earlier).await?.is_empty())
+    }
+
     async fn vector(&self, text: String) -> Result<Vec<VectorSample>, ApiError> {
         // The latest sample may be slightly ahead of this clock.
         let now = QueryTime::Instant(TimestampMs(clock::unix_ms() + MINUTE_MS));

@@ -35,11 +35,16 @@ pub enum AccessScope {
     Rules,
     /// Delete samples; for all tenants: change the cluster.
     Admin,
+    /// Scrape the metrics of the nodes, since metadata version 13.
+    Metrics,
+    /// Post alerts to the Alertmanager, since metadata version 13.
+    Alerts,
 }
 
 impl AccessScope {
     /// All scopes.
-    pub const ALL: [Self; 4] = [Self::Read, Self::Write, Self::Rules, Self::Admin];
+    pub const ALL: [Self; 6] =
+        [Self::Read, Self::Write, Self::Rules, Self::Admin, Self::Metrics, Self::Alerts];
 
     /// Returns the name that operators use for the scope.
     pub fn name(self) -> &'static str {
@@ -48,6 +53,17 @@ impl AccessScope {
             Self::Write => "write",
             Self::Rules => "rules",
             Self::Admin => "admin",
+            Self::Metrics => "metrics",
+            Self::Alerts => "alerts",
+        }
+    }
+
+    /// The wider scope that also allows what this one does.
+    pub fn included_in(self) -> Option<Self> {
+        match self {
+            Self::Metrics => Some(Self::Read),
+            Self::Alerts => Some(Self::Rules),
+            Self::Read | Self::Write | Self::Rules | Self::Admin => None,
         }
     }
 
@@ -121,6 +137,31 @@ impl Grant {
         Self { scopes: AccessScope::ALL.into(), tenants: None, selectors: Vec::new(), tenant_label: None }
     }
 
+    /// Chooses the tenants of a credential with these scopes, from the listed ones or all. The metrics of the nodes
+    /// belong to no tenant, so their scope alone needs neither.
+    ///
+    /// # Errors
+    ///
+    /// With the reason why they do not fit.
+    pub fn choose_tenants(
+        scopes: &BTreeSet<AccessScope>,
+        listed: BTreeSet<TenantId>,
+        all_tenants: bool,
+    ) -> Result<Option<BTreeSet<TenantId>>, &'static str> {
+        let has_metrics = scopes.contains(&AccessScope::Metrics);
+        if listed.is_empty() && (all_tenants || (has_metrics && scopes.len() == 1)) {
+            Ok(None)
+        } else if listed.is_empty() || all_tenants {
+            Err("expected either tenants or all_tenants")
+        } else if has_metrics {
+            Err(
+                "the scope metrics cannot be limited to tenants, because the metrics of a node concern all of them",
+            )
+        } else {
+            Ok(Some(listed))
+        }
+    }
+
     /// Whether it covers a tenant.
     pub fn covers(&self, tenant: &TenantId) -> bool {
         self.tenants.as_ref().is_none_or(|tenants| tenants.contains(tenant))
@@ -192,6 +233,12 @@ pub enum KeyError {
     /// The cluster has the maximum number of keys.
     #[error("the cluster has reached the limit of {0} API keys: revoke unused keys")]
     TooMany(usize),
+    /// The secret was replaced or revoked, perhaps because it has leaked.
+    #[error(
+        "this secret of API key {0} was replaced or revoked, and cannot become valid again: use the current secret, \
+         or one from `saturnctl key generate` (err-saturn-key-retired)"
+    )]
+    Retired(String),
 }
 
 /// Applies a change to the key of this id. Returns a description of it, if it changed something: a command can be
@@ -314,6 +361,18 @@ mod tests {
     fn keys_beyond_the_limit_are_rejected() {
         let mut keys = ApiKeys::unit("id".to_owned(), key());
         assert_eq!(change(&mut keys, 1, "other", KeyChange::Create(key())), Err(KeyError::TooMany(1)));
+    }
+
+    #[test]
+    fn only_the_scope_metrics_needs_no_tenants() {
+        use AccessScope::{Metrics, Write};
+        let listed = key().grant.tenants.expect("one");
+        assert_eq!(Grant::choose_tenants(&[Metrics].into(), BTreeSet::new(), false), Ok(None));
+        assert_eq!(Grant::choose_tenants(&[Metrics, Write].into(), BTreeSet::new(), true), Ok(None));
+        assert!(Grant::choose_tenants(&[Metrics, Write].into(), BTreeSet::new(), false).is_err());
+        assert!(Grant::choose_tenants(&[Metrics].into(), listed.clone(), false).is_err());
+        assert!(Grant::choose_tenants(&[Write].into(), listed.clone(), true).is_err());
+        assert_eq!(Grant::choose_tenants(&[Write].into(), listed.clone(), false), Ok(Some(listed)));
     }
 
     #[test]

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::missing::HEALING_VERSION;
 use super::region_changes::RegionChange;
 use super::tenant_controls::TenantControl;
+use super::tenant_retention::is_retention;
 use crate::ownership::cells;
 use crate::records::api_keys;
 use crate::{
@@ -21,6 +22,9 @@ use crate::{
 /// The first metadata version with cells, shard generations, tenants and keys stored as rows, and partitioned
 /// agent inventories.
 pub const LARGE_CLUSTER_VERSION: u32 = 10;
+/// The first metadata version with the scopes `metrics` and `alerts`, and the retired secrets of API keys.
+/// From this version on, a change of retention begins a new epoch of a replicated tenant.
+pub const SAFE_DEFAULTS_VERSION: u32 = 13;
 /// Number of changes of the member list that are kept.
 const HISTORY_MAX: usize = 256;
 
@@ -298,11 +302,7 @@ impl ClusterMeta {
                 member.generation = generation;
                 Ok(Some(format!("{id} lost acknowledged data and copies it from the other replicas")))
             }
-            MemberChange::ChangeKey(id, change) => {
-                let is_large = self.metadata_version >= LARGE_CLUSTER_VERSION;
-                let keys_max = if is_large { api_keys::KEYS_MAX } else { api_keys::FORMER_KEYS_MAX };
-                Ok(api_keys::change(Arc::make_mut(&mut self.keys), keys_max, &id, change)?)
-            }
+            MemberChange::ChangeKey(id, change) => Ok(self.change_key(at_ms, &id, change)?),
             MemberChange::FormCells(listed) => Ok(self.form_cells(&listed)?),
             MemberChange::AddShards(generation) => {
                 let mut generations = self.tenants.generations.clone();
@@ -317,6 +317,28 @@ impl ClusterMeta {
         }
     }
 
+    /// Applies a change of an API key. Returns its description, or `None` if nothing changed.
+    fn change_key(&mut self, at_ms: i64, id: &str, change: KeyChange) -> Result<Option<String>, KeyError> {
+        let retires_secrets = self.metadata_version >= SAFE_DEFAULTS_VERSION;
+        let before = self.keys.get(id).cloned();
+        if let KeyChange::Create(key) = &change
+            && retires_secrets
+            && self.tenants.revives_secret(before.as_ref(), &key.digest)
+        {
+            return Err(KeyError::Retired(id.to_owned()));
+        }
+
+        let is_large = self.metadata_version >= LARGE_CLUSTER_VERSION;
+        let keys_max = if is_large { api_keys::KEYS_MAX } else { api_keys::FORMER_KEYS_MAX };
+        let description = api_keys::change(Arc::make_mut(&mut self.keys), keys_max, id, change)?;
+
+        let after = self.keys.get(id);
+        if retires_secrets && (before.is_some() || after.is_some_and(|key| key.former.is_some())) {
+            Arc::make_mut(&mut self.tenants).retire_secrets(before.as_ref(), after, at_ms);
+        }
+        Ok(description)
+    }
+
     /// Applies a change of the tenant settings. Returns its description, or `None` if nothing changed.
     fn change_tenants(&mut self, at_ms: i64, change: MemberChange) -> Option<String> {
         let version = self.version + 1;
@@ -326,7 +348,16 @@ impl ClusterMeta {
                 *tenants = decided;
                 Some("the cluster now decides the tenant settings".into())
             }
-            MemberChange::SetTenant { tenant, changes } => tenants.set(tenant.as_ref(), &changes, version),
+            MemberChange::SetTenant { tenant, changes } => {
+                let before = tenants.clone();
+                let description = tenants.set(tenant.as_ref(), &changes, version);
+                if self.metadata_version >= SAFE_DEFAULTS_VERSION
+                    && changes.keys().any(|name| is_retention(name))
+                {
+                    tenants.begin_epochs_after_retention_change(&before, tenant.as_ref());
+                }
+                description
+            }
             MemberChange::SetIngest(tenant, text) => tenants.set_ingest(tenant.as_ref(), text),
             MemberChange::ControlTenant(control) => {
                 if let TenantControl::BeginDeletion(tenant) = &control {

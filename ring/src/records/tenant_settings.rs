@@ -163,7 +163,8 @@ pub const TENANT_SETTINGS: &[TenantSetting] = &[
         unit: SettingUnit::Boolean,
         min: 0,
         max: 1,
-        help: "Response to a query while some data is unavailable. yes: the rest, with a warning. no: 503.",
+        help: "Whether a query with partial_response=true gets the available data, with a warning, while some is \
+               unavailable. no: it gets 503, like all others.",
     },
     WRITE_RATE,
     WRITE_BURST,
@@ -179,7 +180,7 @@ pub const TENANT_SETTINGS: &[TenantSetting] = &[
         unit: SettingUnit::Boolean,
         min: 0,
         max: 1,
-        help: "Response to clients that exceed write_rate_max. yes: 503, which clients retry. no: 429.",
+        help: "Response to clients that exceed write_rate_max. yes: 503, which clients retry. no: 429, on which Prometheus drops the samples.",
     },
     TenantSetting {
         name: "write_body_bytes_max",
@@ -526,6 +527,14 @@ impl TenantSetting {
         format!("{}{selector}", aliased.map_or(setting, |(_, stored)| stored))
     }
 
+    /// The name under which operators know a setting without a selector.
+    pub fn alias_of(stored: &str) -> &str {
+        TENANT_SETTING_ALIASES
+            .iter()
+            .find(|(_, aliased)| *aliased == stored)
+            .map_or(stored, |(alias, _)| alias)
+    }
+
     /// Returns the tenant setting with this name, ignoring any selector.
     pub fn by_name(name: &str) -> Option<&'static Self> {
         let name = split_selector(name).map_or(name, |(name, _)| name);
@@ -570,6 +579,7 @@ impl TenantSetting {
             None if self.name == RETENTION => 30 * DAY_MS,
             None if self.name == RETENTION_30M => 90 * DAY_MS,
             None if self.name == RETENTION_6H => 730 * DAY_MS,
+            None if self.name == DELAY_WRITES => 1,
             None if self.name == STANDBY_VERIFY_INTERVAL => 7 * DAY_MS,
             None => 0,
         }

@@ -13,44 +13,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use imbl::OrdMap;
-use saturn_model::{Limits, TenantId, TenantSelector, Tier};
+use saturn_model::{Limits, TenantId, TenantSelector};
 use serde::{Deserialize, Serialize};
 
 use super::regions::{Region, Replication};
 use super::tenant_settings::{
-    DAY_MS, FOREVER, QUANTILE_SKETCHES, RETENTION, SHARDS, TenantSetting, split_selector, tier_of,
+    DAY_MS, FOREVER, QUANTILE_SKETCHES, SHARDS, TenantSetting, split_selector, tier_of,
 };
 use crate::{ShardGenerations, ShuffleShardSize};
 
 /// Samples are certainly deleted this long after they expire, because retention drops whole days.
 const DELETION_MARGIN_MS: u64 = 2 * DAY_MS;
-
-/// The retention of raw samples and of each tier, in milliseconds or [`FOREVER`]. Longer raw retentions sort later.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Retentions {
-    /// The retention of raw samples.
-    pub raw: u64,
-    /// In the order of [`Tier::ALL`]. 0 disables an optional tier.
-    pub tiers: [u64; Tier::COUNT],
-}
-
-impl Retentions {
-    fn from_settings(value: impl Fn(&str) -> u64) -> Self {
-        Self { raw: value(RETENTION), tiers: Tier::ALL.map(|tier| value(tier.setting())) }
-    }
-
-    /// The longer retention of raw samples, and of each tier.
-    #[must_use]
-    pub fn longest_of_each(self, other: Self) -> Self {
-        let tiers = std::array::from_fn(|tier| self.tiers[tier].max(other.tiers[tier]));
-        Self { raw: self.raw.max(other.raw), tiers }
-    }
-
-    /// The time for which any data is kept.
-    pub fn longest(&self) -> u64 {
-        self.tiers.into_iter().fold(self.raw, u64::max)
-    }
-}
 
 /// The settings of all tenants: defaults and per-tenant overrides.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,7 +59,7 @@ pub struct TenantRecord {
     /// The shuffle shard size, or `None` for the default.
     #[serde(rename = "spread")]
     pub shard_size: Option<TenantShardSize>,
-    /// Ingest settings as YAML, such as relabel rules. If empty, the default applies.
+    /// Ingest settings as YAML, such as relabel rules. The top-level keys that it omits come from the default.
     #[serde(default)]
     pub ingest: String,
     /// Queries that are rejected, since metadata version 8. Those of the default apply to all tenants.
@@ -177,15 +150,15 @@ impl TenantConfigs {
         own.or_else(default).unwrap_or_else(|| setting.built_in_default())
     }
 
-    /// Returns the explicitly configured value for a tenant (or the defaults) and a selector (empty for all
-    /// series). If only `retention` is set, it also applies to the standard tiers, and the optional ones are disabled.
-    fn configured_value(&self, tenant: Option<&TenantId>, name: &str, selector: &str) -> Option<u64> {
-        let own = |name: &str| self.own_value(tenant, &format!("{name}{selector}"));
-        let implied = || {
-            let tier = tier_of(name)?;
-            own(RETENTION).map(|retention| if tier.is_optional() { 0 } else { retention })
-        };
-        own(name).or_else(implied)
+    /// Returns the value that the settings of a tenant (or the defaults) give for a selector (empty for all series).
+    pub(super) fn configured_value(
+        &self,
+        tenant: Option<&TenantId>,
+        name: &str,
+        selector: &str,
+    ) -> Option<u64> {
+        let own = self.own_value(tenant, &format!("{name}{selector}"));
+        own.or_else(|| self.implied_retention(tenant, tier_of(name)?, selector))
     }
 
     /// The time before which the samples of all tenants lie, as of `now_ms`.
@@ -196,33 +169,8 @@ impl TenantConfigs {
         now_ms.saturating_add_unsigned(future_max).saturating_add(1)
     }
 
-    fn value_by_name(&self, tenant: Option<&TenantId>, name: &str) -> u64 {
+    pub(super) fn value_by_name(&self, tenant: Option<&TenantId>, name: &str) -> u64 {
         self.value(tenant, TenantSetting::by_name(name).expect("it is in the table"))
-    }
-
-    /// Returns a tenant's retention of raw samples and of each tier.
-    pub fn retentions(&self, tenant: Option<&TenantId>) -> Retentions {
-        Retentions::from_settings(|name| self.value_by_name(tenant, name))
-    }
-
-    /// Returns the per-series retention overrides as tenant, selector and retentions, sorted by tenant and with the
-    /// longest raw retention first.
-    pub fn series_retentions(&self) -> Vec<(&TenantId, &str, Retentions)> {
-        let mut all = Vec::new();
-        for (tenant, record) in &self.records {
-            let settings = record.settings.keys().filter_map(|name| split_selector(name));
-            let selectors =
-                settings.filter(|(name, _)| *name != QUANTILE_SKETCHES).map(|(_, selector)| selector);
-            for selector in selectors.collect::<BTreeSet<_>>() {
-                let retention = Retentions::from_settings(|name| {
-                    let own = self.configured_value(Some(tenant), name, selector);
-                    own.unwrap_or_else(|| self.value_by_name(Some(tenant), name))
-                });
-                all.push((tenant, selector, retention));
-            }
-        }
-        all.sort_by_key(|(tenant, _, retention)| (*tenant, std::cmp::Reverse(*retention)));
-        all
     }
 
     /// Whether the downsampled data of a tenant has sketches, unless a selector says otherwise.
@@ -257,7 +205,7 @@ impl TenantConfigs {
         record.settings.get(name).copied()
     }
 
-    /// The ingest settings of a tenant, or the default ones.
+    /// The ingest file of a tenant, or the default one if it has none.
     pub fn ingest(&self, tenant: Option<&TenantId>) -> &str {
         let own = tenant.and_then(|tenant| self.records.get(tenant)).filter(|own| !own.ingest.is_empty());
         &own.unwrap_or(&self.default).ingest
@@ -311,6 +259,14 @@ impl TenantConfigs {
         changed
     }
 
+    /// Returns a copy with other ingest settings.
+    #[must_use]
+    pub fn with_ingest(&self, tenant: Option<&TenantId>, text: &str) -> Self {
+        let mut changed = self.clone();
+        changed.set_ingest(tenant, text.to_owned());
+        changed
+    }
+
     /// Sets values. `version`: the new version of the member list. Returns a description of the change, if there
     /// was one.
     pub(crate) fn set(
@@ -340,7 +296,8 @@ impl TenantConfigs {
         if *self == before {
             return None;
         }
-        let descriptions = changes.iter().map(|(name, value)| match (TenantSetting::by_name(name), value) {
+        let described = changes.iter().filter(|(name, _)| !name.starts_with(super::retired_secrets::PREFIX));
+        let descriptions = described.map(|(name, value)| match (TenantSetting::by_name(name), value) {
             (Some(setting), Some(value)) => format!("{name}={}", setting.format_value(*value)),
             (None, Some(value)) => format!("{name}={value}"),
             (_, None) => format!("{name} back to the default"),
@@ -517,7 +474,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{RETENTION_6H, RETENTION_30M, UNLIMITED};
+    use crate::{RETENTION, RETENTION_6H, RETENTION_30M, Retentions, UNLIMITED};
 
     const NOW: i64 = 1_800_000_000_000;
     const DAY: i64 = 24 * 3_600_000;

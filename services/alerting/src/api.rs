@@ -19,20 +19,15 @@ mod test_notification;
 use axum::http::header::{CONTENT_TYPE, ETAG};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
-use saturn_api::{ApiError, Params, entity_tag};
+use saturn_api::{Params, entity_tag};
 use saturn_cluster::Rejection;
 use saturn_cluster::documents::Document;
 
 use crate::tenant_store::replica::ReadConsistency;
 
-/// The consistency of a YAML response. YAML cannot carry a warning, so a replica responds only if the client
-/// asks for a partial response.
-fn yaml_consistency(params: &Params) -> Result<ReadConsistency, ApiError> {
-    Ok(if params.flag("partial_response")? {
-        ReadConsistency::LeaderOrReplica
-    } else {
-        ReadConsistency::Leader
-    })
+/// A replica may lack the latest changes, so it responds only if the client asks for a partial response.
+fn requested_consistency(params: &Params) -> ReadConsistency {
+    if params.accepts_partial() { ReadConsistency::LeaderOrReplica } else { ReadConsistency::Leader }
 }
 
 /// A plain-text response, as Mimir and Cortex send it.

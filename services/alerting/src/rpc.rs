@@ -332,6 +332,16 @@ impl AlertingClient {
         if keys.is_empty() {
             return (Vec::new(), true);
         }
+        self.search_leaders(group, keys).await
+    }
+
+    /// Whether each shard that can have rule groups of a tenant has a leader that responds.
+    pub(crate) async fn reaches_all_leaders(&self, tenant: TenantId) -> bool {
+        let group = GroupName { tenant, namespace: String::new(), group: String::new() };
+        self.search_leaders(&group, BTreeSet::new()).await.1
+    }
+
+    async fn search_leaders(&self, group: &GroupName, keys: BTreeSet<RuleKey>) -> (Vec<FoundRule>, bool) {
         let request = AlertingRequest::FindRules(RuleSearch { group: group.clone(), keys });
         let (results, _) = self.call_all::<SearchResult>(&request).await.unwrap_or_default();
         let shards: BTreeSet<&ShardId> = results.iter().flat_map(|result| &result.shards).collect();

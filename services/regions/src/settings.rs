@@ -5,6 +5,7 @@
 //! the mirror shows the differences even while the primary is down.
 
 mod differences;
+mod effective;
 mod record;
 
 use std::collections::BTreeMap;
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::xxh3_128;
 
+use self::effective::{Adoption, PeerValues};
 use crate::documents::{DocumentHashes, document_hash, fetch_changes, hashes_of};
 use crate::error::{ReplicationError, Result, unless_rejected};
 use crate::peer::Peer;
@@ -75,6 +77,11 @@ impl Mirror {
         Ok(store.values(&self.prefix)?)
     }
 
+    async fn save(&self, store: &ShardStore, changes: &[(String, Option<String>)]) -> Result<()> {
+        let entries = changes.iter().map(|(path, content)| self.entry(path, content.as_deref()));
+        Ok(store.commit(entries.collect()).await?)
+    }
+
     fn key(&self, path: &str) -> String {
         format!("{}{:x}", self.prefix, xxh3_128(path.as_bytes()))
     }
@@ -103,6 +110,18 @@ fn follows(path: &str, content: Option<&str>, own: Option<u64>, before: Option<u
     let new = content.map(|content| document_hash(path, content));
     let is_revocation = path.starts_with(record::KEYS) && new.is_none();
     own != new && (own == before || is_revocation)
+}
+
+/// The settings of the peer before and after its changes.
+fn peer_values(mirrored: &[Mirrored], changes: &DocumentChanges) -> (PeerValues, PeerValues) {
+    let mut before = PeerValues::default();
+    mirrored.iter().for_each(|known| before.update(&known.path, Some(&known.summary)));
+
+    let mut now = before.clone();
+    for (path, content) in changes {
+        now.update(path, content.as_ref().map(|content| differences::summary(path, content)).as_deref());
+    }
+    (before, now)
 }
 
 impl Replicator {
@@ -185,23 +204,47 @@ impl Replicator {
         let mirrored = self.read_mirror(serving, store, tenant, set, &mirror).await?;
         let before = DocumentHashes::from_iter(mirrored.iter().map(|known| (known.path.clone(), known.hash)));
 
-        let changes = fetch_changes(peer, set.name(), before.clone()).await?;
         let is_behind = !state.is_primary() || state.copy.recovering_from_ms.is_some();
-        let adopts = is_behind && state.copy.copies_settings && !changes.is_empty();
-        let own = if adopts {
+        let adopts = is_behind && state.copy.copies_settings;
+        let configs = serving.coordinator.tenants();
+        let mut known = before.clone();
+        if adopts && record::lacks_ingest(&configs, tenant, &before) {
+            known.remove(record::EFFECTIVE_INGEST);
+        }
+
+        let changes = fetch_changes(peer, set.name(), known).await?;
+        let own = if adopts && !changes.is_empty() {
             own_hashes(&self.export_settings(serving, tenant, set).await?, &mirrored)
         } else {
             DocumentHashes::new()
         };
         let is_adopted = |(path, content): &&(String, Option<String>)| {
-            adopts && follows(path, content.as_deref(), own.get(path).copied(), before.get(path).copied())
+            let is_followed = match path.as_str() {
+                record::EFFECTIVE_INGEST => record::follows_ingest(&configs, tenant, &before),
+                _ => follows(path, content.as_deref(), own.get(path).copied(), before.get(path).copied()),
+            };
+            adopts && is_followed
         };
 
         // Settings depend on each other, as the retention of the tiers does, so they change together.
         let (limits, others): (Vec<_>, Vec<_>) =
-            changes.into_iter().partition(|(path, _)| !adopts || path.starts_with(record::LIMITS));
+            changes.into_iter().partition(|(path, _)| !adopts || record::is_setting(path));
         let began = Instant::now();
-        for some in std::iter::once(&limits[..]).chain(others.chunks(CHANGES_PER_COMMIT)) {
+        if adopts && set == SettingsSet::Record {
+            let (before, now) = peer_values(&mirrored, &limits);
+            let adoption = Adoption {
+                configs: &configs,
+                tenant,
+                before: &before,
+                now: &now,
+                is_home: state.peer != state.home,
+            };
+            record::adopt_limits(serving, &adoption, limits.iter().filter(is_adopted).cloned().collect())
+                .await?;
+        }
+        mirror.save(store, &limits).await?;
+
+        for some in others.chunks(CHANGES_PER_COMMIT) {
             if began.elapsed() > ADOPTION_TIME {
                 return Err(ReplicationError::Unavailable(
                     "the tenant's keys and agents are still being copied".into(),
@@ -209,9 +252,7 @@ impl Replicator {
             }
             self.adopt_settings(serving, tenant, set, some.iter().filter(is_adopted).cloned().collect())
                 .await?;
-            store
-                .commit(some.iter().map(|(path, content)| mirror.entry(path, content.as_deref())).collect())
-                .await?;
+            mirror.save(store, some).await?;
         }
 
         let found = if state.is_primary() {

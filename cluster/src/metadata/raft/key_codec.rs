@@ -58,6 +58,8 @@ pub(super) fn key_message(key: &ApiKey) -> KeyMessage {
         AccessScope::Write => ScopeNumber::Write,
         AccessScope::Rules => ScopeNumber::Rules,
         AccessScope::Admin => ScopeNumber::Admin,
+        AccessScope::Metrics => ScopeNumber::Metrics,
+        AccessScope::Alerts => ScopeNumber::Alerts,
     };
     let (former, former_until_ms) =
         key.former.as_ref().map_or((Bytes::new(), 0), |(digest, until_ms)| (bytes(digest), *until_ms));
@@ -87,6 +89,8 @@ pub(super) fn key(message: KeyMessage) -> Result<ApiKey> {
         ScopeNumber::Write => Some(AccessScope::Write),
         ScopeNumber::Rules => Some(AccessScope::Rules),
         ScopeNumber::Admin => Some(AccessScope::Admin),
+        ScopeNumber::Metrics => Some(AccessScope::Metrics),
+        ScopeNumber::Alerts => Some(AccessScope::Alerts),
     };
     let tenants = message.tenants.iter().map(|name| TenantId::new(name).map_err(invalid));
     let tenants = if message.all_tenants { None } else { Some(tenants.collect::<Result<_>>()?) };

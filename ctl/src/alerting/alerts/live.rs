@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::files::ConfigFiles;
 use super::show;
 use crate::alerting::rules::live::{ReadSource, content_of, describe_changes, print_yaml, versions};
-use crate::api::{ApiClient, ApiError, TenantArg};
+use crate::api::{ApiClient, ApiError, PartialArg, TenantArg};
 use crate::terminal::exit::{Exit, UsageError, report_warnings};
 use crate::terminal::output::{self, Output};
 use crate::terminal::table::{format_number, format_table, pluralize};
@@ -23,7 +23,12 @@ pub(crate) const CONFIGURATION: &str = "/am/api/v1/alerts";
 #[derive(Subcommand)]
 pub(crate) enum LiveCommand {
     /// List pending and firing alerts.
-    Ls(TenantArg),
+    Ls {
+        #[command(flatten)]
+        partial: PartialArg,
+        #[command(flatten)]
+        tenant: TenantArg,
+    },
     /// Show one alert with its annotations, rule, notifications and history.
     #[command(after_help = "\
 Examples:
@@ -54,6 +59,8 @@ pub(crate) struct HistoryArgs {
     selectors: Vec<String>,
     #[command(flatten)]
     range: RangeArgs,
+    #[command(flatten)]
+    partial: PartialArg,
     #[command(flatten)]
     tenant: TenantArg,
 }
@@ -167,8 +174,8 @@ fn labels(value: &Value) -> String {
 
 pub(crate) async fn run(api: &ApiClient, command: &LiveCommand, output: Output) -> anyhow::Result<Exit> {
     match command {
-        LiveCommand::Ls(tenant) => {
-            let response = api.get("/api/v1/alerts", tenant.name(), &[]).await?;
+        LiveCommand::Ls { partial, tenant } => {
+            let response = api.get("/api/v1/alerts", tenant.name(), partial.parameter().as_slice()).await?;
             output.print(&response.data, |data| {
                 let alerts = data["alerts"].as_array().into_iter().flatten();
                 let row = |alert: &Value| {
@@ -208,6 +215,7 @@ async fn history(api: &ApiClient, args: &HistoryArgs, output: Output) -> anyhow:
         args.range.bounds_ms(&DefaultRange { length: Duration::from_secs(86_400), age: Duration::ZERO })?;
     let mut parameters = vec![("start", unix_seconds(start)), ("end", unix_seconds(end))];
     parameters.extend(args.selectors.iter().map(|selector| ("match[]", selector.clone())));
+    parameters.extend(args.partial.parameter());
     let response = api.get("/api/v1/alerts/history", args.tenant.name(), &parameters).await?;
     output.print(&response.data, |data| {
         let events = data["events"].as_array().into_iter().flatten();

@@ -10,7 +10,7 @@ use saturn_ruler::alertmanager::routing::format_labels;
 use saturn_ruler::template::fingerprint;
 use serde_json::Value;
 
-use crate::api::{ApiClient, TenantArg};
+use crate::api::{ApiClient, PartialArg, TenantArg};
 use crate::query::changes;
 use crate::terminal::exit::{Exit, report_warnings};
 use crate::terminal::output::{Output, print_stderr};
@@ -30,6 +30,8 @@ pub(crate) struct ShowArgs {
     #[arg(long)]
     changes: bool,
     #[command(flatten)]
+    partial: PartialArg,
+    #[command(flatten)]
     tenant: TenantArg,
 }
 
@@ -43,12 +45,13 @@ fn items(value: &Value) -> impl Iterator<Item = &Value> {
 
 pub(super) async fn run(api: &ApiClient, args: &ShowArgs, output: Output) -> anyhow::Result<Exit> {
     let path = format!("/api/v1/alert/{}", find(api, args).await?);
-    let mut response = api.get(&path, args.tenant.name(), &[]).await?;
+    let mut response = api.get(&path, args.tenant.name(), args.partial.parameter().as_slice()).await?;
     if args.changes {
         let query = response.data["graph"]["changesQuery"]
             .as_str()
             .context("the alert has no rule in this tenant")?;
-        let found = changes::fetch(api, &args.tenant, query, incident_ms(&response.data)?).await?;
+        let found =
+            changes::fetch(api, &args.tenant, &args.partial, query, incident_ms(&response.data)?).await?;
         response.data["changes"] = found.data;
         response.warnings.extend(found.warnings);
         for label in items(&response.data["graph"]["unknownLabels"]) {
@@ -67,7 +70,8 @@ async fn find(api: &ApiClient, args: &ShowArgs) -> anyhow::Result<String> {
         return Ok(args.alert.clone());
     }
 
-    let active = api.get("/api/v1/alerts", args.tenant.name(), &[]).await?.data;
+    let active =
+        api.get("/api/v1/alerts", args.tenant.name(), args.partial.parameter().as_slice()).await?.data;
     let named = items(&active["alerts"]).filter(|alert| alert["labels"]["alertname"] == *args.alert);
     let named: BTreeSet<LabelSet> =
         named.map(|alert| serde_json::from_value(alert["labels"].clone())).collect::<Result<_, _>>()?;

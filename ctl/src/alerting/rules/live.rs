@@ -4,6 +4,7 @@ use anyhow::{Context as _, ensure};
 use clap::{ArgGroup, Args, Subcommand};
 use reqwest::{Method, Url};
 use saturn_ruler::rules::RuleGroup;
+use saturn_ruler::slo::SLO_NAMESPACE;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use similar::TextDiff;
@@ -63,7 +64,7 @@ pub(crate) struct ModeArgs {
     namespace: Option<String>,
     /// Name of the rule group. Defaults to all groups of the namespace.
     group: Option<String>,
-    /// Change all groups of the tenant, except those of SLOs and aggregation rules.
+    /// Change all groups of the tenant, except those of SLOs and aggregation rules, which have no shadow mode.
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -368,7 +369,24 @@ async fn set_shadow(
         let changed = pluralize(stored.len(), "group");
         format!("{}{changed} changed, {} unchanged\n", describe_stored(stored), selected - stored.len())
     })?;
+    if is_shadow && args.all {
+        check_no_slos(api, &args.tenant).await?;
+    }
     Ok(Exit::Success)
+}
+
+/// Fails if the tenant has SLOs, which would go on sending alerts after all its rules seem to be in shadow mode.
+async fn check_no_slos(api: &ApiClient, tenant: &TenantArg) -> anyhow::Result<()> {
+    let parameters = [("file[]", SLO_NAMESPACE.to_owned()), ("exclude_alerts", "true".to_owned())];
+    let rules = api.get("/api/v1/rules", tenant.name(), &parameters).await?.data;
+    let groups = rules["groups"].as_array().into_iter().flatten();
+    let slos = Vec::from_iter(groups.filter_map(|group| group["name"].as_str()));
+    ensure!(
+        slos.is_empty(),
+        "SLOs have no shadow mode, so these still record series and send alerts until `saturnctl slo delete`: {}",
+        slos.join(", ")
+    );
+    Ok(())
 }
 
 #[cfg(test)]

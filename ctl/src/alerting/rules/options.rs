@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use saturn_formats::yaml::{self, documents::get};
 use saturn_model::METRIC_NAME;
@@ -37,6 +37,22 @@ impl GroupOptions {
         for named in files.iter_mut().flat_map(|file| &mut file.groups) {
             self.apply_to(&mut named.group);
         }
+    }
+
+    /// Fails if a flag is given that cannot apply to `kind`, whose rules are generated. They would otherwise run unchanged.
+    pub(crate) fn check_unused(&self, kind: &str) -> anyhow::Result<()> {
+        let flag = if self.shadow {
+            "--shadow"
+        } else if !self.external_label.is_empty() {
+            "--external-label"
+        } else if self.input_filter.is_some() {
+            "--input-filter"
+        } else if self.alert_relabel_configs.is_some() {
+            "--alert-relabel-configs"
+        } else {
+            return Ok(());
+        };
+        bail!("{flag} does not apply to {kind}: apply them separately, without that flag")
     }
 
     fn apply_to(&self, group: &mut RuleGroup) {

@@ -6,7 +6,6 @@ use anyhow::{Context as _, ensure};
 use reqwest::Method;
 use saturn_formats::yaml;
 use saturn_proto::report::{KeyReport, PlanReport, RingReport, TenantReport};
-use saturn_ring::RETENTION;
 use serde_json::Value;
 
 use super::{Plan, Request, is};
@@ -46,7 +45,7 @@ impl Plan {
         if wanted == current {
             self.unchanged += 1;
         } else if wanted < current && !may_lower {
-            self.warnings.push(format!(
+            self.kept_replication = Some(format!(
                 "the replication factor stays {current}. To lower it, run `saturnctl ring replication {wanted}`"
             ));
         } else {
@@ -79,43 +78,29 @@ impl Plan {
                 forms.entry(tenant.as_deref()).or_default().push(parameter);
             }
         }
-        for (tenant, mut form) in forms {
-            let (object, current) =
-                (format!("settings of {}", owner(tenant)), tenant::settings_of(api, tenant).await?);
-            let preview = async |form: &[(&str, String)]| {
-                if form.is_empty() {
-                    return Ok(current.clone());
-                }
-                let form = [form, &[("dry_run", "true".to_owned())]].concat();
-                tenant::change_settings(api, tenant, &form).await.with_context(|| object.clone())
-            };
-            let mut proposed = preview(&form).await?;
-            let count = form.len();
-            let keeping: Vec<_> = form
-                .iter()
-                .filter(|(action, name)| *action == "set" || !name.starts_with(RETENTION))
-                .cloned()
-                .collect();
-            if keeping.len() < count {
-                let kept = preview(&keeping).await?;
-                if !tenant::shortened(&kept, &proposed).is_empty() {
-                    self.warnings.push(format!(
-                        "the retention of {} is no longer declared, but stays, because the default would delete samples",
-                        owner(tenant)
-                    ));
-                    (form, proposed) = (keeping, kept);
-                }
-            }
-            let [old, new] = [&current, &proposed].map(own_settings);
+
+        // A tenant gets its own values before the defaults change, and returns to the defaults afterwards. So no
+        // retention is shorter in between.
+        let mut forms = Vec::from_iter(forms);
+        forms.sort_by_key(|(tenant, form)| match tenant {
+            None => 1,
+            Some(_) if form.iter().any(|(action, _)| *action == "unset") => 2,
+            Some(_) => 0,
+        });
+        for (tenant, form) in forms {
+            let object = format!("settings of {}", owner(tenant));
+            let old = own_settings(&tenant::settings_of(api, tenant).await?);
+            let proposed = tenant::preview(api, tenant, &form).await.with_context(|| object.clone())?;
+            let new = own_settings(&proposed);
             if old == new {
                 self.unchanged += 1;
                 continue;
             }
-            let lines = tenant::shortened(&current, &proposed);
-            self.shorter_retention.extend(lines.lines().map(|line| format!("{}: {line}\n", owner(tenant))));
-            let path =
-                format!("/api/v1/admin/tenants{}", tenant.map(|name| format!("/{name}")).unwrap_or_default());
-            self.push(object, None, [Some(old), Some(new)], Request::Admin(path, form));
+
+            let is_listed = !proposed.expiring.is_empty();
+            self.expiring.extend(proposed.expiring.iter().map(|line| format!("{object}: {line}")));
+            let request = Request::Settings { path: tenant::settings_path(tenant)?, form, is_listed };
+            self.push(object, None, [Some(old), Some(new)], request);
         }
         self.compare_ingest(api, declared, pruned).await
     }
@@ -132,22 +117,19 @@ impl Plan {
             (changes(declared, pruned).filter(is_ingest).collect(), false);
         for (object, text) in all {
             let Object::Ingest(tenant) = object else { continue };
-            let current = tenant::ingest(api, tenant.as_deref(), None).await?;
+            let path = tenant::ingest_path(tenant.as_deref())?;
+            let current: String = api.admin_report(&path, &[]).await?;
             if text == Some(&current) && !do_defaults_change {
                 self.unchanged += 1;
                 continue;
             }
             do_defaults_change |= tenant.is_none();
-            let path = format!(
-                "/api/v1/admin/ingest{}",
-                tenant.as_ref().map(|name| format!("/{name}")).unwrap_or_default()
-            );
             let parameter = text.map_or(("reset", "true".to_owned()), |text| ("text", text.clone()));
             self.push(
                 object,
                 Some(object.clone()),
                 [Some(current), text.cloned()],
-                Request::Admin(path, vec![parameter]),
+                Request::Settings { path, form: vec![parameter], is_listed: false },
             );
         }
         Ok(())
@@ -157,12 +139,9 @@ impl Plan {
         &mut self,
         api: &ApiClient,
         keys: BTreeMap<String, KeyForm>,
+        stored: &[KeyReport],
         pruned: &[Object],
     ) -> anyhow::Result<()> {
-        if keys.is_empty() && !pruned.iter().any(|object| matches!(object, Object::Key(_))) {
-            return Ok(());
-        }
-        let stored: Vec<KeyReport> = api.admin_report(KEYS, &[]).await?;
         for (id, form) in keys {
             let (path, object) = (format!("{KEYS}/{id}/put"), format!("key {id} ({})", form[0].1));
             let preview = [&form[..], &[("dry_run", "true".to_owned())]].concat();

@@ -49,7 +49,8 @@ impl Job<'_> {
         })?;
 
         let mut summary = ImportSummary::new(plan.problems);
-        for Finished { state, missing } in finished.into_iter().rev() {
+        for Finished { mut state, missing } in finished.into_iter().rev() {
+            state.rejection.take_if(|reason| self.args.force && reason.contains("err-saturn-sample-expired"));
             summary.add(state, missing, |time_ms| self.args.force && self.retention.has_expired(time_ms));
         }
         tracker.finish(&summary.failures(), self.args.retry_for)?;

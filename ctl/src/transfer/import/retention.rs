@@ -8,7 +8,6 @@ use saturn_proto::report::{TenantReport, TenantSettingReport};
 
 use super::args::JobArgs;
 use crate::api::ApiClient;
-use crate::terminal::output::print_stderr;
 use crate::time::{now_ms, rfc3339};
 
 /// The start of a tenant's retention. Older samples would be downsampled or deleted soon after their import.
@@ -34,25 +33,22 @@ fn start_of(setting: &TenantSettingReport) -> Option<i64> {
 
 impl Limit {
     fn of_raw(tenant: &str, retention: &TenantSettingReport) -> Self {
-        // Restore the setting to its origin: a tenant-level retention would also shorten the downsampling
-        // tiers that the tenant inherits from the defaults.
+        // A tenant's own retention that is not above the default would also shorten the tiers that it inherits.
         let revert = match retention.origin.as_str() {
             "tenant" => format!("set --tenant {tenant} retention={}", retention.value),
             _ => format!("unset --tenant {tenant} retention"),
         };
         let advice = format!(
             "the tenant's retention is {}: run `saturnctl tenant set --tenant {tenant} retention=forever` \
-             before the import and `saturnctl tenant {revert}` after it",
+             before the import and `saturnctl tenant {revert} --yes` after it",
             retention.value
         );
         Self { from_ms: start_of(retention), advice }
     }
 
     fn of_tiers(tenant: &str, retention: &TenantSettingReport, settings: &[TenantSettingReport]) -> Self {
-        let applies = |tier: &&TenantSettingReport| {
-            Tier::ALL.map(Tier::setting).contains(&tier.name.as_str())
-                && (retention.origin != "tenant" || tier.origin == "tenant")
-        };
+        let applies =
+            |tier: &&TenantSettingReport| Tier::ALL.map(Tier::setting).contains(&tier.name.as_str());
         let longest = settings
             .iter()
             .filter(applies)
@@ -78,25 +74,11 @@ impl RetentionCheck {
                 api.admin_report(&format!("/api/v1/admin/tenants/{name}"), &[]).await?;
             anyhow::Ok((name, report.settings))
         };
-        let (name, settings) = lookup.await.unwrap_or_else(|error| {
-            print_stderr(&format!(
-                "cannot read the tenant's retention ({error:#}): make sure that it covers the imported time \
-                 range\n"
-            ));
-            Default::default()
-        });
+        // Without admin credentials, the node still rejects the samples that it would not keep.
+        let (name, settings) = lookup.await.unwrap_or_default();
         let Some(retention) = settings.iter().find(|setting| setting.name == "retention") else {
             return Self::default();
         };
-
-        for own in settings.iter().filter(|setting| setting.name.starts_with("retention{")) {
-            if start_of(own) > start_of(retention) {
-                print_stderr(&format!(
-                    "warning: {}={} also applies to imported samples\n",
-                    own.name, own.value
-                ));
-            }
-        }
 
         Self {
             raw: Limit::of_raw(&name, retention),

@@ -129,7 +129,13 @@ fn tenant_of(config: &TopicConfig, record: &Record) -> anyhow::Result<TenantId> 
     );
     let named =
         in_header.or(record.key.as_deref().and_then(text).filter(|_| config.format == RecordFormat::Mimir));
-    Ok(named.map_or_else(|| Ok(config.tenant.clone()), TenantId::new)?)
+    let tenant = named.map_or_else(|| Ok(config.tenant.clone()), TenantId::new)?;
+    ensure!(
+        tenant == config.tenant || config.tenants.iter().any(|allowed| allowed.matches(&tenant)),
+        "the record is for tenant {tenant}, which the topic may not write to: add it to `tenants` in the sources \
+         file (err-saturn-kafka-tenant)"
+    );
+    Ok(tenant)
 }
 
 fn decode(format: RecordFormat, record: &Record, points: &mut Points) -> anyhow::Result<()> {
@@ -153,4 +159,36 @@ fn decode(format: RecordFormat, record: &Record, points: &mut Points) -> anyhow:
         RecordFormat::PrometheusKafkaAdapter => IngestFormat::KafkaAdapter,
     };
     Ok(format.decode(value, points)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn records_select_only_the_tenants_that_their_topic_lists() {
+        let tenant = |format: &str, tenants: &[&str], key: &str, header: Option<&str>| {
+            let config =
+                json!({"brokers": [], "topic": "t", "format": format, "tenant": "shop", "tenants": tenants});
+            let record = Record {
+                partition: 0,
+                offset: 0,
+                timestamp_ms: None,
+                key: Some(key.into()),
+                value: None,
+                headers: Vec::from_iter(header.map(|tenant| ("X-Scope-OrgID".to_owned(), tenant.into()))),
+            };
+            tenant_of(&serde_json::from_value(config).unwrap(), &record).ok().map(|tenant| tenant.to_string())
+        };
+
+        assert_eq!(tenant("text", &[], "payroll", None).as_deref(), Some("shop"));
+        assert_eq!(tenant("text", &[], "", Some("shop")).as_deref(), Some("shop"));
+        assert_eq!(tenant("text", &[], "", Some("payroll")), None);
+        assert_eq!(tenant("text", &["~team-*"], "", Some("payroll")), None);
+        assert_eq!(tenant("text", &["~team-*"], "", Some("team-a")).as_deref(), Some("team-a"));
+        assert_eq!(tenant("mimir", &[], "payroll", None), None);
+        assert_eq!(tenant("mimir", &["payroll"], "payroll", None).as_deref(), Some("payroll"));
+    }
 }

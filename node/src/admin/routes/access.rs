@@ -10,7 +10,8 @@ use crate::admin::{audit, inventories, keys, sessions};
 const SECURITY: &str = "operate/security.md";
 const NAME: Parameter = text("name", "A description of the key.");
 const SCOPES: Parameter =
-    choice("scope", &["read", "write", "rules", "admin"], "A scope of the key.").repeated();
+    choice("scope", &["read", "write", "rules", "admin", "metrics", "alerts"], "A scope of the key.")
+        .repeated();
 const GRANT: [Parameter; 5] = [
     text("tenant", "A tenant of the key.").repeated(),
     flag("all_tenants", "Makes the key valid for all tenants instead."),

@@ -10,18 +10,24 @@ use crate::admin::{storage, tenants};
 
 const TENANT: Parameter = text("name", "The tenant.").in_path();
 const CONDITIONS: &str = "reference/http-api.md#conditional-changes";
-const SETTING_CHANGES: [Parameter; 5] = [
+const CONFIRM: Parameter = flag(
+    "confirm",
+    "Makes the change even if stored samples expire by it. Otherwise it then fails with 409.",
+);
+const SETTING_CHANGES: [Parameter; 6] = [
     TENANT,
     text("set", "`NAME=VALUE`.").repeated().example("series_max=1000000"),
     text("unset", "A setting to reset.").repeated(),
     text("expect", "`NAME=VALUE`. Fails with 409 unless `GET` returns this value.").repeated(),
+    CONFIRM,
     DRY_RUN,
 ];
-const INGEST_CHANGES: [Parameter; 4] = [
+const INGEST_CHANGES: [Parameter; 5] = [
     TENANT,
     text("text", "The new settings, as YAML."),
     flag("reset", "Removes the settings."),
     text("expect_text", "Fails with 409 unless these settings are in effect."),
+    CONFIRM,
 ];
 
 pub(super) fn settings() -> AdminRoutes {

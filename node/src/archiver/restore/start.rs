@@ -119,7 +119,7 @@ impl Archiver {
             cluster.import_sample_layout(&latest.settings.tenants, is_foreign).await?;
         }
         if is_foreign || options.with_settings {
-            cluster.import_settings(&chosen.settings).await?;
+            cluster.import_settings(&chosen.settings.clone().with_secrets_of(&latest.settings)).await?;
         }
 
         let request = RestoreRequest {

@@ -112,7 +112,7 @@ pub(super) async fn show(
     let labels = posted.as_ref().map(|alert| &alert.labels).or(sent.as_ref());
     let labels = labels.or(origin.as_ref().map(|origin| &origin.labels)).or_else(past).cloned();
     let Some(labels) = labels else {
-        if let Some(reason) = history.missing.first() {
+        if let Some(reason) = history.missing.first().or(warnings.missing.first()) {
             return Err(ApiError::unavailable(format!("cannot tell whether the alert exists: {reason}")));
         }
         let searched = if history.is_truncated { "the latest events of its history" } else { "its history" };
@@ -150,8 +150,9 @@ pub(super) async fn show(
         status.acknowledgements.iter().filter(|acknowledged| acknowledged.alert == sent_id);
     details.acknowledgement =
         acknowledgements.max_by_key(|acknowledged| acknowledged.at).map(Acknowledgement::of);
-    warnings.missing = history.missing;
-    warnings.warnings.retain(|text| !warnings.missing.contains(text));
+    warnings.missing.retain(|text| !history.missing.contains(text));
+    warnings.missing.extend(history.missing);
+    params.check_complete(&warnings.missing)?;
     Ok(success_of(&details, &warnings))
 }
 

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::{error_response, plain, tagged_yaml, yaml_consistency};
+use super::{error_response, plain, requested_consistency, tagged_yaml};
 use crate::rpc::{AlertmanagerReply, TenantRequest};
 use crate::service::Alerting;
 use crate::tenant_store::replica::read_tenant_store;
@@ -133,7 +133,7 @@ pub(super) async fn show(
     params: Params,
 ) -> Result<Response, ApiError> {
     let request = TenantRequest::Configuration;
-    let consistency = yaml_consistency(&params)?;
+    let consistency = requested_consistency(&params);
     let document: Option<Document> =
         read_tenant_store(&alerting.notification, &tenant.id, request, consistency).await?;
     let found = document.and_then(|document| Some(tagged_yaml(document.text.clone()?, &document)));

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -147,6 +148,9 @@ pub(crate) async fn route(
     Ok(success_of(&preview, &Warnings::default()))
 }
 
+/// How long a read of events waits for shards that change their leader.
+const LEADER_WAIT: Duration = Duration::from_secs(2);
+
 /// The events of all nodes, newest first.
 pub(super) struct Events {
     pub(super) events: Vec<Event>,
@@ -157,8 +161,26 @@ pub(super) struct Events {
 
 impl Events {
     pub(super) async fn read(alerting: &Alerting, query: EventQuery) -> Result<Self, ApiError> {
-        let (of_nodes, missing) =
-            alerting.client.call_all::<Vec<Event>>(&AlertingRequest::Events(query)).await?;
+        let tenant = query.tenant.clone();
+        let request = AlertingRequest::Events(query);
+        let deadline = Instant::now() + LEADER_WAIT;
+        let (of_nodes, missing) = loop {
+            let (responses, has_all_shards) = tokio::join!(
+                alerting.client.call_all::<Vec<Event>>(&request),
+                alerting.client.reaches_all_leaders(tenant.clone())
+            );
+            let (of_nodes, mut missing) = responses?;
+            if has_all_shards && missing.is_empty() || Instant::now() >= deadline {
+                // Other nodes may have taken over the shards of the nodes that did not respond.
+                if has_all_shards {
+                    missing.clear();
+                } else {
+                    missing.push("some events are missing, because their shards have no leader".to_owned());
+                }
+                break (of_nodes, missing);
+            }
+            tokio::time::sleep(LEADER_WAIT / 4).await;
+        };
         let is_truncated = of_nodes.iter().any(|events| events.len() >= EVENTS_MAX);
         let mut events: Vec<Event> = of_nodes.into_iter().flatten().collect();
         events.sort_by_key(|event| std::cmp::Reverse(event.at));
@@ -190,6 +212,7 @@ async fn events(
     let (selectors, limit) = (params.selectors()?, params.limit()?.unwrap_or(EVENTS_MAX));
     let query = EventQuery { tenant: tenant.id.clone(), start, end, are_annotations, alert: None };
     let Events { events, is_truncated, missing } = Events::read(alerting, query).await?;
+    params.check_complete(&missing)?;
 
     let is_selected = |event: &&Event| {
         let value = |name: &str| event.labels.get(name).map_or("", String::as_str);

@@ -5,7 +5,9 @@ mod alertmanager;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use saturn_api::parameters::{PRECONDITIONS, Parameter, choice, count, duration, flag, text, time};
+use saturn_api::parameters::{
+    PARTIAL_RESPONSE, PRECONDITIONS, Parameter, choice, count, duration, flag, text, time,
+};
 use saturn_api::{Endpoint, Filtering, HTML, Permission, RouteGroup, Routes, TEXT, YAML, form_routes};
 use saturn_ring::AccessScope;
 use saturn_ruler::rules::{AlertsResponse, RulesResponse};
@@ -47,7 +49,7 @@ impl Alerting {
         vec![
             group(Permission::Public, form_routes(links())).root_only(),
             group(Permission::Tenant(AccessScope::Read), form_routes(reads)),
-            group(Permission::Tenant(AccessScope::Write), alertmanager::writes())
+            group(Permission::Tenant(AccessScope::Alerts), alertmanager::writes())
                 .body_limit(ALERTS_BYTES_MAX),
             group(Permission::Tenant(AccessScope::Rules), form_routes(management)),
         ]
@@ -81,8 +83,10 @@ fn rule_states() -> AlertingRoutes {
             count("group_limit", "The number of groups per page."),
             text("group_next_token", "The `groupNextToken` of the previous page."),
         ])
+        .parameters(&PARTIAL_RESPONSE)
         .returns::<RulesResponse>();
     let active = Endpoint::get("/api/v1/alerts", "Lists the pending and firing alerts, as in Prometheus.")
+        .parameters(&PARTIAL_RESPONSE)
         .returns::<AlertsResponse>();
     let why =
         Endpoint::get("/api/v1/alerts/why", "Explains each evaluation of an alerting rule in a time range.")
@@ -109,6 +113,7 @@ fn alerts() -> AlertingRoutes {
         text("fingerprint", "The fingerprint of its labels, in hexadecimal.").in_path(),
         time("start", "Makes the history begin a week before this time."),
     ])
+    .parameters(&PARTIAL_RESPONSE)
     .returns::<alert::AlertDetails>();
     let status = Endpoint::get(
         "/api/v1/alerts/notifications",
@@ -117,10 +122,12 @@ fn alerts() -> AlertingRoutes {
     .returns::<notifications::NotificationReport>();
     let events = Endpoint::get("/api/v1/alerts/history", "Lists the events of alerts, newest first.")
         .parameters(&EVENTS)
+        .parameters(&PARTIAL_RESPONSE)
         .returns::<history::History>();
     let annotations = Endpoint::get("/api/v1/annotations", "Lists the annotations of graphs, newest first.")
         .aliases(&["/api/v1/marks"])
         .parameters(&EVENTS)
+        .parameters(&PARTIAL_RESPONSE)
         .returns::<history::History>();
 
     Routes::new()
@@ -230,9 +237,11 @@ fn slo_reads() -> AlertingRoutes {
             text("name", "Lists only the SLOs with this name."),
             time("time", "The time of the state. Default: now."),
         ])
+        .parameters(&PARTIAL_RESPONSE)
         .returns::<slos::SloStatuses>();
     let show = Endpoint::get(SLO_PATH, "Returns an SLO in Sloth's format, with an `ETag`.")
         .parameters(&SLO)
+        .parameters(&[FROM_REPLICA])
         .returns_media(YAML);
     Routes::new().route(slos::list, list).route(slos::show, show)
 }

@@ -19,7 +19,7 @@ use saturn_ruler::slo::SLO_NAMESPACE;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{error_response, plain, tagged_yaml, yaml, yaml_consistency};
+use super::{error_response, plain, requested_consistency, tagged_yaml, yaml};
 use crate::config::INTERVAL_MS;
 use crate::rpc::{AlertingRequest, GroupReport, TenantRequest};
 use crate::service::Alerting;
@@ -105,6 +105,7 @@ impl Alerting {
             }
             all.append(&mut groups);
             warnings.warnings.extend(own.warnings);
+            warnings.missing.extend(own.missing);
         }
         Ok((all, warnings))
     }
@@ -125,7 +126,7 @@ impl Alerting {
         let ((groups, delays), states) =
             tokio::join!(reading, self.client.call_all::<Vec<GroupReport>>(&request));
 
-        let (reports, mut warnings) = states?;
+        let (reports, mut missing) = states?;
         let mut reports: BTreeMap<GroupName, GroupReport> =
             reports.into_iter().flatten().map(|report| (report.name.clone(), report)).collect();
         let mut unreported = 0;
@@ -141,15 +142,15 @@ impl Alerting {
             GroupWithState { tenant: tenant.clone(), stored, group, state, timings }
         };
         let with_state: Vec<GroupWithState> = groups?.into_iter().map(with_state).collect();
-        if with_state.iter().all(|group| group.state.last_evaluation.is_some()) {
+        if unreported == 0 {
             // Other nodes have taken over the groups of the nodes that did not respond.
-            warnings.clear();
-        }
-        if unreported > 0 {
-            warnings.push(format!(
+            missing.clear();
+        } else {
+            missing.push(format!(
                 "the alerts of {unreported} rule groups are missing, because no node has loaded them yet"
             ));
         }
+        let mut warnings = Vec::new();
         if !with_state.is_empty() {
             warnings.extend(delays.get(tenant).and_then(late_samples_warning));
             let of_sources =
@@ -158,7 +159,7 @@ impl Alerting {
                 });
             warnings.extend(of_sources.min());
         }
-        Ok((with_state, Warnings { warnings, ..Warnings::default() }))
+        Ok((with_state, Warnings { warnings, missing, ..Warnings::default() }))
     }
 }
 
@@ -182,6 +183,10 @@ pub(crate) async fn rules(
     let filter = RulesFilter::from_parameters(params.pairs())
         .map_err(|error| ApiError::bad_data(error.to_string()))?;
     let (with_state, mut warnings) = alerting.groups_of_all(&tenants).await?;
+    // The rules themselves are complete, and those without a state have the health `unknown`.
+    if !params.flag("exclude_alerts").unwrap_or_default() {
+        params.check_complete(&warnings.missing)?;
+    }
     // Clients take a warning here for an incomplete list.
     for GroupWithState { tenant, group, .. } in &with_state {
         warnings.infos.extend(alerting.removal_warnings(tenant, group));
@@ -197,8 +202,10 @@ pub(crate) async fn rules(
 pub(crate) async fn alerts(
     State(alerting): State<Arc<Alerting>>,
     tenants: Tenants,
+    params: Params,
 ) -> Result<Response, ApiError> {
     let (with_state, warnings) = alerting.groups_of_all(&tenants).await?;
+    params.check_complete(&warnings.missing)?;
     let views: Vec<GroupView<'_>> = with_state.iter().map(GroupWithState::view).collect();
     Ok(success_of(&alerts_response(&views), &warnings))
 }
@@ -210,7 +217,7 @@ async fn listed(
     namespace: Option<&str>,
     params: &Params,
 ) -> Result<Option<Response>, ApiError> {
-    let groups = alerting.stored_groups(tenant, yaml_consistency(params)?).await?;
+    let groups = alerting.stored_groups(tenant, requested_consistency(params)).await?;
     let mut namespaces: BTreeMap<&str, Vec<&RuleGroup>> = BTreeMap::new();
     for (stored, group) in &groups {
         // Tools that sync all namespaces would delete the generated groups.
@@ -383,7 +390,7 @@ pub(super) async fn show_group(
     Path(GroupPath { namespace, group: name }): Path<GroupPath>,
     params: Params,
 ) -> Result<Response, ApiError> {
-    let groups = alerting.stored_groups(&tenant.id, yaml_consistency(&params)?).await?;
+    let groups = alerting.stored_groups(&tenant.id, requested_consistency(&params)).await?;
     let found =
         groups.iter().find(|(stored, group)| stored.name.namespace == namespace && group.name == name);
     let missing = || plain(StatusCode::NOT_FOUND, "group does not exist");

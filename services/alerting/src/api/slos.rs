@@ -16,7 +16,7 @@ use saturn_ruler::slo::{Measurement, SLI_LABEL, SLO_NAMESPACE, Slo, parse_slos};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::tagged_yaml;
+use super::{requested_consistency, tagged_yaml};
 use crate::querier::RuleQuery;
 use crate::rpc::{AlertingRequest, GroupReport, TenantRequest};
 use crate::service::Alerting;
@@ -120,8 +120,11 @@ impl SloPath {
 }
 
 impl Alerting {
-    async fn slo_groups(&self, tenant: &TenantId) -> Result<Vec<StoredGroup>, ApiError> {
-        let consistency = ReadConsistency::LeaderOrReplica;
+    async fn slo_groups(
+        &self,
+        tenant: &TenantId,
+        consistency: ReadConsistency,
+    ) -> Result<Vec<StoredGroup>, ApiError> {
         let mut groups: Vec<StoredGroup> =
             read_tenant_store(&self.notification, tenant, TenantRequest::Rules, consistency).await?;
         groups.retain(|stored| stored.name.namespace == SLO_NAMESPACE);
@@ -129,8 +132,13 @@ impl Alerting {
     }
 
     /// The tenant's SLOs whose groups are wanted.
-    async fn slos(&self, tenant: &TenantId, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Slo>, ApiError> {
-        let groups = self.slo_groups(tenant).await?;
+    async fn slos(
+        &self,
+        tenant: &TenantId,
+        consistency: ReadConsistency,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<Vec<Slo>, ApiError> {
+        let groups = self.slo_groups(tenant, consistency).await?;
         let wanted = groups.iter().filter(|stored| is_wanted(&stored.name.group));
         Ok(wanted.filter_map(|stored| work::unmetered(|| stored.slo())).collect())
     }
@@ -141,7 +149,7 @@ impl Alerting {
     ///
     /// If no replica of the tenant's shard responds.
     pub async fn slo_exemplar_queries(&self, tenant: &TenantId) -> Result<Vec<(String, String)>, ApiError> {
-        let slos = self.slos(tenant, |_| true).await?;
+        let slos = self.slos(tenant, ReadConsistency::LeaderOrReplica, |_| true).await?;
         Ok(slos.iter().map(|slo| (slo.id(), work::unmetered(|| slo.exemplar_query()))).collect())
     }
 
@@ -269,19 +277,25 @@ pub(super) async fn list(
     let wanted = ["service", "name"].map(|name| params.get(name));
     let is_wanted =
         |id: &str| id.split('/').zip(wanted).all(|(part, wanted)| wanted.is_none_or(|wanted| wanted == part));
-    let slos = alerting.slos(&tenant.id, is_wanted).await?;
+    let slos = alerting.slos(&tenant.id, requested_consistency(&params), is_wanted).await?;
     alerting.evaluation.limiter.charge(&charge, slos.len());
-    let (reports, _) =
+    let (reports, mut missing) =
         alerting.client.call_all::<Vec<GroupReport>>(&AlertingRequest::States(tenant.id.clone())).await?;
     let reports = reports.iter().flatten().filter(|report| report.name.namespace == SLO_NAMESPACE);
     let reports: BTreeMap<&str, &GroupReport> = reports.map(|report| (&*report.name.group, report)).collect();
+    // Without its report, an SLO would not show that it fires.
+    if slos.iter().all(|slo| reports.contains_key(&*slo.id())) {
+        missing.clear();
+    }
+    params.check_complete(&missing)?;
+
     let time = time.unwrap_or_else(|| alerting.now());
     let statuses: Vec<_> = slos
         .iter()
         .map(|slo| alerting.slo_status((&tenant.id, &caller), (slo, reports.get(&*slo.id()).copied()), time))
         .collect();
     let slos: Vec<SloStatus> = futures::stream::iter(statuses).buffered(QUERY_CONCURRENCY).collect().await;
-    Ok(success_of(&SloStatuses { slos }, &Warnings::default()))
+    Ok(success_of(&SloStatuses { slos }, &Warnings { missing, ..Warnings::default() }))
 }
 
 /// `GET /api/v1/slos/{service}/{name}`: the definition, in Sloth's format.
@@ -289,9 +303,10 @@ pub(super) async fn show(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
     Path(path): Path<SloPath>,
+    params: Params,
 ) -> Result<Response, ApiError> {
     let id = path.id();
-    let groups = alerting.slo_groups(&tenant.id).await?;
+    let groups = alerting.slo_groups(&tenant.id, requested_consistency(&params)).await?;
     let stored = groups.iter().find(|stored| stored.name.group == id).ok_or_else(|| path.not_found())?;
     let slo = work::unmetered(|| stored.slo()).ok_or_else(|| path.not_found())?;
     Ok(tagged_yaml(slo.to_yaml(), &stored.document))

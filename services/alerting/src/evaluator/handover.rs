@@ -4,10 +4,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use saturn_ruler::rules::{GroupState, RemovedRules, RuleGroup, relabeled_alerts};
+use saturn_model::TimestampMs;
+use saturn_promql::{SampleValue, Value, quote};
+use saturn_ruler::rules::{
+    GroupState, RemovedRules, Rule, RuleGroup, RuleKind, RuleQueryResult, RuleSnapshot, relabeled_alerts,
+};
 
-use super::Evaluator;
+use super::{CHECKPOINT_INTERVAL_MS, Evaluator};
 use crate::error::AlertingError;
+use crate::querier::RuleQuery;
 
 /// How long a group waits for shards without a leader, which may hold a predecessor.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(15);
@@ -40,17 +45,46 @@ impl Evaluator {
         }
     }
 
+    /// After a crash, a recording rule has written more steps than its stored state says. In its own group, repeating them
+    /// changes nothing, but this group has other evaluation times. So the recorded samples decide where it continues.
+    async fn skip_recorded_steps(&self, old: &mut RuleSnapshot) {
+        let group = &self.group.rules;
+        let is_same = |rule: &&Rule| rule.kind == RuleKind::Recording && group.identity_of(rule) == old.key;
+        let Some(rule) = group.rules.iter().find(is_same) else { return };
+        if old.evaluated_until.0 + old.interval_ms > self.cursor().0 {
+            return;
+        }
+
+        let text = format!("timestamp({{__name__={}}})", quote(&rule.name));
+        let end = TimestampMs(old.evaluated_until.0 + CHECKPOINT_INTERVAL_MS + old.interval_ms);
+        let result = self.context.querier.query(self.tenant(), RuleQuery::instant(&text, end)).await;
+        let RuleQueryResult::Complete(Value::Vector(newest)) = result else { return };
+
+        let times = newest.iter().filter_map(|sample| match sample.value {
+            SampleValue::Float(seconds) => Some((seconds * 1000.0).round() as i64),
+            SampleValue::Histogram(_) => None,
+        });
+        // Rules of other groups may write the same metric, at other times.
+        let since_ms = old.evaluated_until.0;
+        let own = times.filter(|time_ms| *time_ms >= since_ms && (time_ms - since_ms) % old.interval_ms == 0);
+        old.evaluated_until = own.min().map_or(old.evaluated_until, TimestampMs);
+    }
+
     pub(super) async fn inherit_state(&self) -> Result<(), AlertingError> {
         let (group, before, began) = (&self.group.rules, self.state(), Instant::now());
         let new = group.rules.iter().zip(&before.rules).filter(|(_, state)| state.is_new());
         let keys: BTreeSet<_> = new.flat_map(|(rule, _)| group.related_keys(rule)).collect();
-        let found = loop {
+        let mut found = loop {
             let (found, is_complete) = self.context.client.find_rules(&self.stored.name, keys.clone()).await;
             if is_complete || began.elapsed() > SEARCH_TIME_MAX {
                 break found.into_iter().map(|rule| rule.snapshot).collect::<Vec<_>>();
             }
             tokio::time::sleep(SEARCH_PAUSE).await;
         };
+        for snapshot in &mut found {
+            self.skip_recorded_steps(snapshot).await;
+        }
+
         let _evaluating = self.evaluating.lock().await;
         let (mut state, budget) =
             ((*before).clone(), self.context.pool.budget(self.tenant(), self.limits()?.work()));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use saturn_proto::region::Differences;
-use saturn_ring::{TENANT_SETTING_ALIASES, TenantSetting, split_selector};
+use saturn_ring::{TenantSetting, split_selector};
 use serde_json::Value;
 
 use crate::documents::document_hash;
@@ -31,8 +31,7 @@ pub(super) fn summary(path: &str, content: &str) -> String {
 /// The name under which operators know a setting.
 fn setting_name(stored: &str) -> String {
     let (name, selector) = split_selector(stored).unwrap_or((stored, ""));
-    let alias = TENANT_SETTING_ALIASES.iter().find(|(_, aliased)| *aliased == name);
-    format!("{}{selector}", alias.map_or(name, |(alias, _)| alias))
+    format!("{}{selector}", TenantSetting::alias_of(name))
 }
 
 /// `theirs` has the hash and the summary of each document of the region `peer`.

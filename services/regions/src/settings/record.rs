@@ -3,28 +3,35 @@
 //! | path | content |
 //! |---|---|
 //! | `limits/NAME` | the tenant's own value of a setting |
-//! | `ingest` | its own ingest settings |
+//! | `ingest` | its own ingest settings, which standbys of release 0.4.0 adopt |
 //! | `blocked/PATTERN` | a blocked query |
 //! | `rule-sources/TENANT` | nothing |
 //! | `keys/ID` | a key for only this tenant, without the tenant's name |
 //! | `shared-keys/ID` | the name of a key that also covers other tenants; never adopted |
-//! | `effective/NAME` | the value in effect, which may be the cluster's default; never adopted |
+//! | `effective/NAME` | the value in effect, which may be the cluster's default (`effective.rs`) |
+//! | `effective/ingest` | the ingest settings with the keys that they inherit |
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use saturn_api::check_selectors;
-use saturn_cluster::{DocumentChanges, Serving};
-use saturn_ingest::parse_settings;
+use saturn_cluster::{DocumentChanges, Expiry, Serving};
+use saturn_ingest::{parse_settings, settings_text};
 use saturn_model::{TenantId, TenantSelector, WireError};
-use saturn_ring::{ApiKey, BlockedQuery, SHARDS, SUSPENDED, TENANT_SETTINGS, TenantChanges, TenantSetting};
+use saturn_ring::{
+    ApiKey, BlockedQuery, SHARDS, SUSPENDED, TENANT_SETTINGS, TenantChanges, TenantConfigs, TenantSetting,
+};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
+use super::effective::Adoption;
+use crate::documents::{DocumentHashes, document_hash};
 use crate::error::{Result, unless_rejected};
 use crate::state::{KeyIndex, Replicator};
 
 pub(super) const LIMITS: &str = "limits/";
+pub(super) const EFFECTIVE: &str = "effective/";
+pub(super) const EFFECTIVE_INGEST: &str = "effective/ingest";
 pub(super) const KEYS: &str = "keys/";
 /// The settings that belong to one cluster.
 const LOCAL_SETTINGS: [&str; 2] = [SHARDS, SUSPENDED];
@@ -35,6 +42,11 @@ const KEY_ID_BYTES_MAX: usize = 64;
 
 fn is_copied(name: &str) -> bool {
     TenantSetting::by_name(name).is_some() && !LOCAL_SETTINGS.contains(&name)
+}
+
+/// Whether a document is the value of a tenant setting.
+pub(super) fn is_setting(path: &str) -> bool {
+    path.starts_with(LIMITS) || path.starts_with(EFFECTIVE) && path != EFFECTIVE_INGEST
 }
 
 /// Whether a key grants nothing beyond a tenant.
@@ -54,18 +66,18 @@ impl Replicator {
 
         for setting in TENANT_SETTINGS.iter().filter(|setting| is_copied(setting.name)) {
             documents.insert(
-                format!("effective/{}", setting.name),
+                format!("{EFFECTIVE}{}", setting.name),
                 configs.value(Some(tenant), setting).to_string(),
             );
         }
-        documents.insert("effective/ingest".to_owned(), configs.ingest(Some(tenant)).to_owned());
+        documents.insert(EFFECTIVE_INGEST.to_owned(), effective_ingest(&configs, tenant)?);
+        for rule in configs.blocked_queries(Some(tenant)) {
+            documents.insert(format!("blocked/{}", rule.pattern), json!(rule).to_string());
+        }
 
         let Some(record) = configs.records.get(tenant) else { return Ok(documents) };
         for (name, value) in record.settings.iter().filter(|(name, _)| is_copied(name)) {
             documents.insert(format!("{LIMITS}{name}"), value.to_string());
-        }
-        for rule in &record.blocked_queries {
-            documents.insert(format!("blocked/{}", rule.pattern), json!(rule).to_string());
         }
         documents.extend(
             record.rule_sources.iter().map(|source| (format!("rule-sources/{source}"), String::new())),
@@ -101,20 +113,39 @@ impl Replicator {
     }
 }
 
+fn effective_ingest(configs: &TenantConfigs, tenant: &TenantId) -> Result<String> {
+    if configs.records.get(tenant).is_none_or(|record| record.ingest.is_empty()) {
+        return Ok(configs.ingest(None).to_owned());
+    }
+    Ok(settings_text(configs, tenant, |_| true).map_err(|error| WireError::Invalid(error.to_string()))?)
+}
+
+/// Whether the tenant's ingest file is empty, or was adopted from the peer's documents `before`.
+pub(super) fn follows_ingest(configs: &TenantConfigs, tenant: &TenantId, before: &DocumentHashes) -> bool {
+    let own = configs.records.get(tenant).map_or("", |record| &record.ingest);
+    let was = |path: &str| before.get(path) == Some(&document_hash(path, own));
+    own.is_empty() || was(EFFECTIVE_INGEST) || was("ingest")
+}
+
+/// Whether the peer has ingest settings that this region has seen but not adopted, although it has none for the tenant.
+pub(super) fn lacks_ingest(configs: &TenantConfigs, tenant: &TenantId, before: &DocumentHashes) -> bool {
+    let differs = |text| before.get(EFFECTIVE_INGEST) != Some(&document_hash(EFFECTIVE_INGEST, text));
+    configs.records.get(tenant).is_none_or(|record| record.ingest.is_empty())
+        && !before.contains_key("ingest")
+        && differs("")
+        && differs(configs.ingest(None))
+}
+
 fn decode<T: DeserializeOwned>(content: &str) -> Result<T> {
     Ok(serde_json::from_str(content).map_err(|error| WireError::Invalid(error.to_string()))?)
 }
 
-/// Applies changes of the primary.
+/// Applies the primary's changes of documents other than settings.
 pub(super) async fn adopt(serving: &Serving, tenant: &TenantId, changes: DocumentChanges) -> Result<()> {
-    let mut limits = TenantChanges::new();
     for (path, content) in &changes {
         let content = content.as_deref();
         let outcome = match path.split_once('/').unwrap_or((path, "")) {
-            ("limits", name) if is_copied(name) => {
-                content.map(decode).transpose().map(|value| _ = limits.insert(name.to_owned(), value))
-            }
-            ("ingest", _) => adopt_ingest(serving, tenant, content.unwrap_or_default()).await,
+            ("effective", "ingest") => adopt_ingest(serving, tenant, content.unwrap_or_default()).await,
             ("blocked", pattern) => adopt_blocked_query(serving, tenant, pattern, content).await,
             ("rule-sources", source) => adopt_rule_source(serving, tenant, source, content.is_some()).await,
             ("keys", id) => adopt_key(serving, tenant, id, content).await,
@@ -122,18 +153,44 @@ pub(super) async fn adopt(serving: &Serving, tenant: &TenantId, changes: Documen
         };
         unless_rejected(outcome)?;
     }
+    Ok(())
+}
+
+/// Applies the primary's changes of the tenant's own settings, and follows its values in effect.
+pub(super) async fn adopt_limits(
+    serving: &Serving,
+    adoption: &Adoption<'_>,
+    changes: DocumentChanges,
+) -> Result<()> {
+    let mut limits = TenantChanges::new();
+    for (path, content) in &changes {
+        if let Some(name) = path.strip_prefix(LIMITS).filter(|name| is_copied(name)) {
+            let value = content.as_deref().map(decode).transpose();
+            unless_rejected(value.map(|value| _ = limits.insert(name.to_owned(), value)))?;
+        }
+    }
+    let mut limits = adoption.complete(limits);
+    limits.retain(|name, _| is_copied(name));
 
     let (interdependent, others): (TenantChanges, TenantChanges) =
         limits.into_iter().partition(|(name, _)| INTERDEPENDENT_SETTINGS.contains(&name.as_str()));
     for some in [others, interdependent].into_iter().filter(|some| !some.is_empty()) {
-        unless_rejected(serving.cluster.set_tenant(Some(tenant.clone()), some).await.map_err(Into::into))?;
+        // The primary's operator has agreed to what expires.
+        let outcome =
+            serving.cluster.set_tenant(Some(adoption.tenant.clone()), some, Expiry::Confirmed).await;
+        unless_rejected(outcome.map_err(Into::into))?;
     }
     Ok(())
 }
 
 async fn adopt_ingest(serving: &Serving, tenant: &TenantId, text: &str) -> Result<()> {
     parse_settings(text).map_err(|error| WireError::Invalid(error.to_string()))?;
-    Ok(serving.cluster.set_ingest(Some(tenant.clone()), text).await?)
+    let configs = serving.coordinator.tenants();
+    if effective_ingest(&configs, tenant)? == text {
+        return Ok(());
+    }
+    let own = if configs.ingest(None) == text { "" } else { text };
+    Ok(serving.cluster.set_ingest(Some(tenant.clone()), own, Expiry::Confirmed).await?)
 }
 
 async fn adopt_blocked_query(

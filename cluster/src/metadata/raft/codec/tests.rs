@@ -21,7 +21,7 @@ use crate::membership::metadata_version::MetadataVersion;
 
 /// The golden file of each metadata version, which every later release must read. Each line has a name and
 /// the encoded bytes.
-const GOLDEN: [&str; 13] = [
+const GOLDEN: [&str; 14] = [
     "testdata/metadata/level-0.txt",
     "testdata/metadata/level-1.txt",
     "testdata/metadata/level-2.txt",
@@ -35,6 +35,7 @@ const GOLDEN: [&str; 13] = [
     "testdata/metadata/level-10.txt",
     "testdata/metadata/level-11.txt",
     "testdata/metadata/level-12.txt",
+    "testdata/metadata/level-13.txt",
 ];
 
 fn node(name: &str) -> NodeId {
@@ -144,7 +145,7 @@ fn key() -> ApiKey {
     ApiKey {
         name: "Prometheus of team B".into(),
         grant: Grant {
-            scopes: AccessScope::ALL.into(),
+            scopes: [AccessScope::Read, AccessScope::Write, AccessScope::Rules, AccessScope::Admin].into(),
             tenants: Some(tenants.into()),
             selectors: Vec::new(),
             tenant_label: None,
@@ -164,7 +165,8 @@ fn key_with_settings() -> ApiKey {
 
 /// The commands that version 3 added.
 fn commands_about_keys() -> Vec<MetaCommand> {
-    let all = ApiKey { grant: Grant::everything(), expires_ms: None, former: None, ..key() };
+    let all =
+        ApiKey { grant: Grant { tenants: None, ..key().grant }, expires_ms: None, former: None, ..key() };
     let changes = [
         KeyChange::Create(key()),
         KeyChange::Create(all),
@@ -188,7 +190,7 @@ fn blocked_query() -> BlockedQuery {
     BlockedQuery { pattern: "a.*".into(), is_regex: true, reason: "b".into() }
 }
 
-/// The commands that versions 7 to 12 added.
+/// The commands that versions 7 to 13 added.
 fn later_commands(version: u32) -> Vec<MetaCommand> {
     let tenant = TenantId::new("demo").expect("valid");
     let restricted = ApiKey { grant: Grant { selectors: vec!["{a='b'}".into()], ..key().grant }, ..key() };
@@ -203,6 +205,13 @@ fn later_commands(version: u32) -> Vec<MetaCommand> {
         (8, MemberChange::ControlTenant(TenantControl::FinishDeletion(tenant.clone()))),
         (11, MemberChange::ChangeRegions(RegionChange::SetRegion("us".into(), Some(region())))),
         (12, MemberChange::ChangeKey("k8".into(), KeyChange::Create(mapping))),
+        (
+            13,
+            MemberChange::ChangeKey(
+                "k9".into(),
+                KeyChange::Create(ApiKey { grant: Grant::everything(), ..key() }),
+            ),
+        ),
         (
             11,
             MemberChange::ChangeRegions(RegionChange::SetReplication(tenant.clone(), Some(1), replication())),
