@@ -1,6 +1,7 @@
 # -- Number of storage nodes. If you lower it, the upgrade first drains the nodes that it removes.
 replicas: 3
-# -- Allows a lower `replicas` value although the cluster cannot be reached to drain its nodes.
+# -- Allows a lower `replicas` value although the cluster cannot be reached to drain its nodes, also in an install
+# over retained volumes.
 drained: false
 # -- Number of nodes that store each sample: 1, 3 or 5. A higher value is applied. To lower it, also run
 # `saturnctl ring replication`.
@@ -55,8 +56,9 @@ keys: {}
 controller:
   # -- Runs the pod that applies tenants and keys, and forgets removed nodes.
   enabled: true
-  # -- Recommended. Lets the controller restart pods by zone, guard evictions and scale-downs, and expand volumes.
-  managePods: false
+  # -- Lets the controller restart pods by zone, guard evictions and scale-downs, and expand volumes. Set it to
+  # false only if the controller may not delete pods.
+  managePods: true
   # -- Maximum number of pods that restart together. 0 stands for a whole zone.
   podsPerStep: 0
   # -- Deletes the settings, keys, rules and dashboards that are removed from the values.
@@ -76,7 +78,7 @@ tls:
   optional: false
 
 storage:
-  # -- Volume size per node. With `controller.managePods`, you can raise it later. Volumes never shrink.
+  # -- Volume size per node. You can raise it later. Volumes never shrink.
   size: 50Gi
   # -- Storage class. If empty, the default storage class is used.
   class: ""
@@ -176,9 +178,10 @@ monitoring:
   # -- If set, each namespace has its own tenant for its series, rules and dashboards: this text, and its name.
   namespaceTenantPrefix: ""
   spool:
-    # -- Size of each scraper's volume for unsent samples, such as 2Gi. If empty, they are lost with the pod.
-    size: ""
-    # -- Its storage class. If empty, the default one.
+    # -- Size of each scraper's volume for unsent samples, such as 4Gi. `auto`: 2Gi if the release has the
+    # database, or else no volume. If empty, there is no volume.
+    size: auto
+    # -- Its storage class. If empty, the default one, or with the size `auto` that of the nodes.
     class: ""
   # -- Additional configuration of the scrapers: {agent: {series_limit: 1000000}, scrape_configs: [...]}.
   config: {}
@@ -261,7 +264,8 @@ serviceMonitor:
   enabled: false
   interval: 30s
   labels: {}
-  # -- Secret with an API key that can read all tenants: {name: ..., key: ...}.
+  # -- Secret with an API key of the scope `metrics`: {name: ..., key: ...}. If empty, the controller creates the
+  # key `service-monitor`.
   apiKey: {}
 
 prometheusRule:

@@ -10,6 +10,8 @@ datasources:
     url: ${SATURN_URL}
     jsonData:
       httpMethod: POST
+      # During an outage, panels show the available data with a warning.
+      customQueryParameters: partial_response=true
       # Makes Grafana use the ruler API, so that rules are editable.
       prometheusType: Mimir
       manageAlerts: true

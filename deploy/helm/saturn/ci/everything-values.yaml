@@ -71,7 +71,6 @@ extraObjects:
     kind: ConfigMap
     metadata: {name: "{{ .Release.Name }}-more"}
     data: {a: b}
-controller: {managePods: true}
 imports:
   thanos:
     args: [prometheus-blocks, /blocks, --tenant=platform]

@@ -12,7 +12,7 @@ keys: {}
 imports: {}
 controller:
   enabled: true
-  managePods: false
+  managePods: true
   podsPerStep: 0
   prune: true
   resources:
@@ -43,7 +43,7 @@ monitoring:
     limits: {memory: 1Gi}
   trustedNamespaces: []
   namespaceTenantPrefix: ''
-  spool: {size: '', class: ''}
+  spool: {size: auto, class: ''}
   dashboards: {enabled: false, selector: grafana_dashboard=1}
   monitors: {enabled: true, probes: false, scrapeConfigs: false, selector: '', readSecrets: false, readFiles: false}
   rules:

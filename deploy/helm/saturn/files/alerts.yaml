@@ -72,7 +72,7 @@ groups:
         labels: {severity: page}
         annotations:
           summary: Acknowledged samples may be lost in {{ $value }} time ranges
-          description: Node {{ $labels.instance }} lacks samples of which neither another replica nor the archive has an intact copy. Queries of these times warn.
+          description: Node {{ $labels.instance }} lacks samples of which neither another replica nor the archive has an intact copy. Queries of these times fail.
           runbook_url: docs/alerts.md#saturndatalost
 
       # No impact yet.

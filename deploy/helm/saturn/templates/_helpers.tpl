@@ -214,7 +214,7 @@ subjects:
 {{- $name := include "saturn.fullname" . -}}
 {{- $url := include "saturn.url" . -}}
 {{- $alerts := printf "%s-alerts" $name -}}
-{{- $queries := merge (dict "prometheusType" "Mimir" "manageAlerts" true "alertmanagerUid" $alerts) $json -}}
+{{- $queries := merge (dict "customQueryParameters" "partial_response=true" "prometheusType" "Mimir" "manageAlerts" true "alertmanagerUid" $alerts) $json -}}
 {{- $source := dict "name" $name "type" "prometheus" "access" "proxy" "url" $url "jsonData" $queries "secureJsonData" $secure -}}
 {{- $notify := merge (dict "implementation" "mimir") (omit $json "httpMethod") -}}
 {{- $receiver := dict "name" $alerts "uid" $alerts "type" "alertmanager" "access" "proxy" "url" (printf "%s/am" $url) "jsonData" $notify "secureJsonData" $secure -}}

@@ -2,6 +2,19 @@
 {{- define "saturn.complete" -}}
 {{- include "saturn.fill" (list .Values (.Files.Get "files/added-values.yaml" | fromYaml)) -}}
 {{- if .Values.monitoring.enabled }}{{ $_ := set .Values.agent "enabled" true }}{{ end -}}
+{{- $spool := .Values.monitoring.spool -}}
+{{- if eq $spool.size "auto" -}}
+{{- /* A cluster that runs only agents may have no storage class. */ -}}
+{{- $_ := set $spool "size" (.Values.server.enabled | ternary "2Gi" "") -}}
+{{- $_ := set $spool "class" ($spool.class | default .Values.storage.class) -}}
+{{- end -}}
+{{- if and .Values.serviceMonitor.enabled (not .Values.serviceMonitor.apiKey) .Values.server.enabled .Values.controller.enabled -}}
+{{- $keys := merge dict .Values.keys (dict "service-monitor" (dict "scopes" (list "metrics"))) -}}
+{{- $key := get $keys "service-monitor" -}}
+{{- $secret := $key.existingSecret | default (printf "%s-key-service-monitor" (include "saturn.fullname" .)) -}}
+{{- $_ := set .Values "keys" $keys -}}
+{{- $_ := set .Values.serviceMonitor "apiKey" (dict "name" $secret "key" ($key.existingSecretKey | default "key")) -}}
+{{- end -}}
 {{- with .Values.preset -}}
 {{- $preset := get ($.Files.Get "files/presets.yaml" | fromYaml) . -}}
 {{- if eq (toJson $.Values.resources) `{"limits":{"memory":"4Gi"},"requests":{"cpu":"500m","memory":"2Gi"}}` }}{{ $_ := set $.Values "resources" $preset.resources }}{{ end -}}

@@ -30,9 +30,9 @@ rules:
   {{- end }}
   - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ include "saturn.fullname" . }}], verbs: [get, patch]}
   - {apiGroups: [""], resources: [pods], verbs: [list]}
+  - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list, patch]}
   {{- if include "saturn.managesPods" . }}
   - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ include "saturn.fullname" . }}], verbs: [delete]}
-  - {apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list, patch]}
   {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
