@@ -42,6 +42,17 @@ const GLOBAL_PATHS =
 /** The other endpoints that queries across tenants need. */
 const FEDERATED_PATHS = /^api\/v1\/(explain_query|search\/)/;
 
+/** The other reads that can be incomplete. */
+const LISTING_PATHS =
+  /^api\/v1\/(search\/.+|rules|alerts(\/history)?|alert\/.+|annotations|marks|slos|dashboards(\/[^/]+)?)$/;
+
+/** Asks for the available data during an outage. Pages show the warning that comes with it. */
+function encodeRead(path: string, parameters: Parameters): URLSearchParams {
+  const form = encodeForm(parameters);
+  if (GLOBAL_PATHS.test(path) || LISTING_PATHS.test(path)) form.set('partial_response', 'true');
+  return form;
+}
+
 /** Sends a request. A response other than 2xx is thrown as an `ApiError`. */
 export async function send(path: string, options: RequestInit = {}): Promise<Response> {
   const headers = new Headers(options.headers);
@@ -99,7 +110,7 @@ export async function get<T>(
   parameters: Parameters = {},
   signal?: AbortSignal,
 ): Promise<ApiResponse<T>> {
-  const query = encodeForm(parameters).toString();
+  const query = encodeRead(path, parameters).toString();
   return parseResponse(await send(query ? `${path}?${query}` : path, { signal }));
 }
 
@@ -109,7 +120,7 @@ export async function getLines(
   parameters: Parameters,
   signal?: AbortSignal,
 ): Promise<SearchLine[]> {
-  const text = await (await send(`${path}?${encodeForm(parameters)}`, { signal })).text();
+  const text = await (await send(`${path}?${encodeRead(path, parameters)}`, { signal })).text();
   return text
     .trim()
     .split('\n')
@@ -122,7 +133,8 @@ export async function post<T>(
   parameters: Parameters = {},
   signal?: AbortSignal,
 ): Promise<ApiResponse<T>> {
-  return parseResponse(await send(path, { method: 'POST', body: encodeForm(parameters), signal }));
+  const body = GLOBAL_PATHS.test(path) ? encodeRead(path, parameters) : encodeForm(parameters);
+  return parseResponse(await send(path, { method: 'POST', body, signal }));
 }
 
 /** Sends a JSON request, for example to the Alertmanager API, and returns the parsed response. */

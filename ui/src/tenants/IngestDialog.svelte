@@ -1,11 +1,12 @@
 <!-- Dialog that edits the tenant's ingest settings, without overwriting a change that the user has not seen. -->
 <script lang="ts">
-  import { get, post } from '../api/client';
+  import { get } from '../api/client';
   import Dialog from '../components/Dialog.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
   import YamlEditor from '../components/YamlEditor.svelte';
   import { currentTenant } from '../session.svelte';
   import { isConflict } from './conflict';
+  import { postWithConsent } from './expiry';
 
   let { onclose, onsaved }: { onclose: () => void; onsaved: () => void } = $props();
 
@@ -22,7 +23,8 @@
 
   async function save(text: string): Promise<void> {
     try {
-      await post(path, { ...(text ? { text } : { reset: 'true' }), expect_text: stored });
+      const change = { ...(text ? { text } : { reset: 'true' }), expect_text: stored };
+      if ((await postWithConsent<string>(path, change)) === undefined) throw new Error('Nothing was saved.');
     } catch (error) {
       if (!isConflict(error)) throw error;
       await load();

@@ -18,6 +18,8 @@
     write: 'send samples, as Prometheus does',
     rules: 'edit rules, silences and dashboards',
     admin: 'manage agents and delete data',
+    metrics: 'scrape the metrics of the nodes',
+    alerts: 'post alerts to the Alertmanager',
   };
 
   let keys = $state.raw<KeyReport[]>();
@@ -34,6 +36,7 @@
   let tenantLabel = $state('');
   let tenantPrefix = $state('');
   const hasTenantLabel = $derived(scopes.includes('write') && tenantLabel.trim() !== '');
+  const isForCluster = $derived(scopes.length === 1 && scopes[0] === 'metrics');
   const isReadOnly = $derived(scopes.length === 1 && scopes[0] === 'read');
 
   async function refresh(): Promise<void> {
@@ -51,7 +54,7 @@
       const parameters = {
         name,
         scope: scopes,
-        tenant: tenant || undefined,
+        tenant: (!isForCluster && tenant) || undefined,
         all_tenants: tenant ? undefined : 'true',
         expires: expires || undefined,
         selector: (isReadOnly && selector.trim()) || undefined,
@@ -155,7 +158,9 @@
               {scope} <span class="quiet">{help}</span>
             </label>{/each}
         </fieldset>
-        <label class="field">Tenant (empty: all) <input bind:value={tenant} /></label>
+        {#if !isForCluster}
+          <label class="field">Tenant (empty: all) <input bind:value={tenant} /></label>
+        {/if}
         {#if scopes.includes('write')}
           <label class="field">
             Label that chooses where each series goes (empty: none)

@@ -19,7 +19,6 @@
     post<RecommendationPreview>(`api/v1/admin/recommendations/${encodeURIComponent(currentTenant())}`, {
       metric: metrics,
       retain_input: dropsInput ? '0' : undefined,
-      retain_input_if_possible: 'true',
       confirm,
     });
 

@@ -23,6 +23,7 @@
   <p>
     The recommendations save <b>{describeSaving(report)}</b>.
     {#if report.since}Queries are recorded since {localTime(Date.parse(report.since) / 1000)}.{/if}
+    {#if !report.coversPeriod}That is less than the whole period, so only selected metrics are dropped.{/if}
   </p>
   {#if session.caller?.operates}
     <button class="primary" onclick={() => (previewed = [...selected])}>

@@ -1,13 +1,13 @@
 <!-- Table that edits some of the tenant's settings. Settings without an override use the value for all tenants. -->
 <script lang="ts">
   import type { TenantReport, TenantSettingReport } from '#api';
-  import { get, post, describeError, type Parameters } from '../api/client';
+  import { get, describeError, type Parameters } from '../api/client';
   import Notice from '../components/Notice.svelte';
   import ScrollArea from '../components/ScrollArea.svelte';
   import { currentTenant } from '../session.svelte';
-  import { parseDuration } from '../time.svelte';
   import { guardChanges } from '../unsaved';
   import { isConflict } from './conflict';
+  import { postWithConsent } from './expiry';
 
   let { isRetention }: { isRetention: boolean } = $props();
 
@@ -25,19 +25,6 @@
     all.find((one) => one.name === name)?.value ?? '';
   $effect(() => guardChanges(() => edited !== '' && value !== valueOf(settings, edited)));
 
-  /** Asks before a change that deletes samples. */
-  async function confirmRetention(change: Parameters): Promise<boolean> {
-    const { data } = await post<TenantReport>(path, { ...change, dry_run: 'true' });
-    // Series whose own retention is removed get that of the tenant.
-    const effective = (all: TenantSettingReport[], name: string) =>
-      valueOf(all, name) || valueOf(all, name.split('{')[0]!);
-    const seconds = (all: TenantSettingReport[], name: string) =>
-      parseDuration(effective(all, name)) ?? Infinity;
-    const shorter = shown.filter(({ name }) => seconds(data.settings, name) < seconds(settings, name));
-    const list = shorter.map(({ name }) => `${name} to ${effective(data.settings, name)}`).join(', ');
-    return !shorter.length || confirm(`This shortens ${list}. Older samples will be deleted. Continue?`);
-  }
-
   async function load(): Promise<void> {
     try {
       settings = (await get<TenantReport>(path)).data.settings;
@@ -52,8 +39,9 @@
     const request = { ...change, expect: `${name}=${expected}` };
     [errorMessage, conflict] = ['', ''];
     try {
-      if (isRetention && !(await confirmRetention(request))) return;
-      settings = (await post<TenantReport>(path, request)).data.settings;
+      const saved = await postWithConsent<TenantReport>(path, request);
+      if (!saved) return;
+      settings = saved.settings;
       if (edited === name) edited = '';
     } catch (error) {
       if (!isConflict(error)) return void (errorMessage = describeError(error));
