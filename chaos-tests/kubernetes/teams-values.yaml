@@ -4,4 +4,3 @@ monitoring:
   trustedNamespaces: [metrics]
   monitors: {probes: true, scrapeConfigs: true}
   dashboards: {enabled: true}
-  spool: {size: 1Gi}

@@ -3,6 +3,8 @@ monitoring: {enabled: true, interval: 15s}
 alerting: {privateNetworks: [172.31.0.254/32]}
 keys:
   reader: {scopes: [read], tenants: [kubernetes]}
+  # The nodes accept this scope only once all are upgraded.
+  prometheus: {scopes: [metrics]}
 tenants:
   kubernetes:
     settings: {retention: 90d}

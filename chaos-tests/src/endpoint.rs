@@ -237,8 +237,10 @@ impl Endpoint {
         self.run_query("/api/v1/query_range", &form).await
     }
 
+    /// Accepts a partial result, as a dashboard does. [`QueryResponse::complete`] rejects it.
     async fn run_query(&self, path: &str, form: &[(&str, String)]) -> Result<QueryResponse> {
-        let response = self.send(self.request("POST", path)?.form(form)).await?;
+        let request = self.request("POST", path)?.query(&[("partial_response", "true")]);
+        let response = self.send(request.form(form)).await?;
         ensure!(
             response.status == 200,
             "{form:?} at {}: status {}: {}",

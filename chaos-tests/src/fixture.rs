@@ -1,10 +1,11 @@
-//! Compatibility fixtures: the stored data of one format version (three data directories, an archive and an
-//! agent's spool), and the responses that the version gave.
+//! Compatibility fixtures: the stored data of one release (three data directories, a standby region, an archive and an
+//! agent's spool), and the responses that the release gave. Early releases lack some of these parts.
 //!
-//! `make fixture` writes one with the binaries of that version, and `tests/it/compatibility/` opens all of them. Nothing in a fixture
+//! `make fixture` writes one with the binaries of that release, and `tests/it/compatibility/` opens all of them. Nothing in a fixture
 //! expires, so the tests give the same result in later years.
 
 pub mod services;
+pub mod standby;
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
@@ -49,6 +50,14 @@ pub struct RecordedResponse {
 pub struct FixtureContents {
     /// Responses about samples, rules, silences, dashboards, tenants and keys.
     pub recorded: Vec<RecordedResponse>,
+    /// `None` for release 0.1, which had only samples: no archive, spool, keys or rules.
+    #[serde(flatten)]
+    pub services: Option<ServiceContents>,
+}
+
+/// What the clients of a fixture's services need.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ServiceContents {
     /// An API key that may read [`TENANT`].
     pub key: String,
     /// An API key that was revoked.
@@ -59,11 +68,21 @@ pub struct FixtureContents {
     pub spooled_sum: f64,
 }
 
+fn write_secret(dir: &Path, name: &str, secret: &str) -> Result<PathBuf> {
+    let file = dir.join(name);
+    std::fs::write(&file, secret)?;
+    std::fs::set_permissions(&file, Permissions::from_mode(0o600))?;
+    Ok(file)
+}
+
+fn encryption_flag(dir: &Path) -> Result<String> {
+    let key = write_secret(dir, "encryption.key", "the secret of the disks under test")?;
+    Ok(format!("--storage.encryption-key-file={}", key.display()))
+}
+
 /// Returns the options of a cluster whose archive and archive key are in `dir`.
 pub fn options(dir: &Path) -> Result<ClusterOptions> {
-    let key = dir.join("archive.key");
-    std::fs::write(&key, "the secret of an archive under test")?;
-    std::fs::set_permissions(&key, Permissions::from_mode(0o600))?;
+    let key = write_secret(dir, "archive.key", "the secret of an archive under test")?;
     let extra_args = vec![
         "--cluster.shards=4".to_owned(),
         "--web.enable-admin-api".to_owned(),
@@ -74,9 +93,26 @@ pub fn options(dir: &Path) -> Result<ClusterOptions> {
     Ok(ClusterOptions { nodes: NODES, with_secret: true, extra_args, ..ClusterOptions::default() })
 }
 
-/// Returns the data directories in a fixture's directory.
-pub fn data_dirs(dir: &Path) -> Vec<PathBuf> {
-    (1..=NODES).map(|number| dir.join(format!("node-{number}"))).collect()
+/// Starts the cluster whose data directories are in `dir`. In a fixture with a standby, all but the first are encrypted.
+pub async fn start(dir: &Path) -> Result<Cluster> {
+    let data_dirs = (1..=NODES).map(|number| dir.join(format!("node-{number}"))).collect();
+    let mut options = ClusterOptions { data_dirs, ..options(dir)? };
+    // The time since the fixture was made is an outage, after which rules would wait for buffered samples.
+    options.extra_args.push("--alerting.backlog-wait=0".to_owned());
+
+    let mut cluster = Cluster::new(options)?;
+    // The nodes warn of that outage.
+    cluster.tolerate(LogTolerance::Warnings);
+    if standby::exists(dir) {
+        for index in 0..NODES {
+            cluster.add_arg(index, format!("--cluster.region={}", standby::HOME));
+        }
+        for index in 1..NODES {
+            cluster.add_arg(index, encryption_flag(dir)?);
+        }
+    }
+    cluster.restart_all().await?;
+    Ok(cluster)
 }
 
 /// The configuration of an agent that delivers its spool to `url`.
@@ -192,7 +228,7 @@ async fn fill(cluster: &Cluster, first_ms: i64) -> Result<()> {
         shop.send(request.header("authorization", cluster.operator_authorization()?)).await?.status == 204,
         "the deletion failed"
     );
-    old(&["retention=3d", "retention_half_hours=forever", "retention_quarter_days=forever"])?;
+    old(&["retention=3d", "retention_half_hours=forever", "retention_quarter_days=forever", "--yes"])?;
     for index in 0..NODES {
         eventually("the old days are archived and downsampled", LIMIT, async || {
             tokio::time::sleep(Duration::from_secs(2)).await;
@@ -290,30 +326,28 @@ async fn write_spool(dir: &Path, first_ms: i64) -> Result<(i64, f64)> {
     Ok((first_ms + 10 * MINUTE, 110.0))
 }
 
-/// Kills the cluster's nodes, and returns the name of the fixture for its format versions.
-pub fn stop_and_name(cluster: &mut Cluster) -> Result<String> {
-    let history = cluster.saturnctl(0, &["ring", "history"])?;
-    let (_, version) =
-        history.rsplit_once("metadata level ").context("the history names no metadata level")?;
-    let version: String = version.chars().take_while(char::is_ascii_digit).collect();
-    cluster.kill9_all()?;
-    let stats =
-        ["-o", "json", "storage", "stats", &cluster.nodes()[0].data_dir.to_string_lossy()].map(str::to_owned);
-    let stats: Value = serde_json::from_str(&cluster.saturnctl(0, &stats.each_ref().map(String::as_str))?)?;
-    Ok(format!("storage-{}-metadata-{version}.tar.gz", stats["formatVersion"]))
+/// The name of a release's fixture.
+pub fn file_name(release: &str) -> String {
+    format!("release-{release}.tar.gz")
 }
 
-/// Writes the fixture of the binaries under test into the directory `out`, and returns its file. By default, it is named after their format
-/// versions.
-pub async fn write(out: &Path, name: Option<&str>) -> Result<PathBuf> {
+/// Writes the fixture of the binaries under test into the directory `out`, and returns its file.
+pub async fn write(out: &Path, release: &str) -> Result<PathBuf> {
+    let file = out.join(file_name(release));
+    ensure!(!file.exists(), "{} exists: the fixture of a release never changes", file.display());
+
     let work = tempfile::tempdir()?;
-    let (dir, first_ms) = (work.path(), (now_ms() / DAY - 10) * DAY);
-    let mut cluster =
-        Cluster::start_with(ClusterOptions { data_dirs: data_dirs(dir), ..options(dir)? }).await?;
-    cluster.tolerate(LogTolerance::Warnings);
+    let dir = work.path();
+    let first_ms = (now_ms() / DAY - 10) * DAY;
+    let mut standby = standby::start(dir).await?;
+    let mut cluster = start(dir).await?;
     let [key, revoked_key] = configure(&cluster)?;
     fill(&cluster, first_ms).await?;
     services::fill(&cluster.endpoint(0, TENANT), now_ms()).await?;
+    standby::connect(&cluster, &standby).await?;
+    cluster.spawn_saturnctl(0, &["region", "replicate", TENANT, "--to", standby::STANDBY]).await??;
+    standby::wait_until_replicated(&standby).await?;
+
     let mut recorded = Vec::new();
     for (tenant, path, is_archived) in requests(first_ms) {
         let response = get(&cluster, 0, tenant, &path).await?;
@@ -323,12 +357,14 @@ pub async fn write(out: &Path, name: Option<&str>) -> Result<PathBuf> {
         );
         recorded.push(RecordedResponse { tenant: tenant.to_owned(), path, response, is_archived });
     }
-    let default_name = stop_and_name(&mut cluster)?;
-    let file = out.join(name.map_or(default_name, |name| format!("{name}.tar.gz")));
+    cluster.kill9_all()?;
+    standby.kill9_all()?;
     cluster.finish().await?;
-    ensure!(!file.exists(), "{} exists: the fixture of a format version never changes", file.display());
+    standby.finish().await?;
+
     let (spooled_ms, spooled_sum) = write_spool(dir, first_ms).await?;
-    let contents = FixtureContents { recorded, key, revoked_key, spooled_ms, spooled_sum };
+    let services = Some(ServiceContents { key, revoked_key, spooled_ms, spooled_sum });
+    let contents = FixtureContents { recorded, services };
     std::fs::write(dir.join(CONTENTS), serde_json::to_vec(&contents)?)?;
     // RocksDB's logs and options hold paths of this machine, and opening needs neither.
     let excluded = ["LOG*", "OPTIONS-*", "archive-cache", "audit"].map(|name| format!("--exclude={name}"));

@@ -156,10 +156,7 @@ impl Client {
         ensure!(self.kind == RequestKind::Listing || results.iter().all(is_right), "wrong values: {body}");
 
         let found = results.len();
-        ensure!(
-            found == PRESENT_SERIES || body["warnings"][0].is_string(),
-            "{found} results without a warning"
-        );
+        ensure!(found == PRESENT_SERIES, "a successful response has {found} results");
         Ok(())
     }
 

@@ -308,7 +308,9 @@ impl PinnedNode {
                     }
                     let mut phase = phase.lock();
                     match reply {
-                        Ok(reply) if reply.status == 429 => phase.limit = Some(reply.text),
+                        Ok(reply) if reply.text.contains("err-saturn-rate-limit") => {
+                            phase.limit = Some(reply.text)
+                        }
                         Ok(_) if is_stored => phase.accepted_times.push((at, took)),
                         Ok(_) => phase.rejected_times.push(took),
                         Err(_) => phase.lost += 1,

@@ -2,6 +2,7 @@
 
 mod aggregation;
 mod clients;
+mod conflicts;
 #[path = "../../../libs/formats/tests/it/expected.rs"]
 mod expected;
 mod failover;

@@ -77,9 +77,10 @@ async fn write(endpoint: &Endpoint, series: &[Series]) -> Result<()> {
         .await
 }
 
-/// Runs an instant query across all regions.
+/// Runs an instant query across all regions, and accepts a partial result.
 async fn query_all(endpoint: &Endpoint, query: &str) -> Result<QueryResponse> {
-    QueryResponse::parse(&endpoint.get("/api/v1/query", &[("query", query), ("regions", "*")]).await?.text)
+    let parameters = [("query", query), ("regions", "*"), ("partial_response", "true")];
+    QueryResponse::parse(&endpoint.get("/api/v1/query", &parameters).await?.text)
 }
 
 /// Checks that two regions have the same samples of a selector, and returns their number.

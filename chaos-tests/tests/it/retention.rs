@@ -1,5 +1,6 @@
 //! Tests long-term retention and downsampling.
 
+mod consent;
 mod downsampled_windows;
 pub(crate) mod downsampling;
 mod maintenance;

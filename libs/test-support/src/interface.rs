@@ -1,12 +1,13 @@
-//! The lists in `libs/test-support/public-interface/` name everything that programs outside Saturn may rely on. Nothing may leave them.
+//! The lists in `libs/test-support/public-interface/` name everything that programs outside Saturn may rely on.
 //!
-//! `make reference` adds new entries and never removes one.
+//! `make reference` adds new entries. One is removed only by hand, with an upgrade step in the changelog.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 const DIRECTORY: &str = "libs/test-support/public-interface";
-const HEADER: &str = "# `make reference` adds lines. Never remove one: released programs rely on it.\n";
+const HEADER: &str =
+    "# `make reference` adds lines. Remove one only with an upgrade step in the changelog.\n";
 
 /// Compares a list with everything that exists today.
 ///
@@ -30,7 +31,8 @@ pub fn check_observed(list: &str, current: impl IntoIterator<Item = String>) -> 
     let missing: Vec<_> = listed.difference(&current).collect();
     assert!(
         missing.is_empty(),
-        "removed from the public interface; restore them or add aliases: {missing:#?}"
+        "removed from the public interface; restore them, or give the upgrade step in the changelog and remove them from the list: \
+         {missing:#?}"
     );
     if std::env::var_os("UPDATE_EXPECT").is_none() {
         assert!(!listed.is_empty(), "{} is missing or empty", file(list).display());

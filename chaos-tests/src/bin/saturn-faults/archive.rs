@@ -137,8 +137,10 @@ impl ArchiveRun {
 
     /// Shortens the retention, so that the nodes keep only downsampled data of the old days.
     async fn evict_raw_samples(&self) -> Result<()> {
-        self.cluster
-            .saturnctl(0, &["tenant", "set", "--tenant", "old", "retention=2d", "retention_half_hours=1y"])?;
+        self.cluster.saturnctl(
+            0,
+            &["tenant", "set", "--tenant", "old", "retention=2d", "retention_half_hours=1y", "--yes"],
+        )?;
         for index in 0..3 {
             eventually("the samples have left the nodes", TIMEOUT, async || {
                 Ok(self.cluster.endpoint(index, "old").has_applied_retention().await?.then_some(()))

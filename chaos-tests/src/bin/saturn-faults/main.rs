@@ -32,7 +32,7 @@ enum Run {
         only: Vec<Fault>,
     },
     /// Stored data of the binaries in SATURN_BIN_DIR, for the compatibility tests of later versions.
-    Fixture { folder: PathBuf, name: Option<String> },
+    Fixture { folder: PathBuf, release: String },
     /// Misbehaving clients.
     Overload { file: PathBuf },
 }
@@ -43,9 +43,9 @@ fn main() -> anyhow::Result<()> {
         Run::Drill(options) => drill::execute(&options),
         Run::Excess { file } => excess::execute(&file),
         Run::Faults { file, seed, only } => faults::execute(&file, seed, &only),
-        Run::Fixture { folder, name } => {
+        Run::Fixture { folder, release } => {
             let file = tokio::runtime::Runtime::new()?
-                .block_on(saturn_chaos_tests::fixture::write(&folder, name.as_deref()))?;
+                .block_on(saturn_chaos_tests::fixture::write(&folder, &release))?;
             println!("wrote {}", file.display());
             Ok(())
         }

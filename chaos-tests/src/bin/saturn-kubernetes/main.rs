@@ -88,7 +88,7 @@ async fn lifecycle(release: &Release) -> Result<()> {
         ("config.memory.maxx=1", "maxx"),
         ("agent.config.agent.intervall=1s", "intervall"),
         ("shards=8", "shards is 8"),
-        ("storage.size=60Gi", "storage.size"),
+        ("storage.class=other", "storage.class"),
         ("alerting.quorumLossReceiver=unknown", "quorum-loss"),
     ] {
         release.check_rejected(value, named)?;
@@ -142,11 +142,12 @@ async fn lifecycle(release: &Release) -> Result<()> {
     monitoring::check_removed_host(release).await
 }
 
-/// Grows a new release from one node to three replicas, and then enables TLS.
+/// Grows a new release without managed pods from one node to three replicas, and then enables TLS.
 async fn growth(release: &Release) -> Result<()> {
     step("install one node");
     let key = "--set='keys.load.scopes={read,write},keys.load.tenants={load}'";
-    release.install(CHART, &format!("--set=image.tag=new,replicas=1,replicationFactor=1 {key}"))?;
+    let values = "--set=image.tag=new,replicas=1,replicationFactor=1,controller.managePods=false";
+    release.install(CHART, &format!("{values} {key}"))?;
     let load = Load::start(release, "http", &release.key("load")?)?;
     release.check(&load, 1).await?;
 
@@ -171,6 +172,19 @@ async fn growth(release: &Release) -> Result<()> {
     release.check(&load, 3).await?;
     until("plain HTTP is rejected", async || Ok(load.is_plain_http_retried().await?.then_some(()))).await?;
     load.finish().await?;
+
+    step("refuse an install that leaves out retained volumes");
+    release.helm("uninstall saturn --wait")?;
+    until("the pods are gone", async || {
+        Ok(release
+            .kubectl("get pods --selector=app.kubernetes.io/component=node --output=name")?
+            .is_empty()
+            .then_some(()))
+    })
+    .await?;
+    let install = release.install(CHART, "--set=image.tag=new,replicas=1,replicationFactor=1");
+    let log = release.kubectl("logs job/saturn-prepare")?;
+    ensure!(install.is_err() && log.contains("the volumes of 3 nodes"), "{log}");
     release.helm("uninstall saturn").map(drop)
 }
 

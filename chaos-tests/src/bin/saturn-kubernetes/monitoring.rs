@@ -72,7 +72,7 @@ pub(crate) async fn check(release: &Release) -> Result<()> {
     .await
 }
 
-/// Enables a tenant for each namespace, the remaining kinds of objects, and volumes for the spools.
+/// Enables a tenant for each namespace, and the remaining kinds of objects.
 pub(crate) async fn check_namespace_tenants(release: &Release) -> Result<()> {
     shell("kubectl create --filename=chaos-tests/kubernetes/teams.yaml")?;
     release.upgrade("--values=chaos-tests/kubernetes/teams-values.yaml")?;

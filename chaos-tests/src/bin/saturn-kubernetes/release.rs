@@ -13,8 +13,8 @@ use saturn_proto::report::RingReport;
 use crate::load::Load;
 
 pub(crate) const CHART: &str = "deploy/helm/saturn";
-/// The commit of version 0.3.0.
-const LAST_RELEASE: &str = "9b81a4c";
+/// The commit of version 0.4.0.
+const LAST_RELEASE: &str = "58685742";
 /// Values that let all pods fit on a small machine.
 const SMALL: &str = "--set=image.repository=localhost/saturn,shards=16,shutdownDelaySeconds=2,\
                      resources.requests.cpu=100m,resources.requests.memory=256Mi";
@@ -85,7 +85,7 @@ impl Release {
 
     pub(crate) fn upgrade(&self, values: &str) -> Result<()> {
         self.helm(&format!(
-            "upgrade saturn {CHART} --reuse-values --history-max=0 --wait --timeout=10m {values}"
+            "upgrade saturn {CHART} --reset-then-reuse-values --history-max=0 --wait --timeout=10m {values}"
         ))
         .map(drop)
     }

@@ -77,7 +77,7 @@ impl Rollouts<'_> {
     async fn upgrade(&self) -> Result<()> {
         step("upgrade six nodes");
         let outages = Outages::watch(self.release)?;
-        self.release.upgrade("--set=image.tag=new,controller.managePods=true")?;
+        self.release.upgrade("--set=image.tag=new")?;
         ensure!(self.is_rolled_out()?, "helm has not waited for the pods");
         self.release.kubectl("rollout status statefulset/saturn")?;
 

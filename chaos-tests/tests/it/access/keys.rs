@@ -97,6 +97,21 @@ async fn key_allows_only_its_scopes_and_tenants() -> Result<()> {
     ensure!(reader.post(0, "/api/v1/admin/tsdb/delete_series?match[]=mine").await? == 403);
     ensure!(admin.post(0, "/t/a/api/v1/admin/tsdb/delete_series?match[]=mine").await? == 204);
 
+    let scraper = holder(&["--scope", "metrics"])?;
+    let reader_of_all = holder(&["--scope", "read", "--all-tenants"])?;
+    ensure!(scraper.get(0, "/metrics").await?.0 == 200 && reader_of_all.get(0, "/metrics").await?.0 == 200);
+    for path in ["/t/a/api/v1/query?query=mine", "/api/v1/status/ring"] {
+        ensure!(scraper.get(0, path).await?.0 == 403, "{path}");
+    }
+
+    // A posted alert can inhibit others, so a sender of samples may post none.
+    for (scope, status) in [("write", 403), ("alerts", 200), ("rules", 200)] {
+        let endpoint =
+            cluster.endpoint(0, "a").with_key(&create(&cluster, &["--scope", scope, "--tenant", "a"])?);
+        let alerts = serde_json::json!([{"labels": {"alertname": "A"}}]);
+        endpoint.post_json("/api/v2/alerts", &alerts).await?.check(status, "")?;
+    }
+
     // A page of another site cannot use the credentials that a browser sends automatically.
     let foreign = Client::new().post(format!("{}/api/v1/admin/repair", cluster.url(0)));
     let foreign = foreign.bearer_auth(&admin.key).header("Sec-Fetch-Site", "cross-site").send().await?;

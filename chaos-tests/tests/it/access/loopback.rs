@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, LogTolerance, eventually};
+use saturn_proto::operator::{LOOPBACK_SECRET, authorization};
 use serde_json::json;
 
+use super::keys;
 use crate::alerting::{WebhookReceiver, configure};
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -53,6 +55,30 @@ async fn other_sites_are_rejected_until_they_are_allowed() -> Result<()> {
         ensure!(cors_origin(&other, method).await?.is_none());
     }
     write(&reader).await?.check(403, "--http.allowed-origins")?;
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn the_visitors_of_a_proxy_need_a_key_once_the_cluster_has_one() -> Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    let visitor =
+        |cluster: &Cluster| cluster.endpoint(0, "shop").with_header("X-Forwarded-For", "203.0.113.7");
+    let labels =
+        async |endpoint: Endpoint, status| endpoint.get("/api/v1/labels", &[]).await?.check(status, "");
+    labels(visitor(&cluster), 200).await?;
+    let as_operator = visitor(&cluster).with_header("Authorization", &authorization(LOOPBACK_SECRET));
+    ensure!(as_operator.get("/api/v1/admin/keys", &[]).await?.status == 401, "the default secret is public");
+
+    let key = keys::create(&cluster, &["--scope", "read", "--tenant", "shop"])?;
+    labels(visitor(&cluster), 401).await?;
+    labels(visitor(&cluster).with_header("Authorization", "Basic c2hvcDo="), 401).await?;
+    labels(visitor(&cluster).with_key(&key), 200).await?;
+    labels(cluster.endpoint(0, "shop"), 200).await?;
+    cluster.saturnctl(0, &["key", "revoke", keys::id(&key)?])?;
+    labels(visitor(&cluster), 401).await?;
+
+    restart_with(&mut cluster, &["--http.allow-anonymous"]).await?;
+    labels(visitor(&cluster), 200).await?;
     cluster.finish().await
 }
 

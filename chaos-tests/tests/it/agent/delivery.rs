@@ -96,6 +96,29 @@ async fn ensure_stored(store: &Endpoint, ends: &[f64]) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stopping_agent_delivers_its_backlog() -> Result<()> {
+    let receiver = Receiver::start().await?;
+    let (proxy, url) = start_proxy(&receiver.url).await?;
+    proxy.is_blocked.store(true, Ordering::SeqCst);
+    let listen = free_address();
+    let mut agent = Agent::new(json!({"agent": {
+        "endpoints": [url], "listen": listen, "interval": "100ms", "host": {"profile": "off"}, "containers": "off",
+    }}))?;
+    agent.restart()?;
+    let last = after_ticks(&listen, 10.0).await?;
+
+    // The replay queue would need longer than the agent takes to stop.
+    proxy.is_blocked.store(false, Ordering::SeqCst);
+    agent.process()?.terminate().await?;
+
+    let mut counts =
+        Vec::from_iter(receiver.samples_of(COLLECTIONS_METRIC).into_iter().map(|(_, count)| count));
+    counts.sort_by(f64::total_cmp);
+    counts.dedup();
+    ensure_no_gaps(&counts, &[last])
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_samples_rejected_as_invalid_are_dropped_and_counted() -> Result<()> {
     const STATUSES: [u16; 8] = [500, 503, 429, 401, 403, 404, 302, 413];
     let (requests, to_reject, listen) =

@@ -148,9 +148,12 @@ async fn annotated_pods_of_the_own_node_are_followed_through_watches_that_expire
     job["kubernetes_sd_configs"][0]["api_server"] =
         format!("http://{}", serve(Router::new().route("/api/v1/pods", axum::routing::get(pods))).await?)
             .into();
-    let mut agent = Agent::new(receiver.config(json!([job])))?;
+    let mut config = receiver.config(json!([job]));
+    config["agent"]["instance"] = "h".into();
+    let mut agent = Agent::new(config)?;
     agent.restart_as(agent.command().env("NODE_NAME", "n1"))?;
-    let up = |pod: &str| format!(r#"up{{instance="{address}", job="kubernetes-pods", pod="{pod}"}}"#);
+    let instance = address.to_string().replace("127.0.0.1", "h");
+    let up = |pod: &str| format!(r#"up{{instance="{instance}", job="kubernetes-pods", pod="{pod}"}}"#);
     receiver.ends_with(&up("a"), 1.0).await.and(receiver.ends_with(&up("b"), 1.0).await)?;
     phase.store(1, Ordering::SeqCst);
     receiver.ends_with(&up("a"), STALE).await.and(receiver.ends_with(&up("c"), 1.0).await)?;

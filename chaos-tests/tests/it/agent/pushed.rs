@@ -43,21 +43,30 @@ async fn a_gateway_counts_each_delta_once_from_zero() -> Result<()> {
     let (receiver, listen, began_ms) = (Receiver::start().await?, free_address(), now_ms());
     let mut config = receiver.config(json!([]));
     config["agent"]["gateway"] = json!({"listen": listen});
-    let _agent = Agent::start(config)?;
+    let mut agent = Agent::start(config)?;
     let gateway = Endpoint::plain(&format!("http://{listen}"));
     until("the gateway listens", async || gateway.get("/", &[]).await.map(drop)).await?;
-    for batch in [[2, 1], [2, 1], [10, 20], [4, 5]] {
+    let send = async |batch: [i64; 2]| {
         let points = batch.map(|n| json!({"timeUnixNano": format!("{}000000", began_ms + n), "asDouble": n}));
         let sum = json!({"aggregationTemporality": 1, "isMonotonic": true, "dataPoints": points});
         let body =
             json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [{"name": "orders", "sum": sum}]}]}]});
         let request = gateway.request("POST", "/v1/metrics")?.header("content-type", "application/json");
         ensure!(gateway.send(request.body(body.to_string())).await?.status == 200);
+        Ok(())
+    };
+    for batch in [[2, 1], [2, 1], [10, 20], [4, 5]] {
+        send(batch).await?;
     }
     receiver.ends_with("orders_total", 42.0).await?;
     let samples = receiver.samples_of("orders_total");
     ensure!(samples[0].1 == 0.0 && samples[0].0 < samples[1].0, "{samples:?}");
-    receiver.ends_with("saturn_agent_deltas_ignored_total", 2.0).await
+    receiver.ends_with("saturn_agent_deltas_ignored_total", 2.0).await?;
+
+    // A kill loses no acknowledged delta.
+    send([28, 30]).await?;
+    agent.restart()?;
+    receiver.ends_with("orders_total", 100.0).await
 }
 
 #[tokio::test]

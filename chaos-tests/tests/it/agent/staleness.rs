@@ -15,12 +15,15 @@ async fn a_target_that_moves_to_another_job_ends_only_the_series_that_it_loses()
     };
     let mut jobs = json!([job("old", "500ms"), job("new", "100ms")]);
     jobs[1]["metric_relabel_configs"] = json!([{"action": "drop"}]);
-    let mut agent = Agent::new(receiver.config(jobs))?;
+    let mut config = receiver.config(jobs);
+    config["agent"]["instance"] = "h".into();
+    let mut agent = Agent::new(config)?;
     let directory = agent.dir().to_owned();
     let list =
         |name: &str, groups: Value| std::fs::write(directory.join(name), format!("\u{feff}{groups}\r\n"));
     let groups = json!([{"targets": [address], "labels": {"job": "app", "rack": null}}]);
-    let [metric, up] = ["m", "up"].map(|name| format!(r#"{name}{{instance="{address}", job="app"}}"#));
+    let instance = address.to_string().replace("127.0.0.1", "h");
+    let [metric, up] = ["m", "up"].map(|name| format!(r#"{name}{{instance="{instance}", job="app"}}"#));
     list("old.json", groups)?;
     agent.restart()?;
     receiver.ends_with(&metric, 1.0).await?;

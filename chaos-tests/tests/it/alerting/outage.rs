@@ -81,3 +81,38 @@ async fn only_fresh_samples_change_alerts_until_the_wait_reaches_its_limit() -> 
     .await?;
     cluster.finish().await
 }
+
+#[tokio::test]
+async fn a_rule_that_moves_after_a_crash_records_no_step_twice() -> Result<()> {
+    let mut cluster = Cluster::start(1).await?;
+    cluster.tolerate(LogTolerance::Warnings);
+    let endpoint = cluster.endpoint(0, "team");
+    let group = |name| format!("{{name: {name}, interval: 1s, rules: [{{record: one, expr: vector(1)}}]}}");
+    let count = async |until_ms| {
+        let result = endpoint.query("count_over_time(one[1h]) or vector(0)", until_ms).await?.complete()?;
+        anyhow::Ok(result.single()?.parse::<u32>()?)
+    };
+
+    set_rules(&endpoint, "ns", &group("before")).await?;
+    let (until_ms, recorded) = eventually("some steps are recorded", LIMIT, async || {
+        let until_ms = now_ms() - 4000;
+        let recorded = count(until_ms).await?;
+        Ok((recorded >= 5 && count(now_ms()).await? > recorded).then_some((until_ms, recorded)))
+    })
+    .await?;
+    cluster.kill9(0)?;
+    tokio::time::sleep(OUTAGE).await;
+    cluster.restart(0).await?;
+
+    eventually("the rule moves", LIMIT, async || set_rules(&endpoint, "ns", &group("after")).await.map(Some))
+        .await?;
+    endpoint.delete("/config/v1/rules/ns/before").await?.check(202, "")?;
+    let moved_ms = now_ms();
+    eventually("the rule continues", LIMIT, async || {
+        Ok((count(now_ms()).await? > count(moved_ms).await?).then_some(()))
+    })
+    .await?;
+    let now = count(until_ms).await?;
+    ensure!(now == recorded, "{now} samples instead of {recorded}");
+    cluster.finish().await
+}

@@ -81,8 +81,10 @@ async fn hung_disks_freeze_no_node_and_count_as_an_outage_for_rules() -> Result<
         .await?;
     }
     let rules_show = async |text: &str| {
-        eventually(text, LIMIT, async || endpoint.get("/api/v1/rules", &[]).await?.check(200, text).map(Some))
-            .await
+        eventually(text, LIMIT, async || {
+            endpoint.get("/api/v1/rules", &[("exclude_alerts", "true")]).await?.check(200, text).map(Some)
+        })
+        .await
     };
     rules_show(r#""health":"ok""#).await?;
 
@@ -113,9 +115,13 @@ async fn listing_of_alerts_warns_about_groups_without_a_leader() -> Result<()> {
     }
     cluster.terminate(stopped).await?;
 
-    let warns =
-        async || endpoint.get("/api/v1/alerts", &[]).await?.check(200, "rule groups are missing").map(Some);
-    eventually("the listing has a warning", LIMIT, warns).await?;
+    let fails =
+        async || endpoint.get("/api/v1/alerts", &[]).await?.check(503, "rule groups are missing").map(Some);
+    eventually("the listing fails", LIMIT, fails).await?;
+    for path in ["/api/v1/alerts", "/api/v1/rules", "/api/v1/alerts/history"] {
+        endpoint.get(path, &[]).await?.check(503, "err-saturn-incomplete-result")?;
+        endpoint.get(path, &[("partial_response", "true")]).await?.check(200, "warnings")?;
+    }
     cluster.finish().await
 }
 

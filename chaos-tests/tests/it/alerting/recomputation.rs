@@ -32,7 +32,10 @@ async fn expect(endpoint: &Endpoint, query: &str, expected: &str) -> Result<()> 
 fn set_aggregation(cluster: &Cluster, rules: &str) -> Result<String> {
     let file = cluster.dir().join("ingest.yml");
     std::fs::write(&file, format!("aggregation: [{rules}]"))?;
-    cluster.saturnctl(0, &["tenant", "ingest", "--tenant", TENANT, "--file", &file.display().to_string()])
+    cluster.saturnctl(
+        0,
+        &["tenant", "ingest", "--yes", "--tenant", TENANT, "--file", &file.display().to_string()],
+    )
 }
 
 #[tokio::test]

@@ -243,6 +243,8 @@ mod system {
 
         let federated = saturn.get("/federate", &[("match[]", "{__name__=~\".+\"}")]).await?;
         ensure!(federated.status == 200 && federated.text.is_empty(), "{federated:?}");
+        let exported = saturn.get("/api/v1/export", &[("match[]", "{__name__=~\".+\"}")]).await?;
+        exported.check(422, "cannot hold the native histograms")?;
 
         cluster.kill9(1)?;
         cluster.restart(1).await?;

@@ -139,7 +139,10 @@ async fn windows_that_begin_in_downsampled_days_are_reused_before_and_after_a_mo
     series.iter_mut().for_each(|series| series.interval_ms = 5 * MINUTE_MS);
     deliver(&endpoints, &write_requests(&series, workload.times, None)).await?;
 
-    cluster.saturnctl(0, &["tenant", "set", "--tenant", TENANTS[0], "retention=3d", "retention_30m=30d"])?;
+    cluster.saturnctl(
+        0,
+        &["tenant", "set", "--tenant", TENANTS[0], "retention=3d", "retention_30m=30d", "--yes"],
+    )?;
     eventually("the first days have only downsampled data", LIMIT, async || {
         cluster.flush_and_compact().await?;
         let response = endpoint.query("increase(http_requests_total[6d])", now).await?;

@@ -236,17 +236,63 @@ fn the_hook_rejects_mistakes_in_every_rendered_file() -> Result<()> {
 }
 
 #[test]
-fn kubernetes_restarts_the_pods_unless_the_controller_manages_them() -> Result<()> {
+fn the_controller_restarts_the_pods_unless_it_is_told_not_to() -> Result<()> {
     for (values, is_partitioned) in [
-        ("replicas=3", false),
-        ("controller.managePods=true", true),
-        ("controller.managePods=true,controller.enabled=false", false),
-        ("controller.managePods=true,updateStrategy.type=OnDelete", false),
+        ("replicas=3", true),
+        ("controller.managePods=false", false),
+        ("controller.enabled=false", false),
+        ("updateStrategy.type=OnDelete", false),
     ] {
         let objects = objects(&render("1.35", &["--show-only=templates/nodes.yaml", "--set", values])?)?;
         let set = objects.iter().find(|object| object["kind"] == "StatefulSet").context("no StatefulSet")?;
         ensure!(set["spec"]["updateStrategy"]["rollingUpdate"].is_object() == is_partitioned, "{values}");
     }
+    Ok(())
+}
+
+/// Kubernetes cannot add claims to a StatefulSet, so one with claims has another name.
+#[test]
+fn scrapers_have_a_volume_if_the_release_has_the_database() -> Result<()> {
+    let remote = "server.enabled=false,agent.endpoints={http://a}";
+    for (values, size, class) in [
+        ("replicas=3", json!("2Gi"), Value::Null),
+        ("storage.class=fast", json!("2Gi"), json!("fast")),
+        ("storage.class=fast,monitoring.spool.size=1Gi", json!("1Gi"), Value::Null),
+        ("monitoring.spool.size=", Value::Null, Value::Null),
+        (remote, Value::Null, Value::Null),
+        (&format!("{remote},monitoring.spool.size=1Gi"), json!("1Gi"), Value::Null),
+    ] {
+        let args = ["--show-only=templates/scraper.yaml", "--set=monitoring.enabled=true", "--set", values];
+        let objects = objects(&render("1.35", &args)?)?;
+        let set = objects.iter().find(|object| object["kind"] == "StatefulSet").context("no StatefulSet")?;
+        let claim = &set["spec"]["volumeClaimTemplates"][0]["spec"];
+
+        ensure!(claim["resources"]["requests"]["storage"] == size, "{values}: {claim}");
+        ensure!(claim["storageClassName"] == class, "{values}: {claim}");
+        ensure!((set["metadata"]["name"] == "my-saturn-scraper") == size.is_null(), "{values}");
+    }
+    Ok(())
+}
+
+#[test]
+fn prometheus_gets_a_key_for_metrics_and_grafana_accepts_partial_results() -> Result<()> {
+    let rendered = render("1.35", &["--set=serviceMonitor.enabled=true,grafanaDatasource.enabled=true"])?;
+    ensure!(rendered.contains("customQueryParameters: partial_response=true"));
+
+    let objects = objects(&rendered)?;
+    let monitor = objects.iter().find(|object| object["kind"] == "ServiceMonitor").context("no monitor")?;
+    let credentials = &monitor["spec"]["endpoints"][0]["authorization"]["credentials"];
+    ensure!(*credentials == json!({"name": "my-saturn-key-service-monitor", "key": "key"}), "{credentials}");
+
+    let is_of_controller =
+        |object: &&Value| object["kind"] == "Secret" && object["metadata"]["name"] == "my-saturn-controller";
+    let secret = objects.iter().find(is_of_controller).context("no Secret")?;
+    let mut scopes = Vec::new();
+    for encoded in secret["data"].as_object().context("no files")?.values().filter_map(Value::as_str) {
+        let file: Value = serde_saphyr::from_str(&String::from_utf8(BASE64.decode(encoded)?)?)?;
+        scopes.extend(file["keys"]["service-monitor"]["scopes"].as_array().cloned().unwrap_or_default());
+    }
+    ensure!(scopes == ["metrics"], "{scopes:?}");
     Ok(())
 }
 

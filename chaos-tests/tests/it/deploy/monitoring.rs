@@ -302,6 +302,12 @@ async fn nodes_have_the_metrics_of_rules_and_panels_and_the_reference_has_every_
     set_rules(&endpoint, "ns", "{name: g, interval: 1s, rules: [{alert: A, expr: vector(1)}]}").await?;
     set_rules(&endpoint, "ns", "{name: r, recompute: true, rules: [{record: r, expr: m}]}").await?;
     crate::protocols::aggregate_one_sample(&cluster).await?;
+    cluster
+        .endpoint(0, "demo")
+        .with_header("Host", "other.example.com")
+        .get("/api/v1/labels", &[])
+        .await?
+        .check(403, "")?;
     let key =
         cluster.saturnctl(0, &["key", "create", "k", "--scope=read", "--tenant=demo", "--expires=3d"])?;
     cluster.endpoint(0, "demo").with_key(key.trim()).get("/api/v1/labels", &[]).await?.check(200, "")?;
@@ -312,12 +318,6 @@ async fn nodes_have_the_metrics_of_rules_and_panels_and_the_reference_has_every_
     for _ in 0..15 {
         limited.get("/api/v1/labels", &[]).await?;
     }
-    cluster
-        .endpoint(0, "demo")
-        .with_header("Host", "other.example.com")
-        .get("/api/v1/labels", &[])
-        .await?
-        .check(403, "")?;
     endpoint.write(&[Series::new(&[("__name__", "late")], &[(now_ms() - 40_000, 1.0)])]).await?;
     let conflict_ms = now_ms();
     for value in [1.0, 2.0] {

@@ -426,15 +426,9 @@ fn documented_commands_work() -> Result<()> {
         let members = client.run_documented(status, &kubelet.pods)?;
         ensure!(members.contains("saturn-2"), "{members}");
         client.run_documented(keys, &kubelet.pods)?;
-        let secrets = [(NAMESPACE, "saturn-monitoring", "read"), ("monitoring", "saturn-grafana", "demo")];
-        for (namespace, name, allowed) in secrets {
-            let secret = kubelet.api.object("secrets", namespace, name).context(name)?;
-            let key = String::from_utf8(files(&secret)?.remove("key").context(name)?)?;
-            let endpoint = kubelet.pods[0].endpoint();
-            let caller = endpoint.send(endpoint.request("GET", "/-/whoami")?.bearer_auth(key)).await?;
-            ensure!(caller.status == 200 && caller.text.contains(allowed), "{name}: {caller:?}");
-        }
-        Ok(())
+        let secret = kubelet.api.object("secrets", "monitoring", "saturn-grafana").context("no Secret")?;
+        let key = String::from_utf8(files(&secret)?.remove("key").context("no key")?)?;
+        kubelet.pods[0].endpoint().with_key(&key).get("/-/whoami", &[]).await?.check(200, "demo")
     })
 }
 

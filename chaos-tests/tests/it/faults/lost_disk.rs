@@ -233,7 +233,8 @@ async fn last_node_warns_and_serves_its_data_after_two_lost_disks() -> Result<()
         let config = cluster.saturnctl(0, &["alerts", "config", "get", "--tenant", tenant, "--partial"])?;
         ensure!(config.contains("receiver: nobody"), "{config}");
         for path in ["/api/v1/dashboards", "/api/v1/dashboards/mine"] {
-            let shown = cluster.endpoint(0, tenant).get(path, &[]).await?;
+            cluster.endpoint(0, tenant).get(path, &[]).await?.check(503, "has no quorum")?;
+            let shown = cluster.endpoint(0, tenant).get(path, &[("partial_response", "true")]).await?;
             ensure!(shown.text.contains("Precious") && shown.text.contains("has no quorum"), "{shown:?}");
         }
     }

@@ -37,7 +37,7 @@ async fn first_called(endpoint: &Endpoint, own: &str) -> Result<String> {
     Ok(first.to_owned())
 }
 
-/// With two of three nodes down, the third returns its data with a warning that the result may be incomplete.
+/// With two of three nodes down, the third returns its data only to requests that accept a partial result.
 #[tokio::test]
 async fn one_replica_serves_queries_with_a_warning() -> Result<()> {
     let mut cluster = Cluster::start(3).await?;
@@ -49,21 +49,42 @@ async fn one_replica_serves_queries_with_a_warning() -> Result<()> {
     cluster.kill9(1)?;
     let endpoint = cluster.endpoint(2, TENANT);
     let form = [("query", "count(m)".to_owned()), ("time", (now / 1000 + 1).to_string())];
-    let response = endpoint.request("POST", "/api/v1/query")?.form(&form).send().await?;
+    let partial = [("partial_response", "true")];
+    let response = endpoint.request("POST", "/api/v1/query")?.query(&partial).form(&form).send().await?;
     ensure!(response.status() == 200, "{response:?}");
     ensure!(response.headers().get("cache-control").is_some_and(|value| value == "no-store"), "{response:?}");
     let result = QueryResponse::parse(&response.text().await?)?;
     ensure!(result.single()? == SERIES.to_string(), "{result:?}");
     ensure!(result.warnings.iter().any(|warning| warning.contains("incomplete")), "{result:?}");
-    let names = endpoint.get("/api/v1/labels", &[]).await?;
+    let names = endpoint.get("/api/v1/labels", &partial).await?;
     ensure!(names.status == 200 && names.text.contains("__name__"), "{names:?}");
 
-    let [query, time] = form;
-    let complete = [query, time, ("partial_response", "false".to_owned())];
-    let refused = endpoint.post_form("/api/v1/query", &complete).await?;
-    ensure!(refused.status == 503 && refused.text.contains("incomplete result"), "{refused:?}");
-    let refused = endpoint.get("/api/v1/labels", &[("partial_response", "false")]).await?;
-    ensure!(refused.status == 503, "{refused:?}");
+    endpoint.post_form("/api/v1/query", &form).await?.check(503, "err-saturn-incomplete-result")?;
+    let [time, start] = [now / 1000 + 1, now / 1000 - 60].map(|seconds| seconds.to_string());
+    let parameters = [
+        ("query", "m"),
+        ("match[]", "m"),
+        ("selector", "m"),
+        ("start", &start),
+        ("end", &time),
+        ("step", "1"),
+    ];
+    for path in [
+        "query_range",
+        "query_exemplars",
+        "series",
+        "labels",
+        "label/i/values",
+        "search/metric_names",
+        "metadata",
+        "status/tsdb",
+        "cardinality/label_names",
+        "cardinality/active_series",
+        "export",
+    ] {
+        endpoint.get(&format!("/api/v1/{path}"), &parameters).await?.check(503, "no quorum").context(path)?;
+    }
+    endpoint.get("/federate", &parameters).await?.check(503, "no quorum")?;
     cluster.finish().await
 }
 

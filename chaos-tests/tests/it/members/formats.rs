@@ -1,5 +1,5 @@
 //! Opens single-node data directories of the first metadata versions. `compatibility/stored_data.rs` has the
-//! fixtures of later formats.
+//! fixtures of the releases.
 
 use std::path::Path;
 use std::process::Command;
@@ -50,7 +50,7 @@ async fn open(archive: &str) -> Result<()> {
         ensure!(endpoint.query("count(removed) or vector(0)", SAMPLE_TIME_MS + 1000).await?.single()? == "0");
         eventually("the next level is in force", LIMIT, async || {
             let history = cluster.saturnctl(0, &["ring", "history"])?;
-            let level = "all members use metadata level 12";
+            let level = "all members use metadata level 13";
             let tenants = "the cluster now decides the tenant settings";
             let all = ["with 1 nodes", "rebalancing is paused", level, tenants];
             ensure!(all.iter().all(|what| history.contains(what)), "{history}");

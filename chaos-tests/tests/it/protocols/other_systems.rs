@@ -128,7 +128,7 @@ async fn routes_names_and_lookback_follow_other_systems() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_tenant_or_a_request_can_refuse_partial_results() -> Result<()> {
+async fn a_request_must_ask_for_partial_results_and_a_tenant_can_refuse_them() -> Result<()> {
     let extra_args = ["--cluster.shards=8", "--cluster.replication-factor=1"].map(str::to_owned).to_vec();
     let mut cluster =
         Cluster::start_with(ClusterOptions { nodes: 3, extra_args, ..ClusterOptions::default() }).await?;
@@ -143,6 +143,7 @@ async fn a_tenant_or_a_request_can_refuse_partial_results() -> Result<()> {
         let path = format!("/api/v1/{path}");
         let parameters = |deny| [("query", "up"), ("match[]", "up"), ("deny_partial_response", deny)];
         lenient.get(&path, &parameters("0")).await?.check(200, "warnings")?;
+        lenient.get(&path, &parameters("")).await?.check(503, "err-saturn-incomplete-result")?;
         lenient.get(&path, &parameters("1")).await?.check(503, "")?;
         strict.get(&path, &parameters("0")).await?.check(503, "partial_response=no")?;
     }

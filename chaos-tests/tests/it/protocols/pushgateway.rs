@@ -1,7 +1,9 @@
 //! Tests the groups of the Pushgateway routes.
 
 use anyhow::{Result, ensure};
+use prost::Message as _;
 use saturn_chaos_tests::{Endpoint, HttpResponse, eventually, now_ms};
+use saturn_formats::prometheus::client_model::{CONTENT_TYPE, Family, HISTOGRAM, Histogram, Metric};
 use serde_json::json;
 
 use super::{LIMIT, cluster_with, wait_for_value};
@@ -12,6 +14,14 @@ async fn push(endpoint: &Endpoint, method: &str, job: &str, body: &str) -> Resul
         Ok(Some(endpoint.send(request).await?).filter(|response| response.status != 503))
     })
     .await
+}
+
+async fn push_native_histogram(endpoint: &Endpoint) -> Result<HttpResponse> {
+    let histogram = Histogram { count: 3, zero_count: 3, zero_threshold: 0.001, ..Histogram::default() };
+    let metrics = vec![Metric { histogram: Some(histogram), ..Metric::default() }];
+    let family = Family { name: "latency".into(), kind: HISTOGRAM, metrics, ..Family::default() };
+    let request = endpoint.request("PUT", "/metrics/job/go")?.header("content-type", CONTENT_TYPE);
+    endpoint.send(request.body(family.encode_length_delimited_to_vec())).await
 }
 
 /// The names of a job's current series, each followed by its label `n`.
@@ -44,11 +54,14 @@ async fn pushes_replace_their_group_and_are_kept_alive_across_a_restart() -> Res
     }
     ensure!(current(&shop, "other").await? == "a push_time_seconds");
 
+    cluster.saturnctl(0, &["tenant", "set", "--tenant", "shop", "push_keep_alive=0"])?;
+    push(&shop, "PUT", "once", "o 1\n").await?.check(200, "")?;
     cluster.saturnctl(
         0,
         &["tenant", "set", "--tenant", "shop", "push_keep_alive=1s", "pushed_bytes_max=2000"],
     )?;
     push(&shop, "PUT", "backup", "b 7\n").await?.check(200, "")?;
+    push_native_histogram(&shop).await?.check(200, "")?;
     let large: Vec<String> = (0..200).map(|number| format!("large{number} 1\n")).collect();
     push(&shop, "PUT", "backup", &large.concat()).await?.check(400, "pushed_bytes_max")?;
     cluster.kill9(0)?;
@@ -56,8 +69,11 @@ async fn pushes_replace_their_group_and_are_kept_alive_across_a_restart() -> Res
     cluster.restart(0).await?;
     wait_for_value(&shop, &format!("b and timestamp(b) > {killed}"), "7").await?;
     wait_for_value(&shop, &format!("push_time_seconds{{job='backup'}} < bool {killed}"), "1").await?;
-    // This group was pushed before the setting.
-    wait_for_value(&shop, "count_over_time(a{job='other'}[1h])", "1").await?;
+    wait_for_value(&shop, &format!("histogram_count(latency) and timestamp(latency) > {killed}"), "3")
+        .await?;
+    // The first group was pushed with the default setting, and the second while it was off.
+    wait_for_value(&shop, &format!("a{{job='other'}} and timestamp(a) > {killed}"), "1").await?;
+    wait_for_value(&shop, "count_over_time(o[1h])", "1").await?;
 
     push(&shop, "DELETE", "backup", "").await?.check(202, "")?;
     push(&shop, "PUT", "witness", "w 1\n").await?.check(200, "")?;

@@ -132,6 +132,10 @@ async fn conformance_requests_are_stored_as_recorded() -> Result<()> {
     let recordings = recordings(["http", "grpc"])?;
     conformance::assert_compared(recordings.len(), 25);
     for (tenant, case) in recordings {
+        // The recorded receiver ignores the database.
+        if tenant.starts_with("influx") {
+            set_ingest(&cluster, &tenant, "influx: {db_label: ''}")?;
+        }
         // Replaying a second time changes nothing.
         for request in [0, 1].iter().flat_map(|_| items(&case["requests"]).iter().chain(case.get("request")))
         {

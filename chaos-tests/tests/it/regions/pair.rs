@@ -99,7 +99,7 @@ impl Region {
     }
 
     pub(crate) async fn set(&self, settings: &str) -> Result<()> {
-        self.run(&format!("tenant set --tenant {} {settings}", self.tenant)).await.map(drop)
+        self.run(&format!("tenant set --yes --tenant {} {settings}", self.tenant)).await.map(drop)
     }
 
     pub(crate) async fn register(&self, other: &Self) -> Result<()> {

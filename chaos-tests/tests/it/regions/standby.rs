@@ -112,7 +112,10 @@ async fn replication_continues_through_downsampling_moves_and_new_shards() -> Re
     write(&primary, &samples(&old)).await?;
     wait_until_equal(&primary, &standby, EVERYTHING, 4000).await?;
 
-    eu.saturnctl(0, &["tenant", "set", "--tenant", "replicated", "retention=3d", "retention_30m=30d"])?;
+    eu.saturnctl(
+        0,
+        &["tenant", "set", "--tenant", "replicated", "retention=3d", "retention_30m=30d", "--yes"],
+    )?;
     eventually("the primary has only downsampled data", LIMIT, async || {
         eu.flush_and_compact().await?;
         let response = primary.query("sum(rate(load[5m]))", old[17] + 123).await?;

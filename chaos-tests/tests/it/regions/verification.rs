@@ -100,8 +100,43 @@ async fn a_standby_warns_while_it_is_cut_off_and_is_verified_periodically() -> R
 
     pair.set_cut(true);
     wait_for_warning(&pair.us, now_ms(), true).await?;
+    for path in ["/api/v1/query", "/api/v1/series", "/api/v1/export", "/federate"] {
+        let response = pair.us.endpoint().get(path, &[("query", "load"), ("match[]", "load")]).await?;
+        response.check(503, UNVERIFIED).context(path)?;
+    }
     wait_for_warning(&pair.us, now_ms() - DAY_MS, false).await?;
     pair.set_cut(false);
     wait_for_warning(&pair.us, now_ms(), false).await?;
+    pair.finish().await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_standby_keeps_what_the_defaults_of_its_primary_keep() -> Result<()> {
+    let pair = Pair::start().await?;
+    let Pair { eu, us } = &pair;
+    let file = eu.cluster.dir().join("ingest.yml");
+    std::fs::write(&file, "metric_relabel_configs: [{regex: email, action: labeldrop}]")?;
+    eu.run(&format!("tenant ingest --all --file {}", file.display())).await?;
+    eu.run("tenant set --all retention=5y").await?;
+    eu.write(minutes("load", day(1000), 100)).await?;
+    let count = async || {
+        us.cluster.flush_and_compact().await?;
+        let result = us.endpoint().query("count_over_time(load[1d]) or vector(0)", day(999)).await?;
+        anyhow::Ok(result.single()?.to_owned())
+    };
+
+    pair.replicate().await?;
+    us.catch_up().await?;
+    ensure!(count().await? == "100");
+    ensure!(us.run("tenant ingest --tenant shop").await?.contains("email"));
+
+    // The primary sees neither change of the standby's retention.
+    pair.set_cut(true);
+    us.run("tenant set --tenant shop --yes retention{__name__='load'}=3d").await?;
+    eventually("the samples expire", LIMIT, async || Ok((count().await? == "0").then_some(()))).await?;
+    us.run("tenant unset --tenant shop retention{__name__='load'}").await?;
+    pair.set_cut(false);
+    us.catch_up().await?;
+    ensure!(count().await? == "100", "the lag hides the gap");
     pair.finish().await
 }

@@ -18,7 +18,7 @@ async fn node_with_an_expired_sample() -> Result<Cluster> {
         Cluster::start_with(ClusterOptions { nodes: 1, extra_args, ..ClusterOptions::default() }).await?;
     let series = Series::new(&[("__name__", "m")], &[(now_ms() - 10 * DAY_MS, 1.0), (now_ms(), 1.0)]);
     ensure!(cluster.endpoint(0, "demo").write(&[series]).await?.status == 204);
-    cluster.saturnctl(0, &["tenant", "set", "--tenant", "demo", "retention=3d"])?;
+    cluster.saturnctl(0, &["tenant", "set", "--tenant", "demo", "retention=3d", "--yes"])?;
     Ok(cluster)
 }
 

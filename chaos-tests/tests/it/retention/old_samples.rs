@@ -54,7 +54,7 @@ async fn downsampled_days_give_the_same_results_on_new_nodes_too() -> Result<()>
     let mut cluster = Cluster::start_with(options).await?;
     cluster.tolerate(LogTolerance::Warnings);
     let set = |settings: &[&str]| {
-        let args = [&["tenant", "set", "--tenant", TENANT], settings].concat();
+        let args = [&["tenant", "set", "--yes", "--tenant", TENANT], settings].concat();
         cluster.saturnctl(0, &args)
     };
     set(&["retention=forever"])?;

@@ -86,7 +86,7 @@ async fn wait_until_accurate(cluster: &Cluster, endpoint: &Endpoint) -> Result<(
 }
 
 fn set(cluster: &Cluster, settings: &str) -> Result<()> {
-    let words = ["tenant", "set", "--tenant", "old"].into_iter().chain(settings.split(' '));
+    let words = ["tenant", "set", "--yes", "--tenant", "old"].into_iter().chain(settings.split(' '));
     cluster.saturnctl(0, &Vec::from_iter(words)).map(drop)
 }
 

@@ -59,7 +59,7 @@ async fn one_agent_cannot_use_up_the_rate_of_its_tenant() -> Result<()> {
     // One request may exceed the burst. Other senders count by their address.
     for agent in [Some("web-1"), Some("web-2"), None] {
         write(agent).await?.check(204, "")?;
-        write(agent).await?.check(429, "agent_write_rate_max")?;
+        write(agent).await?.check(503, "agent_write_rate_max")?;
     }
     cluster.finish().await
 }

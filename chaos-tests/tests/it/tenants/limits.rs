@@ -28,7 +28,7 @@ const SLOW_QUERY: &str = "max_over_time(quantile_over_time(0.5, many[10m])[10m:2
 
 /// For each limit: the settings that lower it, a request that exceeds it, and the expected status.
 const LIMITS: &[(&[&str], Excess, u16)] = &[
-    (&["write_rate_max=1", "write_burst_max=1"], Excess::Writes, 429),
+    (&["write_rate_max=1", "write_burst_max=1"], Excess::Writes, 503),
     (&["write_body_bytes_max=1024"], Excess::Write("long", "unlike", 0), 413),
     (&["write_decoded_bytes_max=1024"], Excess::Write("long", "alike", 0), 413),
     (&["labels_per_series_max=1"], Excess::Write("a", "b", 0), 400),
@@ -39,7 +39,7 @@ const LIMITS: &[(&[&str], Excess, u16)] = &[
     (&["series_max=0"], Excess::Write("new", "1", 0), 400),
     (&["series_per_metric_max=0"], Excess::Write("new", "2", 0), 400),
     (&["hosts_max=0"], Excess::Write("instance", "new:9100", 0), 400),
-    (&["stored_bytes_max=0"], Excess::Stored, 429),
+    (&["stored_bytes_max=0"], Excess::Stored, 503),
     (&["query_rate_max=1"], Excess::Queries, 429),
     (&["query_bytes_max=5"], Excess::Query("vector(1)", 0), 400),
     (&["query_range_max=1m"], Excess::Query("vector(1)", 600), 422),

@@ -28,7 +28,7 @@ async fn flood(endpoint: Endpoint, node: usize) -> Result<u32> {
         } else {
             let names_it =
                 response.text.contains("write_rate_max") && response.text.contains("200 samples per second");
-            ensure!(response.status == 429 && names_it, "{response:?}");
+            ensure!(response.status == 503 && names_it, "{response:?}");
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -58,8 +58,8 @@ async fn nodes_share_a_rate_limit_and_other_tenants_are_unaffected() -> Result<(
     let (least, most) = (RATE * 25, RATE * 45 + 3 * BURST);
     ensure!((least..=most).contains(&accepted), "{accepted} samples were taken, not {least} to {most}");
 
-    // With `delay_writes`, clients get a retryable error and keep their samples.
-    cluster.saturnctl(0, &["tenant", "set", "--tenant", "noisy", "delay_writes=yes", "write_burst_max=1"])?;
+    // Without `delay_writes`, clients get an error that Prometheus does not retry.
+    cluster.saturnctl(0, &["tenant", "set", "--tenant", "noisy", "delay_writes=no", "write_burst_max=1"])?;
     let samples: Vec<(i64, f64)> = (0..2000).map(|i| (now_ms() - 2000 + i, 1.0)).collect();
     let endpoint = cluster.endpoint(0, "noisy");
     let mut statuses = Vec::new();
@@ -67,7 +67,7 @@ async fn nodes_share_a_rate_limit_and_other_tenants_are_unaffected() -> Result<(
         let response = endpoint.write(&[Series::new(&[("__name__", "last")], &samples)]).await?;
         statuses.push(response.status);
     }
-    ensure!(statuses.ends_with(&[503]), "{statuses:?}");
+    ensure!(statuses.ends_with(&[429]), "{statuses:?}");
     cluster.finish().await
 }
 

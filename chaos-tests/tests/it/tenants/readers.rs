@@ -226,7 +226,8 @@ async fn readers_that_match_nothing_yet_keep_their_results() -> Result<()> {
         Ok(Some(()))
     })
     .await?;
-    cluster.saturnctl(0, &["metrics", "recommend", "--tenant=shop", "--apply", "--yes"])?;
+    cluster
+        .saturnctl(0, &["metrics", "recommend", "--tenant=shop", "--apply", "--yes", "--retain-input=0"])?;
 
     eventually("all readers see the errors", LIMIT, async || {
         tokio::time::sleep(Duration::from_secs(1)).await;

@@ -90,12 +90,24 @@ async fn every_kind_of_reader_keeps_what_it_needs() -> Result<()> {
         .check(409, "preview")?;
     check().await?;
     recommend(&["--apply", "--yes"])?;
+
+    // A new cluster has not recorded the reads of 30 days, so a drop must be named.
+    let left = recommend(&[])?;
+    ensure!(left.starts_with("1 recommendation ") && left.contains("unused"), "{left}");
+    let past =
+        Series::new(&[("__name__", "saturn_usage_series"), ("tenant", "shop")], &[(now - 7_200_000, 1.0)]);
+    cluster.endpoint(0, "saturn-usage").write(&[past]).await?.check(204, "")?;
+    for (flag, is_dropped) in [("--last=3h", false), ("--last=1h", true), ("--metric=unused", true)] {
+        let preview = recommend(&["--apply", "--dry-run", flag])?;
+        ensure!(preview.contains("action: drop") == is_dropped, "{flag}: {preview}");
+    }
+    recommend(&["--apply", "--yes", "--last=1h"])?;
     ensure!(recommend(&[])?.starts_with("0 recommendations"));
     cluster.finish().await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn input_is_retained_by_default_only_for_people_who_confirm() -> Result<()> {
+async fn input_is_retained_unless_the_user_chooses_to_drop_it() -> Result<()> {
     let options = ClusterOptions { nodes: 1, with_secret: true, ..ClusterOptions::default() };
     let cluster = Cluster::start_with(options).await?;
     let endpoint = cluster.endpoint(0, "shop");
@@ -120,22 +132,23 @@ async fn input_is_retained_by_default_only_for_people_who_confirm() -> Result<()
     };
     expect(&[], "retain_input: 6h").await?;
     expect(&["--retain-input=0"], "dropped at once.").await?;
-    expect(&["--dry-run"], "To retain the input instead").await?;
+    expect(&["--dry-run"], "retain_input: 6h").await?;
     expect(&["--dry-run", "--retain-input=2h"], "retain_input: 2h").await?;
 
     let operator = endpoint.clone().with_header("Authorization", &cluster.operator_authorization()?);
     let response = operator.post_form("/api/v1/admin/recommendations/shop", &[]).await?;
-    response.check(200, r#""retainInputSeconds":0"#)?;
+    response.check(200, r#""retainInputSeconds":21600"#)?;
 
     cluster.saturnctl(0, &["tenant", "set", "series_max=100", "--tenant=shop"])?;
-    expect(&[], "dropped at once, because the tenant setting series_max").await?;
+    operator.post_form("/api/v1/admin/recommendations/shop", &[]).await?.check(409, "series_max")?;
+    expect(&["--retain-input=0"], "dropped at once.").await?;
     cluster.saturnctl(0, &["tenant", "set", "series_max=1000", "--tenant=shop"])?;
     expect(&[], "retain_input: 6h").await?;
 
     let applied = preview(&["--yes"])?;
-    ensure!(applied.contains("keep_input: false") && !applied.contains("retain_input:"), "{applied}");
+    ensure!(applied.contains("keep_input: false") && applied.contains("retain_input: 6h"), "{applied}");
     let rules = cluster.saturnctl(0, &["metrics", "aggregations", "--tenant=shop"])?;
-    ensure!(rules.contains("dropped"), "{rules}");
+    ensure!(rules.contains("retained for 6h"), "{rules}");
     cluster.finish().await
 }
 
@@ -188,11 +201,13 @@ async fn the_demo_saves_a_fifth_of_its_series_and_keeps_its_results() -> Result<
                 .check(200, "")
                 .and_then(|()| Ok(serde_json::from_str::<Value>(&response.text)?["data"].take()))
         };
-        // The web UI sends this too.
-        let retention = ("retain_input_if_possible", "true".to_owned());
-        let preview = post(std::slice::from_ref(&retention)).await?;
-        let preview = preview["preview"].as_str().context("no preview")?.to_owned();
-        post(&[retention, ("confirm", preview)]).await.map(Some)
+        // The demo is too young to drop metrics that are not named.
+        let report = endpoint.data(PATH, &[]).await?;
+        let mut form =
+            Vec::from_iter(actions(&report).into_keys().map(|metric| ("metric", metric.to_owned())));
+        let preview = post(&form).await?;
+        form.push(("confirm", preview["preview"].as_str().context("no preview")?.to_owned()));
+        post(&form).await.map(Some)
     });
     let (applied, applied_ms) = (preview.await?, now_ms());
     let rules = endpoint.data("/api/v1/rules", &[]).await?;

@@ -115,9 +115,8 @@ async fn fill(cluster: &Cluster, tenant: &str) -> Result<()> {
 /// Leaves the tenant `limited` no room, and checks the rejections of all nodes.
 async fn check_rejections(cluster: &Cluster) -> Result<()> {
     let settings = BTreeSet::from(REQUESTS.map(|(_, setting, _)| format!("{setting}=0")));
-    let command = ["tenant", "set", "--tenant", "limited", "push_keep_alive=1m"]
-        .into_iter()
-        .chain(settings.iter().map(String::as_str));
+    let command =
+        ["tenant", "set", "--tenant", "limited"].into_iter().chain(settings.iter().map(String::as_str));
     cluster.saturnctl(0, &command.collect::<Vec<_>>())?;
 
     for endpoint in (0..cluster.size()).map(|node| cluster.endpoint(node, "limited")) {

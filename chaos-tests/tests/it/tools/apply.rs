@@ -1,7 +1,8 @@
 //! Tests `saturnctl apply`, and the `load` commands with folders and manifests.
 
 use anyhow::{Result, ensure};
-use saturn_chaos_tests::{Cluster, Endpoint};
+use saturn_chaos_tests::remote_write::Series;
+use saturn_chaos_tests::{Cluster, Endpoint, now_ms};
 use saturn_proto::operator;
 
 const SETTINGS: &str = "
@@ -82,21 +83,40 @@ async fn apply_is_idempotent_and_prunes_only_its_own_objects() -> Result<()> {
     ensure!(own.contains("Quiet_till") && !own.contains("Quiet_cart") && other.contains("Quiet_cart"));
     ensure!(!ctl("dashboard ls --tenant shop")?.contains("Orders") && write().await? == 401);
     let settings = ctl("tenant ls")?;
-    ensure!(
-        settings.contains("retention=400d") && !settings.contains("series_max=1000 "),
-        "pruning deletes no samples: {settings}"
-    );
+    ensure!(!settings.contains("retention=400d") && !settings.contains("series_max=1000 "), "{settings}");
     ensure!(ctl("apply DIR --prune")? == "0 changes made, 2 unchanged\n");
 
-    // Without a terminal, a shorter retention gets a warning.
-    save("cluster.yml", "tenants: {shop: {settings: {retention: 20d}}}")?;
-    for args in
-        [&["apply", &folder.display().to_string()][..], &["tenant", "set", "--tenant=shop", "retention=10d"]]
-    {
-        let output = cluster.saturnctl_command(0, args).output()?;
-        let log = String::from_utf8(output.stderr)?;
-        ensure!(output.status.success() && log.contains("Older samples will be deleted"), "{args:?}: {log}");
+    save("cluster.yml", SETTINGS)?;
+    let error = format!("{:#}", ctl("apply DIR").unwrap_err());
+    ensure!(error.contains("err-saturn-key-retired") && write().await? == 401, "{error}");
+    cluster.finish().await
+}
+
+#[tokio::test]
+async fn stored_samples_expire_only_with_yes() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let file = cluster.dir().join("cluster.yml");
+    let exit_code = |command: &str| {
+        let command = command.replace("FILE", &file.display().to_string());
+        anyhow::Ok(cluster.saturnctl_command(0, &Vec::from_iter(command.split(' '))).output()?.status.code())
+    };
+    let settings = || cluster.saturnctl(0, &["tenant", "show", "shop"]);
+    std::fs::write(&file, "tenants: {shop: {settings: {retention: 400d}}}")?;
+    ensure!(exit_code("apply FILE")? == Some(0));
+    let old = Series::new(&[("__name__", "orders")], &[(now_ms() - 100 * 86_400_000, 1.0)]);
+    cluster.endpoint(0, "shop").write(&[old]).await?.check(204, "")?;
+
+    let before = settings()?;
+    for (declared, command) in [
+        ("", "tenant set --tenant shop retention=10d"),
+        ("", "tenant unset --tenant shop retention"),
+        ("tenants: {shop: {}}", "apply FILE --prune"),
+        ("tenants: {shop: {settings: {retention: 20d, series_max: 7}}}", "apply FILE"),
+    ] {
+        std::fs::write(&file, declared)?;
+        ensure!(exit_code(command)? == Some(4) && settings()? == before, "{command}");
     }
+    ensure!(exit_code("apply FILE --yes")? == Some(0) && settings()?.contains(" 20d "));
     cluster.finish().await
 }
 
@@ -169,6 +189,11 @@ async fn mistakes_and_moves_delete_nothing() -> Result<()> {
         changes.matches("of tenant shop\n").count() == 2 && changes.contains("2 changes made"),
         "{changes}"
     );
+
+    // Other files with the same name prune neither that tenant nor its settings.
+    std::fs::create_dir_all(cluster.dir().join("other/tenants/search"))?;
+    save("other/tenants/search/rules.yml", &rules(&["index"]))?;
+    ensure!(ctl("apply DIR/other --prune")?.ends_with("1 change made, 0 unchanged\n"));
 
     // An earlier release has applied a path with `tenants/` to the default tenant.
     ctl("apply DIR/m/tenants/mail --name flux --tenant anonymous")?;

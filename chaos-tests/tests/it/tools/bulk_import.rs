@@ -142,7 +142,8 @@ async fn replicas_are_merged_and_downsampled_blocks_fill_the_tiers() -> Result<(
     }
 
     let warning = format!("only a few of their samples: {}\n", fixture.date(60));
-    fixture.run(&["export", "openmetrics", "--last=65d"], 0, &[&warning])?;
+    fixture.run(&["export", "openmetrics", "--last=65d"], 3, &[&warning])?;
+    fixture.run(&["export", "openmetrics", "--last=65d", "--partial"], 0, &[&warning])?;
 
     let endpoint = fixture.cluster.endpoint(0, TENANT);
     let exported = endpoint.post_form("/api/v1/export", &[("match[]", "orders".to_owned())]).await?;

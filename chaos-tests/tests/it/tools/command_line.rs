@@ -137,7 +137,12 @@ async fn scripts_can_rely_on_the_command_line() -> Result<()> {
     for index in [1, 2] {
         cluster.kill9(index)?;
     }
-    let partial = run(&cluster, &["query", "instant", "sum(up)"])?;
+    let refused = run(&cluster, &["query", "instant", "sum(up)"])?;
+    ensure!(
+        refused.code == Some(1) && refused.out.is_empty() && refused.err.contains("--partial"),
+        "{refused:?}"
+    );
+    let partial = run(&cluster, &["query", "instant", "sum(up)", "--partial"])?;
     ensure!(partial.code == Some(6) && partial.out.starts_with("{} => 2 @["), "{partial:?}");
     ensure!(partial.err.starts_with("warning: incomplete result"), "{partial:?}");
     let sick = run(&cluster, &["doctor"])?;

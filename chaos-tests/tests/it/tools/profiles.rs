@@ -3,34 +3,35 @@
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use saturn_chaos_tests::{Cluster, ClusterOptions};
+use saturn_chaos_tests::Cluster;
 
 #[tokio::test]
-async fn variables_that_override_a_profile_are_named() -> Result<()> {
-    let unstarted = Cluster::new(ClusterOptions::default())?;
-    let dir = unstarted.dir();
-    std::fs::write(
-        dir.join("profiles.yml"),
-        "profiles: {test: {address: 'http://127.0.0.1:1', tenant: a, key-file: k}}",
-    )?;
-    std::fs::write(dir.join("rules.yml"), "groups: []")?;
-    let log = |variable: &str, value: &str, flags: &[&str]| {
-        let mut command = Command::new(&unstarted.binaries().saturnctl);
-        command.current_dir(dir).env("SATURNCTL_CONFIG", "profiles.yml").env(variable, value);
-        let output =
-            command.args(["--profile=test", "apply", "--check", "rules.yml"]).args(flags).output()?;
-        ensure!(output.status.success(), "{output:?}");
-        Ok(String::from_utf8(output.stderr)?)
+async fn variables_do_not_redirect_a_selected_profile() -> Result<()> {
+    let cluster = Cluster::start(1).await?;
+    let profiles = format!("profiles: {{test: {{address: '{}', tenant: own}}}}", cluster.url(0));
+    std::fs::write(cluster.dir().join("profiles.yml"), profiles)?;
+    std::fs::write(cluster.dir().join("rules.yml"), "groups: [{name: g, rules: [{record: a, expr: b}]}]")?;
+    let apply = |flags: &[&str]| {
+        let mut command = Command::new(&cluster.binaries().saturnctl);
+        command.current_dir(cluster.dir()).envs([
+            ("SATURNCTL_CONFIG", "profiles.yml"),
+            ("SATURN_PROFILE", "test"),
+            ("SATURN_ADDRESS", &format!("{}/other", cluster.url(0))),
+            ("SATURN_TENANT", "exported"),
+            ("SATURN_KEY_FILE", "missing.key"),
+        ]);
+        command.args(["apply", "rules.yml", "--dry-run"]).args(flags).output()
     };
 
-    for (variable, value, flag) in [
-        ("SATURN_ADDRESS", "http://127.0.0.1:2", "--address"),
-        ("SATURN_TENANT", "b", "--tenant"),
-        ("SATURN_CLUSTER_SECRET_FILE", "secret", "--secret-file"),
-    ] {
-        ensure!(log(variable, value, &[])?.contains(&format!("{variable}={value} overrides")), "{variable}");
-        ensure!(!log(variable, value, &[flag, value])?.contains("warning"), "{flag} is deliberate");
+    for (flags, tenant) in
+        [(&["--profile=test"][..], "own"), (&["--profile=test", "--tenant=typed"], "typed")]
+    {
+        let output = apply(flags)?;
+        ensure!(
+            String::from_utf8_lossy(&output.stdout).contains(&format!("of tenant {tenant}\n")),
+            "{output:?}"
+        );
     }
-    ensure!(!log("SATURN_ADDRESS", "http://127.0.0.1:1/", &[])?.contains("warning"));
-    Ok(())
+    ensure!(apply(&[])?.status.code() == Some(2), "two variables name different clusters");
+    cluster.finish().await
 }

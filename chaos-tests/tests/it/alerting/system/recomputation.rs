@@ -145,7 +145,7 @@ impl Run {
                  interval: {interval}, delay: 2s, {input}}}\n"
             );
         }
-        self.store("tenant ingest --file", &text).await
+        self.store("tenant ingest --yes --file", &text).await
     }
 
     fn output(&self, metric: &str) -> String {

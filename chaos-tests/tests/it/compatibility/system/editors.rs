@@ -11,7 +11,7 @@ use super::upgrade::{old_server, start_old};
 const LIMIT: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_upgraded_node_checks_the_conditions_that_old_leaders_ignore() -> Result<()> {
+async fn conditions_hold_while_the_leaders_run_the_last_release() -> Result<()> {
     let options = ClusterOptions { nodes: 3, ..ClusterOptions::default() };
     let mut cluster = start_old(&old_server()?, options, "eu").await?;
     cluster.terminate(0).await?;

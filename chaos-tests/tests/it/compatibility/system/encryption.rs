@@ -8,7 +8,7 @@ use super::upgrade::old_server;
 use crate::access::encryption::wait_for_doctor;
 
 #[tokio::test]
-async fn the_data_of_an_earlier_release_is_encrypted_and_that_release_then_refuses_it() -> Result<()> {
+async fn the_data_of_an_earlier_release_is_encrypted_and_then_needs_the_key() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let options = |extra_args| ClusterOptions {
         nodes: 1,
@@ -33,7 +33,7 @@ async fn the_data_of_an_earlier_release_is_encrypted_and_that_release_then_refus
     new.terminate(0).await?;
 
     let log = old.expect_start_failure(0).await?;
-    ensure!(log.contains("node.json has format 2"), "{log}");
+    ensure!(log.contains("--storage.encryption-key-file"), "{log}");
     new.restart(0).await?;
     ensure!(new.endpoint(0, "shop").query("kept", now_ms()).await?.complete()?.single()? == "7");
     old.finish().await?;

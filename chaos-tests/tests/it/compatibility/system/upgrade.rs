@@ -2,7 +2,6 @@
 //! the older release, whose `saturnctl` and agent stay in use.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -55,17 +54,9 @@ fn old_program(old: &Path, name: &str) -> PathBuf {
     if program.is_file() { program } else { SaturnBinaries::locate().saturn.with_file_name(name) }
 }
 
-/// Releases before 0.3.0 have neither regions nor SLOs, so only their samples are tested.
-fn has_regions(server: &Path) -> Result<bool> {
-    let help = Command::new(server).arg("--help").output().with_context(|| server.display().to_string())?;
-    Ok(String::from_utf8_lossy(&help.stdout).contains("--cluster.region"))
-}
-
 pub(super) async fn start_old(old: &Path, mut options: ClusterOptions, region: &str) -> Result<Cluster> {
     options.extra_args.push("--web.enable-admin-api".to_owned());
-    if has_regions(old)? {
-        options.extra_args.push(format!("--cluster.region={region}"));
-    }
+    options.extra_args.push(format!("--cluster.region={region}"));
 
     let mut cluster = Cluster::new(options)?;
     cluster.tolerate(LogTolerance::Warnings);
@@ -77,12 +68,9 @@ pub(super) async fn start_old(old: &Path, mut options: ClusterOptions, region: &
     Ok(cluster)
 }
 
-async fn start_services(old: &Path, primary: &Cluster) -> Result<Option<Services>> {
-    if !has_regions(old)? {
-        return Ok(None);
-    }
+async fn start_services(old: &Path, primary: &Cluster) -> Result<Services> {
     let standby = start_old(old, ClusterOptions { nodes: 1, ..ClusterOptions::default() }, "us").await?;
-    Services::start(primary, standby, &old_program(old, "saturn-agent")).await.map(Some)
+    Services::start(primary, standby, &old_program(old, "saturn-agent")).await
 }
 
 /// Restarts nodes one by one, each with the old server or the current one, and checks the cluster after each.
@@ -90,7 +78,7 @@ async fn roll(
     cluster: &mut Cluster,
     steps: &[(usize, Option<&Path>)],
     writer: &Writer,
-    services: &mut Option<Services>,
+    services: &mut Services,
 ) -> Result<()> {
     for &(index, server) in steps {
         cluster.terminate(index).await?;
@@ -99,9 +87,7 @@ async fn roll(
 
         let step = format!("node {index} runs the {} server", if server.is_some() { "old" } else { "new" });
         writer.wait_acked(ACKED, LIMIT).await.context(step.clone())?;
-        if let Some(services) = services {
-            services.check(cluster, index).await.context(step)?;
-        }
+        services.check(cluster, index).await.context(step)?;
     }
     Ok(())
 }
@@ -128,7 +114,7 @@ async fn upgrade_and_rollback_lose_nothing_and_old_clients_keep_working() -> Res
     roll(&mut cluster, &steps, &writer, &mut services).await?;
     eventually("all nodes use the new metadata version", LIMIT, async || {
         let history = cluster.saturnctl(0, &["ring", "history"])?;
-        ensure!(history.contains("metadata level"), "{history}");
+        ensure!(history.contains("metadata level 13"), "{history}");
         Ok(Some(()))
     })
     .await?;
@@ -148,8 +134,6 @@ async fn upgrade_and_rollback_lose_nothing_and_old_clients_keep_working() -> Res
         history.check(node).await?;
     }
 
-    if let Some(services) = services {
-        services.finish(&cluster).await?;
-    }
+    services.finish(&cluster).await?;
     cluster.finish().await
 }

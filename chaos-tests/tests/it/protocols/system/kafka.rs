@@ -27,7 +27,10 @@ async fn no_record_is_lost_or_stored_twice() -> Result<()> {
     let mut first = broker(&address, &store, dir.path())?;
     eventually("the topic is there", LIMIT, async || python(&["create_topic", &address, "lines"]).map(Some))
         .await?;
-    let topic = json!({"brokers": [address], "topic": "lines", "format": "influx", "tenant": "shop", "session_timeout": "6s"});
+    let topic = json!({
+        "brokers": [address], "topic": "lines", "format": "influx", "tenant": "shop", "tenants": ["other"],
+        "session_timeout": "6s",
+    });
     let mut cluster = cluster_with(&[json!({"kafka": [topic]}), json!({}), json!({})]).await?;
     let committed = async |records: &str| {
         eventually("offsets are committed", LIMIT, async || {

@@ -90,7 +90,7 @@ impl Drill {
                 .await?;
 
         let home = &regions.clusters[0];
-        run(home, "tenant set --tenant shop retention=3d retention_30m=90d").await?;
+        run(home, "tenant set --tenant shop retention=3d retention_30m=90d --yes").await?;
         let key =
             run(home, "key create sender --scope=read --scope=write --tenant=shop").await?.trim().to_owned();
         let downsampled_day = day(10);

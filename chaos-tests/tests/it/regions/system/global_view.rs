@@ -222,7 +222,7 @@ fn queries_across_regions_equal_those_of_one_cluster() -> Result<()> {
             partial.series().len() == 1 && partial.warnings.concat().contains("region us"),
             "{partial:?}"
         );
-        let strict = [("query", all), ("regions", "*"), ("partial_response", "false")];
+        let strict = [("query", all), ("regions", "*")];
         eu.get("/api/v1/query", &strict).await?.check(503, "region us")?;
         eu.get("/api/v1/labels", &strict).await?.check(503, "region us")?;
         query_all(eu, r#"count(temperature{__region__="eu"})"#).await?.complete()?;
