@@ -6,6 +6,7 @@
 mod leader;
 mod messages;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::http::Method;
@@ -14,7 +15,7 @@ use saturn_cluster::Service;
 use saturn_formats::decoders::isolation::ExtraLabels;
 use saturn_formats::decoders::{PointValue, Points};
 use saturn_formats::prometheus::histogram::PbHistogram;
-use saturn_model::{Fingerprint, LabelsBuilder};
+use saturn_model::{Fingerprint, LabelsBuilder, resolve, resolve_histograms};
 
 pub(crate) use self::leader::{change_group, keep_alive};
 use self::messages::{GroupChange, GroupChanged, Replaces};
@@ -50,16 +51,7 @@ pub(crate) async fn write(
         let tenant = writer.tenant.id.to_string();
         let mut change =
             GroupChange { tenant, group, replaces: replaces.into(), time_ms, ..Default::default() };
-        for (labels, point) in points.iter() {
-            match &point.value {
-                Some(PointValue::Float(value)) => _ = change.series.insert(labels.to_owned(), *value),
-                Some(PointValue::Histogram(histogram)) => {
-                    let message = PbHistogram::from_model(0, histogram);
-                    change.histograms.insert(labels.to_owned(), message.encode_to_vec());
-                }
-                None => {}
-            }
-        }
+        change.add_values(&points);
         let shard = key.shard(writer.tenant.write_shards.initial_cluster_shards());
         match writer.serving.cluster.call_leader_protobuf(SERVICE, shard, &change).await? {
             GroupChanged { rejection: Some(reason), .. } => return Err(IngestError::invalid(reason)),
@@ -71,4 +63,28 @@ pub(crate) async fn write(
     let dedup = DedupInterval::OFF;
     pipeline::write_relabeled(writer, (&Arc::new(points), replicas), sent_count, DeltaSource::Client, dedup)
         .await
+}
+
+impl GroupChange {
+    /// Of several values for one series, the group keeps the one that is stored.
+    fn add_values(&mut self, points: &Points) {
+        let mut histograms = BTreeMap::new();
+        for (labels, point) in points.iter() {
+            match &point.value {
+                Some(PointValue::Float(value)) => {
+                    let kept = self.series.entry(labels.to_owned()).or_insert(*value);
+                    *kept = resolve(*kept, *value);
+                }
+                Some(PointValue::Histogram(histogram)) => {
+                    let kept = histograms.entry(labels).or_insert(histogram);
+                    *kept = resolve_histograms(kept, histogram);
+                }
+                None => {}
+            }
+        }
+        for (labels, histogram) in histograms {
+            self.series.remove(labels);
+            self.histograms.insert(labels.to_owned(), PbHistogram::from_model(0, histogram).encode_to_vec());
+        }
+    }
 }

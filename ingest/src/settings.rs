@@ -95,13 +95,15 @@ fn with_inherited(
 ) -> Result<Option<Node>, SettingsError> {
     let Some(default) = read(default)? else { return Ok(None) };
     let own = read(own)?;
-    let own = own.as_ref().map_or(&[][..], yaml::documents::entries);
+    // A key whose entries are commented out has no value, and counts as omitted.
+    let own =
+        Vec::from_iter(own.iter().flat_map(yaml::documents::entries).filter(|(_, value)| !value.is_null()));
 
     let is_inherited = |(key, _): &&(Node, Node)| {
         is_wanted(key.text()) && own.iter().all(|(own_key, _)| own_key.text() != key.text())
     };
     let inherited = yaml::documents::entries(&default).iter().filter(is_inherited);
-    let all = Vec::from_iter(own.iter().chain(inherited).cloned());
+    let all = Vec::from_iter(own.iter().copied().chain(inherited).cloned());
     Ok((all.len() > own.len()).then_some(Node { value: Value::Map(all), ..default }))
 }
 
@@ -179,6 +181,7 @@ mod tests {
             ("", 1, "server"),
             ("# Nothing yet.", 1, "server"),
             ("aggregation: [{match: requests_total, without: [pod], outputs: [total]}]", 1, "server"),
+            ("metric_relabel_configs:\n# - {regex: pod, action: labeldrop}", 1, "server"),
             ("{metric_relabel_configs: []}", 0, "server"),
             ("ha_pairs: {failover_timeout: 1m}", 1, "__replica__"),
         ] {

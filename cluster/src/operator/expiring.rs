@@ -169,12 +169,12 @@ impl Cluster {
     pub(super) async fn expiring(
         &self,
         subject: Option<&TenantId>,
+        before: &TenantConfigs,
         after: &TenantConfigs,
     ) -> Result<Vec<String>, ClusterError> {
         let coordinator = &self.serving()?.handles.coordinator;
-        let before = coordinator.tenants();
         let change = RetentionChange {
-            before: retention_of(&before, self.0.options.parsers),
+            before: retention_of(before, self.0.options.parsers),
             after: retention_of(after, self.0.options.parsers),
             now_ms: crate::runtime::clock::unix_ms(),
         };
@@ -210,7 +210,8 @@ impl Cluster {
         if expiry == Expiry::Confirmed {
             return Ok(());
         }
-        let findings = self.expiring(subject, after).await?;
+        let before = self.serving()?.handles.coordinator.tenants();
+        let findings = self.expiring(subject, &before, after).await?;
         if findings.is_empty() {
             return Ok(());
         }

@@ -253,20 +253,28 @@ impl Cluster {
         Ok(report_of(&self.serving()?.handles.coordinator.tenants(), tenant))
     }
 
-    /// Returns the settings that a tenant would have after `changes`, without making them.
+    /// Returns the settings that a tenant would have after the `assumed` changes and then `changes`, without making any.
     ///
     /// # Errors
     ///
     /// If a value is invalid, or if this node does not serve yet.
     pub async fn preview_tenant(
         &self,
+        assumed: &BTreeMap<Option<TenantId>, TenantChanges>,
         tenant: Option<&TenantId>,
         changes: &TenantChanges,
     ) -> Result<TenantReport, ClusterError> {
         self.validate_changes(tenant, changes)?;
-        let tenants = self.serving()?.handles.coordinator.tenants();
-        let after = tenants.with_changes_keeping_tiers(tenant, changes);
-        Ok(TenantReport { expiring: self.expiring(tenant, &after).await?, ..report_of(&after, tenant) })
+        let mut before = TenantConfigs::clone(&self.serving()?.handles.coordinator.tenants());
+        for (tenant, changes) in assumed {
+            validate_settings(changes, TENANT_SETTINGS)?;
+            before = before.with_changes_keeping_tiers(tenant.as_ref(), changes);
+        }
+        let after = before.with_changes_keeping_tiers(tenant, changes);
+        Ok(TenantReport {
+            expiring: self.expiring(tenant, &before, &after).await?,
+            ..report_of(&after, tenant)
+        })
     }
 
     /// Checks changes of a tenant's settings, or of the defaults.

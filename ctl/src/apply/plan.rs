@@ -153,6 +153,13 @@ impl Plan {
         } else {
             Vec::new()
         };
+        // A key whose optional file is missing is still declared.
+        let is_read = |name: &String| keys.values().any(|form| form[0].1 == *name);
+        for key in &stored_keys {
+            if declared.keys.contains_key(&key.name) && !is_read(&key.name) {
+                plan.undeclared.remove(&Object::Key(key.id.clone()));
+            }
+        }
         let pruned = plan.select_pruned(declared, &others, &stored_keys);
 
         if let Some(factor) = declared.replication_factor {

@@ -128,7 +128,6 @@ impl KeySettings {
 
     /// Reads the key's file. Returns its ID and the parameters that store it, or `None` if it is skipped.
     pub(super) fn read(&self, name: &str) -> anyhow::Result<Option<(String, KeyForm)>> {
-        // A file that cannot be accessed is an error, because a skipped key is pruned.
         if self.optional && matches!(self.file.try_exists(), Ok(false)) {
             return Ok(None);
         }

@@ -13,6 +13,7 @@ use saturn_cluster::{
 };
 use saturn_formats::decoders::{Point, PointValue};
 use saturn_formats::prometheus::histogram::PbHistogram;
+use saturn_formats::prometheus::relabel::RelabelRule;
 use saturn_model::{Fingerprint, METRIC_NAME, STALE_NAN_BITS, TenantId, decode_label_pairs};
 use saturn_replication::Tenant;
 
@@ -124,13 +125,16 @@ async fn apply(
     // Of two samples with one timestamp, the earlier one might win.
     let time_ms = change.time_ms.max(group.written_ms + 1);
     let keeps_values = !tenant.limits.push_keep_alive.is_zero();
-    let mut next = change.applied_to(&group.stored, time_ms, keeps_values);
+    let rules = &writer.settings.metric_relabel_configs;
+    let mut next = change.applied_to(&group.stored.after_removals(rules), time_ms, keeps_values);
+    next.removals = Some(rules.iter().filter_map(RelabelRule::removal_id).collect());
     let ended: Vec<String> =
         group.stored.series.keys().filter(|labels| !next.series.contains_key(*labels)).cloned().collect();
     let is_due = |next: &StoredGroup, stored: &StoredGroup| {
         next.series != stored.series
             || next.histograms != stored.histograms
-            || !next.series.is_empty() && time_ms - stored.at > EXPIRY_MS / 2
+            || !next.series.is_empty()
+                && (next.removals != stored.removals || time_ms - stored.at > EXPIRY_MS / 2)
     };
     if is_due(&next, &group.stored) {
         match cluster.check_quota(lead, &tenant.id, &tenant.limits, &[entry(&key, &next)])? {
@@ -221,10 +225,10 @@ async fn refresh(ingest: Ingest, serving: Arc<Serving>, lead: Leadership) -> Ser
         // A deposed leader would bring replaced values back.
         cluster.confirm_leadership(lead).await?;
         due.iter_mut().for_each(|group| group.written_ms = now_ms.max(group.written_ms + 1));
-        let mut samples = Vec::new();
-        for group in &due {
-            samples.extend(samples_of(&group.stored, group.written_ms));
-        }
+        let rules = &writer.settings.metric_relabel_configs;
+        let kept =
+            Vec::from_iter(due.iter().map(|group| (group.stored.after_removals(rules), group.written_ms)));
+        let samples = Vec::from_iter(kept.iter().flat_map(|(group, time_ms)| samples_of(group, *time_ms)));
         match write(&writer, &samples).await {
             Ok(written) => {
                 writer.charge_tenant(&written, "pushed groups");

@@ -3,7 +3,7 @@
 //! `/api/v1/admin/tenants` has the defaults for all tenants, and `/api/v1/admin/tenants/NAME` the settings of
 //! one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use axum::extract::{Path, RawPathParams, State};
@@ -51,7 +51,7 @@ pub(crate) async fn change(
 
     if params.flag("dry_run")? {
         return Ok(success_of(
-            &cluster.preview_tenant(tenant.as_ref(), &changes).await?,
+            &cluster.preview_tenant(&assumed(&params)?, tenant.as_ref(), &changes).await?,
             &Warnings::default(),
         ));
     }
@@ -250,20 +250,51 @@ pub(super) fn changes(
 ) -> Result<TenantChanges, ApiError> {
     let mut changes = TenantChanges::new();
     for pair in params.all("set") {
-        // The name may contain a selector with further equals signs.
-        let Some((name, text)) = pair.rsplit_once('=') else {
-            return Err(ApiError::parameter("set", &format!("expected NAME=VALUE, not {pair:?}")));
-        };
-        let name = TenantSetting::resolve_alias(name);
-        // The cluster rejects an unknown name and lists the valid ones, so its value does not matter.
-        let value = named(&name).map_or(Ok(0), |setting| value(&name, text, setting.unit))?;
-        changes.insert(name, Some(value));
+        changes.extend([setting(pair, named)?]);
     }
     changes.extend(params.all("unset").map(|name| (TenantSetting::resolve_alias(name), None)));
     if changes.is_empty() {
         return Err(ApiError::bad_data("no change requested: expected set=NAME=VALUE or unset=NAME"));
     }
     Ok(changes)
+}
+
+/// Parses `NAME=VALUE`.
+fn setting(
+    pair: &str,
+    named: fn(&str) -> Option<&'static TenantSetting>,
+) -> Result<(String, Option<u64>), ApiError> {
+    // The name may contain a selector with further equals signs.
+    let Some((name, text)) = pair.rsplit_once('=') else {
+        return Err(ApiError::parameter("set", &format!("expected NAME=VALUE, not {pair:?}")));
+    };
+    let name = TenantSetting::resolve_alias(name);
+    // The cluster rejects an unknown name and lists the valid ones, so its value does not matter.
+    let value = named(&name).map_or(Ok(0), |setting| value(&name, text, setting.unit))?;
+    Ok((name, Some(value)))
+}
+
+/// The changes that a dry run assumes, by tenant.
+fn assumed(params: &Params) -> Result<BTreeMap<Option<TenantId>, TenantChanges>, ApiError> {
+    let mut assumed: BTreeMap<_, TenantChanges> = BTreeMap::new();
+    for text in params.all("assume") {
+        let invalid = || {
+            ApiError::parameter(
+                "assume",
+                &format!("expected TENANT:set:NAME=VALUE or TENANT:unset:NAME, not {text:?}"),
+            )
+        };
+        let (tenant, change) = text.split_once(':').ok_or_else(invalid)?;
+        let tenant =
+            (!tenant.is_empty()).then(|| TenantId::new(tenant)).transpose().map_err(|_| invalid())?;
+        let (name, value) = match change.split_once(':') {
+            Some(("set", pair)) => setting(pair, TenantSetting::by_name)?,
+            Some(("unset", name)) => (TenantSetting::resolve_alias(name), None),
+            _ => return Err(invalid()),
+        };
+        assumed.entry(tenant).or_default().insert(name, value);
+    }
+    Ok(assumed)
 }
 
 /// `GET /api/v1/admin/tenants/{name}/shards`: the shards that a tenant's writes and queries use.

@@ -293,18 +293,21 @@ pub(crate) fn change(
     }
 }
 
-/// Removes a tenant from all keys, and revokes the keys that have no other tenant.
-pub(crate) fn remove_tenant(keys: &mut ApiKeys, tenant: &TenantId) {
+/// Removes a tenant from all keys, and revokes and returns the keys that have no other tenant.
+pub(crate) fn remove_tenant(keys: &mut ApiKeys, tenant: &TenantId) -> Vec<ApiKey> {
+    let mut removed = Vec::new();
     for (id, key) in &keys.clone() {
         let Some(tenants) = key.grant.tenants.as_ref().filter(|tenants| tenants.contains(tenant)) else {
             continue;
         };
         if tenants.len() == 1 {
             keys.remove(id);
+            removed.push(key.clone());
         } else if let Some(tenants) = keys.get_mut(id).and_then(|key| key.grant.tenants.as_mut()) {
             tenants.remove(tenant);
         }
     }
+    removed
 }
 
 #[cfg(test)]

@@ -361,7 +361,10 @@ impl ClusterMeta {
             MemberChange::SetIngest(tenant, text) => tenants.set_ingest(tenant.as_ref(), text),
             MemberChange::ControlTenant(control) => {
                 if let TenantControl::BeginDeletion(tenant) = &control {
-                    api_keys::remove_tenant(Arc::make_mut(&mut self.keys), tenant);
+                    let removed = api_keys::remove_tenant(Arc::make_mut(&mut self.keys), tenant);
+                    if self.metadata_version >= SAFE_DEFAULTS_VERSION {
+                        removed.iter().for_each(|key| tenants.retire_secrets(Some(key), None, at_ms));
+                    }
                 }
                 tenants.control(control, at_ms, version)
             }

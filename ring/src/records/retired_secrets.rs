@@ -67,9 +67,11 @@ impl TenantConfigs {
 
 #[cfg(test)]
 mod tests {
+    use saturn_model::TenantId;
+
     use crate::{
         ApiKey, ClusterCommand, ClusterMeta, Grant, KeyChange, KeyError, MemberChange, MemberError,
-        SAFE_DEFAULTS_VERSION,
+        SAFE_DEFAULTS_VERSION, TenantControl,
     };
 
     fn create(secret: u8) -> KeyChange {
@@ -111,6 +113,20 @@ mod tests {
         let retired =
             Vec::from_iter((1..=6).filter(|secret| meta.tenants.revives_secret(None, &[*secret; 32])));
         assert_eq!(retired, [2, 3, 4, 5]);
+    }
+
+    #[test]
+    fn deleting_a_tenant_retires_its_keys() {
+        let mut meta = ClusterMeta { metadata_version: SAFE_DEFAULTS_VERSION, ..ClusterMeta::default() };
+        let shop = TenantId::new("shop").expect("valid");
+        let KeyChange::Create(mut key) = create(1) else { unreachable!() };
+        key.grant.tenants = Some([shop.clone()].into());
+        apply(&mut meta, "a", KeyChange::Create(key)).expect("created");
+
+        let change = MemberChange::ControlTenant(TenantControl::BeginDeletion(shop));
+        meta.apply(ClusterCommand { at_ms: 1, change }).expect("begun");
+        assert!(meta.keys.is_empty() && meta.tenants.has_retired_secrets());
+        assert_eq!(apply(&mut meta, "a", create(1)), Err(KeyError::Retired("a".into()).into()));
     }
 
     #[test]

@@ -81,3 +81,30 @@ async fn pushes_replace_their_group_and_are_kept_alive_across_a_restart() -> Res
     ensure!(current(&shop, "backup").await?.is_empty(), "a deleted group is kept alive");
     cluster.finish().await
 }
+
+#[tokio::test]
+async fn values_are_kept_alive_as_they_are_stored_and_as_new_rules_allow() -> Result<()> {
+    let cluster = cluster_with(&[json!({})]).await?;
+    let shop = cluster.endpoint(0, "shop");
+    let set_rules = |rules: &str| {
+        let file = cluster.dir().join("ingest.yml");
+        std::fs::write(&file, format!("metric_relabel_configs: [{rules}]"))?;
+        cluster.saturnctl(0, &["tenant", "ingest", "--tenant", "shop", "--file", &file.display().to_string()])
+    };
+    // Applied again, these would drop every series.
+    let first = "{source_labels: [env], regex: '', action: drop}, {regex: env, action: labeldrop}";
+    set_rules(first)?;
+    cluster.saturnctl(0, &["tenant", "set", "--tenant", "shop", "push_keep_alive=1s"])?;
+    let body = "twice 5\ntwice 3\nsecret 1\norders{email=\"a@example.com\"} 2\n";
+    push(&shop, "PUT", "backup/env/prod", body).await?.check(400, "")?;
+
+    set_rules(&format!(
+        "{first}, {{source_labels: [__name__], regex: secret, action: drop}}, {{regex: email, action: labeldrop}}"
+    ))?;
+    wait_for_value(&shop, "count_over_time(orders{email=''}[1h]) > bool 2", "1").await?;
+    wait_for_value(&shop, "min_over_time(twice[1h])", "5").await?;
+    let ended =
+        "count(timestamp(secret) < scalar(timestamp(twice)) or timestamp(orders) < scalar(timestamp(twice)))";
+    wait_for_value(&shop, ended, "2").await?;
+    cluster.finish().await
+}

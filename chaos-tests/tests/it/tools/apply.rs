@@ -59,6 +59,9 @@ async fn apply_is_idempotent_and_prunes_only_its_own_objects() -> Result<()> {
     };
     ensure!(write().await? == 204);
 
+    save("cluster.yml", &SETTINGS.replace("file: prometheus.key", "file: missing.key, optional: true"))?;
+    ensure!(ctl("apply DIR --prune")?.starts_with("0 changes") && write().await? == 204);
+
     // What `get` prints is no change, and can be loaded into another tenant.
     let printed = [ctl("rules get --tenant shop")?, ctl("alerts config get --tenant shop")?].join("---\n");
     save("../printed.yml", &printed)?;
@@ -116,6 +119,17 @@ async fn stored_samples_expire_only_with_yes() -> Result<()> {
         std::fs::write(&file, declared)?;
         ensure!(exit_code(command)? == Some(4) && settings()? == before, "{command}");
     }
+
+    // The period moves to the defaults and back, so nothing expires.
+    for declared in [
+        "{defaults: {settings: {retention: 400d, retention_30m: 400d, retention_6h: 400d}}, tenants: {shop: {}}}",
+        "{defaults: {settings: {retention: 9d, retention_30m: 9d, retention_6h: 9d}}, tenants: {shop: {settings: {retention: 400d}}}}",
+        "{defaults: {settings: {retention: 400d}}, tenants: {shop: {}}}",
+    ] {
+        std::fs::write(&file, declared)?;
+        ensure!(exit_code("apply FILE --prune")? == Some(0), "{declared}");
+    }
+    std::fs::write(&file, "tenants: {shop: {settings: {retention: 20d}}}")?;
     ensure!(exit_code("apply FILE --yes")? == Some(0) && settings()?.contains(" 20d "));
     cluster.finish().await
 }

@@ -87,16 +87,23 @@ impl Plan {
             Some(_) if form.iter().any(|(action, _)| *action == "unset") => 2,
             Some(_) => 0,
         });
+        let mut earlier: Vec<(Option<&str>, String)> = Vec::new();
         for (tenant, form) in forms {
             let object = format!("settings of {}", owner(tenant));
             let old = own_settings(&tenant::settings_of(api, tenant).await?);
-            let proposed = tenant::preview(api, tenant, &form).await.with_context(|| object.clone())?;
+            let assumed = earlier.iter().filter(|(other, _)| other.is_none() || tenant.is_none());
+            let preview = form.iter().cloned().chain(assumed.map(|(_, change)| ("assume", change.clone())));
+            let proposed = tenant::preview(api, tenant, &Vec::from_iter(preview))
+                .await
+                .with_context(|| object.clone())?;
             let new = own_settings(&proposed);
             if old == new {
                 self.unchanged += 1;
                 continue;
             }
 
+            let prefix = tenant.unwrap_or_default();
+            earlier.extend(form.iter().map(|(action, text)| (tenant, format!("{prefix}:{action}:{text}"))));
             let is_listed = !proposed.expiring.is_empty();
             self.expiring.extend(proposed.expiring.iter().map(|line| format!("{object}: {line}")));
             let request = Request::Settings { path: tenant::settings_path(tenant)?, form, is_listed };

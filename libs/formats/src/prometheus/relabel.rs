@@ -204,6 +204,16 @@ fn find_after_writes(
 }
 
 impl RelabelRule {
+    /// Identifies a `drop` or `labeldrop` rule. Returns `None` for other actions.
+    pub fn removal_id(&self) -> Option<u32> {
+        let RelabelConfig { source_labels, separator, regex, .. } = &self.config;
+        matches!(self.action, Action::Drop | Action::LabelDrop).then(|| {
+            let digest =
+                Md5::digest([&source_labels.join(","), separator, regex].map(String::as_str).join("\n"));
+            u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]])
+        })
+    }
+
     fn may_set(&self, label: &str) -> bool {
         let target = &self.config.target_label;
         match self.action {

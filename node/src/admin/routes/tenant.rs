@@ -14,13 +14,20 @@ const CONFIRM: Parameter = flag(
     "confirm",
     "Makes the change even if stored samples expire by it. Otherwise it then fails with 409.",
 );
-const SETTING_CHANGES: [Parameter; 6] = [
+const SETTING_CHANGES: [Parameter; 7] = [
     TENANT,
     text("set", "`NAME=VALUE`.").repeated().example("series_max=1000000"),
     text("unset", "A setting to reset.").repeated(),
     text("expect", "`NAME=VALUE`. Fails with 409 unless `GET` returns this value.").repeated(),
     CONFIRM,
     DRY_RUN,
+    text(
+        "assume",
+        "`TENANT:set:NAME=VALUE` or `TENANT:unset:NAME`, with an empty tenant for the defaults. A dry run assumes \
+         that this change was made before.",
+    )
+    .repeated()
+    .example(":set:retention=1y"),
 ];
 const INGEST_CHANGES: [Parameter; 5] = [
     TENANT,
