@@ -6,6 +6,8 @@
 
 use std::ops::{Range, RangeInclusive};
 
+use roaring::RoaringBitmap;
+
 /// Upper bounds of the timestamps that a shard has outside its head.
 #[derive(Debug, Default)]
 pub(crate) struct FlushedTimes {
@@ -42,6 +44,18 @@ impl FlushedTimes {
         self.forget_gaps();
     }
 
+    /// Records that these series have left the index. They return with other ordinals.
+    pub(crate) fn evict(&mut self, ordinals: &RoaringBitmap) {
+        let newest_ms = ordinals.iter().filter_map(|ordinal| self.latest_flush_of(ordinal)).max();
+        self.others_ms = self.others_ms.max(newest_ms);
+    }
+
+    /// The newest timestamp of a series in the latest flush.
+    fn latest_flush_of(&self, ordinal: u32) -> Option<i64> {
+        let at = self.latest_flush.binary_search_by_key(&ordinal, |(ordinal, _)| *ordinal).ok()?;
+        Some(self.latest_flush_ms? - i64::from(self.latest_flush[at].1))
+    }
+
     pub(crate) fn forget_gaps(&mut self) {
         self.gaps = foldhash::HashMap::default();
         self.version += 1;
@@ -65,9 +79,7 @@ impl FlushedTimes {
 
     /// Whether a series may have a sample outside the head at one of these times.
     pub(crate) fn may_have(&self, ordinal: u32, times: &RangeInclusive<i64>) -> bool {
-        let position = self.latest_flush.binary_search_by_key(&ordinal, |(ordinal, _)| *ordinal);
-        let own_ms =
-            position.ok().and_then(|at| Some(self.latest_flush_ms? - i64::from(self.latest_flush[at].1)));
+        let own_ms = self.latest_flush_of(ordinal);
         let is_within = |gap: &Range<i64>| gap.contains(times.start()) && gap.contains(times.end());
         Some(*times.start()) <= own_ms.max(self.others_ms) && !self.gaps.get(&ordinal).is_some_and(is_within)
     }

@@ -561,6 +561,7 @@ impl Head {
             self.series_refs.retain(|known| !gone.contains(known.ordinal));
         }
         self.backfill -= &gone;
+        self.flushed.evict(&gone);
         self.evicted |= gone;
     }
 

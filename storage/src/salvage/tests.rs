@@ -75,7 +75,8 @@ fn append(engine: &Engine, samples: &Samples) {
             batch.push_sample(Sample { timestamp: TimestampMs(hour * HOUR), value: value_of(series, *hour) });
         }
     }
-    futures::executor::block_on(engine.append(batches.into_iter().map(Arc::new).collect())).unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    runtime.block_on(engine.append(batches.into_iter().map(Arc::new).collect())).unwrap();
 }
 
 fn samples_in(hours: Range<i64>) -> Samples {
