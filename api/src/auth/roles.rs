@@ -92,7 +92,9 @@ impl Role {
             Self::Reader => [AccessScope::Read].into(),
             Self::Writer => [AccessScope::Write].into(),
             Self::Editor => [AccessScope::Read, AccessScope::Write, AccessScope::Rules].into(),
-            Self::Admin => AccessScope::ALL.into(),
+            Self::Admin => {
+                [AccessScope::Read, AccessScope::Write, AccessScope::Rules, AccessScope::Admin].into()
+            }
             Self::Monitor => [AccessScope::Metrics].into(),
             Self::Alerter => [AccessScope::Alerts].into(),
         }
