@@ -340,7 +340,9 @@ impl Config {
         let text = |setting: &Setting| match setting.flag {
             settings::NODE_ID => self.node_id.clone(),
             settings::NODE_ZONE => self.zone.clone(),
-            settings::ALLOW_ANONYMOUS => (self.anonymous != AnonymousAccess::Denied).to_string(),
+            // Saved as `true`, the default on loopback would let the visitors of a proxy in.
+            settings::ALLOW_ANONYMOUS if self.anonymous == AnonymousAccess::Local => String::new(),
+            settings::ALLOW_ANONYMOUS => (self.anonymous == AnonymousAccess::Allowed).to_string(),
             settings::CLUSTER_REPLICATION_FACTOR => self.replication_factor.to_string(),
             flag => raw.value(flag).text,
         };
