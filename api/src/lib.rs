@@ -69,7 +69,7 @@ pub use limits::{Charge, Limiter};
 pub use listener::HttpListener;
 pub use metering::is_simple;
 pub use openapi::ApiDescription;
-pub use params::{Params, UrlParams};
+pub use params::{Params, UrlParams, parse_setting};
 pub use pipeline::{AdminApi, Pipeline, RouteGroup};
 pub use precondition::{Precondition, entity_tag};
 pub use regions::link::{RegionCall, RegionError, RegionLink};

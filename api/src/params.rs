@@ -7,6 +7,7 @@ use axum::http::request::Parts;
 use saturn_formats::decoders::isolation::reject_filters;
 use saturn_model::{Matcher, TimestampMs};
 use saturn_promql::{parse_duration, parse_selector};
+use saturn_ring::SettingUnit;
 
 use super::error::ApiError;
 use super::filters::{self, Filtering};
@@ -15,6 +16,15 @@ use crate::flag::parse_flag;
 use crate::form::{FormUsed, has_form, read_form};
 use crate::label_filters::LabelFilters;
 use crate::parameters::DRY_RUN;
+
+/// Parses the value of a tenant or key setting, as operators write it.
+///
+/// # Errors
+///
+/// With the expected form.
+pub fn parse_setting(unit: SettingUnit, text: &str) -> Result<u64, &'static str> {
+    unit.parse(text, |text| parse_duration(text).ok())
+}
 
 /// The parameters of a request, in their original order.
 pub struct Params {

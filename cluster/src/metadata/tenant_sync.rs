@@ -20,11 +20,10 @@ use saturn_storage::{
     Durability, Engine, PerTenant, Retention, RetentionPolicy, SeriesLimits, SeriesRetention, SeriesSketches,
 };
 
-use crate::handle::ClusterError;
 use crate::membership::metadata_version::SUPPORTED_VERSION;
 use crate::membership::peer_health::PeerHealth;
 use crate::metadata::leader_client::LeaderClient;
-use crate::metadata::raft::GroupId;
+use crate::metadata::raft::{GroupId, ProposeError};
 use crate::metadata::series_retention::{self, Rule};
 use crate::runtime::clock::{self, Clock};
 
@@ -178,7 +177,7 @@ pub(crate) async fn keep_tiers(
     leader_client: &LeaderClient,
     tenant: Option<&TenantId>,
     changes: &TenantChanges,
-) -> Result<(), ClusterError> {
+) -> Result<(), ProposeError> {
     for (owner, tiers) in leader_client.placement.load().tenants.tiers_to_keep(tenant, changes) {
         leader_client.change_members(MemberChange::SetTenant { tenant: Some(owner), changes: tiers }).await?;
     }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use axum::extract::{Path, RawPathParams, State};
 use axum::response::Response;
-use saturn_api::{ApiError, Params, Warnings, success_of};
+use saturn_api::{ApiError, Params, Warnings, parse_setting, success_of};
 use saturn_cluster::{Expiry, Serving};
 use saturn_formats::yaml;
 use saturn_ingest::parse_settings;
@@ -314,7 +314,7 @@ fn tenant_in(path: &RawPathParams) -> Result<Option<TenantId>, ApiError> {
 
 /// Parses the value of a setting.
 fn value(name: &str, text: &str, unit: SettingUnit) -> Result<u64, ApiError> {
-    unit.parse(text, |text| saturn_promql::parse_duration(text).ok()).map_err(|expected| {
+    parse_setting(unit, text).map_err(|expected| {
         ApiError::parameter("set", &format!("invalid value {text:?} for {name}: expected {expected}"))
     })
 }

@@ -4,22 +4,22 @@
 use std::ops::Bound;
 
 use super::api_keys::{ApiKey, SecretDigest};
-use super::tenants::TenantConfigs;
+use super::tenants::{RETIRED_PREFIX, TenantConfigs};
 
-pub(super) const PREFIX: &str = "retired:";
 /// Every node holds all entries. Beyond this number, the oldest ones are forgotten.
 const RETIRED_MAX: usize = if cfg!(test) { 4 } else { 5000 };
 
 /// The first 64 bits of a digest suffice, because a collision only refuses a new secret.
 fn entry_of(digest: &SecretDigest) -> String {
     let start = digest.first_chunk().expect("a digest has 32 bytes");
-    format!("{PREFIX}{:016x}", u64::from_be_bytes(*start))
+    format!("{RETIRED_PREFIX}{:016x}", u64::from_be_bytes(*start))
 }
 
 impl TenantConfigs {
     fn retired_entries(&self) -> impl Iterator<Item = (&String, &u64)> {
-        let entries = self.default.settings.range::<str, _>((Bound::Included(PREFIX), Bound::Unbounded));
-        entries.take_while(|(name, _)| name.starts_with(PREFIX))
+        let entries =
+            self.default.settings.range::<str, _>((Bound::Included(RETIRED_PREFIX), Bound::Unbounded));
+        entries.take_while(|(name, _)| name.starts_with(RETIRED_PREFIX))
     }
 
     /// Whether any secret was replaced or revoked.

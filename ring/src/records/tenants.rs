@@ -22,6 +22,8 @@ use super::tenant_settings::{
 };
 use crate::{ShardGenerations, ShuffleShardSize};
 
+/// The beginning of the hidden default settings that record retired secrets.
+pub(super) const RETIRED_PREFIX: &str = "retired:";
 /// Samples are certainly deleted this long after they expire, because retention drops whole days.
 const DELETION_MARGIN_MS: u64 = 2 * DAY_MS;
 
@@ -296,7 +298,7 @@ impl TenantConfigs {
         if *self == before {
             return None;
         }
-        let described = changes.iter().filter(|(name, _)| !name.starts_with(super::retired_secrets::PREFIX));
+        let described = changes.iter().filter(|(name, _)| !name.starts_with(RETIRED_PREFIX));
         let descriptions = described.map(|(name, value)| match (TenantSetting::by_name(name), value) {
             (Some(setting), Some(value)) => format!("{name}={}", setting.format_value(*value)),
             (None, Some(value)) => format!("{name}={value}"),

@@ -181,7 +181,7 @@ impl Replicator {
             // Where settings were copied, one that only the peer had is its operator's choice.
             let was_copied = !store.scan(&format!("{prefix}true-"))?.is_empty();
             mirrored.retain(|known| {
-                own.contains_key(&known.path) || was_copied && known.path.starts_with(record::LIMITS)
+                own.contains_key(&known.path) || was_copied && known.path.starts_with(effective::LIMITS)
             });
 
             let removals = earlier.into_iter().map(|(key, _)| remove(key));

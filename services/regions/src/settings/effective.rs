@@ -5,10 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use saturn_api::parse_setting;
 use saturn_model::TenantId;
 use saturn_ring::{RETENTION, TENANT_SETTINGS, TenantChanges, TenantConfigs, TenantSetting, is_retention};
 
-use super::record::{EFFECTIVE, LIMITS};
+/// The paths of the documents with the tenant's own settings, and with those in effect.
+pub(super) const LIMITS: &str = "limits/";
+pub(super) const EFFECTIVE: &str = "effective/";
 
 /// The settings of the peer at one time.
 #[derive(Clone, Default)]
@@ -27,7 +30,7 @@ impl PeerValues {
                 None => self.own.remove(name),
             };
         } else if let Some(setting) = path.strip_prefix(EFFECTIVE).and_then(TenantSetting::by_name) {
-            let parse = |text| setting.unit.parse(text, |text| saturn_promql::parse_duration(text).ok()).ok();
+            let parse = |text| parse_setting(setting.unit, text).ok();
             match summary.and_then(parse) {
                 Some(value) => self.effective.insert(setting.name, value),
                 None => self.effective.remove(setting.name),

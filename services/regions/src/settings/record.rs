@@ -24,13 +24,11 @@ use saturn_ring::{
 use serde::de::DeserializeOwned;
 use serde_json::json;
 
-use super::effective::Adoption;
+use super::effective::{Adoption, EFFECTIVE, LIMITS};
 use crate::documents::{DocumentHashes, document_hash};
 use crate::error::{Result, unless_rejected};
 use crate::state::{KeyIndex, Replicator};
 
-pub(super) const LIMITS: &str = "limits/";
-pub(super) const EFFECTIVE: &str = "effective/";
 pub(super) const EFFECTIVE_INGEST: &str = "effective/ingest";
 pub(super) const KEYS: &str = "keys/";
 /// The settings that belong to one cluster.
