@@ -342,9 +342,9 @@ pub async fn write(out: &Path, release: &str) -> Result<PathBuf> {
     let mut standby = standby::start(dir).await?;
     let mut cluster = start(dir).await?;
     let [key, revoked_key] = configure(&cluster)?;
+    standby::connect(&cluster, &standby).await?;
     fill(&cluster, first_ms).await?;
     services::fill(&cluster.endpoint(0, TENANT), now_ms()).await?;
-    standby::connect(&cluster, &standby).await?;
     cluster.spawn_saturnctl(0, &["region", "replicate", TENANT, "--to", standby::STANDBY]).await??;
     standby::wait_until_replicated(&standby).await?;
 

@@ -38,15 +38,16 @@ fn fixtures() -> Result<Vec<(PathBuf, TempDir, FixtureContents)>> {
 }
 
 /// Whether a response contains everything that the recorded response did. Fields and tenant settings may be
-/// added, and help reworded.
+/// added, and help reworded. The last use of a key is not stored.
 pub(super) fn includes(now: &Value, then: &Value) -> bool {
     match (now, then) {
         _ if then["origin"] == "built in" && CHANGED_DEFAULTS.iter().any(|name| then["name"] == *name) => {
             now["origin"] == then["origin"] && now["name"] == then["name"]
         }
-        (Value::Object(now), Value::Object(then)) => then
-            .iter()
-            .all(|(key, then)| now.get(key).is_some_and(|now| key == "help" || includes(now, then))),
+        (Value::Object(now), Value::Object(then)) => then.iter().all(|(key, then)| {
+            now.get(key)
+                .is_some_and(|now| ["help", "lastUsed"].contains(&key.as_str()) || includes(now, then))
+        }),
         (Value::Array(now), Value::Array(then))
             if then.first().is_some_and(|setting| setting["origin"].is_string()) =>
         {

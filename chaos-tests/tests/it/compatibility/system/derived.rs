@@ -1,4 +1,4 @@
-//! Tests that the SLOs and aggregates of the older release keep their series and history, and are then recomputed.
+//! Tests that the SLOs and aggregates of the older release keep their series and history, and are recomputed.
 
 use std::time::Duration;
 
@@ -57,15 +57,6 @@ async fn written_since(endpoint: &Endpoint, since_ms: i64) -> Result<Vec<Value>>
     Ok(found.into_iter().map(|one| one["metric"].clone()).collect())
 }
 
-/// A recomputed total gets the initial zero that the older release did not write.
-fn remove_added_zero(kept: &mut Value, old: &Value) {
-    let is_total = kept["metric"]["__name__"] == "requests_total:total";
-    let is_added = kept["values"][0][1] == "0" && kept["values"][1] == old["values"][0];
-    if let Some(values) = kept["values"].as_array_mut().filter(|_| is_total && is_added) {
-        values.remove(0);
-    }
-}
-
 #[tokio::test]
 async fn slos_and_aggregates_keep_their_series_and_history() -> Result<()> {
     let old = old_server()?;
@@ -80,9 +71,16 @@ async fn slos_and_aggregates_keep_their_series_and_history() -> Result<()> {
         std::fs::write(&file, text)?;
         cluster.saturnctl(0, &Vec::from_iter(command.split(' ').chain([&file[..], "--tenant=shop"])))?;
     }
+    // A restart recomputes the last two hours, which would add to a shorter history.
+    eventually("the old release backfills the totals", LIMIT, async || {
+        cluster
+            .saturnctl(0, &["rules", "backfill", "saturn:aggregation", "--last=30m", "--tenant=shop"])
+            .map(Some)
+    })
+    .await?;
     eventually("the old release has a history", LIMIT, async || {
         let is_backfilled = endpoint.data("/api/v1/slos", &[]).await?["slos"][0]["backfilled"] == 1.0;
-        let totals = endpoint.query("count_over_time(requests_total:total[1h]) >= 4", now_ms()).await?;
+        let totals = endpoint.query("count_over_time(requests_total:total[1h]) >= 240", now_ms()).await?;
         Ok((is_backfilled && totals.series().len() == 2).then_some(()))
     })
     .await?;
@@ -102,8 +100,7 @@ async fn slos_and_aggregates_keep_their_series_and_history() -> Result<()> {
         Ok(Some(()))
     })
     .await?;
-    let mut kept = series(&endpoint, &format!("{MEASURED}[1h]"), history_end_ms).await?;
-    kept.iter_mut().zip(&history).for_each(|(kept, old)| remove_added_zero(kept, old));
+    let kept = series(&endpoint, &format!("{MEASURED}[1h]"), history_end_ms).await?;
     ensure!(history.len() == 4 && kept == history, "{kept:?}\ninstead of\n{history:?}");
 
     write(&endpoint, "late", "500", start_ms, 100, 600).await?;
