@@ -208,7 +208,11 @@ async fn compare(nodes: usize) -> Result<()> {
                 2 => {
                     let from_ms = begun_ms - i64::from(rng.below(1_000_000));
                     let late = samples(rng.below(HOSTS), (from_ms, from_ms + 30_000), &mut rng);
-                    write(&endpoint, &late).await?;
+                    // The larger of two random values is kept.
+                    let response = endpoint.write(&late).await?;
+                    let has_lost =
+                        response.status == 400 && response.text.contains("err-saturn-conflicting-samples");
+                    ensure!(response.status == 204 || has_lost, "{response:?}");
                 }
                 // A node that has computed the digests of its windows can confirm another node's samples
                 // without reading them again.

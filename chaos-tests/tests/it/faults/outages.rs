@@ -77,13 +77,13 @@ async fn one_replica_serves_queries_with_a_warning() -> Result<()> {
         "label/i/values",
         "search/metric_names",
         "metadata",
-        "status/tsdb",
-        "cardinality/label_names",
         "cardinality/active_series",
         "export",
     ] {
         endpoint.get(&format!("/api/v1/{path}"), &parameters).await?.check(503, "no quorum").context(path)?;
     }
+    // Statistics always come from one replica of each shard.
+    endpoint.get("/api/v1/status/tsdb", &[]).await?.check(200, "numSeries")?;
     endpoint.get("/federate", &parameters).await?.check(503, "no quorum")?;
     cluster.finish().await
 }

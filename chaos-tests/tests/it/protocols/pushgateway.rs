@@ -103,8 +103,10 @@ async fn values_are_kept_alive_as_they_are_stored_and_as_new_rules_allow() -> Re
     ))?;
     wait_for_value(&shop, "count_over_time(orders{email=''}[1h]) > bool 2", "1").await?;
     wait_for_value(&shop, "min_over_time(twice[1h])", "5").await?;
-    let ended =
-        "count(timestamp(secret) < scalar(timestamp(twice)) or timestamp(orders) < scalar(timestamp(twice)))";
-    wait_for_value(&shop, ended, "2").await?;
+    for dropped in ["secret", "orders{email!=''}"] {
+        let query = format!("timestamp({dropped}) < bool scalar(timestamp(twice))");
+        let result = shop.query(&query, now_ms()).await?;
+        ensure!(result.series().len() == 1 && result.series()[0]["value"][1] == "1", "{dropped}: {result:?}");
+    }
     cluster.finish().await
 }

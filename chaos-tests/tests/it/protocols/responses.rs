@@ -125,7 +125,7 @@ async fn settings_change_the_samples_of_their_tenant_only() -> Result<()> {
     );
     ensure!(rejected.contains("hashmod requires a modulus"), "{rejected}");
     let settings = r"created_timestamp_zero_ingestion: true
-influx: {db_label: db}
+influx: {db_label: database}
 metric_relabel_configs:
   - {source_labels: [__name__], regex: 'debug_.*', action: drop}
   - {source_labels: [__original_name__], regex: 'servers\.(.+)\.load', target_label: host}
@@ -140,8 +140,8 @@ metric_relabel_configs:
     );
     let (now, open_metrics) = (now_ms() / 1000 - 1, [("content-type", "application/openmetrics-text")]);
     for (tenant, names, labels) in [
-        ("shop", json!(["c_total", "kept", "load"]), json!(["__name__", "db", "host"])),
-        ("other", json!(["c_total", "debug_x", "kept", "servers_web_1_load"]), json!(["__name__"])),
+        ("shop", json!(["c_total", "kept", "load"]), json!(["__name__", "database", "host"])),
+        ("other", json!(["c_total", "debug_x", "kept", "servers_web_1_load"]), json!(["__name__", "db"])),
     ] {
         let endpoint = cluster.endpoint(0, tenant);
         expect(
@@ -163,7 +163,7 @@ metric_relabel_configs:
         ensure!(found == [names, labels], "{tenant}: {found:?}");
     }
     let shop = cluster.endpoint(0, "shop");
-    wait_for_value(&shop, "load{host='web-1', db='d'}", "2").await?;
+    wait_for_value(&shop, "load{host='web-1', database='d'}", "2").await?;
     wait_for_value(&shop, &format!("increase(c_total[1m] @ {now})"), "5").await?;
     ensure!(
         cluster

@@ -4,6 +4,7 @@ use anyhow::{Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::workload::DAY_MS;
 use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, HttpResponse, LogTolerance, now_ms};
+use saturn_proto::operator;
 use serde_json::{Value, json};
 
 const EXPIRES: &str = "err-saturn-samples-would-expire";
@@ -18,12 +19,14 @@ async fn write(endpoint: &Endpoint, job: &str, days_ago: i64) -> Result<HttpResp
 async fn change(endpoint: &Endpoint, path: &str, form: &str) -> Result<HttpResponse> {
     let pairs = form.split(' ').filter_map(|pair| pair.split_once('='));
     let form = Vec::from_iter(pairs.map(|(name, value)| (name, value.to_owned())));
-    endpoint.post_form(&format!("/api/v1/admin/tenants{path}"), &form).await
+    let request = endpoint.request("POST", &format!("/api/v1/admin/tenants{path}"))?.form(&form);
+    endpoint.send(request.header("authorization", operator::authorization(operator::LOOPBACK_SECRET))).await
 }
 
 #[tokio::test]
 async fn a_change_that_would_delete_stored_samples_needs_consent() -> Result<()> {
-    let cluster = Cluster::start(1).await?;
+    let extra_args = vec!["--web.enable-admin-api".to_owned()];
+    let cluster = Cluster::start_with(ClusterOptions { nodes: 1, extra_args, ..Default::default() }).await?;
     let shop = cluster.endpoint(0, "shop");
     write(&shop, "web", 10).await?.check(204, "")?;
     write(&shop, "ledger", 300).await?.check(204, "")?;
@@ -54,7 +57,7 @@ async fn a_change_that_would_delete_stored_samples_needs_consent() -> Result<()>
 
     let preview = change(&shop, "/shop", "set=retention{job='web'}=5d dry_run=true").await?;
     let expected =
-        r#"tenant shop, series {job="web"}: retention, retention_30m, retention_6h: 5d instead of 2w6d"#;
+        r#"tenant shop, series {job="web"}: retention, retention_30m, retention_6h: 5d instead of 20d"#;
     ensure!(
         serde_json::from_str::<Value>(&preview.text)?["data"]["expiring"] == json!([expected]),
         "{preview:?}"

@@ -66,7 +66,7 @@ async fn downsampled_days_give_the_same_results_on_new_nodes_too() -> Result<()>
         "retention=3d",
         "retention_half_hours=30d",
         "retention_quarter_days=90d",
-        "retention{job=\"debug\"}=4d",
+        "retention{job=\"debug\"}=2d",
     ])?;
     ensure!(text.contains("retention{job=\"debug\"}"), "{text}");
     let old = cluster.endpoint(2, TENANT);

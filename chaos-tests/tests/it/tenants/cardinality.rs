@@ -45,7 +45,8 @@ async fn existing_series_are_accepted_and_the_exploding_label_is_named() -> Resu
     ensure!(twice.complete()?.single()? == KNOWN.to_string(), "known series lost samples");
 
     let text = cluster.saturnctl(1, &["metrics", "cardinality", "--tenant", "demo"])?;
-    for part in ["of 5000 active series", "request_id=", "regex: request_id", "Series limits rejected about"]
+    for part in
+        ["of 5000 active series", "request_id=", r#"without: ["request_id"]"#, "Series limits rejected about"]
     {
         ensure!(text.contains(part), "{part} is not in\n{text}");
     }
