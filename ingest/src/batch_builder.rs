@@ -29,7 +29,7 @@ use saturn_ring::WriteShards;
 use serde::{Deserialize, Serialize};
 
 use crate::dedup::DedupInterval;
-use crate::expiry::{ExpiryCheck, describe_expired};
+use crate::expiry::{AcceptedTimes, ExpiryCheck, describe_expired};
 use crate::rejections::Rejections;
 
 /// Approximate size of a series with one sample in a request.
@@ -164,11 +164,7 @@ pub(crate) struct BatchBuilder<'a> {
     fingerprints: RequestFingerprints<'a>,
     shards: &'a WriteShards,
     writes: ShardWrites,
-    /// The accepted range of timestamps.
-    timestamps: RangeInclusive<i64>,
-    /// `None` accepts samples that have expired.
-    expiry: Option<ExpiryCheck>,
-    now_ms: i64,
+    times: AcceptedTimes,
     dedup: DedupInterval,
     /// Bytes of all labels that were hashed.
     label_bytes: usize,
@@ -335,9 +331,7 @@ impl<'a> BatchBuilder<'a> {
             limits: &tenant.limits,
             shards: &tenant.write_shards,
             fingerprints: cache.for_request(),
-            timestamps: allowed_times(&tenant.limits, latest_ms),
-            expiry: None,
-            now_ms: latest_ms,
+            times: AcceptedTimes::new(allowed_times(&tenant.limits, latest_ms), latest_ms),
             dedup: DedupInterval::OFF,
             writes,
             label_bytes: 0,
@@ -353,12 +347,12 @@ impl<'a> BatchBuilder<'a> {
 
     /// Rejects the samples that the retention in this engine would not keep.
     pub(crate) fn reject_expired(&mut self, engine: &Engine) {
-        self.expiry = Some(ExpiryCheck::new(engine, self.tenant, self.now_ms));
+        self.times.expiry = Some(ExpiryCheck::new(engine, self.tenant));
     }
 
     /// Lifts the limit on the age of samples.
     pub(crate) fn accept_old_samples(&mut self) {
-        self.timestamps = 0..=*self.timestamps.end();
+        self.times.allowed = 0..=*self.times.allowed.end();
     }
 
     /// Returns the batches.
@@ -418,15 +412,10 @@ impl<'a> BatchBuilder<'a> {
         };
         let mut out_of_range: Option<(TimestampMs, usize)> = None;
         let mut invalid: Option<(InvalidHistogram, usize)> = None;
-        let (range, now_ms) = (&self.timestamps, self.now_ms);
-        let expiry = self.expiry.as_ref();
-        let recent_from_ms = expiry.map_or(i64::MIN, ExpiryCheck::recent_from_ms);
-        let kept_from_ms =
-            LazyCell::new(|| expiry.map_or(i64::MIN, |expiry| expiry.kept_from_ms(|| labels_of(series))));
+        let times = &self.times;
+        let kept_from_ms = LazyCell::new(|| times.kept_from_ms(|| labels_of(series)));
         let is_valid = |time: TimestampMs| {
-            range.contains(&time.0)
-                && WrongUnit::detect_ms(time.0, now_ms).is_none()
-                && (time.0 >= recent_from_ms || time.0 >= *kept_from_ms)
+            times.usual.contains(&time.0) || times.accepts_unusual(time.0, &|| *kept_from_ms)
         };
         let written = &mut self.written;
         let dedup = self.dedup;
@@ -503,7 +492,7 @@ impl<'a> BatchBuilder<'a> {
             return;
         }
         let fingerprint = ShardBatch::fingerprint_of_metric(self.tenant, &metadata.metric);
-        let write = self.writes.index_of(self.shards.at(self.now_ms).shard_of(fingerprint));
+        let write = self.writes.index_of(self.shards.at(self.times.now_ms).shard_of(fingerprint));
         self.writes.batches[write].0.metadata.push(metadata);
         self.written.metadata += 1;
     }
@@ -513,12 +502,14 @@ impl<'a> BatchBuilder<'a> {
     }
 
     fn reject_time(&mut self, labels: &[(&str, &str)], samples: usize, timestamp: i64) {
-        let reason = if WrongUnit::detect_ms(timestamp, self.now_ms).is_some() {
+        let reason = if WrongUnit::detect_ms(timestamp, self.times.now_ms).is_some() {
             RejectionReason::TIMESTAMP_UNIT
-        } else if let Some(expiry) = self.expiry.as_ref().filter(|_| self.timestamps.contains(&timestamp)) {
+        } else if let Some(expiry) =
+            self.times.expiry.as_ref().filter(|_| self.times.allowed.contains(&timestamp))
+        {
             let error = describe_expired(timestamp, expiry.kept_from_ms(|| labels.to_vec()));
             return self.reject(labels, samples, RejectionReason::EXPIRED, &error);
-        } else if timestamp > *self.timestamps.end() {
+        } else if timestamp > *self.times.allowed.end() {
             RejectionReason::TOO_NEW
         } else {
             RejectionReason::TOO_OLD
@@ -527,7 +518,7 @@ impl<'a> BatchBuilder<'a> {
             labels,
             samples,
             reason,
-            &describe_invalid_time(timestamp, &self.timestamps, self.now_ms),
+            &describe_invalid_time(timestamp, &self.times.allowed, self.times.now_ms),
         );
     }
 

@@ -1,35 +1,58 @@
 //! Finds the samples that no retention period would keep, so that they are rejected instead of deleted after their
 //! acknowledgement.
 
+use std::ops::RangeInclusive;
 use std::sync::OnceLock;
 
 use saturn_cluster::{Engine, RetentionHorizon};
+use saturn_formats::decoders::WrongUnit;
 use saturn_model::TenantId;
 
 /// No retention period is shorter than this.
 const RETENTION_MS_MIN: i64 = 2 * 3_600_000;
 
+/// The timestamps that one request may write.
+pub(crate) struct AcceptedTimes {
+    /// The range that the tenant's limits allow.
+    pub(crate) allowed: RangeInclusive<i64>,
+    /// The part of it that needs no other check. Almost all samples are in it.
+    pub(crate) usual: RangeInclusive<i64>,
+    /// `None` accepts samples that have expired.
+    pub(crate) expiry: Option<ExpiryCheck>,
+    pub(crate) now_ms: i64,
+}
+
+impl AcceptedTimes {
+    pub(crate) fn new(allowed: RangeInclusive<i64>, now_ms: i64) -> Self {
+        let start_ms = now_ms.saturating_sub(RETENTION_MS_MIN).max(*allowed.start());
+        let usual = start_ms..=now_ms.min(*allowed.end());
+        Self { allowed, usual, expiry: None, now_ms }
+    }
+
+    /// Checks a timestamp that is not usual. Inlined, it would slow down the loop over all samples.
+    #[inline(never)]
+    pub(crate) fn accepts_unusual(&self, time_ms: i64, kept_from_ms: &dyn Fn() -> i64) -> bool {
+        self.allowed.contains(&time_ms)
+            && WrongUnit::detect_ms(time_ms, self.now_ms).is_none()
+            && (time_ms >= self.now_ms.saturating_sub(RETENTION_MS_MIN) || time_ms >= kept_from_ms())
+    }
+
+    /// See [`ExpiryCheck::kept_from_ms`].
+    pub(crate) fn kept_from_ms<'a>(&self, labels: impl FnOnce() -> Vec<(&'a str, &'a str)>) -> i64 {
+        self.expiry.as_ref().map_or(i64::MIN, |expiry| expiry.kept_from_ms(labels))
+    }
+}
+
 /// The retention of one tenant during a request. It is looked up for the first sample that is old enough to need it.
 pub(crate) struct ExpiryCheck {
     engine: Engine,
     tenant: TenantId,
-    /// Samples from this time on are certainly kept.
-    recent_from_ms: i64,
     horizons: OnceLock<Vec<RetentionHorizon>>,
 }
 
 impl ExpiryCheck {
-    pub(crate) fn new(engine: &Engine, tenant: &TenantId, now_ms: i64) -> Self {
-        Self {
-            engine: engine.clone(),
-            tenant: tenant.clone(),
-            recent_from_ms: now_ms.saturating_sub(RETENTION_MS_MIN),
-            horizons: OnceLock::new(),
-        }
-    }
-
-    pub(crate) fn recent_from_ms(&self) -> i64 {
-        self.recent_from_ms
+    pub(crate) fn new(engine: &Engine, tenant: &TenantId) -> Self {
+        Self { engine: engine.clone(), tenant: tenant.clone(), horizons: OnceLock::new() }
     }
 
     /// The time from which a series is kept. `labels` is called only if the tenant has retention selectors.

@@ -90,7 +90,7 @@ impl Batch {
     pub(super) fn parse(request: BatchRequest) -> Result<(Self, BatchReport), IngestError> {
         let body = request.body.clone();
         let now_ms = request.writer.ingest.clock.latest_ms();
-        let expiry = ExpiryCheck::new(&request.writer.serving.engine, &request.writer.tenant.id, now_ms);
+        let expiry = ExpiryCheck::new(&request.writer.serving.engine, &request.writer.tenant.id);
         let mut batch = Self { request, series: BTreeMap::new(), now_ms, expiry };
         let mut report = BatchReport::default();
 

@@ -82,6 +82,7 @@ impl WriteShards {
     }
 
     /// The generation of a sample time: its time range and its shards.
+    #[inline]
     pub fn generation_at(&self, time_ms: i64) -> &(RangeInclusive<i64>, ShuffleShard) {
         self.0.iter().rfind(|(times, _)| *times.start() <= time_ms).unwrap_or(&self.0[0])
     }
@@ -138,6 +139,7 @@ impl ShuffleShard {
 
     /// The shard of a series. If a subset grows by one shard, a fair share of the series moves to it, and the
     /// others stay. All series may move if the subset becomes, or was, all shards.
+    #[inline]
     pub fn shard_of(&self, fingerprint: Fingerprint) -> ShardId {
         match &self.selected {
             None => fingerprint.shard(self.shards),
