@@ -24,7 +24,6 @@ use crate::joining::seeds::Seeds;
 use crate::membership::data_dir::{DataDir, NodeRole};
 use crate::membership::durability::DurablePositions;
 use crate::membership::gossip::{GossipRequest, GossipView};
-use crate::membership::metadata_version::MetadataVersion;
 use crate::metadata::raft::starting_log::StartingLog;
 use crate::peers::clients::Connections;
 
@@ -52,7 +51,6 @@ pub(crate) struct JoinContext {
     pub(crate) positions: Arc<DurablePositions>,
     /// Set before the node has a placement to answer with.
     pub(crate) starting_log: Arc<OnceLock<StartingLog>>,
-    pub(crate) metadata_version: MetadataVersion,
 }
 
 /// The node must restart: its data directory has a new generation, or its storage had stopped and can be

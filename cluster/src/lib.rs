@@ -36,7 +36,6 @@ pub use joining::stage::{ClusterOptions, ClusterSockets, LocalNode, ServingHandl
 pub use lifecycle::ClusterTasks;
 pub use membership::backpressure::ClientWriteGuard;
 pub use membership::data_dir::{DataDir, NodeRole};
-pub use membership::peer_health::SettingText;
 pub use metadata::raft::region_codec::{replication_from_message, replication_message};
 pub use metadata::raft::{Leadership, Rejection, StoreEntry};
 pub use metadata::tenant_sync::{SettingParsers, TenantFlag, per_shard_limit};

@@ -27,7 +27,7 @@ use crate::joining::{
 use crate::membership::data_dir::{NodeRemoved, NodeRole};
 use crate::membership::durability::DurablePositions;
 use crate::membership::gossip::{self, GossipRequest, GossipView};
-use crate::membership::metadata_version::SUPPORTED_VERSION;
+use crate::membership::metadata_version::{OLDEST_VERSION, SUPPORTED_VERSION};
 use crate::membership::peer_health::PeerHealth;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::starting_log::StartingLog;
@@ -172,8 +172,7 @@ impl ClusterInner {
         let stage = watch::Sender::new(JoinStage::default());
         let mut registry = node.registry.lock();
         let (me, clock, engine) = (node.me.id.clone(), Arc::clone(&node.clock), node.engine.clone());
-        let peer_health =
-            PeerHealth::new((me, options.role), options.tenant_texts.clone(), clock, engine, &mut registry);
+        let peer_health = PeerHealth::new(me, options.role, clock, engine, &mut registry);
         let peer_health = Arc::new(peer_health);
         let healing = Arc::new(HealingState::new(node.me.id.clone(), Arc::clone(&node.data.losses)));
         registry.register_collector(Box::new(HealingMetrics(Arc::clone(&healing))));
@@ -397,6 +396,7 @@ impl ClusterInner {
         let heartbeats =
             HeartbeatSender { peer_health: Arc::clone(&self.peer_health), peers: Arc::clone(&peers) };
         heartbeats.send_all(|_| 0).await;
+        self.peer_health.check_peer_versions()?;
         // Nothing expires before the storage gets the settings.
         changed_flags::apply(leader_client, &self.node.data, &self.options.tenant_flags).await?;
         let (peer_health, clock) = (Arc::clone(&self.peer_health), Arc::clone(&self.node.clock));
@@ -408,6 +408,11 @@ impl ClusterInner {
         // A new cluster has set its metadata version by now. Only heartbeats tell it to the nodes that
         // are not in group 0.
         if self.peer_health.metadata_version().get() < SUPPORTED_VERSION {
+            heartbeats.send_all(|_| 0).await;
+        }
+        while self.peer_health.metadata_version().get() < OLDEST_VERSION {
+            self.peer_health.check_peer_versions()?;
+            tokio::time::sleep(tenant_sync::POLL_EVERY).await;
             heartbeats.send_all(|_| 0).await;
         }
         self.ring.ignored_flags().iter().for_each(IgnoredFlag::log);
@@ -487,7 +492,6 @@ impl ClusterInner {
             waiting_for: self.waiting_for.clone(),
             positions: Arc::clone(&self.positions),
             starting_log: Arc::clone(&self.starting_log),
-            metadata_version: self.peer_health.metadata_version().clone(),
         }
     }
 

@@ -451,28 +451,6 @@ impl Peer for PeerService {
         placements::accept_offer(leader_client.placement, request.into_inner()).await.map(Response::new)
     }
 
-    async fn pull_placement(
-        &self,
-        request: Request<peer::PullPlacementRequest>,
-    ) -> Result<Response<peer::PlacementReply>, Status> {
-        let placement = self.placement_unlike(request.get_ref())?;
-        let placement = placement.as_deref().map(wire::placement_to_bytes).unwrap_or_default();
-        Ok(Response::new(peer::PlacementReply { placement }))
-    }
-
-    async fn push_placement(
-        &self,
-        request: Request<peer::PushPlacementRequest>,
-    ) -> Result<Response<peer::PushPlacementReply>, Status> {
-        let message = request.into_inner();
-        let (handle, _) = self.metadata(&message.cluster)?;
-        let placement = wire::placement_from_bytes(&message.placement).map_err(invalid)?;
-        let adopt = tokio::task::spawn_blocking(move || handle.adopt_placement(&placement));
-        let adopted = adopt.await.map_err(|e| Status::internal(e.to_string()))?;
-        adopted.map_err(|e| Status::failed_precondition(e.to_string()))?;
-        Ok(Response::new(peer::PushPlacementReply {}))
-    }
-
     async fn push_record(
         &self,
         request: Request<peer::PushRecordRequest>,

@@ -66,11 +66,6 @@ async fn take_over(
 ) -> ServiceResult<()> {
     let TenantWriter { ingest, serving, tenant, .. } = writer;
     let empty = |term| ShardAggregates::new(term, &ingest.aggregator.led.budget(tenant), &ingest.memory);
-    // Leaders of earlier releases would use the state without saying so.
-    if !serving.cluster.has_recomputation() {
-        *slot = Some(empty(lead.term()));
-        return Ok(());
-    }
 
     let store = ShardStore::open(serving.cluster.clone(), lead).await?;
     let key = holder_key(&tenant.id);
@@ -107,11 +102,9 @@ async fn fetch(
         return Err("this node has restarted".into());
     }
 
-    let request = SERVICE.encode(&ReleaseState {
-        tenant: tenant.to_string(),
-        shard: shard.0.into(),
-        term: holder.term,
-    });
+    let request = bytes::Bytes::from(
+        ReleaseState { tenant: tenant.to_string(), shard: shard.0.into(), term: holder.term }.encode_to_vec(),
+    );
     let response = serving.cluster.call_member_within(SERVICE, holder.node, request, FETCH_TIMEOUT).await;
     ReleasedState::decode(response.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
 }
@@ -168,8 +161,7 @@ impl Ingest {
             }
         };
 
-        if serving.cluster.has_recomputation() && tokio::time::timeout(STOP_TIMEOUT, released).await.is_err()
-        {
+        if tokio::time::timeout(STOP_TIMEOUT, released).await.is_err() {
             tracing::info!("no other node has taken over the state of some aggregation rules");
         }
     }

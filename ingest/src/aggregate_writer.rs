@@ -7,14 +7,13 @@ use std::time::Duration;
 use prost::Message as _;
 use saturn_api::{Charge, Resource};
 use saturn_cluster::{Leadership, Protobuf, ServiceCall, ServiceError, ServiceResult};
-use saturn_model::{Labels, SeriesColumns, ShardId, TenantId};
+use saturn_model::{SeriesColumns, ShardId, TenantId};
 use tokio::time::Instant;
 
 use crate::aggregate_handover;
 use crate::aggregation::led::{Counts, Slot};
 use crate::aggregation::messages::{AddInputs, InputsAdded};
 use crate::aggregation::metrics::label;
-use crate::aggregation::split::output_shard;
 use crate::state::Ingest;
 use crate::writer::TenantWriter;
 
@@ -132,16 +131,12 @@ async fn write_of_tenant(ingest: Ingest, tenant: TenantId, slots: Vec<(ShardId, 
     let confirmed =
         futures::future::join_all(due.iter().map(|(lead, _)| cluster.confirm_leadership(*lead))).await;
     let mut outputs = Vec::new();
-    for ((lead, slot), confirmed) in due.into_iter().zip(confirmed) {
-        // The end of an upgrade moves the buckets of each histogram to one shard.
-        let is_own = |labels: &Labels| {
-            !cluster.has_recomputation() || output_shard(&writer.tenant, labels.iter()) == lead.shard
-        };
+    for ((_, slot), confirmed) in due.into_iter().zip(confirmed) {
         if confirmed.is_ok()
             && let Some(state) = slot.lock().await.as_mut().filter(|state| !state.is_released)
         {
             for window in state.windows.values_mut().filter(|window| window.is_due(now_ms)) {
-                window.close(&mut outputs, is_own);
+                window.close(&mut outputs);
             }
             state.measure();
         }

@@ -109,9 +109,8 @@ impl InputRouter<'_> {
         batches: &mut Batches,
         labels: &dyn LabelSource,
     ) -> Result<(), IngestError> {
-        let is_upgraded = self.serving.cluster.has_recomputation();
         let now_ms = self.appender.clock.now_ms();
-        let mut inputs = Inputs::new(self.tenant, now_ms, is_upgraded, self.memory.empty_reservation());
+        let mut inputs = Inputs::new(self.tenant, now_ms, self.memory.empty_reservation());
         inputs.take(self.rules, batches, labels)?;
 
         let by_leader =

@@ -71,8 +71,6 @@ impl LeaderCache {
 pub(crate) struct TotalsVersion {
     /// See `Cluster::deletion_stamp`.
     pub(crate) deletions: u64,
-    /// See [`total::DeltaContext::is_exact`].
-    pub(crate) is_exact: bool,
     /// The term of the tenant's replication. In other terms, another region may have continued the totals.
     pub(crate) term: u64,
 }

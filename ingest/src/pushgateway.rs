@@ -37,8 +37,8 @@ pub(crate) async fn write(
 ) -> Result<WriteSummary, IngestError> {
     let (time_ms, sent_count) = (sent.now_ms, sent.iter().len());
     let (mut points, replicas) = pipeline::relabeled(writer, &sent)?.unwrap_or((sent, Default::default()));
-    // Older leaders do not know groups, and the pushes of an HA pair would end each other's series.
-    if writer.serving.cluster.has_ingest_state() && replicas.is_empty() {
+    // The pushes of an HA pair would end each other's series.
+    if replicas.is_empty() {
         let (mut builder, mut group) = (LabelsBuilder::new(), String::new());
         labels.iter().for_each(|(name, value)| _ = builder.set(name, value));
         extra.encode_with(builder.build().as_encoded(), &mut group);

@@ -19,7 +19,7 @@ use crate::leader_state::total::DeltaSource;
 use crate::writer::TenantWriter;
 
 /// The service for deltas and HA pairs. A request has the tenant and a [`LeaderRequest`], encoded with postcard, and then
-/// a protobuf extension. Responses also end with an extension. Older releases ignore extensions, and send empty ones.
+/// a protobuf extension. Responses also end with an extension.
 pub(crate) const SERVICE: Service = Service::new("ingest").with_prefix(b"ingest 1\n").on_workers();
 
 /// A request to a shard leader. Variants are encoded by their index, and index 2 is taken by the fleet service.
@@ -117,12 +117,8 @@ pub(crate) struct Verdicts {
 }
 
 /// Encodes a request or a response with its extension.
-pub(crate) fn encode(
-    prefix: &[u8],
-    message: &impl Serialize,
-    extension: &impl Message,
-) -> Result<Bytes, IngestError> {
-    let mut bytes = postcard::to_extend(message, prefix.to_vec()).map_err(IngestError::unavailable)?;
+pub(crate) fn encode(message: &impl Serialize, extension: &impl Message) -> Result<Bytes, IngestError> {
+    let mut bytes = postcard::to_allocvec(message).map_err(IngestError::unavailable)?;
     bytes.reserve(extension.encoded_len());
     extension.encode(&mut bytes).map_err(IngestError::unavailable)?;
     Ok(bytes.into())
@@ -138,7 +134,7 @@ pub(crate) async fn call_leader<A: DeserializeOwned, E: Message + Default>(
         LeaderRequest::Add(_) => &writer.tenant,
         LeaderRequest::Elect(_) => &writer.sender,
     };
-    let request = encode(SERVICE.prefix(), &(&tenant.id, request), extension)?;
+    let request = encode(&(&tenant.id, request), extension)?;
     let shard = key.shard(tenant.write_shards.initial_cluster_shards());
     let response = writer.serving.cluster.call_leader(SERVICE, shard, request).await?;
     let (response, extension) = postcard::take_from_bytes(&response).map_err(IngestError::unavailable)?;

@@ -67,12 +67,12 @@ async fn handle(ingest: Ingest, body: Bytes, call: ServiceCall) -> ServiceResult
 
     Ok(match request {
         LeaderRequest::Add(deltas) => {
-            encode(&[], &ingest.leaders.add_deltas(&writer, lead, deltas, decode(extension)?).await?, &())?
+            encode(&ingest.leaders.add_deltas(&writer, lead, deltas, decode(extension)?).await?, &())?
         }
         LeaderRequest::Elect(report) => {
             let (election, verdicts) =
                 ingest.leaders.handle_report(&writer, lead, report, decode(extension)?).await?;
-            encode(&[], &election, &verdicts)?
+            encode(&election, &verdicts)?
         }
     })
 }

@@ -67,7 +67,6 @@ pub(crate) struct Archiver {
     restores: Mutex<RestoreProgress>,
     /// Notified when shards may have new restore jobs.
     restore_wake: Notify,
-    earlier_restore_wake: Notify,
     /// Held while a shard's index is changed.
     index_locks: ShardLocks,
     /// Held while a shard's restore job is changed.
@@ -167,7 +166,6 @@ impl Archiver {
             wake: Notify::new(),
             restores: Mutex::default(),
             restore_wake: Notify::new(),
-            earlier_restore_wake: Notify::new(),
             index_locks: ShardLocks::default(),
             job_locks: ShardLocks::default(),
         }))

@@ -95,6 +95,6 @@ impl Canary {
             end: timestamp,
             windows: None,
         };
-        serving.cluster.find_through_another(turn, &selection).await.map_err(anyhow::Error::msg)
+        serving.cluster.find_through_another(turn, &selection).await.map(Some).map_err(anyhow::Error::msg)
     }
 }

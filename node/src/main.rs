@@ -1,7 +1,7 @@
 //! `saturn`: the server. It connects the crates that implement the services.
 //!
 //! - [`server`]: the lifecycle of a node. [`services`]: creates and starts its services.
-//! - [`routes`]: collects their HTTP routes. [`unnamed_requests`]: routes the requests of older releases.
+//! - [`routes`]: collects their HTTP routes.
 //! - [`config`]: the settings. [`reload`]: those that change at run time. [`process`]: logs and process metrics.
 //! - Small services: [`admin`], [`archiver`], [`canary`], [`dashboards`], [`fleet`], [`ui`] and [`usage`].
 //! - [`demo`]: a whole cluster on this machine. [`salvage`]: removes the damage from a data directory.
@@ -24,7 +24,6 @@ mod server;
 mod services;
 mod tenant_deletion;
 mod ui;
-mod unnamed_requests;
 mod usage;
 
 use std::io::Write as _;

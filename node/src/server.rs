@@ -34,7 +34,7 @@ use crate::process::metrics::ProcessMetrics;
 use crate::process::signals::StopSignals;
 use crate::reload::{ReadSettings, Reloader};
 use crate::services::{Host, NodeServices};
-use crate::{routes, ui, unnamed_requests};
+use crate::{routes, ui};
 
 /// How long requests in flight may take when the node stops.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
@@ -272,7 +272,6 @@ fn cluster_options(config: &Config, moves_rate: MovesRate) -> ClusterOptions {
             selector: |text| saturn_promql::parse_selector(text).map_err(|error| error.to_string()),
             retained_inputs: saturn_ingest::retained_inputs,
         },
-        tenant_texts: config.effective.tenant_flags(),
     }
 }
 
@@ -365,7 +364,7 @@ impl Node {
             me.id.as_str(),
             &mut registry,
         );
-        let services = Services::new(Handle::current(), workers, unnamed_requests::route);
+        let services = Services::new(Handle::current(), workers);
         services.register_metrics(&mut registry);
         let node = Self {
             me,

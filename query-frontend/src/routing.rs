@@ -47,7 +47,7 @@ async fn forward(api: &QueryApi, tenants: &Tenants, params: &Params) -> Option<R
     if params.all("regions").next().is_some() {
         return None;
     }
-    // The other node may run version 0.2.0, which ignores label filters.
+    // A forwarded query does not carry the label restriction of its key, so the other node would return all series.
     if params.is_restricted() || params.pairs().any(|(name, _)| is_filter(name)) {
         return None;
     }

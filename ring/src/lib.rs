@@ -73,8 +73,7 @@ pub use records::record::{
 pub use records::record_step::RecordStep;
 pub use records::region_changes::RegionChange;
 pub use records::regions::{
-    CopyState, EventOrder, Handover, Promotion, REGIONS_VERSION, Region, Replication, ReplicationRole,
-    TimedDeletion,
+    CopyState, EventOrder, Handover, Promotion, Region, Replication, ReplicationRole, TimedDeletion,
 };
 pub use records::repair::{ComparisonOutcome, RepairRound};
 pub use records::revoked_sessions::{RevocationError, SESSION_LIFETIME_MS_MAX};

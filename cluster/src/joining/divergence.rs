@@ -114,7 +114,7 @@ impl LocalState<'_> {
             self.context.data.placement_file().replace(&placement)
         })?;
         for group in rolled_back.into_keys() {
-            abandon_group(self.log, group, &self.context.metadata_version).await?;
+            abandon_group(self.log, group).await?;
         }
         Err(RestartRequired.into())
     }

@@ -10,8 +10,8 @@ use parking_lot::Mutex;
 use saturn_proto::peer::FounderRequest;
 use saturn_replication::{PersistGuard, PlacementHandle};
 use saturn_ring::{
-    ClusterId, FormationDecision, FormationView, LARGE_CLUSTER_VERSION, Member, NodeId, Placement,
-    PlacementMember, WaitReason, check_formation_proposal, decide_formation, fill_cells,
+    ClusterId, FormationDecision, FormationView, Member, NodeId, Placement, PlacementMember, WaitReason,
+    check_formation_proposal, decide_formation, fill_cells,
 };
 use saturn_storage::Engine;
 use tokio::sync::watch;
@@ -43,8 +43,7 @@ pub(crate) async fn establish(
     check_shard_count(&placement, context)?;
     let announce = GossipRequest::SetPlacement(placement.cluster, placement.version);
     context.gossip.send(announce).await.context("the gossip task stopped unexpectedly")?;
-    let (file, metadata_version) =
-        (Mutex::new(context.data.placement_file()), context.metadata_version.clone());
+    let file = Mutex::new(context.data.placement_file());
     let (engine, me) = (engine.clone(), context.me.id.clone());
     let losses = Arc::clone(&context.data.losses);
     // A salvage may have taken the storage back to before some deletions.
@@ -58,7 +57,7 @@ pub(crate) async fn establish(
             guard = Some(Box::new(locks.lock_all()));
             deletions::apply(&engine, &me, &losses, placement)?;
         }
-        file.lock().save(placement, &metadata_version)?;
+        file.lock().save(placement)?;
         Ok(guard)
     };
     Ok((Arc::new(PlacementHandle::new(placement, persist)), append_locks))
@@ -142,7 +141,7 @@ async fn step(context: &JoinContext, seeds: &Seeds, view: &GossipView) -> anyhow
 }
 
 /// Proposes to all other live nodes that this node forms the cluster. Returns the nodes that will store
-/// samples, or the first objection. They are grouped into cells if all nodes support that.
+/// samples, or the first objection. They are grouped into cells.
 async fn propose_formation(
     context: &JoinContext,
     alive: &[PlacementMember],
@@ -155,7 +154,7 @@ async fn propose_formation(
     let calls = alive.iter().map(|member| async move {
         let id = &member.id;
         if *id == context.me.id {
-            return Ok(((context.role == NodeRole::Member).then_some(member), true));
+            return Ok((context.role == NodeRole::Member).then_some(member));
         }
         let address = view.member(id).ok_or_else(|| format!("{id} is no longer known"))?.member.grpc_addr;
         let mut client = context.connections.control(address);
@@ -163,17 +162,14 @@ async fn propose_formation(
         let reply = reply.map_err(|_| format!("{id} is not responding at {address}"))?;
         let reply = reply.map_err(|status| format!("{id}: {}", status.message()))?.into_inner();
         if reply.objection.is_empty() {
-            Ok(((!reply.stores_nothing).then_some(member), reply.speaks >= LARGE_CLUSTER_VERSION))
+            Ok((!reply.stores_nothing).then_some(member))
         } else {
             Err(reply.objection)
         }
     });
     let replies = futures::future::try_join_all(calls).await?;
-    let mut members: Vec<PlacementMember> =
-        replies.iter().filter_map(|(member, _)| member.cloned()).collect();
-    if replies.iter().all(|(_, supports_cells)| *supports_cells) {
-        fill_cells(&mut members, context.replication_factor);
-    }
+    let mut members = Vec::from_iter(replies.into_iter().flatten().cloned());
+    fill_cells(&mut members, context.replication_factor);
     Ok(members)
 }
 

@@ -8,8 +8,7 @@ use anyhow::bail;
 use saturn_proto::peer::confirm_reply::Verdict;
 use saturn_proto::peer::{ConfirmReply, ConfirmRequest};
 use saturn_ring::{
-    Generation, LARGE_CLUSTER_VERSION, Member, MemberChange, MemberError, NodeId, Placement, PlacementMember,
-    ShardRecord,
+    Generation, Member, MemberChange, MemberError, NodeId, Placement, PlacementMember, ShardRecord,
 };
 
 use crate::joining::JoinContext;
@@ -17,7 +16,6 @@ use crate::membership::data_dir::NodeRemoved;
 use crate::membership::metadata_version::SUPPORTED_VERSION;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::{GroupId, ProposeError, Voter};
-use crate::peers::wire;
 
 /// How long the other replicas must know only this process under its id before it replaces a lost data
 /// directory. A process that already has the id defends it within that time.
@@ -175,7 +173,7 @@ pub(crate) async fn become_frontend(
     loop {
         let why = match request_verdict(leader_client).await {
             Ok((leader, reply)) if reply.verdict() == Verdict::NotAMember => {
-                match adopt_from(leader_client, &leader, &reply).await {
+                match adopt_from(leader_client, &leader).await {
                     Ok(()) => return Ok(()),
                     Err(why) => why,
                 }
@@ -218,26 +216,17 @@ async fn confirm(leader_client: &LeaderClient) -> Result<(), ConfirmError> {
             Err(ConfirmError::Rejected(error.into()))
         }
         Verdict::Unknown | Verdict::Member => {
-            adopt_from(leader_client, &leader, &reply).await.map_err(ConfirmError::Unavailable)
+            adopt_from(leader_client, &leader).await.map_err(ConfirmError::Unavailable)
         }
     }
 }
 
-/// Adopts the placement from the leader of the member list. Version 0.2.0 sends it with the verdict.
-async fn adopt_from(
-    leader_client: &LeaderClient,
-    leader: &NodeId,
-    reply: &ConfirmReply,
-) -> Result<(), String> {
-    let adopted = if !reply.placement.is_empty() {
-        let theirs = wire::placement_from_bytes(&reply.placement).map_err(|error| error.to_string())?;
-        leader_client.adopt(theirs).await
-    } else if *leader != leader_client.me {
-        leader_client.fetch_placement(leader).await
-    } else {
+/// Adopts the placement from the leader of the member list.
+async fn adopt_from(leader_client: &LeaderClient, leader: &NodeId) -> Result<(), String> {
+    if *leader == leader_client.me {
         return Ok(());
-    };
-    adopted.map(drop).map_err(|error| format!("{error:#}"))
+    }
+    leader_client.fetch_placement(leader).await.map(drop).map_err(|error| format!("{error:#}"))
 }
 
 /// Returns the member list's leader and its verdict about this node, which is never [`Verdict::Unknown`].
@@ -276,6 +265,7 @@ async fn request_verdict(leader_client: &LeaderClient) -> Result<(NodeId, Confir
                 reply.spoken
             )));
         }
+        control.metadata_version().raise(reply.spoken);
         if reply.verdict() != Verdict::Unknown {
             return Ok((member.id.clone(), reply));
         }
@@ -286,7 +276,7 @@ async fn request_verdict(leader_client: &LeaderClient) -> Result<(NodeId, Confir
 
 /// Decides whether a node is a member. Only the leader of the member list gives a verdict.
 pub(crate) async fn check_member(
-    LeaderClient { groups, placement, .. }: &LeaderClient,
+    LeaderClient { groups, .. }: &LeaderClient,
     node: &NodeId,
     (voter, speaks): (Voter, u32),
 ) -> ConfirmReply {
@@ -308,12 +298,5 @@ pub(crate) async fn check_member(
         Some(member) if Voter::from(member) != voter => Verdict::OtherGeneration,
         Some(_) => Verdict::Member,
     };
-    let is_wanted = speaks < LARGE_CLUSTER_VERSION;
-    let placement = if is_wanted { wire::placement_to_bytes(&placement.load()) } else { bytes::Bytes::new() };
-    ConfirmReply {
-        verdict: verdict.into(),
-        placement,
-        spoken: meta.metadata_version,
-        ..ConfirmReply::default()
-    }
+    ConfirmReply { verdict: verdict.into(), spoken: meta.metadata_version, ..ConfirmReply::default() }
 }

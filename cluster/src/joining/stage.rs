@@ -13,7 +13,6 @@ use saturn_ring::{Member, TenantConfigs};
 use saturn_storage::Engine;
 
 use crate::membership::data_dir::{DataDir, NodeRole};
-use crate::membership::peer_health::SettingText;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::tenant_sync::{SettingParsers, TenantFlag};
 use crate::peers::coordinator::Coordinator;
@@ -61,8 +60,6 @@ pub struct ClusterOptions {
     pub tenant_flags: Vec<TenantFlag>,
     /// The parsers of tenant settings.
     pub parsers: SettingParsers,
-    /// The tenant settings as flags with formatted values, for members that run older releases.
-    pub tenant_texts: Vec<SettingText>,
 }
 
 /// The resources of this node, with its storage already open.

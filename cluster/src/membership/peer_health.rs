@@ -28,7 +28,7 @@ use crate::membership::catch_up::CatchUpState;
 use crate::membership::data_dir::NodeRole;
 use crate::membership::disk_monitor::DiskMonitor;
 use crate::membership::impairments::{Impairments, PeerObservation, UNREACHABLE_AFTER, declines_to_lead};
-use crate::membership::metadata_version::{MetadataVersion, SUPPORTED_VERSION, TENANTS_VERSION};
+use crate::membership::metadata_version::{MetadataVersion, OLDEST_VERSION, SUPPORTED_VERSION};
 use crate::membership::packet_loss::PacketLoss;
 use crate::runtime::clock::{self, Clock, PeerClock};
 
@@ -38,9 +38,6 @@ pub(crate) const HEARTBEAT_EVERY: Duration = Duration::from_secs(3);
 const FRONTEND_TIMEOUT: Duration = Duration::from_secs(15);
 
 const DISK_IMPAIRED: &str = "its disk fails, hangs or is much slower than the others: see `saturnctl doctor`";
-
-/// A setting as its flag name and its formatted value.
-pub type SettingText = (String, String);
 
 /// The last reported state of another node.
 #[derive(Clone, Debug, Default)]
@@ -61,8 +58,6 @@ struct PeerState {
     last_contact: Option<Instant>,
     /// When it last sent one. Only that shows that its writes can reach this node.
     last_heartbeat: Option<Instant>,
-    /// Its samples before this time are still to be restored from the archive. Only releases up to 0.3.0 report it.
-    restoring_before_ms: Option<i64>,
     /// The stalled voters of the Raft groups that it leads.
     stalled_voters: Vec<(ShardId, NodeId)>,
     health: Option<peer::ServiceHealth>,
@@ -111,8 +106,6 @@ pub(crate) struct PeerHealth {
     me: NodeId,
     role: NodeRole,
     started: u64,
-    /// Members from before metadata version 2 reject a node whose settings differ from theirs.
-    settings: Vec<SettingText>,
     clock: Arc<Clock>,
     engine: Engine,
     catch_up: Arc<CatchUpState>,
@@ -131,8 +124,8 @@ pub(crate) struct PeerHealth {
 
 impl PeerHealth {
     pub(crate) fn new(
-        (me, role): (NodeId, NodeRole),
-        settings: Vec<SettingText>,
+        me: NodeId,
+        role: NodeRole,
         clock: Arc<Clock>,
         engine: Engine,
         registry: &mut Registry,
@@ -142,7 +135,6 @@ impl PeerHealth {
             me,
             role,
             started: u64::try_from(clock::unix_ms()).unwrap_or_default(),
-            settings,
             clock,
             engine,
             catch_up,
@@ -295,25 +287,31 @@ impl PeerHealth {
         &self.metadata_version
     }
 
-    /// Returns whether all of these members, and the frontends, support this release's metadata version.
-    pub(crate) fn all_support_latest_version(&self, members: &[PlacementMember]) -> bool {
+    /// The highest metadata version that these members and the frontends all support. `None` if one has not responded.
+    pub(crate) fn common_version(&self, members: &[PlacementMember]) -> Option<u32> {
         let peers = self.peers.read();
-        let speaks = |id| {
-            peers.get(id).is_some_and(|other| {
-                other.unreachable.is_none() && other.supported_version >= SUPPORTED_VERSION
-            })
-        };
         let frontends = peers.iter().filter(|(_, other)| other.is_frontend()).map(|(id, _)| id);
-        members.iter().map(|member| &member.id).chain(frontends).all(|id| *id == self.me || speaks(id))
+        let mut others =
+            members.iter().map(|member| &member.id).chain(frontends).filter(|id| **id != self.me);
+        others.try_fold(SUPPORTED_VERSION, |version, id| {
+            let other =
+                peers.get(id).filter(|other| other.unreachable.is_none() && other.last_contact.is_some())?;
+            Some(version.min(other.supported_version))
+        })
     }
 
-    /// Whether a node of an earlier release has yet to restore samples from `start_ms` on.
-    pub(crate) fn is_restoring(&self, node: &NodeId, start_ms: i64) -> bool {
-        self.peers
-            .read()
-            .get(node)
-            .and_then(|other| other.restoring_before_ms)
-            .is_some_and(|before| start_ms < before)
+    /// Fails if the cluster still has a running node from before the last release.
+    pub(crate) fn check_peer_versions(&self) -> anyhow::Result<()> {
+        let is_outdated = |other: &PeerState| {
+            other.last_contact.is_some() && !other.is_down && other.supported_version < OLDEST_VERSION
+        };
+        match self.peers.read().iter().find(|(_, other)| is_outdated(other)) {
+            Some((node, _)) if self.metadata_version.get() < OLDEST_VERSION => anyhow::bail!(
+                "{node} runs a release before 0.4.0, which cannot run beside this one: upgrade all nodes to 0.4.0 \
+                 first, or stop all nodes and then upgrade them (err-saturn-metadata-version)"
+            ),
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn set_stalled_voters(&self, voters: Vec<(ShardId, NodeId)>) {
@@ -397,7 +395,6 @@ impl PeerHealth {
 
     /// Builds this node's heartbeat message.
     pub(crate) fn heartbeat(&self, cluster: ClusterId, missed: u64) -> peer::Greeting {
-        let setting = |(flag, text): &SettingText| peer::Setting { flag: flag.clone(), text: text.clone() };
         let stalled = |(shard, node): &(ShardId, NodeId)| peer::StalledVoter {
             node: node.to_string(),
             shard: shard.0.into(),
@@ -410,19 +407,12 @@ impl PeerHealth {
             started: self.started,
             unix_ms: clock::unix_ms(),
             clock_doubted: self.clock.jump().is_some(),
-            settings: self
-                .settings
-                .iter()
-                .take_while(|_| self.metadata_version.get() < TENANTS_VERSION)
-                .map(setting)
-                .collect(),
             missed,
             storage_problem: self.storage_problem().unwrap_or_default(),
             speaks: SUPPORTED_VERSION,
             spoken: self.metadata_version.get(),
             stores_nothing: self.role == NodeRole::Frontend,
             version: env!("CARGO_PKG_VERSION").into(),
-            restoring_before_ms: None,
             stalled_voters: self.stalled_voters.read().iter().map(stalled).collect(),
         }
     }
@@ -464,7 +454,6 @@ impl PeerHealth {
             spoken,
             stores_nothing,
             version,
-            restoring_before_ms,
             stalled_voters,
             health,
             ..
@@ -486,7 +475,6 @@ impl PeerHealth {
         peer_state.last_contact = Some(Instant::now());
         peer_state.supported_version = speaks;
         peer_state.version = version;
-        peer_state.restoring_before_ms = restoring_before_ms;
         peer_state.stalled_voters = stalled_voters.iter().filter_map(stalled).collect();
         peer_state.frontend = stores_nothing.then(Instant::now);
         peer_state.storage_problem = Some(storage_problem).filter(|problem| !problem.is_empty());
@@ -576,7 +564,7 @@ mod tests {
         let clock = Arc::new(Clock::open(dir.join("clock.json"), registry));
         let engine = Engine::open(EngineOptions::new(dir), registry).expect("opens");
         let me = NodeId::new("me").expect("valid");
-        PeerHealth::new((me, NodeRole::Member), Vec::new(), clock, engine, registry)
+        PeerHealth::new(me, NodeRole::Member, clock, engine, registry)
     }
 
     #[test]

@@ -1,8 +1,7 @@
 //! The placement on disk: `placement.json`, and the later changes in `placement.log`.
 //!
 //! Each line of the log is a [`PlacementUpdate`], so a change does not rewrite all tenants and keys. When the
-//! log has grown as large as `placement.json`, that file is replaced and the log is removed. Earlier releases do
-//! not read the log, so it is used from metadata version 10 on.
+//! log has grown as large as `placement.json`, that file is replaced and the log is removed.
 //!
 //! The log ends at its first damaged line. The node gets the later changes again from its Raft groups and its peers.
 
@@ -12,9 +11,8 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use saturn_encryption::Encryption;
-use saturn_ring::{LARGE_CLUSTER_VERSION, Placement, PlacementUpdate};
+use saturn_ring::{Placement, PlacementUpdate};
 
-use crate::membership::metadata_version::MetadataVersion;
 use crate::runtime::files::remove;
 use crate::runtime::state_files::{self, read_if_exists};
 
@@ -80,12 +78,8 @@ impl PlacementFile {
     }
 
     /// Makes a placement durable that follows the one which was written last.
-    pub(crate) fn save(
-        &mut self,
-        placement: &Placement,
-        metadata_version: &MetadataVersion,
-    ) -> anyhow::Result<()> {
-        if let Some(log) = self.log.take().filter(|_| metadata_version.get() >= LARGE_CLUSTER_VERSION) {
+    pub(crate) fn save(&mut self, placement: &Placement) -> anyhow::Result<()> {
+        if let Some(log) = self.log.take() {
             let update = placement.update_since(log.version);
             if !update.is_complete() {
                 let mut line = self.encryption.encode_line(Path::new(LOG), state_files::encode(&update))?;
@@ -159,28 +153,22 @@ mod tests {
         })
     }
 
-    fn version(number: u32) -> MetadataVersion {
-        let version = MetadataVersion::default();
-        version.raise(number);
-        version
-    }
-
     #[test]
-    fn changes_are_appended_only_once_all_members_can_read_them() {
+    fn changes_are_appended_until_the_log_is_full() {
         let dir = tempfile::tempdir().unwrap();
         let (mut file, mut placements) =
             (PlacementFile::new(dir.path(), Encryption::default()), placements().skip(1000));
         let size = |name| fs::metadata(dir.path().join(name)).map_or(0, |file| file.len());
-        placements.by_ref().take(2).for_each(|placement| file.save(&placement, &version(9)).unwrap());
+        placements.by_ref().take(1).for_each(|placement| file.save(&placement).unwrap());
         let base = size(BASE);
         assert_eq!(size(LOG), 0);
         let last = placements.next().unwrap();
-        file.save(&last, &version(10)).unwrap();
+        file.save(&last).unwrap();
         assert!(size(BASE) == base && (1..base / 20).contains(&size(LOG)));
         assert_eq!(file.load().unwrap(), Some(last));
         file.log.as_mut().unwrap().bytes_left = 10;
         let last = placements.next().unwrap();
-        file.save(&last, &version(10)).unwrap();
+        file.save(&last).unwrap();
         assert_eq!((size(LOG), file.load().unwrap()), (0, Some(last)));
     }
 
@@ -189,7 +177,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (mut file, placements) =
             (PlacementFile::new(dir.path(), Encryption::default()), Vec::from_iter(placements().take(4)));
-        placements[..3].iter().for_each(|placement| file.save(placement, &version(10)).unwrap());
+        placements[..3].iter().for_each(|placement| file.save(placement).unwrap());
         let log = fs::read(dir.path().join(LOG)).unwrap();
         let load_with = |log: &[u8]| {
             fs::write(dir.path().join(LOG), log).unwrap();

@@ -135,7 +135,7 @@ impl RaftGroups {
             ..openraft::Config::default()
         };
         if let Some(starting) = starting_log.get() {
-            starting.resign(control.metadata_version()).await.context("cannot write the Raft log")?;
+            starting.resign().await.context("cannot write the Raft log")?;
         }
 
         let log = log.into();
@@ -576,7 +576,7 @@ mod tests {
             group: 5,
             generation: bytes::Bytes::copy_from_slice(me.0.as_bytes()),
             kind: peer::RaftKind::Vote.into(),
-            payload: format::encode(&request, &MetadataVersion::default()).into(),
+            payload: format::encode(&request).into(),
             ..peer::RaftRequest::default()
         }
     }
@@ -617,7 +617,7 @@ mod tests {
             entries: Vec::new(),
             leader_commit: None,
         };
-        let payload = format::encode(&heartbeat, &MetadataVersion::default()).into();
+        let payload = format::encode(&heartbeat).into();
         send(peer::RaftRequest {
             kind: peer::RaftKind::Append.into(),
             payload,

@@ -20,7 +20,7 @@ use saturn_storage::{
     Durability, Engine, PerTenant, Retention, RetentionPolicy, SeriesLimits, SeriesRetention, SeriesSketches,
 };
 
-use crate::membership::metadata_version::SUPPORTED_VERSION;
+use crate::membership::metadata_version::OLDEST_VERSION;
 use crate::membership::peer_health::PeerHealth;
 use crate::metadata::leader_client::LeaderClient;
 use crate::metadata::raft::{GroupId, ProposeError};
@@ -305,14 +305,17 @@ impl TenantSync {
     /// Runs the duties of the member list's leader.
     async fn lead(&mut self, placement: &Placement) -> Result<(), String> {
         let tenants = &placement.tenants;
-        if self.peer_health.metadata_version().get() < SUPPORTED_VERSION {
-            // Until all members support this release's metadata version, this node writes the version that
-            // the oldest of them can read.
-            if !self.peer_health.all_support_latest_version(&placement.members) {
-                return Ok(());
-            }
-            self.commit(clock::unix_ms(), MemberChange::SetMetadataVersion(SUPPORTED_VERSION)).await?;
-            tracing::info!(version = SUPPORTED_VERSION, "upgraded the cluster metadata version");
+        let current = self.peer_health.metadata_version().get();
+        // A member that is down must not keep the others from serving. It has to return with a supported release.
+        let without_all =
+            (current > 0 && self.peer_health.check_peer_versions().is_ok()).then_some(OLDEST_VERSION);
+        let version = self.peer_health.common_version(&placement.members).or(without_all).unwrap_or(current);
+        if version > current && version >= OLDEST_VERSION {
+            self.commit(clock::unix_ms(), MemberChange::SetMetadataVersion(version)).await?;
+            tracing::info!(version, "upgraded the cluster metadata version");
+            return Ok(());
+        }
+        if current < OLDEST_VERSION {
             return Ok(());
         }
         if !tenants.is_initialized() {

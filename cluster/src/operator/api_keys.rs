@@ -13,7 +13,6 @@ use saturn_ring::{
 use sha2::{Digest as _, Sha256};
 
 use crate::handle::{Cluster, ClusterError};
-use crate::membership::metadata_version::{API_KEYS_VERSION, KEY_SETTINGS_VERSION};
 use crate::metadata::tenant_sync::{POLL_FAST, live_peers, push_placement};
 use crate::operator::tenants::validate_settings;
 use crate::peers::rpc_auth::constant_time_eq;
@@ -159,12 +158,6 @@ impl Cluster {
 
     fn check_grant(&self, grant: &Grant) -> Result<(), ClusterError> {
         self.require_scopes(grant)?;
-        if !grant.selectors.is_empty() {
-            self.require_tenant_isolation("API keys cannot have selectors")?;
-        }
-        if grant.tenant_label.is_some() {
-            self.require_tenant_directory("API keys cannot have a tenant label")?;
-        }
         grant.tenants.iter().flatten().try_for_each(|tenant| self.ensure_not_deleting(Some(tenant)))
     }
 
@@ -207,11 +200,6 @@ impl Cluster {
         if changes.iter().all(is_set) {
             return Ok(());
         }
-        if self.0.peer_health.metadata_version().get() < KEY_SETTINGS_VERSION {
-            let text = "API key settings cannot be changed until all members run this version of saturn \
-                 (err-saturn-upgrade-incomplete)";
-            return Err(ClusterError::Unavailable(text.into()));
-        }
         self.change_key(id, KeyChange::Set(changes)).await.map(drop)
     }
 
@@ -225,11 +213,6 @@ impl Cluster {
     /// reached.
     async fn change_key(&self, id: &str, change: KeyChange) -> Result<Vec<NodeId>, ClusterError> {
         let leader_client = self.leader_client()?;
-        if self.0.peer_health.metadata_version().get() < API_KEYS_VERSION {
-            let text = "API keys cannot be used until all members run this version of saturn \
-                 (err-saturn-upgrade-incomplete)";
-            return Err(ClusterError::Unavailable(text.into()));
-        }
         let before = leader_client.placement.load();
         leader_client.change_members(MemberChange::ChangeKey(id.to_owned(), change)).await?;
         let applied = async {

@@ -9,7 +9,6 @@ use saturn_model::{MemoryPool, SampleBudget, Selection, format_duration};
 use saturn_proto::{convert, peer};
 use saturn_replication::{Completeness, Freshness};
 use saturn_ring::NodeId;
-use tonic::Code;
 
 use crate::handle::Cluster;
 use crate::peers::coordinator::Coordinator;
@@ -41,17 +40,12 @@ pub(crate) async fn find(
 
 impl Cluster {
     /// Returns whether a client of another node would find these samples. `turn` selects the node
-    /// round-robin, and a node that is alone checks itself. Returns `None` if the other node's version lacks
-    /// this RPC.
+    /// round-robin, and a node that is alone checks itself.
     ///
     /// # Errors
     ///
     /// If the other node could not run the check.
-    pub async fn find_through_another(
-        &self,
-        turn: usize,
-        selection: &Selection,
-    ) -> Result<Option<bool>, String> {
+    pub async fn find_through_another(&self, turn: usize, selection: &Selection) -> Result<bool, String> {
         let serving = self.serving().map_err(|error| error.to_string())?;
         let placement = serving.leader_client.placement.load();
         let others: Vec<NodeId> = {
@@ -60,7 +54,7 @@ impl Cluster {
             others.filter(|id| **id != self.0.node.me.id && view.is_alive(id)).cloned().collect()
         };
         let Some(other) = others.get(turn % others.len().max(1)) else {
-            return find(&serving.handles.coordinator, selection, &self.0.node.memory).await.map(Some);
+            return find(&serving.handles.coordinator, selection, &self.0.node.memory).await;
         };
         let request = peer::FindRequest {
             cluster: Bytes::copy_from_slice(placement.cluster.0.as_bytes()),
@@ -68,8 +62,7 @@ impl Cluster {
         };
         let mut client = serving.leader_client.groups.control().client(other)?;
         match tokio::time::timeout(RESPONSE_TIMEOUT, client.find(request)).await {
-            Ok(Ok(reply)) => Ok(Some(reply.into_inner().found)),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => Ok(None),
+            Ok(Ok(reply)) => Ok(reply.into_inner().found),
             Ok(Err(status)) => Err(format!("{other}: {}", status.message())),
             Err(_) => Err(format!("{other} did not respond within {}", format_duration(RESPONSE_TIMEOUT))),
         }

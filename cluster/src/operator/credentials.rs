@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use saturn_proto::report::{CredentialKind, CredentialReport};
-use saturn_ring::{HEALING_VERSION, MemberChange, TenantConfigs};
+use saturn_ring::{MemberChange, TenantConfigs};
 
 use crate::handle::{Cluster, ClusterError};
 use crate::peers::tls::NodeTls;
@@ -74,9 +74,8 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// During an upgrade, or if it is not in force yet.
+    /// If it is not in force yet.
     pub async fn revoke_sessions(&self, user: &str) -> Result<(), ClusterError> {
-        self.require_version(HEALING_VERSION, "sessions cannot be revoked")?;
         let now_ms = clock::unix_ms();
         let changes = self.leader_client()?.placement.load().tenants.session_revocation(user, now_ms);
         let changes = changes.map_err(|error| ClusterError::Invalid(error.to_string()))?;

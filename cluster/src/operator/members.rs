@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 
 use saturn_proto::report::{HistoryEntry, PlanReport, PlannedMoveReport};
 use saturn_ring::{
-    ClusterCommand, ClusterMeta, LARGE_CLUSTER_VERSION, Liveness, MemberChange, MemberError, MemberStatus,
-    NodeId, Placement, PlannedMove, ShardRecord,
+    ClusterCommand, ClusterMeta, Liveness, MemberChange, MemberError, MemberStatus, NodeId, Placement,
+    PlannedMove, ShardRecord,
 };
 
 use crate::handle::{Cluster, ClusterError, Force};
-use crate::membership::metadata_version::REPLICATION_CHANGE_VERSION;
 use crate::metadata::leader_client::LeaderClient;
 use crate::runtime::clock;
 
@@ -37,21 +36,6 @@ impl Cluster {
     ) -> Result<PlanReport, ClusterError> {
         let leader_client = &self.leader_client()?;
         let change = resolve_change(leader_client, change)?;
-        let required = match change {
-            MemberChange::SetReplicationFactor(_) => {
-                Some((REPLICATION_CHANGE_VERSION, "the replication factor cannot change"))
-            }
-            MemberChange::FormCells(_) => Some((LARGE_CLUSTER_VERSION, "cells cannot be formed")),
-            MemberChange::AddShards(_) => Some((LARGE_CLUSTER_VERSION, "shards cannot be added")),
-            _ => None,
-        };
-        if let Some((_, what)) =
-            required.filter(|(version, _)| self.0.peer_health.metadata_version().get() < *version)
-        {
-            return Err(ClusterError::Unavailable(format!(
-                "{what} until all members run this version of saturn (err-saturn-upgrade-incomplete)"
-            )));
-        }
         let report = self.plan_of(leader_client, Some(&change)).await?;
         if !report.losses.is_empty() && force == Force::No {
             let losses = report.losses.join("; ");

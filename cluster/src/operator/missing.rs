@@ -5,9 +5,7 @@ use std::sync::Arc;
 
 use saturn_model::ShardId;
 use saturn_proto::report::MissingRangeReport;
-use saturn_ring::{
-    Epoch, HEALING_VERSION, LossCause, MissingChange, MissingRange, MissingRanges, TimeRanges,
-};
+use saturn_ring::{Epoch, LossCause, MissingChange, MissingRange, MissingRanges, TimeRanges};
 
 use crate::handle::{Cluster, ClusterError};
 use crate::operator::shards::check_shard;
@@ -82,11 +80,6 @@ impl Cluster {
             }
         }
         Ok(reports)
-    }
-
-    /// Whether all members support missing ranges.
-    pub fn supports_missing_ranges(&self) -> bool {
-        self.0.peer_health.metadata_version().get() >= HEALING_VERSION
     }
 
     /// The number of ranges that replicas have yet to restore from the archive.

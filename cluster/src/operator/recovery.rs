@@ -137,15 +137,8 @@ async fn call_step(
     let mut client = leader_client.groups.control().client(node).map_err(anyhow::Error::msg)?;
     let cluster = Bytes::copy_from_slice(leader_client.placement.load().cluster.0.as_bytes());
     let call = client.recover(RecoverRequest { cluster, step: serde_json::to_vec(step)?.into() });
-    let reply =
-        tokio::time::timeout(STEP_TIMEOUT, call).await.context("no response")?.map_err(
-            |status| match status.code() {
-                tonic::Code::Unimplemented => {
-                    anyhow::anyhow!("it runs an older version of saturn: upgrade it")
-                }
-                _ => anyhow::anyhow!("{}", status.message()),
-            },
-        )?;
+    let reply = tokio::time::timeout(STEP_TIMEOUT, call).await.context("no response")?;
+    let reply = reply.map_err(|status| anyhow::anyhow!("{}", status.message()))?;
     Ok(serde_json::from_slice(&reply.into_inner().state)?)
 }
 

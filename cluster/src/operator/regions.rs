@@ -3,10 +3,7 @@
 use std::collections::BTreeSet;
 
 use saturn_model::{TenantId, TenantSelector};
-use saturn_ring::{
-    ClusterId, HEALING_VERSION, MemberChange, REGIONS_VERSION, Region, RegionChange, Replication,
-    TenantConfigs,
-};
+use saturn_ring::{ClusterId, MemberChange, Region, RegionChange, Replication, TenantConfigs};
 use uuid::Uuid;
 
 use crate::handle::{Cluster, ClusterError};
@@ -24,17 +21,10 @@ impl Cluster {
         Ok(self.leader_client()?.placement.load().cluster)
     }
 
-    /// A short form of the cluster's id, by which other regions notice that it was rebuilt. It is 0 until all members
-    /// can store that of another region.
+    /// A short form of the cluster's id, by which other regions notice that it was rebuilt. It is 0 until this node
+    /// has joined.
     pub fn region_mark(&self) -> u64 {
-        let id =
-            self.cluster_id().ok().filter(|_| self.0.peer_health.metadata_version().get() >= HEALING_VERSION);
-        id.map_or(0, |id| id.0.as_u64_pair().1 | 1)
-    }
-
-    /// Whether all members support regions, and rules that query other tenants.
-    pub fn has_regions(&self) -> bool {
-        self.0.peer_health.metadata_version().get() >= REGIONS_VERSION
+        self.cluster_id().map_or(0, |id| id.0.as_u64_pair().1 | 1)
     }
 
     /// Adds, replaces or removes a region. Returns when that is in force.
@@ -57,9 +47,6 @@ impl Cluster {
         tenant: &TenantId,
         sources: BTreeSet<TenantSelector>,
     ) -> Result<(), ClusterError> {
-        if sources.iter().any(TenantSelector::is_pattern) {
-            self.require_tenant_directory("tenant patterns are not available")?;
-        }
         self.ensure_not_deleting(Some(tenant))?;
         let change = RegionChange::SetRuleSources(tenant.clone(), sources.clone());
         self.change_regions(change, |tenants| tenants.rule_sources(tenant).eq(&sources)).await
@@ -103,13 +90,6 @@ impl Cluster {
         change: RegionChange,
         is_done: impl Fn(&TenantConfigs) -> bool,
     ) -> Result<(), ClusterError> {
-        if !self.has_regions() {
-            return Err(ClusterError::Unavailable(
-                "regions and source tenants cannot be changed until all members run this version of saturn \
-                 (err-saturn-upgrade-incomplete)"
-                    .into(),
-            ));
-        }
         self.commit_and_wait(MemberChange::ChangeRegions(change), is_done).await
     }
 }

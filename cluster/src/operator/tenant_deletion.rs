@@ -13,9 +13,8 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// If a member runs an older release, a shard has no quorum, or a restore is in progress.
+    /// If a shard has no quorum, or a restore is in progress.
     pub fn check_tenant_deletion(&self) -> Result<(), ClusterError> {
-        self.require_tenant_isolation("tenants cannot be deleted")?;
         let obstacle = match self.report().shards_without_quorum {
             0 if self.restoring_ranges() == 0 => return Ok(()),
             0 => "a restore from the archive is in progress".to_owned(),

@@ -7,12 +7,11 @@ use std::time::{Duration, Instant};
 use saturn_model::{ShardId, TenantId, format_duration};
 use saturn_proto::report::{BlockedQueryReport, TenantReport, TenantSettingReport};
 use saturn_ring::{
-    BlockedQuery, HEALING_VERSION, MemberChange, TENANT_SETTINGS, TenantChanges, TenantConfigs,
-    TenantControl, TenantSetting, is_retention, split_selector,
+    BlockedQuery, MemberChange, TENANT_SETTINGS, TenantChanges, TenantConfigs, TenantControl, TenantSetting,
+    is_retention, split_selector,
 };
 
 use crate::handle::{Cluster, ClusterError};
-use crate::membership::metadata_version::{INGEST_SETTINGS_VERSION, TENANT_ISOLATION_VERSION};
 use crate::metadata::tenant_sync::{POLL_EVERY, POLL_FAST, keep_tiers, live_peers, push_placement};
 use crate::operator::expiring::Expiry;
 
@@ -50,11 +49,8 @@ impl Cluster {
         let leader_client = self.leader_client()?;
         self.validate_changes(tenant.as_ref(), &changes)?;
         self.ensure_not_deleting(tenant.as_ref())?;
-        if !leader_client.placement.load().tenants.is_initialized() {
-            let text = "tenant settings cannot be changed until all members run this version of saturn \
-                 (err-saturn-upgrade-incomplete)";
-            return Err(ClusterError::Unavailable(text.into()));
-        }
+        // Only a serving node knows that the cluster has stored its first settings.
+        self.serving()?;
 
         if changes.keys().any(|name| is_retention(name)) {
             // This node may have missed a change that made the retention longer.
@@ -85,14 +81,6 @@ impl Cluster {
         text: &str,
         expiry: Expiry,
     ) -> Result<(), ClusterError> {
-        if self.0.peer_health.metadata_version().get() < INGEST_SETTINGS_VERSION {
-            return Err(ClusterError::Unavailable(
-                "ingest settings cannot be changed until all members run this version of saturn \
-                 (err-saturn-upgrade-incomplete)"
-                    .into(),
-            ));
-        }
-
         let after = self.serving()?.handles.coordinator.tenants().with_ingest(tenant.as_ref(), text);
         self.check_expiry(tenant.as_ref(), &after, expiry).await?;
         self.commit_and_wait(MemberChange::SetIngest(tenant.clone(), text.to_owned()), |tenants| {
@@ -100,21 +88,6 @@ impl Cluster {
             record.map_or("", |record| &record.ingest) == text
         })
         .await
-    }
-
-    /// Whether all members support aggregation rules and link templates.
-    pub fn has_aggregation(&self) -> bool {
-        // They came with the same metadata version as regions.
-        self.has_regions()
-    }
-
-    /// Checks that all members support a tenant setting or ingest setting of metadata version 12.
-    ///
-    /// # Errors
-    ///
-    /// During an upgrade.
-    pub fn require_setting(&self, name: &str) -> Result<(), ClusterError> {
-        self.require_version(HEALING_VERSION, &format!("{name} cannot be set"))
     }
 
     /// Blocks queries of a tenant, or of all tenants. Returns when the rule is in force.
@@ -127,7 +100,6 @@ impl Cluster {
         tenant: Option<TenantId>,
         rule: BlockedQuery,
     ) -> Result<(), ClusterError> {
-        self.require_tenant_isolation("queries cannot be blocked")?;
         self.ensure_not_deleting(tenant.as_ref())?;
         let tenants = Arc::clone(&self.leader_client()?.placement.load().tenants);
         if tenants.blocked_queries(tenant.as_ref()).filter(|other| other.pattern != rule.pattern).count()
@@ -168,11 +140,6 @@ impl Cluster {
         is_done: impl Fn(&TenantConfigs) -> bool,
     ) -> Result<(), ClusterError> {
         self.commit_and_wait(MemberChange::ControlTenant(control), is_done).await
-    }
-
-    /// Fails with `what` unless all members support metadata version 8.
-    pub(super) fn require_tenant_isolation(&self, what: &str) -> Result<(), ClusterError> {
-        self.require_version(TENANT_ISOLATION_VERSION, what)
     }
 
     /// Fails with `what` unless all members support this metadata version.
@@ -284,11 +251,6 @@ impl Cluster {
         changes: &TenantChanges,
     ) -> Result<(), ClusterError> {
         validate_settings(changes, TENANT_SETTINGS)?;
-        for (name, value) in changes {
-            if value.is_some() && TenantSetting::by_name(name).is_some_and(TenantSetting::needs_version_12) {
-                self.require_setting(name)?;
-            }
-        }
         if changes.contains_key("dedup_interval") || changes.contains_key("future_max") {
             let tenants = self.serving()?.handles.coordinator.tenants();
             check_dedup_intervals(&tenants.with_changes(tenant, changes))?;

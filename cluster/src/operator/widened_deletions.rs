@@ -65,7 +65,7 @@ impl Cluster {
             .matchers
             .iter()
             .find(|matcher| matcher.name() == METRIC_NAME && matcher.op() == MatchOp::Equal);
-        for times in self.cut_periods(selection).into_iter().filter(|_| self.supports_missing_ranges()) {
+        for times in self.cut_periods(selection) {
             let deletion = WidenedDeletion { times, metric: name.map(|matcher| matcher.value().to_owned()) };
             let is_known = |tenants: &TenantConfigs| {
                 tenants

@@ -167,14 +167,6 @@ impl NodePeers {
         Ok(self.connections.client(member.grpc_addr, kind))
     }
 
-    /// A client for reading a selection.
-    fn read_client(&self, node: &NodeId, selection: &Selection) -> Result<RpcClient, PeerError> {
-        if self.peer_health.is_restoring(node, selection.start.0) {
-            return Err(PeerError::Failed("its samples are still being restored".to_owned()));
-        }
-        self.client(node, ConnectionKind::Read)
-    }
-
     /// Returns a client for heartbeats.
     pub(crate) fn control_client(&self, node: &NodeId) -> Result<RpcClient, PeerError> {
         self.client(node, ConnectionKind::Control)
@@ -221,7 +213,7 @@ impl Peers for NodePeers {
             positions.record(to, self.replica.position());
             return self.replica.select(request, sink).await;
         }
-        let mut client = self.read_client(to, &request.selection)?;
+        let mut client = self.client(to, ConnectionKind::Read)?;
         let message = wire::select_request(self.cluster_bytes(), &request);
         let response = client.select(message).await.map_err(|e| wire::peer_error(&e))?;
         wire::position_of(&response).into_iter().for_each(|position| positions.record(to, position));
@@ -246,7 +238,7 @@ impl Peers for NodePeers {
             positions.record(to, self.replica.position());
             return self.replica.labels(request, replies).await;
         }
-        let mut client = self.read_client(to, &request.selection)?;
+        let mut client = self.client(to, ConnectionKind::Read)?;
         let message = wire::labels_request(self.cluster_bytes(), &request);
         let response = client.labels(message).await.map_err(|e| wire::peer_error(&e))?;
         wire::position_of(&response).into_iter().for_each(|position| positions.record(to, position));
@@ -265,7 +257,7 @@ impl Peers for NodePeers {
         request: CompareRequest,
         positions: &PositionRecorder,
     ) -> Result<CompareReply, PeerError> {
-        let mut client = self.read_client(to, &request.selection)?;
+        let mut client = self.client(to, ConnectionKind::Read)?;
         let message = comparison::request_message(self.cluster_bytes(), request);
         let response = client.compare(message).await.map_err(|e| wire::peer_error(&e))?;
         wire::position_of(&response).into_iter().for_each(|position| positions.record(to, position));

@@ -1,7 +1,6 @@
 //! Sends placements between nodes, with only the tenants and keys that the receiver lacks.
 //!
-//! An update travels as JSON in pieces, so its size is not limited by that of a message. Version 0.2.0 does not
-//! have these calls, and exchanges whole placements.
+//! An update travels as JSON in pieces, so its size is not limited by that of a message.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,13 +9,12 @@ use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt as _};
 use saturn_model::format_duration;
-use saturn_proto::peer::{OfferPlacementReply, PlacementPiece, PullPlacementRequest, PushPlacementRequest};
+use saturn_proto::peer::{OfferPlacementReply, PlacementPiece, PullPlacementRequest};
 use saturn_replication::PlacementHandle;
 use saturn_ring::{Placement, PlacementUpdate};
-use tonic::{Code, Status, Streaming};
+use tonic::{Status, Streaming};
 
 use crate::peers::rpc_auth::RpcClient;
-use crate::peers::wire;
 
 const PIECE_BYTES: usize = 1 << 20;
 const UPDATE_BYTES_MAX: usize = 1 << 30;
@@ -80,15 +78,7 @@ pub(crate) async fn fetch(
         fingerprint: mine.fingerprint(),
         version: mine.version,
     });
-    let pieces = match within(RESPONSE_TIMEOUT, client.fetch_placement(request.clone())).await {
-        Err(status) if status.code() == Code::Unimplemented => {
-            let json = within(RESPONSE_TIMEOUT, client.pull_placement(request)).await?.into_inner().placement;
-            return (!json.is_empty())
-                .then(|| wire::placement_from_bytes(&json).map_err(invalid))
-                .transpose();
-        }
-        response => response?.into_inner(),
-    };
+    let pieces = within(RESPONSE_TIMEOUT, client.fetch_placement(request)).await?.into_inner();
     let Some(update) = within(TRANSFER_TIMEOUT, decode(pieces)).await? else { return Ok(None) };
     blocking(move || {
         let theirs = update.apply_to(mine.as_deref()).ok_or_else(|| invalid("it lacks earlier changes"))?;
@@ -114,13 +104,7 @@ pub(crate) async fn offer(mut client: RpcClient, placement: &Placement) -> Resul
     let last_change = Some(placement.update_since(placement.version.saturating_sub(1)));
     let update = last_change.filter(|update| !update.is_complete());
     let pieces = encode(update.unwrap_or_else(|| placement.update_since(placement.version))).await?;
-    let reply = match client.offer_placement(pieces).await {
-        Err(status) if status.code() == Code::Unimplemented => {
-            let (cluster, placement) = (cluster_bytes(placement), wire::placement_to_bytes(placement));
-            return client.push_placement(PushPlacementRequest { cluster, placement }).await.map(drop);
-        }
-        reply => reply?.into_inner(),
-    };
+    let reply = client.offer_placement(pieces).await?.into_inner();
     let Some(since) = reply.needs_since else { return Ok(()) };
     let pieces = encode(placement.update_since(since)).await?;
     match client.offer_placement(pieces).await?.into_inner().needs_since {

@@ -19,9 +19,7 @@ use saturn_replication::{
     LabelsRequest, LabelsResponse, OverLimit, PeerError, ReplicaPosition, Replies, SelectRequest,
     ShardRejection, ShardReply, Unstored,
 };
-use saturn_ring::{
-    Deletion, Epoch, LossCause, MissingRange, MoveStep, NodeId, Placement, ShardRecord, SlotMove,
-};
+use saturn_ring::{Deletion, Epoch, LossCause, MissingRange, MoveStep, NodeId, ShardRecord, SlotMove};
 use saturn_storage::EXPORT_BYTES_MAX;
 use tonic::{Code, Status};
 use uuid::Uuid;
@@ -51,19 +49,6 @@ pub(crate) fn invalid_response(error: &WireError) -> PeerError {
 
 fn mismatch(what: &str) -> PeerError {
     PeerError::Failed(format!("the peer's response does not match the request: {what}"))
-}
-
-/// A placement as version 0.2.0 receives it: JSON.
-pub(crate) fn placement_to_bytes(placement: &Placement) -> Bytes {
-    serde_json::to_vec(placement).expect("a placement is made of strings and numbers").into()
-}
-
-/// Checks a placement that came from another node.
-pub(crate) fn placement_from_bytes(bytes: &[u8]) -> Result<Placement, WireError> {
-    let invalid = |e: String| WireError::Invalid(format!("placement: {e}"));
-    let placement: Placement = serde_json::from_slice(bytes).map_err(|e| invalid(e.to_string()))?;
-    placement.validate().map_err(|e| invalid(e.to_string()))?;
-    Ok(placement)
 }
 
 pub(crate) fn append_reply_message(

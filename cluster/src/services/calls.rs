@@ -208,7 +208,7 @@ impl Cluster {
         shard: ShardId,
         request: &impl Message,
     ) -> Result<T, ClusterError> {
-        let response = self.call_leader(service, shard, service.encode(request)).await?;
+        let response = self.call_leader(service, shard, request.encode_to_vec().into()).await?;
         T::decode(response).map_err(|error| ClusterError::Unavailable(error.to_string()))
     }
 

@@ -10,14 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::BoxFuture;
 use saturn_model::{Limits, ShardId, TenantId};
-use saturn_ring::{HEALING_VERSION, NodeId, ShardRecord};
+use saturn_ring::{NodeId, ShardRecord};
 use saturn_storage::KeyValue;
 use tokio::sync::watch;
 
 use super::families::EntryKind;
 use super::quota::{OverQuota, TenantEntries};
 use crate::handle::{Cluster, ClusterError};
-use crate::membership::metadata_version::{INGEST_STATE_VERSION, SHARD_STORE_VERSION};
 use crate::metadata::raft::{Leadership, MetaCommand, StoreCommand, StoreEntry};
 
 impl Cluster {
@@ -47,21 +46,6 @@ impl Cluster {
         if let Ok(leader_client) = self.leader_client() {
             leader_client.groups.tracker().record_restore(shard);
         }
-    }
-
-    /// Whether all members support partitioned agent inventories.
-    pub fn has_inventory_partitions(&self) -> bool {
-        self.0.peer_health.metadata_version().get() >= saturn_ring::LARGE_CLUSTER_VERSION
-    }
-
-    /// Whether all members send and handle the ingestion requests of metadata version 9.
-    pub fn has_ingest_state(&self) -> bool {
-        self.0.peer_health.metadata_version().get() >= INGEST_STATE_VERSION
-    }
-
-    /// Whether all members support the recomputation of derived series, which came with metadata version 12.
-    pub fn has_recomputation(&self) -> bool {
-        self.0.peer_health.metadata_version().get() >= HEALING_VERSION
     }
 
     /// Whether every acknowledged write has reached at least one of these nodes.
@@ -227,8 +211,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// If this node is no longer the leader, if there is no majority, or if some member runs a release
-    /// without shard stores.
+    /// If this node is no longer the leader, or if there is no majority.
     #[inline(never)]
     pub fn write_entries(
         &self,
@@ -237,11 +220,6 @@ impl Cluster {
     ) -> BoxFuture<'_, Result<(), ClusterError>> {
         Box::pin(async move {
             let leader_client = self.leader_client()?;
-            if leader_client.groups.control().metadata_version().get() < SHARD_STORE_VERSION {
-                let text = "rules and alerts cannot be changed until all members run this version of saturn \
-                 (err-saturn-upgrade-incomplete)";
-                return Err(ClusterError::Unavailable(text.into()));
-            }
             self.account(leadership, &mut entries)?;
             let command = MetaCommand::Store(StoreCommand { term: leadership.term, entries });
             let proposed = leader_client.groups.propose(leadership.shard.into(), command).await;

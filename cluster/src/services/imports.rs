@@ -2,7 +2,6 @@
 
 use saturn_model::TenantId;
 pub use saturn_proto::import as protocol;
-use saturn_ring::HEALING_VERSION;
 pub use saturn_storage::{
     ColumnCodec, DownsampledRecord, HISTORY_SERIES_WEIGHT_MAX, HistoryEncoder, HistoryKey, HistoryRecord,
     SourceResolution, StoredSeries,
@@ -17,11 +16,9 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Before this node serves, and during an upgrade.
+    /// Before this node serves.
     pub fn history_client(&self) -> Result<HistoryClient, ClusterError> {
-        let serving = self.serving()?;
-        self.require_version(HEALING_VERSION, "history cannot be imported")?;
-        Ok(serving.history.clone())
+        Ok(self.serving()?.history.clone())
     }
 
     /// Adds a tenant to the directory, which would not notice its imported samples.

@@ -80,7 +80,6 @@ pub struct Services(Arc<Registry>);
 struct Registry {
     runtime: Handle,
     workers: Handle,
-    route_unnamed: fn(&[u8]) -> &'static str,
     handlers: RwLock<BTreeMap<&'static str, (Service, Handler)>>,
     query_handler: OnceLock<Arc<dyn PeerQueryHandler>>,
     families: RwLock<Arc<KeyFamilies>>,
@@ -92,12 +91,10 @@ struct Registry {
 
 impl Services {
     /// Creates an empty registry. Handlers run on `runtime` or on `workers`, so that they cannot delay gossip and Raft.
-    /// `route_unnamed` finds the service for a request of an older release.
-    pub fn new(runtime: Handle, workers: Handle, route_unnamed: fn(&[u8]) -> &'static str) -> Self {
+    pub fn new(runtime: Handle, workers: Handle) -> Self {
         Self(Arc::new(Registry {
             runtime,
             workers,
-            route_unnamed,
             handlers: RwLock::default(),
             query_handler: OnceLock::new(),
             families: RwLock::default(),
@@ -215,13 +212,8 @@ impl Services {
         })
     }
 
-    async fn run(&self, mut name: &str, body: Bytes, call: ServiceCall) -> ServiceResult {
+    async fn run(&self, name: &str, body: Bytes, call: ServiceCall) -> ServiceResult {
         let stopping = |_| ServiceError::unavailable("this node is stopping");
-        if name.is_empty() {
-            let route = self.0.route_unnamed;
-            let body = body.clone();
-            name = self.0.runtime.spawn(async move { route(&body) }).await.map_err(stopping)?;
-        }
 
         let Some((service, handler)) = self.0.handlers.read().get(name).cloned() else {
             return Err(ServiceError::unavailable(format!("this node does not run the service {name}")));
@@ -246,7 +238,7 @@ impl Services {
 }
 
 async fn decode<R: Decode>(service: Service, body: Bytes) -> ServiceResult<R> {
-    let body = body.slice_ref(body.strip_prefix(service.prefix()).unwrap_or(&body));
+    let body = body.slice_ref(body.strip_prefix(service.former_prefix).unwrap_or(&body));
     let decoded = if service.runs_on_workers || body.len() <= INLINE_BYTES_MAX {
         R::decode(body)
     } else {

@@ -12,39 +12,26 @@ use crate::metadata::raft::{Leadership, Rejection};
 #[derive(Clone, Copy, Debug)]
 pub struct Service {
     pub(crate) name: &'static str,
-    prefix: &'static [u8],
+    pub(crate) former_prefix: &'static [u8],
     pub(crate) runs_on_workers: bool,
 }
 
 impl Service {
     /// Describes a service. Nodes of different releases exchange its name, so that must never change.
     pub const fn new(name: &'static str) -> Self {
-        Self { name, prefix: b"", runs_on_workers: false }
+        Self { name, former_prefix: b"", runs_on_workers: false }
     }
 
-    /// Sets the first bytes of each request, by which releases up to 0.3.0 find the service. New services need none.
+    /// Sets the bytes that release 0.4.0 sends before each request. The handler does not receive them.
     #[must_use]
-    pub const fn with_prefix(self, prefix: &'static [u8]) -> Self {
-        Self { prefix, ..self }
+    pub const fn with_prefix(self, former_prefix: &'static [u8]) -> Self {
+        Self { former_prefix, ..self }
     }
 
     /// Runs the handler on the threads for writes, instead of those for HTTP.
     #[must_use]
     pub const fn on_workers(self) -> Self {
         Self { runs_on_workers: true, ..self }
-    }
-
-    /// The first bytes of each request. The handler does not receive them.
-    pub const fn prefix(self) -> &'static [u8] {
-        self.prefix
-    }
-
-    /// Encodes a protobuf request.
-    pub fn encode(self, request: &impl Message) -> Bytes {
-        let mut bytes = Vec::with_capacity(self.prefix.len() + request.encoded_len());
-        bytes.extend_from_slice(self.prefix);
-        request.encode(&mut bytes).expect("a vector has room");
-        bytes.into()
     }
 }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use saturn_model::{ShardId, TenantId, TenantSelector};
-use saturn_ring::{HEALING_VERSION, TenantConfigs};
+use saturn_ring::TenantConfigs;
 use serde::{Deserialize, Serialize};
 
 use super::calls::encode_json;
@@ -69,15 +69,6 @@ pub struct DirectoryRequest {
 }
 
 impl Cluster {
-    /// Fails with `what` unless all members support tenant labels and patterns.
-    ///
-    /// # Errors
-    ///
-    /// During an upgrade.
-    pub fn require_tenant_directory(&self, what: &str) -> Result<(), ClusterError> {
-        self.require_version(HEALING_VERSION, what)
-    }
-
     /// Whether this node's copy of the directory has a tenant.
     pub fn is_tenant_listed(&self, tenant: &TenantId) -> bool {
         self.0.tenant_cache.unknown(&[tenant]).is_empty()
@@ -110,7 +101,6 @@ impl Cluster {
 
     /// While the directory has no leader, nobody can add to it, so the last copy stays in use.
     pub(crate) async fn listed_tenants(&self) -> Result<Tenants, ClusterError> {
-        self.require_tenant_directory("tenant patterns are not available")?;
         let directory = &self.0.tenant_cache;
         if let Some(recent) = directory.copy(COPY_VALID_FOR) {
             return Ok(recent);
@@ -245,9 +235,6 @@ pub async fn run(state: NodeState) {
     loop {
         tokio::time::sleep(SCAN_EVERY).await;
         let Ok(serving) = state.serving() else { continue };
-        if serving.cluster.require_tenant_directory("").is_err() {
-            continue;
-        }
 
         if let Err(error) = stored.add(&serving).await {
             tracing::debug!(error = format!("{error:#}"), "cannot add tenants to the directory; retrying");

@@ -27,9 +27,7 @@ pub(crate) async fn catch_up(
 ) -> anyhow::Result<ComparisonResult> {
     let compare = async |scope| ShardComparison::new(transfers, shard, scope).await?.compare_with(node).await;
     let theirs = transfers.remote_checksums(shard, node, scope).await;
-    let Some(theirs) = theirs.with_context(|| format!("cannot compare with {node}"))? else {
-        return compare(scope.clone()).await;
-    };
+    let theirs = theirs.with_context(|| format!("cannot compare with {node}"))?;
     let mut ranges = unconfirmed_ranges(&transfers.local_checksums(shard.0, scope).await?, &theirs.windows);
     ranges.retain(|(_, range)| range.start < scope.until.0);
     let (whole, parts): (Vec<_>, Vec<_>) =

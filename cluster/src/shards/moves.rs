@@ -419,9 +419,7 @@ impl Mover {
         for node in record.holders() {
             let checksums =
                 self.transfers.remote_checksums((shard, record.epoch), node, &DigestScope::all()).await;
-            let Some(checksums) = checksums.with_context(|| format!("cannot compare with {node}"))? else {
-                return Ok(DigestScope::all());
-            };
+            let checksums = checksums.with_context(|| format!("cannot compare with {node}"))?;
             match &first {
                 Some(first) => windows.extend(unconfirmed_windows(first, &checksums.windows)),
                 None => first = Some(checksums.windows),

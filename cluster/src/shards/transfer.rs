@@ -247,15 +247,15 @@ impl Transfers {
         if !self.peers.replica.engine.holds_shard(shard) {
             return Ok(None);
         }
-        let (mut scope, mut missing) =
-            (DigestScope { drain_appends: true, ..DigestScope::all() }, Vec::new());
-        if let Some(theirs) = self.remote_checksums((shard, epoch), source, &scope).await? {
-            let own = self.local_checksums(shard, &scope).await?;
-            let unconfirmed = unconfirmed_windows(&own, &theirs.windows).into_iter();
-            (scope.starts, missing) = unconfirmed.partition(|window| own.contains_key(window));
-            if scope.starts.is_empty() {
-                return Ok(Some(missing));
-            }
+        let mut scope = DigestScope { drain_appends: true, ..DigestScope::all() };
+        let theirs = self.remote_checksums((shard, epoch), source, &scope).await?;
+        let own = self.local_checksums(shard, &scope).await?;
+        let unconfirmed = unconfirmed_windows(&own, &theirs.windows).into_iter();
+        let (present, mut missing): (Vec<_>, Vec<_>) =
+            unconfirmed.partition(|window| own.contains_key(window));
+        scope.starts = present;
+        if scope.starts.is_empty() {
+            return Ok(Some(missing));
         }
         let mine = self.local_digests(shard, &scope).await?;
         missing.extend(self.differing((shard, epoch), source, &scope, &mine).await?.0);
@@ -291,7 +291,7 @@ impl Transfers {
         self.peers.peer_health.catch_up().request_repair();
     }
 
-    /// As [`Transfers::pull_windows`], but only for some series. Releases up to 0.3.0 send all.
+    /// As [`Transfers::pull_windows`], but only for some series.
     ///
     /// # Errors
     /// Those of [`Transfers::pull_shard`].

@@ -22,17 +22,13 @@ const HISTOGRAM_SUFFIXES: [&str; 3] = ["_bucket", "_count", "_sum"];
 
 /// The shard that computes an output, by the labels that its rule keeps. All series of a classic histogram have the same, so
 /// that they lose the same time if its leader fails.
-pub(crate) fn output_shard<'a>(tenant: &Tenant, kept: impl Iterator<Item = (&'a str, &'a str)>) -> ShardId {
+fn output_shard<'a>(tenant: &Tenant, kept: impl Iterator<Item = (&'a str, &'a str)>) -> ShardId {
     let mut key = String::new();
     for (name, value) in kept.filter(|(name, _)| *name != "le") {
         let mut families = HISTOGRAM_SUFFIXES.iter().filter_map(|suffix| value.strip_suffix(suffix));
         append_label_pair(&mut key, name, families.next().filter(|_| name == METRIC_NAME).unwrap_or(value));
     }
-    shard_of(tenant, &key)
-}
-
-fn shard_of(tenant: &Tenant, labels: &str) -> ShardId {
-    Fingerprint::of(&tenant.id, labels).shard(tenant.write_shards.initial_cluster_shards())
+    Fingerprint::of(&tenant.id, &key).shard(tenant.write_shards.initial_cluster_shards())
 }
 
 /// One series of a batch.
@@ -65,8 +61,6 @@ impl InputSeries<'_> {
 pub(super) struct Inputs<'a> {
     tenant: &'a Tenant,
     now_ms: i64,
-    /// Whether all nodes use [`output_shard`].
-    is_upgraded: bool,
     /// For the leaders of the outputs' shards.
     pub(super) dropped: HashMap<u32, ShardInputs>,
     /// With the names under which they are stored.
@@ -79,11 +73,10 @@ pub(super) struct Inputs<'a> {
 }
 
 impl<'a> Inputs<'a> {
-    pub(super) fn new(tenant: &'a Tenant, now_ms: i64, is_upgraded: bool, memory: MemoryReservation) -> Self {
+    pub(super) fn new(tenant: &'a Tenant, now_ms: i64, memory: MemoryReservation) -> Self {
         Self {
             tenant,
             now_ms,
-            is_upgraded,
             dropped: HashMap::default(),
             retained: Vec::new(),
             too_old: 0,
@@ -157,12 +150,7 @@ impl<'a> Inputs<'a> {
             self.memory.grow(2 * bytes).map_err(IngestError::unavailable)?;
         }
 
-        let shard = if self.is_upgraded {
-            output_shard(self.tenant, kept())
-        } else {
-            shard_of(self.tenant, &self.kept_labels)
-        };
-        let shard = shard.0.into();
+        let shard = output_shard(self.tenant, kept()).0.into();
         let inputs =
             self.dropped.entry(shard).or_insert_with(|| ShardInputs { shard, ..ShardInputs::default() });
 

@@ -348,8 +348,8 @@ impl RuleWindow {
         self.grid.next_ms + self.rule.delay_ms <= now_ms
     }
 
-    /// Closes the next step, and appends its samples to `outputs`. Groups that belong to another shard are dropped.
-    pub(crate) fn close(&mut self, outputs: &mut Vec<SeriesColumns>, is_own: impl Fn(&Labels) -> bool) {
+    /// Closes the next step, and appends its samples to `outputs`.
+    pub(crate) fn close(&mut self, outputs: &mut Vec<SeriesColumns>) {
         let Grid { next_ms: time_ms, interval_ms } = self.grid;
         let rule = &self.rule;
         let is_warm = time_ms >= self.warm_from_ms;
@@ -360,9 +360,6 @@ impl RuleWindow {
         self.ahead.retain(|_, newest_ms| *newest_ms > time_ms);
         self.groups.retain(|labels, group| {
             let labels = Labels::from_encoded(labels).unwrap_or_default();
-            if !is_own(&labels) {
-                return false;
-            }
 
             let is_open = group.steps.0.first().is_some_and(|(first, _)| *first == time_ms);
             let mut step = if is_open { group.steps.0.remove(0).1 } else { Step::default() };

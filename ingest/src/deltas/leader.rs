@@ -91,7 +91,6 @@ impl TargetTotals {
         cluster.confirm_leadership(lead).await?;
         let version = TotalsVersion {
             deletions: cluster.deletion_stamp(),
-            is_exact: cluster.has_ingest_state(),
             term: writer.tenant.replication.as_ref().map_or(0, |state| state.term),
         };
         self.require(version);
@@ -100,7 +99,7 @@ impl TargetTotals {
         let earliest_ms = *allowed_times(&writer.tenant.limits, clock.latest_ms()).start();
         // The margin lets a sample that was in range here still be in range when it is written.
         let earliest_ms = if earliest_ms > 0 { earliest_ms + 1000 } else { 0 };
-        let context = DeltaContext { source: request.source, is_exact: version.is_exact, earliest_ms };
+        let context = DeltaContext { source: request.source, earliest_ms };
         // If one of the next two steps fails, memory is ahead of everything that is stored.
         self.version = None;
         let Added { mut response, samples, records, previous } = self.add(writer, deltas, context)?;

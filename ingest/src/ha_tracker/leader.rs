@@ -68,15 +68,12 @@ impl LeaderCache {
             let ReplicaReport { cluster, replica, .. } = report;
             tracing::info!(tenant = %writer.tenant.id, cluster, replica, "elected HA replica");
         }
-        let mut verdicts = Vec::new();
-        if cluster.has_ingest_state() {
-            verdicts.extend(
-                pair.judge(report.replica, candidates, timeout_ms).into_iter().map(|verdict| verdict as u8),
-            );
-            writer.ingest.metrics.ha_unchecked_samples.inc_by(std::mem::take(&mut pair.unchecked));
-        } else {
-            pair.horizon_ms = latest_ms(writer);
-        }
+        let verdicts = pair
+            .judge(report.replica, candidates, timeout_ms)
+            .into_iter()
+            .map(|verdict| verdict as u8)
+            .collect();
+        writer.ingest.metrics.ha_unchecked_samples.inc_by(std::mem::take(&mut pair.unchecked));
         let election = pair.election.clone();
         led.keep();
         Ok((Some(election), Verdicts { verdicts }))

@@ -47,9 +47,6 @@ pub(crate) enum DeltaOutcome {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DeltaContext {
     pub(crate) source: DeltaSource,
-    /// Whether start timestamps and origins tell deltas apart. They do not during an upgrade, because older
-    /// nodes neither send nor store them.
-    pub(crate) is_exact: bool,
     /// The earliest timestamp that the tenant may write.
     pub(crate) earliest_ms: i64,
 }
@@ -173,7 +170,7 @@ impl Total {
         let start_ms = normalize(&mut delta, context);
         let (id, is_client) = (DeltaId::of(&delta), context.source == DeltaSource::Client);
         let is_late = delta.time_ms <= self.time_ms;
-        if is_late && self.includes(&delta, id, is_client && context.is_exact) {
+        if is_late && self.includes(&delta, id, is_client) {
             return DeltaOutcome::Repeated;
         } else if is_late && self.recent.is_too_old(delta.time_ms) {
             return DeltaOutcome::Rejected(TOO_OLD);
@@ -279,9 +276,6 @@ fn normalize(delta: &mut Point, context: DeltaContext) -> i64 {
     let is_usable = delta.start_ms > 0 && (1..=INTERVAL_MAX_MS).contains(&(delta.time_ms - delta.start_ms));
     let start_ms = if is_usable { delta.start_ms } else { 0 };
     delta.start_ms = start_ms;
-    if !context.is_exact && context.source == DeltaSource::Client {
-        (delta.start_ms, delta.origin) = (0, 0);
-    }
     start_ms
 }
 

@@ -89,8 +89,6 @@ pub struct AggregationRule {
     pub delay_ms: i64,
     /// The fate of the input.
     pub input: InputStorage,
-    /// A part of the definition that release 0.3.0 cannot parse.
-    pub recent_feature: Option<&'static str>,
 }
 
 impl AggregationRule {

@@ -137,11 +137,6 @@ impl RuleSpec {
         }
         self.check_outputs()?;
 
-        let recent_features = [
-            self.retain_input.as_ref().map(|_| "retain_input"),
-            self.keep_metric_names.map(|_| "keep_metric_names"),
-            matches!(self.selectors, Selectors::List(_)).then_some("a list in match"),
-        ];
         Ok(AggregationRule {
             id: xxh3_64(&serde_json::to_vec(self).expect("plain data can be written")),
             selector: String::new(),
@@ -155,7 +150,6 @@ impl RuleSpec {
             interval_ms,
             delay_ms,
             input: self.input()?,
-            recent_feature: recent_features.into_iter().flatten().next(),
         })
     }
 }
@@ -163,14 +157,13 @@ impl RuleSpec {
 /// The rules for the metrics of one selector.
 fn with_selector(template: &AggregationRule, selector: &str) -> Result<Vec<AggregationRule>, String> {
     let matchers = parse_selector(selector).map_err(|error| format!("match: {error}"))?;
-    let mut rule = AggregationRule { selector: selector.to_owned(), matchers, ..template.clone() };
+    let rule = AggregationRule { selector: selector.to_owned(), matchers, ..template.clone() };
     let is_plain = |matcher: &&Matcher| matcher.op() == MatchOp::Equal && !matcher.value().is_empty();
     let plain = rule.name_matchers().find(is_plain).map(|matcher| matcher.value().to_owned());
     if plain.is_some() {
         return Ok(vec![AggregationRule { metric: plain, ..rule }]);
     }
 
-    rule.recent_feature = Some("a pattern in match");
     let accepts =
         |metric: &&String| !metric.is_empty() && rule.name_matchers().all(|name| name.matches(metric));
     let listed = rule.name_matchers().find_map(Matcher::literal_values);

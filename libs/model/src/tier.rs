@@ -23,7 +23,7 @@ struct Definition {
     period_ms: i64,
     /// How long before the end of a period each of its short intervals begins.
     tails_ms: &'static [i64],
-    needs_version_12: bool,
+    is_compact: bool,
 }
 
 /// The position of a tier is its stored byte value, so new tiers go at the end.
@@ -33,42 +33,36 @@ const DEFINITIONS: [Definition; Tier::COUNT] = [
         setting: "retention_half_hours",
         period_ms: 30 * MINUTE,
         tails_ms: &[5 * MINUTE],
-        needs_version_12: false,
+        is_compact: false,
     },
     Definition {
         name: "6h",
         setting: "retention_quarter_days",
         period_ms: 6 * HOUR,
         tails_ms: &[HOUR, 5 * MINUTE],
-        needs_version_12: false,
+        is_compact: false,
     },
     Definition {
         name: "5m",
         setting: "retention_five_minutes",
         period_ms: 5 * MINUTE,
         tails_ms: &[MINUTE],
-        needs_version_12: false,
+        is_compact: false,
     },
-    Definition {
-        name: "1m",
-        setting: "retention_1m",
-        period_ms: MINUTE,
-        tails_ms: &[],
-        needs_version_12: true,
-    },
+    Definition { name: "1m", setting: "retention_1m", period_ms: MINUTE, tails_ms: &[], is_compact: true },
     Definition {
         name: "1h",
         setting: "retention_1h",
         period_ms: HOUR,
         tails_ms: &[5 * MINUTE],
-        needs_version_12: true,
+        is_compact: true,
     },
     Definition {
         name: "1d",
         setting: "retention_1d",
         period_ms: 24 * HOUR,
         tails_ms: &[18 * HOUR, 12 * HOUR, 6 * HOUR],
-        needs_version_12: true,
+        is_compact: true,
     },
 ];
 
@@ -136,9 +130,9 @@ impl Tier {
         DEFINITIONS[self.index()].tails_ms
     }
 
-    /// Whether nodes before metadata version 12 cannot read the tier. Only such a tier may use newer encodings.
-    pub const fn needs_version_12(self) -> bool {
-        DEFINITIONS[self.index()].needs_version_12
+    /// Whether the tier is stored in the compact encodings. The others keep the encodings that they began with.
+    pub const fn is_compact(self) -> bool {
+        DEFINITIONS[self.index()].is_compact
     }
 
     /// Whether the tier is only written for series whose retention policy enables it.

@@ -92,7 +92,7 @@ async fn call(admin: &AdminState, node: NodeId, request: Request) -> Result<Resp
         body,
     };
     let timeout = if parts.method.is_safe() { REPORT_TIMEOUT } else { OPERATION_TIMEOUT };
-    let response = cluster.call_member_within(SERVICE, node, SERVICE.encode(&request), timeout).await?;
+    let response = cluster.call_member_within(SERVICE, node, request.encode_to_vec().into(), timeout).await?;
     let ForwardedResponse { status, content_type, body } =
         ForwardedResponse::decode(response).map_err(|error| ApiError::internal(error.to_string()))?;
     let response = Response::builder().status(status as u16).header(CONTENT_TYPE, content_type);

@@ -10,7 +10,6 @@ use axum::extract::{Path, RawPathParams, State};
 use axum::response::Response;
 use saturn_api::{ApiError, Params, Warnings, parse_setting, success_of};
 use saturn_cluster::{Expiry, Serving};
-use saturn_formats::yaml;
 use saturn_ingest::parse_settings;
 use saturn_model::{TenantId, TenantSelector};
 use saturn_query_frontend::blocked_query;
@@ -204,26 +203,6 @@ pub(crate) async fn store_ingest(
     expiry: Expiry,
 ) -> Result<(), ApiError> {
     let (_, rules) = parse_settings(text).map_err(|error| ApiError::bad_data(error.to_string()))?;
-    let root = yaml::read_document(text).ok();
-    let section = |name| yaml::documents::get(root.as_ref()?, name);
-
-    // Nodes of earlier releases could not parse the settings, and would reject all writes.
-    for key in ["replica_labels", "require_cluster_label"] {
-        if section("ha_pairs").is_some_and(|pairs| yaml::documents::get(pairs, key).is_some()) {
-            serving.cluster.require_setting(&format!("ha_pairs.{key}"))?;
-        }
-    }
-    if section("host_tags").is_some() {
-        serving.cluster.require_setting("host_tags")?;
-    }
-    if section("aggregation").is_some() && !serving.cluster.has_aggregation() {
-        return Err(ApiError::unavailable(
-            "aggregation rules require that all nodes are upgraded (err-saturn-upgrade-incomplete)",
-        ));
-    }
-    if let Some(feature) = rules.all().iter().find_map(|rule| rule.recent_feature) {
-        serving.cluster.require_setting(feature)?;
-    }
     if let Some(interval_ms) = rules.all().iter().map(|rule| rule.interval_ms).min() {
         let for_all =
             || ApiError::bad_data("aggregation rules cannot be set for all tenants: name one tenant");

@@ -94,11 +94,10 @@ impl LedShard<'_> {
             accepts_loss: plan.accepts_loss,
             includes_open_windows: plan.includes_open_windows,
             includes_imports: plan.is_requested || plan.includes_open_windows,
-            allows_late_objects: cluster.supports_missing_ranges(),
             deletions_wait_from_ms: serving.engine.deletions_wait_from(now_ms).filter(|_| !plan.is_requested),
             scrubs: plan.scrubs,
             owner,
-            shard_count: cluster.supports_missing_ranges().then(|| cluster.shard_count()).transpose()?,
+            shard_count: Some(cluster.shard_count()?),
         };
         let mut undone = round.run(self, state).await?;
 

@@ -26,7 +26,7 @@ pub(crate) enum ArchiveRequest {
     /// Starts a round that replaces lost objects with the nodes' samples, and returns the node's status.
     #[serde(rename = "AcceptArchiveLoss")]
     AcceptLoss,
-    /// Starts a round with options that release 0.3.0 does not have, and returns the node's status.
+    /// Starts a round with options, and returns the node's status.
     SaveArchive(SaveOptions),
     /// Gives a shard the job of a restore.
     BeginRestore(Box<RestoreRequest>),
@@ -34,8 +34,6 @@ pub(crate) enum ArchiveRequest {
     RestoreStarted(Uuid),
     /// Returns a shard's index.
     ReadIndex,
-    /// Starts a restore in release 0.3.0.
-    Restore(serde_json::Value),
     /// Drops archived days before their retention ends.
     #[serde(rename = "Release")]
     Evict(Eviction),
@@ -83,12 +81,6 @@ pub(crate) async fn handle(
         ArchiveRequest::ReadIndex => {
             let (index, _) = read_shard_index(&archiver.state.cluster()?, call.leadership()?.shard)?;
             encode_json(&index)
-        }
-        ArchiveRequest::Restore(plan) => {
-            archiver.store_earlier_restore(&plan).map_err(ServiceError::unavailable)?;
-            return Err(ServiceError::unavailable(
-                "it will restore its shards once all members run its version of saturn",
-            ));
         }
         ArchiveRequest::Evict(eviction) => encode_json(&archiver.evict(&eviction)),
     })

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use super::settings::{self, Kind, TENANT_FLAGS};
+use super::settings::{self, Kind};
 
 /// Every flag with its value. The value is empty if the setting is unset and has no default.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -15,12 +15,6 @@ impl EffectiveSettings {
     /// The values by flag.
     pub(crate) fn flags(&self) -> BTreeMap<&str, &str> {
         self.0.iter().map(|(flag, text)| (*flag, text.as_str())).collect()
-    }
-
-    /// The settings that concern tenants.
-    pub(crate) fn tenant_flags(&self) -> Vec<(String, String)> {
-        let shared = self.0.iter().filter(|(flag, _)| TENANT_FLAGS.contains(flag));
-        shared.map(|(flag, text)| ((*flag).to_owned(), text.clone())).collect()
     }
 
     /// A configuration file with the same settings.

@@ -123,12 +123,7 @@ async fn list(
     params: Params,
 ) -> Result<Response, ApiError> {
     let lists_deleted = params.flag("deleted")?;
-    let request = if lists_deleted {
-        dashboards.node.state.cluster()?.require_setting("the parameter deleted")?;
-        DashboardRequest::ListDeleted
-    } else {
-        DashboardRequest::List
-    };
+    let request = if lists_deleted { DashboardRequest::ListDeleted } else { DashboardRequest::List };
     let (reply, warnings) = dashboards.read(&tenant.0.id, request).await?;
     params.check_complete(&warnings.missing)?;
     let own: Vec<Dashboard> = reply.0?;

@@ -32,9 +32,6 @@ fn parse(text: &str) -> Result<LinkTemplates, ApiError> {
 
 impl Dashboards {
     async fn link_templates(&self, tenant: &TenantId) -> Result<Option<String>, ApiError> {
-        if !self.node.state.cluster()?.has_aggregation() {
-            return Ok(None);
-        }
         Ok(self.read(tenant, DashboardRequest::Links).await?.0.0?)
     }
 
@@ -45,16 +42,6 @@ impl Dashboards {
         by: String,
         condition: Precondition,
     ) -> Result<Response, ApiError> {
-        let cluster = self.node.state.cluster()?;
-        if !cluster.has_aggregation() {
-            let text = "link templates require that all nodes are upgraded (err-saturn-upgrade-incomplete)";
-            return Err(ApiError::unavailable(text));
-        }
-        // Leaders of earlier releases would ignore it.
-        if !condition.is_none() {
-            cluster.require_setting("a condition for link templates")?;
-        }
-
         let tag = text.as_deref().map(|text| [(ETAG, entity_tag(text))]);
         self.call::<()>(tenant, DashboardRequest::SetLinks { text, by, condition }).await?;
         Ok((tag, success_of(&Empty {}, &Warnings::default())).into_response())

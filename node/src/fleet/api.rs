@@ -183,11 +183,6 @@ async fn list(State(fleet): State<Arc<Fleet>>, Tenant(tenant): Tenant, params: P
         after: after.transpose()?,
     };
 
-    // Leaders of earlier releases would ignore both.
-    if !listing.search.is_empty() || listing.after.is_some() {
-        fleet.node.state.cluster()?.require_setting("the parameters search and after")?;
-    }
-
     let report = call(&fleet, &tenant.id, &FleetRequest::List(listing)).await?;
     let report = serde_json::from_str(report.get()).map_err(|error| ApiError::internal(error.to_string()))?;
     Ok(success_of(&Page::new(report, limit), &Warnings::default()))

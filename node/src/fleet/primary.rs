@@ -175,7 +175,7 @@ impl Fleet {
         let is_outdated =
             |partition, hash| statuses.get(&partition).is_some_and(|status| status.configs_hash != hash);
         self.send_configs(tenant, leadership, is_outdated).await?;
-        for partition in due.into_iter().filter(|_| serving.cluster.has_inventory_partitions()) {
+        for partition in due {
             if !serving
                 .cluster
                 .unavailable_shards()

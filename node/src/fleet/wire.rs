@@ -14,7 +14,7 @@ const REQUEST_VARIANT: u32 = 2;
 
 pub(super) fn encode_request(tenant: &TenantId, request: &impl Serialize) -> anyhow::Result<Bytes> {
     let request = (tenant, REQUEST_VARIANT, serde_json::to_string(request)?);
-    Ok(postcard::to_extend(&request, SERVICE.prefix().to_vec())?.into())
+    Ok(postcard::to_allocvec(&request)?.into())
 }
 
 pub(super) fn decode_request(request: &[u8]) -> anyhow::Result<(TenantId, &str)> {

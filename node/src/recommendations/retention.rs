@@ -38,18 +38,12 @@ impl InputRetention {
 
         let inputs: u64 = chosen.iter().filter(|one| one.aggregation.is_some()).map(|one| one.series).sum();
         // The original series stay active for a while beside their renamed successors.
-        let obstacle = if !serving.cluster.has_recomputation() {
-            Some("not all nodes are upgraded")
-        } else if active.saturating_add(inputs) > serving.coordinator.tenant(tenant).limits.series_max {
-            Some("the tenant setting series_max has no room for it")
-        } else {
-            None
-        };
-        if let Some(obstacle) = obstacle.filter(|_| inputs > 0 && retain_ms > 0) {
-            return Err(ApiError::conflict(format!(
-                "the input of the aggregations cannot be retained, because {obstacle}: change that, or drop the input \
-                 at once with --retain-input 0"
-            )));
+        let has_room = active.saturating_add(inputs) <= serving.coordinator.tenant(tenant).limits.series_max;
+        if !has_room && inputs > 0 && retain_ms > 0 {
+            return Err(ApiError::conflict(
+                "the input of the aggregations cannot be retained, because the tenant setting series_max has no room \
+                 for it: change that, or drop the input at once with --retain-input 0",
+            ));
         }
 
         let mut notes = Vec::new();

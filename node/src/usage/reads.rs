@@ -84,13 +84,8 @@ impl UsageRecorder {
             unwritten.retain(|_, time| time.0 > now.0 - RETRY_MS);
             let Ok(cluster) = self.node.state.cluster() else { continue };
             for (tenant, target, usage) in self.queries.take_queried_metrics() {
-                // Release 0.3.0 takes every record with some labels for a summed rate.
-                let is_misread = usage.rate_range_ms.is_none() && !cluster.has_recomputation();
                 if !cluster.is_deleting(&tenant) {
-                    unwritten.insert(
-                        encode(&tenant, &target, &if is_misread { MetricUsage::ALL } else { usage }),
-                        now,
-                    );
+                    unwritten.insert(encode(&tenant, &target, &usage), now);
                 }
             }
             if unwritten.is_empty() {

@@ -11,8 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use super::record::is_zero;
 
-/// The first metadata version with regions, replicated tenants and source tenants of rules.
-pub const REGIONS_VERSION: u32 = 11;
 /// A new primary evaluates its rules again for at most this time before its promotion.
 const RULES_CATCH_UP_MS: i64 = 3_600_000;
 /// Rules wait for late samples, so their results are up to about this old when they are written.

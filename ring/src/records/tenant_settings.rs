@@ -28,10 +28,6 @@ pub const PARQUET_EXPORT: &str = "open_table";
 pub const NAMING: &str = "naming";
 /// Name of the setting for the time between two verifications of a tenant's copy in another region.
 pub const STANDBY_VERIFY_INTERVAL: &str = "standby_verify_interval";
-/// The settings that change results or stored data, and that nodes before metadata version 12 would ignore. The retention
-/// of newer tiers is among them too.
-const SETTINGS_OF_VERSION_12: [&str; 5] =
-    [NAMING, "dedup_interval", "query_lookback", "partial_response", QUANTILE_SKETCHES];
 /// The value of a [`SettingUnit::Count`] or [`SettingUnit::Bytes`] setting that means no limit, where the
 /// setting allows it.
 pub const UNLIMITED: u64 = u64::MAX;
@@ -544,11 +540,6 @@ impl TenantSetting {
     /// Returns the API key setting with this name.
     pub fn key_setting(name: &str) -> Option<&'static Self> {
         KEY_SETTINGS.iter().find(|setting| setting.name == name)
-    }
-
-    /// Whether the setting can only be set once all nodes support metadata version 12.
-    pub fn needs_version_12(&self) -> bool {
-        SETTINGS_OF_VERSION_12.contains(&self.name) || tier_of(self.name).is_some_and(Tier::needs_version_12)
     }
 
     /// Whether a value is within the bounds.

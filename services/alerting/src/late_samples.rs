@@ -32,8 +32,9 @@ impl Alerting {
         loop {
             let _ = tokio::time::timeout(POLL_INTERVAL, self.evaluation.needs_watch.notified()).await;
             tokio::time::sleep(STARTS_COMBINED).await;
-            let cluster = self.client.state.cluster().ok().filter(|cluster| cluster.has_recomputation());
-            if let Some(cluster) = cluster.filter(|_| self.evaluation.is_enabled) {
+            if self.evaluation.is_enabled
+                && let Ok(cluster) = self.client.state.cluster()
+            {
                 self.poll_late_samples(&cluster).await;
             }
         }

@@ -264,9 +264,6 @@ impl AlertingClient {
         tenant: &TenantId,
         request: TenantRequest,
     ) -> Result<Result<T, Rejection>, CallError> {
-        if let Err(rejection) = self.check_during_upgrade(tenant, &request).await? {
-            return Ok(Err(rejection));
-        }
         self.call_tenant_leader(tenant, request, AlertSource::Unknown).await.map(|Reply(outcome)| outcome)
     }
 
@@ -276,9 +273,6 @@ impl AlertingClient {
         tenant: &TenantId,
         request: TenantRequest,
     ) -> Result<AlertmanagerReply, CallError> {
-        if let Err(Rejection { status, message }) = self.check_during_upgrade(tenant, &request).await? {
-            return Ok(AlertmanagerReply { status, body: message.into() });
-        }
         self.call_tenant_leader(tenant, request, AlertSource::Unknown).await
     }
 
@@ -357,10 +351,9 @@ impl AlertingClient {
         tenants: Vec<TenantId>,
         requests: CountedRequests,
     ) -> HashMap<TenantId, DelayHistogram> {
-        let is_upgraded = self.state.cluster().is_ok_and(|cluster| cluster.has_recomputation());
         let request = match requests {
-            CountedRequests::Usual if is_upgraded => AlertingRequest::UsualDelays(tenants),
-            _ => AlertingRequest::Delays(tenants),
+            CountedRequests::Usual => AlertingRequest::UsualDelays(tenants),
+            CountedRequests::All => AlertingRequest::Delays(tenants),
         };
 
         let (responses, _) =

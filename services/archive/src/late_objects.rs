@@ -26,8 +26,7 @@ impl<G: ShardGroup> Archiver<'_, G> {
         let archived: u64 = windows.map(|(_, object)| object.samples).sum();
 
         // A Parquet table has a whole day.
-        self.round.allows_late_objects
-            && self.round.parquet_tenants.is_empty()
+        self.round.parquet_tenants.is_empty()
             && !whole.has_shortened_keys()
             && self.has_compacted_samples(day, whole)
             && archived.max(day.late_samples) < whole.samples / LATE_SHARE

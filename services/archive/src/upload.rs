@@ -127,8 +127,6 @@ pub struct ArchiveRound<'a> {
     pub includes_open_windows: bool,
     /// Whether days are archived although an import may still add to them.
     pub includes_imports: bool,
-    /// Whether all members read the objects with late samples beside the object of a day.
-    pub allows_late_objects: bool,
     /// Deletions from this time on are not yet a reason to rewrite an object.
     pub deletions_wait_from_ms: Option<i64>,
     /// Whether one object is read back and verified.

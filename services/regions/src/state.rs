@@ -146,7 +146,7 @@ pub(crate) async fn open_store(serving: &Serving, shard: ShardId) -> Result<Shar
 
 fn encode(tenant: Option<&TenantId>, request: Request) -> bytes::Bytes {
     let tenant = tenant.map(ToString::to_string).unwrap_or_default();
-    SERVICE.encode(&NodeRequest { tenant, request: Some(request) })
+    NodeRequest { tenant, request: Some(request) }.encode_to_vec().into()
 }
 
 fn decode<M: Message + Default>(bytes: &[u8]) -> Result<M> {

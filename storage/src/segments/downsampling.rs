@@ -106,7 +106,7 @@ impl DownsampledSamples {
         values: &[f64],
     ) {
         let decreases_often = self.select(tier, Decreases::Rare, timestamps, values);
-        if decreases_often && tier.needs_version_12() {
+        if decreases_often && tier.is_compact() {
             // The aggregates describe all decreases. In short periods, retaining some would double the size.
             self.select(tier, Decreases::None, timestamps, values);
         }
@@ -128,7 +128,7 @@ impl DownsampledSamples {
     ) {
         for effective in tiers_from(tier) {
             let decreases_often = self.select(effective, Decreases::Rare, timestamps, values);
-            self.columns.is_compact = tier.needs_version_12();
+            self.columns.is_compact = tier.is_compact();
             self.columns
                 .histograms
                 .extend(self.positions.iter().map(|position| Arc::clone(&values[*position])));
@@ -221,7 +221,7 @@ impl DownsampledSamples {
         self.timestamps.clear();
         self.timestamps.extend(self.positions.iter().map(|position| timestamps[*position]));
         self.columns.clear();
-        self.columns.is_compact = tier.needs_version_12();
+        self.columns.is_compact = tier.is_compact();
         self.columns.omitted.extend(self.positions.iter().enumerate().map(|(at, position)| {
             let before = if at == 0 { *position } else { self.positions[at - 1] + 1 };
             u32::try_from(position - before).expect("a segment has fewer samples of a series")

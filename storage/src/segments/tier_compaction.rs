@@ -314,8 +314,7 @@ fn compact_shard(
 
     let finish = |writer: SegmentWriter<'_, '_>| {
         let mut segment = writer.finish_even_if_empty()?;
-        segment.flags.lacks_days =
-            job.tier.needs_version_12() && input.lacks_days(job.tier, &segment.ordinals);
+        segment.flags.lacks_days = job.tier.is_compact() && input.lacks_days(job.tier, &segment.ordinals);
         Ok(segment)
     };
     writers.into_iter().map(finish).collect()

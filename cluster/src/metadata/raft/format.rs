@@ -1,7 +1,7 @@
 //! The byte format in which the Raft groups store and send their data. It is independent of openraft's types,
 //! which `codec.rs` converts to the messages of `proto/schema/meta.proto`.
 //!
-//! The cluster uses one metadata version at a time. Version 0 is the format of the first releases of Saturn:
+//! Metadata version 0 is only read. It has
 //! openraft's and Saturn's own types in postcard, to which no field can be added. From version 1 on, the
 //! bytes begin with [`MAGIC`] and the number of the format. Later versions only add commands
 //! (`membership/metadata_version.rs`).
@@ -10,8 +10,6 @@ use prost::Message;
 use saturn_model::WireError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-
-use crate::membership::metadata_version::MetadataVersion;
 
 /// No bytes of version 0 begin with this. They begin with a small number or with a term, and the term would
 /// have to be 2^28 or more: an election every second for eight years.
@@ -30,16 +28,8 @@ pub(super) trait ProtoCodec: Serialize + DeserializeOwned {
     fn from_message(message: Self::Message) -> Result<Self>;
 }
 
-pub(super) fn encode<T: ProtoCodec>(value: &T, metadata_version: &MetadataVersion) -> Vec<u8> {
+pub(super) fn encode<T: ProtoCodec>(value: &T) -> Vec<u8> {
     let message = value.to_message();
-    if metadata_version.get() == 0 {
-        // A new node can receive entries before it learns the version. If a value has fields that postcard
-        // lacks, the cluster is past version 0.
-        let bytes = postcard::to_allocvec(value).expect("there are only types that postcard knows");
-        if decode::<T>(&bytes).is_ok_and(|decoded| decoded.to_message() == message) {
-            return bytes;
-        }
-    }
     let mut bytes = Vec::with_capacity(MAGIC.len() + 1 + message.encoded_len());
     bytes.extend_from_slice(&MAGIC);
     bytes.push(PROTOBUF);

@@ -40,8 +40,7 @@ impl RaftGroups {
         let group = self
             .group(id)
             .ok_or_else(|| anyhow::anyhow!("this node has just left the Raft group of {id}"))?;
-        let (payload, metadata_version) =
-            (&self.reassembly.finish(request)?, self.control.metadata_version());
+        let payload = &self.reassembly.finish(request)?;
         // Messages would pile up in front of the group.
         let check_disk =
             || if is_disk_hung { Err(anyhow::anyhow!("the disk of this node hangs")) } else { Ok(()) };
@@ -56,7 +55,7 @@ impl RaftGroups {
                     !(is_current && applied.is_some_and(|applied| contradicts(&request, applied))),
                     "the leader lacks entries of {id} that this node has committed"
                 );
-                encode(&group.raft.append_entries(request).await?, metadata_version)
+                encode(&group.raft.append_entries(request).await?)
             }
             peer::RaftKind::Vote => {
                 check_disk()?;
@@ -65,13 +64,13 @@ impl RaftGroups {
                 anyhow::ensure!(!has_forgotten, "this node has given up its log of {id}");
                 let request: VoteRequest<Voter> = decode(payload)?;
                 self.check_candidate(id, &request)?;
-                encode(&self.vote(id, &group.raft, request).await?, metadata_version)
+                encode(&self.vote(id, &group.raft, request).await?)
             }
             peer::RaftKind::Snapshot => {
                 check_disk()?;
                 let (vote, meta, bytes): SnapshotMessage = decode(payload)?;
                 let snapshot = Snapshot { meta, snapshot: Box::new(bytes) };
-                encode(&group.raft.install_full_snapshot(vote, snapshot).await?, metadata_version)
+                encode(&group.raft.install_full_snapshot(vote, snapshot).await?)
             }
             peer::RaftKind::Unspecified | peer::RaftKind::Chunk => {
                 anyhow::bail!("unknown kind of Raft message; a newer version of saturn may have sent it")

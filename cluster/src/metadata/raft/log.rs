@@ -16,7 +16,6 @@ use tokio::sync::watch;
 
 use super::format::{self, ProtoCodec, encode};
 use super::types::{GroupId, Types, Voter};
-use crate::membership::metadata_version::MetadataVersion;
 
 /// Key of the vote.
 pub(super) const VOTE: u8 = 0;
@@ -30,7 +29,6 @@ pub(super) const ABANDONED: u8 = 3;
 pub(super) struct LogStore {
     group: GroupId,
     log: Arc<GroupLog>,
-    metadata_version: MetadataVersion,
     /// The index of the first entry that the stored state does not cover.
     stored_end: watch::Receiver<u64>,
 }
@@ -38,13 +36,8 @@ pub(super) struct LogStore {
 type RaftStorageError = StorageError<Voter>;
 
 impl LogStore {
-    pub(super) fn new(
-        group: GroupId,
-        log: Arc<GroupLog>,
-        metadata_version: MetadataVersion,
-        stored_end: watch::Receiver<u64>,
-    ) -> Self {
-        Self { group, log, metadata_version, stored_end }
+    pub(super) fn new(group: GroupId, log: Arc<GroupLog>, stored_end: watch::Receiver<u64>) -> Self {
+        Self { group, log, stored_end }
     }
 
     /// Writes the entry with which openraft initializes a group, unless the log has begun. The group must not be
@@ -54,7 +47,7 @@ impl LogStore {
             return Ok(());
         }
         let payload = EntryPayload::Membership(Membership::new(vec![voters], ()));
-        let entry = encode(&Entry::<Types> { log_id: LogId::default(), payload }, &self.metadata_version);
+        let entry = encode(&Entry::<Types> { log_id: LogId::default(), payload });
         self.write(vec![GroupLogChange::Entry(0, entry)], SyncMode::Now).await
     }
 
@@ -109,8 +102,7 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote<Voter>) -> Result<(), RaftStorageError> {
-        self.write(vec![GroupLogChange::Value(VOTE, encode(vote, &self.metadata_version))], SyncMode::Now)
-            .await
+        self.write(vec![GroupLogChange::Value(VOTE, encode(vote))], SyncMode::Now).await
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote<Voter>>, RaftStorageError> {
@@ -122,9 +114,7 @@ impl RaftLogStorage<Types> for LogStore {
         I: IntoIterator<Item = Entry<Types>> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let row = |entry: Entry<Types>| {
-            GroupLogChange::Entry(entry.log_id.index, encode(&entry, &self.metadata_version))
-        };
+        let row = |entry: Entry<Types>| GroupLogChange::Entry(entry.log_id.index, encode(&entry));
         let rows = entries.into_iter().map(row).collect();
         let written = self.log.write(self.group.0, rows, SyncMode::Now).await;
         match &written {
@@ -147,10 +137,8 @@ impl RaftLogStorage<Types> for LogStore {
             .await
             .map_err(|e| StorageIOError::write_state_machine(&e))?;
 
-        let changes = vec![
-            GroupLogChange::Value(PURGED, encode(&log_id, &self.metadata_version)),
-            GroupLogChange::RemoveEntries(0, end),
-        ];
+        let changes =
+            vec![GroupLogChange::Value(PURGED, encode(&log_id)), GroupLogChange::RemoveEntries(0, end)];
         // Writes become durable in order, so this one cannot overtake the state.
         self.write(changes, SyncMode::Later).await
     }

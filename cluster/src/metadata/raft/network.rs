@@ -28,7 +28,7 @@ use super::format::{ProtoCodec, decode, encode};
 use super::types::{GroupId, MetaCommand, ProposeError, Rejection, StoreEntry, Types, Voter};
 use crate::membership::gossip::GossipView;
 use crate::membership::impairments::Impairments;
-use crate::membership::metadata_version::{MetadataVersion, TENANT_ISOLATION_VERSION};
+use crate::membership::metadata_version::MetadataVersion;
 use crate::peers::clients::Connections;
 use crate::peers::relay::Route;
 use crate::peers::rpc_auth::RpcClient;
@@ -186,8 +186,8 @@ impl ControlClient {
             .find(voter)
             .ok_or_else(|| CallError::Absent("gossip has not reported the voter yet".into()))?;
         let mut route = self.route(&state.member.id).map_err(CallError::Absent)?;
-        let mut payload = bytes::Bytes::from(encode(request, &self.metadata_version));
-        let is_split = payload.len() > CHUNK_BYTES && self.metadata_version.get() >= TENANT_ISOLATION_VERSION;
+        let mut payload = bytes::Bytes::from(encode(request));
+        let is_split = payload.len() > CHUNK_BYTES;
         // The receiver needs time to store a large message.
         let timeout =
             timeout + STORE_TIME_PER_CHUNK * u32::try_from(payload.len() / CHUNK_BYTES).unwrap_or(u32::MAX);
@@ -221,7 +221,7 @@ impl ControlClient {
         group: GroupId,
         command: &MetaCommand,
     ) -> Result<Option<ShardRecord>, ProposeError> {
-        let command = encode(command, &self.metadata_version).into();
+        let command = encode(command).into();
         let message = peer::ProposeRequest { cluster: self.cluster_bytes(), group: group.0, command };
         let reply =
             self.send(node, Call::Propose(message), PROPOSE_TIMEOUT).await?.propose.unwrap_or_default();

@@ -29,15 +29,12 @@ pub(crate) async fn reseed(
     recovery: &RecoveryPlan,
 ) -> anyhow::Result<()> {
     let old = Arc::new(old);
-    let metadata_version = MetadataVersion::default();
-    // Only nodes of this version take part in a recovery.
-    metadata_version.raise(SUPPORTED_VERSION);
     let shards =
         (0..).map(ShardId).zip(&recovery.first_voters).map(|(shard, first)| (GroupId::from(shard), first));
     for (group, _) in
         shards.chain([(GroupId::CLUSTER, &recovery.first_voter)]).filter(|(_, first)| *first == me)
     {
-        let (stored, term) = replay(&old, (group, voter), &metadata_version)
+        let (stored, term) = replay(&old, (group, voter))
             .await
             .with_context(|| format!("cannot read the Raft state of {group}"))?;
         let lost: Vec<&str> = recovery.lost_nodes.iter().map(NodeId::as_str).collect();
@@ -45,7 +42,7 @@ pub(crate) async fn reseed(
         let state = recovered(stored.state, group, &recovery.placement, description);
         let at =
             LogId::new(CommittedLeaderId::new(term + 1, voter), stored.applied.map_or(0, |id| id.index) + 1);
-        let mut changes = first_changes(state, at, &metadata_version);
+        let mut changes = first_changes(state, at);
         if group.shard().is_some() {
             changes.extend(
                 old.store_entries(group.0, &[])?
@@ -70,8 +67,6 @@ pub(crate) async fn reseed_alone(
     placement: &Placement,
     mut entries: Vec<(u32, KeyValue)>,
 ) -> anyhow::Result<usize> {
-    let metadata_version = MetadataVersion::default();
-    metadata_version.raise(SUPPORTED_VERSION);
     // An incomplete archive index would drop objects. A restore brings it back.
     entries.retain(|(_, (key, _))| {
         !key.starts_with(b"archive/") || key.starts_with(ArchiveDeletion::KEY_PREFIX.as_bytes())
@@ -89,8 +84,7 @@ pub(crate) async fn reseed_alone(
             Some(_) => GroupState::Shard(ShardMeta::default()),
             None => GroupState::Cluster(ClusterMeta::default()),
         };
-        let mut changes =
-            first_changes(recovered(empty, group, placement, "salvaged".to_owned()), at, &metadata_version);
+        let mut changes = first_changes(recovered(empty, group, placement, "salvaged".to_owned()), at);
 
         for (_, (key, value)) in entries.extract_if(.., |(of, _)| *of == group.0 && group.shard().is_some()) {
             changes.push(GroupLogChange::StoreEntry(key, Some(value)));
@@ -102,30 +96,22 @@ pub(crate) async fn reseed_alone(
 }
 
 /// The contents of a group whose only voter has applied `at`.
-fn first_changes(
-    state: GroupState,
-    at: LogId<Voter>,
-    metadata_version: &MetadataVersion,
-) -> Vec<GroupLogChange> {
+fn first_changes(state: GroupState, at: LogId<Voter>) -> Vec<GroupLogChange> {
     let voter = at.leader_id.node_id;
     let membership = StoredMembership::new(Some(at), Membership::new(vec![BTreeSet::from([voter])], ()));
     let stored = StoredState { applied: Some(at), membership, state, entries: Vec::new() };
     vec![
-        GroupLogChange::Value(VOTE, encode(&Vote::new(at.leader_id.term, voter), metadata_version)),
-        GroupLogChange::Value(PURGED, encode(&at, metadata_version)),
-        GroupLogChange::Value(STATE, encode(&stored, metadata_version)),
+        GroupLogChange::Value(VOTE, encode(&Vote::new(at.leader_id.term, voter))),
+        GroupLogChange::Value(PURGED, encode(&at)),
+        GroupLogChange::Value(STATE, encode(&stored)),
     ]
 }
 
 /// Returns the state after all entries of a group's log, and the last term. A follower cannot know which of its last entries were committed,
 /// so all are kept.
-async fn replay(
-    old: &Arc<GroupLog>,
-    (group, voter): (GroupId, Voter),
-    metadata_version: &MetadataVersion,
-) -> anyhow::Result<(StoredState, u64)> {
+async fn replay(old: &Arc<GroupLog>, (group, voter): (GroupId, Voter)) -> anyhow::Result<(StoredState, u64)> {
     let (mut machine, stored) =
-        StateMachine::open((group, voter), Arc::clone(old), Arc::default(), metadata_version.clone())?;
+        StateMachine::open((group, voter), Arc::clone(old), Arc::default(), MetadataVersion::default())?;
     let mut log = machine.log_store();
     let next = stored.read().applied.map_or(0, |id| id.index + 1);
     machine.apply(log.try_get_log_entries(next..).await?).await?;

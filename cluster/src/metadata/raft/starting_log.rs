@@ -19,7 +19,6 @@ use super::format::{decode, encode};
 use super::log::{ABANDONED, PURGED, VOTE};
 use super::state_machine::{STATE, StoredState};
 use super::types::{GroupId, MetaCommand, Types, Voter};
-use crate::membership::metadata_version::MetadataVersion;
 
 /// The number of entries that a checksum covers. A leader that was rolled back uses the ids of lost entries again.
 const CHECKED_ENTRIES: u64 = 8;
@@ -166,14 +165,14 @@ impl StartingLog {
 
     /// Ends the terms in which this node has led other voters. If it has lost entries and went on leading, it would use
     /// their ids again, and its followers would not notice. No group may be running yet.
-    pub(crate) async fn resign(&self, version: &MetadataVersion) -> anyhow::Result<()> {
+    pub(crate) async fn resign(&self) -> anyhow::Result<()> {
         let Some(log) = self.log.upgrade() else { return Ok(()) };
 
         let mut writes = Vec::new();
         for (group, term) in &self.own_terms {
             let vote = read_vote(&log, *group)?;
             if vote.leader_id.term < *term {
-                writes.push(log.write(group.0, vec![enter_next_term(&vote, version)], SyncMode::Now));
+                writes.push(log.write(group.0, vec![enter_next_term(&vote)], SyncMode::Now));
             }
         }
         futures::future::try_join_all(writes).await?;
@@ -255,20 +254,16 @@ fn read_vote(log: &GroupLog, group: GroupId) -> anyhow::Result<Vote<Voter>> {
 }
 
 /// Votes for no node, so any leader of the next term is accepted.
-fn enter_next_term(vote: &Vote<Voter>, version: &MetadataVersion) -> GroupLogChange {
-    GroupLogChange::Value(VOTE, encode(&Vote::new(vote.leader_id.term + 1, Voter::default()), version))
+fn enter_next_term(vote: &Vote<Voter>) -> GroupLogChange {
+    GroupLogChange::Value(VOTE, encode(&Vote::new(vote.leader_id.term + 1, Voter::default())))
 }
 
 /// Removes the log and the state of a group that is not running. The node votes in it again once it has entries.
-pub(crate) async fn abandon_group(
-    log: &GroupLog,
-    group: GroupId,
-    version: &MetadataVersion,
-) -> anyhow::Result<()> {
+pub(crate) async fn abandon_group(log: &GroupLog, group: GroupId) -> anyhow::Result<()> {
     let changes = vec![
         GroupLogChange::ClearGroup,
         // A leader stops if a follower loses entries that it has acknowledged in the same term.
-        enter_next_term(&read_vote(log, group)?, version),
+        enter_next_term(&read_vote(log, group)?),
         GroupLogChange::Value(ABANDONED, Vec::new()),
     ];
     Ok(log.write(group.0, changes, SyncMode::Now).await?)
@@ -293,7 +288,7 @@ mod tests {
                 log_id: LogId::new(CommittedLeaderId::new(1, OTHER), index),
                 payload: EntryPayload::Normal(MetaCommand::Shard(command)),
             };
-            GroupLogChange::Entry(index, encode(&entry, &MetadataVersion::default()))
+            GroupLogChange::Entry(index, encode(&entry))
         };
         log.write(GROUP.0, (first..).zip(ids).map(change).collect(), SyncMode::Now).await.expect("written");
     }

@@ -144,12 +144,7 @@ impl StateMachine {
 
     /// The group's log, which purges only entries that this machine has stored.
     pub(super) fn log_store(&self) -> LogStore {
-        LogStore::new(
-            self.group,
-            Arc::clone(&self.log),
-            self.metadata_version.clone(),
-            self.stored_end.subscribe(),
-        )
+        LogStore::new(self.group, Arc::clone(&self.log), self.stored_end.subscribe())
     }
 
     /// Triggers the failpoint for the move step that an entry commits. It fires on the leader, before any
@@ -187,9 +182,9 @@ impl StateMachine {
                     changes.extend(settings_rows::changes_since(meta, self.rows_version));
                     let state = GroupState::Cluster(settings_rows::without_rows(meta));
                     let rest = StoredState { state, ..stored.clone() };
-                    (encode(&rest, &self.metadata_version), Some(meta.version))
+                    (encode(&rest), Some(meta.version))
                 }
-                None => (encode(&*stored, &self.metadata_version), None),
+                None => (encode(&*stored), None),
             }
         };
         changes.push(GroupLogChange::Value(STATE, state));
@@ -306,7 +301,7 @@ impl RaftStateMachine<Types> for StateMachine {
         };
         let rows = rows.into_iter().map(|(key, value)| StoreEntry { key, value: Some(value) }).collect();
         let whole = StoredState { entries: rows, ..self.stored.read().clone() };
-        let bytes = encode(&whole, &self.metadata_version);
+        let bytes = encode(&whole);
         Ok(Some(Snapshot { meta: self.snapshot_meta(), snapshot: Box::new(bytes) }))
     }
 }

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use crate::membership::losses::DamagedSegment;
 use crate::shards::comparison::catch_up;
-use crate::shards::transfer::{DayFilter, DigestScope, RemoteChecksums, Transfers, day_of, windows_of_day};
+use crate::shards::transfer::{DayFilter, DigestScope, RemoteChecksums, Transfers, day_of};
 
 /// Another replica's copy of a shard.
 #[derive(Clone, Debug)]
@@ -44,24 +44,10 @@ impl Source {
 
 impl Copier<'_> {
     pub(super) async fn survey(&self, node: &NodeId) -> anyhow::Result<Source> {
-        let (node, all) = (node.clone(), DigestScope::all());
-        if let Some(checksums) = self.transfers.remote_checksums(self.shard, &node, &all).await? {
-            let RemoteChecksums { windows, exportable_days: days, is_incomplete, progress } = checksums;
-            let windows = windows.keys().map(|start| start.0).collect();
-            return Ok(Source { node, progress, windows, days, is_incomplete });
-        }
-
-        // Version 0.2.0 has no checksums.
-        let digests = self.transfers.remote_digests(self.shard, &node, &all).await?;
-        let of_days = digests.days.keys().copied().flat_map(windows_of_day);
-        let windows = digests.windows.keys().copied().chain(of_days).map(|start| start.0).collect();
-        Ok(Source {
-            node,
-            progress: Progress::CatchingUp,
-            windows,
-            days: Vec::new(),
-            is_incomplete: digests.is_incomplete,
-        })
+        let RemoteChecksums { windows, exportable_days: days, is_incomplete, progress } =
+            self.transfers.remote_checksums(self.shard, node, &DigestScope::all()).await?;
+        let windows = windows.keys().map(|start| start.0).collect();
+        Ok(Source { node: node.clone(), progress, windows, days, is_incomplete })
     }
 
     /// Copies what a segment has lost, in the cheapest way. A comparison would copy whole windows sample by sample.

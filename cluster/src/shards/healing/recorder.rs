@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use saturn_model::ShardId;
-use saturn_ring::{Epoch, HEALING_VERSION, MissingChange, MissingRange, TimeRanges};
+use saturn_ring::{Epoch, MissingChange, MissingRange, TimeRanges};
 use saturn_storage::{Engine, Salvage};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -83,8 +83,7 @@ impl LossRecorder {
         tokio::task::spawn_blocking(move || losses.narrow(shard_count, until_ms)).await??;
 
         let additions = self.state.losses.additions();
-        let is_supported = self.leader_client.groups.control().metadata_version().get() >= HEALING_VERSION;
-        let outcome = if is_supported { self.commit_all().await } else { Ok(()) };
+        let outcome = self.commit_all().await;
         self.attempted.send_replace(additions);
         outcome
     }

@@ -6,7 +6,7 @@ use prost::Message as _;
 use saturn_model::{Labels, ShardId, TenantId};
 use saturn_proto::peer;
 use saturn_proto::peer::shard_frame::Part;
-use saturn_ring::{Epoch, HEALING_VERSION, NodeId};
+use saturn_ring::{Epoch, NodeId};
 use saturn_storage::AdmittedSeries;
 
 use super::{FRAME_TIMEOUT, Transfers, shard_message};
@@ -22,11 +22,6 @@ impl Transfers {
         (shard, epoch): (ShardId, Epoch),
         source: &NodeId,
     ) -> anyhow::Result<()> {
-        // Earlier releases would send the whole shard.
-        if self.peers.peer_health.metadata_version().get() < HEALING_VERSION {
-            return Ok(());
-        }
-
         let request = peer::StreamShardRequest {
             cluster: self.peers.cluster_bytes(),
             shard: Some(shard_message(shard, epoch)),

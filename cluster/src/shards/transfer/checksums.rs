@@ -8,7 +8,6 @@ use saturn_proto::peer;
 use saturn_proto::peer::shard_checksums_reply::Progress;
 use saturn_ring::{Epoch, NodeId};
 use saturn_storage::WindowChecksums;
-use tonic::Code;
 
 use super::{DigestScope, TransferError, Transfers, shard_message, source};
 use crate::peers::wire;
@@ -32,8 +31,7 @@ pub(crate) struct RemoteChecksums {
 }
 
 impl Transfers {
-    /// The checksums of the scope's windows on another node, which must hold exactly this epoch. `None` if the
-    /// node runs a release without checksums.
+    /// The checksums of the scope's windows on another node, which must hold exactly this epoch.
     ///
     /// # Errors
     /// As [`Transfers::pull_shard`]; one attempt is made.
@@ -42,7 +40,7 @@ impl Transfers {
         (shard, epoch): (ShardId, Epoch),
         source: &NodeId,
         scope: &DigestScope,
-    ) -> Result<Option<RemoteChecksums>, TransferError> {
+    ) -> Result<RemoteChecksums, TransferError> {
         let broken = |last: String| TransferError::Interrupted { attempts: 1, last };
         let mut client = self.peers.transfer_client(source).map_err(|e| broken(e.to_string()))?;
         let request = peer::ShardChecksumsRequest {
@@ -51,22 +49,20 @@ impl Transfers {
             start_ms: scope.starts.iter().map(|window| window.0).collect(),
             settled: scope.drain_appends,
         };
-        let reply = match client.shard_checksums(request).await {
-            Err(status) if status.code() == Code::Unimplemented => return Ok(None),
-            reply => reply.map_err(|status| broken(wire::peer_error(&status).to_string()))?.into_inner(),
-        };
+        let reply = client.shard_checksums(request).await;
+        let reply = reply.map_err(|status| broken(wire::peer_error(&status).to_string()))?.into_inner();
         if let Some(refusal) = reply.refusal {
             return Err(wire::rejection_from(refusal).map_err(|e| broken(e.to_string()))?.into());
         }
         let window = |peer::WindowChecksums { start_ms, total, minutes }| {
             (TimestampMs(start_ms), WindowChecksums { total, minutes })
         };
-        Ok(Some(RemoteChecksums {
+        Ok(RemoteChecksums {
             progress: reply.progress(),
             windows: reply.windows.into_iter().map(window).collect(),
             exportable_days: reply.day_ms.into_iter().map(TimestampMs).collect(),
             is_incomplete: reply.lacking,
-        }))
+        })
     }
 
     /// The checksums of the scope's windows on this node. Off the async threads.

@@ -108,7 +108,7 @@ impl Transfers {
         source: &NodeId,
         filter: &DayFilter,
     ) -> Vec<TimestampMs> {
-        let theirs = self.remote_checksums(shard, source, &DigestScope::all()).await.ok().flatten();
+        let theirs = self.remote_checksums(shard, source, &DigestScope::all()).await;
         let mut days = theirs.map(|theirs| theirs.exportable_days).unwrap_or_default();
         days.retain(|day| filter.starts.contains(&day.0));
 

@@ -70,7 +70,7 @@ fn positions(replica: &Replica) -> Arc<DurablePositions> {
 fn peer_health(name: &str, engine: Engine) -> Arc<PeerHealth> {
     let mut registry = Registry::default();
     let clock = Arc::new(Clock::open("/nonexistent/clock.json".into(), &mut registry));
-    Arc::new(PeerHealth::new((node_id(name), NodeRole::Member), Vec::new(), clock, engine, &mut registry))
+    Arc::new(PeerHealth::new(node_id(name), NodeRole::Member, clock, engine, &mut registry))
 }
 
 /// Serves the replica on loopback.
@@ -98,11 +98,7 @@ async fn serve(replica: Replica) -> SocketAddr {
         memory: MemoryPool::unlimited(),
         positions,
         peer_health: neighbours,
-        services: crate::Services::new(
-            tokio::runtime::Handle::current(),
-            tokio::runtime::Handle::current(),
-            |_| "none",
-        ),
+        services: crate::Services::new(tokio::runtime::Handle::current(), tokio::runtime::Handle::current()),
     };
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
     let address = listener.local_addr().expect("bound");
@@ -640,8 +636,7 @@ async fn catch_up_copies_only_the_minutes_whose_checksums_differ() {
     assert_eq!((result.differs, transfers.received_samples.get()), (true, 2 * 61));
     assert_eq!(read(&b.engine), read(&a.engine));
     let own = transfers.local_checksums(SHARD, &all).await.expect("summed");
-    let theirs =
-        transfers.remote_checksums(shard, &source, &all).await.expect("summed").expect("it has them");
+    let theirs = transfers.remote_checksums(shard, &source, &all).await.expect("summed");
     assert_eq!(unconfirmed_ranges(&own, &theirs.windows), [], "the next round reads nothing");
 }
 

@@ -32,7 +32,7 @@ fn at(now_ms: i64) -> Arrival<impl FnMut(usize) -> bool> {
 
 fn close_until(window: &mut RuleWindow, now_ms: i64, outputs: &mut Vec<SeriesColumns>) {
     while window.is_due(now_ms) {
-        window.close(outputs, |_| true);
+        window.close(outputs);
     }
 }
 

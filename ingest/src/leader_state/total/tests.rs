@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use super::*;
 
 const T0: i64 = 1_800_000_000_000;
-const CLIENT: DeltaContext = DeltaContext { source: DeltaSource::Client, is_exact: true, earliest_ms: 0 };
+const CLIENT: DeltaContext = DeltaContext { source: DeltaSource::Client, earliest_ms: 0 };
 
 fn delta(start_ms: i64, time_ms: i64, value: f64) -> Point {
     Point { start_ms, temporality: Temporality::Delta(0), ..Point::float(time_ms, value) }
@@ -167,12 +167,4 @@ fn a_listener_resends_only_deltas_that_are_certainly_missing() {
     assert_eq!(cluster.send(&delta, one, Crash::AfterSamples), [DeltaOutcome::Repeated]);
     assert_eq!(cluster.send(&delta, one, Crash::Never), [DeltaOutcome::Repeated]);
     assert_eq!((cluster.stored(), cluster.journal.len()), (vec![(-1000, 0.0), (0, 1.0)], 0));
-}
-
-#[test]
-fn retries_of_deltas_that_an_older_release_added_are_recognized() {
-    let mut cluster = Cluster { samples: [(T0, 4.0), (T0 + 60_000, 7.0)].into(), ..Cluster::default() };
-    let deltas = [delta(T0 - 10_000, T0, 4.0), delta(T0 + 50_000, T0 + 60_000, 3.0)];
-    let outcomes = cluster.send(&deltas, DeltaContext { is_exact: false, ..CLIENT }, Crash::Never);
-    assert_eq!(outcomes, [DeltaOutcome::Repeated; 2]);
 }

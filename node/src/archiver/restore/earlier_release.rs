@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
-use saturn_cluster::{Serving, replace_file};
+use saturn_cluster::Serving;
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::job::{RestoreOptions, RestoreScope};
 use crate::archiver::Archiver;
@@ -33,29 +32,17 @@ struct Plan {
 }
 
 impl Archiver {
-    /// Stores the plan of a restore that a member of that release is starting.
-    pub(in crate::archiver) fn store_earlier_restore(&self, plan: &Value) -> Result<()> {
-        let unfinished = serde_json::json!({"order": plan, "done_from_ms": i64::MAX, "lost": []});
-        replace_file(&self.restore_file, &serde_json::to_vec(&unfinished)?)?;
-        self.earlier_restore_wake.notify_one();
-        Ok(())
-    }
-
-    /// Starts such a restore again once all members are upgraded. Never returns.
+    /// Starts such a restore again. Never returns.
     pub(crate) async fn continue_earlier_restore(self: Arc<Self>) {
         let serving = self.state.until_serving().await;
-        loop {
-            let stored =
-                std::fs::read(&self.restore_file).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-            let Some(unfinished) = stored else {
-                self.earlier_restore_wake.notified().await;
-                continue;
-            };
+        let read = || serde_json::from_slice(&std::fs::read(&self.restore_file).ok()?).ok();
+        while let Some(unfinished) = read() {
             if let Err(error) = self.restart(&serving, unfinished).await {
                 tracing::warn!(error = format!("{error:#}"), "cannot continue the restore yet; retrying");
                 tokio::time::sleep(RETRY_EVERY).await;
             }
         }
+        std::future::pending().await
     }
 
     async fn restart(
@@ -65,9 +52,6 @@ impl Archiver {
     ) -> Result<()> {
         if order.is_needed {
             serving.cluster.record_unfinished_restore(done_from_ms.min(self.clock.now_ms()))?;
-        }
-        while !serving.cluster.supports_missing_ranges() {
-            tokio::time::sleep(RETRY_EVERY).await;
         }
 
         let action = order.other.as_ref().map(|(action, _)| action.as_str());

@@ -74,10 +74,6 @@ impl Archiver {
 
     pub(super) async fn plan(&self, serving: &Serving, options: &RestoreOptions) -> Result<Plan> {
         let cluster = &serving.cluster;
-        ensure!(
-            cluster.supports_missing_ranges(),
-            "all members must run this version of saturn first (err-saturn-upgrade-incomplete)"
-        );
         let own = cluster.settings()?;
         let (latest, chosen) = self.read_states(options.at_ms).await?;
         if chosen.settings.shards != own.shards {

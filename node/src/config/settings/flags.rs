@@ -78,20 +78,5 @@ pub(crate) const TRACING_ENDPOINT: &str = "tracing.endpoint";
 pub(crate) const TRACING_ONE_IN: &str = "tracing.one-in";
 pub(crate) const TENANT_DEFAULT: &str = "tenant.default";
 
-/// Settings that older versions expect to be equal on all nodes. They apply until the cluster has stored its
-/// tenant settings.
-pub(crate) const TENANT_FLAGS: &[&str] = &[
-    RETENTION_TIME,
-    RETENTION_30M_TIME,
-    RETENTION_6H_TIME,
-    RETENTION_CLASSES,
-    RETENTION_TENANTS,
-    DURABILITY_MODE,
-    DURABILITY_TENANTS,
-    SHARDS_PER_TENANT,
-    SHARDS_OF_TENANTS,
-    TENANT_DEFAULT,
-];
-
 /// Settings that a running node applies on reload. The others need a restart.
 pub(crate) const RELOADABLE: &[&str] = &[CONNECTIONS_MAX, MEMORY_MAX, MOVES_RATE, SHUTDOWN_DELAY, LOG_LEVEL];

@@ -143,7 +143,7 @@ pub(super) async fn show(
         details.add_posted(posted);
     }
 
-    let status = notifications::read(&alerting, &tenant.id, &mut warnings).await?;
+    let status = notifications::read(&alerting, &tenant.id).await?;
     let failures = status.failures.iter().filter(|failure| failure.alerts.contains(&sent_id));
     details.failures = failures.map(DeliveryFailure::of).collect();
     let acknowledgements =

@@ -106,7 +106,7 @@ pub(super) async fn backfill(
         priority: Priority::User(Some(&caller)),
         bytes_max: tenant.limits.work_memory_max,
     };
-    let is_recomputed = plan.is_some() && alerting.client.state.cluster()?.has_recomputation();
+    let is_recomputed = plan.is_some();
     let backfill = Backfill { past, stored: &stored, is_recomputed, step_ms };
     let by_range = is_recomputed || group.can_backfill_by_range();
     let [queries, writes] =

@@ -14,16 +14,7 @@ use crate::rpc::{AcknowledgedAlert, FailingTarget, NotificationStatus, TenantReq
 use crate::service::Alerting;
 use crate::ui_links::format_fingerprint;
 
-pub(super) async fn read(
-    alerting: &Alerting,
-    tenant: &TenantId,
-    warnings: &mut Warnings,
-) -> Result<NotificationStatus, ApiError> {
-    if !alerting.client.state.cluster()?.has_recomputation() {
-        let text = "failing notifications and acknowledgements are shown once all nodes are upgraded";
-        warnings.warnings.push(text.to_owned());
-        return Ok(NotificationStatus::default());
-    }
+pub(super) async fn read(alerting: &Alerting, tenant: &TenantId) -> Result<NotificationStatus, ApiError> {
     Ok(alerting.client.call_tenant_store(tenant, TenantRequest::NotificationStatus).await??)
 }
 
@@ -84,11 +75,10 @@ pub(super) async fn status(
     State(alerting): State<Arc<Alerting>>,
     Tenant(tenant): Tenant,
 ) -> Result<Response, ApiError> {
-    let mut warnings = Warnings::default();
-    let status = read(&alerting, &tenant.id, &mut warnings).await?;
+    let status = read(&alerting, &tenant.id).await?;
     let data = NotificationReport {
         failures: status.failures.iter().map(DeliveryFailure::of).collect(),
         acknowledgements: status.acknowledgements.iter().map(Acknowledgement::of).collect(),
     };
-    Ok(success_of(&data, &warnings))
+    Ok(success_of(&data, &Warnings::default()))
 }

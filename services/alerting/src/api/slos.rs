@@ -326,10 +326,6 @@ pub(super) async fn set(
     if slos.len() > 1 && matches!(precondition, Precondition::OneOf(_)) {
         return Err(ApiError::bad_data("an edit takes one SLO: create the others separately"));
     }
-    // Nodes of earlier releases could not read the definition, and would not list the SLO.
-    if let Some(key) = slos.iter().find_map(Slo::recent_key) {
-        alerting.client.state.cluster()?.require_setting(key)?;
-    }
 
     let mut stored = Vec::new();
     let mut warnings = Vec::new();

@@ -49,7 +49,7 @@ impl Poll<'_> {
 impl Evaluator {
     /// The request for the late samples of this group, if it is recomputed.
     pub(crate) fn watch(&self, now_ms: i64) -> Option<MetricWatch> {
-        let derived = self.derived()?;
+        let derived = self.derived.as_ref()?;
         let lookback_ms = self.store.limits(self.tenant()).ok()?.lookback_ms();
         let late_age_ms = self.wait_ms().max(self.group.rules.offset_ms().unwrap_or(0));
         let checked_ms = derived.progress.lock().backlog.checked_ms.map_or(now_ms, |(began_ms, _)| began_ms);
@@ -68,7 +68,7 @@ impl Evaluator {
 
     /// Handles the responses to a request.
     pub(crate) fn note_late_samples(&self, watch: &MetricWatch, poll: &Poll<'_>) {
-        let Some(derived) = self.derived() else { return };
+        let Some(derived) = self.derived.as_ref() else { return };
         let Ok(limits) = self.store.limits(self.tenant()) else { return };
         if self.is_standby() {
             derived.progress.lock().backlog.checked_ms = None;

@@ -3,7 +3,6 @@
 //! `changes.rs` adds steps to its backlog, `recompute.rs` works that off, and `revise.rs` corrects the stored series.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use parking_lot::Mutex;
 use saturn_cluster::StoreEntry;
@@ -84,13 +83,6 @@ impl Derived {
 }
 
 impl Evaluator {
-    /// The state of the recomputation, once all nodes can read its results.
-    pub(super) fn derived(&self) -> Option<&Arc<Derived>> {
-        let is_upgraded =
-            || self.context.client.state.cluster().is_ok_and(|cluster| cluster.has_recomputation());
-        self.derived.as_ref().filter(|_| is_upgraded())
-    }
-
     /// The timestamp of the samples of an evaluation.
     pub(super) fn step_of(&self, evaluation: TimestampMs) -> i64 {
         evaluation.0 - self.group.rules.offset_ms().unwrap_or(0)
@@ -107,7 +99,7 @@ impl Evaluator {
 
     /// The backlog with the steps that are in progress, for the next leader or version.
     pub(crate) fn backlog(&self) -> Option<Backlog> {
-        let derived = self.derived()?;
+        let derived = self.derived.as_ref()?;
         let progress = derived.progress.lock();
         let mut backlog = progress.backlog.clone();
         backlog.put_back(&derived.plan, &progress.running);
@@ -125,11 +117,11 @@ impl Evaluator {
 
     /// For how long the recomputation has not caught up, in milliseconds. `None` if the group has none.
     pub(crate) fn recomputation_lag_ms(&self, now: TimestampMs) -> Option<i64> {
-        let busy_since_ms = self.derived()?.progress.lock().busy_since_ms;
+        let busy_since_ms = self.derived.as_ref()?.progress.lock().busy_since_ms;
         Some(busy_since_ms.map_or(0, |since_ms| now.0 - since_ms))
     }
 
     pub(crate) fn recomputation_error(&self) -> Option<String> {
-        self.derived()?.progress.lock().error.clone()
+        self.derived.as_ref()?.progress.lock().error.clone()
     }
 }

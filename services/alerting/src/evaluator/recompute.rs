@@ -302,10 +302,6 @@ impl Evaluator {
         batch: &[RuleSteps],
         priority: Priority<'_>,
     ) -> Result<(Vec<usize>, usize), ApiError> {
-        if !self.context.client.state.serving()?.cluster.has_recomputation() {
-            return Err(ApiError::unavailable("not all nodes can read recomputed results"));
-        }
-
         let limits =
             self.store.limits(self.tenant()).map_err(|error| ApiError::unavailable(error.to_string()))?;
         let mut reviser = Reviser::new(self, derived, priority, limits.work_memory_max);
@@ -356,7 +352,7 @@ impl Evaluator {
         first: TimestampMs,
         last: TimestampMs,
     ) -> Result<Option<Vec<usize>>, ApiError> {
-        let Some(derived) = self.derived() else { return Ok(None) };
+        let Some(derived) = self.derived.as_ref() else { return Ok(None) };
         let plan = &derived.plan;
         let steps = plan.steps(self.step_of(first), self.step_of(last.min(self.cursor())));
         if steps.first_ms < self.raw_since_ms(derived)? && plan.rules.iter().all(|rule| rule.total.is_none())
@@ -381,7 +377,7 @@ impl Evaluator {
         index: usize,
         step_ms: i64,
     ) -> Result<Option<RuleQueryResult>, AlertingError> {
-        let Some(derived) = self.derived() else { return Ok(None) };
+        let Some(derived) = self.derived.as_ref() else { return Ok(None) };
         let is_wanted = |rule: &PlannedRule| rule.index == index && rule.total.is_some();
         let Some(rule) = derived.plan.rules.iter().position(is_wanted) else { return Ok(None) };
 

@@ -118,7 +118,7 @@ impl Evaluator {
         let step_ms = self.group.schedule.interval_ms;
         let first =
             TimestampMs(end.0 - (size as i64 - 1) * step_ms).max(self.group.schedule.next_after(start));
-        if let Some(derived) = self.derived() {
+        if let Some(derived) = self.derived.as_ref() {
             // Otherwise, samples that arrive after the batch would go unnoticed.
             if derived.progress.lock().backlog.checked_ms.is_none() {
                 return Ok(Batch::Waits(WATCH_PAUSE));

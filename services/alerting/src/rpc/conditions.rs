@@ -1,16 +1,14 @@
 //! The preconditions of writes to a tenant store.
 
 use saturn_api::{Precondition, entity_tag};
+use saturn_cluster::Rejection;
 use saturn_cluster::documents::Document;
-use saturn_cluster::{CallError, Rejection, Reply};
-use saturn_model::{TenantId, shorten_message};
-use saturn_ruler::alertmanager::notifier::AlertSource;
+use saturn_model::shorten_message;
 use saturn_ruler::rules::parse_group;
 use saturn_ruler::slo::SLO_NAMESPACE;
 use serde_json::Value;
 
-use super::{AlertingClient, AlertmanagerReply, TenantRequest};
-use crate::stored::StoredGroup;
+use super::TenantRequest;
 
 /// The object that a write replaces.
 pub(crate) enum Subject<'a> {
@@ -84,43 +82,5 @@ impl<'a> ConditionalWrite<'a> {
         } else {
             Err(conflict("the silence has been changed"))
         }
-    }
-}
-
-impl AlertingClient {
-    /// Leaders of release 0.3.0 ignore preconditions, so during an upgrade the sender checks them first.
-    pub(super) async fn check_during_upgrade(
-        &self,
-        tenant: &TenantId,
-        request: &TenantRequest,
-    ) -> Result<Result<(), Rejection>, CallError> {
-        if self.state.cluster()?.has_recomputation() {
-            return Ok(Ok(()));
-        }
-        let Some(write) = ConditionalWrite::of(request) else { return Ok(Ok(())) };
-
-        let source = AlertSource::Unknown;
-        Ok(match &write.subject {
-            Subject::Group { namespace, name } => {
-                let Reply::<Vec<StoredGroup>>(groups) =
-                    self.call_tenant_leader(tenant, TenantRequest::Rules, source).await?;
-                let is_subject =
-                    |one: &&StoredGroup| one.name.namespace == *namespace && one.name.group == *name;
-                groups.and_then(|all| {
-                    write.check_document(all.iter().find(is_subject).map(|one| &one.document))
-                })
-            }
-            Subject::Configuration => {
-                let Reply::<Option<Document>>(current) =
-                    self.call_tenant_leader(tenant, TenantRequest::Configuration, source).await?;
-                current.and_then(|current| write.check_document(current.as_ref()))
-            }
-            Subject::Silence { id } => {
-                let read =
-                    TenantRequest::Alertmanager { path: format!("silence/{id}"), parameters: Vec::new() };
-                let reply: AlertmanagerReply = self.call_tenant_leader(tenant, read, source).await?;
-                write.check_silence(Some(&reply.body))
-            }
-        })
     }
 }

@@ -8,7 +8,7 @@ use saturn_cluster::documents::{Document, RequestError};
 use saturn_cluster::store::key;
 use saturn_model::{Limits, ShardId, format_bytes, format_duration};
 use saturn_ruler::aggregation::{AGGREGATION_NAMESPACE, GeneratedGroup};
-use saturn_ruler::rules::{RuleFileError, RuleGroup, parse_group};
+use saturn_ruler::rules::{RuleFileError, parse_group};
 use saturn_ruler::slo::{SLO_NAMESPACE, Slo};
 
 use super::{TenantState, TenantStore};
@@ -24,7 +24,7 @@ const ASSIGN_CONCURRENCY: usize = 16;
 /// Maximum number of errors in the response to an invalid group.
 const ERRORS_MAX: usize = 10;
 
-const UPGRADE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+const ROLE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The author of the groups that are generated from aggregation rules.
 const GENERATOR: &str = "ingest settings";
@@ -55,7 +55,6 @@ impl TenantStore {
             );
             RequestError::rejected(400, texts.join(", "))
         })?;
-        self.check_upgraded(&group)?;
 
         let group_key = (namespace.to_owned(), group.name);
         let old = state.rules.get(&group_key).and_then(|document| document.text.as_deref());
@@ -95,35 +94,6 @@ impl TenantStore {
             Document { version, at, by: by.to_owned(), text: Some(text.to_owned()) },
         )
         .await
-    }
-
-    /// Rejects a group with keys that some nodes do not support yet.
-    fn check_upgraded(&self, group: &RuleGroup) -> Result<(), RequestError> {
-        // Nodes of earlier releases would query the wrong data.
-        let reads_others = !group.source_regions.is_empty()
-            || group.source_tenants.iter().any(|tenant| *tenant != self.tenant.as_str());
-        if reads_others && !self.context.client.state.cluster().is_ok_and(|cluster| cluster.has_regions()) {
-            let text = "source_tenants and source_regions require that all nodes are upgraded (err-saturn-upgrade-incomplete)";
-            return Err(RequestError::rejected(400, text));
-        }
-        // Nodes of earlier releases could not parse the stored group.
-        let is_upgraded =
-            || self.context.client.state.cluster().is_ok_and(|cluster| cluster.has_ingest_state());
-        if group.partial_response_strategy.is_some() && !is_upgraded() {
-            let text = "partial_response_strategy requires that all nodes are upgraded: retry afterwards, or \
-                        remove the key";
-            return Err(RequestError::rejected(400, text.to_owned()));
-        }
-
-        // These keys came with the same metadata level as the tenant directory.
-        let cluster = self.context.client.state.cluster();
-        if let Some(key) = group.recent_key.or(group.merge_tenants.then_some("merge_tenants"))
-            && !cluster.is_ok_and(|cluster| cluster.require_tenant_directory(key).is_ok())
-        {
-            let text = format!("{key} requires that all nodes are upgraded (err-saturn-upgrade-incomplete)");
-            return Err(RequestError::rejected(400, text));
-        }
-        Ok(())
     }
 
     /// Deletes one group or all groups of a namespace, and returns their number.
@@ -171,12 +141,10 @@ impl TenantStore {
         Ok(())
     }
 
-    /// Generates the rules of SLOs again that an earlier release has stored, once no node runs such a release.
+    /// Generates the rules of SLOs again that an earlier release has stored, once this region is the primary.
     pub(super) async fn upgrade_slos(&self) {
-        let is_upgraded =
-            || self.context.client.state.cluster().is_ok_and(|cluster| cluster.has_recomputation());
-        while !is_upgraded() || self.standby_error().is_some() {
-            tokio::time::sleep(UPGRADE_CHECK_INTERVAL).await;
+        while self.standby_error().is_some() {
+            tokio::time::sleep(ROLE_CHECK_INTERVAL).await;
         }
 
         let names = Vec::from_iter(

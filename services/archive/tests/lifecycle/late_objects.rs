@@ -205,19 +205,6 @@ fn a_lost_late_object_is_reported_although_another_is_larger() -> Result<()> {
 }
 
 #[test]
-fn a_cluster_with_older_members_rewrites_the_day() -> Result<()> {
-    let dir = tempfile::tempdir()?;
-    let (mut cluster, day) = with_archived_day(dir.path())?;
-    cluster.allows_late_objects = false;
-
-    write(&cluster, 0, &[LATE])?;
-    let objects = settle(&mut cluster)?;
-    assert_eq!(Vec::from_iter(objects.keys()), [DAY_KEY]);
-    assert_eq!(objects[DAY_KEY].samples, day.samples + 1);
-    Ok(())
-}
-
-#[test]
 fn a_deletion_waits_for_its_interval_and_spares_a_sample_that_is_written_again() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let (mut cluster, day) = with_archived_day(dir.path())?;

@@ -67,7 +67,6 @@ impl Sequence {
         let added_from = [Some(DAY), None, Some(2 * DAY), None, None][usize::try_from(seed % 5)?];
         cluster.shards.extend(added_from.map(|_| ADDED_SHARD));
         cluster.bug = bug;
-        cluster.allows_late_objects = seed % 7 != 6;
         cluster.deletions_wait_from_ms = (seed % 7 == 1).then_some(0);
         Ok(Self {
             cluster,

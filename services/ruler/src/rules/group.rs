@@ -73,9 +73,6 @@ pub struct RuleGroup {
     /// Whether the recording rules are evaluated again for the times that late samples affect.
     #[serde(rename = "recompute", skip_serializing_if = "is_false")]
     pub is_recomputed: bool,
-    /// A key in the group's text that release 0.3.0 cannot parse.
-    #[serde(skip)]
-    pub recent_key: Option<&'static str>,
 }
 
 /// A recording or alerting rule.

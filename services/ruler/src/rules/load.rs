@@ -38,7 +38,7 @@ const GROUP_KEYS: [&str; 12] = [
     "partial_response_strategy",
 ];
 const RULE_KEYS: [&str; 7] = ["record", "alert", "expr", "for", "keep_firing_for", "labels", "annotations"];
-/// Group keys that release 0.3.0 rejects: first Saturn's, and then vmalert's.
+/// Group keys that Prometheus lacks: first Saturn's, and then vmalert's.
 const EXTENSION_KEYS: [&str; 16] = [
     "external_labels",
     "input_filter",
@@ -313,7 +313,6 @@ impl Decoder {
         let group = &mut read.group;
         for Entry { key, value, .. } in self.mapping(node, &[&GROUP_KEYS[..], &EXTENSION_KEYS].concat()) {
             if let Some(key) = EXTENSION_KEYS.into_iter().find(|known| *known == key) {
-                group.recent_key = Some(key);
                 self.extension(key, value, group);
                 continue;
             }
@@ -366,7 +365,6 @@ impl Decoder {
         let mut rule = RuleNode { at: node.at, ..RuleNode::default() };
         for Entry { key, value, .. } in self.mapping(node, &[&RULE_KEYS[..], &RULE_EXTENSION_KEYS].concat()) {
             if let Some(key) = RULE_EXTENSION_KEYS.into_iter().find(|known| *known == key) {
-                group.recent_key = Some(key);
                 self.extension(key, value, group);
                 continue;
             }

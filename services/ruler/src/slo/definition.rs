@@ -293,17 +293,6 @@ impl Slo {
         self.calendar().map_or(self.period_ms(), Calendar::longest_ms)
     }
 
-    /// A key of the definition that release 0.3.0 cannot parse.
-    pub fn recent_key(&self) -> Option<&'static str> {
-        let SloSpec { calendar, alerting, .. } = &self.spec;
-        let keys = [
-            calendar.as_ref().map(|_| "calendar"),
-            alerting.no_data_alert.as_ref().map(|_| "no_data_alert"),
-            alerting.invalid_data_alert.as_ref().map(|_| "invalid_data_alert"),
-        ];
-        keys.into_iter().flatten().next()
-    }
-
     /// The evaluation interval of the rules.
     pub fn interval_ms(&self) -> i64 {
         self.spec.interval.map_or(MINUTE_MS, |interval| interval.0)

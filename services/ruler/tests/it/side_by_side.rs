@@ -137,14 +137,12 @@ fn the_keys_of_vmalert_get_their_meaning() {
         "{alert: A, expr: x, debug: true}",
     );
     assert_eq!(harmless.to_yaml(), group("limit: 0", ALERT).to_yaml());
-    assert_eq!(harmless.recent_key, None);
 
     let params = r#"params: {nocache: [1], extra_label: [a=b], "extra_filters[]": ['{c=~"d"}']}"#;
     let group = group(&format!("interval: 1h, eval_offset: 5m, eval_delay: 30s, {params}"), ALERT);
     assert_eq!(group.rules[0].query, r#"x{a="b",c=~"d"}"#);
     assert_eq!(group.offset_ms(), Some(30_000));
     assert_eq!(Schedule::of(&TenantId::new("a").expect("valid"), "n", &group, 1).phase_ms, 300_000);
-    assert!(group.recent_key.is_some());
 }
 
 #[test]

@@ -17,7 +17,6 @@ use uuid::Uuid;
 use super::super::format::{MAGIC, decode, encode};
 use super::super::types::{StoreCommand, StoreEntry};
 use super::*;
-use crate::membership::metadata_version::MetadataVersion;
 
 /// The golden file of each metadata version, which every later release must read. Each line has a name and
 /// the encoded bytes.
@@ -389,14 +388,14 @@ fn states(version: u32) -> [StoredState; 3] {
 
 /// Encodes values in one metadata version, checks that they round-trip, and collects the golden lines.
 struct GoldenWriter {
-    metadata_version: MetadataVersion,
+    version: u32,
     lines: Vec<String>,
 }
 
 impl GoldenWriter {
     fn add<T: ProtoCodec + Debug>(&mut self, name: &str, value: &T) {
-        let bytes = encode(value, &self.metadata_version);
-        assert_eq!(bytes.starts_with(&MAGIC), self.metadata_version.get() > 0, "{name}");
+        let bytes = if self.version == 0 { postcard::to_allocvec(value).expect(name) } else { encode(value) };
+        assert_eq!(bytes.starts_with(&MAGIC), self.version > 0, "{name}");
         let back: T = decode(&bytes).expect(name);
         assert_eq!(format!("{back:?}"), format!("{value:?}"));
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -405,8 +404,7 @@ impl GoldenWriter {
 }
 
 fn golden_output(version: u32) -> String {
-    let mut written = GoldenWriter { metadata_version: MetadataVersion::default(), lines: Vec::new() };
-    written.metadata_version.raise(version);
+    let mut written = GoldenWriter { version, lines: Vec::new() };
     let vote = Vote::new_committed(3, voter(1));
     let about_tenants = if version < 2 { Vec::new() } else { commands_about_tenants() };
     let about_keys = if version < 3 { Vec::new() } else { commands_about_keys() };
@@ -477,29 +475,11 @@ fn newer_formats_are_reported_and_corruption_does_not_panic() {
     let later = [&MAGIC[..], &[2, 0]].concat();
     let error = decode::<MetaCommand>(&later).expect_err("unknown").to_string();
     assert!(error.contains("format 2, which only a newer version"), "{error}");
-    let spoken = MetadataVersion::default();
-    spoken.raise(1);
     for state in states(1) {
-        let bytes = encode(&state, &spoken);
+        let bytes = encode(&state);
         for end in 0..bytes.len() {
             let _ = decode::<StoredState>(&bytes[..end]);
         }
-    }
-}
-
-#[test]
-fn node_that_does_not_know_the_version_yet_loses_no_fields() {
-    let unknown = MetadataVersion::default();
-    for command in
-        [commands_about_tenants(), commands_about_keys(), later_commands(10), commands_about_healing()]
-            .concat()
-    {
-        let decoded: MetaCommand = decode(&encode(&command, &unknown)).unwrap();
-        assert_eq!(format!("{decoded:?}"), format!("{command:?}"));
-    }
-    for state in states(8) {
-        let decoded: StoredState = decode(&encode(&state, &unknown)).unwrap();
-        assert_eq!(format!("{decoded:?}"), format!("{state:?}"));
     }
 }
 
