@@ -17,7 +17,7 @@ mod tests;
 use anyhow::anyhow;
 use saturn_formats::collection::SampleDetail;
 use saturn_formats::decoders::ExpositionFormat;
-use saturn_model::text::{Encoding, decode, replace_no_break_spaces};
+use saturn_model::text::{decode, replace_no_break_spaces, to_str};
 
 /// Terminates each line of a shape. This byte never occurs in UTF-8.
 const END: u8 = 0xff;
@@ -82,8 +82,7 @@ impl Exposition {
         if syntax == ExpositionFormat::Protobuf {
             return protobuf::read(self, body, options);
         }
-        let (encoding, mark) = Encoding::detect(body);
-        text::read(self, &encoding.decode(&body[mark..])?, options)
+        text::read(self, &to_str(body)?, options)
     }
 
     /// Parses a text file or a script's output. Unlike a scrape, it may have CRLF line endings and no-break

@@ -23,7 +23,7 @@ pub enum Precondition {
 
 /// The `ETag` of a document, with its quotes.
 pub fn entity_tag(text: &str) -> String {
-    let hash: String = Sha256::digest(text)[..16].iter().map(|byte| format!("{byte:02x}")).collect();
+    let hash = hex::encode(&Sha256::digest(text)[..16]);
     format!("\"{hash}\"")
 }
 

@@ -577,8 +577,8 @@ fn read_file(flag: &'static str, path: &Path) -> Result<String, ConfigError> {
             format!("the file is larger than the limit of {}", format_bytes(FILE_BYTES_MAX)),
         ));
     }
-    let text =
-        saturn_model::text::decode(&bytes).map_err(|error| problem(error.line, error.problem.to_string()))?;
+    let text = saturn_model::text::decode(&bytes)
+        .map_err(|error| problem(error.line, saturn_model::text::INVALID_ENCODING.to_owned()))?;
     Ok(text.into_owned())
 }
 

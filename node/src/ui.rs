@@ -70,7 +70,7 @@ async fn asset(Path(name): Path<String>, headers: HeaderMap) -> Result<Response,
 }
 
 fn respond(path: &str, file: EmbeddedFile, request: &HeaderMap, cached: &'static str) -> Response {
-    let hash: String = file.metadata.sha256_hash()[..16].iter().map(|byte| format!("{byte:02x}")).collect();
+    let hash = hex::encode(&file.metadata.sha256_hash()[..16]);
     let accepts_brotli = list(request, ACCEPT_ENCODING).any(|coding| coding == "br");
     let compressed = Assets::get(&format!("{path}.br")).filter(|_| accepts_brotli);
     // Each encoding of a file has its own ETag.

@@ -19,7 +19,7 @@ pub const NODE_NAME: &str = "saturn-node";
 /// The value of the `Authorization` header that operators send. It does not reveal the secret.
 pub fn authorization(secret: &[u8]) -> String {
     let digest = Sha256::new().chain_update(b"saturn operator token v1\0").chain_update(secret).finalize();
-    let hex: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = hex::encode(digest);
     format!("Bearer {hex}")
 }
 

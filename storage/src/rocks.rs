@@ -739,7 +739,7 @@ fn unavailable(path: &Path, action: &str, error: rocksdb::Error) -> StorageError
 }
 
 fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|b| format!("{b:02x}")).collect()
+    hex::encode(bytes)
 }
 
 impl std::fmt::Debug for Rocks {

@@ -98,7 +98,7 @@ async fn run(script: &Script) -> anyhow::Result<Exposition> {
     match (script.format, status.code()) {
         (ScriptFormat::Nagios, Some(state @ 0..=3)) => {
             // The state counts even if the plugin prints its message in another encoding.
-            let output = text::decode(&output).unwrap_or_else(|_| String::from_utf8_lossy(&output));
+            let output = String::from_utf8_lossy(&output);
             nagios(&mut metrics, &script.name, state, &output);
         }
         (ScriptFormat::Prometheus, Some(0)) => metrics.parse_user_text(&output)?,

@@ -22,7 +22,7 @@ const STATE_FILES: [&str; 9] = [
     "storage/backfills.tmp",
 ];
 /// The prefix of the temporary files that a crash leaves.
-const TEMPORARY: &str = ".tmp";
+const TEMPORARY: &str = ".";
 
 fn key_error(directory: &Path, problem: impl std::fmt::Display) -> anyhow::Error {
     anyhow!("cannot open the data directory {}: {problem} (err-saturn-encryption-key)", directory.display())

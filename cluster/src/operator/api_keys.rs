@@ -248,7 +248,7 @@ fn random_hex<const BYTES: usize>() -> Result<String, ClusterError> {
     let mut bytes = [0; BYTES];
     getrandom::fill(&mut bytes)
         .map_err(|error| ClusterError::Unavailable(format!("cannot generate random bytes: {error}")))?;
-    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex::encode(bytes))
 }
 
 fn whole_ms(time: Duration) -> i64 {

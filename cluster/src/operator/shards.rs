@@ -179,7 +179,7 @@ fn combined_digest(digests: &WindowDigests) -> String {
     let hash = digests.iter().fold(Sha256::new(), |hash, (window, digest)| {
         hash.chain_update(window.0.to_le_bytes()).chain_update(digest)
     });
-    hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(hash.finalize())
 }
 
 fn step_text(step: MoveStep) -> &'static str {

@@ -86,7 +86,7 @@ fn cookie_key(secret: &[u8]) -> [u8; 32] {
 
 fn token_of(secret: &[u8]) -> MetadataValue<Ascii> {
     let digest = Sha256::new().chain_update(b"saturn rpc token v1\0").chain_update(secret).finalize();
-    let hex: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+    let hex = hex::encode(digest);
     let mut value: MetadataValue<Ascii> = hex.parse().expect("hexadecimal digits are valid metadata");
     value.set_sensitive(true);
     value

@@ -2,9 +2,11 @@
 
 use std::fs;
 use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use anyhow::Context as _;
+use atomic_write_file::AtomicWriteFile;
 
 /// Replaces `file` so that after a power cut it holds either all the old or all the new bytes.
 ///
@@ -12,13 +14,10 @@ use anyhow::Context as _;
 ///
 /// If a file system operation fails.
 pub fn replace_file(file: &Path, bytes: &[u8]) -> anyhow::Result<()> {
-    let dir = file.parent().context("a file of the data directory has a parent")?;
-    let write = || -> std::io::Result<()> {
-        let mut temporary = tempfile::NamedTempFile::new_in(dir)?;
-        temporary.write_all(bytes)?;
-        temporary.as_file().sync_all()?;
-        temporary.persist(file).map_err(|e| e.error)?;
-        fs::File::open(dir)?.sync_all()
+    let write = || {
+        let mut new = AtomicWriteFile::options().mode(0o600).open(file)?;
+        new.write_all(bytes)?;
+        new.commit()
     };
     write().with_context(|| format!("cannot write {}", file.display()))
 }

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use atomic_write_file::AtomicWriteFile;
+use atomic_write_file::unix::OpenOptionsExt as _;
 use clap::Subcommand;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
@@ -153,10 +155,8 @@ fn create(dir: &Path, hosts: &[String], expires: Duration) -> anyhow::Result<Cre
 /// Writes a file atomically. It never has wider permissions than `mode`, not even temporarily.
 fn write(file: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
     let failed = || format!("cannot write {}", file.display());
-    let new = file.with_extension("new");
-    let _ = fs::remove_file(&new);
-    let mut opened =
-        fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&new).with_context(failed)?;
-    opened.write_all(text.as_bytes()).and_then(|()| opened.sync_all()).with_context(failed)?;
-    fs::rename(&new, file).with_context(failed)
+    let mut new =
+        AtomicWriteFile::options().preserve_mode(false).mode(mode).open(file).with_context(failed)?;
+    new.write_all(text.as_bytes()).with_context(failed)?;
+    new.commit().with_context(failed)
 }

@@ -139,12 +139,6 @@ pub(crate) async fn run(api: &ApiClient, command: &KeyCommand, output: Output) -
             form.extend(tenant_prefix.iter().map(|prefix| ("tenant_prefix", prefix.clone())));
 
             let new: NewKeyReport = api.admin_post(KEYS, &form).await?;
-            if !selector.is_empty() {
-                ensure_supported(api, &new.id, "--selector", |key| !key.selectors.is_empty()).await?;
-            }
-            if tenant_label.is_some() {
-                ensure_supported(api, &new.id, "--tenant-label", |key| key.tenant_label.is_some()).await?;
-            }
             show_new(&new, output)
         }
         KeyCommand::Rotate { id, overlap } => {
@@ -179,7 +173,7 @@ pub(crate) async fn run(api: &ApiClient, command: &KeyCommand, output: Output) -
 pub(crate) fn random_hex<const BYTES: usize>() -> anyhow::Result<String> {
     let mut bytes = [0; BYTES];
     getrandom::fill(&mut bytes).context("cannot generate random bytes")?;
-    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex::encode(bytes))
 }
 
 /// Returns the ID and the full text of a random key. The ID is longer than those that nodes choose, because
@@ -188,21 +182,6 @@ pub(crate) fn generate() -> anyhow::Result<(String, String)> {
     let id = random_hex::<8>()?;
     let key = format!("saturn_{id}_{}", random_hex::<32>()?);
     Ok((id, key))
-}
-
-/// Revokes a new key to which `flag` was not applied. Earlier releases ignore the parameters that they do not know.
-async fn ensure_supported(
-    api: &ApiClient,
-    id: &str,
-    flag: &str,
-    is_applied: impl Fn(&KeyReport) -> bool,
-) -> anyhow::Result<()> {
-    let keys: Vec<KeyReport> = api.admin_report(KEYS, &[]).await?;
-    if keys.iter().any(|key| key.id == id && !is_applied(key)) {
-        let _: RevokedKeyReport = api.admin_post(&format!("{KEYS}/{id}/revoke"), &[]).await?;
-        anyhow::bail!("no key was created: this node does not support {flag}, so upgrade the cluster first");
-    }
-    Ok(())
 }
 
 /// Changes settings of a key and shows it.

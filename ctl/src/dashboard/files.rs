@@ -30,12 +30,7 @@ impl DashboardFile {
         let converted = saturn_dashboards::convert(json.clone()).with_context(|| origin.clone())?;
         let text = |key: &str| json[key].as_str().filter(|text| !text.is_empty()).map(str::to_owned);
         let title = text("title").unwrap_or_default();
-        let hash = |name: &str| -> String {
-            Sha256::digest(format!("{title}\0{name}"))[..16]
-                .iter()
-                .map(|byte| format!("{byte:02x}"))
-                .collect()
-        };
+        let hash = |name: &str| hex::encode(&Sha256::digest(format!("{title}\0{name}"))[..16]);
         let uid = text("uid").unwrap_or_else(|| {
             let uid = hash(&manifest.unwrap_or_else(|| file.stem()));
             if earlier.iter().any(|other| other.uid == uid) { hash(&origin) } else { uid }
@@ -76,7 +71,10 @@ pub(super) fn load(paths: &[PathBuf]) -> anyhow::Result<Vec<DashboardFile>> {
 }
 
 fn not_a_dashboard(file: &InputFile) -> String {
-    let text = saturn_model::text::decode(&file.bytes).unwrap_or_default();
+    let text = match saturn_model::text::decode(&file.bytes) {
+        Ok(text) => text,
+        Err(error) => return format!("{}: {error}", file.name()),
+    };
     match saturn_formats::json::from_str::<Value>(&text) {
         Err(error) => format!("{}: the dashboard is not valid JSON: {error}", file.name()),
         Ok(json) => match saturn_dashboards::unwrap(json) {

@@ -116,7 +116,7 @@ fn as_zone(host: &str) -> String {
     if host.len() <= ZONE_BYTES_MAX {
         return host.to_owned();
     }
-    let hash: String = Sha256::digest(host)[..6].iter().map(|byte| format!("{byte:02x}")).collect();
+    let hash = hex::encode(&Sha256::digest(host)[..6]);
     format!("{host:.50}-{hash}")
 }
 

@@ -1,10 +1,10 @@
 //! `saturnctl profile`: lists the profiles, and selects the default one.
 
-use std::fs;
 use std::io::Write as _;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
+use atomic_write_file::AtomicWriteFile;
 use clap::Subcommand;
 use serde::Serialize;
 
@@ -114,13 +114,9 @@ fn with_default(text: &str, name: &str) -> anyhow::Result<String> {
 
 /// Replaces a file atomically. It keeps its permissions, and a symbolic link stays one.
 fn replace_file(path: &Path, text: &str) -> anyhow::Result<()> {
-    let target = path.canonicalize()?;
-    let mut new = tempfile::NamedTempFile::new_in(target.parent().context("it is not a file")?)?;
+    let mut new = AtomicWriteFile::open(path.canonicalize()?)?;
     new.write_all(text.as_bytes())?;
-    new.as_file().set_permissions(fs::metadata(&target)?.permissions())?;
-    new.as_file().sync_all()?;
-    new.persist(&target)?;
-    Ok(())
+    Ok(new.commit()?)
 }
 
 #[cfg(test)]

@@ -4,13 +4,14 @@
 //! line is also valid in the file's second copy.
 
 use std::borrow::Cow;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use atomic_write_file::AtomicWriteFile;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 
@@ -92,12 +93,9 @@ impl Encryption {
             return Ok(());
         }
 
-        let unfinished = file.with_added_extension("encrypting");
-        let mut new = File::create(&unfinished)?;
+        let mut new = AtomicWriteFile::open(file)?;
         new.write_all(&encrypted)?;
-        new.sync_all()?;
-        fs::rename(&unfinished, file)?;
-        File::open(file.parent().unwrap_or(file))?.sync_all()
+        new.commit()
     }
 }
 

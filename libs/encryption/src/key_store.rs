@@ -3,7 +3,7 @@
 //! The file has a checksum that needs no key, so that a wrong master key is never taken for damage. It has two copies,
 //! because all data is lost with it.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use crate::data_key::{DataKey, KEY_BYTES};
 use crate::directory::Encryption;
 use crate::secret_file::Secrets;
+use atomic_write_file::AtomicWriteFile;
 
 const COPIES: [&str; 2] = ["data-key", "data-key.copy"];
 const MAGIC: &[u8; 8] = b"SATKEY1\n";
@@ -201,14 +202,10 @@ impl KeyStore {
 
     /// Replaces one copy after the other, so that a power cut leaves each of them old or new.
     fn write(&self, master: &DataKey) -> io::Result<()> {
-        let unfinished = self.directory.join("data-key.new");
         for name in COPIES {
-            let mut file =
-                File::options().write(true).create(true).truncate(true).mode(0o600).open(&unfinished)?;
+            let mut file = AtomicWriteFile::options().mode(0o600).open(self.directory.join(name))?;
             file.write_all(&self.content.wrap(master)?)?;
-            file.sync_all()?;
-            fs::rename(&unfinished, self.directory.join(name))?;
-            File::open(&self.directory)?.sync_all()?;
+            file.commit()?;
         }
         Ok(())
     }

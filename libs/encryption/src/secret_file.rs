@@ -11,7 +11,7 @@ use std::ops::RangeInclusive;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use saturn_model::text::Encoding;
+use saturn_model::text::has_byte_order_mark;
 use uuid::Uuid;
 
 /// How long a secret may be, in bytes, without white space around it.
@@ -42,7 +42,7 @@ impl Secrets {
 
     /// Whether the first secret begins with a byte order mark, which an editor may have added unnoticed.
     pub fn has_byte_order_mark(&self) -> bool {
-        self.0.first().is_some_and(|secret| Encoding::detect(secret).1 > 0)
+        self.0.first().is_some_and(|secret| has_byte_order_mark(secret))
     }
 }
 
@@ -136,7 +136,7 @@ fn read(path: &Path) -> Result<Secrets, SecretFileError> {
     let secrets: Vec<(usize, &[u8])> = (1..).zip(lines).filter(|(_, secret)| !secret.is_empty()).collect();
     let wrong = secrets.iter().find(|(_, secret)| !SECRET_BYTES.contains(&secret.len()));
     if let Some((line, secret)) = wrong {
-        if Encoding::detect(&content).0 != Encoding::Utf8 {
+        if has_byte_order_mark(&content) && !content.starts_with("\u{feff}".as_bytes()) {
             return Err(SecretFileError::WideEncoding);
         }
         return Err(SecretFileError::Length { line: *line, length: secret.len() });

@@ -83,7 +83,7 @@ pub enum IngestFormat {
 }
 
 impl IngestFormat {
-    /// Decodes a body and adds its points. Text may be UTF-8 or UTF-16, with or without a byte order mark.
+    /// Decodes a body and adds its points. Text is UTF-8, or UTF-16 with a byte order mark.
     ///
     /// # Errors
     ///
@@ -97,7 +97,7 @@ impl IngestFormat {
         match self.decode_as_is(&body, points) {
             // JSON with a syntax error has added no points, so it can be decoded again.
             Err(error @ DecodeError::Wire(WireError::Invalid(_))) if self.is_json_object() => {
-                let text = saturn_model::text::Encoding::Utf8.decode(&body)?;
+                let text = saturn_model::text::to_str(&body)?;
                 match saturn_model::text::replace_no_break_spaces(&text) {
                     Cow::Owned(replaced) if replaced != text => {
                         self.decode_as_is(replaced.as_bytes(), points)

@@ -23,7 +23,7 @@ async fn bodies_and_files_are_decoded_or_rejected_with_the_line() -> Result<()> 
         ("/api/v2/alerts", "[{\"labels\":\n{\"alertname\": \"Köln\"}}]\n", 200, "/api/v2/alerts"),
     ] {
         let latin1 = text.chars().map(|character| character as u8).collect();
-        post(path, latin1).await?.check(400, "line 2: invalid UTF-8 (byte 0xF6)")?;
+        post(path, latin1).await?.check(400, "line 2: invalid UTF-8")?;
         post(path, windows_utf16(text)).await?.check(status, "")?;
         endpoint.get(stored_at, &[]).await?.check(200, "Köln")?;
     }

@@ -2,7 +2,7 @@
 //! endpoint gives them.
 
 use saturn_model::MetricType;
-use saturn_model::text::{Encoding, replace_no_break_spaces};
+use saturn_model::text::{replace_no_break_spaces, to_str};
 use serde::Deserialize;
 
 use super::json::each_item;
@@ -45,7 +45,7 @@ impl KnownKeys for ValueList {
 
 pub(super) fn decode(body: &[u8], points: &mut Points) -> Result<(), DecodeError> {
     let mut tags = Tags::default();
-    let text = Encoding::Utf8.decode(body)?;
+    let text = to_str(body)?;
     each_item(("list", replace_no_break_spaces(&text).as_bytes()), points, |list: ValueList, points| {
         if list.dstypes.len() != list.values.len() || list.dsnames.len() != list.values.len() {
             return Err("values, dstypes and dsnames must have the same length".into());

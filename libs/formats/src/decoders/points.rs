@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 
-use saturn_model::text::{self, EncodingProblem, TextError};
+use saturn_model::text::{self, INVALID_ENCODING, TextError};
 use saturn_model::{
     Exemplar, Histogram, MemoryReservation, MetricMetadata, MetricType, OutOfMemory, WireError, is_stale_nan,
 };
@@ -339,11 +339,14 @@ impl Points {
 
     /// Removes a byte order mark and converts UTF-16. The converted copy counts against the memory budget.
     pub(super) fn transcode<'a>(&mut self, body: &'a [u8]) -> Result<Cow<'a, [u8]>, DecodeError> {
-        let body = text::to_utf8(body)?;
-        if let Cow::Owned(copy) = &body {
-            self.memory.grow(copy.len())?;
+        // The parsers check UTF-8 themselves, so that one invalid line does not reject the others.
+        let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+        if !text::has_byte_order_mark(body) {
+            return Ok(Cow::Borrowed(body));
         }
-        Ok(body)
+        let copy = text::to_str(body)?.into_owned();
+        self.memory.grow(copy.len())?;
+        Ok(Cow::Owned(copy.into_bytes()))
     }
 
     /// Decodes each line that is not empty.
@@ -389,8 +392,7 @@ fn size(point: &Point) -> usize {
 }
 
 pub(super) fn utf8(bytes: &[u8]) -> Result<&str, ItemError> {
-    std::str::from_utf8(bytes)
-        .map_err(|error| ItemError::rejected(EncodingProblem::InvalidUtf8(bytes[error.valid_up_to()])))
+    std::str::from_utf8(bytes).map_err(|_| ItemError::rejected(INVALID_ENCODING))
 }
 
 /// Skips leading white space, no-break spaces, and the byte order marks of concatenated files.

@@ -112,13 +112,7 @@ async fn authenticate(
             .decode(challenge.first_word().unwrap_or_default())
             .map_err(SendError::retryable)?;
         let mac = Hmac::<Md5>::new_from_slice(secret.as_bytes()).map_err(SendError::permanent)?;
-        let digest: String = mac
-            .chain_update(challenge)
-            .finalize()
-            .into_bytes()
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect();
+        let digest = hex::encode(mac.chain_update(challenge).finalize().into_bytes());
         vec![encode(&format!("{user} {digest}"))]
     } else if offers("PLAIN") {
         vec![format!("AUTH PLAIN {}", encode(&format!("{}\0{user}\0{password}", email.auth_identity)))]

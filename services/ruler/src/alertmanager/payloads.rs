@@ -268,7 +268,7 @@ impl Renderer<'_> {
 
     /// The key that identifies the group's incident in an incident service.
     fn incident_key(&self) -> String {
-        Sha256::digest(self.group_key.as_bytes()).iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(Sha256::digest(self.group_key.as_bytes()))
     }
 }
 

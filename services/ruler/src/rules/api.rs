@@ -315,7 +315,7 @@ pub fn alerts_response(groups: &[GroupView<'_>]) -> AlertsResponse {
 /// The pagination token for a response that starts with this group.
 fn pagination_token(view: &GroupView<'_>) -> String {
     let hash = Sha256::digest(format!("{};{}", view.file, view.group.name));
-    hash.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(hash)
 }
 
 fn api_group(view: &GroupView<'_>, filter: &RulesFilter) -> ApiRuleGroup {

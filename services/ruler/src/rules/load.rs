@@ -72,8 +72,8 @@ pub struct RuleFile {
 /// Like [`parse_rule_file`], for the content of a file in UTF-8 or UTF-16. Another encoding is an error in the
 /// file.
 pub fn parse_rule_bytes(bytes: &[u8]) -> Result<RuleFile, Vec<RuleFileError>> {
-    let invalid = |TextError { line, problem }| {
-        vec![RuleFileError::new(Position { line, column: 1 }, problem.to_string())]
+    let invalid = |TextError { line }| {
+        vec![RuleFileError::new(Position { line, column: 1 }, text::INVALID_ENCODING.to_owned())]
     };
     parse_rule_file(&text::decode(bytes).map_err(invalid)?)
 }

@@ -398,7 +398,7 @@ impl GoldenWriter {
         assert_eq!(bytes.starts_with(&MAGIC), self.version > 0, "{name}");
         let back: T = decode(&bytes).expect(name);
         assert_eq!(format!("{back:?}"), format!("{value:?}"));
-        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let hex = hex::encode(&bytes);
         self.lines.push(format!("{name} {hex}"));
     }
 }

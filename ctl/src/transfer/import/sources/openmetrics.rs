@@ -2,14 +2,14 @@
 
 use std::collections::HashMap;
 use std::fs::{File, Metadata};
-use std::io::{BufReader, Read};
+use std::io::Read;
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, bail};
 use saturn_formats::decoders::WrongUnit;
 use saturn_formats::prometheus::exposition::SampleLine;
 use saturn_formats::prometheus::remote_read::{PbSample, TimeSeries};
-use saturn_formats::text_file::LineReader;
+use saturn_formats::text_file;
 use saturn_model::Labels;
 use saturn_model::text::replace_no_break_spaces;
 
@@ -85,18 +85,15 @@ impl Source for OpenMetricsFile<'_> {
             Some("-") => Box::new(std::io::stdin()),
             _ => Box::new(File::open(self.path).with_context(unreadable)?),
         };
-        let mut lines = LineReader::new(BufReader::new(reader)).with_context(unreadable)?;
         let size = self.metadata.as_ref().map_or(f64::INFINITY, |metadata| metadata.len() as f64);
         let imported_lines: u64 = sink.state.cursor.as_ref().map_or(Ok(0), |cursor| cursor.parse())?;
         let now_ms = now_ms();
 
         let mut buffered = Buffered::default();
-        let mut text = String::new();
-        let mut number = 0;
         let mut position = 0;
         let mut has_ended = false;
-        while lines.read_line(&mut text).with_context(unreadable)? {
-            number += 1;
+        for (number, text) in (1_u64..).zip(text_file::lines(reader)) {
+            let text = text.with_context(|| format!("{name}, line {number}"))?;
             position += text.len();
             let line = replace_no_break_spaces(&text);
             let line = line.trim();

@@ -273,7 +273,7 @@ fn exemplar(message: FieldValue<'_>) -> Result<Exemplar, ItemError> {
     let mut labels = LabelsBuilder::new();
     for (name, id) in [("span_id", span.bytes()), ("trace_id", trace.bytes())] {
         if id.len() <= 16 && id.iter().any(|byte| *byte != 0) {
-            labels.set(name, &id.iter().map(|byte| format!("{byte:02x}")).collect::<String>());
+            labels.set(name, &hex::encode(id));
         }
     }
     let short =

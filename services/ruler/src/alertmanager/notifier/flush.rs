@@ -335,7 +335,7 @@ fn delivery_id(notification: &GroupNotification, now: TimestampMs) -> String {
     let text = [&notification.group, receiver, kind, &index.to_string(), &now.0.to_string()]
         .map(|part| part.as_str())
         .join("\u{0}");
-    Sha256::digest(text.as_bytes()).iter().take(16).map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&Sha256::digest(text.as_bytes())[..16])
 }
 
 /// Alertmanager's sort order for alerts: by job, by instance, by number of labels, and then by labels.
