@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use reqwest::{Method, Url};
 use saturn_formats::fleet::{AgentReport, ConfigReport, FleetReport};
@@ -238,12 +238,6 @@ async fn fetch(
         first.next = page.next;
     }
 
-    // An older release ignores the parameter.
-    let search = args.search.as_deref().unwrap_or_default().to_ascii_lowercase();
-    ensure!(
-        first.report.agents.iter().all(|agent| agent.heartbeat.name.to_ascii_lowercase().contains(&search)),
-        "--search needs a newer version of saturn"
-    );
     Ok(first.report)
 }
 

@@ -54,7 +54,7 @@ pub struct RingReport {
     pub leader: Option<String>,
     /// The metadata voters, by id; both the old and the new ones during a change. Empty if the reporting node
     /// is not one of them.
-    #[serde(default, alias = "council")]
+    #[serde(default)]
     pub metadata_voters: Vec<String>,
     /// The number of complete cells. A cluster without cells counts as one.
     #[serde(default)]
@@ -188,7 +188,7 @@ pub struct NodeReport {
     #[serde(default)]
     pub behind_since: Option<String>,
     /// Shards in which this node has lost data that it has yet to repair.
-    #[serde(default, alias = "lackingShards")]
+    #[serde(default)]
     pub lost_shards: usize,
     /// Members that gossip reports alive but that do not respond to this node, with the start time and the
     /// reason.

@@ -20,9 +20,8 @@ use crate::auth::signed_token::{sign_token, verify_token};
 pub(crate) const SESSION_LIFETIME: Duration = Duration::from_secs(8 * 3600);
 /// The session cookie. Users keep their groups until it expires and they sign in again.
 pub(crate) const SESSION: Cookie = Cookie::new("saturn_session", SESSION_LIFETIME);
-/// The cookie of the latest sign-in in progress, which nodes of older releases read. It lasts long enough to type
-/// a password.
-pub(crate) const ATTEMPT: Cookie = Cookie::new("saturn_sign_in", Duration::from_secs(600));
+/// A sign-in in progress lasts long enough to type a password.
+const ATTEMPT_LIFETIME: Duration = Duration::from_secs(600);
 /// Marks a browser whose user has not signed out, so that the web UI asks the provider for a new session. It grants
 /// nothing.
 pub(crate) const RENEWAL: Cookie = Cookie::new("saturn_renewal", Duration::from_secs(7 * 86_400));
@@ -163,7 +162,7 @@ impl Cookie {
         Self {
             name: name.into(),
             path: format!("{path_prefix}/-/sign-in").into(),
-            lifetime: ATTEMPT.lifetime,
+            lifetime: ATTEMPT_LIFETIME,
         }
     }
 
@@ -234,7 +233,7 @@ mod tests {
         assert!(!earlier.time_left(Duration::from_secs(600)).is_zero());
         let of_older_release = serde_json::json!({"sub": "1", "name": "ann", "groups": []});
         assert!(read(&sent(SESSION.set(of_older_release, &old, true)), &old).is_some());
-        assert!(read(&sent(ATTEMPT.set(user(), &old, true)), &old).is_none());
+        assert!(read(&sent(RENEWAL.set(user(), &old, true)), &old).is_none());
         assert!(read(&sent(SESSION.clear(true)), &old).is_none());
         assert!(read(&HeaderMap::new(), &old).is_none());
         let past = Cookie::new("saturn_session", Duration::ZERO);

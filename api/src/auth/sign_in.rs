@@ -12,7 +12,7 @@ use serde::Deserialize;
 
 use super::authenticator::Authenticator;
 use super::oidc::{OidcProvider, Prompt, SignInAttempt};
-use super::session::{ATTEMPT, Cookie, RENEWAL, SESSION, SIGNED_OUT, SessionUser};
+use super::session::{Cookie, RENEWAL, SESSION, SIGNED_OUT, SessionUser};
 use super::signed_token::SigningKeys;
 use super::web_config::ActiveWebConfig;
 use crate::client::client_address;
@@ -119,9 +119,7 @@ async fn begin(
     };
 
     cookies.extend(Cookie::of_excess_attempts(&headers, prefix).iter().map(|cookie| cookie.clear(is_secure)));
-    for cookie in [ATTEMPT, Cookie::of_attempt(&attempt.state, prefix)] {
-        cookies.push(cookie.set((&attempt, &to), &keys, is_secure));
-    }
+    cookies.push(Cookie::of_attempt(&attempt.state, prefix).set((&attempt, &to), &keys, is_secure));
     Ok(redirect_with(url.as_str(), cookies))
 }
 
@@ -132,8 +130,7 @@ fn find_attempt(
     keys: &SigningKeys,
     path_prefix: &str,
 ) -> Option<(SignInAttempt, String)> {
-    let begun: Option<(SignInAttempt, String)> =
-        Cookie::of_attempt(state, path_prefix).read(headers, keys).or_else(|| ATTEMPT.read(headers, keys));
+    let begun: Option<(SignInAttempt, String)> = Cookie::of_attempt(state, path_prefix).read(headers, keys);
     begun.filter(|(attempt, _)| attempt.state == state)
 }
 
@@ -202,7 +199,6 @@ async fn finish(
         is_secure,
     ));
     cookies.push(RENEWAL.set(true, &keys, is_secure));
-    cookies.push(ATTEMPT.clear(is_secure));
     Ok(redirect_with(&to, cookies))
 }
 

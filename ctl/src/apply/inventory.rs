@@ -5,7 +5,7 @@ use std::fmt;
 
 use futures::{StreamExt as _, TryStreamExt as _};
 
-use crate::api::{ApiClient, ApiError};
+use crate::api::ApiClient;
 
 const PATH: &str = "/api/v1/admin/inventories";
 const CONCURRENT_READS: usize = 8;
@@ -126,12 +126,9 @@ impl Inventory<'_> {
         Ok(self.entries().await?.iter().filter_map(|entry| Object::decode(entry)).collect())
     }
 
-    /// The objects of all other inventories, by name. Older releases cannot list them.
+    /// The objects of all other inventories, by name.
     pub(super) async fn others(&self) -> anyhow::Result<BTreeMap<String, BTreeSet<Object>>> {
-        let names: Vec<String> = match self.0.admin_report(PATH, &[]).await {
-            Err(error) if error.downcast_ref().is_some_and(ApiError::is_not_found) => Vec::new(),
-            names => names?,
-        };
+        let names: Vec<String> = self.0.admin_report(PATH, &[]).await?;
 
         let reads = names.into_iter().filter(|name| name != self.1).map(async |name| {
             let objects = Inventory(self.0, &name).objects().await?;

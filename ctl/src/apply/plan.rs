@@ -127,11 +127,6 @@ impl Plan {
                 );
                 BTreeSet::new()
             }
-            Err(error) if is(&error, ApiError::is_not_found) => {
-                return Err(
-                    error.context("the node runs an older version without `apply`: upgrade the cluster")
-                );
-            }
             Err(error) => return Err(error),
         };
         let others = if plan.inventory.is_some() { inventory.others().await? } else { BTreeMap::new() };

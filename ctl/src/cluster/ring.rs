@@ -55,12 +55,6 @@ pub(crate) enum RingCommand {
         node: String,
         #[command(flatten)]
         waiting: WaitArgs,
-        /// Deprecated: has no effect, because the command changes nothing.
-        #[arg(long, hide = true)]
-        yes: bool,
-        /// Deprecated: has no effect, because the command changes nothing.
-        #[arg(long, hide = true)]
-        force: bool,
     },
     /// Move all shards off a node, for example before you remove it.
     Drain {
@@ -224,7 +218,7 @@ pub(crate) async fn run(api: &ApiClient, command: RingCommand, output: Output) -
         RingCommand::Plan { change } => {
             return changes::show_plan(api, change.map(MembershipChange::from), output).await;
         }
-        RingCommand::Join { node, waiting, .. } => return waiting::join(api, &node, &waiting, output).await,
+        RingCommand::Join { node, waiting } => return waiting::join(api, &node, &waiting, output).await,
         RingCommand::Drain { node, how: options } => (MembershipChange::Drain(node), options),
         RingCommand::Undrain { node, how: options } => (MembershipChange::Undrain(node), options),
         RingCommand::Forget { node, how: options } => (MembershipChange::Forget(node), options),

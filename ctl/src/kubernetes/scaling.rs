@@ -62,8 +62,7 @@ pub(super) async fn drain_surplus(
 async fn undrain_kept(api: &ApiClient, release: &Release, ring: &RingReport) -> anyhow::Result<()> {
     let name = release.inventory(DRAINED);
     let inventory = Inventory(api, &name);
-    // A cluster that runs an older version has no inventories.
-    let drained = inventory.entries().await.unwrap_or_default();
+    let drained = inventory.entries().await?;
 
     for member in
         ring.members.iter().filter(|member| !is_surplus(release, member) && drained.contains(&member.id))

@@ -43,7 +43,6 @@ pub(crate) struct Metrics {
     pub(crate) compacted_bytes: Counter,
     pub(crate) compaction_failures: Counter,
     pub(crate) expired_segments: Counter,
-    pub(crate) expired_series: Counter,
     pub(crate) retention_waiting: Gauge,
     pub(crate) compactions_pending: Gauge,
     pub(crate) maintenance_runs: Counter,
@@ -94,7 +93,6 @@ impl Metrics {
             compacted_bytes: Counter::default(),
             compaction_failures: Counter::default(),
             expired_segments: Counter::default(),
-            expired_series: Counter::default(),
             retention_waiting: Gauge::default(),
             compactions_pending: Gauge::default(),
             maintenance_runs: Counter::default(),
@@ -149,11 +147,6 @@ impl Metrics {
             "WAL files abandoned after a failed write or fdatasync",
             &self.wal_abandoned_log_files,
         );
-        counter(
-            "wal_abandoned_segments",
-            "Deprecated name of saturn_storage_wal_abandoned_log_files_total",
-            &self.wal_abandoned_log_files,
-        );
         counter("wal_written_bytes", "Bytes written to the WAL", &self.wal_written_bytes);
         counter("flushed_samples", "Samples flushed from the head to RocksDB", &self.flushed_samples);
         counter("flushed_bytes", "Bytes of table files written by flushes", &self.flushed_bytes);
@@ -177,11 +170,6 @@ impl Metrics {
             "expired_segments",
             "Segments deleted or reduced to downsampled data by retention",
             &self.expired_segments,
-        );
-        counter(
-            "expired_series",
-            "Deprecated: series that retention removed from a window in which other series keep their samples",
-            &self.expired_series,
         );
         counter("maintenance_runs", "Retention and compaction runs", &self.maintenance_runs);
         counter("corrupt_reads", "Reads and compactions that found damaged data", &self.corrupt_reads);

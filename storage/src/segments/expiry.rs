@@ -31,7 +31,7 @@ use crate::error::StorageError;
 use crate::exchange::verification;
 use crate::head::shard::Shard;
 use crate::segments::days;
-use crate::segments::keys::{CompactionScope, Segment, SegmentKey, Span, TierSegment, Window};
+use crate::segments::keys::{CompactionScope, Segment, SegmentKey, Span, TierSegment};
 use crate::segments::live::{
     Replacement, SegmentChange, apply, commit, prepare_change, remove_obsolete_files,
 };
@@ -155,26 +155,9 @@ fn drop_segments(
     store.failpoint("retention: committed")?;
     let dropped =
         changes.iter().map(|change| (change.removed.len() + change.tiers_removed.len()) as u64).sum();
-    store.metrics.expired_series.inc_by(changes.iter().map(series_that_leave_early).sum());
     apply(store, changes);
     store.metrics.expired_segments.inc_by(dropped);
     Ok(dropped)
-}
-
-/// Counts the series of the removed segments whose window keeps the samples of other series.
-fn series_that_leave_early(change: &SegmentChange) -> u64 {
-    let (segments, _) = change.shard.segments_and_tombstones();
-    let removed: BTreeSet<&SegmentKey> = change.removed.iter().collect();
-    let (dropped_segments, retained): (Vec<_>, Vec<_>) = segments
-        .iter()
-        .filter(|segment| !segment.is_downsampled)
-        .partition(|segment| removed.contains(&segment.key));
-    let windows: BTreeSet<Window> = retained.iter().map(|segment| segment.key.window).collect();
-    dropped_segments
-        .iter()
-        .filter(|segment| windows.contains(&segment.key.window))
-        .map(|segment| segment.ordinals.len())
-        .sum()
 }
 
 /// The times of the data that would have expired under the shortest retention policy.

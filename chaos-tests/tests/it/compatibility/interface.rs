@@ -1,5 +1,4 @@
-//! Tests the parts of the public interface that only running programs show: response fields, exit codes and
-//! deprecated flags.
+//! Tests the parts of the public interface that only running programs show: response fields and exit codes.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -190,22 +189,13 @@ fn the_reference_has_the_exit_codes_of_the_server_and_the_agent() -> Result<()> 
 }
 
 #[tokio::test]
-async fn scripts_with_deprecated_ring_flags_still_run() -> Result<()> {
+async fn a_wait_that_times_out_has_its_own_exit_code() -> Result<()> {
     let cluster = Cluster::start(1).await?;
-    for command in [
-        "ring join node-1 --yes --force --wait-seconds 5",
-        "ring join node-1 --wait --wait-seconds 60",
-        "ring rebalance --resume --yes --wait --wait-seconds=60",
-    ] {
-        cluster.saturnctl(0, &command.split(' ').collect::<Vec<_>>())?;
-    }
     let mut join = Command::new(&cluster.binaries().saturnctl);
     let output = join
-        .args(["--address", &cluster.url(0), "ring", "join", "absent", "--wait", "--wait-seconds", "1"])
+        .args(["--address", &cluster.url(0), "ring", "join", "absent", "--wait", "--timeout", "1s"])
         .output()?;
     let said = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.code() == Some(5) && said.contains("timed out after 1s"), "{output:?}");
-    let help = cluster.saturnctl(0, &["ring", "join", "--help"])?;
-    ensure!(!["--wait-seconds", "--yes", "--force"].iter().any(|flag| help.contains(flag)), "{help}");
     cluster.finish().await
 }

@@ -58,7 +58,6 @@ impl Collector for HealingMetrics {
                 "Shards in which this node has lost data that it has yet to repair.",
                 lost_shards,
             ),
-            ("saturn_node_lacking_shards", "Deprecated name of saturn_node_lost_shards.", lost_shards),
             (
                 "saturn_node_unrecoverable_ranges",
                 "Missing ranges of this node that neither the other replicas nor the archive can fill.",

@@ -153,12 +153,6 @@ impl Plan {
             let (path, object) = (format!("{KEYS}/{id}/put"), format!("key {id} ({})", form[0].1));
             let preview = [&form[..], &[("dry_run", "true".to_owned())]].concat();
             let preview: Value = api.admin_post(&path, &preview).await.with_context(|| object.clone())?;
-            // Earlier releases would ignore the label.
-            let has_label = form.iter().any(|(name, _)| *name == "tenant_label");
-            anyhow::ensure!(
-                !has_label || preview["hasTenantLabel"] == true,
-                "{object}: this node does not support tenant_label, so upgrade the cluster first"
-            );
             if preview["isChanged"] == false {
                 self.unchanged += 1;
                 continue;

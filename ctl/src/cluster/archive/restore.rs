@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use anyhow::ensure;
 use clap::Args;
 use saturn_proto::report::{ArchiveReport, DeletionReport, RestorePlanReport, RestoreReport};
 
 use super::{POLL_INTERVAL, STATUS, describe};
-use crate::api::{ApiClient, ApiError};
+use crate::api::ApiClient;
 use crate::cluster::missing;
 use crate::terminal::exit::Exit;
 use crate::terminal::output::{Output, confirm, print_stderr};
@@ -158,22 +157,13 @@ pub(super) async fn run(
     let parameters = options.parameters(samples, now_ms);
     let summary = options.describe(&report.url, now_ms);
 
-    let plan =
-        match api.admin_post::<RestorePlanReport>("/api/v1/admin/archive/restore/plan", &parameters).await {
-            Err(error) if error.downcast_ref().is_some_and(ApiError::is_not_found) => None,
-            plan => Some(plan?),
-        };
-    // An older release would ignore the limits, and restore everything.
-    ensure!(
-        plan.is_some() || !options.is_partial() && !options.dry_run,
-        "these options need a newer version of saturn"
-    );
-    if let Some(plan) = plan.as_ref().filter(|_| options.dry_run) {
-        output.print(plan, |plan| summary + &describe_plan(plan))?;
+    let plan: RestorePlanReport = api.admin_post("/api/v1/admin/archive/restore/plan", &parameters).await?;
+    if options.dry_run {
+        output.print(&plan, |plan| summary + &describe_plan(plan))?;
         return Ok(Exit::Success);
     }
 
-    print_stderr(&(summary + &plan.as_ref().map(describe_plan).unwrap_or_default()));
+    print_stderr(&(summary + &describe_plan(&plan)));
     if !options.yes && !confirm("Start the restore?")? {
         return Ok(Exit::Refused);
     }

@@ -32,15 +32,6 @@ pub(crate) struct WaitArgs {
     /// Timeout for --wait, such as 30m or 2h.
     #[arg(long, value_name = "DURATION", value_parser = duration, default_value = "1d", requires = "wait")]
     timeout: Duration,
-    /// Deprecated: use --timeout. The timeout in seconds, which is also accepted without --wait.
-    #[arg(long, value_name = "N", hide = true, conflicts_with = "timeout")]
-    wait_seconds: Option<u64>,
-}
-
-impl WaitArgs {
-    fn timeout(&self) -> Duration {
-        self.wait_seconds.map_or(self.timeout, Duration::from_secs)
-    }
 }
 
 /// The condition that `--wait` waits for.
@@ -139,7 +130,7 @@ pub(super) async fn wait_until(
     let (started, mut last_response) = (Instant::now(), Instant::now());
     let mut progress = Progress::start();
     let (mut most, mut state) = (0, String::new());
-    while started.elapsed() < waiting.timeout() {
+    while started.elapsed() < waiting.timeout {
         match api.report::<RingReport>(STATUS).await {
             Ok(report) => {
                 last_response = Instant::now();
@@ -163,7 +154,7 @@ pub(super) async fn wait_until(
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     drop(progress);
-    let waited = format_duration(i64::try_from(waiting.timeout().as_millis()).unwrap_or(i64::MAX));
+    let waited = format_duration(i64::try_from(waiting.timeout.as_millis()).unwrap_or(i64::MAX));
     print_error(&format!("timed out after {waited} ({state}); the moves continue in the background"));
     Ok(Exit::TimedOut)
 }

@@ -186,7 +186,6 @@ fn series_with_different_retention_expire_without_a_rewrite() {
         disk_index::verify(engine.store());
     }
     assert_eq!(written(), before, "retention writes no sample");
-    assert_eq!(engine.store().metrics.expired_series.get(), 2, "the last series took its window with it");
 }
 
 #[test]
