@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use saturn_formats::prometheus::exposition::parse_quoted;
-use saturn_model::{Labels, METRIC_NAME, MatchOp, Matcher};
+use saturn_model::{Labels, METRIC_NAME, MatchOp, Matcher, parse_bytes};
 use serde::{Deserialize, Deserializer};
 
 /// Deserializes an optional value. As in Prometheus, an empty string means that it is not set.
@@ -55,18 +55,10 @@ impl TryFrom<String> for ByteSize {
     type Error = anyhow::Error;
 
     fn try_from(text: String) -> anyhow::Result<Self> {
-        let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
-        let power =
-            ["", "K", "M", "G", "T"].iter().position(|known| *known == unit.trim_end_matches(['i', 'B']));
-        let bytes = number
-            .trim()
-            .parse::<usize>()
-            .ok()
-            .zip(power)
-            .and_then(|(number, power)| number.checked_mul(1 << (10 * power)));
-        bytes.map(Self).with_context(|| {
-            format!("invalid size {text:?}: expected a whole number with a unit, such as 256MiB")
-        })
+        let bytes = parse_bytes(&text).and_then(|bytes| usize::try_from(bytes).ok());
+        bytes
+            .map(Self)
+            .with_context(|| format!("invalid size {text:?}: expected a number with a unit, such as 256MiB"))
     }
 }
 
@@ -155,6 +147,12 @@ impl TryFrom<String> for Selector {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sizes_are_written_as_for_the_server() {
+        let bytes = |text: &str| ByteSize::try_from(text.to_owned()).ok().map(|size| size.0);
+        assert_eq!(["1.5GiB", "2MB", "7", "many"].map(bytes), [Some(3 << 29), Some(2 << 20), Some(7), None]);
+    }
 
     #[test]
     fn url_prints_without_secrets() {

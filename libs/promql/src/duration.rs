@@ -81,23 +81,9 @@ pub fn parse_duration(text: &str) -> Result<i64, InvalidDuration> {
 /// Formats milliseconds as a Prometheus duration, with a leading `-` if negative. Years and weeks are used
 /// only if they leave no remainder.
 pub fn format_duration(milliseconds: i64) -> String {
-    if milliseconds == 0 {
-        return "0s".into();
-    }
-    let mut text = String::from(if milliseconds < 0 { "-" } else { "" });
-    let mut rest = milliseconds.unsigned_abs();
-    for (unit, size_ms) in UNITS {
-        let size_ms = size_ms.unsigned_abs();
-        let exact_only = matches!(unit, "y" | "w");
-        if exact_only && !rest.is_multiple_of(size_ms) {
-            continue;
-        }
-        if rest >= size_ms {
-            text.push_str(&format!("{}{unit}", rest / size_ms));
-            rest %= size_ms;
-        }
-    }
-    text
+    let sign = if milliseconds < 0 { "-" } else { "" };
+    sign.to_owned()
+        + &saturn_model::format_duration(std::time::Duration::from_millis(milliseconds.unsigned_abs()))
 }
 
 #[cfg(test)]

@@ -227,24 +227,28 @@ pub fn is_printable(c: char) -> bool {
     c == ' ' || !(c.is_control() || c.is_whitespace() || invisible)
 }
 
-/// Unescapes the content of a string literal. The lexer has already validated the escapes.
-pub(crate) fn unescape(text: &str) -> Vec<u8> {
+/// Unescapes the content of a string literal between these quotes. Returns `None` if Go would reject it.
+pub fn unescape(mut text: &str, quote: char) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(text.len());
-    let mut chars = text.chars();
-    while let Some(c) = chars.next() {
-        if c == '\\' {
-            unescape_one(&mut chars, &mut bytes);
-        } else {
-            bytes.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
-        }
+    while !text.is_empty() {
+        text = unquote_char(text, quote, &mut bytes)?;
     }
-    bytes
+    Some(bytes)
 }
 
-fn unescape_one(chars: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) {
-    let digits_start = chars.clone();
-    let Some(escape) = chars.next() else { return };
-    let code = match escape {
+/// Decodes one character or escape sequence into `bytes`, and returns the rest of the input.
+pub fn unquote_char<'a>(text: &'a str, quote: char, bytes: &mut Vec<u8>) -> Option<&'a str> {
+    let mut chars = text.chars();
+    let first = chars.next()?;
+    let push = |bytes: &mut Vec<u8>, c: char| {
+        bytes.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
+    };
+    if first != '\\' {
+        push(bytes, first);
+        return (first != quote).then_some(chars.as_str());
+    }
+    let escape = chars.next()?;
+    let simple = match escape {
         'a' => 7,
         'b' => 8,
         'f' => 12,
@@ -252,23 +256,29 @@ fn unescape_one(chars: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) {
         'r' => 13,
         't' => 9,
         'v' => 11,
-        'x' => return bytes.push(take_number(chars, 2, 16).to_le_bytes()[0]),
-        '0'..='7' => {
-            // The first digit is part of the octal number.
-            *chars = digits_start;
-            return bytes.push(take_number(chars, 3, 8).to_le_bytes()[0]);
+        '\\' => b'\\',
+        '\'' | '"' if escape == quote => quote.try_into().ok()?,
+        'x' | 'u' | 'U' | '0'..='7' => {
+            let (digits, radix, skip) = match escape {
+                'x' => (2, 16, 2),
+                'u' => (4, 16, 2),
+                'U' => (8, 16, 2),
+                _ => (3, 8, 1),
+            };
+            let code = text.get(skip..skip + digits)?;
+            let valid = code.bytes().all(|byte| char::from(byte).is_digit(radix));
+            let code = u32::from_str_radix(code, radix).ok().filter(|_| valid)?;
+            if matches!(escape, 'u' | 'U') {
+                push(bytes, char::from_u32(code)?);
+            } else {
+                bytes.push(u8::try_from(code).ok()?);
+            }
+            return text.get(skip + digits..);
         }
-        'u' => take_number(chars, 4, 16),
-        'U' => take_number(chars, 8, 16),
-        other => u32::from(other),
+        _ => return None,
     };
-    let c = char::from_u32(code).unwrap_or(char::REPLACEMENT_CHARACTER);
-    bytes.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
-}
-
-fn take_number(chars: &mut std::str::Chars<'_>, digits: usize, radix: u32) -> u32 {
-    let text: String = chars.by_ref().take(digits).collect();
-    u32::from_str_radix(&text, radix).unwrap_or(0)
+    bytes.push(simple);
+    Some(chars.as_str())
 }
 
 #[cfg(test)]
@@ -339,7 +349,7 @@ mod tests {
     fn quotes_and_unescapes() {
         assert_eq!(quote(b"a\xc5z"), r#""a\xc5z""#);
         assert_eq!(quote("é\n\u{1}☺".as_bytes()), "\"é\\n\\x01☺\"");
-        assert_eq!(unescape(r#"a\n\x41\101\u00e9\"\\"#), "a\nAAé\"\\".as_bytes());
-        assert_eq!(unescape(r"\xff"), b"\xff");
+        assert_eq!(unescape(r#"a\n\x41\101\u00e9\"\\"#, '"').unwrap(), "a\nAAé\"\\".as_bytes());
+        assert_eq!(unescape(r"\xff", '"').unwrap(), b"\xff");
     }
 }

@@ -496,6 +496,9 @@ impl<'a> Parser<'a> {
         let span = self.advance();
         let text = self.text(span);
         let inner = &text[1..text.len() - 1];
-        Ok(if text.starts_with('`') { inner.into() } else { unescape(inner) })
+        Ok(match char::from(text.as_bytes()[0]) {
+            '`' => inner.into(),
+            quote => unescape(inner, quote).expect("the lexer has checked the escapes"),
+        })
     }
 }

@@ -10,41 +10,8 @@ use saturn_model::{CompileError, REGEX_SIZE_BYTES_MAX, translate_re2};
 /// Go's `strconv.Unquote` for a double-quoted string. Returns `None` if Go would reject it.
 pub(crate) fn unquote(quoted: &str) -> Option<String> {
     let inner = quoted.strip_prefix('"')?.strip_suffix('"')?;
-    let mut bytes = Vec::with_capacity(inner.len());
-    let mut chars = inner.chars();
-    while let Some(c) = chars.next() {
-        match c {
-            '\n' | '"' => return None,
-            '\\' => unescape(&mut chars, &mut bytes)?,
-            _ => bytes.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
-        }
-    }
+    let bytes = saturn_promql::unescape(inner, '"').filter(|_| !inner.contains('\n'))?;
     String::from_utf8(bytes).ok()
-}
-
-fn unescape(chars: &mut std::str::Chars<'_>, bytes: &mut Vec<u8>) -> Option<()> {
-    let code = |chars: &mut std::str::Chars<'_>, digits: usize, radix: u32, first: u32| {
-        (0..digits).try_fold(first, |code, _| Some(code * radix + chars.next()?.to_digit(radix)?))
-    };
-    match chars.next()? {
-        'a' => bytes.push(7),
-        'b' => bytes.push(8),
-        'f' => bytes.push(12),
-        'n' => bytes.push(b'\n'),
-        'r' => bytes.push(b'\r'),
-        't' => bytes.push(b'\t'),
-        'v' => bytes.push(11),
-        '\\' => bytes.push(b'\\'),
-        '"' => bytes.push(b'"'),
-        'x' => bytes.push(u8::try_from(code(chars, 2, 16, 0)?).ok()?),
-        c @ '0'..='7' => bytes.push(u8::try_from(code(chars, 2, 8, c.to_digit(8)?)?).ok()?),
-        c @ ('u' | 'U') => {
-            let c = char::from_u32(code(chars, if c == 'u' { 4 } else { 8 }, 16, 0)?)?;
-            bytes.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
-        }
-        _ => return None,
-    }
-    Some(())
 }
 
 /// Compiles a regular expression with Go's syntax and error messages.

@@ -1,5 +1,7 @@
 //! Parses string, character and number literals with Go's rules.
 
+use saturn_promql::{unescape, unquote_char};
+
 use super::node::Number;
 
 /// Parses a string literal, given with its quotes.
@@ -9,57 +11,8 @@ pub(super) fn unquote(literal: &str) -> Result<String, String> {
     if literal.starts_with('`') {
         return Ok(inner.replace('\r', ""));
     }
-    let mut bytes = Vec::with_capacity(inner.len());
-    let mut rest = inner;
-    while !rest.is_empty() {
-        rest = unquote_char(rest, '"', &mut bytes).ok_or_else(invalid)?;
-    }
+    let bytes = unescape(inner, '"').ok_or_else(invalid)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
-}
-
-/// Decodes one character or escape sequence into `bytes`, and returns the rest of the input.
-fn unquote_char<'a>(text: &'a str, quote: char, bytes: &mut Vec<u8>) -> Option<&'a str> {
-    let mut chars = text.chars();
-    let first = chars.next()?;
-    let push = |bytes: &mut Vec<u8>, c: char| {
-        bytes.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
-    };
-    if first != '\\' {
-        push(bytes, first);
-        return (first != quote).then_some(chars.as_str());
-    }
-    let escape = chars.next()?;
-    let simple = match escape {
-        'a' => 7,
-        'b' => 8,
-        'f' => 12,
-        'n' => 10,
-        'r' => 13,
-        't' => 9,
-        'v' => 11,
-        '\\' => b'\\',
-        '\'' | '"' if escape == quote => quote.try_into().ok()?,
-        'x' | 'u' | 'U' | '0'..='7' => {
-            let (digits, radix, skip) = match escape {
-                'x' => (2, 16, 2),
-                'u' => (4, 16, 2),
-                'U' => (8, 16, 2),
-                _ => (3, 8, 1),
-            };
-            let code = text.get(skip..skip + digits)?;
-            let valid = code.bytes().all(|byte| char::from(byte).is_digit(radix));
-            let code = u32::from_str_radix(code, radix).ok().filter(|_| valid)?;
-            if matches!(escape, 'u' | 'U') {
-                push(bytes, char::from_u32(code)?);
-            } else {
-                bytes.push(u8::try_from(code).ok()?);
-            }
-            return text.get(skip + digits..);
-        }
-        _ => return None,
-    };
-    bytes.push(simple);
-    Some(chars.as_str())
 }
 
 /// Parses a character constant, which is a number.
