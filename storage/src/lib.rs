@@ -54,6 +54,7 @@ mod history;
 mod labels;
 #[cfg(test)]
 mod model_tests;
+mod progress_file;
 mod read;
 mod rocks;
 mod salvage;

@@ -5,27 +5,17 @@
 //! stores in a row of `meta`, and which goes into a separate file after the write returned. If the row has a
 //! lower number than the file, the database has lost durable data. The file is synced only when the engine is
 //! closed: it may lag behind, but is never ahead.
-//!
-//! | field | bytes | content |
-//! |---|---|---|
-//! | magic | 8 | `SATRNDUR` |
-//! | number | 8 | writes up to this one are durable |
-//! | checksum | 4 | CRC-32C of the 16 bytes before |
-//!
-//! A file with a wrong checksum is ignored: a power cut may tear it, and it is only a safeguard.
 
-use std::fs::{self, File, OpenOptions};
-use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use parking_lot::Mutex;
 
 use crate::error::StorageError;
-use crate::wire::Reader;
+use crate::progress_file::{ProgressFile, ProgressFormat};
 
-const MAGIC: &[u8; 8] = b"SATRNDUR";
-const BYTES: usize = 20;
+/// The number up to which writes are durable.
+const COUNTER: ProgressFormat<1> = ProgressFormat(b"SATRNDUR");
 
 /// The counter of one database's synced writes.
 #[derive(Debug)]
@@ -40,7 +30,7 @@ struct State {
     /// Number of the last write.
     last: u64,
     /// `None` for a read-only database.
-    file: Option<File>,
+    file: Option<ProgressFile<1>>,
     path: PathBuf,
 }
 
@@ -72,7 +62,7 @@ impl WriteCounter {
     /// Opens the counter in the file `path`.
     pub(crate) fn open_file(path: PathBuf) -> Result<Self, StorageError> {
         let mut writes = Self::read(path.clone());
-        let file = OpenOptions::new().write(true).create(true).truncate(false).open(&path);
+        let file = COUNTER.open(&path);
         writes.state.get_mut().file = Some(file.map_err(|e| StorageError::io("open", &path, e))?);
         Ok(writes)
     }
@@ -83,7 +73,8 @@ impl WriteCounter {
     }
 
     fn read(path: PathBuf) -> Self {
-        let saved = fs::read(&path).ok().and_then(|bytes| decode(&bytes)).unwrap_or(0);
+        let saved =
+            fs::read(&path).ok().and_then(|bytes| COUNTER.decode(&bytes)).map_or(0, |[number]| number);
         Self { saved, state: Mutex::new(State { last: 0, file: None, path }) }
     }
 
@@ -110,24 +101,24 @@ impl WriteCounter {
         let number = state.last + 1;
         write(number)?;
         state.last = number;
-        state.warn_on_error(|file| file.write_all_at(&encode(number), 0));
+        state.warn_on_error(|file| file.save([number]));
         Ok(())
     }
 
     /// Saves the number of a synced write, for a database that numbers its writes itself.
     pub(crate) fn save(&self, number: u64) {
-        self.state.lock().warn_on_error(|file| file.write_all_at(&encode(number), 0));
+        self.state.lock().warn_on_error(|file| file.save([number]));
     }
 
     /// Syncs the file.
     pub(super) fn sync(&self) {
-        self.state.lock().warn_on_error(File::sync_all);
+        self.state.lock().warn_on_error(ProgressFile::sync);
     }
 }
 
 impl State {
     /// Runs `act` on the file and only logs its errors, because the file is just a safeguard.
-    fn warn_on_error(&self, act: impl FnOnce(&File) -> io::Result<()>) {
+    fn warn_on_error(&self, act: impl FnOnce(&ProgressFile<1>) -> io::Result<()>) {
         if let Some(Err(error)) = self.file.as_ref().map(act) {
             let file = self.path.display();
             tracing::warn!(%file, %error, "cannot save the number of the last synced write of the database");
@@ -135,37 +126,9 @@ impl State {
     }
 }
 
-fn encode(number: u64) -> Vec<u8> {
-    let mut bytes = MAGIC.to_vec();
-    bytes.extend_from_slice(&number.to_le_bytes());
-    let checksum = crc32c::crc32c(&bytes);
-    bytes.extend_from_slice(&checksum.to_le_bytes());
-    bytes
-}
-
-fn decode(bytes: &[u8]) -> Option<u64> {
-    let checked = bytes.get(..BYTES - 4)?;
-    let mut reader = Reader::new(bytes);
-    let (magic, number) = (reader.array()?, reader.u64()?);
-    let valid = magic == *MAGIC && reader.u32()? == crc32c::crc32c(checked) && reader.is_empty();
-    valid.then_some(number)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn counter_round_trips_and_corruption_is_ignored() {
-        let bytes = encode(1 << 40);
-        assert_eq!((bytes.len(), decode(&bytes)), (BYTES, Some(1 << 40)));
-        for at in 0..BYTES {
-            let mut damaged = bytes.clone();
-            damaged[at] ^= 1;
-            assert_eq!(decode(&damaged), None);
-            assert_eq!(decode(&bytes[..at]), None);
-        }
-    }
 
     #[test]
     fn number_below_the_saved_one_is_rejected_and_failed_writes_are_not_saved() {

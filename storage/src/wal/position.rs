@@ -3,64 +3,16 @@
 //! Without it, a WAL that lost its end looks like one that never had it. The file is written about once a
 //! second, after fdatasync returned, and synced only when the WAL is closed: it may lag behind the WAL, but
 //! is never ahead. So a WAL that ends before the position has lost acknowledged data.
-//!
-//! | field | bytes | content |
-//! |---|---|---|
-//! | magic | 8 | `SATRNPOS` |
-//! | log file | 8 | number of a log file |
-//! | offset | 8 | every byte of that log file before it is durable |
-//! | checksum | 4 | CRC-32C of the 24 bytes before |
-//!
-//! An empty file, or one with a wrong checksum, is ignored: the log may have been closed before its first write,
-//! or a power cut may have torn the file, and it is only a safeguard.
 
-use std::fs::{self, File, OpenOptions};
-use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::{fs, io};
 
 use super::{ReplayResult, log_file_path};
 use crate::error::StorageError;
-use crate::wire::Reader;
+use crate::progress_file::ProgressFormat;
 
-const MAGIC: &[u8; 8] = b"SATRNPOS";
-const BYTES: usize = 28;
-
-/// The position file, open for writing.
-#[derive(Debug)]
-pub(super) struct PositionFile(File);
-
-impl PositionFile {
-    pub(super) fn open(path: &Path) -> io::Result<Self> {
-        OpenOptions::new().write(true).create(true).truncate(false).open(path).map(Self)
-    }
-
-    /// Records that every byte of `log_file` before `offset` is durable.
-    pub(super) fn save(&self, log_file: u64, offset: u64) -> io::Result<()> {
-        self.0.write_all_at(&encode(log_file, offset), 0)
-    }
-
-    pub(super) fn sync(&self) -> io::Result<()> {
-        self.0.sync_all()
-    }
-}
-
-fn encode(log_file: u64, offset: u64) -> Vec<u8> {
-    let mut bytes = MAGIC.to_vec();
-    bytes.extend_from_slice(&log_file.to_le_bytes());
-    bytes.extend_from_slice(&offset.to_le_bytes());
-    let checksum = crc32c::crc32c(&bytes);
-    bytes.extend_from_slice(&checksum.to_le_bytes());
-    bytes
-}
-
-pub(super) fn decode(bytes: &[u8]) -> Option<(u64, u64)> {
-    let checked = bytes.get(..BYTES - 4)?;
-    let mut reader = Reader::new(bytes);
-    let (magic, log_file, offset) = (reader.array()?, reader.u64()?, reader.u64()?);
-    let valid = magic == *MAGIC && reader.u32()? == crc32c::crc32c(checked) && reader.is_empty();
-    valid.then_some((log_file, offset))
-}
+/// The number of a log file, and the offset before which all of its bytes are durable.
+pub(super) const POSITION: ProgressFormat<2> = ProgressFormat(b"SATRNPOS");
 
 /// Returns an error if the WAL in `dir` ends before the position stored in `path`. WAL files below
 /// `replay_from` are no longer needed.
@@ -79,7 +31,7 @@ pub(crate) fn check_position(
         // The log was closed before anything was written to it.
         return Ok(());
     }
-    let Some((log_file, offset)) = decode(&bytes) else {
+    let Some([log_file, offset]) = POSITION.decode(&bytes) else {
         tracing::warn!(
             file = %path.display(),
             "the saved durable position of the WAL is damaged; ignoring it"
@@ -106,18 +58,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn positions_round_trip_and_corruption_is_ignored() {
-        let bytes = encode(7, 1 << 40);
-        assert_eq!((bytes.len(), decode(&bytes)), (BYTES, Some((7, 1 << 40))));
-        for at in 0..BYTES {
-            let mut damaged = bytes.clone();
-            damaged[at] ^= 1;
-            assert_eq!(decode(&damaged), None);
-            assert_eq!(decode(&bytes[..at]), None);
-        }
-    }
-
-    #[test]
     fn a_log_that_ends_too_early_is_corrupt() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let path = dir.path().join("position");
@@ -126,9 +66,9 @@ mod tests {
             check_position(&path, dir.path(), from, &replayed)
         };
         check(1, 10).expect("nothing was noted");
-        let file = PositionFile::open(&path).expect("opened");
+        let file = POSITION.open(&path).expect("opened");
         check(1, 10).expect("nothing was noted yet");
-        file.save(7, 100).expect("noted");
+        file.save([7, 100]).expect("noted");
         check(1, 100).expect("it is all there");
         assert!(matches!(check(1, 99), Err(StorageError::Corrupt { offset: 99, .. })));
         check(8, 99).expect("it was flushed");

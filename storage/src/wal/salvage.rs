@@ -33,7 +33,10 @@ pub(crate) fn replay_readable(
         replayed.sizes.insert(number, bytes.len() as u64);
     }
 
-    let saved = fs::read(position_file).ok().and_then(|bytes| position::decode(&bytes));
+    let saved = fs::read(position_file)
+        .ok()
+        .and_then(|bytes| position::POSITION.decode(&bytes))
+        .map(<(u64, u64)>::from);
     let (number, offset) = saved.filter(|(number, _)| *number >= first).unwrap_or((first, 0));
     let path = log_file_path(dir, number);
     if !path.exists() {

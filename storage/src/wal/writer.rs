@@ -26,13 +26,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::cipher::WalCipher;
 use super::pack::RecordPack;
-use super::position::PositionFile;
+use super::position::POSITION;
 use super::record::encode_mark;
 use super::replay::end_of;
 use super::{HEADER_BYTES, Header, ReplayResult, create_log_file, log_file_path, sync_dir};
 use crate::engine::failpoints::FailpointHook;
 use crate::engine::metrics::Metrics;
 use crate::error::StorageError;
+use crate::progress_file::ProgressFile;
 use crate::wal::log_position::LogPosition;
 
 /// How often the durable position is saved.
@@ -494,7 +495,7 @@ struct Writer {
     /// Records that were written after `offset` and are not synced.
     unsynced: UnsyncedGroup,
     tail: TailState,
-    position: PositionFile,
+    position: ProgressFile<2>,
     position_saved_at: Option<Instant>,
     /// Reused between groups.
     buffer: Vec<u8>,
@@ -519,7 +520,7 @@ impl Writer {
         let file = create_log_file(&shared.options.dir, Header { number, salt, previous_end, is_encrypted })?;
         let offset = HEADER_BYTES as u64;
         shared.sizes.lock().insert(number, offset);
-        let position = PositionFile::open(&shared.options.position)?;
+        let position = POSITION.open(&shared.options.position)?;
         let tail = TailState::Marked;
         let unsynced = UnsyncedGroup::default();
         Ok(Self {
@@ -685,7 +686,7 @@ impl Writer {
         self.shared.sizes.lock().insert(self.number, self.offset);
         if self.position_saved_at.is_none_or(|saved| saved.elapsed() >= SAVE_POSITION_EVERY) {
             self.position_saved_at = Some(Instant::now());
-            self.warn_on_error(self.position.save(self.number, self.offset));
+            self.warn_on_error(self.position.save([self.number, self.offset]));
         }
         Ok(())
     }
