@@ -579,6 +579,23 @@ mod tests {
     }
 
     #[test]
+    fn a_running_node_from_before_the_last_release_is_refused() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let node = peer_health(dir.path());
+        let other = NodeId::new("other").expect("valid");
+        let greet = |speaks| {
+            node.observe(&other, peer::Greeting { speaks, ..peer::Greeting::default() }, None);
+            node.check_peer_versions().map_err(|error| error.to_string())
+        };
+        assert_eq!(greet(OLDEST_VERSION), Ok(()));
+        let error = greet(OLDEST_VERSION - 1).expect_err("too old");
+        assert!(error.starts_with("other runs a release before 0.4.0") && error.contains("stop all nodes"));
+
+        node.record_down(&other);
+        node.check_peer_versions().expect("it has stopped");
+    }
+
+    #[test]
     fn missed_writes_are_recorded_once() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let node = peer_health(dir.path());
