@@ -21,6 +21,14 @@ jobs:
         run: |
           sudo apt-get update
           sudo apt-get install --yes --no-install-recommends g++ libclang-dev libssl-dev
+      - name: Keep the compiled RocksDB and librdkafka
+        uses: actions/cache@v4
+        with:
+          path: |
+            ~/.cache/saturn/rocksdb-*
+            ~/.cache/saturn/librdkafka-*
+          key: libraries-${{ runner.arch }}-${{ hashFiles('Cargo.lock', 'xtask/src/rocksdb.rs') }}
+          restore-keys: libraries-${{ runner.arch }}-
       - name: Run the tests that need no root
         run: make lint test test-models
 

@@ -286,7 +286,7 @@ mod tests {
 
     use super::*;
 
-    /// A write of 1,000 samples takes 0.8 ms of a core (`make excess`).
+    /// A write of 1,000 samples takes 0.8 ms of a core (`make faults NAME=excess`).
     const TWO_PERCENT_OF_A_WRITE: Duration = Duration::from_micros(16);
 
     #[test]

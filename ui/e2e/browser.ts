@@ -103,7 +103,7 @@ export async function newSession(
   };
 }
 
-/** Prints a latency, whose limit `make bench-latency` checks. */
+/** Prints a latency, whose limit `make bench NAME=latency` checks. */
 export function reportLatency(name: string, milliseconds: number): void {
   console.log(`latency of ${name}: ${milliseconds.toFixed(1)} ms`);
 }

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest';
 import { api, button, choose } from './actions';
 import { newSession } from './browser';
 
-/** `make hosts` sets the variable. Otherwise there are just more hosts than a variable loads, and than a page lists. */
+/** `make long NAME=hosts` sets the variable. Otherwise there are just more hosts than a variable loads, and than a page lists. */
 const IS_FULL_SIZE = Boolean(process.env.SATURN_TEST_FULL_SIZE);
 const HOSTS = IS_FULL_SIZE ? 100_000 : 6000;
 const AGENTS = IS_FULL_SIZE ? 100_000 : 205;

@@ -1,5 +1,5 @@
 //! Latencies that tests measure. A test only prints them, because they depend on the tests that run beside it.
-//! `make bench-latency` runs these tests alone, and has the limits.
+//! `make bench NAME=latency` runs these tests alone, and has the limits.
 
 use std::time::Duration;
 

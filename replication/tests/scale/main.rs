@@ -18,7 +18,7 @@ const WRITE_P99_MAX: Duration = Duration::from_millis(100);
 const QUERY_P99_MAX: Duration = Duration::from_millis(200);
 
 /// Runs a deployment while it is healthy, without a zone, and through a rolling restart.
-#[expect(clippy::print_stdout, reason = "`make scale` shows the outcomes")]
+#[expect(clippy::print_stdout, reason = "`make long NAME=scale` shows the outcomes")]
 async fn simulate(deployment: Deployment, period: Duration) -> [Outcome; 3] {
     let simulation = Simulation::new(deployment);
     let healthy = simulation.run(period).await;

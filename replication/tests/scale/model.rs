@@ -1,6 +1,6 @@
 //! The cost model: CPU time is a sum of unit costs, and memory and disk are proportional to series.
 
-/// CPU seconds of each unit of work, as `make scale` has fitted them (`docs/reference/benchmarks.md`).
+/// CPU seconds of each unit of work, as `make bench NAME=scale` has fitted them (`docs/reference/benchmarks.md`).
 pub(crate) const WRITE_REQUEST: f64 = 464e-6;
 pub(crate) const WRITE_CALL: f64 = 732e-6;
 pub(crate) const BATCH: f64 = 10.9e-6;
@@ -13,7 +13,7 @@ pub(crate) const READ_SHARD: f64 = 23.5e-6;
 
 pub(crate) const REPLICAS: usize = 3;
 pub(crate) const SAMPLES_PER_REQUEST: usize = 1000;
-/// `make bench-node` runs ten million series in 8 GiB.
+/// `make bench NAME=node` runs ten million series in 8 GiB.
 const SERIES_PER_GIB: f64 = 1e7 / 8.0;
 /// With the default retention (`docs/operate/retention.md`).
 const DISK_PER_SERIES: f64 = 600e3;

@@ -28,7 +28,7 @@ fn regressions() -> Vec<u64> {
 fn check(seed: u64) -> (Result<u64, String>, Coverage) {
     let first = run(seed, None, false);
     let is_repeatable = !seed.is_multiple_of(TWICE_EVERY) || run(seed, None, false).hash == first.hash;
-    let replay = format!("SATURN_SEED={seed} SATURN_TRACE=1 make simulate");
+    let replay = format!("SATURN_SEED={seed} SATURN_TRACE=1 make long NAME=simulate");
     let result = match first.violation {
         Some(text) => Err(format!("seed {seed}: {text}\nreplay it with: {replay}")),
         None if !is_repeatable => {

@@ -1,6 +1,6 @@
 //! `aggregation` benchmark: the cost of aggregating series and dropping them, compared with storing them.
 //!
-//! Run it with `make bench-aggregation`. Three nodes receive a counter from 100 pods in real time, twice. The second
+//! Run it with `make bench NAME=aggregation`. Three nodes receive a counter from 100 pods in real time, twice. The second
 //! time, a rule sums the pods at the same resolution.
 
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! `alerts` benchmark: the time from a sample to its notification on three nodes, first without queries and then while
 //! dashboards of the same tenant saturate the query path. The overload must not change readiness or shard leaders.
 //!
-//! Run it with `make bench-alerts`.
+//! Run it with `make bench NAME=alerts`.
 
 use std::time::{Duration, Instant};
 

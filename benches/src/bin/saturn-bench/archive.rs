@@ -1,7 +1,7 @@
 //! `archive` benchmark: the bytes that one late sample in an archived day costs, and the memory for rewriting that day.
 //! It measures a small day and one ten times as large.
 //!
-//! Run it with `make bench-archive`. It fails if a target is missed.
+//! Run it with `make bench NAME=archive`. It fails if a target is missed.
 
 use std::sync::Arc;
 use std::time::Duration;

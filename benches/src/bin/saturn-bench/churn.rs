@@ -1,5 +1,5 @@
 //! `churn` benchmark: memory usage under long-running series churn, as caused by pods. Run it with
-//! `make churn`.
+//! `make bench NAME=churn`.
 //!
 //! New series are created at a steady rate and live for two minutes. Once series are evicted from memory as
 //! fast as they are created, memory must stop growing; otherwise the command fails.

@@ -1,7 +1,7 @@
 //! `compare` benchmark: the cost of ingestion and queries, as a ratio to another build of Saturn.
 //!
 //! A machine's speed drifts by far more than most changes cost. So both builds stay running and take turns
-//! with the same requests, and each figure is the median ratio of such pairs. Run it with `make bench-compare`.
+//! with the same requests, and each figure is the median ratio of such pairs. Run it with `make bench NAME=compare`.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! `credentials` benchmark: CPU time that a node spends on authenticating a write, compared with the write
 //! itself.
 //!
-//! Run it with `make bench-credentials`. The authenticated writes are empty, so that only authentication
+//! Run it with `make bench NAME=credentials`. The authenticated writes are empty, so that only authentication
 //! differs. The credential types are measured in alternation, so that background load affects all of them
 //! equally.
 

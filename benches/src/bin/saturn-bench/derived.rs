@@ -1,6 +1,6 @@
 //! `derived` benchmark: the CPU time of SLOs and aggregates, compared with another build, and that of recomputing them.
 //!
-//! Run it with `make bench-derived`. Both clusters run at the same time, and mostly wait.
+//! Run it with `make bench NAME=derived`. Both clusters run at the same time, and mostly wait.
 
 use std::fmt::Write as _;
 use std::ops::Range;

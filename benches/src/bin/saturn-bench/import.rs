@@ -1,6 +1,6 @@
 //! `import` benchmark: CPU time of importing blocks into three replicas, including their compaction, and the memory of the client.
 //!
-//! Run it with `make bench-import OLD=DIRECTORY`. Both builds must have the same profile.
+//! Run it with `make bench NAME=import OLD=DIRECTORY`. Both builds must have the same profile.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

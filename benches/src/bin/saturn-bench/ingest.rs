@@ -1,7 +1,7 @@
 //! `ingest` benchmark: samples per second, CPU seconds per million samples and bytes per sample, for one and
 //! three Saturn nodes and for peers under the same load.
 //!
-//! Run it with `make bench-ingest`. It starts the binaries in `SATURN_BIN_DIR`, which should be release
+//! Run it with `make bench NAME=ingest`. It starts the binaries in `SATURN_BIN_DIR`, which should be release
 //! builds, and prints the table for `docs/reference/benchmarks.md`. The load generator is not measured, but it shares
 //! the machine.
 

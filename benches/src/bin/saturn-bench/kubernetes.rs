@@ -1,6 +1,6 @@
 //! `kubernetes` benchmark: the queries of Kubernetes dashboards and rules over the reference workload.
 //!
-//! Run it with `make bench-kubernetes`. It prints all its tables, and then fails if a limit was exceeded.
+//! Run it with `make bench NAME=kubernetes`. It prints all its tables, and then fails if a limit was exceeded.
 
 mod costs;
 mod requests;

@@ -1,6 +1,6 @@
 //! `labels` benchmark: lists the values of a label over many days in which all series are replaced every hour.
 //!
-//! Run it with `make bench-labels`. It fails if the listing takes more than 200 ms.
+//! Run it with `make bench NAME=labels`. It fails if the listing takes more than 200 ms.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! `latency` benchmark: runs the black-box tests that report a latency, one at a time, and checks the limits.
 //!
-//! Run it with `make bench-latency`. The tests need failpoints, so this measures the test build.
+//! Run it with `make bench NAME=latency`. The tests need failpoints, so this measures the test build.
 
 use std::process::Command;
 

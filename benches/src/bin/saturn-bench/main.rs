@@ -1,5 +1,5 @@
 //! `saturn-bench`: all benchmarks as subcommands of one binary, which links faster than one binary each.
-//! `make help-all` lists the corresponding make targets.
+//! `make bench NAME=help` lists them.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "a command line tool talks to its terminal")]
 

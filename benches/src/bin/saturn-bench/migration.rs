@@ -1,6 +1,6 @@
 //! `migration` benchmark: the repeated work of a resumed import, and the latency of live writes meanwhile.
 //!
-//! Run it with `make bench-migration`.
+//! Run it with `make bench NAME=migration`.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! `namespaces` benchmark: CPU time of a tenant for each namespace, compared with one tenant for all.
 //!
-//! Run it with `make bench-namespaces`. One Prometheus 3 with default queues scrapes the reference workload, and sends
+//! Run it with `make bench NAME=namespaces`. One Prometheus 3 with default queues scrapes the reference workload, and sends
 //! each sample to two clusters, so that both are measured at the same time.
 
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! `node` benchmark: one node with very many series takes steady writes through flushes and compactions, answers a
 //! selective query, and restarts after SIGKILL. A run with a tenth of the series gives the baseline for the CPU time.
 //!
-//! Run it with `make bench-node`. It prints the table for `docs/reference/benchmarks.md`, and fails if a target is
+//! Run it with `make bench NAME=node`. It prints the table for `docs/reference/benchmarks.md`, and fails if a target is
 //! missed.
 
 use std::time::{Duration, Instant};

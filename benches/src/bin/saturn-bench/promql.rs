@@ -4,7 +4,7 @@
 //! For comparison, it shows the time that Debian's Prometheus reports for the same queries over the same data
 //! (`evalTotalTime` with `stats=all`).
 //!
-//! Run it with `make bench-promql`. The data is 1,000 series over one hour, with a sample every 15 s; the
+//! Run it with `make bench NAME=promql`. The data is 1,000 series over one hour, with a sample every 15 s; the
 //! query step is 30 s. A sample counts once, regardless of how many windows contain it. Prometheus reads its
 //! head and decodes chunks during evaluation, whereas Saturn's evaluator is given decoded columns.
 use std::sync::Arc;

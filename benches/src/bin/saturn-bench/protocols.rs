@@ -1,7 +1,7 @@
 //! `senders` benchmark: a node's CPU time per sample for each ingestion protocol, compared with remote-write
 //! 1.0.
 //!
-//! Run it with `make bench-senders`. It starts the binaries in `SATURN_BIN_DIR`, which should be release
+//! Run it with `make bench NAME=senders`. It starts the binaries in `SATURN_BIN_DIR`, which should be release
 //! builds. The protocols are measured in alternation, and the median of each protocol's turns is reported.
 
 use anyhow::{Result, ensure};

@@ -1,7 +1,7 @@
 //! `queries` benchmark: latency and CPU time of dashboard queries and of label and series listings, for one
 //! and three Saturn nodes and for peers with the same data.
 //!
-//! Run it with `make bench-queries`. It starts the binaries in `SATURN_BIN_DIR`, which should be release
+//! Run it with `make bench NAME=queries`. It starts the binaries in `SATURN_BIN_DIR`, which should be release
 //! builds, and prints the table for `docs/reference/benchmarks.md`.
 
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! `regions` benchmark: the cost of a standby, and the latency of queries across regions.
 //!
-//! Run it with `make bench-regions`. Two regions of three nodes have 100 ms of round-trip delay between them, and one
+//! Run it with `make bench NAME=regions`. Two regions of three nodes have 100 ms of round-trip delay between them, and one
 //! core each. The load generator shares the core of the standby, and has priority over it. The standby stores its data
 //! in memory, because regions do not share a disk.
 

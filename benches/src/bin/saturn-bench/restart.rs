@@ -1,6 +1,6 @@
 //! `restart` benchmark: the time until one node is ready after a clean stop and after a crash, compared with another build.
 //!
-//! Run it with `make bench-restart OLD=path/to/saturn`. Both builds must have the same profile.
+//! Run it with `make bench NAME=restart OLD=path/to/saturn`. Both builds must have the same profile.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

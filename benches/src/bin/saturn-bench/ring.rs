@@ -1,7 +1,7 @@
 //! `ring` benchmark for three nodes with many shards: idle resource usage, leader failover time under write
 //! load after a node is killed, and the duration of a deletion across all shards under the same load.
 //!
-//! Run it with `make bench-ring`.
+//! Run it with `make bench NAME=ring`.
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

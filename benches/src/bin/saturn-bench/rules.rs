@@ -2,7 +2,7 @@
 //! Saturn nodes and on one Prometheus.
 //!
 //! Both receive the same samples at the same times, first without the rules and then with them. The
-//! difference is reported. Run it with `make bench-rules`.
+//! difference is reported. Run it with `make bench NAME=rules`.
 use std::fmt::Write as _;
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! `scale` benchmark: the cost of writes and small queries as the cluster grows, with all nodes on one machine.
 //!
-//! Run it with `make scale`. One node receives all writes. CPU times are those of all nodes together, less what they
+//! Run it with `make bench NAME=scale`. One node receives all writes. CPU times are those of all nodes together, less what they
 //! use when idle. The unit costs are fitted on the clusters of up to 12 nodes, and must predict the larger ones.
 
 use std::collections::{BTreeMap, BTreeSet};

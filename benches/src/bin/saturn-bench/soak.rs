@@ -2,7 +2,7 @@
 //! deletions, queries and compactions. Every query result is compared with a model, and memory usage is
 //! tracked.
 //!
-//! Run it with `make soak`. Data time runs faster than wall-clock time: each round over all series advances
+//! Run it with `make bench NAME=soak`. Data time runs faster than wall-clock time: each round over all series advances
 //! it by 15 s. A sample's value is a function of its series and timestamp, so the model needs no memory.
 
 mod health;

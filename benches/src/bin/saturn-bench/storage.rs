@@ -1,7 +1,7 @@
 //! `storage` benchmarks: CPU, disk and memory cost of samples, compared with peers that receive the same
 //! requests in the same run.
 //!
-//! Run them with `make bench-storage`. `record` saves real data to a file; `disk` measures the disk usage of
+//! Run them with `make bench NAME=storage`. `record` saves real data to a file; `disk` measures the disk usage of
 //! data sets; `million` uses a million series; `engine` runs the storage engine in this process, and
 //! `backfill` does so with old samples. The output is the tables for `docs/reference/benchmarks.md`.
 use std::path::{Path, PathBuf};

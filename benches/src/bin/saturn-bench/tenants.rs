@@ -1,6 +1,6 @@
 //! `tenants` benchmark: three nodes with many tenants, API keys and agents.
 //!
-//! Run it with `make bench-tenants`. It fails if the 99th percentile of heartbeats exceeds 100 ms.
+//! Run it with `make bench NAME=tenants`. It fails if the 99th percentile of heartbeats exceeds 100 ms.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,6 +1,6 @@
 //! `traffic` benchmark: the bytes that three replicas exchange for each sample, compared with another build.
 //!
-//! Run it with `make bench-traffic`. It needs `ss` from iproute2.
+//! Run it with `make bench NAME=traffic`. It needs `ss` from iproute2.
 
 use std::path::PathBuf;
 use std::process::Command;

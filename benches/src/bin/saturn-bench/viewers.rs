@@ -4,7 +4,7 @@
 //! Each viewer opens a dashboard of the last hour on one of the nodes and refreshes it, six panels at a time,
 //! as browsers do. Like Grafana, it aligns the query range to multiples of the step.
 //!
-//! Run it with `make bench-viewers`.
+//! Run it with `make bench NAME=viewers`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

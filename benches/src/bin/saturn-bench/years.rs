@@ -1,7 +1,7 @@
 //! `years` benchmark: latency of dashboards over 30 days, 90 days and a year, compared with VictoriaMetrics
 //! holding the same data.
 //!
-//! Run it with `make bench-years`. It starts the binaries in `SATURN_BIN_DIR`, which should be release
+//! Run it with `make bench NAME=years`. It starts the binaries in `SATURN_BIN_DIR`, which should be release
 //! builds, writes a year of samples into each system, and prints the table for `docs/reference/benchmarks.md`.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! `make archive-faults`: measures an archive that is slow and then unavailable, and a restore from it.
+//! `make faults NAME=archive`: measures an archive that is slow and then unavailable, and a restore from it.
 //! Writes its table to `docs/reference/fault-tests.md`.
 
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! `make drill`: runs the release drill, and prints a line for each step.
+//! `make faults NAME=drill`: runs the release drill, and prints a line for each step.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `make excess`: measures a node that is offered ten times its peak load, the effect on its other tenants,
+//! `make faults NAME=excess`: measures a node that is offered ten times its peak load, the effect on its other tenants,
 //! and a node on which each sample creates a new series. Writes its tables to `docs/reference/fault-tests.md`.
 
 use std::path::Path;

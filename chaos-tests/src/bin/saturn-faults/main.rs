@@ -1,4 +1,4 @@
-//! `saturn-faults`: the long fault runs in one program, which links faster than one program each. `make help-all` lists their targets.
+//! `saturn-faults`: the long fault runs in one program, which links faster than one program each. `make help` lists their targets.
 
 #![expect(clippy::print_stdout, reason = "a command line tool talks to its terminal")]
 

@@ -1,4 +1,4 @@
-//! `make overload`: measures the impact of misbehaving clients on a node and on a well-behaved client. Writes
+//! `make faults NAME=overload`: measures the impact of misbehaving clients on a node and on a well-behaved client. Writes
 //! its table to `docs/reference/fault-tests.md`.
 
 use std::path::Path;

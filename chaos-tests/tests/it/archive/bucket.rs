@@ -1,4 +1,4 @@
-//! Test bucket for the archive: a local directory, or a SeaweedFS bucket under `make archive-s3`.
+//! Test bucket for the archive: a local directory, or a SeaweedFS bucket under `make long NAME=archive-s3`.
 
 use std::collections::BTreeMap;
 use std::path::Path;

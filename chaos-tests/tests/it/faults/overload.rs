@@ -1,5 +1,5 @@
 //! Tests overload: a node rejects abusive clients, survives and serves the other clients. Includes a short
-//! version of `make overload`, and a cluster in which all nodes are overloaded.
+//! version of `make faults NAME=overload`, and a cluster in which all nodes are overloaded.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};

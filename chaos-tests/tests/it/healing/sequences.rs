@@ -1,7 +1,7 @@
 //! Seeded sequences of damage, snapshots, moves, deletions, restores and failbacks. No result may be wrong without a
 //! warning, no deleted sample may return, and the cluster must heal without a command.
 //!
-//! `SATURN_SEEDS` sets the number of sequences (`make healing` runs 200), and `SATURN_SEED` the first seed.
+//! `SATURN_SEEDS` sets the number of sequences (`make long NAME=healing` runs 200), and `SATURN_SEED` the first seed.
 
 use std::time::Duration;
 

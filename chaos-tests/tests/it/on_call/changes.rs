@@ -1,6 +1,6 @@
 //! "What changed?" on seeded incidents among 1,000 pods.
 //!
-//! `SATURN_SEEDS` sets the number of incidents, and of periods without one (`make incidents` runs 50), and `SATURN_SEED`
+//! `SATURN_SEEDS` sets the number of incidents, and of periods without one (`make long NAME=incidents` runs 50), and `SATURN_SEED`
 //! the first seed. The thresholds of the analysis were chosen with seeds below 1000.
 
 use std::time::Instant;

@@ -1,7 +1,7 @@
 //! Seeded runs of the reference workload with backlogs, scrape gaps, edits, restarts, kills and added shards. Once all
 //! samples have arrived, error budgets and aggregates must equal a calculation from the samples that were sent.
 //!
-//! `SATURN_SEEDS` sets the number of runs (`make recomputation` has 20), and `SATURN_SEED` the first seed. With an even
+//! `SATURN_SEEDS` sets the number of runs (`make long NAME=recomputation` has 20), and `SATURN_SEED` the first seed. With an even
 //! seed, the aggregation rules keep their input. With an odd seed they retain it, and the SLOs read their outputs.
 
 use std::collections::BTreeSet;

@@ -35,7 +35,7 @@ def before_call(context, case, kwargs):
 "#;
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// The number of random requests for each operation. With `make openapi`, it is larger, and aliases are included.
+/// The number of random requests for each operation. With `make long NAME=openapi`, it is larger, and aliases are included.
 fn examples() -> Option<String> {
     std::env::var("SATURN_TEST_EXAMPLES").ok()
 }

@@ -2,7 +2,7 @@
 //! them repeated during recovery. After each cut the engine must open, with no acknowledged sample lost, no
 //! value wrong and no deletion undone.
 //!
-//! `SATURN_CUTS` sets the number of cuts (`make power-cuts` does 200), and `SATURN_SEED` reproduces a run.
+//! `SATURN_CUTS` sets the number of cuts (`make long NAME=power-cuts` does 200), and `SATURN_SEED` reproduces a run.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader};

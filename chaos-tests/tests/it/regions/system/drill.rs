@@ -1,7 +1,7 @@
 //! A disaster drill on the reference deployment: two regions with different numbers of shards, archives and 100 ms of delay.
 //! Senders keep the key that they got in the home region. After seeded events, both regions must equal an oracle.
 //!
-//! `SATURN_SEED` selects the seed, and `SATURN_STEPS` the number of events (`make region-drill`).
+//! `SATURN_SEED` selects the seed, and `SATURN_STEPS` the number of events (`make long NAME=region-drill`).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
