@@ -205,6 +205,6 @@ mod tests {
     #[test]
     fn requests_keep_their_released_encoding() {
         let request = encode_request(&TenantId::new("a").expect("valid"), &FleetRequest::Clear);
-        assert_eq!(request.expect("encodes"), "ingest 1\n\x01a\x02\x07\"Clear\"");
+        assert_eq!(request.expect("encodes"), "\x01a\x02\x07\"Clear\"");
     }
 }

@@ -89,7 +89,7 @@ mod tests {
     fn an_entry_that_disappears_fails_the_test() {
         check(
             "saturnctl",
-            read("saturnctl").into_iter().filter(|entry| entry != "saturnctl ring join --force"),
+            read("saturnctl").into_iter().filter(|entry| entry != "saturnctl ring join --wait"),
         );
     }
 }
