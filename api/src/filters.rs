@@ -3,9 +3,7 @@
 //!
 //! An endpoint either applies them or rejects the request. Rejecting is the default: see [`Filtering`].
 
-use axum::extract::{Request, State};
-use axum::middleware::Next;
-use axum::response::Response;
+use axum::extract::Request;
 use saturn_formats::decoders::isolation::{
     self, EXTRA_FILTERS, EXTRA_LABEL, IsolationError, LABEL_POLICY_HEADER,
 };
@@ -30,18 +28,14 @@ pub enum Filtering {
 }
 
 impl Filtering {
-    /// Middleware that rejects the isolation parameters and headers that the routes cannot apply.
-    pub(crate) async fn enforce(
-        State((filtering, permission)): State<(Self, Permission)>,
-        mut request: Request,
-        next: Next,
-    ) -> Result<Response, ApiError> {
+    /// Rejects the isolation parameters and headers that the routes cannot apply.
+    pub(crate) fn enforce(self, permission: Permission, request: &mut Request) -> Result<(), ApiError> {
         let is_read = permission == Permission::Tenant(AccessScope::Read);
-        let applies_policy = is_read && filtering == Self::Applied;
+        let applies_policy = is_read && self == Self::Applied;
         isolation::check_headers(|name| {
             !(applies_policy && name == LABEL_POLICY_HEADER) && request.headers().contains_key(name)
         })?;
-        if let Some(filters) = is_read.then(|| access_filters(&request)).transpose()?.flatten() {
+        if let Some(filters) = is_read.then(|| access_filters(request)).transpose()?.flatten() {
             if !applies_policy {
                 return Err(ApiError::forbidden(
                     "permission denied: these credentials are restricted to some series, which this endpoint \
@@ -50,12 +44,12 @@ impl Filtering {
             }
             request.extensions_mut().insert(filters);
         }
-        if filtering == Self::Rejected {
+        if self == Self::Rejected {
             let query = request.uri().query().unwrap_or_default();
             isolation::reject_filters(form_urlencoded::parse(query.as_bytes()).map(|(name, _)| name))?;
-            request.extensions_mut().insert(filtering);
+            request.extensions_mut().insert(self);
         }
-        Ok(next.run(request).await)
+        Ok(())
     }
 }
 

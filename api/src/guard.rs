@@ -1,14 +1,13 @@
-//! The middleware that authenticates a request, resolves its tenants, and records it in the audit log.
+//! The step that authenticates a request, resolves its tenants, and records it in the audit log.
 
 mod denied_writes;
 
 use std::sync::Arc;
 
 use axum::body::Body;
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::header::WWW_AUTHENTICATE;
 use axum::http::request::Parts;
-use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use saturn_model::{TenantSelector, shorten_message};
 use saturn_proto::audit::AuditEntry;
@@ -25,8 +24,7 @@ use crate::error::ApiError;
 use crate::form::FormUsed;
 use crate::limits::Limiter;
 
-/// The state of these layers for one group of routes.
-#[derive(Clone)]
+/// The settings of this step for one group of routes.
 pub(crate) struct Guard {
     pub(crate) authenticator: Arc<Authenticator>,
     pub(crate) limiter: Arc<Limiter>,
@@ -34,93 +32,86 @@ pub(crate) struct Guard {
     pub(crate) admits_suspended: bool,
 }
 
-/// The outcome of [`authenticate`], which [`resolve_tenants`] takes from the request's extensions.
-#[derive(Clone)]
-struct Authorization {
-    identity: Identity,
-    grant: Grant,
-}
-
-/// Identifies the caller, and rejects the request if the caller lacks the permission.
-pub(crate) async fn authenticate(State(guard): State<Guard>, request: Request, next: Next) -> Response {
-    let (mut parts, body) = request.into_parts();
-    let (identity, error) = match guard.authenticator.authenticate(&parts, guard.permission).await {
-        Err(error) => (None, error),
-        Ok(identity) => match guard.authorize(&identity.0, &parts).await {
-            Err(error) => (Some(identity), error),
-            Ok(grant) => {
-                parts.extensions.insert(Authorization { identity, grant });
-                return next.run(Request::from_parts(parts, body)).await;
-            }
-        },
-    };
-
-    guard.authenticator.count_unverified(guard.permission, &error);
-    guard.record_denied(&mut parts, identity.as_ref(), &error).await;
-    guard.denial(&parts, error)
-}
-
-/// Adds the caller and the tenants to the request, for the extractors of the handlers.
-pub(crate) async fn resolve_tenants(
-    State(guard): State<Guard>,
-    request: Request,
-    next: Next,
-) -> Result<Response, ApiError> {
-    let (mut parts, body) = request.into_parts();
-    let Authorization { identity, grant } =
-        parts.extensions.remove().expect("the authentication layer comes first");
-    if !matches!(guard.permission, Permission::AnyTenant(_)) {
-        let tenants = guard.tenants(&mut parts, &identity, &grant).await;
-        let tenants = tenants.map(|tenants| _ = parts.extensions.insert(tenants));
-        // The handler responds to a tenant that it cannot use, in the format of its protocol.
-        if guard.permission.is_write()
-            && let Err(error) = tenants.clone().and_then(|()| Tenant::of(&parts))
-        {
-            guard.record_denied(&mut parts, Some(&identity), &error).await;
-        }
-        tenants?;
-    }
-
-    parts.extensions.insert(identity.0);
-    Ok(next.run(Request::from_parts(parts, body)).await)
-}
-
-/// Records requests that change something in the audit log, with their outcome.
-pub(crate) async fn audit(State(guard): State<Guard>, request: Request, next: Next) -> Response {
-    if request.method().is_safe() {
-        return next.run(request).await;
-    }
-    let (mut parts, body) = request.into_parts();
-    // The metering layer has read the body already, within its limit.
-    let form = match axum::body::to_bytes(body, usize::MAX).await {
-        Ok(form) => form,
-        Err(error) => {
-            return ApiError::bad_data(format!("cannot read the parameters: {error}")).into_response();
-        }
-    };
-    let (uri, form_used) = (parts.uri.clone(), FormUsed::default());
-    parts.extensions.insert(form_used.clone());
-    let tenants = parts.extensions.get().filter(|_| matches!(guard.permission, Permission::Tenant(_)));
-    let mut entry = AuditEntry {
-        who: parts.extensions.get().map(|caller: &Caller| caller.name.clone()).unwrap_or_default(),
-        from: client_address(&parts),
-        what: format!("{} {}", parts.method, parts.uri.path()),
-        tenant: tenants.map(ResolvedTenants::names).unwrap_or_default(),
-        ..AuditEntry::default()
-    };
-    let response = next.run(Request::from_parts(parts, Body::from(form.clone()))).await;
-    // Documents have a version history that names their authors.
-    let in_body = form_urlencoded::parse(if form_used.get() { &form } else { b"" });
-    let parameters = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).chain(in_body);
-    entry.with = shorten_message(
-        parameters.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" "),
-    );
-    entry.status = response.status().as_u16();
-    guard.authenticator.audit.record(entry).await;
-    response
-}
-
 impl Guard {
+    /// Adds the caller and the tenants to a request, for the extractors of the handlers. Rejects it if the caller lacks
+    /// the permission.
+    pub(crate) async fn admit(&self, parts: &mut Parts) -> Result<(), Response> {
+        let (identity, error) = match self.authenticator.authenticate(parts, self.permission).await {
+            Err(error) => (None, error),
+            Ok(identity) => match self.authorize(&identity.0, parts).await {
+                Err(error) => (Some(identity), error),
+                Ok(grant) => {
+                    return self
+                        .resolve_tenants(parts, identity, &grant)
+                        .await
+                        .map_err(ApiError::into_response);
+                }
+            },
+        };
+
+        self.authenticator.count_unverified(self.permission, &error);
+        Box::pin(self.record_denied(parts, identity.as_ref(), &error)).await;
+        Err(self.denial(parts, error))
+    }
+
+    async fn resolve_tenants(
+        &self,
+        parts: &mut Parts,
+        identity: Identity,
+        grant: &Grant,
+    ) -> Result<(), ApiError> {
+        if !matches!(self.permission, Permission::AnyTenant(_)) {
+            let tenants = self.tenants(parts, &identity, grant).await;
+            let tenants = tenants.map(|tenants| _ = parts.extensions.insert(tenants));
+            // The handler responds to a tenant that it cannot use, in the format of its protocol.
+            if self.permission.is_write()
+                && let Err(error) = tenants.clone().and_then(|()| Tenant::of(parts))
+            {
+                Box::pin(self.record_denied(parts, Some(&identity), &error)).await;
+            }
+            tenants?;
+        }
+
+        parts.extensions.insert(identity.0);
+        Ok(())
+    }
+
+    /// Records a request in the audit log, with its outcome.
+    pub(crate) async fn audit<F: Future<Output = Response>>(
+        &self,
+        request: Request,
+        next: impl FnOnce(Request) -> F,
+    ) -> Response {
+        let (mut parts, body) = request.into_parts();
+        // The metering has read the body already, within its limit.
+        let form = match axum::body::to_bytes(body, usize::MAX).await {
+            Ok(form) => form,
+            Err(error) => {
+                return ApiError::bad_data(format!("cannot read the parameters: {error}")).into_response();
+            }
+        };
+        let (uri, form_used) = (parts.uri.clone(), FormUsed::default());
+        parts.extensions.insert(form_used.clone());
+        let tenants = parts.extensions.get().filter(|_| matches!(self.permission, Permission::Tenant(_)));
+        let mut entry = AuditEntry {
+            who: parts.extensions.get().map(|caller: &Caller| caller.name.clone()).unwrap_or_default(),
+            from: client_address(&parts),
+            what: format!("{} {}", parts.method, parts.uri.path()),
+            tenant: tenants.map(ResolvedTenants::names).unwrap_or_default(),
+            ..AuditEntry::default()
+        };
+        let response = next(Request::from_parts(parts, Body::from(form.clone()))).await;
+        // Documents have a version history that names their authors.
+        let in_body = form_urlencoded::parse(if form_used.get() { &form } else { b"" });
+        let parameters = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).chain(in_body);
+        entry.with = shorten_message(
+            parameters.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" "),
+        );
+        entry.status = response.status().as_u16();
+        self.authenticator.audit.record(entry).await;
+        response
+    }
+
     async fn authorize(&self, caller: &Caller, parts: &Parts) -> Result<Grant, ApiError> {
         let grant = caller.check(self.permission);
         if grant.is_err() && self.permission.is_write() {

@@ -1,18 +1,17 @@
-//! The layer that bounds a request: it reads the body within a size limit, and runs the handler with a work
+//! The step that bounds a request: it reads the body within a size limit, and runs the handler with a work
 //! budget, off the async threads unless the request is certain to be cheap.
 
 use std::sync::{Arc, LazyLock};
 
 use axum::body::Body;
-use axum::extract::{Request, State};
+use axum::extract::{DefaultBodyLimit, Request};
 use axum::http::request::Parts;
-use axum::middleware::Next;
 use axum::response::Response;
 use futures::StreamExt as _;
 use saturn_cluster::NodeState;
 use saturn_formats::decoders::isolation::LABEL_POLICY_HEADER;
 use saturn_model::work::{self, WorkBudget};
-use saturn_model::{Limits, TenantId};
+use saturn_model::{Limits, TenantId, is_simple_regex};
 
 use crate::auth::tenant::ResolvedTenants;
 use crate::body::{BodyError, read_body};
@@ -27,8 +26,7 @@ const SIMPLE_REGEXES_MAX: usize = 16;
 /// The account of requests that have no tenant.
 static NO_TENANT: LazyLock<TenantId> = LazyLock::new(|| TenantId::new("(cluster)").expect("a valid name"));
 
-/// The settings of the layer for one group of routes.
-#[derive(Clone)]
+/// The settings of this step for one group of routes.
 pub(crate) struct Metering {
     pub(crate) pool: WorkPool,
     pub(crate) state: NodeState,
@@ -42,36 +40,37 @@ pub(crate) struct Metering {
 }
 
 impl Metering {
-    pub(crate) async fn apply(
-        State(this): State<Self>,
-        request: Request,
-        next: Next,
+    pub(crate) async fn apply<F: Future<Output = Response> + Send + 'static>(
+        &self,
+        (parts, body): (Parts, Body),
+        next: impl FnOnce(Request) -> F,
     ) -> Result<Response, ApiError> {
-        let (parts, body) = request.into_parts();
-        let tenants = parts.extensions.get::<ResolvedTenants>().filter(|_| this.is_of_tenant);
+        let tenants = parts.extensions.get::<ResolvedTenants>().filter(|_| self.is_of_tenant);
         // With several tenants, the first one pays.
         let (tenant, limits) = match tenants.and_then(|tenants| tenants.iter().next()) {
             Some(tenant) => (tenant.id.clone(), tenant.limits.work()),
             None => (NO_TENANT.clone(), Limits::default().work()),
         };
-        let (body, arrived) = match read_body(body, this.body_bytes_max, &this.pool.share(&tenant)).await {
-            Err(error @ BodyError::TooLarge { .. }) if this.is_administration || has_form(&parts.headers) => {
+        let (body, arrived) = match read_body(body, self.body_bytes_max, &self.pool.share(&tenant)).await {
+            Err(error @ BodyError::TooLarge { .. }) if self.is_administration || has_form(&parts.headers) => {
                 return Err(ApiError::bad_data(error.to_string()));
             }
             read => read?,
         };
-        let budget = this.pool.budget(&tenant, limits);
+        let budget = self.pool.budget(&tenant, limits);
         drop(arrived);
         // An extractor makes a copy.
         budget.enter(|| work::reserve_bytes(2 * body.len()))?;
-        let is_inline = this.is_light && is_simple_request(&parts, &body);
-        let handling = Arc::clone(&budget).scope(next.run(Request::from_parts(parts, Body::from(body))));
-        let response = if is_inline { handling.await } else { this.pool.run(&tenant, handling).await };
+        let is_inline = self.is_light && is_simple_request(&parts, &body);
+        let mut request = Request::from_parts(parts, Body::from(body));
+        DefaultBodyLimit::disable().apply(&mut request);
+        let handling = Box::pin(Arc::clone(&budget).scope(next(request)));
+        let response = if is_inline { handling.await } else { self.pool.run(&tenant, handling).await };
         match budget.exceeded() {
             None => Ok(holding(response, budget)),
             Some(error) => {
                 if let Some(setting) = error.setting() {
-                    this.state.record_blocked(setting, &format!("requests of tenant {tenant}"));
+                    self.state.record_blocked(setting, &format!("requests of tenant {tenant}"));
                 }
                 Err(error.into())
             }
@@ -90,10 +89,13 @@ fn holding(response: Response, budget: Arc<WorkBudget>) -> Response {
 fn is_simple_request(parts: &Parts, body: &[u8]) -> bool {
     let query = parts.uri.query().unwrap_or_default().as_bytes();
     let pairs = form_urlencoded::parse(query).chain(form_urlencoded::parse(body));
+    let may_have_regex = |form: &[u8]| {
+        form.contains(&b'~') || form.array_windows().any(|code| matches!(code, b"%7E" | b"%7e"))
+    };
     query.len() + body.len() <= SIMPLE_BYTES_MAX
         && (body.is_empty() || has_form(&parts.headers))
         && !parts.headers.contains_key(LABEL_POLICY_HEADER)
-        && is_simple(pairs.map(|(_, value)| value))
+        && (!may_have_regex(query) && !may_have_regex(body) || is_simple(pairs.map(|(_, value)| value)))
 }
 
 /// Whether PromQL in these parameters is certain to be parsed and compiled within a few milliseconds. That
@@ -112,20 +114,11 @@ pub fn is_simple(values: impl Iterator<Item = impl AsRef<str>>) -> bool {
     bytes <= SIMPLE_BYTES_MAX
 }
 
-/// Whether the text begins with a quoted pattern that has no classes, counts or flags, so that the size of
-/// its automaton is proportional to its length.
+/// Whether the text begins with a quoted [simple pattern](is_simple_regex). Any other escape than that of a backslash
+/// leaves one that is not simple.
 fn starts_with_simple_regex(text: &str) -> bool {
-    let Some(mut rest) = text.trim_start().strip_prefix('"') else { return false };
-    loop {
-        rest = rest.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || "_-.:/|()*+,@= ^$".contains(c));
-        match rest
-            .strip_prefix(r"\\")
-            .and_then(|escaped| escaped.strip_prefix(['.', '-', '/', '(', ')', '+']))
-        {
-            Some(after) => rest = after,
-            None => return rest.starts_with('"'),
-        }
-    }
+    let quoted = text.trim_start().strip_prefix('"').and_then(|rest| rest.split_once('"'));
+    quoted.is_some_and(|(pattern, _)| is_simple_regex(&pattern.replace(r"\\", r"\")))
 }
 
 #[cfg(test)]
@@ -134,7 +127,7 @@ mod tests {
 
     #[test]
     fn only_plain_regular_expressions_are_simple() {
-        for query in ["rate(up[5m])", r#"up{a=~"5..",b!~"(x\\.y:9100|z)"}[5m]"#] {
+        for query in ["rate(up[5m])", r#"up{a=~"5[0-4].?",b!~"(x\\.y:9100|z)"}[5m]"#] {
             assert!(is_simple([query].iter()), "{query}");
         }
         for query in [

@@ -1,21 +1,20 @@
-//! The request pipeline: the `tower` layers that every request passes before its handler, in their order.
+//! The request pipeline: groups of routes, and the steps that their requests pass before the handler.
 //!
 //! Two limits apply inside the handlers instead. Writes call the [`Limiter`] and their admission queue
 //! themselves, because each protocol has its own error format, and Kafka and socket sources share that path.
 //! The query frontend applies the query timeout, because it also covers rule evaluations.
 
+mod steps;
+
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::Uri;
-use axum::middleware::{Next, from_fn, from_fn_with_state};
-use axum::response::Response;
+use axum::middleware::from_fn_with_state;
 use saturn_ring::AccessScope;
-use tower::ServiceBuilder;
 
+use self::steps::Steps;
 use crate::auth::authenticator::Authenticator;
-use crate::auth::caller::Caller;
 use crate::auth::permission::Permission;
 use crate::auth::tenant::Tenants;
 use crate::auth::{command_line, sign_in, whoami};
@@ -23,13 +22,12 @@ use crate::endpoint::{Endpoint, TEXT};
 use crate::error::ApiError;
 use crate::filters::Filtering;
 use crate::form::FORM_BYTES_MAX;
-use crate::guard::{self, Guard};
-use crate::limits::token_bucket::Resource;
-use crate::limits::{Charge, Limiter};
+use crate::guard::Guard;
+use crate::limits::Limiter;
 use crate::metering::Metering;
 use crate::parameters::text;
 use crate::routes::Routes;
-use crate::sampling::{self, Sampling};
+use crate::sampling::Sampling;
 use crate::work_pool::WorkPool;
 
 /// The prefixes below which every route of the API also exists.
@@ -57,10 +55,10 @@ pub enum AdminApi {
     Disabled,
 }
 
-/// Routes that need the same permission and the same layers.
+/// Routes that need the same permission and the same steps.
 pub struct RouteGroup {
     pub(crate) permission: Permission,
-    /// The routes, without any layer of the pipeline.
+    /// The routes, without any step of the pipeline.
     pub(crate) routes: Routes,
     filtering: Filtering,
     pub(crate) is_root_only: bool,
@@ -155,32 +153,34 @@ impl Pipeline {
     /// Builds the router of the HTTP listener. One in `traced_one_in` requests is traced without asking for it.
     pub fn router(&self, groups: Vec<RouteGroup>, traced_one_in: u64) -> Router {
         let (mut root, mut api) = (Router::new(), Router::new());
+        let sampling = Arc::new(Sampling::new(traced_one_in));
+        let with_steps = |group| self.with_steps(group, Some(Arc::clone(&sampling)));
         for group in groups {
             if group.is_root_only {
-                root = root.merge(self.with_layers(group));
+                root = root.merge(with_steps(group));
             } else {
-                let (prefixes, routes) = (account_prefixes(group.permission), self.with_layers(group));
+                let (prefixes, routes) = (account_prefixes(group.permission), with_steps(group));
                 root = prefixes.iter().fold(root, |root, prefix| root.nest(prefix, routes.clone()));
                 api = api.merge(routes);
             }
         }
         let router = PREFIXES.iter().fold(root, |router, prefix| router.nest(prefix, api.clone())).merge(api);
-        let sampling = Arc::new(Sampling::new(traced_one_in));
-        router.fallback(not_found).layer(from_fn_with_state(sampling, sampling::trace))
+        router.fallback(not_found)
     }
 
-    /// Wraps the routes of a group in its layers. The first layer sees a request first.
-    pub fn with_layers(&self, group: RouteGroup) -> Router {
+    /// Builds the router of a listener with only this group, whose requests are not traced.
+    pub fn untraced_router(&self, group: RouteGroup) -> Router {
+        self.with_steps(group, None)
+    }
+
+    fn with_steps(&self, group: RouteGroup, sampling: Option<Arc<Sampling>>) -> Router {
         let guard = Guard {
             authenticator: Arc::clone(&self.authenticator),
             limiter: Arc::clone(&self.limiter),
             permission: group.permission,
             admits_suspended: group.admits_suspended,
         };
-        let is_protected = group.permission != Permission::Public;
         let is_audited = group.permission.is_administration();
-        let is_disabled = group.needs_admin_api && self.admin_api == AdminApi::Disabled;
-        let limiter = Arc::clone(&self.limiter);
         let metering = group.body_bytes_max.map(|body_bytes_max| Metering {
             pool: self.pool.clone(),
             state: self.authenticator.state.clone(),
@@ -190,16 +190,15 @@ impl Pipeline {
             is_light: group.is_light,
         });
         assert!(!is_audited || metering.is_some(), "the audit log reads bodies, so they need a limit");
-        let layers = ServiceBuilder::new()
-            .option_layer(is_protected.then(|| from_fn_with_state(guard.clone(), guard::authenticate)))
-            .option_layer(is_protected.then(|| from_fn_with_state(guard.clone(), guard::resolve_tenants)))
-            .option_layer(metering.is_some().then(DefaultBodyLimit::disable))
-            .option_layer(metering.map(|metering| from_fn_with_state(metering, Metering::apply)))
-            .option_layer(is_audited.then(|| from_fn_with_state(guard.clone(), guard::audit)))
-            .layer(from_fn_with_state((group.filtering, group.permission), Filtering::enforce))
-            .option_layer(is_disabled.then(|| from_fn(admin_api_disabled)))
-            .option_layer(group.is_rate_limited.then(|| from_fn_with_state(limiter, limit_queries)));
-        group.routes.into_router().layer(layers)
+        let steps = Steps {
+            sampling,
+            guard,
+            metering,
+            filtering: group.filtering,
+            is_disabled: group.needs_admin_api && self.admin_api == AdminApi::Disabled,
+            is_rate_limited: group.is_rate_limited,
+        };
+        group.routes.into_router().layer(from_fn_with_state(Arc::new(steps), Steps::run))
     }
 }
 
@@ -221,26 +220,6 @@ fn base_url_routes() -> RouteGroup {
 
 async fn base_url(_: Tenants) -> &'static str {
     "Saturn serves the Prometheus API below this URL, at api/v1/.\n"
-}
-
-/// Rejects a query if one of its tenants or its API key is over the rate limit.
-async fn limit_queries(
-    State(limiter): State<Arc<Limiter>>,
-    tenants: Tenants,
-    caller: Caller,
-    request: Request,
-    next: Next,
-) -> Result<Response, ApiError> {
-    for tenant in tenants.limiting() {
-        let charge = Charge::new(tenant, &caller, Resource::Queries);
-        limiter.admit(&charge)?;
-        limiter.charge(&charge, 1);
-    }
-    Ok(next.run(request).await)
-}
-
-async fn admin_api_disabled(_: Request, _: Next) -> ApiError {
-    ApiError::admin_disabled()
 }
 
 async fn not_found(uri: Uri) -> ApiError {

@@ -1,13 +1,10 @@
 //! Starts a trace for the requests that ask for one, and for a sample of the others.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use axum::extract::{MatchedPath, Request, State};
-use axum::middleware::Next;
-use axum::response::Response;
+use axum::extract::{MatchedPath, Request};
 use saturn_cluster::spans;
-use tracing::{Instrument as _, Span};
+use tracing::Span;
 
 /// Chooses the requests that are traced without a `traceparent` header.
 pub(crate) struct Sampling {
@@ -22,7 +19,7 @@ impl Sampling {
     }
 
     /// The span of a request, if it is traced.
-    fn span(&self, request: &Request) -> Span {
+    pub(crate) fn span(&self, request: &Request) -> Span {
         let name = || {
             let path = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
             format!("{} {path}", request.method())
@@ -34,12 +31,4 @@ impl Sampling {
         let is_chosen = self.requests.fetch_add(1, Ordering::Relaxed).is_multiple_of(self.one_in);
         if is_chosen { spans::begin(&name()) } else { span }
     }
-}
-
-/// Middleware that runs a request within its span.
-pub(crate) async fn trace(State(sampling): State<Arc<Sampling>>, request: Request, next: Next) -> Response {
-    let span = sampling.span(&request);
-    let response = next.run(request).instrument(span.clone()).await;
-    span.record("status", response.status().as_u16());
-    response
 }

@@ -93,7 +93,7 @@ pub(crate) async fn serve(
     let reloader = Arc::new(reloader);
     let services = node.create_services(&config, &reloader, runtimes.workers)?;
     let _tasks = services.start();
-    let otlp = services.pipeline.with_layers(services.ingest.otlp_routes());
+    let otlp = services.pipeline.untraced_router(services.ingest.otlp_routes());
     let sources = Sources::start(&config.sources, &services.ingest, &listener, otlp).await?;
     let router = services.pipeline.router(routes::groups(&services), config.tracing.one_in);
     let _reloading =

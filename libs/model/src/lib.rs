@@ -62,7 +62,7 @@ pub use limited_list::LimitedList;
 pub use limits::{Limit, Limits, settings};
 pub use matcher::{
     CompileError, MatchOp, Matcher, MatcherError, REGEX_SIZE_BYTES_MAX, compile_anchored_regex,
-    compile_regex, translate_re2,
+    compile_regex, is_simple_regex, translate_re2,
 };
 pub use memory::budget::{Footprint, OverBudget, SampleBudget};
 pub use memory::cache::BoundedCache;

@@ -93,6 +93,21 @@ pub fn translate_re2(pattern: &str) -> Result<String, MatcherError> {
     re2::translate(pattern).map_err(|reason| MatcherError::new(pattern, reason))
 }
 
+/// Whether a pattern has no counts, flags or Unicode classes, so that its automaton is proportional to its length.
+pub fn is_simple_regex(pattern: &str) -> bool {
+    let mut bytes = pattern.bytes();
+    while let Some(byte) = bytes.next() {
+        let is_simple = match byte {
+            b'\\' => bytes.next().is_some_and(|escaped| b".-/()+".contains(&escaped)),
+            _ => byte.is_ascii_alphanumeric() || b"_-.:/|()*+?[],@= ^$".contains(&byte),
+        };
+        if !is_simple {
+            return false;
+        }
+    }
+    !pattern.contains("(?")
+}
+
 /// Compiles `pattern` as Prometheus does: `^(?s:pattern)$`.
 pub fn compile_anchored_regex(pattern: &str) -> Result<Arc<CompiledRegex>, MatcherError> {
     compile_regex(&format!("^(?s:{})$", translate_re2(pattern)?), REGEX_SIZE_BYTES_MAX)
@@ -106,10 +121,10 @@ impl Pattern {
         let over_budget = |error| MatcherError::new(pattern, error);
         work::charge_steps(2 * compile::parse_steps(&translated).map_err(over_budget)?)
             .map_err(over_budget)?;
-        // Parentheses that are balanced only within `(?s:...)` would escape the group. Such a pattern is
-        // compiled as a whole, as invalid patterns are.
-        let balanced = regex_syntax::parse(&translated).is_ok();
-        let hir = regex_syntax::parse(&format!("(?s:{translated})")).ok().filter(|_| balanced);
+        // Parentheses that are balanced only within `(?s:...)` are invalid here. Such a pattern is compiled as a whole,
+        // as invalid patterns are.
+        let hir =
+            regex_syntax::ParserBuilder::new().dot_matches_new_line(true).build().parse(&translated).ok();
         if let Some(mut values) = hir.as_ref().and_then(literal_values) {
             values.sort();
             values.dedup();
