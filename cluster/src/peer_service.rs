@@ -9,6 +9,7 @@ use anyhow::Context as _;
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
 use prost::Message as _;
+use saturn_model::is_simple_regex;
 use saturn_model::work::CancelOnDrop;
 use saturn_model::{MemoryPool, OutOfMemory, TenantId, WireError};
 use saturn_proto::peer::peer_server::{Peer, PeerServer};
@@ -44,6 +45,9 @@ use crate::services::registry::Services;
 use crate::shards::history;
 use crate::shards::transfer::source;
 
+/// The most and the longest regular expressions that are compiled on the async threads.
+const SIMPLE_REGEXES_MAX: usize = 4;
+const SIMPLE_REGEX_BYTES_MAX: usize = 512;
 /// Size at which a frame of a response is sent.
 const FRAME_BYTES: usize = 1 << 20;
 /// Frames that may wait for the network before reading pauses.
@@ -208,18 +212,22 @@ fn out_of_memory(error: OutOfMemory) -> Status {
     Status::resource_exhausted(error.to_string())
 }
 
-fn has_regex(matchers: &[peer::Matcher]) -> bool {
+/// Whether the matchers may take long to compile.
+fn is_costly(matchers: &[peer::Matcher]) -> bool {
     use peer::matcher::Op;
-    matchers.iter().any(|matcher| matches!(matcher.op(), Op::Regex | Op::NotRegex))
+    let patterns = matchers.iter().filter(|matcher| matches!(matcher.op(), Op::Regex | Op::NotRegex));
+    let patterns = Vec::from_iter(patterns.map(|matcher| &matcher.value[..]));
+    patterns.len() > SIMPLE_REGEXES_MAX
+        || patterns.iter().any(|pattern| pattern.len() > SIMPLE_REGEX_BYTES_MAX || !is_simple_regex(pattern))
 }
 
 /// Decodes a read request. A tenant's regular expressions can take long to compile, so that happens off the
 /// async threads, which also serve Raft.
 async fn decode_read<T: Send + 'static>(
-    has_regex: bool,
+    is_costly: bool,
     decode: impl FnOnce() -> Result<T, WireError> + Send + 'static,
 ) -> Result<T, Status> {
-    if !has_regex {
+    if !is_costly {
         return decode().map_err(invalid);
     }
     tokio::task::spawn_blocking(decode).await.map_err(|e| Status::internal(e.to_string()))?.map_err(invalid)
@@ -291,8 +299,8 @@ impl Peer for PeerService {
     ) -> Result<Response<peer::CompareReply>, Status> {
         let message = request.into_inner();
         let replica = self.replica(&message.cluster)?;
-        let has_regex = message.selection.as_ref().is_some_and(|selection| has_regex(&selection.matchers));
-        let request = decode_read(has_regex, move || comparison::request_from(message)).await?;
+        let is_costly = message.selection.as_ref().is_some_and(|selection| is_costly(&selection.matchers));
+        let request = decode_read(is_costly, move || comparison::request_from(message)).await?;
 
         let position = replica.position();
         let reply =
@@ -325,8 +333,8 @@ impl Peer for PeerService {
     async fn select(&self, request: Request<peer::SelectRequest>) -> Result<Response<FrameStream>, Status> {
         let message = request.into_inner();
         let replica = self.replica(&message.cluster)?;
-        let has_regex = message.selection.as_ref().is_some_and(|selection| has_regex(&selection.matchers));
-        let request = decode_read(has_regex, move || wire::select_request_from(&message)).await?;
+        let is_costly = message.selection.as_ref().is_some_and(|selection| is_costly(&selection.matchers));
+        let request = decode_read(is_costly, move || wire::select_request_from(&message)).await?;
         let memory = self.memory.low_priority();
         let held = memory.reserve(FRAME_BYTES * (FRAMES_WAITING_MAX + 1)).map_err(out_of_memory)?;
         let (frames, response) = mpsc::channel(FRAMES_WAITING_MAX);
@@ -344,8 +352,8 @@ impl Peer for PeerService {
         let message = request.into_inner();
         let replica = self.replica(&message.cluster)?;
         let is_together = message.together;
-        let has_regex = message.selection.as_ref().is_some_and(|selection| has_regex(&selection.matchers));
-        let request = decode_read(has_regex, move || wire::labels_request_from(&message)).await?;
+        let is_costly = message.selection.as_ref().is_some_and(|selection| is_costly(&selection.matchers));
+        let request = decode_read(is_costly, move || wire::labels_request_from(&message)).await?;
         let position = replica.position();
         let encode = move |replies: Replies<LabelsResponse>| {
             let mut responses: Vec<_> = replies.into_iter().map(wire::shard_labels_message).collect();
@@ -355,7 +363,7 @@ impl Peer for PeerService {
             stream::iter(responses.into_iter().map(Ok))
         };
         // A response that is complete before its headers are sent takes one packet.
-        if let Some(compared) = replica.compare_hashes(&request) {
+        if let Some(compared) = replica.labels_inline(&request) {
             return Ok(wire::response_at(position, encode(compared).boxed()));
         }
         let (replies, responses) = mpsc::channel(LABELS_WAITING_MAX);
@@ -380,7 +388,7 @@ impl Peer for PeerService {
         let message = request.into_inner();
         let replica = self.replica(&message.cluster)?;
         let request =
-            decode_read(has_regex(&message.matchers), move || wire::count_request_from(&message)).await?;
+            decode_read(is_costly(&message.matchers), move || wire::count_request_from(&message)).await?;
         Ok(Response::new(wire::count_reply_message(replica.cardinality(request).await)))
     }
 

@@ -81,13 +81,13 @@ impl<S: SeriesSource> Frontend<S> {
                 Progress::Scans(scans) => scans,
                 Progress::Done(result) => break result,
             };
-            let selections = scans.iter().flat_map(|(selector, _)| selections(query.request, selector));
-            gaps.extend(selections.flat_map(|selection| self.source.gaps(&selection)));
 
             let began = Instant::now();
-            let reads = scans
-                .into_iter()
-                .map(|(selector, scan)| Box::pin(self.scan(query, selector, scan, position)));
+            let reads = scans.into_iter().map(|(selector, scan)| {
+                let selections = selections(query.request, &selector);
+                gaps.extend(selections.iter().flat_map(|selection| self.source.gaps(selection)));
+                Box::pin(self.scan(query, (selector, selections), scan, position))
+            });
             let reading =
                 stream::iter(Vec::from_iter(reads)).buffered(CONCURRENT_SCANS_MAX).try_collect::<Vec<_>>();
             let outcomes = timeout_at(query.deadline, reading).await;
@@ -117,12 +117,11 @@ impl<S: SeriesSource> Frontend<S> {
     async fn scan(
         &self,
         query: &ParsedQuery<'_>,
-        selector: SelectorRequest,
+        (selector, selections): (SelectorRequest, Vec<Selection>),
         scan: Arc<Scan>,
         position: Option<&S::Position>,
     ) -> Result<ScanOutcome, QueryError> {
         let request = query.request;
-        let selections = selections(request, &selector);
         let span = info_span!("read", selector = ?selector.matchers, seconds = (selector.end.0 - selector.start.0) / 1000);
         let read = |at: usize| {
             let job = job_of(query, &scan, &selections[..=at]);

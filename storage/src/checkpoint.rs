@@ -1,7 +1,7 @@
 //! The head checkpoint: a copy of the in-memory series and samples, so that a start replays only the end of the WAL.
 //!
-//! The WAL remains the truth. A checkpoint replaces none of its files, and one that is damaged, older than the last
-//! flush, or from another data directory is ignored.
+//! The WAL remains the truth. A checkpoint replaces none of its files, and one that is damaged or from another data
+//! directory is ignored. One that is older than the last flush still supplies the series, until the next replaces it.
 //!
 //! Appends continue while a checkpoint is written. So it has everything before one WAL position, and an unknown part of
 //! what follows up to a second one. Replay begins at the first, and skips what the head already has. The

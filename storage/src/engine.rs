@@ -54,10 +54,11 @@ use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::exchange::drop_shard;
 use crate::head::series_quota::SeriesLimits;
+use crate::head::table::Listed;
 use crate::labels;
-use crate::read::{self, SeriesStream};
+use crate::read::{self, SeriesReader, SeriesStream};
 use crate::segments::days::{self, DayState};
-use crate::segments::disk_index::unmatched;
+use crate::segments::disk_index::found::FoundSeries;
 use crate::segments::flush;
 use crate::segments::keys::Span;
 use crate::segments::retention::Retention;
@@ -127,38 +128,33 @@ impl Engine {
     ///
     /// # Errors
     /// `TooManySeries` immediately. The stream itself may end with `TooManyBytes` or `Corrupt`.
-    pub fn select_stream(
-        &self,
-        shard: ShardId,
-        selection: &Selection,
-        limits: ReadLimits,
-    ) -> Result<SeriesStream<'_>, StorageError> {
-        read::stream(&self.inner.store, shard, selection, &limits, read::Wanted::default())
-    }
-
-    /// Like [`Engine::select_stream`], but may omit the labels that are not among `names`, if those are given.
-    ///
-    /// # Errors
-    /// As with [`Engine::select_stream`].
-    pub fn select_with_labels<'a>(
+    pub fn select_stream<'a>(
         &'a self,
         shard: ShardId,
-        selection: &Selection,
-        names: Option<&'a [&'a str]>,
+        selection: &'a Selection,
         limits: ReadLimits,
     ) -> Result<SeriesStream<'a>, StorageError> {
-        read::stream(
-            &self.inner.store,
-            shard,
-            selection,
-            &limits,
-            read::Wanted { series: None, labels: names },
-        )
+        SeriesStream::open(self.reader(selection, None, limits), shard, None)
     }
 
-    /// For each shard, whether it is known from an earlier read that no series matches. Does not block.
-    pub fn unmatched_shards(&self, shards: &[ShardId], selection: &Selection) -> Vec<bool> {
-        unmatched::among(&self.inner.store, shards, selection)
+    /// Finds the matching series of several shards in one search. Blocks, unless it is an
+    /// [inline attempt](crate::inline).
+    ///
+    /// # Errors
+    /// `Corrupt` if stored data is corrupt; `Cancelled` if the read is.
+    pub fn search(&self, shards: &[ShardId], selection: &Selection) -> Result<FoundSeries, StorageError> {
+        FoundSeries::search(&self.inner.store, shards, selection)
+    }
+
+    /// Returns a reader for the series that one search has found. It may omit the labels that are not among `names`, if
+    /// those are given. The limits apply to each shard.
+    pub fn reader<'a>(
+        &'a self,
+        selection: &'a Selection,
+        names: Option<&'a [&'a str]>,
+        limits: ReadLimits,
+    ) -> SeriesReader<'a> {
+        SeriesReader::new(&self.inner.store, selection, names, limits)
     }
 
     /// Estimates the number of series and samples of a selection in a shard. Reads the index, and only a few
@@ -174,20 +170,14 @@ impl Engine {
     ///
     /// # Errors
     /// As with [`Engine::select_stream`].
-    pub fn select_fingerprints(
-        &self,
+    pub fn select_fingerprints<'a>(
+        &'a self,
         shard: ShardId,
-        selection: &Selection,
+        selection: &'a Selection,
         fingerprints: &HashSet<Fingerprint>,
         limits: ReadLimits,
-    ) -> Result<SeriesStream<'_>, StorageError> {
-        read::stream(
-            &self.inner.store,
-            shard,
-            selection,
-            &limits,
-            read::Wanted { series: Some(fingerprints), labels: None },
-        )
+    ) -> Result<SeriesStream<'a>, StorageError> {
+        SeriesStream::open(self.reader(selection, None, limits), shard, Some(fingerprints))
     }
 
     /// Returns the fingerprint of each matching series in a shard, with the [`SeriesColumns::digest`] of its
@@ -201,7 +191,7 @@ impl Engine {
         selection: &Selection,
         limits: ReadLimits,
     ) -> Result<Vec<(Fingerprint, u64)>, StorageError> {
-        read::digests(&self.inner.store, shard, selection, &limits)
+        self.reader(selection, Some(&[]), limits).digests(&self.search(&[shard], selection)?, shard)
     }
 
     /// Lists up to `limit` label sets of one shard's matching series that have samples in the range. On disk,
@@ -216,7 +206,17 @@ impl Engine {
         selection: &Selection,
         limit: usize,
     ) -> Result<LimitedList<Labels>, StorageError> {
-        labels::series(&self.inner.store, shard, selection, limit)
+        self.series_of((&self.search(&[shard], selection)?, shard), selection, limit)
+    }
+
+    /// Like [`Engine::series`], after a search for the selection.
+    pub fn series_of(
+        &self,
+        found: (&FoundSeries, ShardId),
+        selection: &Selection,
+        limit: usize,
+    ) -> Result<LimitedList<Labels>, StorageError> {
+        labels::series(&self.inner.store, found, selection, limit)
     }
 
     /// Lists the label names of the matching series (see [`Engine::series`]) in several shards.
@@ -226,7 +226,7 @@ impl Engine {
         selection: &Selection,
         limit: usize,
     ) -> Result<LimitedList<String>, StorageError> {
-        labels::label_names(&self.inner.store, shards, selection, limit)
+        labels::strings(&self.inner.store, shards, selection, Listed::Names, limit)
     }
 
     /// Lists the values of label `name` on the matching series (see [`Engine::series`]) in several shards.
@@ -237,7 +237,7 @@ impl Engine {
         name: &str,
         limit: usize,
     ) -> Result<LimitedList<String>, StorageError> {
-        labels::label_values(&self.inner.store, shards, selection, name, limit)
+        labels::strings(&self.inner.store, shards, selection, Listed::ValuesOf(name), limit)
     }
 
     /// Computes cardinality statistics of the tenant's in-memory series in these shards. Each list holds its
@@ -281,7 +281,7 @@ impl Engine {
 
     /// The number of distinct hosts among the tenant's in-memory series (`SeriesLimits::hosts`).
     pub fn hosts(&self, tenant: &TenantId) -> u64 {
-        self.inner.store.dictionary.tenant(tenant).hosts()
+        self.inner.store.tables.get(tenant).map_or(0, |table| table.hosts())
     }
 
     /// The exemplars of one shard's matching series within the selection's range.
@@ -514,7 +514,7 @@ impl Engine {
             head_series: shards.values().map(|shard| shard.head.lock().samples.series() as u64).sum(),
             head_bytes: store.head_bytes(),
             series: shards.values().map(|shard| shard.index.read().len()).sum(),
-            index_bytes: (index_bytes + store.dictionary.bytes()) as u64,
+            index_bytes: (index_bytes + store.tables.bytes()) as u64,
             head_samples: store.samples_in_memory(),
             wal_bytes: store.wal().bytes(),
             disk_bytes: store.rocks.disk_bytes(),

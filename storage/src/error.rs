@@ -15,7 +15,16 @@ pub(crate) const FORMAT_VERSION_ERROR: &str = "err-saturn-data-format-version";
 
 /// Fails if the read on this thread has been cancelled.
 pub(crate) fn check_cancelled() -> Result<(), StorageError> {
-    if saturn_model::work::is_cancelled() { Err(StorageError::Cancelled) } else { Ok(()) }
+    if is_cancelled() { Err(StorageError::Cancelled) } else { Ok(()) }
+}
+
+pub(crate) fn is_cancelled() -> bool {
+    saturn_model::work::is_cancelled() || crate::inline::has_given_up()
+}
+
+/// Fails if this thread must not wait for a disk or the network.
+pub(crate) fn check_may_block() -> Result<(), StorageError> {
+    if crate::inline::may_block() { Ok(()) } else { Err(StorageError::Cancelled) }
 }
 
 /// An error of the storage engine.

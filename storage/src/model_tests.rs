@@ -596,8 +596,10 @@ impl World {
         }
         let mut got = BTreeMap::new();
         let mut listed = BTreeSet::new();
+        let shards: Vec<ShardId> = (0..SHARDS).map(ShardId).collect();
+        let found = self.engine().search(&shards, selection).expect("searched");
         for shard in (0..SHARDS).map(ShardId) {
-            let is_skipped = self.engine().unmatched_shards(&[shard], selection) == [true];
+            let is_skipped = !found.has_shard(shard);
             for columns in self.read(shard, selection) {
                 assert!(!is_skipped, "{selection:?}");
                 let floats = columns.values.iter().map(|v| Value::Float(*v).bits());
@@ -611,7 +613,6 @@ impl World {
             let series = self.engine().series(shard, selection, 100).expect("listed").items;
             listed.extend(series.iter().map(Labels::to_string));
         }
-        let shards: Vec<ShardId> = (0..SHARDS).map(ShardId).collect();
         let values = self.engine().label_values(&shards, selection, "job", 100).expect("listed").items;
         let names = self.engine().label_names(&shards, selection, 100).expect("listed").items;
         assert_eq!(got, want, "{selection:?}");

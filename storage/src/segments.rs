@@ -16,6 +16,7 @@ pub(crate) mod mask;
 pub(crate) mod page;
 pub(crate) mod retention;
 pub(crate) mod retention_classes;
+pub(crate) mod stored_days;
 pub(crate) mod tier_compaction;
 pub(crate) mod tier_coverage;
 pub(crate) mod tiers;

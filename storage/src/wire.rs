@@ -96,6 +96,12 @@ impl<'a> Reader<'a> {
         (count <= self.rest.len()).then_some(count)
     }
 
+    /// Reads a count, and as many items of `N` bytes.
+    pub(crate) fn array_of<T, const N: usize>(&mut self, item: impl Fn([u8; N]) -> T) -> Option<Vec<T>> {
+        let count = self.count()?;
+        Some(self.take(count * N)?.as_chunks().0.iter().copied().map(item).collect())
+    }
+
     /// Reads length-prefixed bytes.
     pub(crate) fn bytes(&mut self) -> Option<&'a [u8]> {
         let len = self.count()?;

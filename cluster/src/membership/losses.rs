@@ -271,6 +271,12 @@ impl LocalLosses {
             || file.shards.get(&shard.0).is_some_and(|pending| pending.lacks(&self.me, times))
     }
 
+    /// Whether [`LocalLosses::lacks`] is false for all shards and times.
+    pub(crate) fn is_empty(&self) -> bool {
+        let file = self.file.read();
+        file.disk.is_empty() && file.shards.is_empty()
+    }
+
     pub(crate) fn pending(&self, shard: ShardId) -> MissingRanges {
         self.file.read().shards.get(&shard.0).cloned().unwrap_or_default()
     }

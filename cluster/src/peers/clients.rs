@@ -236,7 +236,12 @@ impl Peers for NodePeers {
     ) -> Result<(), PeerError> {
         if *to == self.replica.id {
             positions.record(to, self.replica.position());
-            return self.replica.labels(request, replies).await;
+            let Some(all) = self.replica.labels_inline(&request) else {
+                return self.replica.labels(request, replies).await;
+            };
+            // The receiver is dropped once the read has enough responses.
+            let _ = replies.send(all).await;
+            return Ok(());
         }
         let mut client = self.client(to, ConnectionKind::Read)?;
         let message = wire::labels_request(self.cluster_bytes(), &request);

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use saturn_model::{Fingerprint, Selection, ShardHashes, ShardId, TimestampMs, WireError};
 use saturn_proto::{convert, peer};
 use saturn_replication::{CompareReply, CompareRequest};
-use saturn_storage::ReadLimits;
+use saturn_storage::{Engine, ReadLimits, inline};
 
 use crate::peers::replica::Replica;
 use crate::peers::wire;
@@ -29,14 +29,12 @@ pub(crate) async fn compare(
     let mut reply = CompareReply { from_ms, digests: Vec::new(), undecided: Vec::new() };
     if admitted && from_ms <= selection.end.0 {
         let rest = Selection { start: selection.start.max(TimestampMs(from_ms)), ..selection.clone() };
-        let unmatched = replica.engine.unmatched_shards(&ids, &rest);
-        reply.undecided =
-            ids.iter().zip(unmatched).filter(|(_, unmatched)| !unmatched).map(|(id, _)| *id).collect();
-
-        if !reply.undecided.is_empty() && rest.end.0.saturating_sub(rest.start.0) <= DIFFERING_MS_MAX {
-            let replica = replica.clone();
-            reply = tasks::read_blocking(move || with_digests(&replica, &rest, reply)).await?;
-        }
+        let (engine, ids) = (replica.engine.clone(), ids.clone());
+        let decide = move || decide_rest(&engine, &ids, &rest, from_ms);
+        reply = match inline::attempt(&decide) {
+            Some(reply) => reply,
+            None => tasks::read_blocking(decide).await?,
+        };
     }
 
     // A shard may have left this node during the comparison.
@@ -46,15 +44,21 @@ pub(crate) async fn compare(
     Ok(reply)
 }
 
-/// Decides shards by the digests of their series, up to a limit. Blocks.
-fn with_digests(replica: &Replica, selection: &Selection, mut reply: CompareReply) -> CompareReply {
-    let mut series_max = DIGESTS_MAX;
-    while let Some(shard) = reply.undecided.last().copied() {
-        let limits = ReadLimits { series_max, bytes_max: u64::MAX };
-        let Ok(digests) = replica.engine.digests(shard, selection, limits) else { break };
+/// Decides the shards without selected series, and others by the digests of their series, up to a limit. Blocks.
+fn decide_rest(engine: &Engine, shards: &[ShardId], rest: &Selection, from_ms: i64) -> CompareReply {
+    let mut reply = CompareReply { from_ms, digests: Vec::new(), undecided: shards.to_vec() };
+    let Ok(found) = engine.search(shards, rest) else { return reply };
+    reply.undecided.retain(|shard| found.has_shard(*shard));
 
+    let is_short = rest.end.0.saturating_sub(rest.start.0) <= DIFFERING_MS_MAX;
+    let mut reader =
+        engine.reader(rest, Some(&[]), ReadLimits { series_max: DIGESTS_MAX, bytes_max: u64::MAX });
+    let mut count = 0;
+    while let Some(shard) = reply.undecided.last().copied().filter(|_| is_short && count < DIGESTS_MAX)
+        && let Ok(digests) = reader.digests(&found, shard)
+    {
         reply.undecided.pop();
-        series_max = series_max.saturating_sub(digests.len());
+        count += digests.len();
         if !digests.is_empty() {
             reply.digests.push((shard, digests));
         }

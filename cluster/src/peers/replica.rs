@@ -3,23 +3,28 @@
 //! Local and remote requests take the same path, so that the same rule holds for both: a replica rejects a
 //! request whose epoch differs from its own.
 
+mod listings;
+
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::time::Duration;
 
 use saturn_model::{
-    Cardinality, Fingerprint, Footprint, LimitedList, MetricMetadata, MetricWatch, Selection,
-    SelectionEstimate, SeriesColumns, ShardBatch, ShardHashes, ShardId, TenantId, TimestampMs, WatchReport,
+    Cardinality, Fingerprint, Footprint, MetricWatch, Selection, SelectionEstimate, SeriesColumns,
+    ShardBatch, ShardId, TenantId, TimestampMs, WatchReport,
 };
 use saturn_replication::{
-    AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, LabelItems, LabelsQuery, LabelsRequest,
-    LabelsResponse, OverLimit, PeerError, PlacementHandle, RejectedNewSeries, ReplicaChanges,
-    ReplicaPosition, Replies, ReplyBatcher, SelectRequest, SelectSink, ShardRejection, ShardReply, Unstored,
+    AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, OverLimit, PeerError, PlacementHandle,
+    RejectedNewSeries, ReplicaChanges, ReplicaPosition, ReplyBatcher, SelectRequest, SelectSink,
+    ShardRejection, ShardReply, Unstored,
 };
 use saturn_ring::{ALL_TIME, AccessKind, Epoch, FenceDecision, NodeId, SHARDS_MAX, TenantSetting};
-use saturn_storage::{AppendOutcome, Engine, ReadLimits, SeriesLimit, SeriesStream, StorageError};
-use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockReadGuard, mpsc};
+use saturn_storage::{
+    AppendOutcome, Engine, FoundSeries, NeededSamples, ReadLimits, SeriesLimit, SeriesReader, SeriesStream,
+    StorageError,
+};
+use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockReadGuard};
 
 use crate::membership::losses::LocalLosses;
 use crate::runtime::shared_reads::{Threads, WorkQueue, read_shared};
@@ -30,9 +35,6 @@ const SHARD_BYTES_MAX: u64 = 1 << 30;
 
 /// Number of shards that one read fetches from the archive concurrently. These threads mostly wait.
 const ARCHIVE_THREADS: usize = 32;
-
-/// A listing reads this many shards at a time.
-const LISTED_SHARDS_MAX: usize = 8;
 
 /// A read of one shard that keeps no samples.
 pub struct ShardScan<'a> {
@@ -137,7 +139,7 @@ impl Replica {
     }
 
     /// Whether a query may read all these shards.
-    pub(crate) fn admits_all(
+    pub fn admits_all(
         &self,
         shards: &[(ShardId, Epoch)],
         selection: &Selection,
@@ -145,7 +147,8 @@ impl Replica {
     ) -> bool {
         let times = selection.times();
         // In this order for the reason in `check_read`.
-        let is_complete = !shards.iter().any(|(shard, _)| self.losses.lacks(*shard, &times));
+        let is_complete =
+            self.losses.is_empty() || !shards.iter().any(|(shard, _)| self.losses.lacks(*shard, &times));
         let placement = self.placement.load();
 
         let is_current = |(shard, epoch): &(ShardId, Epoch)| {
@@ -156,19 +159,34 @@ impl Replica {
         is_complete && placement.tenants.required_version <= members_version && shards.iter().all(is_current)
     }
 
-    /// For each shard, whether a query may skip it because no series matches. Does not block.
-    pub fn skippable_shards(
+    /// Finds the selected series of these shards in one search. Blocks, unless it is an inline attempt.
+    ///
+    /// # Errors
+    ///
+    /// If the query may not read all the shards. The caller must check [`Replica::admits_all`] again after its read,
+    /// because a shard that is leaving meanwhile would seem to be empty.
+    pub fn search(
         &self,
         shards: &[(ShardId, Epoch)],
         selection: &Selection,
         members_version: u64,
-    ) -> Vec<bool> {
-        let ids = Vec::from_iter(shards.iter().map(|(shard, _)| *shard));
-        let admits = || self.admits_all(shards, selection, members_version);
+    ) -> Result<FoundSeries, ShardRejection> {
+        if !self.admits_all(shards, selection, members_version) {
+            return Err(ShardRejection::Failed(
+                "a shard's record has changed, or the shard has lost data".into(),
+            ));
+        }
+        self.engine.search(&ids_of(shards), selection).map_err(rejection_of)
+    }
 
-        // A shard that is arriving or leaving during the lookup would seem to be empty.
-        let unmatched = admits().then(|| self.engine.unmatched_shards(&ids, selection));
-        unmatched.filter(|_| admits()).unwrap_or_else(|| vec![false; shards.len()])
+    /// Returns a reader for the result of a [search](Replica::search). If `labels` is set, others may be omitted.
+    pub fn reader<'a>(
+        &'a self,
+        selection: &'a Selection,
+        labels: Option<&'a [&'a str]>,
+        series_max: usize,
+    ) -> SeriesReader<'a> {
+        self.engine.reader(selection, labels, scan_limits(series_max))
     }
 
     pub(crate) fn check_read(
@@ -358,13 +376,13 @@ impl Replica {
         each: SeriesVisitor<'_>,
     ) -> Result<(), ShardRejection> {
         self.check_scan(scan, selection)?;
-        let stream =
-            self.engine.select_with_labels(scan.shard, selection, scan.labels, scan_limits(scan.series_max));
+        let found = self.engine.search(&[scan.shard], selection).map_err(rejection_of)?;
         let visit = |fingerprint, series: &SeriesColumns| {
             (scan.on_progress)();
             each(fingerprint, series)
         };
-        stream.and_then(|stream| stream.for_each(visit)).map_err(rejection_of)?;
+        let mut reader = self.reader(selection, scan.labels, scan.series_max);
+        reader.for_each((&found, scan.shard), NeededSamples::Selected, visit).map_err(rejection_of)?;
         self.check_read(scan.shard, scan.epoch, &selection.times())
     }
 
@@ -426,11 +444,11 @@ impl Replica {
     }
 
     /// Opens the stream of a shard's series that the request selects.
-    fn stream(
-        &self,
+    fn stream<'a>(
+        &'a self,
         shard: (ShardId, Epoch),
-        request: &SelectRequest,
-    ) -> Result<SeriesStream<'_>, ShardRejection> {
+        request: &'a SelectRequest,
+    ) -> Result<SeriesStream<'a>, ShardRejection> {
         self.admit(shard, &request.selection, request.members_version)?;
         let (selection, limits) = (&request.selection, limits(request.series_max));
         let stream = match &request.only {
@@ -438,124 +456,6 @@ impl Replica {
             Some(only) => self.engine.select_fingerprints(shard.0, selection, only, limits),
         };
         stream.map_err(rejection_of)
-    }
-
-    /// Answers a request from the checksums in memory, if that needs no samples. Does not block.
-    pub(crate) fn compare_hashes(&self, request: &LabelsRequest) -> Option<Replies<LabelsResponse>> {
-        let (hashes, needs_digests) = match &request.query {
-            LabelsQuery::CompareHashes(hashes) => (hashes, false),
-            LabelsQuery::Digests(hashes) if !hashes.is_empty() => (hashes, true),
-            _ => return None,
-        };
-        let compare = |(shard, epoch): &(ShardId, Epoch)| {
-            let admitted = self.admit((*shard, *epoch), &request.selection, request.members_version);
-            let from_ms = self.same_before(*shard, &request.selection, hashes.get(shard));
-            let items = LabelItems::Digests { from_ms, series: Vec::new() };
-            let admitted =
-                admitted.and_then(|()| self.check_read(*shard, *epoch, &request.selection.times()));
-            let result = admitted.map(|()| LabelsResponse { items, truncated: false });
-            (!needs_digests || from_ms > request.selection.end.0)
-                .then_some(ShardReply { shard: *shard, result })
-        };
-        request.shards.iter().map(compare).collect()
-    }
-
-    /// Reads label names, values or sets, shard after shard, until the receiver is gone. Blocking work: runs off
-    /// the async threads.
-    pub(crate) async fn labels(
-        &self,
-        mut request: LabelsRequest,
-        replies: mpsc::Sender<Replies<LabelsResponse>>,
-    ) -> Result<(), PeerError> {
-        if let Some(compared) = self.compare_hashes(&request) {
-            let _ = replies.send(compared).await;
-            return Ok(());
-        }
-
-        if let Some(skipped) = self.take_skippable(&mut request) {
-            let _ = replies.send(skipped).await;
-        }
-        if request.shards.is_empty() {
-            return Ok(());
-        }
-
-        // Shards that are listed together share the search for their strings. Without a selector, the first shards and
-        // the label lists have most of those.
-        let together = match request.query {
-            LabelsQuery::Names | LabelsQuery::ValuesOf(_) if request.selection.matchers.is_empty() => {
-                usize::MAX
-            }
-            LabelsQuery::Names | LabelsQuery::ValuesOf(_) => LISTED_SHARDS_MAX,
-            _ => 1,
-        };
-        let groups = request.shards.chunks(together).map(<[_]>::to_vec).collect();
-        let replica = self.clone();
-        read_in_parallel(groups, self.threads(&request.selection), move |queue| {
-            // The receiver is dropped once the read has enough responses.
-            let _ = replica.send_labels(queue, &request, &replies);
-            Ok(())
-        })
-        .await
-    }
-
-    /// Removes the shards in which no series matches from a listing, and returns their replies.
-    fn take_skippable(&self, request: &mut LabelsRequest) -> Option<Replies<LabelsResponse>> {
-        let items = match request.query {
-            LabelsQuery::Names | LabelsQuery::ValuesOf(_) => LabelItems::Strings(Vec::new()),
-            LabelsQuery::Series => LabelItems::Series(Vec::new()),
-            _ => return None,
-        };
-        let empty = LabelsResponse { items, truncated: false };
-
-        let mut skippable =
-            self.skippable_shards(&request.shards, &request.selection, request.members_version).into_iter();
-        let skipped = request.shards.extract_if(.., |_| skippable.next() == Some(true));
-        let replies =
-            Vec::from_iter(skipped.map(|(shard, _)| ShardReply { shard, result: Ok(empty.clone()) }));
-        (!replies.is_empty()).then_some(replies)
-    }
-
-    fn send_labels(
-        &self,
-        queue: &WorkQueue<Vec<(ShardId, Epoch)>>,
-        request: &LabelsRequest,
-        replies: &mpsc::Sender<Replies<LabelsResponse>>,
-    ) -> Result<(), mpsc::error::SendError<Replies<LabelsResponse>>> {
-        let mut batch = ReplyBatcher::default();
-        while let Some(shards) = queue.take() {
-            let mut strings = self.label_strings(&shards, request).map_err(rejection_of);
-            for (shard, epoch) in shards {
-                let response =
-                    self.admit((shard, epoch), &request.selection, request.members_version).and_then(|()| {
-                        let strings = strings.as_mut().map_err(|rejection| rejection.clone())?;
-                        let response = self.labels_of_shard(shard, request, strings).map_err(rejection_of)?;
-                        self.check_read(shard, epoch, &request.selection.times()).map(|()| response)
-                    });
-
-                let bytes = response.as_ref().map_or(0, |response| response.footprint().bytes);
-                if let Some(full) = batch.add(ShardReply { shard, result: response }, bytes) {
-                    replies.blocking_send(full)?;
-                }
-            }
-        }
-        batch.finish().map_or(Ok(()), |rest| replies.blocking_send(rest))
-    }
-
-    /// Reads label names or values, if the request is for them. It reads several shards at once, because most
-    /// have the same strings.
-    fn label_strings(
-        &self,
-        shards: &[(ShardId, Epoch)],
-        request: &LabelsRequest,
-    ) -> Result<LimitedList<String>, StorageError> {
-        let shards: Vec<ShardId> = shards.iter().map(|(shard, _)| *shard).collect();
-        match &request.query {
-            LabelsQuery::Names => self.engine.label_names(&shards, &request.selection, request.limit),
-            LabelsQuery::ValuesOf(name) => {
-                self.engine.label_values(&shards, &request.selection, name, request.limit)
-            }
-            _ => Ok(LimitedList::empty()),
-        }
     }
 
     /// Estimates the size of a selection in these shards, by extrapolating from those that this node has.
@@ -619,56 +519,10 @@ impl Replica {
         });
         CardinalityReply { counted, rejected }
     }
+}
 
-    /// Returns the timestamp before which the selected samples of a shard match those of another replica with
-    /// the hashes `theirs`.
-    fn same_before(&self, shard: ShardId, selection: &Selection, theirs: Option<&ShardHashes>) -> i64 {
-        let range = (selection.start, selection.end);
-        let same = theirs.and_then(|theirs| self.engine.same_before(shard, range, theirs));
-        same.map_or(i64::MIN, |same| same.0)
-    }
-
-    /// Reads one shard's label data. `strings` are moved into the first response.
-    fn labels_of_shard(
-        &self,
-        shard: ShardId,
-        request: &LabelsRequest,
-        strings: &mut LimitedList<String>,
-    ) -> Result<LabelsResponse, StorageError> {
-        let (engine, selection, limit) = (&self.engine, &request.selection, request.limit);
-        let metadata = |listed: LimitedList<MetricMetadata>| LabelsResponse {
-            items: LabelItems::Metadata(listed.items),
-            truncated: listed.truncated,
-        };
-        Ok(match &request.query {
-            LabelsQuery::Names | LabelsQuery::ValuesOf(_) => {
-                let items = LabelItems::Strings(std::mem::take(&mut strings.items));
-                LabelsResponse { items, truncated: strings.truncated }
-            }
-            LabelsQuery::Series => {
-                let LimitedList { items, truncated } = engine.series(shard, selection, limit)?;
-                LabelsResponse { items: LabelItems::Series(items), truncated }
-            }
-            LabelsQuery::Exemplars => {
-                let items = LabelItems::Exemplars(engine.exemplars(shard, selection)?);
-                LabelsResponse { items, truncated: false }
-            }
-            LabelsQuery::Digests(hashes) | LabelsQuery::CompareHashes(hashes) => {
-                let from_ms = self.same_before(shard, selection, hashes.get(&shard));
-                let series = if from_ms <= selection.end.0 {
-                    let start = selection.start.max(TimestampMs(from_ms));
-                    engine.digests(shard, &Selection { start, ..selection.clone() }, scan_limits(limit))?
-                } else {
-                    Vec::new()
-                };
-                LabelsResponse { items: LabelItems::Digests { from_ms, series }, truncated: false }
-            }
-            LabelsQuery::Metadata => metadata(engine.metadata(shard, &selection.tenant, None, limit)),
-            LabelsQuery::MetadataOf(metric) => {
-                metadata(engine.metadata(shard, &selection.tenant, Some(metric), limit))
-            }
-        })
-    }
+fn ids_of(shards: &[(ShardId, Epoch)]) -> Vec<ShardId> {
+    shards.iter().map(|(shard, _)| *shard).collect()
 }
 
 fn limits(series_max: usize) -> ReadLimits {
@@ -689,7 +543,8 @@ async fn read_in_parallel<T: Send + 'static>(
     done.map_err(|error| PeerError::Failed(format!("read task failed: {error}")))?.map(drop)
 }
 
-pub(crate) fn rejection_of(error: StorageError) -> ShardRejection {
+/// The reply to a read that the storage engine has failed.
+pub fn rejection_of(error: StorageError) -> ShardRejection {
     match error {
         StorageError::TooManySeries { .. } => ShardRejection::TooManySeries(format!(
             "{error} (tenant setting query_series_max) (err-saturn-query-series-limit)"

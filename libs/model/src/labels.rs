@@ -100,7 +100,7 @@ pub fn decode_label_pairs(encoded: &str) -> impl Iterator<Item = (&str, &str)> {
 impl Labels {
     /// The label set without labels.
     pub fn empty() -> Self {
-        Self("".into())
+        Self(Arc::default())
     }
 
     /// Sorts `pairs` and makes them a label set. Pairs with an empty value are dropped: in Prometheus's

@@ -4,19 +4,28 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use saturn_cluster::shared_reads::{Threads, WorkQueue, read_shared};
-use saturn_cluster::{Replica, SeriesVisitor, ShardScan};
-use saturn_model::{Fingerprint, QueryWindows, Selection, SeriesColumns, TimestampMs, work};
+use saturn_cluster::shared_reads::{Threads, read_shared};
+use saturn_cluster::tasks::read_blocking;
+use saturn_cluster::{FoundSeries, NeededSamples, Replica, SeriesVisitor, ShardScan, inline, rejection_of};
+use saturn_model::{Fingerprint, QueryWindows, Selection, SeriesColumns, ShardId, TimestampMs, work};
+use saturn_promql::ScanResult;
 use saturn_replication::{Freshness, PeerDigests, ReadPosition, ShardRejection};
+use saturn_ring::Epoch;
 use tracing::{Instrument as _, info_span};
 
 use crate::error::QueryError;
 use crate::scans::comparison_cache::{Comparison, Differing};
-use crate::scans::job::ScanError;
+use crate::scans::job::{ScanError, ScanJob};
 use crate::scans::part::{Feed, Part, ScanContext};
 use crate::scans::quorum;
 use crate::scans::window_cache::{LATENESS_MS, REWIND_MS, cacheable_windows};
 use crate::scans::window_key::WindowKey;
+
+/// A scan of about this many samples takes half a millisecond. Finding a series costs as much as some samples.
+const INLINE_SAMPLES_MAX: u64 = 100_000;
+const SAMPLES_PER_SERIES: u64 = 60;
+/// The scrape interval that an estimate assumes.
+const USUAL_INTERVAL_MS: u64 = 15_000;
 
 type FallibleVisitor<'a> = &'a mut dyn FnMut(Fingerprint, &SeriesColumns) -> Result<(), ScanError>;
 
@@ -25,6 +34,16 @@ struct Pass {
     /// The samples that are compared with the other replicas.
     compared: Selection,
     evaluated: Evaluated,
+}
+
+impl Pass {
+    /// All samples that the pass reads.
+    fn read<'a>(&'a self, job: &'a ScanJob) -> &'a Selection {
+        match self.evaluated {
+            Evaluated::Nothing | Evaluated::Compared => &self.compared,
+            Evaluated::LongWindows(..) => &job.selection,
+        }
+    }
 }
 
 /// The samples that a pass evaluates.
@@ -103,113 +122,179 @@ async fn run(part: &Arc<Part>, pass: Pass, freshness: Freshness<'_>) -> Result<D
         () = part.until_cut_off() => return Err(ScanError::Declined),
     };
     let mut digests = digests.map_err(QueryError::from)?.ok_or(ScanError::Declined)?;
-    skip_unmatched(&part.context, &pass, &mut digests);
+    part.record_progress();
+
+    // The search must follow the comparison, or it could miss a series that the checksums have confirmed.
+    let shards = Vec::from_iter(digests.iter().map(|digests| (digests.shard, digests.epoch)));
+    let pass = Arc::new(pass);
+    let span = info_span!("scan locally");
+    let found = search(part, &pass, &shards).instrument(span.clone()).await?;
+    digests.retain(|digests| found.has_shard(digests.shard) || !digests.is_empty());
     // The skipped shards say nothing about the size of the others.
     let parts = (owners.written.len() * digests.len()).div_ceil(part.shards.len().max(1));
 
-    let threads = serving.replica.threads(&pass.compared);
-    part.record_progress();
-    part.set_may_hang(matches!(threads, Threads::UpTo(_)));
-    // Rules are not interactive, so they leave the other cores to dashboards.
-    let threads = if job.age_max.is_zero() { threads } else { Threads::UpTo(1) };
-
-    let own = Arc::clone(part);
-    let reading = read_shared(digests, threads, move |queue| scan_shards(&own, &pass, parts, queue));
-    let differing = reading.instrument(info_span!("scan locally")).await.map_err(QueryError::from)??;
+    let scan = LocalScan { part: Arc::clone(part), pass: Arc::clone(&pass), found, parts };
+    let differing =
+        if digests.is_empty() { Differing::new() } else { scan.run(digests).instrument(span).await? };
     part.set_may_hang(false);
-    Ok(differing.into_iter().flatten().collect())
+
+    let is_admitted = serving.replica.admits_all(&shards, pass.read(job), owners.members_version);
+    if is_admitted { Ok(differing) } else { Err(ScanError::Declined) }
 }
 
-/// Removes the shards in which no replica has a matching series.
-fn skip_unmatched(context: &ScanContext, pass: &Pass, digests: &mut Vec<PeerDigests>) {
-    let ScanContext { job, serving, owners, .. } = context;
-    let read = match pass.evaluated {
-        Evaluated::Nothing | Evaluated::Compared => &pass.compared,
-        Evaluated::LongWindows(..) => &job.selection,
+async fn search(
+    part: &Arc<Part>,
+    pass: &Arc<Pass>,
+    shards: &[(ShardId, Epoch)],
+) -> Result<FoundSeries, ScanError> {
+    let search = |part: &Part, pass: &Pass, shards: &[_]| {
+        let ScanContext { job, serving, owners, .. } = &*part.context;
+        serving.replica.search(shards, pass.read(job), owners.members_version).map_err(scan_error)
     };
-
-    let shards = Vec::from_iter(digests.iter().map(|digests| (digests.shard, digests.epoch)));
-    let mut skippable = serving.replica.skippable_shards(&shards, read, owners.members_version).into_iter();
-    digests.retain(|digests| skippable.next() != Some(true) || !digests.is_empty());
-}
-
-/// Scans shards until none is left. The whole query is expected to read `parts` shards like these.
-fn scan_shards(
-    part: &Part,
-    pass: &Pass,
-    parts: usize,
-    queue: &WorkQueue<PeerDigests>,
-) -> Result<Differing, ScanError> {
-    let ScanContext { job, owners, .. } = &*part.context;
-    let labels = job.needed_labels();
-    let mut feed = Feed::new(part);
-    let mut differing = Differing::new();
-    let mut read = 0;
-    let on_progress = || {
-        part.record_progress();
-        queue.check_pace();
-    };
-
-    while let Some(digests) = queue.take() {
-        let shard = digests.shard;
-        let source = ShardScan {
-            shard,
-            epoch: digests.epoch,
-            members_version: owners.members_version,
-            series_max: job.series_max,
-            labels: labels.as_deref(),
-            on_progress: &on_progress,
-        };
-        let mut add = |fingerprint, series: &SeriesColumns| {
-            if owners.is_whole(fingerprint, &[shard])? { feed.add(series) } else { Ok(()) }
-        };
-
-        part.record_progress();
-        let skipped = read_shard(&part.context, pass, &source, digests, &mut add)?;
-        differing.extend(skipped.into_iter().map(|fingerprint| (shard, fingerprint)));
-
-        read += 1;
-        if owners.moved.is_none() {
-            feed.check_extrapolated(read, parts)?;
-        }
+    if let Some(found) = inline::attempt(|| search(part, pass, shards)) {
+        return found;
     }
 
-    feed.finish()?;
-    Ok(differing)
+    part.set_may_hang(true);
+    let (part, pass, shards) = (Arc::clone(part), Arc::clone(pass), shards.to_vec());
+    read_blocking(move || search(&part, &pass, &shards)).await.map_err(QueryError::from)?
 }
 
-/// Passes the evaluated series of a shard to `each`, if they equal those of the other replicas. Returns the series
-/// whose compared samples differ.
-fn read_shard(
-    context: &ScanContext,
-    pass: &Pass,
-    source: &ShardScan<'_>,
-    mut digests: PeerDigests,
-    each: FallibleVisitor<'_>,
-) -> Result<BTreeSet<Fingerprint>, ScanError> {
-    let ScanContext { job, serving, resources, .. } = context;
-    let replica = &serving.replica;
-    match &pass.evaluated {
-        Evaluated::Nothing => compare(replica, source, &pass.compared, digests),
-        Evaluated::Compared => {
-            let mut compare_and_add = |fingerprint, series: &SeriesColumns| {
-                if digests.check_series(series, fingerprint) { each(fingerprint, series) } else { Ok(()) }
-            };
-            until_error(&mut compare_and_add, |visit| replica.scan_shard(source, &pass.compared, visit))?;
-            Ok(digests.into_differing())
+/// A pass after its search.
+struct LocalScan {
+    part: Arc<Part>,
+    pass: Arc<Pass>,
+    found: FoundSeries,
+    /// The whole query is expected to read this many shards like those of the pass.
+    parts: usize,
+}
+
+impl LocalScan {
+    async fn run(self, digests: Vec<PeerDigests>) -> Result<Differing, ScanError> {
+        let part = Arc::clone(&self.part);
+        let ScanContext { job, serving, .. } = &*part.context;
+        let threads = serving.replica.threads(&self.pass.compared);
+        if matches!(threads, Threads::UpTo(_))
+            && self.is_small()
+            && let Some(scanned) = inline::attempt(|| self.scan_inline(&digests))
+        {
+            let (result, differing) = scanned?;
+            return part.deliver_small(result).await.map(|()| differing);
         }
-        Evaluated::LongWindows(windows, older) => {
-            let differing = compare(replica, source, &pass.compared, digests)?;
+
+        part.record_progress();
+        part.set_may_hang(matches!(threads, Threads::UpTo(_)));
+        // Rules are not interactive, so they leave the other cores to dashboards.
+        let threads = if job.age_max.is_zero() { threads } else { Threads::UpTo(1) };
+        let reading = read_shared(digests, threads, move |queue| {
+            let mut feed = Feed::new(&self.part);
+            let differing =
+                self.scan_shards(std::iter::from_fn(|| queue.take()), &mut feed, &|| queue.check_pace())?;
+            feed.finish().map(|()| differing)
+        });
+        Ok(reading.await.map_err(QueryError::from)??.into_iter().flatten().collect())
+    }
+
+    /// Whether an inline attempt is likely to succeed, and a second thread would save little.
+    fn is_small(&self) -> bool {
+        let job = &self.part.context.job;
+        let range_ms =
+            if self.needs_only_newest() { 0 } else { job.selection.end.0.abs_diff(job.selection.start.0) };
+        let samples = self.found.count().saturating_mul(SAMPLES_PER_SERIES + range_ms / USUAL_INTERVAL_MS);
+        matches!(self.pass.evaluated, Evaluated::Compared) && samples <= INLINE_SAMPLES_MAX
+    }
+
+    fn needs_only_newest(&self) -> bool {
+        let job = &self.part.context.job;
+        job.scan.needs_only_newest(job.selection.end)
+    }
+
+    fn scan_inline(&self, digests: &[PeerDigests]) -> Result<(ScanResult, Differing), ScanError> {
+        let mut feed = Feed::new(&self.part);
+        let differing = self.scan_shards(digests.iter().cloned(), &mut feed, &|| {})?;
+        Ok((feed.take()?, differing))
+    }
+
+    /// Passes the series of these shards to `feed`, if they equal those of the other replicas. Returns the others.
+    fn scan_shards(
+        &self,
+        shards: impl Iterator<Item = PeerDigests>,
+        feed: &mut Feed<'_>,
+        on_series: &dyn Fn(),
+    ) -> Result<Differing, ScanError> {
+        let ScanContext { job, owners, serving, .. } = &*self.part.context;
+        let labels = job.needed_labels();
+        let mut reader = serving.replica.reader(&self.pass.compared, labels.as_deref(), job.series_max);
+        let only_newest = self.needs_only_newest();
+        let on_progress = || {
+            self.part.record_progress();
+            on_series();
+        };
+
+        let mut differing = Differing::new();
+        for (read, mut digests) in (1..).zip(shards) {
+            self.part.record_progress();
+            let PeerDigests { shard, epoch, .. } = digests;
+            let mut add = |fingerprint, series: &SeriesColumns| {
+                if owners.is_whole(fingerprint, &[shard])? { feed.add(series) } else { Ok(()) }
+            };
+
+            let skipped = if let Evaluated::Compared = self.pass.evaluated {
+                let needed = if only_newest && digests.is_empty() {
+                    NeededSamples::Newest
+                } else {
+                    NeededSamples::Selected
+                };
+                let mut compare_and_add = |fingerprint, series: &SeriesColumns| {
+                    on_progress();
+                    if digests.check_series(series, fingerprint) { add(fingerprint, series) } else { Ok(()) }
+                };
+                until_error(&mut compare_and_add, |visit| {
+                    reader.for_each((&self.found, shard), needed, visit).map_err(rejection_of)
+                })?;
+                digests.into_differing()
+            } else {
+                let (members_version, series_max, labels) =
+                    (owners.members_version, job.series_max, labels.as_deref());
+                let source = ShardScan {
+                    shard,
+                    epoch,
+                    members_version,
+                    series_max,
+                    labels,
+                    on_progress: &on_progress,
+                };
+                self.read_long_windows(&source, digests, &mut add)?
+            };
+            differing.extend(skipped.into_iter().map(|fingerprint| (shard, fingerprint)));
+
+            if owners.moved.is_none() {
+                feed.check_extrapolated(read, self.parts)?;
+            }
+        }
+        Ok(differing)
+    }
+
+    /// Compares a shard, and passes the other series to `each` if the pass evaluates any. Returns those that differ.
+    fn read_long_windows(
+        &self,
+        source: &ShardScan<'_>,
+        digests: PeerDigests,
+        each: FallibleVisitor<'_>,
+    ) -> Result<BTreeSet<Fingerprint>, ScanError> {
+        let ScanContext { job, serving, resources, .. } = &*self.part.context;
+        let differing = compare(&serving.replica, source, &self.pass.compared, digests)?;
+        if let Evaluated::LongWindows(windows, older) = &self.pass.evaluated {
             let mut add = |fingerprint, series: &SeriesColumns| {
                 let differs = differing.contains(&fingerprint)
                     || older.differing.contains(&(source.shard, fingerprint));
                 if differs { Ok(()) } else { each(fingerprint, series) }
             };
             until_error(&mut add, |visit| {
-                resources.window_cache.scan_shard(replica, source, job, *windows, visit)
+                resources.window_cache.scan_shard(&serving.replica, source, job, *windows, visit)
             })?;
-            Ok(differing)
         }
+        Ok(differing)
     }
 }
 
@@ -243,9 +328,12 @@ fn until_error(
         if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     });
 
-    match ended {
-        Ok(()) => outcome,
-        Err(ShardRejection::TooManySeries(reason)) => Err(QueryError::Execution(reason).into()),
-        Err(_) => Err(ScanError::Declined),
+    ended.map_err(scan_error).and(outcome)
+}
+
+fn scan_error(rejection: ShardRejection) -> ScanError {
+    match rejection {
+        ShardRejection::TooManySeries(reason) => QueryError::Execution(reason).into(),
+        _ => ScanError::Declined,
     }
 }

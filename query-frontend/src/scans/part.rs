@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
-use saturn_cluster::Serving;
+use saturn_cluster::{Serving, inline};
 use saturn_model::{Matcher, MemoryPool, MemoryReservation, SeriesColumns, ShardId, UnreadRange, work};
 use saturn_promql::{EvalError, IsCancelled, ScanResult, Scanner};
 use saturn_replication::MissingShard;
@@ -111,27 +111,45 @@ impl Part {
         let token = work::CancelToken::current();
         let cancelled = || {
             self.record_progress();
-            token.as_ref().is_some_and(work::CancelToken::is_cancelled)
+            token.as_ref().is_some_and(work::CancelToken::is_cancelled) || inline::has_given_up()
         };
         work::uncancelled(|| self.context.job.evaluate(|| step(&cancelled)))
     }
 
     /// Merges or sends the result of some series. Blocks.
     fn deliver(&self, result: ScanResult) -> Result<(), ScanError> {
+        if !inline::may_block() {
+            return Err(ScanError::Declined);
+        }
+        let Some((sender, encoded)) = self.merge_or_encode(result)? else { return Ok(()) };
+        sender.blocking_send(encoded).map_err(|_| ScanError::Declined)
+    }
+
+    /// Merges or sends the result of an inline attempt.
+    pub(crate) async fn deliver_small(&self, result: ScanResult) -> Result<(), ScanError> {
+        let Some((sender, encoded)) = self.merge_or_encode(result)? else { return Ok(()) };
+        sender.send(encoded).await.map_err(|_| ScanError::Declined)
+    }
+
+    /// Returns the result if it must be sent.
+    fn merge_or_encode(
+        &self,
+        result: ScanResult,
+    ) -> Result<Option<(&mpsc::Sender<EncodedResult>, EncodedResult)>, QueryError> {
         if result.series() == 0 {
-            return Ok(());
+            return Ok(None);
         }
 
         if let Some(sender) = &self.sender {
-            let memory = self.context.resources.memory.reserve(result.bytes()).map_err(QueryError::from)?;
+            let memory = self.context.resources.memory.reserve(result.bytes())?;
             let bytes = self.evaluate(|cancelled| result.encode(cancelled))?;
-            return sender.blocking_send(EncodedResult { bytes, memory }).map_err(|_| ScanError::Declined);
+            return Ok(Some((sender, EncodedResult { bytes, memory })));
         }
         match &mut *self.result.lock() {
             Some(all) => self.evaluate(|cancelled| all.merge(result, cancelled))?,
             none => *none = Some(result),
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Adds a result from another node. Blocks.
@@ -182,7 +200,12 @@ impl<'a> Feed<'a> {
     }
 
     fn deliver(&mut self) -> Result<(), ScanError> {
-        self.part.deliver(self.part.evaluate(|cancelled| self.scanner.take(cancelled))?)
+        self.part.deliver(self.take()?)
+    }
+
+    /// Returns the result that has not been delivered.
+    pub(crate) fn take(&mut self) -> Result<ScanResult, QueryError> {
+        self.part.evaluate(|cancelled| self.scanner.take(cancelled))
     }
 
     pub(crate) fn finish(mut self) -> Result<(), ScanError> {

@@ -25,6 +25,8 @@ use crate::scans::part::{EncodedResult, Part, ScanContext};
 
 /// Maximum size of a piece of a result.
 const PIECE_BYTES_MAX: usize = 1 << 20;
+/// Merging a result of this size takes less time than waking a thread.
+const INLINE_BYTES_MAX: usize = 32 << 10;
 /// A node that has no result yet reports its progress at this interval.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -52,8 +54,12 @@ pub(crate) async fn scan(
 
         if piece.ends_result {
             let bytes = std::mem::take(&mut result);
-            let part = Arc::clone(part);
-            read_blocking(move || part.add_encoded(&bytes)).await.map_err(QueryError::from)??;
+            if bytes.len() <= INLINE_BYTES_MAX {
+                part.add_encoded(&bytes)?;
+            } else {
+                let part = Arc::clone(part);
+                read_blocking(move || part.add_encoded(&bytes)).await.map_err(QueryError::from)??;
+            }
             memory.resize(0);
         }
         if let Some(end) = piece.end {

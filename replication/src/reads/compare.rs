@@ -65,7 +65,7 @@ enum ReplicaData {
 }
 
 /// The digests of a replica's series.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Digests {
     /// The digests cover the samples from this timestamp on. Window hashes have shown that earlier samples
     /// match the local ones.
@@ -74,7 +74,7 @@ struct Digests {
 }
 
 /// Other replicas' digests for a shard that is being read, and the series found to differ so far.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct PeerDigests {
     /// The shard.
     pub shard: ShardId,
@@ -379,25 +379,29 @@ pub(crate) async fn peer_digests<P: Peers>(
         return Ok(Some(all));
     }
 
-    let (confirmed, mut shards) =
-        split_confirmed(core, selection, shards.iter().copied().collect(), age_max).await?;
-    let mut found: Vec<PeerDigests> =
-        confirmed.into_iter().map(|(shard, epoch)| PeerDigests::new(shard, epoch)).collect();
+    let mut shards = shards.to_vec();
+    let mut found = Vec::with_capacity(shards.len());
+    if let Some(confirmed) = confirm_shards(core, selection, age_max).await? {
+        let settled = shards.extract_if(.., |shard| confirmed.shards.contains_key(shard));
+        found.extend(settled.map(|shard| PeerDigests::new(shard, confirmed.shards[&shard])));
+    }
     if shards.is_empty() {
         return Ok(Some(found));
     }
 
     // A replica that is slow in the first step is hedged at once in the second.
     let started = Instant::now();
+    let all = found.len() + shards.len();
     for compared in summed::compare(core, selection, shards.iter().copied(), position).await {
         let is_unread = compared.reply.from_ms > selection.end.0;
         let decided = decided_shards(compared);
         core.metrics.unread_shards.inc_by(if is_unread { decided.len() as u64 } else { 0 });
-        found.extend(decided.into_iter().filter(|digests| shards.remove(&digests.shard)));
+        found.extend(decided);
     }
-    if shards.is_empty() {
+    if found.len() == all {
         return Ok(Some(found));
     }
+    let shards = &BTreeSet::from_iter(shards) - &found.iter().map(|digests| digests.shard).collect();
 
     // No replica sends samples, so the budget can be empty.
     let budget_tracker =
@@ -504,6 +508,7 @@ fn build_read<'a, P: Peers>(
     QuorumRead {
         call: Arc::new(call),
         charge: None,
+        spawns_calls: true,
         combine: None,
         shards,
         times,

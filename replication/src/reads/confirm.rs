@@ -93,6 +93,7 @@ pub(crate) async fn confirm_shards<P: Peers>(
     let query = QuorumRead {
         call: Arc::new(call),
         charge: None,
+        spawns_calls: false,
         combine: None,
         shards,
         times,

@@ -73,6 +73,7 @@ pub(crate) async fn locate<P: Peers>(
         call: Arc::new(call),
         charge: Some(Box::new(charge)),
         combine: None,
+        spawns_calls: true,
         shards: shards.iter().copied().collect(),
         times: selection.times(),
         rotation: rotation_of(selection),

@@ -13,8 +13,9 @@
 //! A response does not count within the missing ranges of its replica. So a read is complete if each part of its time
 //! range has a quorum, even if no replica has all of it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Arc;
 
 use saturn_model::{Fingerprint, Selection, ShardId};
 use saturn_ring::{Epoch, MissingRanges, NodeId, Placement, ShardRecord};
@@ -50,7 +51,8 @@ impl Reach {
 
 /// The progress of all shards of a read. `T` is a replica's response for one shard.
 pub struct ReadProgress<T> {
-    shards: BTreeMap<ShardId, ShardRead<T>>,
+    /// Ascending.
+    shards: Vec<(ShardId, ShardRead<T>)>,
     rotation: usize,
     /// The sample times that are read.
     times: Range<i64>,
@@ -62,7 +64,7 @@ struct ShardRead<T> {
     epoch: Epoch,
     quorum: usize,
     /// The record's nodes in call order, each with its number of slots.
-    candidates: Vec<(NodeId, usize)>,
+    candidates: Candidates,
     /// Number of candidates that were called.
     called: usize,
     /// Number of slots whose node was called and has not responded.
@@ -124,8 +126,45 @@ pub(crate) fn preference_order(
     order
 }
 
+/// A [`preference_order`].
+type Candidates = Arc<[(NodeId, usize)]>;
+
+/// Computes the [`preference_order`] of one read once for all shards with the same readers.
+pub(crate) struct PreferenceOrders<'a, R> {
+    caller: (&'a NodeId, usize),
+    times: &'a Range<i64>,
+    reach: R,
+    known: Vec<Candidates>,
+}
+
+impl<'a, R: Fn(&NodeId) -> Reach> PreferenceOrders<'a, R> {
+    pub(crate) fn new(caller: (&'a NodeId, usize), times: &'a Range<i64>, reach: R) -> Self {
+        Self { caller, times, reach, known: Vec::new() }
+    }
+
+    pub(crate) fn of(&mut self, record: &ShardRecord) -> Candidates {
+        let compute = || preference_order(record, self.caller, self.times, &self.reach).into();
+        if !record.missing.is_empty() {
+            return compute();
+        }
+
+        let has_same_readers = |order: &&Candidates| {
+            order.iter().map(|(_, slots)| slots).sum::<usize>() == record.slots.len()
+                && order
+                    .iter()
+                    .all(|(node, slots)| record.readers().filter(|own| *own == node).count() == *slots)
+        };
+        if let Some(order) = self.known.iter().find(has_same_readers) {
+            return Arc::clone(order);
+        }
+        let order: Candidates = compute();
+        self.known.push(Arc::clone(&order));
+        order
+    }
+}
+
 impl<T> ShardRead<T> {
-    fn new(record: &ShardRecord, candidates: Vec<(NodeId, usize)>, times: &Range<i64>) -> Self {
+    fn new(record: &ShardRecord, candidates: Candidates, times: &Range<i64>) -> Self {
         Self {
             epoch: record.epoch,
             quorum: record.quorum(),
@@ -169,8 +208,8 @@ impl<T> ShardRead<T> {
         ))
     }
 
-    fn call_next(&mut self) -> Option<(NodeId, usize)> {
-        let next = self.candidates.get(self.called)?.clone();
+    fn call_next(&mut self) -> Option<&(NodeId, usize)> {
+        let next = self.candidates.get(self.called)?;
         self.called += 1;
         self.waiting += next.1;
         Some(next)
@@ -186,12 +225,16 @@ impl<T> ReadProgress<T> {
         (me, rotation): (&NodeId, usize),
         reach: impl Fn(&NodeId) -> Reach,
     ) -> Self {
-        let shards = shards.into_iter().filter_map(|shard| {
+        let mut orders = PreferenceOrders::new((me, rotation), &times, reach);
+        let mut reads = Vec::with_capacity(placement.shards.len());
+        reads.extend(shards.into_iter().filter_map(|shard| {
             let record = placement.record(shard)?;
-            let candidates = preference_order(record, (me, rotation), &times, &reach);
-            Some((shard, ShardRead::new(record, candidates, &times)))
-        });
-        Self { shards: shards.collect(), rotation, times, responders: BTreeSet::new() }
+            Some((shard, ShardRead::new(record, orders.of(record), &times)))
+        }));
+        if !reads.is_sorted_by_key(|(shard, _)| *shard) {
+            reads.sort_unstable_by_key(|(shard, _)| *shard);
+        }
+        Self { shards: reads, rotation, times, responders: BTreeSet::new() }
     }
 
     /// Returns the calls that are needed for every shard to reach its quorum.
@@ -206,16 +249,20 @@ impl<T> ReadProgress<T> {
 
     /// Returns calls for `how_many` more slots of each shard, as far as slots are left.
     fn next_calls(&mut self, how_many: impl Fn(&ShardRead<T>) -> usize) -> Vec<ReplicaCall> {
-        let mut by_node: BTreeMap<NodeId, Vec<(ShardId, Epoch)>> = BTreeMap::new();
+        let mut calls: Vec<ReplicaCall> = Vec::new();
         for (shard, read) in &mut self.shards {
-            let mut wanted = how_many(read);
+            let (mut wanted, epoch) = (how_many(read), read.epoch);
             while wanted > 0 {
                 let Some((node, slots)) = read.call_next() else { break };
-                by_node.entry(node).or_default().push((*shard, read.epoch));
-                wanted = wanted.saturating_sub(slots);
+                match calls.iter_mut().find(|call| call.node == *node) {
+                    Some(call) => call.shards.push((*shard, epoch)),
+                    None => calls.push(ReplicaCall { node: node.clone(), shards: vec![(*shard, epoch)] }),
+                }
+                wanted = wanted.saturating_sub(*slots);
             }
         }
-        by_node.into_iter().map(|(node, shards)| ReplicaCall { node, shards }).collect()
+        calls.sort_unstable_by(|a, b| a.node.cmp(&b.node));
+        calls
     }
 
     /// Records a replica's response for a shard.
@@ -238,14 +285,13 @@ impl<T> ReadProgress<T> {
     /// Takes a shard's responses if there are several. The caller merges them and calls
     /// [`ReadProgress::put_back`].
     pub fn take_several(&mut self, shard: ShardId) -> Option<Vec<T>> {
-        let read = self.shards.get_mut(&shard).filter(|read| read.responses.len() > 1)?;
+        let read = find(&mut self.shards, shard).filter(|read| read.responses.len() > 1)?;
         Some(std::mem::take(&mut read.responses))
     }
 
     /// Stores the merged result of the responses from [`ReadProgress::take_several`].
     pub fn put_back(&mut self, shard: ShardId, response: T) {
-        self.shards
-            .get_mut(&shard)
+        find(&mut self.shards, shard)
             .expect("the responses were taken from this shard")
             .responses
             .push(response);
@@ -261,7 +307,7 @@ impl<T> ReadProgress<T> {
     /// Marks a node as no longer awaited for a shard. Returns the shard's state and the node's number of
     /// slots.
     fn awaited(&mut self, shard: ShardId, epoch: Epoch, node: &NodeId) -> Option<(&mut ShardRead<T>, usize)> {
-        let read = self.shards.get_mut(&shard)?;
+        let read = find(&mut self.shards, shard)?;
         if read.epoch != epoch {
             return None; // A response to a call from before the shard was restarted.
         }
@@ -279,25 +325,25 @@ impl<T> ReadProgress<T> {
         me: &NodeId,
         reach: impl Fn(&NodeId) -> Reach,
     ) -> bool {
-        let Some(read) = self.shards.get_mut(&shard) else { return false };
+        let Some(read) = find(&mut self.shards, shard) else { return false };
         if read.restarts >= RESTARTS_MAX || record.epoch <= read.epoch {
             return false;
         }
         let restarts = read.restarts + 1;
         let candidates = preference_order(record, (me, self.rotation), &self.times, reach);
-        *read = ShardRead { restarts, ..ShardRead::new(record, candidates, &self.times) };
+        *read = ShardRead { restarts, ..ShardRead::new(record, candidates.into(), &self.times) };
         true
     }
 
     /// Whether the outcome is certain, whatever else arrives.
     pub fn is_done(&self) -> bool {
-        self.shards.values().all(|read| read.is_complete() || read.waiting == 0)
+        self.shards.iter().all(|(_, read)| read.is_complete() || read.waiting == 0)
     }
 
     /// Returns all responses, and the shards without a quorum. `no_response` describes replicas that did not
     /// respond.
     pub fn finish(self, no_response: &str) -> (Vec<T>, Vec<MissingShard>) {
-        let (mut responses, mut missing) = (Vec::new(), Vec::new());
+        let (mut responses, mut missing) = (Vec::with_capacity(2 * self.shards.len()), Vec::new());
         for (shard, mut read) in self.shards {
             if !read.is_complete() {
                 if read.waiting > 0 {
@@ -315,8 +361,15 @@ impl<T> ReadProgress<T> {
     }
 }
 
+fn find<T>(reads: &mut [(ShardId, T)], shard: ShardId) -> Option<&mut T> {
+    let at = reads.binary_search_by_key(&shard, |(shard, _)| *shard).ok()?;
+    Some(&mut reads[at].1)
+}
+
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use saturn_ring::{ClusterId, Generation, LossCause, MissingRange, PlacementMember, Zone};
     use uuid::Uuid;
 

@@ -5,11 +5,14 @@
 //! for one shard are merged at once, to hold as few copies as possible. When the read has enough responses,
 //! or the caller is gone, the remaining requests are dropped.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
 
+use foldhash::HashMap;
+use futures::StreamExt as _;
 use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use saturn_model::{
     Fingerprint, Footprint, LimitedList, OverBudget, Selection, SeriesColumns, ShardId, format_duration,
@@ -67,6 +70,8 @@ pub(super) struct QuorumRead<'a, T> {
     pub(super) charge: Option<Box<ChargeFn<T>>>,
     /// With `None`, several responses for a shard are kept separately.
     pub(super) combine: Option<Arc<CombineFn<T>>>,
+    /// Whether each call gets a task, so that large responses are decoded in parallel. That wakes other threads.
+    pub(super) spawns_calls: bool,
     /// The shards to read.
     pub(super) shards: BTreeSet<ShardId>,
     /// The sample times that are read.
@@ -127,7 +132,17 @@ pub(super) async fn select<P: Peers>(
     let (call, combine) = (Arc::new(call), Some(Arc::new(combine) as Arc<CombineFn<_>>));
     gather(
         core,
-        &QuorumRead { call, charge: None, combine, shards, times, rotation, local: None, position },
+        &QuorumRead {
+            call,
+            charge: None,
+            combine,
+            spawns_calls: true,
+            shards,
+            times,
+            rotation,
+            local: None,
+            position,
+        },
         started,
     )
     .await
@@ -159,7 +174,8 @@ pub(crate) async fn label_strings<P: Peers>(
     let ReadResult { value: truncated, completeness } =
         gather_labels(core, selection, query, keep, truncated).await?;
     let mut items = std::mem::take(&mut *found.lock());
-    items.sort_unstable();
+    // The strings of each replica are ascending, so this only merges.
+    items.sort();
     items.dedup();
     Ok(ReadResult { value: LimitedList { items, truncated }, completeness })
 }
@@ -203,6 +219,7 @@ async fn gather_labels<P: Peers, R: Send + 'static>(
         call: Arc::new(call),
         charge: Some(charge),
         combine: None,
+        spawns_calls: false,
         shards,
         times,
         rotation,
@@ -265,23 +282,33 @@ pub(super) async fn gather<P: Peers, T: Send + 'static>(
         ReadProgress::new(&placement, shards, query.times.clone(), (&core.me, query.rotation), reach);
     let (events, mut event_receiver) = mpsc::channel(REPLIES_WAITING_MAX);
     let mut requests: JoinSet<()> = JoinSet::new();
-    let send = |requests: &mut JoinSet<()>, replica_call: ReplicaCall, round| {
+    let mut in_place = FuturesUnordered::new();
+    let send = |(requests, in_place): (&mut JoinSet<()>, &FuturesUnordered<_>),
+                replica_call: ReplicaCall,
+                round| {
         let call = Arc::clone(&query.call);
         let span = tracing::info_span!("ask", node = %replica_call.node, shards = replica_call.shards.len());
         let calling = call_replica(Arc::clone(core), call, (replica_call, round), events.clone());
-        requests.spawn(calling.instrument(span));
+        if query.spawns_calls {
+            requests.spawn(calling.instrument(span));
+        } else {
+            in_place.push(calling.instrument(span));
+        }
     };
     let mut hedged = false;
     let mut round = Round::First;
     loop {
-        for replica_call in progress.needed_calls() {
+        // The other nodes can work while this one does.
+        let mut calls = progress.needed_calls();
+        calls.sort_by_key(|call| call.node == core.me);
+        for replica_call in calls {
             match query.local {
                 Some(local) if replica_call.node == core.me => {
                     for (shard, epoch) in replica_call.shards {
                         progress.record_response(shard, epoch, &core.me, local(shard, epoch));
                     }
                 }
-                _ => send(&mut requests, replica_call, round),
+                _ => send((&mut requests, &in_place), replica_call, round),
             }
         }
         round = Round::Later;
@@ -289,10 +316,12 @@ pub(super) async fn gather<P: Peers, T: Send + 'static>(
             break;
         }
         tokio::select! {
+            biased;
             event = event_receiver.recv() => {
                 let event = event.expect("this function holds a sender");
                 handle_event(core, query, &mut progress, event).await?;
             }
+            Some(()) = in_place.next() => {}
             Some(ended) = requests.join_next() => {
                 ended.map_err(|error| ReadError::Internal(error.to_string()))?;
             }
@@ -303,7 +332,7 @@ pub(super) async fn gather<P: Peers, T: Send + 'static>(
                     core.metrics.hedged_reads.inc();
                 }
                 for replica_call in spare {
-                    send(&mut requests, replica_call, round);
+                    send((&mut requests, &in_place), replica_call, round);
                 }
             }
             () = tokio::time::sleep_until(deadline) => break,

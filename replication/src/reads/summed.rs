@@ -13,7 +13,7 @@ use tracing::Instrument as _;
 
 use crate::context::CoordinatorContext;
 use crate::reads::position::{ReadPosition, recorder_of};
-use crate::reads::progress::preference_order;
+use crate::reads::progress::PreferenceOrders;
 use crate::{CompareReply, CompareRequest, Peers};
 
 /// For fewer shards, a second step would cost more than the first saves.
@@ -67,11 +67,12 @@ fn by_partner<P: Peers>(
 ) -> BTreeMap<NodeId, Vec<(ShardId, Epoch)>> {
     let placement = core.placement.load();
     let times = selection.times();
+    let mut orders = PreferenceOrders::new((&core.me, 0), &times, |node| core.reach(node));
 
     let mut groups: BTreeMap<NodeId, Vec<(ShardId, Epoch)>> = BTreeMap::new();
     for shard in shards {
         let Some(record) = placement.record(shard) else { continue };
-        let order = preference_order(record, (&core.me, 0), &times, |node| core.reach(node));
+        let order = orders.of(record);
         if let [(first, own_slots), (partner, slots), ..] = &order[..]
             && *first == core.me
             && (*own_slots + 1..=own_slots + slots).contains(&record.quorum())

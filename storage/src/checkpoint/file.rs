@@ -27,7 +27,7 @@ use crate::wire::Reader;
 const MAGIC: &[u8; 8] = b"SATRNCKP";
 const MAGIC_ENCRYPTED: &[u8; 8] = b"SATRNCKE";
 /// Blocks hold in-memory formats. A change to one of them needs a new version, and no migration.
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 const FOOTER_BYTES: usize = 20;
 /// Syncing much more at once would delay the syncs of the WAL.
 const SYNC_EVERY_BYTES: u64 = 16 << 20;
@@ -52,7 +52,7 @@ pub(super) struct Manifest {
     pub(super) salt: u64,
     pub(super) series: u64,
     pub(super) head_bytes: u64,
-    pub(super) symbols: Vec<Block>,
+    pub(super) tables: Vec<Block>,
     pub(super) shards: Vec<(ShardId, Vec<Block>)>,
 }
 
@@ -68,7 +68,7 @@ impl Manifest {
             put_varint(&mut out, number);
         }
 
-        put_blocks(&mut out, &self.symbols);
+        put_blocks(&mut out, &self.tables);
         put_varint(&mut out, self.shards.len() as u64);
         for (shard, blocks) in &self.shards {
             put_varint(&mut out, shard.0.into());
@@ -90,7 +90,7 @@ impl Manifest {
             salt: reader.varint()?,
             series: reader.varint()?,
             head_bytes: reader.varint()?,
-            symbols: take_blocks(reader)?,
+            tables: take_blocks(reader)?,
             shards: (0..reader.count()?).map(|_| shard(reader)).collect::<Option<_>>()?,
         })
     }

@@ -4,24 +4,28 @@ use std::collections::HashMap;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
+use roaring::RoaringBitmap;
 use saturn_model::ShardId;
 
 use super::file::{Block, CheckpointReader, Manifest, damaged};
 use super::path_in;
-use crate::engine::options::EngineOptions;
 use crate::engine::parallel;
-use crate::head::index::Dictionary;
+use crate::engine::store::Store;
 use crate::head::shard::Shard;
-use crate::rocks::Meta;
+use crate::head::table::SeriesTables;
+use crate::rocks::{CacheHint, Meta};
 use crate::wal;
 use crate::wal::log_position::LogPosition;
 
+/// The number of series of each shard that are compared with the database.
+const COMPARED_ROWS: u64 = 4;
+
 /// The in-memory state of a checkpoint.
 pub(crate) struct LoadedHead {
-    pub(crate) dictionary: Arc<Dictionary>,
+    pub(crate) tables: Arc<SeriesTables>,
     pub(crate) shards: HashMap<ShardId, Arc<Shard>>,
-    /// The WAL must be replayed from here.
-    pub(crate) position: LogPosition,
+    /// The WAL must be replayed from here. `None` if there are only series, from before the last flush.
+    pub(crate) position: Option<LogPosition>,
 }
 
 /// The reason why a checkpoint is not used.
@@ -31,7 +35,7 @@ pub(crate) enum Unusable {
     Missing,
     #[error("it has the format of another release")]
     OtherVersion,
-    #[error("it is older than the last flush")]
+    #[error("it does not match the last flush")]
     Stale,
     #[error("it does not match the WAL")]
     Foreign,
@@ -41,7 +45,7 @@ pub(crate) enum Unusable {
     Unreadable(#[from] io::Error),
 }
 
-/// Whether the WAL records that a checkpoint replaces must be intact.
+/// Whether the WAL file in which a checkpoint ends must be intact. The earlier ones are verified after the start.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum WalCheck {
     /// If they are not, the replay finds and reports the damage.
@@ -50,15 +54,18 @@ pub(crate) enum WalCheck {
     Skipped,
 }
 
-pub(crate) fn load(options: &EngineOptions, meta: &Meta, check: WalCheck) -> Result<LoadedHead, Unusable> {
-    let reader = match CheckpointReader::open(&path_in(&options.dir), &options.encryption) {
+pub(crate) fn load(store: &Store, meta: &Meta, check: WalCheck) -> Result<LoadedHead, Unusable> {
+    let reader = match CheckpointReader::open(&path_in(&store.options.dir), &store.options.encryption) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Err(Unusable::Missing),
         opened => opened?,
     };
     let manifest = reader.manifest()?.ok_or(Unusable::OtherVersion)?;
-    validate(options, meta, &manifest, check)?;
+    if meta.replay_from.is_some_and(|from| from > manifest.replay_from) {
+        return load_series(store, meta, &reader, manifest);
+    }
+    validate(store, meta, &manifest, check)?;
 
-    let head = read_head(&reader, &manifest, options.threads)?;
+    let head = read_head(store, &reader, &manifest)?;
     for resident in &meta.resident {
         if head.shards.get(&resident.shard).is_some_and(|shard| !shard.remove_evicted(resident)) {
             return Err(Unusable::Stale);
@@ -67,52 +74,83 @@ pub(crate) fn load(options: &EngineOptions, meta: &Meta, check: WalCheck) -> Res
     Ok(head)
 }
 
-fn validate(
-    options: &EngineOptions,
-    meta: &Meta,
-    manifest: &Manifest,
-    check: WalCheck,
-) -> Result<(), Unusable> {
+fn validate(store: &Store, meta: &Meta, manifest: &Manifest, check: WalCheck) -> Result<(), Unusable> {
     if meta.replay_from != Some(manifest.replay_from) {
         return Err(Unusable::Stale);
     }
     // Only a replay can flush in between.
-    if manifest.head_bytes >= options.overload_head_bytes(manifest.series) {
+    if manifest.head_bytes >= store.options.overload_head_bytes(manifest.series) {
         return Err(Unusable::TooLarge);
     }
 
-    let dir = options.dir.join("wal");
+    let dir = store.options.dir.join("wal");
     let is_same_wal = wal::salt_of(&dir, manifest.end.log_file).is_ok_and(|salt| salt == manifest.salt);
-    let is_intact = || wal::is_intact(&dir, manifest.replay_from, manifest.end, options.threads);
+    let is_intact = || wal::is_intact(&dir, manifest.end.log_file, Some(manifest.end.offset));
     if is_same_wal && (check == WalCheck::Skipped || is_intact()) { Ok(()) } else { Err(Unusable::Foreign) }
+}
+
+/// Loads the series of a checkpoint whose samples have been flushed, which is much faster than reading their rows.
+fn load_series(
+    store: &Store,
+    meta: &Meta,
+    reader: &CheckpointReader,
+    mut manifest: Manifest,
+) -> Result<LoadedHead, Unusable> {
+    let resident: HashMap<_, _> = meta.resident.iter().map(|resident| (resident.shard, resident)).collect();
+    manifest.shards.retain(|(shard, _)| resident.contains_key(shard));
+    for (_, blocks) in &mut manifest.shards {
+        blocks.drain(..blocks.len().saturating_sub(1));
+    }
+
+    let head = read_head(store, reader, &manifest)?;
+    let is_valid =
+        |shard: &Arc<Shard>| shard.keep_resident(resident[&shard.id]) && has_stored_rows(store, shard);
+    if head.shards.values().all(is_valid) {
+        Ok(LoadedHead { position: None, ..head })
+    } else {
+        Err(Unusable::Stale)
+    }
+}
+
+/// Whether the database agrees on some series of a loaded shard. The WAL file that identified the directory is gone.
+fn has_stored_rows(store: &Store, shard: &Shard) -> bool {
+    let index = shard.index.read();
+    let positions = (0..COMPARED_ROWS).map(|part| index.len().saturating_sub(1) * part / (COMPARED_ROWS - 1));
+    let some: RoaringBitmap =
+        positions.filter_map(|at| index.ordinals().select(at.try_into().ok()?)).collect();
+
+    let mut equal = 0;
+    let read = store.rocks.series_rows(shard.id, &some, CacheHint::ReadOnce, |row| {
+        equal += u64::from(index.get(row.ordinal).is_some_and(|own| own.fingerprint() == row.fingerprint));
+    });
+    read.is_ok() && equal == some.len()
 }
 
 /// Blocks that one thread loads in order.
 enum Part<'a> {
-    Symbols(Block),
+    Table(Block),
     Shard(&'a Shard, &'a [Block]),
 }
 
-fn read_head(reader: &CheckpointReader, manifest: &Manifest, threads: usize) -> io::Result<LoadedHead> {
-    let dictionary = Arc::<Dictionary>::default();
-    let shards = Vec::from_iter(manifest.shards.iter().map(|(id, _)| Arc::new(Shard::new(*id, &dictionary))));
+fn read_head(store: &Store, reader: &CheckpointReader, manifest: &Manifest) -> io::Result<LoadedHead> {
+    let tables = Arc::<SeriesTables>::default();
+    let new_shard = |(id, _): &(ShardId, _)| Arc::new(Shard::new(*id, &tables, store.stored_days.changes()));
+    let shards = Vec::from_iter(manifest.shards.iter().map(new_shard));
 
     let of_shards =
         shards.iter().zip(&manifest.shards).map(|(shard, (_, blocks))| Part::Shard(shard, blocks));
-    let parts = Vec::from_iter(manifest.symbols.iter().copied().map(Part::Symbols).chain(of_shards));
-    parallel::try_map(&parts, threads, |part| {
+    let parts = Vec::from_iter(of_shards.chain(manifest.tables.iter().copied().map(Part::Table)));
+    parallel::try_map(&parts, store.options.threads, |part| {
         let mut buffer = Vec::new();
         match part {
-            Part::Symbols(block) => dictionary.load(reader.read(*block, &mut buffer)?).ok_or_else(damaged),
+            Part::Table(block) => tables.load(reader.read(*block, &mut buffer)?).ok_or_else(damaged),
             Part::Shard(shard, blocks) => blocks
                 .iter()
                 .try_for_each(|block| shard.load(reader.read(*block, &mut buffer)?).ok_or_else(damaged)),
         }
     })?;
-
-    parallel::try_map(&shards, threads, |shard| shard.index.read().count_references().ok_or_else(damaged))?;
-    dictionary.finish_loading().ok_or_else(damaged)?;
+    tables.finish_loading().ok_or_else(damaged)?;
 
     let shards = shards.into_iter().map(|shard| (shard.id, shard)).collect();
-    Ok(LoadedHead { dictionary, shards, position: manifest.complete_before })
+    Ok(LoadedHead { tables, shards, position: Some(manifest.complete_before) })
 }

@@ -14,6 +14,7 @@ use saturn_model::{Fingerprint, Histogram, Labels, ShardBatch, ShardId, Timestam
 #[expect(clippy::duplicate_mod, reason = "each test module uses other helpers")]
 mod support;
 
+use super::load::{WalCheck, load};
 use super::path_in;
 use crate::copy::copy_dir;
 use crate::{Engine, EngineOptions, FailpointHook};
@@ -185,6 +186,80 @@ fn a_checkpoint_from_before_a_flush_is_ignored() {
 
     assert!(!path_in(dir.path()).exists());
     assert!(!start_on_copy(dir.path(), |options| fs::write(path_in(&options.dir), stale).expect("written")));
+}
+
+/// Writes a checkpoint and flushes. Returns the checkpoint, which only a node with many series would have kept.
+fn checkpoint_before_flush(engine: &Engine, dir: &Path, series: i64) -> Vec<u8> {
+    write(engine, series, 0..50);
+    engine.checkpoint().expect("written");
+    let outdated = fs::read(path_in(dir)).expect("read");
+    write(engine, series + 2, 50..60);
+    engine.flush().expect("flushed");
+    outdated
+}
+
+/// Whether a start would take the series from this checkpoint.
+fn supplies_series(engine: &Engine, checkpoint: &[u8]) -> bool {
+    let store = engine.store();
+    fs::write(path_in(&store.options.dir), checkpoint).expect("written");
+    let loaded = load(store, &store.rocks.load_meta().expect("read"), WalCheck::Required);
+    loaded.is_ok_and(|head| {
+        head.position.is_none() && head.shards.values().all(|shard| shard.index.read().len() > 0)
+    })
+}
+
+#[test]
+fn a_checkpoint_from_before_a_flush_supplies_the_series() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let engine = open(dir.path());
+    let outdated = checkpoint_before_flush(&engine, dir.path(), 5);
+    write(&engine, 9, 60..70);
+
+    assert!(supplies_series(&engine, &outdated));
+    assert!(!start_on_copy(dir.path(), |_| {}), "its samples are not used");
+}
+
+#[test]
+fn the_series_of_another_directory_are_ignored() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().expect("temporary directory"));
+    let [own, other] = dirs.each_ref().map(|dir| open(dir.path()));
+    let first = batch(&tenant("a"), SHARDS[0], LabelMode::WithLabels, &[(&series(100), &[(0, 1.0)])]);
+    append(&own, vec![first]).expect("appended");
+    checkpoint_before_flush(&own, dirs[0].path(), 5);
+
+    assert!(!supplies_series(&own, &checkpoint_before_flush(&other, dirs[1].path(), 5)));
+}
+
+#[test]
+fn a_damaged_wal_file_that_the_start_skips_is_replaced_by_a_flush() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let engine = open(dir.path());
+    (0..10).for_each(|step| write(&engine, 300, step * 15..step * 15 + 15));
+    engine.checkpoint().expect("written");
+    let before = contents(&engine);
+    drop(engine);
+    let first = fs::read_dir(dir.path().join("wal"))
+        .expect("listed")
+        .flatten()
+        .map(|file| file.path())
+        .min()
+        .expect("one");
+    let mut bytes = fs::read(&first).expect("read");
+    bytes[200] ^= 1;
+    fs::write(&first, bytes).expect("written");
+
+    let engine = open(dir.path());
+    let is_replaced = (0..3000).any(|_| {
+        std::thread::sleep(Duration::from_millis(10));
+        !first.exists()
+    });
+    assert!(is_replaced);
+    drop(engine);
+
+    assert_eq!(
+        contents(&open_with(EngineOptions { checkpoint_wal_bytes: None, ..options(dir.path()) })),
+        before
+    );
 }
 
 #[test]

@@ -12,6 +12,7 @@ use crate::engine::parallel;
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::shard::Shard;
+use crate::segments::flush;
 use crate::wal;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -25,6 +26,7 @@ const CLOSE_FACTOR: u64 = 64;
 pub(crate) fn run_guarded(store: &Store) {
     let run = || {
         let mut pause = POLL_INTERVAL;
+        flush_if_wal_is_damaged(store);
         while !store.maintenance_stop.wait(pause) {
             // A flush frees memory and makes the checkpoint obsolete.
             let gives_way = || store.flush_signal.is_requested();
@@ -34,6 +36,28 @@ pub(crate) fn run_guarded(store: &Store) {
     };
     if std::panic::catch_unwind(AssertUnwindSafe(run)).is_err() {
         store.wal().fail(io::Error::other("the checkpoint thread panicked"));
+    }
+}
+
+/// Verifies the WAL files that the start has skipped, before the checkpoint is the only copy of their samples for long.
+fn flush_if_wal_is_damaged(store: &Store) {
+    let (Some(end), Ok(first)) = (*store.checkpoint_position.lock(), store.rocks.replay_from()) else {
+        return;
+    };
+    let dir = store.options.dir.join("wal");
+    let mut numbers = (first..end.log_file).take_while(|_| !store.maintenance_stop.is_stopping());
+    let Some(number) = numbers.find(|number| !wal::is_intact(&dir, *number, None)) else { return };
+
+    let mut next_segment = store.next_segment.lock();
+    // Otherwise a flush has removed the file.
+    if store.rocks.replay_from().is_ok_and(|from| from <= number) {
+        tracing::error!(
+            number,
+            "a WAL file is damaged; flushing its samples from the head checkpoint (err-saturn-data-damaged)"
+        );
+        if flush::flush_locked(store, &mut next_segment).is_err() {
+            store.flush_signal.request();
+        }
     }
 }
 
@@ -56,7 +80,9 @@ fn replay_cost(store: &Store) -> u64 {
 
 /// The interval grows with the head, so that checkpoints write at most about twice as much as the WAL.
 fn is_due(store: &Store) -> bool {
-    let by_size = (store.series() * WAL_BYTES_PER_SERIES).max(store.head_bytes() / 2);
+    let has_none = store.checkpoint_position.lock().is_none();
+    let by_size =
+        if has_none { 0 } else { (store.series() * WAL_BYTES_PER_SERIES).max(store.head_bytes() / 2) };
     store.options.checkpoint_wal_bytes.is_some_and(|bytes_min| replay_cost(store) > by_size.max(bytes_min))
 }
 
@@ -65,6 +91,9 @@ fn write_or_warn(store: &Store, gives_way: &(dyn Fn() -> bool + Sync)) -> Result
         Ok(()) | Err(StorageError::Closed) => Ok(()),
         Err(error) => {
             store.metrics.checkpoint_failures.inc();
+            if store.checkpoint_position.lock().is_none() {
+                remove(&store.options.dir);
+            }
             tracing::warn!(
                 error = &error as &dyn std::error::Error,
                 "cannot write a head checkpoint; the next start will take longer"
@@ -96,8 +125,21 @@ pub(crate) fn write(store: &Store, gives_way: &(dyn Fn() -> bool + Sync)) -> Res
     Ok(())
 }
 
+/// Records that a flush has made the checkpoint's samples obsolete. It may have deleted ones, so it stays only if a new
+/// checkpoint is about to replace it. The caller holds the `next_segment` lock.
+pub(crate) fn outdate(store: &Store) {
+    *store.checkpoint_position.lock() = None;
+    if store
+        .options
+        .checkpoint_wal_bytes
+        .is_none_or(|bytes_min| store.series() * WAL_BYTES_PER_SERIES <= bytes_min)
+    {
+        remove(&store.options.dir);
+    }
+}
+
 /// Removes the checkpoint. The caller holds the `next_segment` lock.
-pub(crate) fn discard(store: &Store) {
+fn discard(store: &Store) {
     *store.checkpoint_position.lock() = None;
     remove(&store.options.dir);
 }
@@ -120,19 +162,20 @@ fn write_file(store: &Store, path: &Path, gives_way: &(dyn Fn() -> bool + Sync))
     };
 
     // In this order, each step includes all that the previous one refers to.
-    let complete_before = store.wal().durable_position();
+    let start = store.wal().sync()?;
+    let complete_before = start.position;
     let all_shards = store.all_shards();
     let shards = parallel::try_map(&all_shards, store.options.threads, |shard| {
         let mut blocks = Vec::new();
-        shard.save(&mut |content| put(content, &mut blocks))?;
+        shard.save(|| store.wal().records() - start.records, &mut |content| put(content, &mut blocks))?;
         Ok((shard.id, blocks))
     })?;
-    let mut symbols = Vec::new();
-    store.dictionary.save(&mut |content| put(content, &mut symbols))?;
+    let mut tables = Vec::new();
+    store.tables.save(&mut |content| put(content, &mut tables))?;
     commit_auxiliary(store, &all_shards)?;
     store.failpoint("checkpoint: blocks written")?;
 
-    let end = store.wal().sync()?;
+    let end = store.wal().sync()?.position;
     let manifest = Manifest {
         replay_from: store.rocks.replay_from()?,
         complete_before,
@@ -140,7 +183,7 @@ fn write_file(store: &Store, path: &Path, gives_way: &(dyn Fn() -> bool + Sync))
         salt: wal::salt_of(&store.options.dir.join("wal"), end.log_file).map_err(failed)?,
         series: store.series(),
         head_bytes: store.head_bytes(),
-        symbols,
+        tables,
         shards,
     };
     let bytes = writer.finish(&manifest).map_err(failed)?;

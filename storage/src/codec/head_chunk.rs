@@ -39,6 +39,7 @@ use saturn_model::varint::zigzag;
 
 use super::bitio::bit_length;
 use super::decimal::{self, Scale, rank};
+pub(crate) use decode::EncodedChunk;
 
 /// Maximum number of samples in a head chunk.
 pub(crate) const HEAD_CHUNK_SAMPLES_MAX: u16 = 240;
@@ -502,7 +503,7 @@ mod tests {
                 prop_assert_eq!(t.len(), v.len());
                 let (first, last) = (from + run.len() / 3, t.len() - 1 - run.len() / 4);
                 let (mut some_t, mut some_v) = (Vec::new(), Vec::new());
-                run.decode_range(t[first], t[last], &mut some_t, &mut some_v);
+                run.encoded().decode_range(t[first], t[last], &mut some_t, &mut some_v);
                 prop_assert_eq!(&some_t, &t[first..=last]);
                 prop_assert!(some_v.iter().map(|v| v.to_bits()).eq(v[first..=last].iter().map(|v| v.to_bits())));
                 prop_assert_eq!(run.bounds(), t.get(from).copied().zip(t.last().copied()));

@@ -37,7 +37,7 @@ mod values;
 mod xor;
 
 pub(crate) use downsampled::{DownsampledColumns, DownsampledPart, decode_downsampled};
-pub(crate) use head_chunk::HeadChunk;
+pub(crate) use head_chunk::{EncodedChunk, HeadChunk};
 pub(crate) use histograms::{decode_histograms, encode_histograms, is_histograms, next_chunk};
 pub(crate) use timestamps::{TimestampSummary, decode_timestamps, encode_timestamps, summarize_timestamps};
 pub(crate) use values::{class_name, decode_value_range, encode_values};

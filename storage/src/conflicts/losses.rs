@@ -18,7 +18,9 @@ use crate::error::StorageError;
 use crate::head::shard::Shard;
 use crate::read::Scan;
 use crate::rocks::CacheHint;
+use crate::segments::disk_index::search::EvictedDays;
 use crate::segments::disk_index::{self, SeriesLabels};
+use saturn_model::{Selection, TimestampMs};
 
 /// The samples of one series of a batch.
 struct SentSeries<'a> {
@@ -151,14 +153,16 @@ fn all_ordinals<'a>(
     sent: impl Iterator<Item = &'a SentSeries<'a>>,
     times: Range<i64>,
 ) -> Result<RoaringBitmap, StorageError> {
-    let days = disk_index::disk_series(shard, times.start, times.end - 1);
+    let (start, end) = (TimestampMs(times.start), TimestampMs(times.end - 1));
     let mut ordinals = RoaringBitmap::new();
     for SentSeries { tenant, series, .. } in sent {
         ordinals.insert(series.ordinal);
-        for day in &days {
+        let mut selection = Selection { start, end, ..Selection::whole_tenant((*tenant).clone()) };
+        let evicted = EvictedDays::of(store, &[shard.id], &selection)?;
+        if !evicted.days.is_empty() {
             let equal = |(name, value)| Matcher::new(name, MatchOp::Equal, value).ok();
-            let matchers: Vec<Matcher> = series.labels.iter().filter_map(equal).collect();
-            ordinals |= day.matching(store, shard.id, tenant, &matchers)?;
+            selection.matchers = series.labels.iter().filter_map(equal).collect();
+            evicted.search(store, &selection)?.values().for_each(|earlier| ordinals |= earlier);
         }
     }
     Ok(ordinals)

@@ -105,8 +105,10 @@ impl Engine {
 
     /// Like [`Engine::shard_hashes`], but one set of checksums for all these shards.
     pub fn summed_hashes(&self, shards: &[ShardId], from: TimestampMs, to: TimestampMs) -> ShardHashes {
-        let shards = shards.iter().filter_map(|shard| self.inner.store.existing_shard(*shard));
-        checksums::sum_of_query(shards, (from.0, to.0))
+        let all = self.inner.store.shards.read();
+        let own = Vec::from_iter(shards.iter().filter_map(|shard| all.get(shard).cloned()));
+        drop(all);
+        checksums::sum_of_query(&own, (from.0, to.0))
     }
 
     /// Like [`Engine::same_before`], for another replica's [`Engine::summed_hashes`] of the same shards.

@@ -18,7 +18,6 @@ use crate::checkpoint;
 use crate::checkpoint::load::{Unusable, WalCheck};
 use crate::engine::Engine;
 use crate::engine::metrics::Metrics;
-use crate::engine::metrics::gauge;
 use crate::engine::options::EngineOptions;
 use crate::engine::parallel;
 use crate::engine::store::{Store, create_dir, temporary_dir};
@@ -148,12 +147,14 @@ impl EngineOpener {
         };
         let records = replayed.records;
         let Ok(_) = parallel::try_map(&store.all_shards(), store.options.threads, |shard| {
-            store.change_head_bytes(shard.sum_replayed());
             shard.finish_restoring(store.idle_threshold());
             Ok::<_, Infallible>(())
         });
+        store.count_series();
         if !from_checkpoint {
             checkpoint::remove(&store.options.dir);
+        } else if store.checkpoint_position.get_mut().is_none() {
+            checkpoint::write::outdate(&store);
         }
         store.failpoint("open: log replayed")?;
         let wal_options = WalOptions {
@@ -174,8 +175,7 @@ impl EngineOpener {
         if wal_state == WalState::Damaged {
             flush::flush_locked(&store, &mut store.next_segment.lock())?;
         }
-        let series: u64 = store.all_shards().iter().map(|shard| shard.index.read().len()).sum();
-        store.metrics.series.set(gauge(series));
+        let series = store.series();
         tracing::info!(
             dir = %store.options.dir.display(), series, head_samples = store.samples_in_memory(), records, orphans,
             from_checkpoint, segments = meta.segments.len(), seconds = started.elapsed().as_secs_f64(), "storage opened"
@@ -199,12 +199,15 @@ fn load_checkpoint(store: &mut Store, meta: &Meta, wal_state: WalState) -> bool 
     }
 
     let check = if wal_state == WalState::Intact { WalCheck::Required } else { WalCheck::Skipped };
-    match checkpoint::load::load(&store.options, meta, check) {
-        Ok(head) => store.install(head),
+    match checkpoint::load::load(store, meta, check) {
+        Ok(head) => {
+            store.install(head);
+            return true;
+        }
         Err(Unusable::Missing) => {}
         Err(reason) => tracing::info!(%reason, "ignoring the head checkpoint; replaying the whole WAL"),
     }
-    store.checkpoint_position.get_mut().is_some()
+    false
 }
 
 /// Restores the series that a shard had in memory at its last flush, unless they are older than the checkpoint.

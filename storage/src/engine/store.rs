@@ -26,11 +26,11 @@ use crate::conflicts::Conflicts;
 use crate::engine::recent_backfills::RecentBackfills;
 use crate::engine::watches::Watches;
 use crate::head::activity::IdleThreshold;
-use crate::head::index::Dictionary;
 use crate::head::lateness::LateRun;
 use crate::head::rejected_series::RejectionTracker;
 use crate::head::series_quota::{BACKFILL_AGE_MS, SeriesLimit, SeriesLimits, SeriesRoom};
 use crate::head::shard::{Shard, ShardAppendResult};
+use crate::head::table::SeriesTables;
 use crate::history::known_series::KnownSeriesCache;
 use crate::rocks::{Meta, Rocks};
 use crate::segments::compaction::lock::CompactionLock;
@@ -39,6 +39,7 @@ use crate::segments::deletion_batches::DeletionBatches;
 use crate::segments::disk_index::cache::DiskIndexCache;
 use crate::segments::keys::{CompactionScope, Segment, Window};
 use crate::segments::retention::{Retention, RetentionCheckpoint};
+use crate::segments::stored_days::{StoredDays, Summary};
 use crate::segments::written_windows::WrittenWindows;
 use crate::wal::log_position::LogPosition;
 use crate::wal::{self, Wal};
@@ -54,9 +55,10 @@ const WAL_BYTES_PER_SERIES: u64 = 512;
 #[derive(Debug)]
 pub(crate) struct Store {
     pub(crate) options: EngineOptions,
-    pub(crate) shards: RwLock<HashMap<ShardId, Arc<Shard>>>,
-    /// The label pairs of all shards.
-    pub(crate) dictionary: Arc<Dictionary>,
+    pub(crate) shards: RwLock<foldhash::HashMap<ShardId, Arc<Shard>>>,
+    /// The labels of the in-memory series of all shards.
+    pub(crate) tables: Arc<SeriesTables>,
+    pub(crate) stored_days: StoredDays,
     /// Cached lookups of series that are not in memory.
     pub(crate) disk_index_cache: DiskIndexCache,
     pub(crate) rocks: Rocks,
@@ -150,7 +152,8 @@ impl Store {
             rejected: RejectionTracker::default(),
             options,
             shards: RwLock::default(),
-            dictionary: Arc::default(),
+            tables: Arc::default(),
+            stored_days: StoredDays::default(),
             rocks,
             wal: OnceLock::new(),
             checkpoint_position: Mutex::default(),
@@ -181,9 +184,9 @@ impl Store {
             self.change_head_bytes(shard.head_bytes().cast_signed());
         }
 
-        self.dictionary = head.dictionary;
-        *self.shards.get_mut() = head.shards;
-        *self.checkpoint_position.get_mut() = Some(head.position);
+        self.tables = head.tables;
+        *self.shards.get_mut() = head.shards.into_iter().collect();
+        *self.checkpoint_position.get_mut() = head.position;
     }
 
     /// The current retention of all tenants.
@@ -225,6 +228,12 @@ impl Store {
         shards
     }
 
+    /// The current segments of all shards, by day.
+    pub(crate) fn days(&self) -> Arc<Summary> {
+        self.stored_days
+            .summary(|| self.all_shards().iter().map(|shard| shard.segments_and_tombstones()).collect())
+    }
+
     /// A failpoint at which tests can make an operation fail; see `failpoints.rs`.
     pub(crate) fn failpoint(&self, step: &'static str) -> Result<(), StorageError> {
         self.options.failpoints.pass(step)
@@ -232,7 +241,7 @@ impl Store {
 
     /// Returns the shard, creating it if needed.
     pub(crate) fn shard(&self, shard: ShardId) -> Arc<Shard> {
-        let new = || Arc::new(Shard::new(shard, &self.dictionary));
+        let new = || Arc::new(Shard::new(shard, &self.tables, self.stored_days.changes()));
         let added = || Arc::clone(self.shards.write().entry(shard).or_insert_with(new));
         self.existing_shard(shard).unwrap_or_else(added)
     }
@@ -297,7 +306,7 @@ impl Store {
     pub(crate) fn report_conflicts(&self, shard: &Shard, ordinal: u32, conflicts: Conflicts) -> bool {
         let index = shard.index.read();
         let Some(series) = index.get(ordinal) else { return false };
-        if !series.with_metric(|metric| self.watches.is_recomputed(series.tenant(), metric)) {
+        if !self.watches.is_recomputed(series.tenant(), &series.metric()) {
             self.metrics.conflicts.report(series.tenant(), conflicts, || series.labels());
         }
         true
@@ -308,7 +317,7 @@ impl Store {
         let index = shard.index.read();
         for (ordinal, run) in late {
             if let Some(series) = index.get(*ordinal) {
-                series.with_metric(|metric| self.watches.record(series.tenant(), metric, *run));
+                self.watches.record(series.tenant(), &series.metric(), *run);
             }
         }
     }

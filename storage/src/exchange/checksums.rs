@@ -8,6 +8,7 @@ use saturn_model::{ShardHashes, WINDOW_MS};
 use crate::exchange::hash::mix;
 use crate::head::recent_writes::{self, IN_FLIGHT_MS};
 use crate::head::shard::Shard;
+use crate::head::shard::checksums::Periods;
 use crate::segments::keys::{MINUTE_MS, Window};
 
 /// A query over more windows is compared by checksums only in this many first ones.
@@ -52,47 +53,52 @@ fn tail_start(end_ms: i64) -> i64 {
 }
 
 /// See `Engine::shard_hashes`.
-pub(crate) fn of_query(shard: &Shard, (start_ms, end_ms): (i64, i64)) -> ShardHashes {
-    let head = shard.head.lock();
-    let recent_sums = head.recent_sums(start_ms, end_ms);
-    let Some((first, last)) =
-        Window::of(start_ms).zip(Window::of(end_ms)).filter(|(first, last)| first <= last)
-    else {
-        return ShardHashes { recent_sums, ..ShardHashes::default() };
-    };
-
-    let range = first.start()..last.end().min(first.start() + QUERY_WINDOWS_MAX * WINDOW_MS);
-    let tail = tail_start(end_ms);
-    let with_seconds = |before_tail| [&[before_tail][..], &head.recent_sums(tail, end_ms)].concat();
-    ShardHashes {
-        windows: head.checksums(range, WINDOW_MS).into_iter().map_while(|sum| sum).collect(),
-        tail_sums: head.checksum_before(tail).map(with_seconds).unwrap_or_default(),
-        recent_sums,
-    }
+pub(crate) fn of_query(shard: &Shard, range: (i64, i64)) -> ShardHashes {
+    weighted_sum([(shard, 1)].into_iter(), range)
 }
 
-/// See `Engine::summed_hashes`. A sum is known only if it is known in all shards. Each shard has an odd factor, so
-/// that a sample in another shard makes a difference. Part of the protocol between replicas.
-pub(crate) fn sum_of_query(shards: impl Iterator<Item = Arc<Shard>>, range: (i64, i64)) -> ShardHashes {
-    let mut total: Option<ShardHashes> = None;
-    for shard in shards {
-        let factor = mix(shard.id.0.into()) | 1;
-        let mut own = of_query(&shard, range);
-        lists_of(&mut own).into_iter().flatten().for_each(|sum| *sum = sum.wrapping_mul(factor));
+/// See `Engine::summed_hashes`. Each shard has an odd factor, so that a sample in another shard makes a difference. Part
+/// of the protocol between replicas.
+pub(crate) fn sum_of_query(shards: &[Arc<Shard>], range: (i64, i64)) -> ShardHashes {
+    weighted_sum(shards.iter().map(|shard| (&**shard, mix(shard.id.0.into()) | 1)), range)
+}
 
-        if let Some(earlier) = &mut total {
-            for (sums, earlier) in lists_of(&mut own).into_iter().zip(lists_of(earlier)) {
-                sums.truncate(earlier.len());
-                sums.iter_mut().zip(earlier).for_each(|(sum, earlier)| *sum = sum.wrapping_add(*earlier));
+/// A sum is known only if it is known in all shards.
+fn weighted_sum<'a>(
+    shards: impl Iterator<Item = (&'a Shard, u64)>,
+    (start_ms, end_ms): (i64, i64),
+) -> ShardHashes {
+    let windows = Window::of(start_ms).zip(Window::of(end_ms)).filter(|(first, last)| first <= last);
+    let (mut total, mut periods) = (ShardHashes::default(), Periods::default());
+    for (at, (shard, factor)) in shards.enumerate() {
+        let add = |sums: &mut Vec<u64>, own: &mut dyn Iterator<Item = u64>| {
+            let own = own.map(|sum| sum.wrapping_mul(factor));
+            if at == 0 {
+                return sums.extend(own);
             }
-        }
-        total = Some(own);
-    }
-    total.unwrap_or_default()
-}
+            let known = sums.iter_mut().zip(own).fold(0, |known, (sum, own)| {
+                *sum = sum.wrapping_add(own);
+                known + 1
+            });
+            sums.truncate(known);
+        };
 
-fn lists_of(hashes: &mut ShardHashes) -> [&mut Vec<u64>; 3] {
-    [&mut hashes.windows, &mut hashes.tail_sums, &mut hashes.recent_sums]
+        let head = shard.head.lock();
+        add(&mut total.recent_sums, &mut head.recent_sums(start_ms, end_ms));
+        let Some((first, last)) = windows else { continue };
+        let range = first.start()..last.end().min(first.start() + QUERY_WINDOWS_MAX * WINDOW_MS);
+        head.sum_corrected(range, WINDOW_MS, &mut periods);
+        add(&mut total.windows, &mut periods.checksums().map_while(|sum| sum));
+
+        let tail = tail_start(end_ms);
+        match head.checksum_before(tail, &mut periods) {
+            Some(before) => {
+                add(&mut total.tail_sums, &mut [before].into_iter().chain(head.recent_sums(tail, end_ms)))
+            }
+            None => total.tail_sums.clear(),
+        }
+    }
+    total
 }
 
 /// See `Engine::same_before`.

@@ -18,7 +18,6 @@ use crate::history::downsampled::DownsampledRecord;
 use crate::history::lookup::{HistoryKey, day_at};
 use crate::read::Scan;
 use crate::rocks::CacheHint;
-use crate::segments::disk_index::matches::Matches;
 use crate::segments::keys::SeriesKey;
 use crate::segments::retention::RetentionPolicy;
 use crate::segments::{days, disk_index};
@@ -143,8 +142,8 @@ fn select(store: &Store, shard: &Shard, scope: CopyScope<'_>) -> Result<Vec<(Ser
         end: TimestampMs(scope.times.end - 1),
         ..Selection::whole_tenant(scope.tenant.clone())
     };
-    let matched = Matches::find(store, shard, &selection)?;
-    let present = matched.present(&shard.head.lock(), &selection);
+    let matched = disk_index::matching(store, shard, &selection)?;
+    let present = shard.head.lock().present(&matched, selection.start.0, selection.end.0);
 
     if scope.keyed_as == scope.tenant {
         let mut series = disk_index::in_key_order(store, shard, &present, CacheHint::ReadOnce)?;

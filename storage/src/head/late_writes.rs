@@ -16,7 +16,7 @@ use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::downsampling_watermark::DownsamplingWatermark;
 use crate::head::shard::Shard;
-use crate::read;
+use crate::read::{SeriesReader, SeriesStream};
 use crate::segments::keys::{Span, Window};
 
 /// A batch without the samples that cannot be stored.
@@ -97,13 +97,8 @@ fn read_day(
     let tenant = batch.tenant_of(index as usize).clone();
     let selection = Selection { tenant, matchers, start, end, windows: None };
     let limits = ReadLimits { series_max: usize::MAX, bytes_max: u64::MAX };
-    let mut stream = read::stream(
-        store,
-        batch.shard,
-        &selection,
-        &limits,
-        read::Wanted { series: Some(&HashSet::from([fingerprint])), labels: None },
-    )?;
+    let reader = SeriesReader::new(store, &selection, None, limits);
+    let mut stream = SeriesStream::open(reader, batch.shard, Some(&HashSet::from([fingerprint])))?;
     Ok(stream.next().transpose()?.unwrap_or_default())
 }
 

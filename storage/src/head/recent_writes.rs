@@ -102,14 +102,12 @@ impl RecentWrites {
 
     /// The sums from the second of `start_ms` up to each of the [`ends`]. Empty if they are not valid that
     /// far back.
-    pub(crate) fn between(&self, start_ms: i64, end_ms: i64) -> Vec<u64> {
+    pub(crate) fn between(&self, start_ms: i64, end_ms: i64) -> impl Iterator<Item = u64> {
         let start = second_of(start_ms);
-        if start < self.from {
-            return Vec::new();
-        }
-        let sum_before = |second: i64| self.up_to(self.position(second));
+        let sum_before = move |second: i64| self.up_to(self.position(second));
         let before = sum_before(start);
-        ends(start_ms, end_ms).map(|end| sum_before(end).wrapping_sub(before)).collect()
+        let valid = ends(start_ms, end_ms).filter(move |_| start >= self.from);
+        valid.map(move |end| sum_before(end).wrapping_sub(before))
     }
 
     /// The number of entries before a second.
@@ -160,7 +158,11 @@ mod tests {
     const RANGE: (i64, i64) = (1000, 60_500);
 
     fn same(one: &RecentWrites, other: &RecentWrites) -> Option<i64> {
-        same_before(RANGE, &one.between(RANGE.0, RANGE.1), &other.between(RANGE.0, RANGE.1))
+        same_before(
+            RANGE,
+            &one.between(RANGE.0, RANGE.1).collect::<Vec<_>>(),
+            &other.between(RANGE.0, RANGE.1).collect::<Vec<_>>(),
+        )
     }
 
     #[test]
@@ -168,8 +170,8 @@ mod tests {
         let one = recent_writes(&[(1500, 3), (2500, 4), (2600, 5), (60_700, 6)]);
         let other = recent_writes(&[(60_700, 6), (2600, 5), (1500, 3), (2500, 4)]);
         assert_eq!(same(&one, &other), Some(61_000));
-        assert_eq!(one.between(1000, 2999), [12]);
-        assert_eq!(one.between(2000, 2999), [9]);
+        assert_eq!(one.between(1000, 2999).collect::<Vec<_>>(), [12]);
+        assert_eq!(one.between(2000, 2999).collect::<Vec<_>>(), [9]);
         let before = recent_writes(&[(500, 9), (1500, 3), (2500, 4), (2600, 5), (60_700, 6)]);
         assert_eq!(same(&one, &before), Some(61_000), "what is earlier does not matter");
     }
@@ -206,22 +208,22 @@ mod tests {
         let mut recent = recent_writes(&[(1500, 3), (2500, 4)]);
         recent.invalidate(1999);
         recent.add_to(1, 5);
-        assert!(recent.between(1999, 9000).is_empty());
-        assert_eq!(recent.between(2000, 2000), [4]);
+        assert!(recent.between(1999, 9000).next().is_none());
+        assert_eq!(recent.between(2000, 2000).collect::<Vec<_>>(), [4]);
         recent.invalidate(500);
-        assert_eq!(recent.between(2000, 2000), [4]);
+        assert_eq!(recent.between(2000, 2000).collect::<Vec<_>>(), [4]);
         recent.invalidate_deleted(i64::MAX);
-        assert!(recent.between(2000, 2000).is_empty());
-        assert_eq!(recent.between(3000, 3000), [0]);
+        assert!(recent.between(2000, 2000).next().is_none());
+        assert_eq!(recent.between(3000, 3000).collect::<Vec<_>>(), [0]);
         recent.invalidate(i64::MAX);
-        assert!(recent.between(i64::MAX - 1, i64::MAX).is_empty());
+        assert!(recent.between(i64::MAX - 1, i64::MAX).next().is_none());
     }
 
     #[test]
     fn only_the_latest_seconds_are_tracked() {
         let samples: Vec<_> = (0..2000).map(|second| (second * 1000, 1)).collect();
         let recent = recent_writes(&samples);
-        assert!(recent.between(900_000, 999_000).is_empty());
-        assert_eq!(recent.between(1_000_000, 1_999_000), [1000, 997, 985]);
+        assert!(recent.between(900_000, 999_000).next().is_none());
+        assert_eq!(recent.between(1_000_000, 1_999_000).collect::<Vec<_>>(), [1000, 997, 985]);
     }
 }

@@ -84,13 +84,17 @@ impl HeadSamples {
         std::hint::black_box(bytes.fold(0, |all, byte| all ^ byte));
     }
 
-    /// The series of `wanted` that [may have a sample](SeriesBuffer::touches) from `start` to `end`.
-    pub(crate) fn present(&self, mut wanted: RoaringBitmap, start: i64, end: i64) -> RoaringBitmap {
-        let is_many = wanted.len() > CHECKED_MAX;
-        let decided =
-            if is_many { self.periods.decide(&mut wanted, start, end) } else { RoaringBitmap::new() };
-        let touches = |ordinal: &u32| self.buffer(*ordinal).is_some_and(|buffer| buffer.touches(start, end));
-        decided | wanted.iter().filter(touches).collect::<RoaringBitmap>()
+    /// Removes the series that [may have a sample](SeriesBuffer::touches) from `start` to `end`.
+    pub(crate) fn remove_present(&self, series: &mut RoaringBitmap, start: i64, end: i64) {
+        let touches = |ordinal: u32| self.buffer(ordinal).is_some_and(|buffer| buffer.touches(start, end));
+        if series.len() <= CHECKED_MAX {
+            return series.retain(|ordinal| !touches(ordinal));
+        }
+
+        let mut open = series.clone();
+        *series -= self.periods.decide(&mut open, start, end);
+        open.retain(touches);
+        *series -= open;
     }
 
     /// The samples of a series, if it has any.
@@ -106,6 +110,10 @@ impl HeadSamples {
     /// Like [`HeadSamples::iter`], without the first `skipped` series.
     pub(crate) fn iter_from(&self, skipped: usize) -> impl Iterator<Item = (u32, &SeriesBuffer)> {
         self.entries[skipped..].iter().map(|entry| (entry.ordinal, &entry.buffer))
+    }
+
+    pub(crate) fn reserve(&mut self, series: usize) {
+        self.entries.reserve_exact(series);
     }
 
     /// Adds a series from a checkpoint.
@@ -220,7 +228,9 @@ mod tests {
             }
             let (start, end) = (start * unit_ms, (start + length) * unit_ms);
             let touches = |ordinal: &u32| head.buffer(*ordinal).is_some_and(|buffer| buffer.touches(start, end));
-            prop_assert_eq!(head.present((3..50).collect(), start, end), (3..50).filter(touches).collect());
+            let mut absent = RoaringBitmap::from_iter(3..50);
+            head.remove_present(&mut absent, start, end);
+            prop_assert_eq!(absent, (3..50).filter(|ordinal| !touches(ordinal)).collect());
         }
     }
 

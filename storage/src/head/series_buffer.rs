@@ -51,6 +51,11 @@ impl SeriesBuffer {
         self.open.last().map(|(timestamp, _)| timestamp)
     }
 
+    /// The newest sample.
+    pub(crate) fn last(&self) -> Option<(i64, f64)> {
+        self.open.last()
+    }
+
     /// See [`HeadChunk::last_bytes`].
     pub(crate) fn last_bytes(&self) -> u8 {
         self.open.last_bytes()
@@ -82,9 +87,8 @@ impl SeriesBuffer {
     /// Appends the samples from `start` to `end`, both inclusive, to the columns: times ascending.
     pub(crate) fn read(&self, start: i64, end: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
         let from = timestamps.len();
-        let sealed = self.sealed_within(start, end);
-        for chunk in sealed.iter().chain(touches(&self.open, start, end).then_some(&self.open)) {
-            chunk.decode_range(start, end, timestamps, values);
+        for chunk in self.chunks_within(start, end) {
+            chunk.encoded().decode_range(start, end, timestamps, values);
         }
         let late = self.late_within(start, end);
         if !late.is_empty() {
@@ -97,15 +101,9 @@ impl SeriesBuffer {
         }
     }
 
-    /// A copy from which [`SeriesBuffer::read`] gives the same samples for a range. It decodes nothing.
-    pub(crate) fn excerpt(&self, start: i64, end: i64) -> Self {
-        let sealed = self.sealed_within(start, end);
-        let late = self.late_within(start, end);
-        let overflow = (!sealed.is_empty() || !late.is_empty())
-            .then(|| Box::new(Overflow { sealed: sealed.to_vec(), late: late.to_vec() }));
-
-        let open = if touches(&self.open, start, end) { self.open.clone() } else { HeadChunk::default() };
-        Self { open, overflow }
+    /// The chunks that overlap a range, ascending.
+    pub(crate) fn chunks_within(&self, start: i64, end: i64) -> impl Iterator<Item = &HeadChunk> {
+        self.sealed_within(start, end).iter().chain(touches(&self.open, start, end).then_some(&self.open))
     }
 
     /// The number of samples.
@@ -162,7 +160,8 @@ impl SeriesBuffer {
         self.overflow.as_ref().map_or(&[], |more| &more.late)
     }
 
-    fn late_within(&self, start: i64, end: i64) -> &[(i64, f64)] {
+    /// The out-of-order samples from `start` to `end`, which no chunk has.
+    pub(crate) fn late_within(&self, start: i64, end: i64) -> &[(i64, f64)] {
         let late = self.late();
         let from = late.partition_point(|(t, _)| *t < start);
         let to = late.partition_point(|(t, _)| *t <= end).max(from);
@@ -380,7 +379,6 @@ mod tests {
                     let (start, end) = (start * scale, (start + len) * scale);
                     let want = bits(model.range(start..=end).map(|(t, v)| (*t, *v)));
                     prop_assert!(want.is_empty() || buffer.touches(start, end));
-                    prop_assert_eq!(&read(&buffer.excerpt(start, end), start, end), &want);
                     prop_assert_eq!(read(&buffer, start, end), want);
                 }
             }

@@ -6,10 +6,11 @@
 use std::collections::{HashMap, HashSet};
 
 use roaring::RoaringBitmap;
-use saturn_model::{Labels, METRIC_NAME};
+use saturn_model::Labels;
 use smart_default::SmartDefault;
 
-use crate::head::index::{INSTANCE, TenantIndex, host_of};
+use crate::head::index::TenantIndex;
+use crate::head::table::{INSTANCE, host_of};
 
 /// A series is a backfill while all of its samples are older than this.
 pub(crate) const BACKFILL_AGE_MS: i64 = 3_600_000;
@@ -135,15 +136,15 @@ impl<'index, 'batch> SeriesQuota<'index, 'batch> {
 
         let host = labels.get(INSTANCE).map(host_of).filter(|host| !self.hosts.contains(host));
         let others =
-            host.and_then(|host| existing.map_or(Some(0), |existing| existing.symbols.hosts_without(host)));
+            host.and_then(|host| existing.map_or(Some(0), |existing| existing.table.hosts_without(host)));
         if others.is_some_and(|others| others + self.hosts.len() as u64 >= usable(room.limits.hosts)) {
             return Err(SeriesLimit::Hosts);
         }
 
         let metric = labels.metric_name();
-        let usage = |own: &TenantIndex| Usage {
-            series: own.count(METRIC_NAME, metric),
-            backfilled: own.count_in(METRIC_NAME, metric, backfill),
+        let usage = |own: &TenantIndex| {
+            let (series, backfilled) = own.count_metric(metric, backfill);
+            Usage { series, backfilled }
         };
         let of_metric =
             self.by_metric.entry(metric).or_insert_with(|| existing.map(usage).unwrap_or_default());
@@ -162,10 +163,11 @@ impl<'index, 'batch> SeriesQuota<'index, 'batch> {
 mod tests {
     use std::sync::Arc;
 
-    use saturn_model::{Fingerprint, TenantId};
+    use saturn_model::{Fingerprint, ShardId, TenantId};
 
     use super::*;
     use crate::head::index::Index;
+    use crate::head::table::NewSeries;
 
     fn labels(metric: &str, instance: &str, n: u32) -> Labels {
         let n = n.to_string();
@@ -179,10 +181,14 @@ mod tests {
     #[test]
     fn existing_and_new_series_count_together() {
         let tenant = TenantId::new("t").expect("valid");
-        let mut index = Index::new(&Arc::default());
+        let mut index = Index::new(ShardId(0), &Arc::default());
         let position = index.tenant_position(&tenant);
         for n in 0..3 {
-            index.add(position, n, Fingerprint(u128::from(n)), &labels("a", "one:1", n));
+            let labels = &labels("a", "one:1", n);
+            index.add(
+                position,
+                [NewSeries { ordinal: n, fingerprint: Fingerprint(n.into()), labels }].into_iter(),
+            );
         }
         let backfill = RoaringBitmap::new();
         let quota = |limits| SeriesQuota::new(room(0, limits), index.tenant(&tenant), &backfill);

@@ -1,9 +1,8 @@
 //! The state of one shard: its series, its in-memory samples, and its live segments.
 //!
-//! There are three locks: `head` for the write path and the snapshot of a read, `index` for labels and
-//! postings, and `auxiliary` for exemplars and metadata. Reads match regular expressions without any of
-//! them. Lock order: `head`, `index`, `auxiliary`. No lock is ever held across an
-//! await, and `head` is never held during IO.
+//! There are three locks: `head` for the write path and the snapshot of a read, `index` for the slots of
+//! series, and `auxiliary` for exemplars and metadata. Lock order: `head`, `index`, `auxiliary`, a series table. No
+//! lock is ever held across an await, and `head` is never held during IO.
 //!
 //! An append builds its WAL record, enqueues it and inserts its samples under one acquisition of `head`.
 //! Other modules rely on two consequences: the order of the WAL is the order in which series got their
@@ -22,7 +21,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use roaring::RoaringBitmap;
 use saturn_model::{Fingerprint, InsertionOrderMap, Labels, ShardBatch, ShardId, TenantId};
 
@@ -35,15 +34,16 @@ use crate::head::corrections::Corrections;
 use crate::head::downsampling_watermark::DownsamplingWatermark;
 use crate::head::flushed_times::FlushedTimes;
 use crate::head::histograms::HistogramHead;
-use crate::head::index::{Dictionary, Index};
+use crate::head::index::Index;
 use crate::head::lateness::{LateRun, Lateness};
 use crate::head::ordinal_history::OrdinalHistory;
 use crate::head::recent_writes::RecentWrites;
 use crate::head::samples::HeadSamples;
 use crate::head::series_buffer::SeriesBuffer;
 use crate::head::series_quota::{SeriesLimit, SeriesQuota, SeriesRoom, UnstoredSeries};
-use crate::segments::keys::{Segment, SegmentKey, TierSegment, Tombstone};
-use crate::segments::mask::visible_ordinals;
+use crate::head::table::{NewSeries, SeriesTables};
+use crate::segments::keys::{Segment, SegmentKey, TierSegment, Tombstone, touching};
+use crate::segments::mask::remove_visible;
 use crate::wal::{AppendPlan, Wal};
 
 /// A virtual shard's data on this node.
@@ -55,6 +55,8 @@ pub(crate) struct Shard {
     pub(crate) auxiliary: Mutex<AuxiliaryStore>,
     /// The number of the last agreed deletion that this node has applied; 0 means none.
     deleted_through: AtomicU64,
+    /// Shared by all shards. Grows with each change of segments or tombstones, while `head` is locked.
+    disk_changes: Arc<AtomicU64>,
 }
 
 /// The shard state that the write path uses.
@@ -90,8 +92,8 @@ pub(crate) struct Head {
     corrections: Corrections,
     pub(crate) downsampling: DownsamplingWatermark,
     pub(crate) flushed: FlushedTimes,
-    /// Whether the replay has added samples, which the sums lack.
-    has_replayed: bool,
+    /// The sums from a checkpoint include this many of the first replayed WAL records of all shards.
+    summed_records: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -141,15 +143,22 @@ pub(crate) struct ClearedShard {
 }
 
 impl Shard {
-    pub(crate) fn new(id: ShardId, dictionary: &Arc<Dictionary>) -> Self {
-        let index = RwLock::new(Index::new(dictionary));
+    pub(crate) fn new(id: ShardId, tables: &Arc<SeriesTables>, disk_changes: &Arc<AtomicU64>) -> Self {
         Self {
             id,
             head: Mutex::default(),
-            index,
+            index: RwLock::new(Index::new(id, tables)),
             auxiliary: Mutex::default(),
             deleted_through: AtomicU64::default(),
+            disk_changes: Arc::clone(disk_changes),
         }
+    }
+
+    /// Locks the head for a change of its segments or tombstones.
+    fn lock_for_disk_change(&self) -> MutexGuard<'_, Head> {
+        let head = self.head.lock();
+        self.disk_changes.fetch_add(1, Ordering::SeqCst);
+        head
     }
 
     pub(crate) fn deleted_through(&self) -> u64 {
@@ -196,7 +205,7 @@ impl Shard {
             ShardAppendResult { unknown, rejected, logged: true, ..ShardAppendResult::default() };
         let before = head.bytes();
         if !plan.new_series.is_empty() {
-            let new = plan.new_series.iter().map(|(fingerprint, labels)| (*fingerprint, (*labels).clone()));
+            let new = plan.new_series.iter().map(|(fingerprint, labels)| (*fingerprint, *labels));
             appended.new_series = self.add_series(&mut head, &batch.tenant, new);
         }
         head.track_backfill(&plan, room.live_from_ms);
@@ -245,21 +254,22 @@ impl Shard {
         plan.metadata.extend(new);
     }
 
-    fn add_series(
+    fn add_series<'a>(
         &self,
         head: &mut Head,
         tenant: &TenantId,
-        series: impl IntoIterator<Item = (Fingerprint, Labels)>,
+        series: impl IntoIterator<Item = (Fingerprint, &'a Labels)>,
     ) -> usize {
         let before = head.next_ordinal;
         let mut index = self.index.write();
         let tenant = index.tenant_position(tenant);
-        for (fingerprint, labels) in series {
+        let numbered = series.into_iter().map(|(fingerprint, labels)| {
             let ordinal = head.next_ordinal;
             head.next_ordinal = ordinal.checked_add(1).expect("ordinals were checked when they were given");
             head.series_refs.insert(fingerprint.0, SeriesRef { ordinal, tenant });
-            index.add(tenant, ordinal, fingerprint, &labels);
-        }
+            NewSeries { ordinal, fingerprint, labels }
+        });
+        index.add(tenant, numbered);
         (head.next_ordinal - before) as usize
     }
 
@@ -354,7 +364,7 @@ impl Shard {
 
     /// Makes an imported segment visible to reads.
     pub(crate) fn add_segment(&self, segment: Arc<Segment>) {
-        let mut head = self.head.lock();
+        let mut head = self.lock_for_disk_change();
         head.recent_writes.invalidate(segment.last_ms);
         head.flushed.add_segment(segment.last_ms);
         let live = Arc::make_mut(&mut head.segments);
@@ -372,7 +382,7 @@ impl Shard {
 
     /// Removes all data of the shard, but keeps its ordinal counters. No flush may be running.
     pub(crate) fn clear(&self) -> ClearedShard {
-        let mut head = self.head.lock();
+        let mut head = self.lock_for_disk_change();
         let mut index = self.index.write();
         let known = index.ordinals().clone();
         index.remove(&known);
@@ -416,7 +426,7 @@ impl Shard {
 
     /// Adds a tombstone, which hides its samples from all later reads.
     pub(crate) fn add_tombstone(&self, tombstone: Arc<Tombstone>) {
-        let mut head = self.head.lock();
+        let mut head = self.lock_for_disk_change();
         head.recent_writes.invalidate_deleted(tombstone.last_ms);
         head.corrections.forget(tombstone.first_ms, tombstone.last_ms);
         Arc::make_mut(&mut head.tombstones).push(tombstone);
@@ -445,7 +455,7 @@ impl Shard {
         (tiers_removed, tiers_added): (&[TierSegment], Vec<TierSegment>),
         tombstones: Vec<Arc<Tombstone>>,
     ) -> Vec<Arc<Segment>> {
-        let mut head = self.head.lock();
+        let mut head = self.lock_for_disk_change();
         if !tiers_removed.is_empty() || !tiers_added.is_empty() {
             TierSegment::replace(Arc::make_mut(&mut head.tier_data), tiers_removed, tiers_added);
         }
@@ -477,17 +487,9 @@ impl Shard {
         &head.evicted | self.index.read().ordinals()
     }
 
-    /// Statistics of the given in-memory series, or of all of the tenant's: the series count, the number of
-    /// in-memory chunks, and the timestamps of the first and the last in-memory sample.
-    pub(crate) fn head_stats(
-        &self,
-        tenant: &TenantId,
-        series: Option<&RoaringBitmap>,
-    ) -> (u64, u64, Option<(i64, i64)>) {
+    /// The number of in-memory chunks of these series, and the timestamps of their first and last in-memory sample.
+    pub(crate) fn head_stats(&self, series: &RoaringBitmap) -> (u64, Option<(i64, i64)>) {
         let head = self.head.lock();
-        let index = self.index.read();
-        let Some(tenant) = index.tenant(tenant) else { return (0, 0, None) };
-        let series = series.unwrap_or(tenant.all());
         let mut chunks = 0;
         let mut times: Option<(i64, i64)> = None;
         for ordinal in series {
@@ -497,16 +499,11 @@ impl Shard {
                 times = Some(times.map_or((first, last), |(a, b)| (a.min(first), b.max(last))));
             }
         }
-        (series.len(), chunks, times)
+        (chunks, times)
     }
 }
 
 impl Head {
-    /// The ordinal that the next series gets.
-    pub(crate) fn next_ordinal(&self) -> u32 {
-        self.next_ordinal
-    }
-
     /// The size of the head's samples in bytes. Histogram sizes are approximate.
     fn bytes(&self) -> i64 {
         to_i64(self.samples.bytes()) + to_i64(self.histograms.weight()) * WEIGHT_BYTES
@@ -567,29 +564,21 @@ impl Head {
 
     /// The series of `wanted` that may have a sample from `start` to `end`, in memory or in a segment.
     pub(crate) fn present(&self, wanted: &RoaringBitmap, start: i64, end: i64) -> RoaringBitmap {
-        let mut present = RoaringBitmap::new();
-        for segment in self.segments.iter().filter(|s| s.touches(start, end)) {
-            present |= visible_ordinals(segment, &self.tombstones, start, end) & wanted;
-        }
-        self.add_unflushed(wanted, start, end, &mut present);
-        present
-    }
-
-    /// Adds the series of `wanted` that may have a sample from `start` to `end` in memory to `present`.
-    pub(crate) fn add_unflushed(
-        &self,
-        wanted: &RoaringBitmap,
-        start: i64,
-        end: i64,
-        present: &mut RoaringBitmap,
-    ) {
+        let mut absent = wanted.clone();
+        absent.remove_run_compression();
         for samples in self.flushing.as_deref().into_iter().chain([&self.samples]) {
-            *present |= samples.present(wanted - &*present, start, end);
+            samples.remove_present(&mut absent, start, end);
         }
         if self.histograms.has_any() {
-            let missing = wanted - &*present;
-            present.extend(missing.iter().filter(|ordinal| self.histograms.touches(*ordinal, start, end)));
+            absent.retain(|ordinal| !self.histograms.touches(ordinal, start, end));
         }
+        for (_, segment) in touching(&self.segments, start, end) {
+            if absent.is_empty() {
+                break;
+            }
+            remove_visible(&mut absent, segment, &self.tombstones, start, end);
+        }
+        wanted - absent
     }
 
     /// The in-memory buffers of a series: the one that is being flushed, then the current one.

@@ -16,7 +16,7 @@ use crate::engine::store::Store;
 use crate::error::{StorageError, check_cancelled};
 use crate::head::shard::Shard;
 use crate::history::columns::{ColumnCodec, put_bytes};
-use crate::read::{self, Scan, Wanted};
+use crate::read::{self, Scan, SeriesStream};
 use crate::rocks::CacheHint;
 use crate::segments::compaction::plan;
 use crate::segments::day_rows::{Day, DayRows};
@@ -323,12 +323,10 @@ pub(crate) fn count_samples(
     selection: &Selection,
 ) -> Result<BTreeMap<String, u64>, StorageError> {
     let limits = ReadLimits { series_max: usize::MAX, bytes_max: u64::MAX };
-    let stream = read::stream(
-        store,
+    let stream = SeriesStream::open(
+        read::SeriesReader::new(store, selection, Some(&[METRIC_NAME]), limits),
         shard,
-        selection,
-        &limits,
-        Wanted { series: None, labels: Some(&[METRIC_NAME]) },
+        None,
     )?;
 
     let mut counts: BTreeMap<String, u64> = BTreeMap::new();

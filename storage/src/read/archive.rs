@@ -6,7 +6,7 @@ use std::sync::Arc;
 use saturn_model::{Selection, TimestampMs};
 
 use crate::engine::archive::{ArchiveRows, ArchivedDay, ArchivedRow, SelectedRows};
-use crate::error::StorageError;
+use crate::error::{StorageError, check_may_block};
 use crate::exchange::archived::{ArchivedName, read_names};
 use crate::segments::disk_index;
 use crate::segments::keys::{SeriesKey, Tombstone};
@@ -78,6 +78,7 @@ impl<'a> Scan<'a> {
         if days.is_empty() {
             return Ok(());
         }
+        check_may_block()?;
         match archive.pages(self.shard.id, &days) {
             Ok(pages) => {
                 for (position, objects) in positions.into_iter().zip(pages) {

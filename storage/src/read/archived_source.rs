@@ -14,12 +14,10 @@ use crate::segments::mask::TombstoneMask;
 
 /// See `Engine::needs_archive`.
 pub(crate) fn needs_archive(store: &Store, selection: &Selection) -> bool {
+    let (start, end) = (selection.start.0, selection.end.0);
     store.archive.get().is_some()
         && ReadHints::of(selection.windows).needs_raw_samples()
-        && store.all_shards().iter().any(|shard| {
-            let (segments, _) = shard.segments_and_tombstones();
-            segments.iter().any(|day| day.is_downsampled && day.touches(selection.start.0, selection.end.0))
-        })
+        && store.days().touching(start, end).any(|(_, day)| day.downsampled.touches(start, end))
 }
 
 /// A reader over the fetched pages of one archived object.

@@ -5,7 +5,7 @@ use rocksdb::{DB, MergeOperands, ReadOptions, SnapshotWithThreadMode, WriteBatch
 use saturn_model::ShardId;
 
 use super::{CacheHint, INDEX, Rocks, read_options};
-use crate::error::StorageError;
+use crate::error::{StorageError, check_may_block};
 use crate::segments::day_rows;
 use crate::segments::keys::SeriesRow;
 
@@ -89,6 +89,7 @@ impl Rocks {
         snapshot: Option<&RowSnapshot<'_>>,
         key: &[u8],
     ) -> Result<RoaringBitmap, StorageError> {
+        check_may_block()?;
         let row = self.db.get_pinned_cf_opt(self.family(INDEX), key, &options_at(snapshot));
         match row.map_err(|e| self.error("read", e))? {
             Some(value) => day_rows::decode(&value).ok_or_else(|| self.corrupt_row(INDEX, key)),
@@ -104,6 +105,7 @@ impl Rocks {
         (from, end): (&[u8], &[u8]),
         mut each: impl FnMut(&[u8], &dyn Fn() -> Option<RoaringBitmap>) -> Option<bool>,
     ) -> Result<(), StorageError> {
+        check_may_block()?;
         let mut options = options_at(snapshot);
         options.set_iterate_lower_bound(from);
         options.set_iterate_upper_bound(end);
@@ -179,6 +181,7 @@ impl Rocks {
         let (Some(first), Some(last)) = (ordinals.min(), ordinals.max()) else {
             return Ok(());
         };
+        check_may_block()?;
         if u64::from((last - first) / STEPS_MAX) + 1 >= ordinals.len() {
             return self.look_up_series_rows(&options, shard, ordinals, &mut each);
         }

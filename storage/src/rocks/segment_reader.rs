@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use rocksdb::DBRawIterator;
+use rocksdb::{DBRawIterator, ErrorKind, ReadTier};
 use saturn_model::{GapAggregate, Histogram, SeriesColumns};
 
 use super::{DATA, Rocks, is_damage, read_options};
@@ -12,6 +12,7 @@ use crate::codec::{self, DownsampledPart};
 use crate::conflicts::Conflicts;
 use crate::engine::archive::ArchiveRows as ArchivedRows;
 use crate::error::StorageError;
+use crate::inline;
 use crate::segments::keys::{Segment, SegmentKey, SeriesKey, Span};
 use crate::segments::mask::TombstoneMask;
 use crate::segments::page::{EncodedValues, Page};
@@ -129,6 +130,10 @@ impl Rocks {
     pub(crate) fn segment_reader(&self, segment: &Segment, cache_hint: CacheHint) -> SegmentReader<'_> {
         let mut options = read_options();
         options.fill_cache(cache_hint == CacheHint::ReadAgain);
+        if inline::is_attempt() {
+            options.set_read_tier(ReadTier::BlockCache);
+            options.set_background_purge_on_iterator_cleanup(true);
+        }
         options.set_iterate_lower_bound(segment.key.data_prefix());
         options.set_iterate_upper_bound(segment.key.data_end());
         self.reader_of(segment, PageSource::Table(self.db.raw_iterator_cf_opt(self.family(DATA), options)))
@@ -449,6 +454,10 @@ impl SegmentReader<'_> {
 
     fn check_status(&self) -> Result<(), StorageError> {
         match self.rows.status() {
+            // The block cache lacks a block.
+            Err(error) if error.kind() == ErrorKind::Incomplete && !inline::may_block() => {
+                Err(StorageError::Cancelled)
+            }
             Err(error) if is_damage(&error) => Err(self.corrupt(&error.into_string())),
             status => status.map_err(|error| self.rocks.error("read", error)),
         }

@@ -1,39 +1,35 @@
 //! The disk index: finds series that are not in memory through the index rows of their days, and reads their
 //! series rows.
 //!
-//! The rows of a day are intersected with the series in that day's live segments. So the rows may list too
+//! The result is intersected with the series in live segments. So the rows may list too
 //! much (after a crash between write and commit, or after a series lost its last samples of the day), but
 //! never too little. Results are cached under the numbers of the day's segments, because a segment's
 //! rows are written before it becomes live.
 
 pub(crate) mod cache;
+pub(crate) mod found;
 pub(crate) mod listed_labels;
-pub(crate) mod matches;
 pub(crate) mod postings;
+pub(crate) mod search;
 pub(crate) mod tenants;
-pub(crate) mod unmatched;
 
-use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use roaring::RoaringBitmap;
-use saturn_model::{Labels, MatchOp, Matcher, Selection, ShardId, TenantId, work};
+use saturn_model::{Labels, Selection, TenantId};
 
 use crate::conflicts::Conflicts;
 use crate::engine::store::Store;
-use crate::error::{StorageError, check_cancelled};
-use crate::exchange::hash::mix;
-use crate::head::index::{Index, Projection};
+use crate::error::StorageError;
 use crate::head::shard::Shard;
+use crate::head::table::Projection;
 use crate::rocks::{CacheHint, IndexWrite};
 use crate::segments::day_rows::{self, ALL_SHARDS, Day, DayRows};
 use crate::segments::days;
-use crate::segments::disk_index::cache::{Lookup, touched};
+use crate::segments::disk_index::cache::touched;
+use crate::segments::disk_index::found::FoundSeries;
 use crate::segments::keys::{Segment, SegmentKey, SeriesKey, SeriesRow};
-
-/// Up to this many candidate series are checked individually, instead of scanning all values of a label.
-const CANDIDATES_MAX: u64 = 64;
 
 /// The labels of a series, and its sort key in segments.
 #[derive(Clone, Debug)]
@@ -43,72 +39,21 @@ pub(crate) struct SeriesLabels {
     pub(crate) labels: Labels,
 }
 
-/// The series of one day that exist only on disk.
-#[derive(Debug)]
-pub(crate) struct DiskSeries {
-    pub(crate) day: Day,
-    version: u64,
-    pub(crate) ordinals: RoaringBitmap,
-}
-
-/// The tenant's series that satisfy the matchers: all in-memory series, and the others that may have samples
+/// The tenant's series of one shard that satisfy the matchers: all in-memory series, and the others that may have samples
 /// in the range.
 pub(crate) fn matching(
     store: &Store,
     shard: &Shard,
     selection: &Selection,
 ) -> Result<RoaringBitmap, StorageError> {
-    matching_except(store, shard, selection, |_| Ok(false))
-}
-
-/// Like [`matching`], but does not read the rows of the days that `is_skipped` accepts.
-pub(crate) fn matching_except(
-    store: &Store,
-    shard: &Shard,
-    selection: &Selection,
-    mut is_skipped: impl FnMut(Day) -> Result<bool, StorageError>,
-) -> Result<RoaringBitmap, StorageError> {
-    // The order matters: a series that is evicted in between is found twice, and one that was evicted before
-    // is found through its rows.
-    let mut found = Index::matching(&shard.index, &selection.tenant, &selection.matchers)?;
-    for on_disk in disk_series(shard, selection.start.0, selection.end.0) {
-        if !is_skipped(on_disk.day)? {
-            found |= on_disk.matching(store, shard.id, &selection.tenant, &selection.matchers)?;
-        }
+    let found = FoundSeries::search(store, &[shard.id], selection)?;
+    let mut series = found.in_memory(shard.id).cloned().unwrap_or_default();
+    if let Some(on_disk) = found.on_disk(shard.id) {
+        let (segments, _) = shard.segments_and_tombstones();
+        touched(&segments, selection)
+            .for_each(|segment| series |= without_runs(&(on_disk & &segment.ordinals)));
     }
-    Ok(found)
-}
-
-/// The shard's series with flushed samples from `start` to `end` that are not in memory, by day.
-pub(crate) fn disk_series(shard: &Shard, start: i64, end: i64) -> Vec<DiskSeries> {
-    let head = shard.head.lock();
-    group_by_day(&head.segments, shard.index.read().ordinals(), start, end)
-}
-
-/// Whether [`disk_series`] would return any.
-pub(crate) fn has_disk_series(shard: &Shard, selection: &Selection) -> bool {
-    let head = shard.head.lock();
-    let index = shard.index.read();
-    touched(&head.segments, selection).any(|segment| !segment.ordinals.is_subset(index.ordinals()))
-}
-
-fn group_by_day(segments: &[Arc<Segment>], known: &RoaringBitmap, start: i64, end: i64) -> Vec<DiskSeries> {
-    let known_plain = LazyCell::new(|| without_runs(known));
-    let mut days: BTreeMap<Day, DiskSeries> = BTreeMap::new();
-    for segment in segments.iter().filter(|segment| segment.touches(start, end)) {
-        if !segment.ordinals.is_subset(known) {
-            let day = Day::of(segment.key.window);
-            let on_disk = DiskSeries { day, version: 0, ordinals: RoaringBitmap::new() };
-            days.entry(day).or_insert(on_disk).ordinals |= without_runs(&segment.ordinals) - &*known_plain;
-        }
-    }
-    for segment in segments {
-        if let Some(on_disk) = days.get_mut(&Day::of(segment.key.window)) {
-            // An import can commit after a segment with a higher number.
-            on_disk.version = mix(on_disk.version ^ segment.key.segment);
-        }
-    }
-    days.into_values().collect()
+    Ok(series)
 }
 
 /// Subtracting and joining containers with many short runs takes quadratic time.
@@ -116,114 +61,6 @@ fn without_runs(series: &RoaringBitmap) -> RoaringBitmap {
     let mut copy = series.clone();
     copy.remove_run_compression();
     copy
-}
-
-impl DiskSeries {
-    /// The series that satisfy all matchers.
-    pub(crate) fn matching(
-        &self,
-        store: &Store,
-        shard: ShardId,
-        tenant: &TenantId,
-        matchers: &[Matcher],
-    ) -> Result<RoaringBitmap, StorageError> {
-        let rows = DayRows::new(self.day, shard, tenant);
-        let mut ordered: Vec<&Matcher> = matchers.iter().collect();
-        ordered.sort_by_key(|matcher| (matcher.matches_empty(), matcher.literal_values().is_none()));
-        let mut found = self.ordinals.clone();
-        if ordered.first().is_none_or(|matcher| matcher.matches_empty()) {
-            // No matcher excludes other tenants' series, so restrict the result to the tenant.
-            found &= &*self.cached_selection(store, &rows, None)?;
-        }
-        for matcher in ordered {
-            if found.is_empty() {
-                break;
-            }
-            if matcher.literal_values().is_none() && found.len() <= CANDIDATES_MAX {
-                found = filter(store, (shard, tenant), &found, matcher)?;
-                continue;
-            }
-            let selected = self.cached_selection(store, &rows, Some(matcher))?;
-            if matcher.matches_empty() {
-                found -= &*selected;
-            } else {
-                found &= &*selected;
-            }
-        }
-        Ok(found)
-    }
-
-    /// The series with a value that the matcher accepts, cached. For a matcher that also accepts series
-    /// without the label, returns the series with a value that it rejects. Without a matcher, returns all
-    /// series of the tenant.
-    fn cached_selection(
-        &self,
-        store: &Store,
-        rows: &DayRows,
-        matcher: Option<&Matcher>,
-    ) -> Result<Arc<RoaringBitmap>, StorageError> {
-        let cache = &store.disk_index_cache;
-        let key = cache.key(&Lookup::Matcher { rows, version: self.version, matcher });
-        if let Some(known) = cache.get(key) {
-            return Ok(known);
-        }
-
-        let mut found = match matcher {
-            Some(matcher) => read_matcher(store, rows, matcher)?,
-            None => store.rocks.day_row(&rows.all())?,
-        };
-        found.optimize();
-        let found = Arc::new(found);
-        cache.insert(key, &found, found.serialized_size());
-        Ok(found)
-    }
-}
-
-/// Reads the uncached result of [`DiskSeries::cached_selection`].
-fn read_matcher(store: &Store, rows: &DayRows, matcher: &Matcher) -> Result<RoaringBitmap, StorageError> {
-    let name = matcher.name();
-    let wanted = !matcher.matches_empty();
-    let mut found = RoaringBitmap::new();
-    if !wanted && matcher.op() == MatchOp::NotEqual {
-        return store.rocks.day_row(&rows.pair(name, matcher.value()));
-    }
-    if let (true, Some(values)) = (wanted, matcher.literal_values()) {
-        for value in values {
-            found |= store.rocks.day_row(&rows.pair(name, value))?;
-        }
-        return Ok(found);
-    }
-    let from = rows.pair(name, matcher.prefix().unwrap_or_default());
-    let value_at = rows.pair(name, "").len();
-    store.rocks.each_day_row(None, (&from, &day_rows::prefix_end(&from)), |key, ordinals| {
-        let value = std::str::from_utf8(key.get(value_at..)?).ok()?;
-        if matcher.matches(value) == wanted {
-            found |= ordinals()?;
-        }
-        Some(!work::is_cancelled())
-    })?;
-    check_cancelled()?;
-    Ok(found)
-}
-
-/// Returns the candidates that satisfy the matcher, using their series rows.
-fn filter(
-    store: &Store,
-    (shard, tenant): (ShardId, &TenantId),
-    candidates: &RoaringBitmap,
-    matcher: &Matcher,
-) -> Result<RoaringBitmap, StorageError> {
-    let mut found = RoaringBitmap::new();
-    store.rocks.series_rows(shard, candidates, CacheHint::ReadAgain, |row| {
-        if row.tenant == *tenant
-            && !work::is_cancelled()
-            && matcher.matches(row.labels.get(matcher.name()).unwrap_or_default())
-        {
-            found.insert(row.ordinal);
-        }
-    })?;
-    check_cancelled()?;
-    Ok(found)
 }
 
 /// The labels of these series, from memory or disk, ascending by ordinal. Series that retention or a
@@ -236,25 +73,22 @@ pub(crate) fn labels_of(
     some_labels_of(store, shard, ordinals, None, CacheHint::ReadAgain)
 }
 
-/// Like [`labels_of`] for series of one tenant, but may omit the labels that are not among `names`.
+/// Like [`labels_of`], but with the projection of their tenant's table, it may omit the labels that this omits.
 pub(crate) fn some_labels_of(
     store: &Store,
     shard: &Shard,
     ordinals: &RoaringBitmap,
-    names: Option<&[&str]>,
+    projection: Option<&mut Projection>,
     cache_hint: CacheHint,
 ) -> Result<Vec<SeriesLabels>, StorageError> {
     let mut series_labels = Vec::with_capacity(usize::try_from(ordinals.len()).unwrap_or(0));
     let missing = {
         let index = shard.index.read();
-        let mut projection = Projection::new(names);
-        index.each(ordinals, |series| {
-            series_labels.push(SeriesLabels {
-                ordinal: series.ordinal(),
-                key: series.key(),
-                labels: series.some_labels(&mut projection),
-            });
-        });
+        let mut add = |ordinal, key, labels| series_labels.push(SeriesLabels { ordinal, key, labels });
+        match projection {
+            Some(projection) => projection.describe(index.slots(ordinals), add),
+            None => index.each(ordinals, |series| add(series.ordinal(), series.key(), series.labels())),
+        }
         if series_labels.len() as u64 == ordinals.len() {
             return Ok(series_labels);
         }

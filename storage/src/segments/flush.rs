@@ -9,7 +9,7 @@
 //! 5. One synced write to `meta` makes the segments live. It includes the changed rows of exemplars and
 //!    metadata. That of the last group also records that replay starts at `n`.
 //! 6. In memory, the segments replace the frozen heads.
-//! 7. The checkpoint and the WAL files below `n` are removed.
+//! 7. The WAL files below `n` are removed, and the checkpoint becomes outdated.
 //!
 //! Steps 2 to 6 run for several groups at once. A large head is so freed group by group, and is never in memory
 //! twice.
@@ -114,7 +114,7 @@ pub(crate) fn move_to_disk(
         store.metrics.flush_failures.inc();
     }
     flushed?;
-    checkpoint::write::discard(store);
+    checkpoint::write::outdate(store);
     store.metrics.flush_duration.observe(started.elapsed().as_secs_f64());
     Ok(())
 }
@@ -214,9 +214,8 @@ fn split_by_window(frozen: &[(Arc<Shard>, FrozenHead)]) -> Vec<Piece> {
     let (mut timestamps, mut values) = (Vec::new(), Vec::new());
     for (position, (shard, frozen)) in frozen.iter().enumerate() {
         let index = shard.index.read();
-        let mut lookups = index.lookups();
         for (ordinal, buffer) in frozen.samples.iter() {
-            let series = lookups.key(ordinal).expect("a series with samples in memory stays");
+            let series = index.get(ordinal).expect("a series with samples in memory stays").key();
             let piece = |window| Piece { window, shard: position, series, ordinal };
             let (first, last) = buffer.bounds().expect("a run in memory has samples");
             let (first, last) = (window_of(first), window_of(last));

@@ -272,6 +272,26 @@ pub(crate) struct Segment {
     pub(crate) checksums: Option<Box<[u64]>>,
 }
 
+/// Those of a shard's ascending segments that may have samples from `start` to `end`, with their positions.
+pub(crate) fn touching(
+    segments: &[Arc<Segment>],
+    start: i64,
+    end: i64,
+) -> impl Iterator<Item = (usize, &Arc<Segment>)> {
+    let later =
+        overlapping_from(segments, start).take_while(move |(_, segment)| segment.key.window.start() <= end);
+    later.filter(move |(_, segment)| segment.touches(start, end))
+}
+
+/// A shard's ascending segments with their positions, without most of those whose span ends before `start`.
+pub(crate) fn overlapping_from(
+    segments: &[Arc<Segment>],
+    start: i64,
+) -> impl Iterator<Item = (usize, &Arc<Segment>)> {
+    let first = segments.partition_point(|segment| segment.key.window.start() + Span::Day.ms() <= start);
+    segments.iter().enumerate().skip(first)
+}
+
 /// Properties of a segment that nodes before metadata version 12 cannot read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SegmentFlags {

@@ -74,6 +74,21 @@ fn without(piece: Range<usize>, removed: Range<usize>) -> impl Iterator<Item = R
     parts.into_iter().filter(|part| !part.is_empty())
 }
 
+/// Removes the [`visible_ordinals`] of a segment from `series`.
+pub(crate) fn remove_visible(
+    series: &mut RoaringBitmap,
+    segment: &Segment,
+    tombstones: &[Arc<Tombstone>],
+    start: i64,
+    end: i64,
+) {
+    if tombstones.is_empty() {
+        *series -= &segment.ordinals;
+    } else {
+        *series -= visible_ordinals(segment, tombstones, start, end);
+    }
+}
+
 /// The series of a segment that may have visible samples from `start` to `end`, both inclusive.
 pub(crate) fn visible_ordinals(
     segment: &Segment,

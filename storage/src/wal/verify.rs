@@ -6,8 +6,6 @@ use std::path::Path;
 
 use super::record::{FRAME_BYTES, checked_payload, frame_length};
 use super::{HEADER_BYTES, Header, log_file_path};
-use crate::engine::parallel;
-use crate::wal::log_position::LogPosition;
 
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -26,17 +24,15 @@ pub(crate) fn is_plain(path: &Path) -> io::Result<bool> {
     Ok(bytes.len() == HEADER_BYTES && header.is_none_or(|header| !header.is_encrypted))
 }
 
-/// Whether all records from file `first` up to `end` are there and undamaged.
-pub(crate) fn is_intact(dir: &Path, first: u64, end: LogPosition, threads: usize) -> bool {
-    let numbers = Vec::from_iter(first..=end.log_file);
-    let verified = parallel::try_map(&numbers, threads, |number| {
-        let length = if *number == end.log_file { end.offset } else { open(dir, number + 1)?.1.previous_end };
-        verify_file(open(dir, *number)?.0, length)
-    });
-    verified.is_ok()
+/// Whether all records of a WAL file up to `end` are there and undamaged. Without `end`, it is that of a closed file.
+pub(crate) fn is_intact(dir: &Path, number: u64, end: Option<u64>) -> bool {
+    let verify = || {
+        let length = end.map_or_else(|| open(dir, number + 1).map(|(_, next)| next.previous_end), Ok)?;
+        verify_file(open(dir, number)?.0, length)
+    };
+    verify().is_ok()
 }
 
-/// Opens a file, and reads its header.
 fn open(dir: &Path, number: u64) -> io::Result<(File, Header)> {
     let mut file = File::open(log_file_path(dir, number))?;
     let mut bytes = [0; HEADER_BYTES];

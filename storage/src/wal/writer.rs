@@ -69,6 +69,14 @@ pub(crate) enum AckLevel {
     Written,
 }
 
+/// A place between two records.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WalMark {
+    pub(crate) position: LogPosition,
+    /// The number of records before it since the start.
+    pub(crate) records: u64,
+}
+
 /// Handle to the WAL. All calls are cheap, except [`Wal::rotate`] and [`Wal::close`].
 #[derive(Debug)]
 pub(crate) struct Wal {
@@ -97,6 +105,8 @@ struct Queue {
     items: VecDeque<Item>,
     /// The number of items that have no records.
     requests: usize,
+    /// The number of records that have been enqueued.
+    records: u64,
     state: State,
 }
 
@@ -115,8 +125,8 @@ enum Item {
     Waiter(AckLevel, oneshot::Sender<()>, OwnedSemaphorePermit),
     /// Starts a new WAL file and replies with its number.
     Rotate(mpsc::SyncSender<u64>),
-    /// Replies when everything before it is durable.
-    Sync(mpsc::SyncSender<()>),
+    /// Has the number of records before it, and replies when these are durable.
+    Sync(u64, mpsc::SyncSender<WalMark>),
 }
 
 impl Item {
@@ -125,7 +135,7 @@ impl Item {
         match self {
             Self::Record(record) => Some(record.len()),
             Self::Pack(pack) => Some(pack.record_bytes),
-            Self::Waiter(..) | Self::Rotate(_) | Self::Sync(_) => None,
+            Self::Waiter(..) | Self::Rotate(_) | Self::Sync(..) => None,
         }
     }
 }
@@ -140,7 +150,7 @@ impl Wal {
         let starting = |e| StorageError::io("start the WAL in", &options.dir.clone(), e);
         let permit = options.queue_bytes_max.clamp(1, Semaphore::MAX_PERMITS.min(1 << 31));
         let shared = Arc::new(Shared {
-            queue: Mutex::new(Queue { items: VecDeque::new(), requests: 0, state: State::Open }),
+            queue: Mutex::new(Queue { items: VecDeque::new(), requests: 0, records: 0, state: State::Open }),
             wakeup: Condvar::new(),
             permits: Arc::new(Semaphore::new(permit)),
             sizes: Mutex::new(replayed.sizes.clone()),
@@ -192,15 +202,22 @@ impl Wal {
         receiver.recv().map_err(|_| self.stop_error())
     }
 
-    /// Waits until every record enqueued so far is durable, and returns a position after them.
-    pub(crate) fn sync(&self) -> Result<LogPosition, StorageError> {
+    /// Waits until every record enqueued so far is durable, and returns the place after them.
+    pub(crate) fn sync(&self) -> Result<WalMark, StorageError> {
         let (sender, receiver) = mpsc::sync_channel(1);
-        match self.push(Item::Sync(sender)) {
-            Ok(()) => receiver.recv().map_err(|_| self.stop_error())?,
-            Err(StorageError::Closed) => self.close()?,
-            Err(error) => return Err(error),
+        match self.push_with(|records| Item::Sync(records, sender)) {
+            Ok(()) => receiver.recv().map_err(|_| self.stop_error()),
+            Err(StorageError::Closed) => {
+                self.close()?;
+                Ok(WalMark { position: self.durable_position(), records: self.records() })
+            }
+            Err(error) => Err(error),
         }
-        Ok(self.durable_position())
+    }
+
+    /// The number of records that have been enqueued since the start.
+    pub(crate) fn records(&self) -> u64 {
+        self.shared.queue.lock().records
     }
 
     /// Removes the log files below `number`.
@@ -276,10 +293,17 @@ impl Wal {
     }
 
     fn push(&self, item: Item) -> Result<(), StorageError> {
+        self.push_with(|_| item)
+    }
+
+    /// `item` gets the number of records before it.
+    fn push_with(&self, item: impl FnOnce(u64) -> Item) -> Result<(), StorageError> {
         let mut queue = self.shared.queue.lock();
         if let Some(error) = queue.state.error() {
             return Err(error);
         }
+        let item = item(queue.records);
+        queue.records += u64::from(item.record_bytes().is_some());
         queue.requests += usize::from(item.record_bytes().is_none());
         queue.items.push_back(item);
         let is_due = queue.is_due();
@@ -415,8 +439,8 @@ impl Shared {
                     group.pack_records();
                     group.packs.push(pack);
                 }
-                Item::Sync(reply) => {
-                    group.next_action = NextAction::Reply(reply);
+                Item::Sync(records, reply) => {
+                    group.next_action = NextAction::Reply(records, reply);
                     break;
                 }
                 Item::Waiter(AckLevel::Durable, waiter, permit) => group.waiters.push((waiter, permit)),
@@ -469,7 +493,7 @@ enum NextAction {
     Continue,
     /// Sync the records that were only written.
     Sync,
-    Reply(mpsc::SyncSender<()>),
+    Reply(u64, mpsc::SyncSender<WalMark>),
     Mark,
     Rotate(mpsc::SyncSender<u64>),
     Close,
@@ -563,7 +587,7 @@ impl Writer {
             }
             complete(group.waiters);
             let done = match &group.next_action {
-                NextAction::Continue | NextAction::Sync | NextAction::Reply(_) => Ok(()),
+                NextAction::Continue | NextAction::Sync | NextAction::Reply(..) => Ok(()),
                 NextAction::Mark | NextAction::Close => self.write_closing_mark(),
                 NextAction::Rotate(_) => self.next_log_file(),
                 NextAction::Abort => return,
@@ -575,8 +599,8 @@ impl Writer {
                 NextAction::Rotate(reply) => {
                     let _ = reply.send(self.number);
                 }
-                NextAction::Reply(reply) => {
-                    let _ = reply.send(());
+                NextAction::Reply(records, reply) => {
+                    let _ = reply.send(WalMark { position: end_of(&self.shared.sizes.lock()), records });
                 }
                 NextAction::Close => return self.sync_position(),
                 NextAction::Continue | NextAction::Sync | NextAction::Mark | NextAction::Abort => {}

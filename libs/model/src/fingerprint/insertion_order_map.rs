@@ -28,6 +28,15 @@ impl<V> InsertionOrderMap<V> {
         Self { keys: Vec::with_capacity(keys), values: Vec::with_capacity(keys), positions }
     }
 
+    /// Creates a map from distinct keys and their values. Returns `None` if their numbers differ.
+    pub fn from_columns(keys: Vec<u128>, values: Vec<V>) -> Option<Self> {
+        let mut positions = HashTable::with_capacity(keys.len());
+        for (position, key) in (0..).zip(&keys) {
+            positions.insert_unique(hash(*key), position, |position: &u32| hash(keys[*position as usize]));
+        }
+        (keys.len() == values.len()).then_some(Self { keys, values, positions })
+    }
+
     /// The number of keys.
     pub fn len(&self) -> usize {
         self.keys.len()

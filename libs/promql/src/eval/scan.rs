@@ -17,7 +17,7 @@ use saturn_model::{Matcher, TimestampMs};
 use crate::ast::{ExprKind, Grouping};
 use crate::eval::base::budget::Budget;
 use crate::eval::base::counts::SampleCounts;
-use crate::eval::base::grid::Grid;
+use crate::eval::base::grid::{Grid, ReferenceTime};
 use crate::eval::base::names::METADATA;
 use crate::eval::base::params::EvalParams;
 use crate::eval::engine::{Held, NodeKey};
@@ -75,6 +75,22 @@ impl Scan {
             }
         }
         Some(names)
+    }
+
+    /// Whether the result depends only on the newest sample of each series up to `end`. A source may omit the others.
+    pub fn needs_only_newest(&self, end: TimestampMs) -> bool {
+        self.pipelines.iter().all(|pipeline| {
+            let ExprKind::VectorSelector(selector) = &self.tree.expr(pipeline.source).kind else {
+                return false;
+            };
+            let grid = self.tree.nodes[pipeline.source].grid;
+            let reference = ReferenceTime::of_selector(&selector.time, &self.params);
+            let is_plain = selector.extension.is_none() && reference.longest_period_ms() == 0;
+            is_plain
+                && pipeline.sink != Sink::InfoTimes
+                && grid.count == 1
+                && reference.at(grid.start) == end.0
+        })
     }
 
     /// Whether the groups of a pipeline must be in the order of their first members, as if the series had been read in

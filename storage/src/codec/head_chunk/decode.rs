@@ -11,12 +11,25 @@ use crate::codec::decimal::{Scale, rank, value_at};
 
 const SAMPLES_MAX: usize = HEAD_CHUNK_SAMPLES_MAX as usize;
 
+/// All that is needed to decode a chunk, whose buffer may be a copy.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct EncodedChunk<'a> {
+    pub(crate) buffer: &'a [u8],
+    pub(crate) count: usize,
+}
+
 impl HeadChunk {
     /// Appends all samples to the columns.
     pub(crate) fn decode_into(&self, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
-        self.decode_range(i64::MIN, i64::MAX, timestamps, values);
+        self.encoded().decode_range(i64::MIN, i64::MAX, timestamps, values);
     }
 
+    pub(crate) fn encoded(&self) -> EncodedChunk<'_> {
+        EncodedChunk { buffer: &self.buffer, count: self.len() }
+    }
+}
+
+impl EncodedChunk<'_> {
     /// Appends the samples from `start` to `end`, both inclusive, to the columns.
     pub(crate) fn decode_range(
         &self,
@@ -26,9 +39,9 @@ impl HeadChunk {
         values: &mut Vec<f64>,
     ) {
         let mut times = [0; SAMPLES_MAX];
-        let times = &mut times[..self.len()];
+        let times = &mut times[..self.count];
         self.decode_times(times);
-        let to = if self.last_timestamp() <= end {
+        let to = if times.last().is_some_and(|last| *last <= end) {
             times.len()
         } else {
             times.partition_point(|time| *time <= end)
@@ -90,7 +103,7 @@ impl HeadChunk {
 
     /// Decodes the first values, as many as fit.
     fn decode_values(&self, values: &mut [f64]) {
-        let mut bytes = &self.buffer[..];
+        let mut bytes = self.buffer;
         let mut state = ValueState { number: 0, slope: 0, exponent: 0, flags: 0 };
         let (mut at, mut last) = (0, 0.0_f64);
         while at < values.len() {

@@ -134,13 +134,15 @@ impl ReplaySink for Replay<'_> {
 struct RecordBatch<'a> {
     store: &'a Store,
     records: Records,
-    by_shard: BTreeMap<ShardId, Vec<AppendRecord>>,
+    by_shard: BTreeMap<ShardId, Vec<(u64, AppendRecord)>>,
+    /// The number of records so far.
+    count: u64,
     bytes: usize,
 }
 
 impl<'a> RecordBatch<'a> {
     fn new(store: &'a Store, records: Records) -> Self {
-        Self { store, records, by_shard: BTreeMap::new(), bytes: 0 }
+        Self { store, records, by_shard: BTreeMap::new(), count: 0, bytes: 0 }
     }
 
     fn apply(&mut self) -> Result<(), String> {
@@ -153,13 +155,15 @@ impl<'a> RecordBatch<'a> {
         applied.map(drop)
     }
 
-    fn apply_record(&self, record: AppendRecord) -> Result<(), String> {
+    fn apply_record(&self, (mut number, record): (u64, AppendRecord)) -> Result<(), String> {
         let shard = self.store.shard(record.shard);
         if self.records == Records::WithGaps {
             shard.skip_lost_series(&record);
+            // A checksum may count a sample twice, but must not miss one.
+            number = u64::MAX;
         }
 
-        match shard.replay(record, self.store.auxiliary_limits()) {
+        match shard.replay((number, record), self.store.auxiliary_limits()) {
             Ok(appended) => self.store.count_replay(&appended),
             Err(_) if self.records == Records::WithGaps => {}
             Err(error) => return Err(error),
@@ -170,7 +174,8 @@ impl<'a> RecordBatch<'a> {
 
 impl ReplaySink for RecordBatch<'_> {
     fn record(&mut self, record: AppendRecord, bytes: usize) -> Result<(), String> {
-        self.by_shard.entry(record.shard).or_default().push(record);
+        self.by_shard.entry(record.shard).or_default().push((self.count, record));
+        self.count += 1;
         self.bytes += bytes;
         if self.bytes >= BATCH_BYTES { self.apply() } else { Ok(()) }
     }

@@ -8,16 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use saturn_model::SeriesColumns;
-
 use super::{Head, Shard};
-use crate::exchange::hash::sample_hashes;
 use crate::head::minute_sums::MinuteSums;
-use crate::segments::keys::{MINUTE_MS, Segment, Span, Tombstone, WINDOW_MS, Window};
+use crate::segments::keys::{MINUTE_MS, Segment, Span, Tombstone, WINDOW_MS, Window, overlapping_from};
 
 /// Consecutive periods of equal length, with their uncorrected sums.
-#[derive(Debug)]
-struct Periods {
+#[derive(Debug, Default)]
+pub(crate) struct Periods {
     range: Range<i64>,
     period_ms: i64,
     sums: Vec<u64>,
@@ -26,6 +23,20 @@ struct Periods {
 }
 
 impl Periods {
+    fn reset(&mut self, range: Range<i64>, period_ms: i64) {
+        let count = usize::try_from((range.end - range.start) / period_ms).expect("the range ascends");
+        (self.range, self.period_ms) = (range, period_ms);
+        self.sums.clear();
+        self.sums.resize(count, 0);
+        self.is_known.clear();
+        self.is_known.resize(count, true);
+    }
+
+    /// The sums that are checksums.
+    pub(crate) fn checksums(&self) -> impl Iterator<Item = Option<u64>> {
+        self.sums.iter().zip(&self.is_known).map(|(sum, is_known)| is_known.then_some(*sum))
+    }
+
     fn position(&self, timestamp: i64) -> usize {
         usize::try_from((timestamp - self.range.start) / self.period_ms).expect("it lies in the range")
     }
@@ -60,24 +71,27 @@ pub(crate) struct UncorrectedSums {
 impl Head {
     /// Adds up the sums of the segments and the head. `range` must consist of whole periods.
     fn periods(&self, range: Range<i64>, period_ms: i64) -> Periods {
-        let mut periods = self.periods_on_disk(range.clone(), period_ms);
+        let mut periods = Periods::default();
+        self.sum_periods(range, period_ms, &mut periods);
+        periods
+    }
+
+    fn sum_periods(&self, range: Range<i64>, period_ms: i64, periods: &mut Periods) {
+        self.sum_on_disk(range.clone(), period_ms, periods);
         for sums in self.sums_in_memory() {
             periods.add(sums.within(range.clone(), period_ms));
         }
-        periods
     }
 
     fn sums_in_memory(&self) -> impl Iterator<Item = &MinuteSums> {
         self.flushing.as_deref().into_iter().chain([&self.samples]).map(|samples| &samples.sums)
     }
 
-    fn periods_on_disk(&self, range: Range<i64>, period_ms: i64) -> Periods {
-        let count = usize::try_from((range.end - range.start) / period_ms).expect("the range ascends");
-        let mut periods =
-            Periods { range: range.clone(), period_ms, sums: vec![0; count], is_known: vec![true; count] };
-        let overlaps =
-            |segment: &&Arc<Segment>| segment.key.window.start() < range.end && range.start < segment.end();
-        for segment in self.segments.iter().filter(overlaps) {
+    fn sum_on_disk(&self, range: Range<i64>, period_ms: i64, periods: &mut Periods) {
+        periods.reset(range.clone(), period_ms);
+        let later = overlapping_from(&self.segments, range.start).map(|(_, segment)| segment);
+        let near = later.take_while(|segment| segment.key.window.start() < range.end);
+        for segment in near.filter(|segment| range.start < segment.end()) {
             if segment.is_downsampled {
                 periods.set_unknown(segment.key.window.start(), segment.end() - 1);
             } else if segment.checksums.is_none() || segment.span.checksum_ms() > period_ms {
@@ -92,18 +106,17 @@ impl Head {
                 );
             }
         }
-        periods
     }
 
-    /// The checksum of the minutes that precede a minute in its window.
-    pub(crate) fn checksum_before(&self, minute_ms: i64) -> Option<u64> {
+    /// The checksum of the minutes that precede a minute in its window. `on_disk` is overwritten.
+    pub(crate) fn checksum_before(&self, minute_ms: i64, on_disk: &mut Periods) -> Option<u64> {
         let length_ms = minute_ms.rem_euclid(WINDOW_MS);
         if length_ms == 0 {
             return Some(0);
         }
 
         let range = minute_ms - length_ms..minute_ms;
-        let on_disk = self.periods_on_disk(range.clone(), length_ms);
+        self.sum_on_disk(range.clone(), length_ms, on_disk);
         let in_memory = self.sums_in_memory().map(|sums| sums.before(minute_ms));
         let corrections = self.corrections.minutes.range(range).map(|(_, sum)| *sum);
         on_disk.is_known[0].then(|| in_memory.chain(corrections).fold(on_disk.sums[0], u64::wrapping_add))
@@ -111,7 +124,14 @@ impl Head {
 
     /// The checksum of each minute or window of a time range, which must consist of whole ones.
     pub(crate) fn checksums(&self, range: Range<i64>, period_ms: i64) -> Vec<Option<u64>> {
-        let mut periods = self.periods(range.clone(), period_ms);
+        let mut periods = Periods::default();
+        self.sum_corrected(range, period_ms, &mut periods);
+        periods.checksums().collect()
+    }
+
+    /// Like [`Head::checksums`], into a buffer.
+    pub(crate) fn sum_corrected(&self, range: Range<i64>, period_ms: i64, periods: &mut Periods) {
+        self.sum_periods(range.clone(), period_ms, periods);
         let mut minutes = self.corrections.minutes.range(range.clone()).map(|(start, sum)| (*start, *sum));
         if period_ms == WINDOW_MS {
             let windows = &self.corrections.windows;
@@ -123,16 +143,10 @@ impl Head {
             }
         }
         periods.add(minutes);
-        periods
-            .sums
-            .into_iter()
-            .zip(periods.is_known)
-            .map(|(sum, is_known)| is_known.then_some(sum))
-            .collect()
     }
 
     /// The sums of recent writes; see [`RecentWrites::between`](crate::head::recent_writes::RecentWrites::between).
-    pub(crate) fn recent_sums(&self, start_ms: i64, end_ms: i64) -> Vec<u64> {
+    pub(crate) fn recent_sums(&self, start_ms: i64, end_ms: i64) -> impl Iterator<Item = u64> {
         self.recent_writes.between(start_ms, end_ms)
     }
 
@@ -179,36 +193,6 @@ impl Head {
 }
 
 impl Shard {
-    /// Sums the samples in memory, if the WAL replay has added any. Returns the growth of the head in bytes.
-    pub(crate) fn sum_replayed(&self) -> i64 {
-        let mut head = self.head.lock();
-        if !std::mem::take(&mut head.has_replayed) {
-            return 0;
-        }
-
-        let index = self.index.read();
-        let mut columns = SeriesColumns::default();
-        let mut by_minute = foldhash::HashMap::<i64, u64>::default();
-        index.each(index.ordinals(), |series| {
-            columns.clear_samples();
-            if let Some(buffer) = head.samples.buffer(series.ordinal()) {
-                buffer.read(i64::MIN, i64::MAX, &mut columns.timestamps, &mut columns.values);
-            }
-            head.histograms.add_range(series.ordinal(), i64::MIN, i64::MAX, &mut columns);
-
-            for (timestamp, hash) in sample_hashes(series.fingerprint(), &columns) {
-                let sum = by_minute.entry(timestamp - timestamp.rem_euclid(MINUTE_MS)).or_default();
-                *sum = sum.wrapping_add(hash);
-            }
-        });
-
-        let mut sums = MinuteSums::default();
-        sums.extend(by_minute.into_iter());
-        let before = head.bytes();
-        head.samples.sums = sums;
-        head.bytes() - before
-    }
-
     /// Takes the sums of a window. Call this before reading its samples.
     pub(crate) fn uncorrected_sums(&self, window: Window) -> UncorrectedSums {
         let (head, range) = (self.head.lock(), window.start()..window.end());

@@ -109,7 +109,7 @@ impl Shard {
 
     /// Completes a durable flush: its segments replace the frozen head, atomically for readers.
     pub(crate) fn finish_flush(&self, frozen: &FrozenHead, segments: Vec<Arc<Segment>>) {
-        let mut head = self.head.lock();
+        let mut head = self.lock_for_disk_change();
         head.flushing = None;
         head.corrections.add(frozen.samples.sums.iter());
         let written = segments.iter().flat_map(|segment| segment.timed_checksums());

@@ -2,21 +2,20 @@
 //!
 //! | kind | content, repeated to the end of the block |
 //! |---|---|
+//! | `n` | once: the number of series with floats |
 //! | `f` | ordinal; series buffer |
 //! | `h` | ordinal; number of histograms; for each, the difference to the previous timestamp, and its bytes |
-//! | `s` | once: next ordinal; number of series; evicted series; tenants; index by time; sums by minute |
-//! | `r` | a record of the index, as the difference to the previous one in the block |
+//! | `i` | once: evicted series; WAL records in the sums; index by time; sums by minute |
+//! | `s` | once: next ordinal; the index; the fingerprints, ordinals and tenants of the series as flat arrays |
 //!
 //! Appends continue between two blocks, so the series are saved after the samples that refer to them.
 
 use std::sync::Arc;
 
-use roaring::RoaringBitmap;
 use saturn_model::varint::{put_varint, put_zigzag};
-use saturn_model::{Histogram, InsertionOrderMap, TenantId};
+use saturn_model::{Histogram, InsertionOrderMap};
 
 use super::{Head, SeriesRef, Shard, to_i64};
-use crate::auxiliary::put_string;
 use crate::error::StorageError;
 use crate::head::index::Index;
 use crate::rocks::ResidentSeries;
@@ -24,34 +23,38 @@ use crate::wire::{BLOCK_BYTES, PutBlock, Reader, put_bitmap};
 
 const FLOATS: u8 = b'f';
 const HISTOGRAMS: u8 = b'h';
-const STATE: u8 = b's';
-const RECORDS: u8 = b'r';
+const FLOAT_COUNT: u8 = b'n';
+const SAMPLE_INDEXES: u8 = b'i';
+const SERIES: u8 = b's';
 
 /// The number of series that are saved per acquisition of a lock.
 const SERIES_PER_LOCK: usize = if cfg!(test) { 2 } else { 4096 };
 
 impl Shard {
-    /// Passes the blocks of the in-memory series and samples to `put`. No flush or eviction may be running.
-    pub(crate) fn save(&self, put: PutBlock<'_>) -> Result<(), StorageError> {
+    /// Passes the blocks of the in-memory samples and series to `put`. The last block has the series. `records` counts the
+    /// WAL records that a replay would have reached. No flush or eviction may be running.
+    pub(crate) fn save(&self, records: impl FnOnce() -> u64, put: PutBlock<'_>) -> Result<(), StorageError> {
         self.save_floats(put)?;
         self.save_histograms(put)?;
-        let series = self.save_state(put)?;
 
-        let mut block = Vec::new();
-        let mut left = series.iter().peekable();
-        while left.peek().is_some() {
-            let some = RoaringBitmap::from_iter(left.by_ref().take(SERIES_PER_LOCK));
-            block.clear();
-            block.push(RECORDS);
-            self.index.read().save_records(&some, &mut block);
-            put(&block)?;
-        }
-        Ok(())
+        let head = self.head.lock();
+        let mut indexes = vec![SAMPLE_INDEXES];
+        put_bitmap(&mut indexes, &head.evicted);
+        put_varint(&mut indexes, records());
+        head.samples.save_indexes(&mut indexes);
+        let series = head.save_series(&self.index.read());
+        drop(head);
+
+        put(&indexes)?;
+        put(&series)
     }
 
     fn save_floats(&self, put: PutBlock<'_>) -> Result<(), StorageError> {
         let count = self.head.lock().samples.series();
-        let mut block = Vec::new();
+        let mut block = vec![FLOAT_COUNT];
+        put_varint(&mut block, count as u64);
+        put(&block)?;
+
         let mut saved = 0;
         while saved < count {
             block.clear();
@@ -95,25 +98,6 @@ impl Shard {
         if block.len() > 1 { put(&block) } else { Ok(()) }
     }
 
-    /// Returns the series that belong to the saved state.
-    fn save_state(&self, put: PutBlock<'_>) -> Result<RoaringBitmap, StorageError> {
-        let mut block = vec![STATE];
-        let head = self.head.lock();
-        let index = self.index.read();
-        put_varint(&mut block, head.next_ordinal.into());
-        put_varint(&mut block, index.len());
-        put_bitmap(&mut block, &head.evicted);
-
-        put_varint(&mut block, index.tenant_ids().len() as u64);
-        index.tenant_ids().for_each(|tenant| put_string(&mut block, tenant.as_str()));
-        head.samples.save_indexes(&mut block);
-
-        let series = index.ordinals().clone();
-        drop(index);
-        drop(head);
-        put(&block).map(|()| series)
-    }
-
     /// Loads the next block from [`Shard::save`]. Returns `None` if it is invalid.
     pub(crate) fn load(&self, block: &[u8]) -> Option<()> {
         let mut head = self.head.lock();
@@ -125,10 +109,13 @@ impl Shard {
             match *kind {
                 FLOATS => head.samples.load_series(reader.number()?, reader)?,
                 HISTOGRAMS => head.load_histograms(reader)?,
-                STATE => head.load_state(reader, &mut index)?,
-                RECORDS => index.load_records(reader, |ordinal, tenant, fingerprint| {
-                    head.series_refs.insert(fingerprint.0, SeriesRef { ordinal, tenant });
-                })?,
+                FLOAT_COUNT => head.samples.reserve(reader.number()?),
+                SAMPLE_INDEXES => {
+                    head.evicted = reader.bitmap()?;
+                    head.summed_records = reader.varint()?;
+                    head.samples.load_indexes(reader)?;
+                }
+                SERIES => head.load_series(reader, &mut index)?,
                 _ => return None,
             }
         }
@@ -149,6 +136,15 @@ impl Shard {
             head.remove_series(&mut index, gone);
         }
         is_empty
+    }
+
+    /// Keeps those series of a checkpoint from before the last flush that the flush has kept. Returns `false` if the
+    /// checkpoint lacks any older ones.
+    pub(crate) fn keep_resident(&self, resident: &ResidentSeries) -> bool {
+        let is_older = self.next_ordinal() <= resident.ordinals && self.remove_evicted(resident);
+        let mut head = self.head.lock();
+        head.evicted.clear();
+        is_older && resident.series.range_cardinality(..head.next_ordinal) == self.index.read().len()
     }
 
     /// The number of samples in memory, counting histograms by their weight.
@@ -175,14 +171,33 @@ impl Head {
         Some(())
     }
 
-    fn load_state(&mut self, reader: &mut Reader<'_>, index: &mut Index) -> Option<()> {
-        self.next_ordinal = reader.number()?;
-        self.series_refs = InsertionOrderMap::with_capacity(reader.number()?);
-        self.evicted = reader.bitmap()?;
+    fn save_series(&self, index: &Index) -> Vec<u8> {
+        let mut out = Vec::with_capacity(40 * self.series_refs.len());
+        out.push(SERIES);
+        put_varint(&mut out, self.next_ordinal.into());
+        index.save(&mut out);
 
-        for _ in 0..reader.count()? {
-            index.tenant_position(&TenantId::new(reader.string()?).ok()?);
+        put_varint(&mut out, self.series_refs.len() as u64);
+        self.series_refs
+            .iter()
+            .for_each(|(fingerprint, _)| out.extend_from_slice(&fingerprint.to_le_bytes()));
+        put_varint(&mut out, self.series_refs.len() as u64);
+        for (_, SeriesRef { ordinal, tenant }) in self.series_refs.iter() {
+            out.extend_from_slice([*ordinal, *tenant].map(u32::to_le_bytes).as_flattened());
         }
-        self.samples.load_indexes(reader)
+        out
+    }
+
+    fn load_series(&mut self, reader: &mut Reader<'_>, index: &mut Index) -> Option<()> {
+        self.next_ordinal = reader.number()?;
+        index.load(reader)?;
+
+        let fingerprints = reader.array_of(u128::from_le_bytes)?;
+        let references = reader.array_of(|bytes: [u8; 8]| {
+            let [ordinal, tenant] = [0, 1].map(|at| u32::from_le_bytes(bytes.as_chunks().0[at]));
+            SeriesRef { ordinal, tenant }
+        })?;
+        self.series_refs = InsertionOrderMap::from_columns(fingerprints, references)?;
+        Some(())
     }
 }

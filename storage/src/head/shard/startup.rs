@@ -2,22 +2,26 @@
 
 use std::sync::Arc;
 
+use saturn_model::Fingerprint;
+
 use super::{Head, Shard, ShardAppendResult, to_i64};
 use crate::auxiliary::{AuxiliaryLimits, DropCounts};
+use crate::exchange::hash::SeriesHash;
 use crate::head::activity::IdleThreshold;
+use crate::head::recent_writes::BatchSums;
 use crate::head::series_quota::BACKFILL_AGE_MS;
 use crate::segments::keys::{Segment, SeriesRow, TierSegment, Tombstone};
 use crate::wal::AppendRecord;
 
 impl Shard {
-    /// Applies a WAL record at startup. The error describes an inconsistency.
+    /// Applies a WAL record at startup. `number` counts the replayed records of all shards. The error describes an
+    /// inconsistency.
     pub(crate) fn replay(
         &self,
-        record: AppendRecord,
+        (number, record): (u64, AppendRecord),
         limits: AuxiliaryLimits,
     ) -> Result<ShardAppendResult, String> {
         let mut head = self.head.lock();
-        head.has_replayed = true;
         self.replay_auxiliary(&record, limits);
         let next = head.next_ordinal;
         let first = record.first_new;
@@ -36,12 +40,18 @@ impl Shard {
                 return Err(format!("series {ordinal} of shard {} is not {fingerprint}", self.id));
             }
         }
-        let new = record.new_series.into_iter().skip(repeated);
-        let new_series = self.add_series(&mut head, &record.tenant, new);
+        let new = record.new_series[repeated..].iter().map(|(fingerprint, labels)| (*fingerprint, labels));
+        let new_series = if new.len() > 0 { self.add_series(&mut head, &record.tenant, new) } else { 0 };
         let mut appended = ShardAppendResult { new_series, ..ShardAppendResult::default() };
         let before = head.bytes();
         let index = self.index.read();
         head.samples.prefetch(record.series.iter().map(|(ordinal, _)| *ordinal));
+        let (mut sums, mut next) = (BatchSums::default(), 0);
+        let mut hash_of = |head: &Head, ordinal: u32| {
+            let known =
+                head.series_refs.find_sorted(ordinal, |known| known.ordinal, &mut next).map(Fingerprint);
+            known.or_else(|| Some(index.get(ordinal)?.fingerprint())).map(SeriesHash::of)
+        };
         let mut at = 0;
         for (ordinal, count) in record.series {
             let (timestamps, values) = (&record.timestamps[at..at + count], &record.values[at..at + count]);
@@ -49,9 +59,8 @@ impl Shard {
             if ordinal >= head.next_ordinal {
                 return Err(format!("unknown series {ordinal} of shard {}", self.id));
             }
-            if !index.ordinals().contains(ordinal) {
-                continue;
-            }
+            let Some(series) = hash_of(&head, ordinal) else { continue };
+            sums.extend(series.floats((timestamps, values)));
             appended.new_samples += head.samples.append(ordinal, timestamps, values);
         }
         appended.grown = to_i64(appended.new_samples);
@@ -63,12 +72,16 @@ impl Shard {
             if ordinal >= head.next_ordinal {
                 return Err(format!("unknown series {ordinal} of shard {}", self.id));
             }
-            if index.ordinals().contains(ordinal) {
+            if let Some(series) = hash_of(&head, ordinal) {
                 let timestamps = &record.histogram_timestamps[range.clone()];
+                sums.extend(series.histograms((timestamps, &columns[range.clone()])));
                 let weight = to_i64(head.histograms.weight());
                 appended.new_samples += head.histograms.append(ordinal, timestamps, &columns[range]);
                 appended.grown += to_i64(head.histograms.weight()) - weight;
             }
+        }
+        if number >= head.summed_records {
+            head.samples.sums.extend(sums.iter());
         }
         appended.grown_bytes = head.bytes() - before;
         Ok(appended)
@@ -106,7 +119,7 @@ impl Shard {
     pub(crate) fn restore_series(&self, row: SeriesRow) {
         let mut head = self.head.lock();
         Self::skip_to(&mut head, row.ordinal);
-        self.add_series(&mut head, &row.tenant, [(row.fingerprint, row.labels)]);
+        self.add_series(&mut head, &row.tenant, [(row.fingerprint, &row.labels)]);
     }
 
     /// Restores the number of ordinals that were assigned before the last flush.
@@ -144,7 +157,7 @@ impl Shard {
 
     /// Restores the tombstones at startup.
     pub(crate) fn restore_tombstones(&self, tombstones: Vec<Arc<Tombstone>>) {
-        self.head.lock().tombstones = Arc::new(tombstones);
+        self.lock_for_disk_change().tombstones = Arc::new(tombstones);
     }
 
     /// Restores the live tier segments at startup.
@@ -156,7 +169,7 @@ impl Shard {
     /// Restores the live segments at startup.
     pub(crate) fn restore_segments(&self, mut segments: Vec<Arc<Segment>>) {
         segments.sort_unstable_by_key(|segment| segment.key);
-        let mut head = self.head.lock();
+        let mut head = self.lock_for_disk_change();
         head.downsampling.observe(&segments);
         segments.iter().for_each(|segment| head.flushed.add_segment(segment.last_ms));
         head.segments = Arc::new(segments);

@@ -1,15 +1,16 @@
 //! Cache of the disk index's lookups, for all shards and days.
 
 use std::any::Any;
-use std::hash::{BuildHasher as _, Hash, RandomState};
+use std::hash::{BuildHasher as _, Hash, Hasher, RandomState};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use saturn_model::{BoundedCache, Matcher, Selection, ShardId, TenantId};
 
+use crate::error::StorageError;
 use crate::exchange::hash::mix;
-use crate::segments::day_rows::DayRows;
-use crate::segments::keys::Segment;
+use crate::segments::day_rows::Day;
+use crate::segments::keys::{Segment, touching};
 
 /// Approximate memory of an entry besides its value, in bytes.
 const ENTRY_BYTES: usize = 256;
@@ -25,15 +26,17 @@ pub(crate) struct DiskIndexCache {
 /// Everything that the result of a lookup depends on.
 #[derive(Hash)]
 pub(super) enum Lookup<'a> {
-    /// One matcher on one day, and a hash of the numbers of its segments.
-    Matcher {
-        rows: &'a DayRows,
-        version: u64,
-        matcher: Option<&'a Matcher>,
+    /// The shards with series that are not in memory, on one day with this version, after so many removals.
+    Evicted { day: Day, version: u64, removals: u64, shards: &'a [ShardId] },
+    /// One matcher on the day with this version.
+    Matcher { tenant: &'a TenantId, version: u64, shards: &'a [ShardId], matcher: Option<&'a Matcher> },
+    /// All matchers on the days with these versions and shards.
+    Selector {
+        tenant: &'a TenantId,
+        matchers: &'a [Matcher],
+        days: &'a [(u64, &'a [ShardId])],
+        removals: u64,
     },
-    Selector(Scope<'a>, &'a [Matcher]),
-    /// The shards in which a selector matches nothing.
-    Unmatched(&'a TenantId, &'a [Matcher]),
     /// The postings of the label with this name.
     Postings(Scope<'a>, &'a str),
     /// The labels of the series with these ordinals.
@@ -67,7 +70,20 @@ pub(super) fn touched<'a>(
     segments: &'a [Arc<Segment>],
     selection: &Selection,
 ) -> impl Iterator<Item = &'a Arc<Segment>> {
-    segments.iter().filter(|segment| segment.touches(selection.start.0, selection.end.0))
+    touching(segments, selection.start.0, selection.end.0).map(|(_, segment)| segment)
+}
+
+/// Collects what would be hashed. A hasher is much faster with one long input than with many short ones.
+struct Bytes(Vec<u8>);
+
+impl Hasher for Bytes {
+    fn write(&mut self, bytes: &[u8]) {
+        self.0.extend_from_slice(bytes);
+    }
+
+    fn finish(&self) -> u64 {
+        unreachable!("only the bytes are used")
+    }
 }
 
 /// The hash of a [`Lookup`].
@@ -80,11 +96,29 @@ impl DiskIndexCache {
     }
 
     pub(super) fn key(&self, lookup: &Lookup<'_>) -> CacheKey {
-        CacheKey(self.hashers.each_ref().map(|hasher| hasher.hash_one(lookup)))
+        let mut bytes = Bytes(Vec::with_capacity(512));
+        lookup.hash(&mut bytes);
+        CacheKey(self.hashers.each_ref().map(|hasher| hasher.hash_one(&bytes.0)))
     }
 
     pub(super) fn get<T: Any + Send + Sync>(&self, key: CacheKey) -> Option<Arc<T>> {
         Arc::clone(self.entries.lock().get(&key)?).downcast().ok()
+    }
+
+    /// Returns the cached result of a lookup, or else caches the one that `compute` returns after its size in bytes.
+    pub(super) fn get_or_compute<T: Any + Send + Sync>(
+        &self,
+        lookup: &Lookup<'_>,
+        compute: impl FnOnce() -> Result<(usize, T), StorageError>,
+    ) -> Result<Arc<T>, StorageError> {
+        let key = self.key(lookup);
+        if let Some(known) = self.get(key) {
+            return Ok(known);
+        }
+        let (bytes, value) = compute()?;
+        let value = Arc::new(value);
+        self.insert(key, &value, bytes);
+        Ok(value)
     }
 
     pub(super) fn insert<T: Any + Send + Sync>(&self, key: CacheKey, value: &Arc<T>, bytes: usize) {

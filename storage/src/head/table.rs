@@ -1,0 +1,247 @@
+//! The series table of a tenant: the labels and the inverted index of its in-memory series in all shards of the node.
+//!
+//! A series has a dense number, its *slot*. Its row (`table/rows.rs`) has its identity and the IDs of its label pairs,
+//! and each pair has the slots of its series (`table/symbols.rs`). A query therefore searches once, whatever the number
+//! of shards. No tenant can reach another's series, because they share no table.
+//!
+//! An append that waits for the table's lock blocks its shard for all tenants. So long reads release the lock between
+//! batches, and no regular expression runs under it. It is the last in the lock order, and is never taken twice. Slots
+//! and IDs are reused, but not while a [`Reading`] from before their removal exists.
+
+mod listing;
+mod projection;
+mod rows;
+mod saved;
+mod search;
+mod symbols;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Weak};
+
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use roaring::RoaringBitmap;
+use saturn_model::{BoundedCache, Fingerprint, Labels, METRIC_NAME, ShardId, TenantId};
+
+use crate::head::postings::Posting;
+use crate::segments::keys::SeriesKey;
+pub(crate) use listing::Listed;
+pub(crate) use projection::Projection;
+use rows::{Row, Rows};
+use search::{MatcherKey, SelectedPairs};
+pub(crate) use symbols::{INSTANCE, PairId, host_of};
+use symbols::{NameId, Symbols};
+
+/// The number of a series in its tenant's table.
+pub(crate) type Slot = u32;
+/// The ordinals of some series, by shard. No entry is empty.
+pub(crate) type SeriesByShard = BTreeMap<ShardId, RoaringBitmap>;
+
+/// The number of rows, values or postings that are read per acquisition of the lock.
+const ITEMS_PER_LOCK: usize = if cfg!(test) { 7 } else { 4096 };
+/// Maximum size of the cached matcher results, per tenant.
+const CACHE_BYTES_MAX: usize = 4 << 20;
+
+/// The tables of all tenants on this node.
+#[derive(Debug, Default)]
+pub(crate) struct SeriesTables {
+    tenants: RwLock<foldhash::HashMap<TenantId, Arc<SeriesTable>>>,
+    /// Grows before series leave a table, while the index of their shard is locked.
+    pub(crate) removals: AtomicU64,
+}
+
+impl SeriesTables {
+    /// The table of a tenant that has ever had series here.
+    pub(crate) fn get(&self, tenant: &TenantId) -> Option<Arc<SeriesTable>> {
+        self.tenants.read().get(tenant).cloned()
+    }
+
+    pub(crate) fn get_or_create(&self, tenant: &TenantId) -> Arc<SeriesTable> {
+        self.get(tenant)
+            .unwrap_or_else(|| Arc::clone(self.tenants.write().entry(tenant.clone()).or_default()))
+    }
+
+    fn all(&self) -> Vec<(TenantId, Arc<SeriesTable>)> {
+        self.tenants.read().iter().map(|(tenant, table)| (tenant.clone(), Arc::clone(table))).collect()
+    }
+
+    /// Approximate memory use in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        let of_table = |table: &SeriesTable| {
+            let state = table.state.read();
+            state.rows.bytes() + state.symbols.bytes()
+        };
+        self.all().iter().map(|(_, table)| of_table(table)).sum()
+    }
+}
+
+/// The in-memory series of one tenant.
+#[derive(Debug)]
+pub(crate) struct SeriesTable {
+    state: RwLock<State>,
+    /// The pairs that each regular expression selects.
+    selected: Mutex<BoundedCache<MatcherKey, SelectedPairs>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    rows: Rows,
+    symbols: Symbols,
+    /// The slots of each shard that has series.
+    shards: BTreeMap<ShardId, Posting>,
+    /// The slots that have a series.
+    all: RoaringBitmap,
+    /// Each [`Reading`] that began after the last removal has a clone.
+    readings: Arc<()>,
+    /// Oldest first.
+    retired: VecDeque<Retired>,
+}
+
+/// The numbers that a removal has freed.
+#[derive(Debug)]
+struct Retired {
+    /// The readings that began between the previous removal and this one.
+    readings: Weak<()>,
+    slots: RoaringBitmap,
+    pairs: Vec<PairId>,
+    names: Vec<NameId>,
+}
+
+/// Keeps the meaning of slots and IDs from one acquisition of the lock to the next.
+#[derive(Clone, Debug)]
+pub(crate) struct Reading {
+    table: Arc<SeriesTable>,
+    _no_reuse: Arc<()>,
+}
+
+impl Reading {
+    fn state(&self) -> RwLockReadGuard<'_, State> {
+        self.table.state.read()
+    }
+
+    /// Calls `each` for all items, and lets appends in between batches.
+    fn for_each<T>(&self, items: impl IntoIterator<Item = T>, mut each: impl FnMut(&State, T)) {
+        let mut state = self.state();
+        for (count, item) in (1_usize..).zip(items) {
+            each(&state, item);
+            if count.is_multiple_of(ITEMS_PER_LOCK) {
+                RwLockReadGuard::bump(&mut state);
+            }
+        }
+    }
+}
+
+/// A series that is added to a table.
+pub(crate) struct NewSeries<'a> {
+    pub(crate) ordinal: u32,
+    pub(crate) fingerprint: Fingerprint,
+    pub(crate) labels: &'a Labels,
+}
+
+impl Default for SeriesTable {
+    fn default() -> Self {
+        Self { state: RwLock::default(), selected: Mutex::new(BoundedCache::new(CACHE_BYTES_MAX)) }
+    }
+}
+
+impl SeriesTable {
+    pub(crate) fn reading(self: &Arc<Self>) -> Reading {
+        Reading { table: Arc::clone(self), _no_reuse: Arc::clone(&self.state.read().readings) }
+    }
+
+    /// Adds series of a shard, and passes each to `added` with its slot and the pair of its metric name.
+    pub(super) fn add<'a>(
+        &self,
+        shard: ShardId,
+        series: impl Iterator<Item = NewSeries<'a>>,
+        mut added: impl FnMut(NewSeries<'a>, Slot, Option<PairId>),
+    ) {
+        let state = &mut *self.state.write();
+        state.reclaim();
+        let mut pairs = Vec::new();
+        for new in series {
+            state.symbols.intern(new.labels, &mut pairs);
+            let metric = state.symbols.pair_named(&pairs, METRIC_NAME);
+            let key =
+                SeriesKey::new(metric.map_or("", |pair| state.symbols.strings(pair).1), new.fingerprint);
+            let slot = state.rows.insert(Row::new(key, shard, new.ordinal), &pairs);
+
+            pairs.iter().for_each(|pair| state.symbols.posting_mut(*pair).insert(slot));
+            state.shards.entry(shard).or_default().insert(slot);
+            state.all.insert(slot);
+            added(new, slot, metric);
+        }
+    }
+
+    /// Removes series of a shard.
+    pub(super) fn remove(&self, shard: ShardId, slots: &RoaringBitmap) {
+        let mut left = slots.iter().peekable();
+        while left.peek().is_some() {
+            let mut some = RoaringBitmap::from_iter(left.by_ref().take(ITEMS_PER_LOCK));
+            some.remove_run_compression();
+            self.state.write().remove(shard, some);
+        }
+    }
+
+    pub(crate) fn key(&self, slot: Slot) -> SeriesKey {
+        self.state.read().rows.get(slot).key
+    }
+
+    pub(crate) fn labels(&self, slot: Slot) -> Labels {
+        let state = self.state.read();
+        state.symbols.labels(state.rows.pairs(slot), &mut String::with_capacity(256))
+    }
+
+    /// The name of the metric, which may be empty.
+    pub(crate) fn metric(&self, slot: Slot) -> Arc<str> {
+        let state = self.state.read();
+        let pair = state.symbols.pair_named(state.rows.pairs(slot), METRIC_NAME);
+        pair.map(|pair| Arc::clone(state.symbols.value(pair))).unwrap_or_default()
+    }
+
+    /// The ID of a pair, if it exists.
+    pub(crate) fn find_pair(&self, name: &str, value: &str) -> Option<PairId> {
+        self.state.read().symbols.find(name, value)
+    }
+
+    /// The number of distinct hosts among the series.
+    pub(crate) fn hosts(&self) -> u64 {
+        self.state.read().symbols.hosts().len() as u64
+    }
+
+    /// The number of distinct hosts among the series, or `None` if `host` is one of them.
+    pub(crate) fn hosts_without(&self, host: &str) -> Option<u64> {
+        let state = self.state.read();
+        let hosts = state.symbols.hosts();
+        (!hosts.contains_key(host)).then_some(hosts.len() as u64)
+    }
+}
+
+impl State {
+    fn remove(&mut self, shard: ShardId, slots: RoaringBitmap) {
+        let mut pairs = Vec::from_iter(slots.iter().flat_map(|slot| self.rows.pairs(slot)).copied());
+        pairs.sort_unstable();
+        pairs.dedup();
+        let mut names = Vec::new();
+        pairs.retain(|pair| self.symbols.remove_series(*pair, &slots, &mut names));
+
+        self.all -= &slots;
+        let of_shard = self.shards.entry(shard).or_default();
+        of_shard.remove(&slots);
+        if of_shard.is_empty() {
+            self.shards.remove(&shard);
+        }
+
+        let readings = Arc::downgrade(&std::mem::take(&mut self.readings));
+        self.retired.push_back(Retired { readings, slots, pairs, names });
+        self.reclaim();
+    }
+
+    /// Frees the retired numbers that no reading can have.
+    fn reclaim(&mut self) {
+        while let Some(retired) = self.retired.pop_front_if(|retired| retired.readings.strong_count() == 0) {
+            self.rows.free(&retired.slots);
+            self.symbols.free(retired.pairs, retired.names);
+        }
+    }
+}
