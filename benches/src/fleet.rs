@@ -50,6 +50,16 @@ impl Fleet {
         self.series.len().div_ceil(SERIES_PER_HOST * HOSTS_PER_REQUEST)
     }
 
+    /// Returns the compressed request with this number in a round.
+    pub fn request(&self, round: usize, number: usize, time_ms: i64) -> Vec<u8> {
+        let size = SERIES_PER_HOST * HOSTS_PER_REQUEST;
+        let mut request = Vec::new();
+        for (index, (labels, shape)) in self.series.iter().enumerate().skip(number * size).take(size) {
+            put_series(&mut request, labels, &[(time_ms, shape.value(index, round))]);
+        }
+        compress(&request)
+    }
+
     /// Returns the load for a range of scrape rounds. Round 0 is at `start_ms`.
     pub fn load(&self, rounds: std::ops::Range<usize>, start_ms: i64) -> Load {
         let (count, mut requests) = (rounds.len(), Vec::new());
@@ -57,15 +67,9 @@ impl Fleet {
         let end_ms = time_of(rounds.end) - 1;
         let requests_per_round = self.requests_per_round();
         for round in rounds {
-            for (number, chunk) in self.series.chunks(SERIES_PER_HOST * HOSTS_PER_REQUEST).enumerate() {
-                let mut request = Vec::new();
+            for number in 0..requests_per_round {
                 let offset_ms = SCRAPE_INTERVAL_MS * number as i64 / requests_per_round as i64;
-                for (index, (labels, shape)) in chunk.iter().enumerate() {
-                    let index = number * SERIES_PER_HOST * HOSTS_PER_REQUEST + index;
-                    let sample = (time_of(round) + offset_ms, shape.value(index, round));
-                    put_series(&mut request, labels, &[sample]);
-                }
-                requests.push(compress(&request));
+                requests.push(self.request(round, number, time_of(round) + offset_ms));
             }
         }
         Load {

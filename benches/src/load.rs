@@ -58,7 +58,16 @@ pub struct Load {
 impl Load {
     /// Generates and encodes a load. The same options always produce the same bytes.
     pub fn encode(options: &LoadOptions) -> Self {
-        let (mut source, mut requests) = (LoadSource::new(options.series), Vec::new());
+        Self::of(LoadSource::new(options.series), options)
+    }
+
+    /// Like [`Load::encode`], with 11 to 16 labels instead of 9.
+    pub fn with_many_labels(options: &LoadOptions) -> Self {
+        Self::of(LoadSource::with_labels(options.series, |index| 2 + index / SERIES_PER_METRIC % 6), options)
+    }
+
+    fn of(mut source: LoadSource, options: &LoadOptions) -> Self {
+        let mut requests = Vec::new();
         for round in 0..options.rounds {
             let rounds_left = i64::try_from(options.rounds - 1 - round).unwrap_or(i64::MAX);
             let timestamp_ms = options.end_ms - rounds_left * SCRAPE_INTERVAL_MS;
@@ -115,8 +124,14 @@ pub struct LoadSource {
 impl LoadSource {
     /// Creates a source with this many series.
     pub fn new(series: usize) -> Self {
+        Self::with_labels(series, |_| 0)
+    }
+
+    /// `more` is the number of additional labels of each series.
+    fn with_labels(series: usize, more: fn(usize) -> usize) -> Self {
         let mut generator = Generator { state: 0x9e37_79b9_7f4a_7c15 };
-        Self { series: (0..series).map(|index| SeriesState::new(index, &mut generator)).collect(), generator }
+        let series = (0..series).map(|index| SeriesState::new(index, more(index), &mut generator)).collect();
+        Self { series, generator }
     }
 
     /// The compressed requests with the next sample of each series.
@@ -167,7 +182,7 @@ struct SeriesState {
 }
 
 impl SeriesState {
-    fn new(index: usize, generator: &mut Generator) -> Self {
+    fn new(index: usize, more_labels: usize, generator: &mut Generator) -> Self {
         let (host, index_in_host) = (index / SERIES_PER_HOST, index % SERIES_PER_HOST);
         let (metric, index_in_metric) =
             (index_in_host / SERIES_PER_METRIC, index_in_host % SERIES_PER_METRIC);
@@ -189,8 +204,18 @@ impl SeriesState {
             2 => Shape::Gauge,
             _ => Shape::Constant,
         };
-        let labels: Vec<(String, String)> =
-            labels.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+        let more = [
+            ("namespace", format!("namespace-{}", host % 23)),
+            ("pod", format!("app-{}-{:09x}", host % 41, host * 2_654_435_761)),
+            ("container", format!("container-{}", index_in_metric % 3)),
+            ("node", format!("node-{host}")),
+            ("service", format!("service-{}", host % 41)),
+            ("image", format!("registry.example.com/app-{}:1.{}", host % 41, host % 5)),
+            ("zone", format!("zone-{}", host % 3)),
+        ];
+        let labels = labels.into_iter().chain(more.into_iter().take(more_labels));
+        let mut labels = Vec::from_iter(labels.map(|(name, value)| (name.to_owned(), value)));
+        labels.sort_unstable();
         let value = match shape {
             Shape::Constant => 1.0,
             _ => generator.below(1_000_000_000) as f64,
@@ -245,7 +270,7 @@ mod tests {
     fn series_are_distinct() {
         let mut generator = Generator { state: 1 };
         let sources: Vec<SeriesState> =
-            (0..2000).map(|index| SeriesState::new(index, &mut generator)).collect();
+            (0..2000).map(|index| SeriesState::new(index, 0, &mut generator)).collect();
         let mut labels: Vec<_> = sources.iter().map(|source| source.labels.clone()).collect();
         labels.sort();
         labels.dedup();

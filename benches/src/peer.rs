@@ -98,11 +98,13 @@ impl Peer {
         disk_bytes(&self.data_dir())
     }
 
-    /// Shuts the peer down cleanly, restarts it on the same data, and waits until it is ready.
-    pub(crate) async fn restart(&mut self) -> Result<()> {
+    /// Shuts the peer down cleanly, and restarts it on the same data. Returns the time that the start took.
+    pub(crate) async fn restart(&mut self) -> Result<std::time::Duration> {
         self.process.terminate().await?;
+        let started = std::time::Instant::now();
         self.process = spawn(self.kind, self.dir.path(), &self.address)?;
-        self.wait_ready().await
+        self.wait_ready().await?;
+        Ok(started.elapsed())
     }
 
     /// Kills the peer, restarts it on the same data, and waits until it is ready.

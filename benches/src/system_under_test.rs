@@ -223,9 +223,13 @@ impl SystemUnderTest {
         Ok(started.elapsed())
     }
 
-    /// Shuts Saturn down cleanly and starts it again. Returns the time that the start took.
+    /// Shuts the system down cleanly and starts it again. Returns the time that the start took.
     pub async fn stop_and_restart(&mut self) -> Result<Duration> {
-        let Self::Saturn(cluster) = self else { anyhow::bail!("only Saturn's start can be timed") };
+        let cluster = match self {
+            Self::Saturn(cluster) => cluster,
+            Self::Peer(peer) => return peer.restart().await,
+            Self::PeerCluster(_) => bail!("the start of {} cannot be timed", self.name()),
+        };
         for index in 0..cluster.size() {
             cluster.terminate(index).await?;
         }
@@ -240,7 +244,7 @@ impl SystemUnderTest {
     pub async fn restart_without_loss(&mut self) -> Result<()> {
         match self {
             Self::Saturn(_) => self.kill_and_restart().await.map(drop),
-            Self::Peer(peer) => peer.restart().await,
+            Self::Peer(peer) => peer.restart().await.map(drop),
             Self::PeerCluster(cluster) => cluster.restart().await,
         }
     }

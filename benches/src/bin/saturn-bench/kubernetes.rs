@@ -11,7 +11,7 @@ use saturn_benches::{PeerSystem, SystemUnderTest, describe_machine};
 use saturn_chaos_tests::workload::Workload;
 
 use costs::{Cost, added_mib, check_results_of, fill_for, measure_costs, repeated_share};
-pub(crate) use costs::{check_results, fill, mean_cpu_ms, start_saturn, workload};
+pub(crate) use costs::{check_results, cpu_ms_of, fill, mean_cpu_ms, start_saturn, workload};
 use requests::{REQUESTS, Request, Requests, View};
 
 const MEAN_RATIO_MAX: f64 = 0.5;

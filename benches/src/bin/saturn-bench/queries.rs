@@ -8,20 +8,25 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use saturn_benches::{
     Fleet, PeerSystem, SCRAPE_INTERVAL_MS, SERIES_PER_HOST, SystemUnderTest, describe_machine, median,
     send_all,
 };
 use saturn_chaos_tests::{Endpoint, now_ms};
 use serde_json::Value;
+use tokio::task::JoinSet;
 
-use crate::query_set::{BenchQuery, QUERIES};
+use crate::query_set::{BenchQuery, HOSTS_MIN, QUERIES, Selectors};
 
 /// Number of samples generated and sent per load.
 const SAMPLES_PER_LOAD: usize = 4_000_000;
 /// Number of steps of a range query, as in a small panel.
 const STEPS: i64 = 120;
+/// Successive runs of a query end a second earlier, up to this many.
+const EARLIER_SECONDS_MAX: usize = 11;
+/// During writes, the fleet is scraped this often, ten times as often as before.
+const WRITE_ROUND: Duration = Duration::from_millis(1500);
 /// Maximum relative difference between the item counts of the results.
 const DIFFERENCE_MAX: f64 = 0.02;
 
@@ -42,6 +47,27 @@ pub(crate) struct Options {
     /// Peers to measure with the same data.
     #[arg(long, value_enum, num_args = 0.., default_values_t = [PeerSystem::VictoriaMetrics])]
     peer: Vec<PeerSystem>,
+    /// The conditions to measure.
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = Condition::ALL)]
+    conditions: Vec<Condition>,
+    /// Measures only the queries whose names contain this text, for profiling.
+    #[arg(long, default_value = "")]
+    only: String,
+}
+
+/// The circumstances of the queries.
+#[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
+pub(crate) enum Condition {
+    /// Each request of a query has the same selectors.
+    Repeated,
+    /// No two requests have the same selectors.
+    Fresh,
+    /// Likewise, while all series receive samples. The queries end at the current time.
+    Writing,
+}
+
+impl Condition {
+    pub(crate) const ALL: [Self; 3] = [Self::Repeated, Self::Fresh, Self::Writing];
 }
 
 /// Time range of the samples.
@@ -53,6 +79,9 @@ pub(crate) struct TimeRange {
 
 /// Measurements of one query.
 struct QueryMeasurement {
+    condition: Condition,
+    /// The position in [`QUERIES`].
+    row: usize,
     latency: Duration,
     cpu_seconds: f64,
     items: usize,
@@ -69,7 +98,7 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     }
     println!("{}.", describe_machine());
     println!("{} series, {} h of samples.\n", options.hosts * SERIES_PER_HOST, options.hours);
-    print_table(&columns, options.peer.len());
+    options.conditions.iter().for_each(|condition| print_table(&columns, options.peer.len(), *condition));
     compare(&columns)
 }
 
@@ -82,41 +111,49 @@ pub(crate) struct Column {
 
 impl Column {
     /// The median latency of each of the [`QUERIES`], in milliseconds.
-    pub(crate) fn latencies_ms(&self) -> Vec<f64> {
-        self.queries.iter().map(|query| query.latency.as_secs_f64() * 1000.0).collect()
+    pub(crate) fn latencies_ms(&self, condition: Condition) -> Vec<f64> {
+        self.under(condition).iter().map(|query| query.latency.as_secs_f64() * 1000.0).collect()
+    }
+
+    fn under(&self, condition: Condition) -> Vec<&QueryMeasurement> {
+        self.queries.iter().filter(|query| query.condition == condition).collect()
     }
 }
 
 /// Prints the latencies. The first `peers` columns are peers, and the others also show their ratio to the peer with
 /// as many copies.
-fn print_table(columns: &[Column], peers: usize) {
+fn print_table(columns: &[Column], peers: usize, condition: Condition) {
+    let rows = columns[0].under(condition);
     let ratio = |at: usize, row: usize| {
         let peer = columns[..peers].iter().find(|peer| at >= peers && peer.copies == columns[at].copies)?;
-        Some(columns[at].queries[row].latency.div_duration_f64(peer.queries[row].latency))
+        Some(columns[at].under(condition)[row].latency.div_duration_f64(peer.under(condition)[row].latency))
     };
     let print = |first: &str, cell: &dyn Fn(usize) -> String| {
         println!("| {first} | {} |", (0..columns.len()).map(cell).collect::<Vec<_>>().join(" | "));
     };
-    print("Query", &|at| columns[at].name.clone());
+    print(&format!("{condition:?}: ms (CPU ms), ratio"), &|at| columns[at].name.clone());
     println!("|---|{}", "---|".repeat(columns.len()));
-    for (row, (what, _)) in QUERIES.iter().enumerate() {
-        print(what, &|at| {
-            let QueryMeasurement { latency, cpu_seconds, .. } = &columns[at].queries[row];
+    for (row, query) in rows.iter().enumerate() {
+        print(QUERIES[query.row].0, &|at| {
+            let QueryMeasurement { latency, cpu_seconds, .. } = columns[at].under(condition)[row];
             let ratio = ratio(at, row).map(|ratio| format!(", {ratio:.2}")).unwrap_or_default();
-            format!("{:.1} ({:.0}){ratio}", latency.as_secs_f64() * 1000.0, cpu_seconds * 1000.0)
+            format!("{:.2} ({:.2}){ratio}", latency.as_secs_f64() * 1000.0, cpu_seconds * 1000.0)
         });
     }
     print("Geometric mean of the ratios", &|at| {
-        let product: Option<f64> = (0..QUERIES.len()).map(|row| ratio(at, row)).product();
-        product.map(|product| format!("{:.2}", product.powf(1.0 / QUERIES.len() as f64))).unwrap_or_default()
+        let product: Option<f64> = (0..rows.len()).map(|row| ratio(at, row)).product();
+        product.map(|product| format!("{:.2}", product.powf(1.0 / rows.len() as f64))).unwrap_or_default()
     });
+    println!();
 }
 
 /// Fills a system with data, restarts it, and measures all queries.
 pub(crate) async fn measure(mut system: SystemUnderTest, options: &Options) -> Result<Column> {
     let (name, copies) = (system.name(), system.copies());
     eprintln!("measuring {name}");
-    let fleet = Fleet::new(options.hosts);
+    let is_repeated = options.conditions == [Condition::Repeated];
+    ensure!(is_repeated || options.hosts >= HOSTS_MIN, "fresh selectors need at least {HOSTS_MIN} hosts");
+    let fleet = Arc::new(Fleet::new(options.hosts));
     let rounds = options.hours * 3_600_000 / usize::try_from(SCRAPE_INTERVAL_MS)?;
     let start_ms = now_ms() - i64::try_from(rounds)? * SCRAPE_INTERVAL_MS;
     let per_load = (SAMPLES_PER_LOAD / (options.hosts * SERIES_PER_HOST)).max(1);
@@ -129,12 +166,35 @@ pub(crate) async fn measure(mut system: SystemUnderTest, options: &Options) -> R
     system.restart_without_loss().await.with_context(|| name.clone())?;
     wait_until_idle(&system).await?;
     let mut queries = Vec::new();
-    for (what, bench_query) in QUERIES {
-        let outcome = run_query_repeatedly(&system, bench_query, range, options.times).await;
-        queries.push(outcome.with_context(|| format!("{name}: {what}"))?);
+    for condition in options.conditions.iter().copied() {
+        let mut writer = JoinSet::new();
+        if condition == Condition::Writing {
+            writer.spawn(keep_writing(Arc::clone(&fleet), rounds, system.endpoints()));
+        }
+        for (row, (what, _)) in
+            QUERIES.iter().enumerate().filter(|(_, (what, _))| what.contains(&options.only))
+        {
+            let outcome = run_query_repeatedly(&system, (condition, row), range, options.times).await;
+            queries.push(outcome.with_context(|| format!("{name}: {what}"))?);
+        }
+        writer.try_join_next().transpose()?.transpose()?;
+        writer.shutdown().await;
     }
     system.stop().await?;
     Ok(Column { name, copies, queries })
+}
+
+/// Sends the rounds from `first` on, each request with the current time. Only an error ends it.
+async fn keep_writing(fleet: Arc<Fleet>, first: usize, endpoints: Vec<Endpoint>) -> Result<()> {
+    let requests = fleet.requests_per_round();
+    let mut ticks = tokio::time::interval(WRITE_ROUND / u32::try_from(requests)?);
+    for (number, endpoint) in (first * requests..).zip(endpoints.iter().cycle()) {
+        ticks.tick().await;
+        let response =
+            endpoint.write_body(fleet.request(number / requests, number % requests, now_ms())).await?;
+        ensure!(response.status < 300, "a write was refused with {}: {}", response.status, response.text);
+    }
+    Ok(())
 }
 
 /// Waits until a system has finished its background work.
@@ -153,7 +213,7 @@ pub(crate) async fn wait_until_idle(system: &SystemUnderTest) -> Result<()> {
 /// `nocache`, which VictoriaMetrics also supports).
 async fn run_query_repeatedly(
     system: &SystemUnderTest,
-    bench_query: BenchQuery,
+    (condition, row): (Condition, usize),
     range: TimeRange,
     times: usize,
 ) -> Result<QueryMeasurement> {
@@ -161,18 +221,43 @@ async fn run_query_repeatedly(
     let (mut took, mut items) = (Vec::new(), 0);
     let before = system.cpu_seconds()?;
     for time in 1..=times {
-        let (one, count) = run_query(&endpoints[time % endpoints.len()], bench_query, range, time).await?;
+        let number = (condition as usize * QUERIES.len() + row) * times + time;
+        let selectors =
+            if condition == Condition::Repeated { Selectors::Repeated } else { Selectors::Fresh(number) };
+        let shift_ms = if condition == Condition::Writing { now_ms() - range.end_ms } else { 0 };
+        let range = TimeRange { start_ms: range.start_ms + shift_ms, end_ms: range.end_ms + shift_ms };
+        let seconds_earlier =
+            if condition == Condition::Writing { 0 } else { (time - 1) % EARLIER_SECONDS_MAX + 1 };
+
+        let endpoint = &endpoints[time % endpoints.len()];
+        let (one, count) =
+            run_query_with(endpoint, (QUERIES[row].1, selectors), range, seconds_earlier).await?;
         took.push(one.as_secs_f64());
         items = count;
     }
     let cpu_seconds = (system.cpu_seconds()? - before) / times as f64;
-    Ok(QueryMeasurement { latency: Duration::from_secs_f64(median(took)), cpu_seconds, items })
+    Ok(QueryMeasurement {
+        condition,
+        row,
+        latency: Duration::from_secs_f64(median(took)),
+        cpu_seconds,
+        items,
+    })
 }
 
 /// Runs a query once. Returns its latency and the number of items in the result.
 pub(crate) async fn run_query(
     endpoint: &Endpoint,
     bench_query: BenchQuery,
+    range: TimeRange,
+    time: usize,
+) -> Result<(Duration, usize)> {
+    run_query_with(endpoint, (bench_query, Selectors::Repeated), range, time).await
+}
+
+async fn run_query_with(
+    endpoint: &Endpoint,
+    (bench_query, selectors): (BenchQuery, Selectors),
     range: TimeRange,
     time: usize,
 ) -> Result<(Duration, usize)> {
@@ -200,6 +285,9 @@ pub(crate) async fn run_query(
     if !matches!(bench_query, BenchQuery::Instant(_)) {
         parameters.extend([("start", &*start), ("end", &*end)]);
     }
+    let expanded = Vec::from_iter(parameters.iter().map(|(_, value)| selectors.expand(value)));
+    let parameters =
+        Vec::from_iter(parameters.iter().zip(&expanded).map(|((name, _), value)| (*name, &**value)));
     let started = Instant::now();
     let response = endpoint.get(path, &parameters).await?;
     let took = started.elapsed();
@@ -212,12 +300,17 @@ pub(crate) async fn run_query(
 
 /// Checks that all systems returned about the same number of items.
 pub(crate) fn compare(columns: &[Column]) -> Result<()> {
-    for (row, (what, query)) in QUERIES.iter().enumerate() {
+    for (row, measured) in columns[0].queries.iter().enumerate() {
+        let (what, query) = QUERIES[measured.row];
         let items: Vec<f64> = columns.iter().map(|column| column.queries[row].items as f64).collect();
         // VictoriaMetrics computes `rate` differently, so it ranks other series at the top.
         let is_ranking = matches!(query, BenchQuery::Range(text) if text.starts_with("topk"));
+        // Whether a random host or a moving range has samples above a threshold is a matter of chance.
+        let is_filter = measured.condition != Condition::Repeated
+            && matches!(query, BenchQuery::Range(text) if text.contains('>'));
         let is_near = |count: &f64| {
-            *count > 0.0 && (is_ranking || (count - items[0]).abs() <= items[0] * DIFFERENCE_MAX)
+            (*count > 0.0 || is_filter)
+                && (is_ranking || is_filter || (count - items[0]).abs() <= items[0] * DIFFERENCE_MAX)
         };
         ensure!(items.iter().all(is_near), "{what}: the results have {items:?} items");
     }

@@ -333,7 +333,7 @@ pub(crate) async fn select(endpoint: &Endpoint, series: usize, time_ms: i64) -> 
 }
 
 /// Returns the latency of an instant query for one metric of one host.
-async fn select_one(endpoint: &Endpoint, host: usize, time_ms: i64) -> Result<Duration> {
+pub(crate) async fn select_one(endpoint: &Endpoint, host: usize, time_ms: i64) -> Result<Duration> {
     let instance = format!("10.{}.{}.{}:9100", host / 65_536, host / 256 % 256, host % 256);
     let query = format!("node_bench_0_cpu_seconds_total{{instance=\"{instance}\"}}");
     let started = Instant::now();

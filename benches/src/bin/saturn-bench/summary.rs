@@ -10,11 +10,12 @@ use anyhow::{Context as _, Result, ensure};
 use clap::{Args, Parser as _};
 use saturn_benches::{
     Better, ComparisonTable, Load, LoadOptions, PeerSystem, SystemUnderTest, check_count, describe_machine,
-    geometric_mean, measure, record, send_all,
+    geometric_mean, measure, median, record, send_all,
 };
 use saturn_chaos_tests::{now_ms, write_table};
 
-use crate::query_set::QUERIES;
+use crate::queries::{Condition, TimeRange};
+use crate::query_set::{BenchQuery, QUERIES};
 use crate::years::{DAY, DIFFERENCE_MAX, HOUR, PANELS};
 use crate::{kubernetes, queries, storage, years};
 
@@ -24,6 +25,18 @@ const RECORDED_SCRAPES: u32 = 720;
 const RECORDING_INTERVAL: Duration = Duration::from_millis(250);
 const QUERIED_HOSTS: usize = 500;
 const HISTORY_DAYS: i64 = 90;
+/// Listings of the series of a [`Load`].
+const LISTINGS: [(&str, BenchQuery); 3] = [
+    ("Label names, ms", BenchQuery::List("/api/v1/labels", &[])),
+    (
+        "Values of a metric's label, ms",
+        BenchQuery::List("/api/v1/label/instance/values", &[("match[]", "node_bench_0_cpu_seconds_total")]),
+    ),
+    (
+        "Series of a host, ms",
+        BenchQuery::List("/api/v1/series", &[("match[]", r#"{instance="10.0.0.3:9100"}"#)]),
+    ),
+];
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
@@ -65,6 +78,7 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
 
     let mut table = ComparisonTable::default();
     step("ingestion", &mut table, ingestion).await?;
+    step("many labels", &mut table, many_labels).await?;
     step("queries", &mut table, recent_queries).await?;
     step("Kubernetes", &mut table, kubernetes_queries).await?;
     step("history", &mut table, history_query).await?;
@@ -121,6 +135,43 @@ async fn ingestion(table: &mut ComparisonTable) -> Result<()> {
     Ok(())
 }
 
+/// Writes and lists series with 11 to 16 labels.
+async fn many_labels(table: &mut ComparisonTable) -> Result<()> {
+    let options = LoadOptions { series: 100_000, rounds: 60, series_per_request: 2000, end_ms: now_ms() };
+    let load = Arc::new(Load::with_many_labels(&options));
+    let range = TimeRange { start_ms: load.end_ms - load.span_ms, end_ms: load.end_ms };
+
+    let mut sample_costs = Vec::new();
+    let mut latencies = LISTINGS.map(|_| Vec::new());
+    for system in System::all() {
+        let system = system.start().await?;
+        let before = system.cpu_seconds()?;
+        send_all(&load, &system.endpoints(), CLIENTS).await?;
+        queries::wait_until_idle(&system).await?;
+        sample_costs.push((system.cpu_seconds()? - before) * 1e6 / load.samples as f64);
+
+        check_count(&system, &load).await?;
+        for ((_, listing), latencies) in LISTINGS.into_iter().zip(&mut latencies) {
+            let mut took = Vec::new();
+            for time in 1..=11 {
+                let (latency, items) =
+                    queries::run_query(&system.query_endpoints()[0], listing, range, time).await?;
+                ensure!(items > 0, "a listing of {} is empty", system.name());
+                took.push(latency.as_secs_f64() * 1000.0);
+            }
+            latencies.push(median(took));
+        }
+        system.stop().await?;
+    }
+
+    table.add("CPU for a written sample, µs", Better::Lower, &sample_costs);
+    LISTINGS
+        .iter()
+        .zip(latencies)
+        .for_each(|((title, _), latencies)| table.add(title, Better::Lower, &latencies));
+    Ok(())
+}
+
 async fn recent_queries(table: &mut ComparisonTable) -> Result<()> {
     let options = queries::Options::try_parse_from(["queries", "--hosts", &QUERIED_HOSTS.to_string()])?;
     let mut columns = Vec::new();
@@ -129,7 +180,9 @@ async fn recent_queries(table: &mut ComparisonTable) -> Result<()> {
     }
     queries::compare(&columns)?;
 
-    let latencies_of = |row: usize| Vec::from_iter(columns.iter().map(|column| column.latencies_ms()[row]));
+    let latencies_of = |row: usize| {
+        Vec::from_iter(columns.iter().map(|column| column.latencies_ms(Condition::Repeated)[row]))
+    };
     let mut details = ComparisonTable::default();
     for (row, (name, _)) in QUERIES.iter().enumerate() {
         details.add(name, Better::Lower, &latencies_of(row));
@@ -146,9 +199,23 @@ async fn recent_queries(table: &mut ComparisonTable) -> Result<()> {
         let row = QUERIES.iter().position(|(name, _)| *name == query).context(query)?;
         table.add(title, Better::Lower, &latencies_of(row));
     }
-    let means: Vec<f64> = columns.iter().map(|column| geometric_mean(&column.latencies_ms())).collect();
-    table.add(&format!("Geometric mean of {} queries, ms", QUERIES.len()), Better::Lower, &means);
+    for (condition, text) in
+        Condition::ALL.into_iter().zip(["", " with fresh selectors", " with fresh selectors during writes"])
+    {
+        let latencies = Vec::from_iter(columns.iter().map(|column| column.latencies_ms(condition)));
+        let means = Vec::from_iter(latencies.iter().map(|column| geometric_mean(column)));
+        table.add(&format!("Geometric mean of {} queries{text}, ms", QUERIES.len()), Better::Lower, &means);
+        let worst = Vec::from_iter(latencies.chunks(2).flat_map(worst_query));
+        table.add("The worst of them, ms", Better::Lower, &worst);
+    }
     Ok(())
+}
+
+/// The latencies of Saturn and its peer for the query with the highest ratio.
+fn worst_query(columns: &[Vec<f64>]) -> Vec<f64> {
+    let [saturn, peer] = columns else { return Vec::new() };
+    let pairs = saturn.iter().zip(peer).map(|(saturn, peer)| vec![*saturn, *peer]);
+    pairs.max_by(|a, b| (a[0] / a[1]).total_cmp(&(b[0] / b[1]))).unwrap_or_default()
 }
 
 async fn kubernetes_queries(table: &mut ComparisonTable) -> Result<()> {
@@ -163,6 +230,14 @@ async fn kubernetes_queries(table: &mut ComparisonTable) -> Result<()> {
     let means: Vec<f64> = columns.iter().map(|costs| kubernetes::mean_cpu_ms(costs)).collect();
     let title = format!("Geometric mean of {} Kubernetes queries, CPU ms", columns[0].len());
     table.add(&title, Better::Lower, &means);
+    for (title, name) in [
+        ("A selector without series, CPU ms", "No series"),
+        ("Series by two regular expressions, CPU ms", "Series by two regular expressions"),
+    ] {
+        let costs: Vec<f64> =
+            columns.iter().map(|costs| kubernetes::cpu_ms_of(costs, name)).collect::<Result<_>>()?;
+        table.add(title, Better::Lower, &costs);
+    }
     Ok(())
 }
 
@@ -197,19 +272,29 @@ async fn million_series(table: &mut ComparisonTable) -> Result<()> {
     const SERIES: usize = 1_000_000;
     let load = generate(SERIES, 40);
     let mut memory = Vec::new();
+    let mut recoveries = Vec::new();
     let mut restarts = Vec::new();
     for system in SINGLE_NODES {
         let mut system = system.start().await?;
         send_all(&load, &system.endpoints(), CLIENTS).await?;
         memory.push((system.resident_bytes()? >> 20) as f64);
-        restarts.push(system.kill_and_restart().await?.as_secs_f64());
+
+        let killed = Instant::now();
+        system.kill_and_restart().await?;
         // VictoriaMetrics may have lost the last samples.
-        storage::select(&system.endpoints()[0], SERIES, load.end_ms - load.span_ms / 2).await?;
+        let (endpoint, time_ms) = (&system.endpoints()[0], load.end_ms - load.span_ms / 2);
+        storage::select_one(endpoint, 0, time_ms).await?;
+        recoveries.push(killed.elapsed().as_secs_f64());
+        storage::select(endpoint, SERIES, time_ms).await?;
+
+        restarts.push(system.stop_and_restart().await?.as_secs_f64());
+        storage::select(&system.endpoints()[0], SERIES, time_ms).await?;
         system.stop().await?;
     }
 
     table.add("Memory for one million series, MiB", Better::Lower, &memory);
-    table.add("Restart with one million series, s", Better::Lower, &restarts);
+    table.add("Restart with one million series after a stop, s", Better::Lower, &restarts);
+    table.add("From a kill to the first right answer, s", Better::Lower, &recoveries);
     Ok(())
 }
 
@@ -218,11 +303,15 @@ async fn disk_space(table: &mut ComparisonTable) -> Result<()> {
     record(recording.path(), RECORDED_SCRAPES * RECORDING_INTERVAL, RECORDING_INTERVAL).await?;
     let load = Arc::new(Load::recorded(recording.path())?);
 
+    let mut sample_costs = Vec::new();
     let mut sizes = Vec::new();
     for system in SINGLE_NODES {
         let system = system.start().await?;
+        let before = system.cpu_seconds()?;
         // A single client, so that the samples of each series arrive in timestamp order.
         send_all(&load, &system.endpoints(), 1).await?;
+        queries::wait_until_idle(&system).await?;
+        sample_costs.push((system.cpu_seconds()? - before) * 1e6 / load.samples as f64);
         // VictoriaMetrics does not count NaN samples.
         if matches!(system, SystemUnderTest::Saturn(_)) {
             check_count(&system, &load).await?;
@@ -231,6 +320,7 @@ async fn disk_space(table: &mut ComparisonTable) -> Result<()> {
         sizes.push(compacted.unwrap_or(flushed) as f64 / load.samples as f64);
     }
 
+    table.add("Small writes of one client, CPU µs per sample", Better::Lower, &sample_costs);
     table.add("Bytes per sample, compacted", Better::Lower, &sizes);
     Ok(())
 }

@@ -29,6 +29,13 @@ pub(crate) struct Cost {
     items: usize,
 }
 
+/// The CPU time of the one of the [`REQUESTS`] with this name.
+pub(crate) fn cpu_ms_of(costs: &[Cost], name: &str) -> Result<f64> {
+    let at =
+        REQUESTS.iter().position(|(own, _)| *own == name).with_context(|| format!("no request {name:?}"))?;
+    Ok(costs[at].cpu_ms)
+}
+
 /// A day of scrapes that ends at the last full hour, after 27 days of rollouts.
 pub(crate) fn workload(scale: f64) -> Workload {
     let end = now_ms() / HOUR_MS * HOUR_MS;
