@@ -11,7 +11,7 @@
 //! | `0ddddddd` | 1 | `m` changes by the slope and `d` (zigzag); value = `m / 10^e` |
 //! | `10cccccc` | 1 | the same bits `c + 1` times more |
 //! | `110ddddd`, `1110dddd` | 2, 3 | the same with 13, 20 bits; the operation has the highest |
-//! | `f5`, `f0`, `f6`, `f1` | 4, 5, 6, 9 | the same with 24, 32, 40, 64 bits, little-endian |
+//! | `f5`, `f0`, `f6`, `f1` | 4, 5, 6, 9 | the same with 24, 32, 40, 64 bits, big-endian |
 //! | `f2` | 1 | a stale marker |
 //! | `f3` + `e` | 2 | a new exponent, for `m` and slope too; no sample |
 //! | `f4` | 1 | from now on a byte follows each change of `m`: what to add in units in the last place; no sample |
@@ -64,6 +64,10 @@ const CHANGED_BYTES: u8 = 0xf7;
 const INTERVAL: u8 = 0xf0;
 const SKIP: u8 = 0xf1;
 
+/// The operations for numbers of one to six bytes: the constant part of their first byte, and the bits of the number.
+const NUMBERS: [(u8, u32); 6] =
+    [(0, 7), (TWO_BYTES, 13), (THREE_BYTES, 20), (FOUR_BYTES, 24), (FIVE_BYTES, 32), (SIX_BYTES, 40)];
+
 /// The last value operation is a repetition.
 const VALUE_RUN: u8 = 0x01;
 /// The last timestamp operation is a repetition.
@@ -77,6 +81,8 @@ const MISSES_MAX: u8 = 0x40;
 const RETRY: u16 = 16;
 /// The largest exponent tried.
 const EXPONENT_MAX: u8 = 12;
+/// The largest exponent for a first value of any size. With more digits, a large value is probably not decimal.
+const FIRST_EXPONENT_MAX: u8 = 3;
 
 /// A compressed run of ascending timestamps with values. It takes 64 bytes plus its buffer.
 #[derive(Clone, Debug, Default)]
@@ -121,30 +127,25 @@ impl Operation {
 
     /// Appends a zigzag-encoded number, with the prefixes that both streams share.
     fn put_number(&mut self, number: u64) {
-        let [a, b, c, ..] = number.to_le_bytes();
-        match bit_length(number) {
-            0..=7 => self.put(&[a]),
-            8..=13 => self.put(&[TWO_BYTES | b, a]),
-            14..=20 => self.put(&[THREE_BYTES | c, b, a]),
-            21..=24 => self.put(&[FOUR_BYTES, a, b, c]),
-            25..=32 => {
-                self.put(&[FIVE_BYTES]);
-                self.put(&number.to_le_bytes()[..4]);
-            }
-            33..=40 => {
-                self.put(&[SIX_BYTES]);
-                self.put(&number.to_le_bytes()[..5]);
-            }
-            _ => {
-                self.put(&[NINE_BYTES]);
-                self.put(&number.to_le_bytes());
-            }
+        if let Some((word, len)) = short_number(number) {
+            self.put(&word.to_be_bytes()[..len]);
+        } else {
+            self.put(&[NINE_BYTES]);
+            self.put(&number.to_be_bytes());
         }
     }
 
     fn bytes(&self) -> &[u8] {
         &self.bytes[..self.len]
     }
+}
+
+/// The operation for a number in the highest bytes of a word, and its length, if that is at most six bytes.
+#[inline]
+fn short_number(number: u64) -> Option<(u64, usize)> {
+    let longer = NUMBERS.iter().filter(|(_, bits)| number >> bits > 0).count();
+    let (prefix, _) = NUMBERS.get(longer)?;
+    Some((number << (56 - 8 * longer) | u64::from(*prefix) << 56, longer + 1))
 }
 
 /// The value encoder's state after a sample. It is computed before the buffer has space for the sample.
@@ -254,23 +255,24 @@ impl HeadChunk {
         true
     }
 
-    /// Appends a value if it is a change of at most three bytes without a residual, and the `free` part of the
+    /// Appends a value if it is a change of at most six bytes without a residual, and the `free` part of the
     /// buffer has room. The length is hard to predict, so this does not branch on it.
     #[inline]
     fn try_short_change(&mut self, value: f64, free: Range<usize>) -> Option<()> {
         let Self { number, slope, exponent, flags, .. } = *self;
-        let room =
-            self.buffer[free].first_chunk_mut().filter(|_| flags & WITH_RESIDUALS == 0 && flags < MISS)?;
-        let change = decimal::decimal(value, exponent)?.wrapping_sub(number).wrapping_sub(slope);
-        let encoded = u32::try_from(zigzag(change)).ok().filter(|encoded| *encoded < 1 << 20)?;
-        let more = u8::from(encoded >= 1 << 7) + u8::from(encoded >= 1 << 13);
-        let prefix = [0, TWO_BYTES, THREE_BYTES][usize::from(more)];
-        *room = (encoded << (24 - 8 * more) | u32::from(prefix) << 24).to_be_bytes();
+        let decimal =
+            decimal::decimal(value, exponent).filter(|_| flags & WITH_RESIDUALS == 0 && flags < MISS);
+        let change = decimal?.wrapping_sub(number).wrapping_sub(slope);
+        let (word, len) = short_number(zigzag(change)).filter(|(_, len)| *len <= free.len())?;
+
+        // The first timestamp follows, so a whole word is there.
+        let room = self.buffer[free.start..].first_chunk_mut()?;
+        *room = (word | u64::from_be_bytes(*room) & u64::MAX >> (8 * len)).to_be_bytes();
         let mut state = ValueState { number, slope, exponent, flags };
         state.step(change, self.len());
         (self.number, self.slope, self.bits) = (state.number, state.slope, value.to_bits());
         self.flags &= !VALUE_RUN;
-        self.value_bytes += u16::from(more) + 1;
+        self.value_bytes += u16::try_from(len).expect("at most 6");
         Some(())
     }
 
@@ -370,22 +372,27 @@ impl HeadChunk {
         if let Some(number) = decimal::decimal(value, self.exponent) {
             return Some((number, 0, self.exponent));
         }
-        let with_residuals = self.flags & WITH_RESIDUALS > 0;
-        for exponent in self.exponent..=EXPONENT_MAX {
+        // The first number is far from zero, however close the later ones will be to it.
+        let is_near = |number: i64, exponent: u8| {
             let rescaled = self.number.wrapping_mul(power(exponent - self.exponent));
-            let near = |number: &i64| bit_length(zigzag(number.wrapping_sub(rescaled))) <= 32;
-            if let Some(number) = decimal::decimal(value, exponent).filter(near) {
-                return Some((number, 0, exponent));
-            }
-            if with_residuals && let Some((number, residual)) = residual_of(value, exponent, near) {
-                return Some((number, residual, exponent));
-            }
+            self.count == 0 && exponent <= FIRST_EXPONENT_MAX
+                || bit_length(zigzag(number.wrapping_sub(rescaled))) <= 32
+        };
+        let exact = |exponent| {
+            let number = decimal::decimal(value, exponent).filter(|number| is_near(*number, exponent))?;
+            Some((number, 0, exponent))
+        };
+        let inexact = |exponent| {
+            let (number, residual) = residual_of(value, exponent, |number| is_near(*number, exponent))?;
+            Some((number, residual, exponent))
+        };
+
+        let mut exponents = self.exponent..=EXPONENT_MAX;
+        if self.flags & WITH_RESIDUALS > 0 {
+            exponents.find_map(|exponent| exact(exponent).or_else(|| inexact(exponent)))
+        } else {
+            exponents.clone().find_map(exact).or_else(|| exponents.find_map(inexact))
         }
-        (self.exponent..=EXPONENT_MAX).find_map(|exponent| {
-            let rescaled = self.number.wrapping_mul(power(exponent - self.exponent));
-            let near = |number: &i64| bit_length(zigzag(number.wrapping_sub(rescaled))) <= 32;
-            residual_of(value, exponent, near).map(|(number, residual)| (number, residual, exponent))
-        })
     }
 
     /// Grows the buffer so that `more` bytes fit. Returns `false` if it would exceed the maximum size.
@@ -398,7 +405,7 @@ impl HeadChunk {
         if needed > HEAD_CHUNK_BYTES_MAX {
             return false;
         }
-        let grown = (len + (len / 2).max(BUFFER_MIN)).next_multiple_of(16);
+        let grown = (len + (len / 4).max(BUFFER_MIN)).next_multiple_of(16);
         let mut buffer = vec![0; grown.max(needed).min(HEAD_CHUNK_BYTES_MAX)].into_boxed_slice();
         let (values, times) = (usize::from(self.value_bytes), usize::from(self.time_bytes));
         buffer[..values].copy_from_slice(&self.buffer[..values]);
@@ -512,6 +519,30 @@ mod tests {
             let bits = |values: &[f64]| values.iter().map(|v| v.to_bits()).collect::<Vec<_>>();
             prop_assert_eq!(bits(&v), bits(&values));
         }
+    }
+
+    #[test]
+    fn large_counters_with_decimals_take_few_bytes() {
+        for (first, digits) in [(987_654_321_i64, 1), (98_765_432_109, 2), (1_700_000_000_123, 3)] {
+            let mut run = HeadChunk::default();
+            for i in 0..200 {
+                let value = Scale::Divide(digits).value(first + i * 1500 + i % 7);
+                assert!(run.append(i * 15_000, value));
+            }
+            assert!(run.bytes_used() < 240, "{} bytes with {digits} digits", run.bytes_used());
+        }
+    }
+
+    #[test]
+    fn changes_of_every_length_round_trip() {
+        let values = Vec::from_iter((0..100).map(|i| Scale::Divide(0).value((i % 2) << (i / 2))));
+        let mut run = HeadChunk::default();
+        (0..).zip(&values).for_each(|(i, value)| assert!(run.append(i * 1000, *value)));
+
+        let (mut times, mut decoded) = (Vec::new(), Vec::new());
+        run.decode_into(&mut times, &mut decoded);
+        assert_eq!(times, Vec::from_iter((0..100).map(|i| i * 1000)));
+        assert_eq!(decoded, values);
     }
 
     #[test]

@@ -4,8 +4,8 @@ use saturn_model::STALE_NAN_BITS;
 use saturn_model::varint::unzigzag;
 
 use super::{
-    CHANGED_BYTES, EXPONENT, FIVE_BYTES, FOUR_BYTES, HEAD_CHUNK_SAMPLES_MAX, HeadChunk, INTERVAL, RESIDUALS,
-    RUN, RUN_END, SIX_BYTES, SKIP, STALE, THREE_BYTES, TWO_BYTES, ValueState, WITH_RESIDUALS,
+    CHANGED_BYTES, EXPONENT, FIVE_BYTES, FOUR_BYTES, HEAD_CHUNK_SAMPLES_MAX, HeadChunk, INTERVAL, NUMBERS,
+    RESIDUALS, RUN, RUN_END, SIX_BYTES, SKIP, STALE, THREE_BYTES, TWO_BYTES, ValueState, WITH_RESIDUALS,
 };
 use crate::codec::decimal::{Scale, rank, value_at};
 
@@ -107,7 +107,7 @@ impl EncodedChunk<'_> {
         let mut state = ValueState { number: 0, slope: 0, exponent: 0, flags: 0 };
         let (mut at, mut last) = (0, 0.0_f64);
         while at < values.len() {
-            if at >= 2 && state.flags & WITH_RESIDUALS == 0 && is_short_change(bytes[0]) {
+            if at >= 2 && state.flags & WITH_RESIDUALS == 0 && SHORT_LENGTHS[usize::from(bytes[0])] > 0 {
                 at += decode_short_changes(&mut bytes, &mut state, &mut values[at..]);
                 last = values[at - 1];
                 continue;
@@ -149,28 +149,37 @@ impl EncodedChunk<'_> {
     }
 }
 
-/// Whether a value operation is a change of one to three bytes.
-#[inline]
-fn is_short_change(operation: u8) -> bool {
-    !(RUN..=RUN_END).contains(&operation) & (operation < FIVE_BYTES)
-}
+/// For each first byte of a value operation, its length if it is one of the [`NUMBERS`], and otherwise 0.
+static SHORT_LENGTHS: [u8; 256] = {
+    let (mut lengths, mut operation) = ([0; 256], 0_u8);
+    while operation < CHANGED_BYTES {
+        lengths[operation as usize] = match operation {
+            0..RUN => 1,
+            TWO_BYTES..THREE_BYTES => 2,
+            THREE_BYTES..FIVE_BYTES => 3,
+            FOUR_BYTES => 4,
+            FIVE_BYTES => 5,
+            SIX_BYTES => 6,
+            _ => 0,
+        };
+        operation += 1;
+    }
+    lengths
+};
 
 /// Decodes consecutive short changes without residuals, and returns their number. Their lengths are hard to
 /// predict, so this loop does not branch on them.
 fn decode_short_changes(bytes: &mut &[u8], state: &mut ValueState, values: &mut [f64]) -> usize {
     let (scale, mut rest, mut own) = (Scale::Divide(state.exponent), *bytes, *state);
-    let mut count = 0;
+    let mut count = 0_usize;
     for value in values {
-        let word: [u8; 4] = *rest.first_chunk().expect("the first timestamp follows the values");
-        let [operation, ..] = word;
-        if !is_short_change(operation) {
-            break;
-        }
-        let more = usize::from(operation >= TWO_BYTES) + usize::from(operation >= THREE_BYTES);
-        let number = u32::from_be_bytes(word) >> [24, 16, 8][more] & [0x7f, 0x1fff, 0xf_ffff][more];
-        own.step(unzigzag(number.into()), 2);
+        let word: [u8; 8] = *rest.first_chunk().expect("the first timestamp follows the values");
+        let len = usize::from(SHORT_LENGTHS[usize::from(word[0])]);
+        let Some((_, bits)) = NUMBERS.get(len.wrapping_sub(1)) else { break };
+        let number = u64::from_be_bytes(word) >> (64 - 8 * len) & !(u64::MAX << bits);
+        own.step(unzigzag(number), 2);
         *value = scale.value(own.number);
-        (rest, count) = (&rest[more + 1..], count + 1);
+        (rest, count) = (&rest[len..], count.wrapping_add(1));
     }
     (*bytes, *state) = (rest, own);
     count
@@ -183,15 +192,14 @@ fn little_endian(bytes: usize, next: &mut impl FnMut() -> u8) -> u64 {
 /// Decodes the number whose first byte is `operation`.
 #[inline]
 fn number_after(operation: u8, next: &mut impl FnMut() -> u8) -> u64 {
-    match operation {
-        0..RUN => u64::from(operation),
-        TWO_BYTES..THREE_BYTES => u64::from(operation & 0x1f) << 8 | u64::from(next()),
-        THREE_BYTES..FIVE_BYTES => {
-            u64::from(operation & 0x0f) << 16 | u64::from(next()) << 8 | u64::from(next())
-        }
-        FOUR_BYTES => little_endian(3, next),
-        FIVE_BYTES => little_endian(4, next),
-        SIX_BYTES => little_endian(5, next),
-        _ => little_endian(8, next),
-    }
+    let (first, more) = match operation {
+        0..RUN => return u64::from(operation),
+        TWO_BYTES..THREE_BYTES => (operation & 0x1f, 1),
+        THREE_BYTES..FIVE_BYTES => (operation & 0x0f, 2),
+        FOUR_BYTES => (0, 3),
+        FIVE_BYTES => (0, 4),
+        SIX_BYTES => (0, 5),
+        _ => (0, 8),
+    };
+    (0..more).fold(u64::from(first), |number, _| number << 8 | u64::from(next()))
 }
