@@ -35,7 +35,7 @@ pub enum AnonymousAccess {
 pub(super) fn is_proxied(parts: &Parts) -> bool {
     // By default, nginx adds no header and replaces `Host`, but uses HTTP/1.0.
     parts.version == Version::HTTP_10
-        || PROXY_HEADERS.iter().any(|header| parts.headers.contains_key(*header))
+        || parts.headers.keys().any(|name| PROXY_HEADERS.contains(&name.as_str()))
         || authority(parts).is_some_and(|authority| !is_this_host(authority))
 }
 

@@ -124,6 +124,17 @@ impl Labels {
         Ok(Self(encoded.into()))
     }
 
+    /// Builds a label set from some or all pairs of another, in its order. `buffer` is overwritten.
+    pub fn from_sorted_pairs<'a>(
+        pairs: impl Iterator<Item = (&'a str, &'a str)>,
+        buffer: &mut String,
+    ) -> Self {
+        buffer.clear();
+        pairs.for_each(|(name, value)| append_label_pair(buffer, name, value));
+        debug_assert!(Self::from_encoded(buffer).is_ok(), "{buffer:?} is not a label set");
+        Self(buffer.as_str().into())
+    }
+
     /// Checks an encoding that came from disk or from another node.
     pub fn from_encoded(encoded: &str) -> Result<Self, InvalidLabels> {
         let mut at = 0;
@@ -182,11 +193,10 @@ impl Labels {
         if self.iter().all(|(name, _)| keep(name)) {
             return self.clone();
         }
-        let mut encoded = String::with_capacity(self.0.len());
-        for (name, value) in self.iter().filter(|(name, _)| keep(name)) {
-            append_label_pair(&mut encoded, name, value);
-        }
-        Self(encoded.into())
+        Self::from_sorted_pairs(
+            self.iter().filter(|(name, _)| keep(name)),
+            &mut String::with_capacity(self.0.len()),
+        )
     }
 
     /// Returns a builder that is initialized with these labels.
@@ -209,6 +219,10 @@ impl Ord for Labels {
         let (common, mut at) = (common_prefix_len(own, others), 0);
         while let Some(len) = own.get(at).filter(|len| **len < LONG && at + usize::from(**len) < common) {
             at += 1 + usize::from(*len);
+        }
+        if at < common && own[at] < LONG {
+            // The first difference lies within two strings of equal length.
+            return own[common].cmp(&others[common]);
         }
         strings_from(&self.0, at).cmp(strings_from(&other.0, at))
     }

@@ -101,8 +101,10 @@ impl Posting {
     /// Adds the numbers to `set`.
     pub(crate) fn add_to(&self, set: &mut RoaringBitmap) {
         match self {
+            Self::Empty => {}
+            Self::Run { first, last } => _ = set.insert_range(*first..=*last),
+            Self::Few(few) => set.extend(few.iter()),
             Self::Many(many) => *set |= &**many,
-            _ => set.extend(self.iter()),
         }
     }
 

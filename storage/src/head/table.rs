@@ -111,7 +111,8 @@ struct Retired {
 #[derive(Clone, Debug)]
 pub(crate) struct Reading {
     table: Arc<SeriesTable>,
-    _no_reuse: Arc<()>,
+    /// A clone of [`State::readings`], which a removal replaces.
+    since_removal: Arc<()>,
 }
 
 impl Reading {
@@ -146,7 +147,7 @@ impl Default for SeriesTable {
 
 impl SeriesTable {
     pub(crate) fn reading(self: &Arc<Self>) -> Reading {
-        Reading { table: Arc::clone(self), _no_reuse: Arc::clone(&self.state.read().readings) }
+        Reading { table: Arc::clone(self), since_removal: Arc::clone(&self.state.read().readings) }
     }
 
     /// Adds series of a shard, and passes each to `added` with its slot and the pair of its metric name.

@@ -71,7 +71,9 @@ impl Reading {
 
         let state = self.state();
         // A series that has been removed meanwhile is no longer in the postings that exclude it.
-        found &= &state.all;
+        if !Arc::ptr_eq(&self.since_removal, &state.readings) {
+            found &= &state.all;
+        }
         if shards.len() > 1 {
             let others = state.shards.iter().filter(|(shard, _)| shards.binary_search(shard).is_err());
             others.for_each(|(_, slots)| slots.retain_in(&mut found, false));
@@ -227,9 +229,14 @@ impl State {
         let Some((_, at)) = smallest else {
             return of_shard.map_or_else(|| self.all.clone(), Posting::to_bitmap);
         };
-        let mut union = Union::default();
-        postings(matchers.remove(at)).for_each(|posting| union.add(posting));
-        let mut found = union.finish();
+        let mut found = match Vec::from_iter(postings(matchers.remove(at))).as_slice() {
+            [only] => only.to_bitmap(),
+            several => {
+                let mut union = Union::default();
+                several.iter().for_each(|posting| union.add(posting));
+                union.finish()
+            }
+        };
         of_shard.inspect(|slots| slots.retain_in(&mut found, true));
         found
     }

@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock};
 
 use hashbrown::HashTable;
 use roaring::RoaringBitmap;
-use saturn_model::{Labels, append_label_pair};
+use saturn_model::Labels;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::head::postings::Posting;
@@ -161,12 +161,7 @@ impl Symbols {
 
     /// The label set of these pairs. `buffer` is overwritten.
     pub(super) fn labels(&self, pairs: &[PairId], buffer: &mut String) -> Labels {
-        buffer.clear();
-        for pair in pairs {
-            let (name, value) = self.strings(*pair);
-            append_label_pair(buffer, name, value);
-        }
-        Labels::from_encoded(buffer).expect("the pairs of a label set, in its order")
+        Labels::from_sorted_pairs(pairs.iter().map(|pair| self.strings(*pair)), buffer)
     }
 
     pub(super) fn hosts(&self) -> &HashMap<Box<str>, u32> {

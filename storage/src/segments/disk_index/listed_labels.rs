@@ -22,7 +22,8 @@ pub(crate) fn of(
     shard: &Shard,
     series: &RoaringBitmap,
 ) -> Result<Arc<Vec<SeriesLabels>>, StorageError> {
-    if series.len() > SERIES_MAX || series.is_subset(shard.index.read().ordinals()) {
+    let is_in_memory = |ordinals: &RoaringBitmap| series.iter().all(|ordinal| ordinals.contains(ordinal));
+    if series.len() > SERIES_MAX || is_in_memory(shard.index.read().ordinals()) {
         return labels_of(store, shard, series).map(Arc::new);
     }
 
