@@ -20,7 +20,7 @@ use crate::reads::confirmation_cache::ConfirmationCache;
 use crate::reads::hedging::ReadLatency;
 use crate::reads::locate::{self, SeriesLocations};
 use crate::reads::position::ReadPosition;
-use crate::reads::{compare, merge, position, scatter_gather};
+use crate::reads::{compare, listings, merge, position};
 use crate::tenants::{Tenant, TenantCache};
 use crate::types::{
     LabelSource, ListBounds, ReadError, ReadResult, RejectedNewSeries, ShardWrite, WriteError,
@@ -203,7 +203,7 @@ impl<P: Peers> Coordinator<P> {
         selection: &Selection,
         bounds: ListBounds<'_>,
     ) -> Result<ReadResult<LimitedList<String>>, ReadError> {
-        scatter_gather::label_strings(&self.core, selection, (LabelsQuery::Names, bounds)).await
+        listings::label_strings(&self.core, selection, (LabelsQuery::Names, bounds)).await
     }
 
     /// The values of label `name` of the selected series, sorted.
@@ -214,7 +214,7 @@ impl<P: Peers> Coordinator<P> {
         bounds: ListBounds<'_>,
     ) -> Result<ReadResult<LimitedList<String>>, ReadError> {
         let query = LabelsQuery::ValuesOf(name.to_owned());
-        scatter_gather::label_strings(&self.core, selection, (query, bounds)).await
+        listings::label_strings(&self.core, selection, (query, bounds)).await
     }
 
     /// The label sets of the selected series, sorted.
@@ -223,8 +223,7 @@ impl<P: Peers> Coordinator<P> {
         selection: &Selection,
         bounds: ListBounds<'_>,
     ) -> Result<ReadResult<LimitedList<Labels>>, ReadError> {
-        scatter_gather::labels(&self.core, selection, (LabelsQuery::Series, bounds), merge::merge_label_sets)
-            .await
+        listings::labels(&self.core, selection, (LabelsQuery::Series, bounds), merge::merge_label_sets).await
     }
 
     /// The exemplars of the selected series in the selection's range, by series.
@@ -234,7 +233,7 @@ impl<P: Peers> Coordinator<P> {
         budget: &Arc<SampleBudget>,
     ) -> Result<ReadResult<Vec<SeriesExemplars>>, ReadError> {
         let query = (LabelsQuery::Exemplars, ListBounds { limit: usize::MAX, budget });
-        scatter_gather::labels(&self.core, selection, query, merge::merge_exemplars).await
+        listings::labels(&self.core, selection, query, merge::merge_exemplars).await
     }
 
     /// Metadata of the tenant's metrics, or of one of them, by metric. The limit counts metrics.
@@ -248,7 +247,7 @@ impl<P: Peers> Coordinator<P> {
         let (start, end) = (TimestampMs(i64::MIN), TimestampMs(i64::MAX));
         let everything =
             Selection { tenant: tenant.clone(), matchers: Vec::new(), start, end, windows: None };
-        scatter_gather::labels(&self.core, &everything, (query, bounds), merge::merge_metadata).await
+        listings::labels(&self.core, &everything, (query, bounds), merge::merge_metadata).await
     }
 
     /// The number of series per label of the tenant, among the series in memory. One replica per shard counts.

@@ -5,6 +5,7 @@ pub(crate) mod compare;
 pub(crate) mod confirm;
 pub(crate) mod confirmation_cache;
 pub(crate) mod hedging;
+pub(crate) mod listings;
 pub(crate) mod locate;
 pub(crate) mod merge;
 pub(crate) mod position;

@@ -373,7 +373,7 @@ pub(crate) async fn peer_digests<P: Peers>(
 
     let without_peers = |shard: &ShardId| {
         let record = placement.record(*shard)?;
-        record.readers().all(|node| *node == core.me).then(|| PeerDigests::new(*shard, record.epoch))
+        record.is_only_reader(&core.me, &times).then(|| PeerDigests::new(*shard, record.epoch))
     };
     if let Some(all) = shards.iter().map(without_peers).collect() {
         return Ok(Some(all));

@@ -13,10 +13,7 @@ use foldhash::HashMap;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
-use parking_lot::Mutex;
-use saturn_model::{
-    Fingerprint, Footprint, LimitedList, OverBudget, Selection, SeriesColumns, ShardId, format_duration,
-};
+use saturn_model::{Fingerprint, Footprint, OverBudget, Selection, SeriesColumns, ShardId, format_duration};
 use saturn_ring::{Epoch, NodeId};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -29,8 +26,8 @@ use crate::reads::merge;
 use crate::reads::position::{ReadPosition, recorder_of};
 use crate::reads::progress::{ReadProgress, ReplicaCall, rotation_of};
 use crate::{
-    Completeness, LabelItems, LabelsQuery, LabelsRequest, LabelsResponse, ListBounds, MissingShard,
-    PeerError, Peers, ReadError, ReadResult, Replies, SelectRequest, ShardRejection, ShardReply,
+    Completeness, MissingShard, PeerError, Peers, ReadError, ReadResult, Replies, SelectRequest,
+    ShardRejection, ShardReply,
 };
 
 /// Maximum number of queued reply batches, per replica and in total.
@@ -38,8 +35,6 @@ pub(super) const REPLIES_WAITING_MAX: usize = 16;
 
 /// Merging or comparing this many items takes less than 0.1 ms, so it runs inline.
 const INLINE_ITEMS_MAX: usize = 1000;
-/// Approximate size of one item of a label response.
-const ITEM_BYTES: usize = 100;
 /// Number of samples that cost as much work as one series.
 const ITEM_SAMPLES: usize = 10;
 
@@ -61,7 +56,7 @@ pub(super) enum Round {
 type CombineFn<T> = dyn Fn(ShardId, Vec<T>) -> Result<T, OverBudget> + Send + Sync;
 
 /// Charges an arriving response to the query's budget, and may take a part of it.
-type ChargeFn<T> = dyn Fn(&mut T) -> Result<(), OverBudget> + Send + Sync;
+pub(super) type ChargeFn<T> = dyn Fn(&mut T) -> Result<(), OverBudget> + Send + Sync;
 
 /// Describes a quorum read: its shards, how to call a replica, and how to process the responses.
 pub(super) struct QuorumRead<'a, T> {
@@ -152,84 +147,6 @@ fn footprint_of(series: &[SeriesColumns]) -> Footprint {
     let mut held = Footprint::default();
     series.iter().for_each(|series| held += series.footprint());
     held
-}
-
-/// Reads the label names or values of the selected series. Returns at least `limit` of them, if that many
-/// exist.
-pub(crate) async fn label_strings<P: Peers>(
-    core: &Arc<CoordinatorContext<P>>,
-    selection: &Selection,
-    query: (LabelsQuery, ListBounds<'_>),
-) -> Result<ReadResult<LimitedList<String>>, ReadError> {
-    // A replica sends the strings of all its shards with one shard's reply. They stay valid if that shard is
-    // read again.
-    let found: Arc<Mutex<Vec<String>>> = Arc::default();
-    let keep = Arc::clone(&found);
-    let keep = move |response: &mut LabelsResponse| {
-        if let LabelItems::Strings(strings) = &mut response.items {
-            keep.lock().append(strings);
-        }
-    };
-    let truncated = |responses: Vec<LabelsResponse>| responses.iter().any(|response| response.truncated);
-    let ReadResult { value: truncated, completeness } =
-        gather_labels(core, selection, query, keep, truncated).await?;
-    let mut items = std::mem::take(&mut *found.lock());
-    // The strings of each replica are ascending, so this only merges.
-    items.sort();
-    items.dedup();
-    Ok(ReadResult { value: LimitedList { items, truncated }, completeness })
-}
-
-/// Reads label data of the selected series, at most `limit` items per shard. `merge` combines the responses.
-pub(crate) async fn labels<P: Peers, R: Send + 'static>(
-    core: &Arc<CoordinatorContext<P>>,
-    selection: &Selection,
-    query: (LabelsQuery, ListBounds<'_>),
-    merge: fn(Vec<LabelsResponse>) -> R,
-) -> Result<ReadResult<R>, ReadError> {
-    gather_labels(core, selection, query, |_| {}, merge).await
-}
-
-/// Reads label data from a quorum, and passes each response to `keep` as it arrives.
-async fn gather_labels<P: Peers, R: Send + 'static>(
-    core: &Arc<CoordinatorContext<P>>,
-    selection: &Selection,
-    (query, ListBounds { limit, budget }): (LabelsQuery, ListBounds<'_>),
-    keep: impl Fn(&mut LabelsResponse) + Send + Sync + 'static,
-    merge: fn(Vec<LabelsResponse>) -> R,
-) -> Result<ReadResult<R>, ReadError> {
-    let (tenant, members_version) = core.tenant(&selection.tenant);
-    let (shards, rotation) = (tenant.read_shards.ids().into_iter().collect(), rotation_of(selection));
-    let times = selection.times();
-    let (peers, selection) = (Arc::clone(&core.peers), selection.clone());
-    let call = move |ReplicaCall { node, shards }, _, replies: mpsc::Sender<_>| {
-        let peers = Arc::clone(&peers);
-        let (selection, query) = (selection.clone(), query.clone());
-        let request = LabelsRequest { selection, query, shards, members_version, limit };
-        Box::pin(async move { peers.labels(&node, request, replies, &recorder_of(None)).await })
-            as BoxFuture<'static, _>
-    };
-    let budget = Arc::clone(budget);
-    let charge: Box<ChargeFn<LabelsResponse>> = Box::new(move |response| {
-        budget.grow(response.footprint())?;
-        keep(response);
-        Ok(())
-    });
-    let query = QuorumRead {
-        call: Arc::new(call),
-        charge: Some(charge),
-        combine: None,
-        spawns_calls: false,
-        shards,
-        times,
-        rotation,
-        local: None,
-        position: None,
-    };
-    let started = Instant::now();
-    let (responses, missing) = gather(core, &query, started).await?;
-    let items = responses.iter().map(|response| response.footprint().bytes / ITEM_BYTES).sum();
-    finish(core, started, missing, (items, move || merge(responses))).await
 }
 
 /// Estimates the work of merging these series, in items.
