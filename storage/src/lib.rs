@@ -8,15 +8,15 @@
 //! - `wal/`: the write-ahead log with group commit, its format, replay, and the definition of corruption.
 //! - `checkpoint/`: a copy of the head on disk, which shortens the replay.
 //! - `head/`: samples in memory. `shard.rs` is one virtual shard, `series_buffer.rs` holds the samples of one
-//!   series, `index.rs` finds series by their labels, and `activity.rs` determines which series are idle and
-//!   can be evicted.
+//!   series, `table.rs` finds a tenant's series in all shards by their labels, `index.rs` maps a shard's ordinals
+//!   to that table, and `activity.rs` determines which series are idle and can be evicted.
 //! - `segments/`: samples on disk. `flush.rs` writes them, `compaction.rs` combines segments,
 //!   `downsampling.rs` reduces them for long retention, and `tombstones.rs` and `expiry.rs` remove them.
 //!   `keys.rs`, `page.rs` and `writer.rs` define their format, and `disk_index.rs` finds series that are no
 //!   longer in memory.
 //! - `codec/`: compression of sample columns. `rocks.rs`: the wrapper that hides RocksDB's types.
 //! - `read.rs`: reads and merges the samples of series; `labels.rs`: lists series and labels; `cardinality.rs`:
-//!   counts them; `auxiliary.rs`: exemplars and metadata.
+//!   counts them; `auxiliary.rs`: exemplars and metadata; [`inline`]: runs small reads without a blocking thread.
 //! - `exchange/`: checksums, digests, snapshots and imports for replicas and the archive, and dropping shards.
 //! - `history/`: the formats and lookups of bulk imports.
 //! - `check.rs`: verifies all data on disk, in a running engine (`check/scrub.rs`) or in a directory that no
