@@ -1,15 +1,19 @@
 //! Tests bulk imports, and the series limits of backfills.
 
+use std::sync::Arc;
 use std::time::SystemTime;
 
-use saturn_model::{SeriesColumns, ShardId, TimestampMs};
+use parking_lot::Mutex;
+use prometheus_client::registry::Registry;
+use saturn_model::{MatchOp, Selection, SeriesColumns, ShardId, TimestampMs};
 use saturn_storage::{
-    ColumnCodec, CopyScope, Engine, HistoryKey, HistoryLookup, HistoryRecord, PerTenant, Retention,
-    SeriesLimits, ShardHistory, SourceResolution, StorageError, StoredSeries,
+    ColumnCodec, CopyScope, Engine, EngineOptions, FailpointHook, HistoryKey, HistoryLookup, HistoryRecord,
+    PerTenant, Retention, SeriesLimits, ShardHistory, SourceResolution, StorageError, StoredSeries,
 };
 
 use crate::support::{
-    DAY_MS, LabelMode, append, batch, compact_days, everything, labels, open, open_for_history, tenant,
+    DAY_MS, LabelMode, append, batch, compact_days, everything, labels, matcher, open, open_for_history,
+    tenant,
 };
 
 const SHARD: ShardId = ShardId(3);
@@ -187,4 +191,39 @@ fn backfilled_series_do_not_count_against_live_ones() {
     // The first series becomes live.
     let engine = open_with_limit();
     assert_eq!([0, 5, 6].map(|number| write(&engine, &series(number, today))), [0, 0, 1]);
+}
+
+#[test]
+fn a_negative_matcher_excludes_a_series_whose_import_is_in_progress() {
+    fn values_of_n(engine: &Engine, name: &str) -> Vec<String> {
+        let matchers = vec![matcher("__name__", MatchOp::Equal, name), matcher("n", MatchOp::NotEqual, "1")];
+        let selection = Selection { matchers, ..everything(&tenant("t")) };
+        let found = engine.select(SHARD, &selection, usize::MAX).expect("selected");
+        found.iter().map(|series| series.labels.get("n").expect("all have it").to_owned()).collect()
+    }
+
+    let (reader, seen) = (Arc::new(Mutex::new(None::<Engine>)), Arc::new(Mutex::new(Vec::new())));
+    let (armed, record) = (Arc::clone(&reader), Arc::clone(&seen));
+    let failpoints = FailpointHook::new(move |step| {
+        if let Some(engine) = armed.lock().take_if(|_| step == "import: committed") {
+            *record.lock() = values_of_n(&engine, "load");
+        }
+        Ok(())
+    });
+    let dir = tempfile::tempdir().unwrap();
+    let options =
+        EngineOptions { failpoints, reserve_bytes: 0, ..EngineOptions::without_maintenance(dir.path()) };
+    let engine = Engine::open(options, &mut Registry::default()).unwrap();
+
+    let other = SeriesColumns { labels: labels(&[("__name__", "other"), ("n", "0")]), ..series(0, 1) };
+    for series in [other, series(0, 1), series(1, 2)] {
+        import(&engine, &series, SourceResolution::Raw);
+    }
+    assert_eq!(values_of_n(&engine, "other"), ["0"], "this caches the negative matcher for the first day");
+
+    *reader.lock() = Some(engine.clone());
+    import(&engine, &series(1, 1), SourceResolution::Raw);
+
+    assert_eq!(*seen.lock(), ["0"]);
+    assert_eq!(values_of_n(&engine, "load"), ["0"]);
 }

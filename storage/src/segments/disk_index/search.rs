@@ -8,9 +8,9 @@ use roaring::RoaringBitmap;
 use saturn_model::{MatchOp, Matcher, Selection, ShardId, TenantId};
 
 use crate::engine::store::Store;
-use crate::error::{StorageError, check_cancelled, is_cancelled};
+use crate::error::{StorageError, check_cancelled, check_may_block, is_cancelled};
 use crate::head::table::SeriesByShard;
-use crate::rocks::CacheHint;
+use crate::rocks::{CacheHint, RowSnapshot};
 use crate::segments::day_rows::{self, Day, DayRows};
 use crate::segments::disk_index::cache::Lookup;
 use crate::segments::disk_index::without_runs;
@@ -123,7 +123,7 @@ impl EvictedDay {
         required.sort_by_cached_key(|series| count(series));
         let mut found: SeriesByShard =
             required[0].iter().map(|(shard, own)| (*shard, without_runs(own))).collect();
-        required[1..].iter().for_each(|other| retain(&mut found, other, true));
+        required[1..].iter().for_each(|other| retain(&mut found, other));
 
         found.retain(|shard, series| {
             store.existing_shard(*shard).inspect(|shard| *series -= shard.index.read().ordinals());
@@ -140,14 +140,16 @@ impl EvictedDay {
                 }
                 found.retain(|_, series| !series.is_empty());
             } else {
-                retain(&mut found, &*self.selected(store, tenant, Some(matcher))?, !matcher.matches_empty());
+                retain(&mut found, &*self.selected(store, tenant, Some(matcher))?);
             }
         }
         Ok(found)
     }
 
-    /// The series with a value that the matcher accepts. For a matcher that also accepts series without the label,
-    /// the series with a value that it rejects. Without a matcher, all series of the tenant.
+    /// The series that satisfy the matcher. Without one, all series of the tenant.
+    ///
+    /// The rows change before the day's version does, so cached results may be from different states of them. That is
+    /// harmless only because results are intersected: one that lists excluded series could lack a new one.
     fn selected(
         &self,
         store: &Store,
@@ -156,12 +158,17 @@ impl EvictedDay {
     ) -> Result<Arc<SeriesByShard>, StorageError> {
         let lookup = Lookup::Matcher { tenant, version: self.version, shards: &self.shards, matcher };
         store.disk_index_cache.get_or_compute(&lookup, || {
+            check_may_block()?;
+            let snapshot = store.rocks.row_snapshot();
             let mut found = SeriesByShard::new();
             for shard in &self.shards {
                 let rows = DayRows::new(self.day, *shard, tenant);
+                let all = || store.rocks.day_row_at(Some(&snapshot), &rows.all());
+                let read = |matcher| read_matcher(store, (&snapshot, &rows), matcher);
                 let mut series = match matcher {
-                    Some(matcher) => read_matcher(store, &rows, matcher)?,
-                    None => store.rocks.day_row(&rows.all())?,
+                    Some(matcher) if matcher.matches_empty() => all()? - read(matcher)?,
+                    Some(matcher) => read(matcher)?,
+                    None => all()?,
                 };
                 if !series.is_empty() {
                     series.optimize();
@@ -181,35 +188,38 @@ fn bytes_of(series: &SeriesByShard) -> usize {
     series.values().map(|own| SHARD_BYTES + own.serialized_size()).sum()
 }
 
-/// Keeps the series that are in `other`, or those that are not if `wanted` is false.
-fn retain(found: &mut SeriesByShard, other: &SeriesByShard, wanted: bool) {
+/// Keeps the series that are in `other`.
+fn retain(found: &mut SeriesByShard, other: &SeriesByShard) {
     found.retain(|shard, series| {
-        match other.get(shard) {
-            Some(other) if wanted => *series &= other,
-            Some(other) => *series -= other,
-            None => return !wanted,
-        }
-        !series.is_empty()
+        other.get(shard).is_some_and(|other| {
+            *series &= other;
+            !series.is_empty()
+        })
     });
 }
 
-/// Reads the uncached result of [`EvictedDay::selected`] for one shard.
-fn read_matcher(store: &Store, rows: &DayRows, matcher: &Matcher) -> Result<RoaringBitmap, StorageError> {
+/// The series of one shard with a value that the matcher accepts. For a matcher that also accepts series without the
+/// label, those with a value that it rejects.
+fn read_matcher(
+    store: &Store,
+    (snapshot, rows): (&RowSnapshot<'_>, &DayRows),
+    matcher: &Matcher,
+) -> Result<RoaringBitmap, StorageError> {
     let name = matcher.name();
     let wanted = !matcher.matches_empty();
     let mut found = RoaringBitmap::new();
     if !wanted && matcher.op() == MatchOp::NotEqual {
-        return store.rocks.day_row(&rows.pair(name, matcher.value()));
+        return store.rocks.day_row_at(Some(snapshot), &rows.pair(name, matcher.value()));
     }
     if let (true, Some(values)) = (wanted, matcher.literal_values()) {
         for value in values {
-            found |= store.rocks.day_row(&rows.pair(name, value))?;
+            found |= store.rocks.day_row_at(Some(snapshot), &rows.pair(name, value))?;
         }
         return Ok(found);
     }
     let from = rows.pair(name, matcher.prefix().unwrap_or_default());
     let value_at = rows.pair(name, "").len();
-    store.rocks.each_day_row(None, (&from, &day_rows::prefix_end(&from)), |key, ordinals| {
+    store.rocks.each_day_row(Some(snapshot), (&from, &day_rows::prefix_end(&from)), |key, ordinals| {
         let value = std::str::from_utf8(key.get(value_at..)?).ok()?;
         if matcher.matches(value) == wanted {
             found |= ordinals()?;
