@@ -45,7 +45,7 @@ pub(crate) enum Unusable {
     Unreadable(#[from] io::Error),
 }
 
-/// Whether the WAL file in which a checkpoint ends must be intact. The earlier ones are verified after the start.
+/// Whether the WAL files that grew while the checkpoint was written must be intact. The earlier ones are verified after the start.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum WalCheck {
     /// If they are not, the replay finds and reports the damage.
@@ -85,7 +85,11 @@ fn validate(store: &Store, meta: &Meta, manifest: &Manifest, check: WalCheck) ->
 
     let dir = store.options.dir.join("wal");
     let is_same_wal = wal::salt_of(&dir, manifest.end.log_file).is_ok_and(|salt| salt == manifest.salt);
-    let is_intact = || wal::is_intact(&dir, manifest.end.log_file, Some(manifest.end.offset));
+    let is_intact = || {
+        (manifest.complete_before.log_file..manifest.end.log_file)
+            .all(|number| wal::is_intact(&dir, number, None))
+            && wal::is_intact(&dir, manifest.end.log_file, Some(manifest.end.offset))
+    };
     if is_same_wal && (check == WalCheck::Skipped || is_intact()) { Ok(()) } else { Err(Unusable::Foreign) }
 }
 

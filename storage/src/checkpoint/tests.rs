@@ -220,6 +220,20 @@ fn a_checkpoint_from_before_a_flush_supplies_the_series() {
 }
 
 #[test]
+fn the_checkpoint_of_dropped_shards_is_removed() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let engine = open(dir.path());
+    write(&engine, 5000, 0..1);
+    engine.checkpoint().expect("written");
+    engine.flush().expect("flushed");
+    assert!(path_in(dir.path()).exists(), "it supplies many series");
+
+    engine.drop_shards(&SHARDS).expect("dropped");
+
+    assert!(!path_in(dir.path()).exists());
+}
+
+#[test]
 fn the_series_of_another_directory_are_ignored() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().expect("temporary directory"));
     let [own, other] = dirs.each_ref().map(|dir| open(dir.path()));
@@ -337,6 +351,25 @@ fn a_growing_wal_gets_a_checkpoint() {
     let is_written = (0..3000).any(|_| {
         std::thread::sleep(Duration::from_millis(10));
         has_loaded_checkpoint(&engine)
+    });
+    assert!(is_written);
+}
+
+#[test]
+fn many_new_series_get_a_checkpoint_although_the_wal_is_small() {
+    let dir = tempfile::tempdir().expect("temporary directory");
+    let engine = open(dir.path());
+    let store = engine.store();
+    write(&engine, 1, 0..1);
+    engine.checkpoint().expect("written");
+    let first = store.checkpoint_position.lock().expect("written");
+
+    write(&engine, 4200, 1..2);
+
+    assert!(store.wal().bytes_from(first) < 1 << 20);
+    let is_written = (0..3000).any(|_| {
+        std::thread::sleep(Duration::from_millis(10));
+        *store.checkpoint_position.lock() != Some(first)
     });
     assert!(is_written);
 }

@@ -1,9 +1,10 @@
-//! Writes checkpoints: whenever the WAL has grown enough, and when the engine closes.
+//! Writes checkpoints: whenever the WAL or the series have grown enough, and when the engine closes.
 
 use std::fs;
 use std::io;
 use std::panic::AssertUnwindSafe;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::file::{Block, CheckpointWriter, Manifest};
@@ -19,6 +20,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// Restoring a series without a checkpoint takes about as long as replaying this much WAL. It holds about 15 samples.
 const WAL_BYTES_PER_SERIES: u64 = 128;
+/// A checkpoint is replaced once it lacks one in this many series, because a start creates them far slower than it loads them.
+const SERIES_PER_UNSAVED: u64 = 8;
 /// A checkpoint at close delays no write, so it pays off this many times sooner.
 const CLOSE_FACTOR: u64 = 64;
 
@@ -78,12 +81,18 @@ fn replay_cost(store: &Store) -> u64 {
     }
 }
 
-/// The interval grows with the head, so that checkpoints write at most about twice as much as the WAL.
+/// The interval grows with the head, so that checkpoints write at most about twice as much as the WAL. New series count
+/// separately, because their compressed records are small, but slow to replay.
 fn is_due(store: &Store) -> bool {
     let has_none = store.checkpoint_position.lock().is_none();
     let by_size =
         if has_none { 0 } else { (store.series() * WAL_BYTES_PER_SERIES).max(store.head_bytes() / 2) };
-    store.options.checkpoint_wal_bytes.is_some_and(|bytes_min| replay_cost(store) > by_size.max(bytes_min))
+    let Some(bytes_min) = store.options.checkpoint_wal_bytes else { return false };
+
+    let unsaved = store.unsaved_series.load(Ordering::Relaxed);
+    let has_grown =
+        unsaved * WAL_BYTES_PER_SERIES > bytes_min && unsaved * SERIES_PER_UNSAVED > store.series();
+    has_grown || replay_cost(store) > by_size.max(bytes_min)
 }
 
 fn write_or_warn(store: &Store, gives_way: &(dyn Fn() -> bool + Sync)) -> Result<(), StorageError> {
@@ -107,6 +116,7 @@ fn write_or_warn(store: &Store, gives_way: &(dyn Fn() -> bool + Sync)) -> Result
 pub(crate) fn write(store: &Store, gives_way: &(dyn Fn() -> bool + Sync)) -> Result<(), StorageError> {
     // Under this lock no series leaves memory, so the IDs of label pairs keep their meaning.
     let _no_flush = store.next_segment.lock();
+    let unsaved = store.unsaved_series.load(Ordering::Relaxed);
     if !has_room(store) {
         discard(store);
         return Ok(());
@@ -121,6 +131,7 @@ pub(crate) fn write(store: &Store, gives_way: &(dyn Fn() -> bool + Sync)) -> Res
     }
     written?;
 
+    store.unsaved_series.fetch_sub(unsaved, Ordering::Relaxed);
     store.metrics.checkpoint_duration.observe(started.elapsed().as_secs_f64());
     Ok(())
 }

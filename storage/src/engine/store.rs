@@ -67,6 +67,8 @@ pub(crate) struct Store {
     wal: OnceLock<Wal>,
     /// The WAL position before which the checkpoint has all records, if there is a valid one.
     pub(crate) checkpoint_position: Mutex<Option<LogPosition>>,
+    /// The number of series that were created since the last checkpoint began.
+    pub(crate) unsaved_series: AtomicU64,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) flush_signal: FlushSignal,
     pub(crate) maintenance_stop: StopSignal,
@@ -157,6 +159,7 @@ impl Store {
             rocks,
             wal: OnceLock::new(),
             checkpoint_position: Mutex::default(),
+            unsaved_series: AtomicU64::default(),
             metrics,
             flush_signal: FlushSignal::default(),
             maintenance_stop: StopSignal::default(),
@@ -363,6 +366,9 @@ impl Store {
 
     /// Accounts for the head growth that an append or a replayed record caused.
     pub(crate) fn count_replay(&self, appended: &ShardAppendResult) {
+        if appended.new_series > 0 {
+            self.unsaved_series.fetch_add(appended.new_series as u64, Ordering::Relaxed);
+        }
         self.change_head_samples(appended.grown);
         self.change_head_bytes(appended.grown_bytes);
     }

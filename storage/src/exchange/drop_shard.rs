@@ -22,6 +22,7 @@ use std::sync::atomic::Ordering;
 use roaring::RoaringBitmap;
 use saturn_model::ShardId;
 
+use crate::checkpoint;
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::shard::Shard;
@@ -43,6 +44,8 @@ pub(crate) fn drop_shards(store: &Store, ids: &[ShardId]) -> Result<(), StorageE
     for shard in shards {
         drop_shard(store, &shard)?;
     }
+    // Too few series may be left for a new checkpoint to replace the one that has theirs.
+    checkpoint::write::outdate(store);
     live::remove_obsolete_files(store)
 }
 

@@ -77,6 +77,8 @@ impl Shard {
         let next = HeadSamples::with_capacity_of(&head.samples);
         let samples = Arc::new(std::mem::replace(&mut head.samples, next));
         head.flushing = Some(Arc::clone(&samples));
+        // The sums from a checkpoint leave with the samples.
+        head.summed_records = 0;
         let histograms = head.histograms.begin_flush();
         let (resident, evicted) = (index.ordinals().clone(), head.evicted.clone());
         let ordinals = head.next_ordinal;
