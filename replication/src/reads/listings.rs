@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use saturn_model::{LimitedList, Selection, ShardId};
@@ -14,6 +15,7 @@ use crate::reads::progress::{ReplicaCall, rotation_of};
 use crate::reads::scatter_gather::{ChargeFn, QuorumRead, REPLIES_WAITING_MAX, Round, finish, gather};
 use crate::{
     LabelItems, LabelsQuery, LabelsRequest, LabelsResponse, ListBounds, Peers, ReadError, ReadResult,
+    ShardReply,
 };
 
 /// Approximate size of one item of a label response.
@@ -80,7 +82,7 @@ async fn gather_labels<P: Peers, R: Send + 'static>(
         keep(response);
         Ok(())
     });
-    let query = QuorumRead {
+    let mut query = QuorumRead {
         call: Arc::new(call),
         charge: Some(charge),
         combine: None,
@@ -92,42 +94,55 @@ async fn gather_labels<P: Peers, R: Send + 'static>(
         position: None,
     };
     let started = Instant::now();
-    let (responses, missing) = match read_alone(core, &query, started).await? {
-        Some(responses) => (responses, Vec::new()),
-        None => Box::pin(gather(core, &query, started)).await?,
-    };
+    let mut responses = read_alone(core, &mut query, started).await?;
+    let mut missing = Vec::new();
+    if !query.shards.is_empty() {
+        let (more, without_quorum) = Box::pin(gather(core, &query, started)).await?;
+        responses.extend(more);
+        missing = without_quorum;
+    }
     let items = responses.iter().map(|response| response.footprint().bytes / ITEM_BYTES).sum();
     finish(core, started, missing, (items, move || merge(responses))).await
 }
 
-/// Reads shards that have no other replica, without tracking a quorum for each. Returns `None` if any has one, or fails.
+/// If no shard has another replica, reads them without tracking a quorum for each, and removes those that have responded
+/// from the query.
 async fn read_alone<P: Peers>(
     core: &CoordinatorContext<P>,
-    query: &QuorumRead<'_, LabelsResponse>,
+    query: &mut QuorumRead<'_, LabelsResponse>,
     started: Instant,
-) -> Result<Option<Vec<LabelsResponse>>, ReadError> {
+) -> Result<Vec<LabelsResponse>, ReadError> {
     let placement = core.placement.load();
     let only_here = |shard: &ShardId| {
         let record = placement.record(*shard)?;
         record.is_only_reader(&core.me, &query.times).then_some((*shard, record.epoch))
     };
-    let Some(shards) = query.shards.iter().map(only_here).collect() else { return Ok(None) };
+    let Some(shards) = query.shards.iter().map(only_here).collect() else { return Ok(Vec::new()) };
 
     core.metrics.read_calls.inc();
     let (replies, mut arriving) = mpsc::channel(REPLIES_WAITING_MAX);
     let calling = (query.call)(ReplicaCall { node: core.me.clone(), shards }, Round::First, replies);
-    let collecting = async move {
-        let mut responses = Vec::with_capacity(query.shards.len());
+    let count = query.shards.len();
+    let (mut answered, mut responses) = (Vec::with_capacity(count), Vec::with_capacity(count));
+    let collecting = async {
         while let Some(replies) = arriving.recv().await {
-            for reply in replies {
-                let Ok(mut response) = reply.result else { return Ok(None) };
+            for ShardReply { shard, result } in replies {
+                let Ok(mut response) = result else { continue };
                 query.charge.as_ref().map_or(Ok(()), |charge| charge(&mut response))?;
+                answered.push(shard);
                 responses.push(response);
             }
         }
-        Ok((responses.len() == query.shards.len()).then_some(responses))
+        Ok::<_, ReadError>(())
     };
 
-    let reading = async { tokio::join!(calling, collecting).1 };
-    tokio::time::timeout_at(started + core.settings.read_timeout, reading).await.unwrap_or(Ok(None))
+    // After a failure or a timeout, the quorum read finds and reports the cause.
+    let reading = async { tokio::try_join!(calling.map(Ok), collecting).map(drop) };
+    tokio::time::timeout_at(started + core.settings.read_timeout, reading).await.unwrap_or(Ok(()))?;
+    if answered.len() == count {
+        query.shards.clear();
+    } else {
+        query.shards.retain(|shard| !answered.contains(shard));
+    }
+    Ok(responses)
 }

@@ -5,6 +5,7 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::hash::Hash;
 
 use saturn_model::{Exemplar, Labels, LimitedList, MetricMetadata, SeriesColumns, SeriesExemplars};
 
@@ -79,16 +80,17 @@ pub(crate) fn merge_exemplars(responses: Vec<LabelsResponse>) -> Vec<SeriesExemp
     merged.into_iter().map(series).collect()
 }
 
-fn merge_listed<T: Ord>(responses: Vec<LabelsResponse>, items: fn(LabelItems) -> Vec<T>) -> LimitedList<T> {
+fn merge_listed<T: Ord + Hash>(
+    responses: Vec<LabelsResponse>,
+    items: fn(LabelItems) -> Vec<T>,
+) -> LimitedList<T> {
     let truncated = responses.iter().any(|response| response.truncated);
-    let items = responses.into_iter().flat_map(|response| items(response.items)).collect();
-    LimitedList { items: sorted(items), truncated }
-}
-
-fn sorted<T: Ord>(mut items: Vec<T>) -> Vec<T> {
+    // Each replica has the same items, and sorting their copies would take longer than hashing them.
+    let distinct: foldhash::HashSet<T> =
+        responses.into_iter().flat_map(|response| items(response.items)).collect();
+    let mut items = Vec::from_iter(distinct);
     items.sort_unstable();
-    items.dedup();
-    items
+    LimitedList { items, truncated }
 }
 
 #[cfg(test)]
