@@ -41,7 +41,7 @@ impl Collector for ProcessMetrics {
 
 /// Encodes the allocator's statistics. RocksDB and the Rust code share jemalloc.
 fn encode_allocator(encoder: &mut DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-    use tikv_jemalloc_ctl::{epoch, stats};
+    use tikv_jemalloc_ctl::{Access, AsName as _, epoch, stats};
     // The statistics are updated only when the epoch advances.
     if epoch::advance().is_err() {
         return Ok(());
@@ -68,5 +68,10 @@ fn encode_allocator(encoder: &mut DescriptorEncoder<'_>) -> Result<(), std::fmt:
             &ConstGauge::new(bytes as u64),
         )?;
     }
-    Ok(())
+
+    // Arena 4096 stands for the sum of all.
+    let counts = [b"stats.arenas.4096.small.nrequests\0", b"stats.arenas.4096.large.nrequests\0"];
+    let allocations: u64 = counts.iter().filter_map(|count| Access::<u64>::read(count.name()).ok()).sum();
+    let help = "Memory allocations of the program";
+    encode_metric(encoder, "saturn_allocator_allocations", help, &ConstCounter::new(allocations))
 }
