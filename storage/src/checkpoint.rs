@@ -17,12 +17,28 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use crate::engine::store::Store;
 pub(crate) use file::is_plain;
 
 pub(crate) const FILE_NAME: &str = "checkpoint";
+/// Restoring a series without a checkpoint takes about as long as replaying this much WAL. It holds about 15 samples.
+const WAL_BYTES_PER_SERIES: u64 = 128;
 
 fn path_in(dir: &Path) -> PathBuf {
     dir.join(FILE_NAME)
+}
+
+/// Records that a flush has made the checkpoint's samples obsolete. It may have deleted ones, so it stays only if a new
+/// checkpoint is about to replace it. The caller holds the `next_segment` lock.
+pub(crate) fn outdate(store: &Store) {
+    *store.checkpoint_position.lock() = None;
+    if store
+        .options
+        .checkpoint_wal_bytes
+        .is_none_or(|bytes_min| store.series() * WAL_BYTES_PER_SERIES <= bytes_min)
+    {
+        remove(&store.options.dir);
+    }
 }
 
 /// Removes the checkpoint of a data directory. One that remains only takes space.

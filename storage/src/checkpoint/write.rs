@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::file::{Block, CheckpointWriter, Manifest};
-use super::{FILE_NAME, path_in, remove};
+use super::{FILE_NAME, WAL_BYTES_PER_SERIES, path_in, remove};
 use crate::engine::parallel;
 use crate::engine::store::Store;
 use crate::error::StorageError;
@@ -18,8 +18,6 @@ use crate::wal;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_secs(60);
-/// Restoring a series without a checkpoint takes about as long as replaying this much WAL. It holds about 15 samples.
-const WAL_BYTES_PER_SERIES: u64 = 128;
 /// A checkpoint is replaced once it lacks one in this many series, because a start creates them far slower than it loads them.
 const SERIES_PER_UNSAVED: u64 = 8;
 /// A checkpoint at close delays no write, so it pays off this many times sooner.
@@ -134,19 +132,6 @@ pub(crate) fn write(store: &Store, gives_way: &(dyn Fn() -> bool + Sync)) -> Res
     store.unsaved_series.fetch_sub(unsaved, Ordering::Relaxed);
     store.metrics.checkpoint_duration.observe(started.elapsed().as_secs_f64());
     Ok(())
-}
-
-/// Records that a flush has made the checkpoint's samples obsolete. It may have deleted ones, so it stays only if a new
-/// checkpoint is about to replace it. The caller holds the `next_segment` lock.
-pub(crate) fn outdate(store: &Store) {
-    *store.checkpoint_position.lock() = None;
-    if store
-        .options
-        .checkpoint_wal_bytes
-        .is_none_or(|bytes_min| store.series() * WAL_BYTES_PER_SERIES <= bytes_min)
-    {
-        remove(&store.options.dir);
-    }
 }
 
 /// Removes the checkpoint. The caller holds the `next_segment` lock.

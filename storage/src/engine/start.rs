@@ -154,7 +154,7 @@ impl EngineOpener {
         if !from_checkpoint {
             checkpoint::remove(&store.options.dir);
         } else if store.checkpoint_position.get_mut().is_none() {
-            checkpoint::write::outdate(&store);
+            checkpoint::outdate(&store);
         }
         store.failpoint("open: log replayed")?;
         let wal_options = WalOptions {
@@ -201,7 +201,8 @@ fn load_checkpoint(store: &mut Store, meta: &Meta, wal_state: WalState) -> bool 
     let check = if wal_state == WalState::Intact { WalCheck::Required } else { WalCheck::Skipped };
     match checkpoint::load::load(store, meta, check) {
         Ok(head) => {
-            store.install(head);
+            store.install(head.tables, head.shards);
+            *store.checkpoint_position.get_mut() = head.position;
             return true;
         }
         Err(Unusable::Missing) => {}

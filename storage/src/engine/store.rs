@@ -21,7 +21,6 @@ use crate::error::StorageError;
 use crate::exchange::day_cache::{DayDigestCache, VerificationCache};
 
 use crate::auxiliary::AuxiliaryLimits;
-use crate::checkpoint::load::LoadedHead;
 use crate::conflicts::Conflicts;
 use crate::engine::recent_backfills::RecentBackfills;
 use crate::engine::watches::Watches;
@@ -181,15 +180,14 @@ impl Store {
     }
 
     /// Takes over the series and samples of a checkpoint. The store must have no shards yet.
-    pub(crate) fn install(&mut self, head: LoadedHead) {
-        for shard in head.shards.values() {
+    pub(crate) fn install(&mut self, tables: Arc<SeriesTables>, shards: HashMap<ShardId, Arc<Shard>>) {
+        for shard in shards.values() {
             self.change_head_samples(shard.head_samples());
             self.change_head_bytes(shard.head_bytes().cast_signed());
         }
 
-        self.tables = head.tables;
-        *self.shards.get_mut() = head.shards.into_iter().collect();
-        *self.checkpoint_position.get_mut() = head.position;
+        self.tables = tables;
+        *self.shards.get_mut() = shards.into_iter().collect();
     }
 
     /// The current retention of all tenants.

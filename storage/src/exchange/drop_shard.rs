@@ -45,7 +45,7 @@ pub(crate) fn drop_shards(store: &Store, ids: &[ShardId]) -> Result<(), StorageE
         drop_shard(store, &shard)?;
     }
     // Too few series may be left for a new checkpoint to replace the one that has theirs.
-    checkpoint::write::outdate(store);
+    checkpoint::outdate(store);
     live::remove_obsolete_files(store)
 }
 

@@ -21,19 +21,17 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use roaring::RoaringBitmap;
-use saturn_model::{BoundedCache, Fingerprint, Labels, METRIC_NAME, ShardId, TenantId};
+use saturn_model::{BoundedCache, Fingerprint, Labels, METRIC_NAME, MatchOp, ShardId, TenantId};
 
 use crate::head::postings::Posting;
 use crate::segments::keys::SeriesKey;
 pub(crate) use listing::Listed;
 pub(crate) use projection::Projection;
+pub(crate) use rows::Slot;
 use rows::{Row, Rows};
-use search::{MatcherKey, SelectedPairs};
 pub(crate) use symbols::{INSTANCE, PairId, host_of};
 use symbols::{NameId, Symbols};
 
-/// The number of a series in its tenant's table.
-pub(crate) type Slot = u32;
 /// The ordinals of some series, by shard. No entry is empty.
 pub(crate) type SeriesByShard = BTreeMap<ShardId, RoaringBitmap>;
 
@@ -81,6 +79,17 @@ pub(crate) struct SeriesTable {
     state: RwLock<State>,
     /// The pairs that each regular expression selects.
     selected: Mutex<BoundedCache<MatcherKey, SelectedPairs>>,
+}
+
+/// A matcher as a cache key.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct MatcherKey(Box<str>, MatchOp, Box<str>);
+
+#[derive(Clone, Debug)]
+struct SelectedPairs {
+    /// The version of the label's values for which this result is valid.
+    version: u64,
+    pairs: Arc<RoaringBitmap>,
 }
 
 #[derive(Debug, Default)]

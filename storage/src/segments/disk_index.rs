@@ -29,6 +29,7 @@ use crate::segments::day_rows::{self, ALL_SHARDS, Day, DayRows};
 use crate::segments::days;
 use crate::segments::disk_index::cache::touched;
 use crate::segments::disk_index::found::FoundSeries;
+use crate::segments::disk_index::search::without_runs;
 use crate::segments::keys::{Segment, SegmentKey, SeriesKey, SeriesRow};
 
 /// The labels of a series, and its sort key in segments.
@@ -54,13 +55,6 @@ pub(crate) fn matching(
             .for_each(|segment| series |= without_runs(&(on_disk & &segment.ordinals)));
     }
     Ok(series)
-}
-
-/// Subtracting and joining containers with many short runs takes quadratic time.
-fn without_runs(series: &RoaringBitmap) -> RoaringBitmap {
-    let mut copy = series.clone();
-    copy.remove_run_compression();
-    copy
 }
 
 /// The labels of these series, from memory or disk, ascending by ordinal. Series that retention or a

@@ -114,7 +114,7 @@ pub(crate) fn move_to_disk(
         store.metrics.flush_failures.inc();
     }
     flushed?;
-    checkpoint::write::outdate(store);
+    checkpoint::outdate(store);
     store.metrics.flush_duration.observe(started.elapsed().as_secs_f64());
     Ok(())
 }

@@ -5,10 +5,12 @@ use roaring::RoaringBitmap;
 use saturn_model::ShardId;
 use saturn_model::varint::put_varint;
 
-use super::Slot;
 use super::symbols::PairId;
 use crate::segments::keys::SeriesKey;
 use crate::wire::Reader;
+
+/// The number of a series in its tenant's table.
+pub(crate) type Slot = u32;
 
 const PAGE_ROWS: usize = if cfg!(test) { 4 } else { 2048 };
 const SAVED_ROW_BYTES: usize = SeriesKey::BYTES + 14;

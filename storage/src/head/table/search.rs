@@ -7,7 +7,7 @@ use roaring::RoaringBitmap;
 use saturn_model::{MatchOp, Matcher, ShardId};
 
 use super::symbols::{NameId, PairId};
-use super::{ITEMS_PER_LOCK, Reading, SeriesByShard, Slot, State};
+use super::{ITEMS_PER_LOCK, MatcherKey, Reading, SelectedPairs, SeriesByShard, Slot, State};
 use crate::error::{StorageError, check_cancelled, check_may_block};
 use crate::head::postings::Posting;
 
@@ -19,17 +19,6 @@ const VALUES_PER_CANDIDATE: u64 = 16;
 const SORTED_POSTING_MAX: u64 = 256;
 /// An inline attempt gives up rather than visit more rows.
 const INLINE_ROWS_MAX: u64 = 20_000;
-
-/// A matcher as a cache key.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct MatcherKey(Box<str>, MatchOp, Box<str>);
-
-#[derive(Clone, Debug)]
-pub(super) struct SelectedPairs {
-    /// The version of the label's values for which this result is valid.
-    version: u64,
-    pairs: Arc<RoaringBitmap>,
-}
 
 /// Values of one label, with the IDs of their pairs.
 type Values = Vec<(Arc<str>, PairId)>;

@@ -13,7 +13,6 @@ use crate::head::table::SeriesByShard;
 use crate::rocks::{CacheHint, RowSnapshot};
 use crate::segments::day_rows::{self, Day, DayRows};
 use crate::segments::disk_index::cache::Lookup;
-use crate::segments::disk_index::without_runs;
 use crate::segments::stored_days::Extent;
 
 /// Up to this many candidates in one shard are checked individually, instead of scanning all values of a label. The
@@ -166,7 +165,9 @@ impl EvictedDay {
                 let all = || store.rocks.day_row_at(Some(&snapshot), &rows.all());
                 let read = |matcher| read_matcher(store, (&snapshot, &rows), matcher);
                 let mut series = match matcher {
-                    Some(matcher) if matcher.matches_empty() => all()? - read(matcher)?,
+                    Some(matcher) if matcher.matches_empty() => {
+                        without_runs(&all()?) - without_runs(&read(matcher)?)
+                    }
                     Some(matcher) => read(matcher)?,
                     None => all()?,
                 };
@@ -178,6 +179,13 @@ impl EvictedDay {
             Ok((bytes_of(&found), found))
         })
     }
+}
+
+/// Subtracting and joining containers with many short runs takes quadratic time.
+pub(super) fn without_runs(series: &RoaringBitmap) -> RoaringBitmap {
+    let mut copy = series.clone();
+    copy.remove_run_compression();
+    copy
 }
 
 fn count(series: &SeriesByShard) -> u64 {
