@@ -27,7 +27,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::error::StorageError;
-use crate::rocks::{WriteCounter, encrypted, is_damage};
+use crate::rocks::{WriteCounter, encrypted, is_damage, record_types};
 
 /// Maximum number of writes queued for the writer thread.
 const WAITING_MAX: usize = 4096;
@@ -120,6 +120,7 @@ impl GroupLog {
     /// `Corrupt` if it is damaged or has lost synced writes; `Unavailable` if it is in use.
     pub fn open(path: &Path, encryption: &Encryption) -> Result<Self, StorageError> {
         encrypted::require_key(path, encryption)?;
+        record_types::check(path)?;
         let counter_file = path.join(COUNTER_FILE);
         let mut options = encrypted::apply(encryption, Options::default());
         options.create_if_missing(!counter_file.exists());
@@ -143,12 +144,13 @@ impl GroupLog {
         Ok(Self { db, path: path.into(), writes: Some(writes), thread: Some(thread), has_failed })
     }
 
-    /// Returns the readable entries of the key-value stores in a damaged database, by group. Changes nothing.
+    /// Returns the readable entries of the key-value stores in a damaged database, by group. Removes nothing.
     pub fn salvage_store_entries(path: &Path, encryption: &Encryption) -> Vec<(u32, KeyValue)> {
         let mut options = encrypted::apply(encryption, Options::default());
         options.set_paranoid_checks(false);
         options.set_wal_recovery_mode(DBRecoveryMode::SkipAnyCorruptedRecord);
         options.set_info_logger(crate::rocks::info_log::logger());
+        let Ok(()) = record_types::restore(path) else { return Vec::new() };
         let Ok(db) = DB::open_for_read_only(&options, path, false) else { return Vec::new() };
 
         let mut entries = Vec::new();

@@ -34,6 +34,7 @@ mod migrations;
 mod options;
 mod read_only;
 pub(crate) mod rebuild;
+pub(crate) mod record_types;
 mod repair;
 mod segment_reader;
 pub(crate) mod suspects;
@@ -124,6 +125,7 @@ impl Rocks {
         // The LRU cache has shards of a few megabytes. A larger Bloom filter would be read again for each lookup.
         let cache = Cache::new_hyper_clock_cache(options.block_cache_bytes, 0);
         encrypted::require_key(path, &options.encryption)?;
+        record_types::check(path)?;
         let db_options = encrypted::apply(&options.encryption, database_options(options.open_files_max));
         let db = DB::open_cf_descriptors(&db_options, path, families(&cache))
             .map_err(|e| opening_error(path, options, e))?;

@@ -60,12 +60,15 @@ pub(crate) fn require_key(dir: &Path, encryption: &Encryption) -> Result<(), Sto
 
     let paths = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut logs = paths.filter(|path| FileKind::of(path) == Some(FileKind::Log));
-    if logs
-        .any(|path| matches!(File::open(path).and_then(|file| Header::read(&file)), Ok(Header::Encrypted(_))))
-    {
+    if logs.any(|path| is_encrypted(&path)) {
         return Err(StorageError::key_required(dir));
     }
     Ok(())
+}
+
+/// Whether a file can be read, and has the header of an encrypted one.
+pub(crate) fn is_encrypted(path: &Path) -> bool {
+    matches!(File::open(path).and_then(|file| Header::read(&file)), Ok(Header::Encrypted(_)))
 }
 
 /// Whether a file has content without encryption.

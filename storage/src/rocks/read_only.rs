@@ -13,7 +13,7 @@ use saturn_model::ShardId;
 
 use super::{
     DATA, FAMILIES, INDEX, Rocks, Suspects, WriteCounter, data_options, database_options, encrypted,
-    families, read_error,
+    families, read_error, record_types,
 };
 use crate::error::StorageError;
 use crate::segments::keys::{SegmentKey, Window};
@@ -52,6 +52,7 @@ impl Rocks {
     /// Opens the database in `path` for reading only. It must exist.
     pub(crate) fn open_read_only(path: &Path, encryption: &Encryption) -> Result<Self, StorageError> {
         encrypted::require_key(path, encryption)?;
+        record_types::check(path)?;
         let options = encrypted::apply(encryption, database_options(OPEN_FILES_MAX));
         let existing = DB::list_cf(&options, path).map_err(|e| read_error(path, "open", e))?;
         if let Some(missing) = FAMILIES.iter().find(|family| !existing.iter().any(|name| name == *family)) {
@@ -69,6 +70,7 @@ impl Rocks {
     /// Opens a database whose files may be damaged, with the writes before the first damage in its log.
     pub(crate) fn open_damaged(path: &Path, encryption: &Encryption) -> Result<Self, StorageError> {
         encrypted::require_key(path, encryption)?;
+        record_types::restore(path)?;
         let mut options = encrypted::apply(encryption, database_options(OPEN_FILES_MAX));
         options.set_paranoid_checks(false);
         options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
