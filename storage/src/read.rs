@@ -230,7 +230,9 @@ impl<'a> Scan<'a> {
         let head = self.shard.head.lock();
         let newest_range = self.only_newest.then(|| after_segments(&head, &self.range));
         if newest_range.is_none() {
-            head.samples.prefetch(some.iter().map(|(_, ordinal)| *ordinal));
+            let ordinals = some.iter().map(|(_, ordinal)| *ordinal);
+            head.samples.prefetch(ordinals.clone());
+            head.samples.prefetch_blocks(ordinals, *self.range.start());
         }
         let mut number = self.at;
         for same in some.chunk_by(|a, b| a.0 == b.0) {

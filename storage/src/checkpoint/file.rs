@@ -27,7 +27,7 @@ use crate::wire::Reader;
 const MAGIC: &[u8; 8] = b"SATRNCKP";
 const MAGIC_ENCRYPTED: &[u8; 8] = b"SATRNCKE";
 /// Blocks hold in-memory formats. A change to one of them needs a new version, and no migration.
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
 const FOOTER_BYTES: usize = 20;
 /// Syncing much more at once would delay the syncs of the WAL.
 const SYNC_EVERY_BYTES: u64 = 16 << 20;

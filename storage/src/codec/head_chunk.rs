@@ -2,7 +2,7 @@
 //!
 //! Two streams of byte operations share one buffer: values grow up from its start, and timestamps grow down
 //! from its end. A repetition increments the last byte in place. The format exists only in memory and in
-//! checkpoints, so it may change with their version.
+//! checkpoints, so it may change with their version. A full chunk becomes a [`HeadBlock`].
 //!
 //! The initial state, before the first value, has all bits zero, `m` 0 and exponent 0.
 //!
@@ -29,6 +29,7 @@
 //! | `f0` + varint | 2 to 6 | the milliseconds to the last timestamp, which are the interval from now on |
 //! | `f1` + count | 2 | so many grid points are skipped; no sample |
 
+mod block;
 mod decode;
 mod saved;
 
@@ -39,10 +40,14 @@ use saturn_model::varint::zigzag;
 
 use super::bitio::bit_length;
 use super::decimal::{self, Scale, rank};
+pub(crate) use block::HeadBlock;
 pub(crate) use decode::EncodedChunk;
 
 /// Maximum number of samples in a head chunk.
 pub(crate) const HEAD_CHUNK_SAMPLES_MAX: u16 = 240;
+/// With this many samples and as many bytes of values, a chunk is full too. A block is decoded faster than that, whereas
+/// runs of equal values gain nothing from it.
+const BLOCK_SAMPLES: u16 = 65;
 /// Maximum size of a head chunk's buffer. Only values with random bits need this much.
 pub(crate) const HEAD_CHUNK_BYTES_MAX: usize = 1024;
 
@@ -186,22 +191,27 @@ impl HeadChunk {
 
     /// Times of the first and the last sample.
     pub(crate) fn bounds(&self) -> Option<(i64, i64)> {
-        if self.count == 0 {
-            return None;
-        }
-        let mut first = self.buffer.last_chunk().copied().unwrap_or_default();
-        first.reverse();
-        Some((i64::from_le_bytes(first), self.last_timestamp()))
+        (self.count > 0).then(|| (self.encoded().first_ms(), self.last_timestamp()))
+    }
+
+    /// The used part of the stream of timestamps.
+    fn encoded_times(&self) -> &[u8] {
+        &self.buffer[self.buffer.len() - usize::from(self.time_bytes)..]
     }
 
     fn last_timestamp(&self) -> i64 {
         self.grid.wrapping_add(i64::from(self.jitter))
     }
 
+    /// Removes all samples, and keeps the buffer.
+    pub(crate) fn clear(&mut self) {
+        *self = Self { buffer: std::mem::take(&mut self.buffer), ..Self::default() };
+    }
+
     /// Appends a sample. Returns `false` and changes nothing if the sample is not newer than the last one, or
     /// the chunk is full.
     pub(crate) fn append(&mut self, timestamp: i64, value: f64) -> bool {
-        if self.count >= HEAD_CHUNK_SAMPLES_MAX {
+        if self.count >= HEAD_CHUNK_SAMPLES_MAX || self.count.min(self.value_bytes) >= BLOCK_SAMPLES {
             return false;
         }
         if self.try_append_on_grid(timestamp, value) {
@@ -506,13 +516,19 @@ mod tests {
             let (mut t, mut v) = (Vec::new(), Vec::new());
             for run in &runs {
                 let from = t.len();
-                run.decode_into(&mut t, &mut v);
+                run.encoded().decode_range(i64::MIN, i64::MAX, &mut t, &mut v);
                 prop_assert_eq!(t.len(), v.len());
                 let (first, last) = (from + run.len() / 3, t.len() - 1 - run.len() / 4);
-                let (mut some_t, mut some_v) = (Vec::new(), Vec::new());
-                run.encoded().decode_range(t[first], t[last], &mut some_t, &mut some_v);
-                prop_assert_eq!(&some_t, &t[first..=last]);
-                prop_assert!(some_v.iter().map(|v| v.to_bits()).eq(v[first..=last].iter().map(|v| v.to_bits())));
+                let block = HeadBlock::of(run);
+                for encoded in [run.encoded(), block.encoded()] {
+                    for (first, last) in [(first, last), (from, t.len() - 1)] {
+                        let (mut some_t, mut some_v) = (Vec::new(), Vec::new());
+                        encoded.decode_range(t[first], t[last], &mut some_t, &mut some_v);
+                        prop_assert_eq!(&some_t, &t[first..=last]);
+                        prop_assert!(some_v.iter().map(|v| v.to_bits()).eq(v[first..=last].iter().map(|v| v.to_bits())));
+                    }
+                }
+                prop_assert_eq!(run.bounds(), Some((block.first_ms, block.last_ms)));
                 prop_assert_eq!(run.bounds(), t.get(from).copied().zip(t.last().copied()));
             }
             prop_assert_eq!(t, timestamps);
@@ -525,24 +541,26 @@ mod tests {
     fn large_counters_with_decimals_take_few_bytes() {
         for (first, digits) in [(987_654_321_i64, 1), (98_765_432_109, 2), (1_700_000_000_123, 3)] {
             let mut run = HeadChunk::default();
-            for i in 0..200 {
+            for i in 0..50 {
                 let value = Scale::Divide(digits).value(first + i * 1500 + i % 7);
                 assert!(run.append(i * 15_000, value));
             }
-            assert!(run.bytes_used() < 240, "{} bytes with {digits} digits", run.bytes_used());
+            assert!(run.bytes_used() < 80, "{} bytes with {digits} digits", run.bytes_used());
         }
     }
 
     #[test]
     fn changes_of_every_length_round_trip() {
         let values = Vec::from_iter((0..100).map(|i| Scale::Divide(0).value((i % 2) << (i / 2))));
-        let mut run = HeadChunk::default();
-        (0..).zip(&values).for_each(|(i, value)| assert!(run.append(i * 1000, *value)));
+        for values in values.chunks(50) {
+            let mut run = HeadChunk::default();
+            (0..).zip(values).for_each(|(i, value)| assert!(run.append(i * 1000, *value)));
 
-        let (mut times, mut decoded) = (Vec::new(), Vec::new());
-        run.decode_into(&mut times, &mut decoded);
-        assert_eq!(times, Vec::from_iter((0..100).map(|i| i * 1000)));
-        assert_eq!(decoded, values);
+            let (mut times, mut decoded) = (Vec::new(), Vec::new());
+            run.encoded().decode_range(i64::MIN, i64::MAX, &mut times, &mut decoded);
+            assert_eq!(times, Vec::from_iter((0..50).map(|i| i * 1000)));
+            assert_eq!(decoded, values);
+        }
     }
 
     #[test]

@@ -9,7 +9,8 @@
 //!   value columns.
 //! - [`DownsampledColumns`], [`decode_downsampled`] (`downsampled.rs`): a chunk of downsampled data, built
 //!   from value columns and `gaps.rs`.
-//! - [`HeadChunk`] (`head_chunk.rs`): the open chunk of one series in the head, in an appendable format.
+//! - [`HeadChunk`] (`head_chunk.rs`): the open chunk of one series in the head, in an appendable format. When it is
+//!   full, it becomes a [`HeadBlock`].
 //! - `bitio.rs`: bit streams; `simd.rs`: the inner decoding loops for processors with AVX2.
 //!
 //! Invariants: every `f64` and every ascending `i64` round-trips bit for bit. Equal columns and effort give
@@ -37,7 +38,7 @@ mod values;
 mod xor;
 
 pub(crate) use downsampled::{DownsampledColumns, DownsampledPart, decode_downsampled};
-pub(crate) use head_chunk::{EncodedChunk, HeadChunk};
+pub(crate) use head_chunk::{EncodedChunk, HeadBlock, HeadChunk};
 pub(crate) use histograms::{decode_histograms, encode_histograms, is_histograms, next_chunk};
 pub(crate) use timestamps::{TimestampSummary, decode_timestamps, encode_timestamps, summarize_timestamps};
 pub(crate) use values::{class_name, decode_value_range, encode_values};
@@ -55,7 +56,7 @@ const VERSION_SHIFT: u32 = 6;
 /// The trade-off between chunk size and decoding time.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Effort {
-    /// Only bit packing and sparse coding. Used for downsampled data, which is small and read often.
+    /// Only bit packing and sparse coding. Used for head blocks and downsampled data, which are read often.
     Fast,
     /// Also Huffman coding where it saves a tenth. Used for day segments.
     Dense,

@@ -21,8 +21,8 @@ pub(crate) struct Excerpt {
 enum Piece {
     Chunk {
         bytes: Range<usize>,
-        count: usize,
-        first_ms: i64,
+        count: u16,
+        packed_bytes: u16,
     },
     /// Late floats, or histograms.
     Decoded(Box<SeriesColumns>),
@@ -47,12 +47,10 @@ impl Excerpt {
     pub(crate) fn add(&mut self, number: usize, head: &Head, ordinal: u32, range: &RangeInclusive<i64>) {
         let (start, end) = (*range.start(), *range.end());
         for buffer in head.buffers(ordinal) {
-            for chunk in buffer.chunks_within(start, end) {
-                let (EncodedChunk { buffer, count }, from) = (chunk.encoded(), self.bytes.len());
+            for EncodedChunk { buffer, count, packed_bytes } in buffer.chunks_within(start, end) {
+                let bytes = self.bytes.len()..self.bytes.len() + buffer.len();
                 self.bytes.extend_from_slice(buffer);
-                let first_ms = chunk.bounds().map_or(i64::MIN, |(first_ms, _)| first_ms);
-                self.pieces
-                    .push_back((number, Piece::Chunk { bytes: from..self.bytes.len(), count, first_ms }));
+                self.pieces.push_back((number, Piece::Chunk { bytes, count, packed_bytes }));
             }
 
             let late = buffer.late_within(start, end);
@@ -84,10 +82,10 @@ impl Excerpt {
     ) -> Segments {
         while let Some((_, piece)) = self.pieces.pop_front_if(|(number, _)| *number < end) {
             match piece {
-                Piece::Chunk { bytes, count, first_ms } => {
-                    let chunk = EncodedChunk { buffer: &self.bytes[bytes], count };
+                Piece::Chunk { bytes, count, packed_bytes } => {
+                    let chunk = EncodedChunk { buffer: &self.bytes[bytes], count, packed_bytes };
                     let (start, end) = (*range.start(), *range.end());
-                    let is_next = columns.timestamps.last().is_none_or(|last| *last < first_ms);
+                    let is_next = columns.timestamps.last().is_none_or(|last| *last < chunk.first_ms());
                     if is_next && columns.histograms.timestamps.is_empty() {
                         chunk.decode_range(start, end, &mut columns.timestamps, &mut columns.values);
                     } else {

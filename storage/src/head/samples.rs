@@ -70,9 +70,7 @@ impl HeadSamples {
         let entry = self.entry_index_or_insert(ordinal);
         let buffer = &mut self.entries[entry].buffer;
         self.periods.add(ordinal, buffer.last_timestamp(), timestamps);
-        let before = buffer.heap_bytes();
-        let new = buffer.append(timestamps, values, conflicts);
-        self.heap_bytes = self.heap_bytes + buffer.heap_bytes() - before;
+        let new = buffer.append(timestamps, values, conflicts, &mut self.heap_bytes);
         self.samples += new;
         new
     }
@@ -81,6 +79,13 @@ impl HeadSamples {
     /// append would wait for its own.
     pub(crate) fn prefetch(&self, ordinals: impl Iterator<Item = u32>) {
         let bytes = ordinals.filter_map(|ordinal| self.buffer(ordinal)).map(SeriesBuffer::last_bytes);
+        std::hint::black_box(bytes.fold(0, |all, byte| all ^ byte));
+    }
+
+    /// Like [`HeadSamples::prefetch`], for the blocks that a read from `start` on needs.
+    pub(crate) fn prefetch_blocks(&self, ordinals: impl Iterator<Item = u32>, start: i64) {
+        let bytes =
+            ordinals.filter_map(|ordinal| self.buffer(ordinal)).map(|buffer| buffer.block_bytes(start));
         std::hint::black_box(bytes.fold(0, |all, byte| all ^ byte));
     }
 

@@ -1,34 +1,34 @@
 //! The in-memory samples of one series, compressed, with one sample per timestamp.
 //!
-//! A normal append is newer than all samples and goes to the end of the open chunk. Out-of-order samples wait
-//! in a small sorted list and are merged into the chunks once there are many. Invariants: chunks ascend and
-//! do not overlap; a timestamp is in one chunk or in the list, never in both; nothing in the list is newer
-//! than the open chunk. [`resolve`] decides conflicts, so the order of arrival does not matter.
+//! A normal append is newer than all samples and goes to the end of the open chunk, which becomes a block when it is full.
+//! Out-of-order samples wait in a small sorted list and are merged into the blocks once there are many. Invariants: the
+//! blocks and the open chunk ascend and do not overlap; a timestamp is in one of them or in the list, never in both; nothing
+//! in the list is newer than the open chunk. [`resolve`] decides conflicts, so the order of arrival does not matter.
 
 use saturn_model::varint::{put_varint, put_zigzag};
 use saturn_model::{merge_columns, resolve};
 
-use crate::codec::HeadChunk;
+use crate::codec::{EncodedChunk, HeadBlock, HeadChunk};
 use crate::conflicts::Conflicts;
 use crate::wire::Reader;
 
-/// Out-of-order samples are merged into the chunks once there are this many. This bounds the cost of
+/// Out-of-order samples are merged into the blocks once there are this many. This bounds the cost of
 /// inserting one.
 const LATE_MAX: usize = 240;
 
-/// The in-memory samples of one series. It takes 72 bytes plus the buffers of its chunks.
+/// The in-memory samples of one series. It takes 72 bytes plus its buffers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SeriesBuffer {
     /// The open chunk. It is empty only if the series has no samples.
     open: HeadChunk,
-    /// Sealed chunks and out-of-order samples, which few series have.
+    /// The blocks and the out-of-order samples, if there are any.
     overflow: Option<Box<Overflow>>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Overflow {
-    /// The chunks before the open one, ascending.
-    sealed: Vec<HeadChunk>,
+    /// The samples before the open chunk, ascending.
+    blocks: Vec<HeadBlock>,
     /// Out-of-order samples, ascending by timestamp.
     late: Vec<(i64, f64)>,
 }
@@ -37,10 +37,9 @@ impl SeriesBuffer {
     /// Bytes on the heap.
     pub(crate) fn heap_bytes(&self) -> usize {
         let more = self.overflow.as_ref().map_or(0, |more| {
-            let sealed: usize = more.sealed.iter().map(HeadChunk::bytes).sum();
             size_of::<Overflow>()
-                + more.sealed.capacity() * size_of::<HeadChunk>()
-                + sealed
+                + more.blocks.capacity() * size_of::<HeadBlock>()
+                + more.blocks.iter().map(HeadBlock::bytes).sum::<usize>()
                 + more.late.capacity() * size_of::<(i64, f64)>()
         });
         self.open.bytes() + more
@@ -61,34 +60,65 @@ impl SeriesBuffer {
         self.open.last_bytes()
     }
 
+    /// Like [`SeriesBuffer::last_bytes`], for the newest blocks that have samples from `start` on.
+    pub(crate) fn block_bytes(&self, start: i64) -> u8 {
+        const BLOCKS_MAX: usize = 8;
+        if self.open.bounds().is_some_and(|(first, _)| first <= start) {
+            return 0;
+        }
+        let newest = self.blocks().iter().rev().take(BLOCKS_MAX).filter(|block| block.last_ms >= start);
+        let buffers = newest.map(|block| block.encoded().buffer);
+        buffers.fold(0, |all, bytes| all ^ bytes[0] ^ bytes[bytes.len() - 1])
+    }
+
     /// Times of the oldest and the newest sample.
     pub(crate) fn bounds(&self) -> Option<(i64, i64)> {
-        let (_, last) = self.open.bounds()?;
-        let oldest = self.sealed().first().unwrap_or(&self.open).bounds()?.0;
+        let (first, last) = self.open.bounds()?;
+        let oldest = self.blocks().first().map_or(first, |block| block.first_ms);
         let late = self.late().first().map_or(oldest, |(t, _)| *t);
         Some((oldest.min(late), last))
     }
 
-    /// Whether a sample may lie from `start` to `end`, both inclusive: a chunk touches them, or a late sample
+    /// Whether a sample may lie from `start` to `end`, both inclusive: a block or the chunk touches them, or a late sample
     /// lies there.
     pub(crate) fn touches(&self, start: i64, end: i64) -> bool {
         // Most reads need the newest samples, so check those first; the others are elsewhere in memory.
         self.last_timestamp().is_some_and(|last| (start..=end).contains(&last))
-            || touches(&self.open, start, end)
-            || !self.sealed_within(start, end).is_empty()
+            || self.open_touches(start, end)
+            || !self.blocks_within(start, end).is_empty()
             || !self.late_within(start, end).is_empty()
     }
 
-    /// Adds samples in any order. Returns the number of new timestamps.
-    pub(crate) fn append(&mut self, timestamps: &[i64], values: &[f64], conflicts: &mut Conflicts) -> usize {
-        timestamps.iter().zip(values).filter(|(t, v)| self.insert(**t, **v, conflicts)).count()
+    /// Adds samples in any order. Returns the number of new timestamps, and adds the growth to `heap_bytes`.
+    #[inline]
+    pub(crate) fn append(
+        &mut self,
+        timestamps: &[i64],
+        values: &[f64],
+        conflicts: &mut Conflicts,
+        heap_bytes: &mut usize,
+    ) -> usize {
+        // The usual append does not wait for the memory of the blocks.
+        let before = self.open.bytes();
+        let samples = timestamps.iter().copied().zip(values.iter().copied());
+        let appended = samples.clone().take_while(|(time, value)| self.open.append(*time, *value)).count();
+        *heap_bytes += self.open.bytes() - before;
+        if appended == timestamps.len() {
+            return appended;
+        }
+
+        let before = self.heap_bytes();
+        let new =
+            samples.skip(appended).filter(|(time, value)| self.insert(*time, *value, conflicts)).count();
+        *heap_bytes = *heap_bytes + self.heap_bytes() - before;
+        appended + new
     }
 
     /// Appends the samples from `start` to `end`, both inclusive, to the columns: times ascending.
     pub(crate) fn read(&self, start: i64, end: i64, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
         let from = timestamps.len();
         for chunk in self.chunks_within(start, end) {
-            chunk.encoded().decode_range(start, end, timestamps, values);
+            chunk.decode_range(start, end, timestamps, values);
         }
         let late = self.late_within(start, end);
         if !late.is_empty() {
@@ -101,21 +131,22 @@ impl SeriesBuffer {
         }
     }
 
-    /// The chunks that overlap a range, ascending.
-    pub(crate) fn chunks_within(&self, start: i64, end: i64) -> impl Iterator<Item = &HeadChunk> {
-        self.sealed_within(start, end).iter().chain(touches(&self.open, start, end).then_some(&self.open))
+    /// The blocks and the chunk that overlap a range, ascending.
+    pub(crate) fn chunks_within(&self, start: i64, end: i64) -> impl Iterator<Item = EncodedChunk<'_>> {
+        let open = self.open_touches(start, end).then(|| self.open.encoded());
+        self.blocks_within(start, end).iter().map(HeadBlock::encoded).chain(open)
     }
 
     /// The number of samples.
     pub(crate) fn len(&self) -> usize {
-        self.open.len() + self.sealed().iter().map(HeadChunk::len).sum::<usize>() + self.late().len()
+        self.open.len() + self.blocks().iter().map(HeadBlock::len).sum::<usize>() + self.late().len()
     }
 
-    /// Appends the form in checkpoints: the open chunk, the list of sealed ones, and the list of late samples.
+    /// Appends the form in checkpoints: the open chunk, the list of blocks, and the list of late samples.
     pub(crate) fn save(&self, out: &mut Vec<u8>) {
         self.open.save(out);
-        put_varint(out, self.sealed().len() as u64);
-        self.sealed().iter().for_each(|chunk| chunk.save(out));
+        put_varint(out, self.blocks().len() as u64);
+        self.blocks().iter().for_each(|block| block.save(out));
 
         put_varint(out, self.late().len() as u64);
         for (timestamp, value) in self.late() {
@@ -129,31 +160,35 @@ impl SeriesBuffer {
         let open = HeadChunk::load(reader)?;
         let mut overflow = Overflow::default();
         for _ in 0..reader.count()? {
-            overflow.sealed.push(HeadChunk::load(reader)?);
+            overflow.blocks.push(HeadBlock::load(reader)?);
         }
         for _ in 0..reader.count()? {
             overflow.late.push((reader.zigzag()?, f64::from_bits(reader.u64()?)));
         }
 
-        let is_used = !overflow.sealed.is_empty() || !overflow.late.is_empty();
+        let is_used = !overflow.blocks.is_empty() || !overflow.late.is_empty();
         Some(Self { open, overflow: is_used.then(|| Box::new(overflow)) })
     }
 
-    fn sealed(&self) -> &[HeadChunk] {
-        self.overflow.as_ref().map_or(&[], |more| &more.sealed)
+    fn open_touches(&self, start: i64, end: i64) -> bool {
+        self.open.bounds().is_some_and(|(first, last)| first <= end && start <= last)
     }
 
-    /// The sealed chunks that overlap a range. This uses binary search, because a backfill creates thousands
+    fn blocks(&self) -> &[HeadBlock] {
+        self.overflow.as_ref().map_or(&[], |more| &more.blocks)
+    }
+
+    /// The blocks that overlap a range. This uses binary search, because a backfill creates thousands
     /// and a flush calls this for each window.
-    fn sealed_within(&self, start: i64, end: i64) -> &[HeadChunk] {
+    fn blocks_within(&self, start: i64, end: i64) -> &[HeadBlock] {
         if self.overflow.is_none() || self.open.bounds().is_some_and(|(first, _)| first <= start) {
             return &[];
         }
 
-        let sealed = self.sealed();
-        let from = sealed.partition_point(|chunk| chunk.bounds().is_some_and(|(_, last)| last < start));
-        let to = sealed.partition_point(|chunk| chunk.bounds().is_some_and(|(first, _)| first <= end));
-        &sealed[from..to.max(from)]
+        let blocks = self.blocks();
+        let from = blocks.partition_point(|block| block.last_ms < start);
+        let to = blocks.partition_point(|block| block.first_ms <= end);
+        &blocks[from..to.max(from)]
     }
 
     fn late(&self) -> &[(i64, f64)] {
@@ -168,19 +203,24 @@ impl SeriesBuffer {
         &late[from..to]
     }
 
-    /// Adds a sample. Returns whether its timestamp is new.
-    #[inline]
-    fn insert(&mut self, timestamp: i64, value: f64, conflicts: &mut Conflicts) -> bool {
-        self.open.append(timestamp, value) || self.insert_slowly(timestamp, value, conflicts)
+    /// Adds a sample that is newer than all others.
+    fn push(&mut self, timestamp: i64, value: f64) {
+        if !self.open.append(timestamp, value) {
+            let blocks = &mut self.overflow.get_or_insert_default().blocks;
+            if blocks.len() == blocks.capacity() {
+                blocks.reserve_exact(1 + blocks.len() / 4);
+            }
+            blocks.push(HeadBlock::of(&self.open));
+            self.open.clear();
+            assert!(self.open.append(timestamp, value), "an empty chunk takes every sample");
+        }
     }
 
-    /// Adds a sample that the open chunk does not accept.
-    fn insert_slowly(&mut self, timestamp: i64, value: f64, conflicts: &mut Conflicts) -> bool {
+    /// Adds a sample to a series that has some. Returns whether its timestamp is new.
+    fn insert(&mut self, timestamp: i64, value: f64, conflicts: &mut Conflicts) -> bool {
         let (newest, last) = self.open.last().expect("an empty chunk takes every sample");
         if timestamp > newest {
-            let full = std::mem::take(&mut self.open);
-            self.overflow.get_or_insert_default().sealed.push(full);
-            assert!(self.open.append(timestamp, value), "an empty chunk takes every sample");
+            self.push(timestamp, value);
             return true;
         }
         // A fast path for repeated requests.
@@ -188,8 +228,8 @@ impl SeriesBuffer {
             conflicts.compare(timestamp, last, value);
             return false;
         }
-        if let Some(found) = self.change_in_chunk(timestamp, value, conflicts) {
-            return found;
+        if self.change_in_chunk(timestamp, value, conflicts).is_some() {
+            return false;
         }
         let late = &mut self.overflow.get_or_insert_default().late;
         match late.binary_search_by_key(&timestamp, |(t, _)| *t) {
@@ -206,93 +246,77 @@ impl SeriesBuffer {
         true
     }
 
-    /// If a chunk already has the timestamp, resolves the conflict there and returns `Some(false)`, because
-    /// the timestamp is not new.
-    fn change_in_chunk(&mut self, timestamp: i64, value: f64, conflicts: &mut Conflicts) -> Option<bool> {
-        let ends_before = |chunk: &HeadChunk| chunk.bounds().is_some_and(|(_, last)| last < timestamp);
-        let at = self.sealed().partition_point(ends_before);
-        let chunk = self.sealed().get(at).unwrap_or(&self.open);
-        if !touches(chunk, timestamp, timestamp) {
-            return None;
-        }
-        let (mut timestamps, mut values) = (Vec::new(), Vec::new());
-        chunk.decode_into(&mut timestamps, &mut values);
+    /// Resolves the conflict with a sample of a block or the chunk. Returns `None` if none has the timestamp.
+    fn change_in_chunk(&mut self, timestamp: i64, value: f64, conflicts: &mut Conflicts) -> Option<()> {
+        let (timestamps, mut values) = decode(self.chunks_within(timestamp, timestamp).next()?);
         let found = timestamps.binary_search(&timestamp).ok()?;
         conflicts.compare(timestamp, values[found], value);
         let resolved = resolve(values[found], value);
-        if resolved.to_bits() != values[found].to_bits() {
-            values[found] = resolved;
-            let mut chunks = self.take_chunks();
-            chunks.splice(at..=at, encode(&timestamps, &values));
-            self.put_chunks(chunks);
+        if resolved.to_bits() == values[found].to_bits() {
+            return Some(());
         }
-        Some(false)
+
+        values[found] = resolved;
+        let at = self.blocks().partition_point(|block| block.last_ms < timestamp);
+        match self.overflow.as_mut().filter(|more| at < more.blocks.len()) {
+            Some(more) => drop(more.blocks.splice(at..=at, encode(&timestamps, &values))),
+            None => self.replace_open(&timestamps, &values),
+        }
+        Some(())
     }
 
-    /// Merges each out-of-order sample into the chunk that covers its timestamp, or the next chunk.
+    /// Merges each out-of-order sample into the block or chunk that covers its timestamp, or the next one.
     fn merge_late(&mut self) {
-        let late = self.overflow.as_mut().map(|more| std::mem::take(&mut more.late)).unwrap_or_default();
-        let mut late = late.as_slice();
-        let mut merged = Vec::new();
-        for chunk in self.take_chunks() {
-            let last = chunk.bounds().map_or(i64::MIN, |(_, last)| last);
-            let (joining, rest) = late.split_at(late.partition_point(|(t, _)| *t <= last));
-            late = rest;
-            // Many old samples become chunks of their own, so that later samples need not be encoded again.
-            let first = chunk.bounds().map_or(i64::MIN, |(first, _)| first);
-            let (old, rest) = joining.split_at(joining.partition_point(|(t, _)| *t < first));
-            let joining = if old.len() >= LATE_MAX / 2 {
-                let old: (Vec<i64>, Vec<f64>) = old.iter().copied().unzip();
-                merged.extend(encode(&old.0, &old.1));
-                rest
+        let more = self.overflow.get_or_insert_default();
+        let all = std::mem::take(&mut more.late);
+        let mut late = all.as_slice();
+        let mut take_until = |last_ms: i64| -> (Vec<i64>, Vec<f64>) {
+            let joining = late.split_off(..late.partition_point(|(time, _)| *time <= last_ms));
+            joining.unwrap_or_default().iter().copied().unzip()
+        };
+
+        for block in std::mem::take(&mut more.blocks) {
+            let (timestamps, values) = take_until(block.last_ms);
+            // Many old samples become blocks of their own, so that later samples need not be encoded again.
+            let is_separate = timestamps.len() >= LATE_MAX / 2 && timestamps.last() < Some(&block.first_ms);
+            if timestamps.is_empty() || is_separate {
+                more.blocks.extend(encode(&timestamps, &values));
+                more.blocks.push(block);
             } else {
-                joining
-            };
-            if joining.is_empty() {
-                merged.push(chunk);
-                continue;
+                let own = decode(block.encoded());
+                let merged = merge_columns((&own.0, &own.1), (&timestamps, &values));
+                more.blocks.extend(encode(&merged.0, &merged.1));
             }
-            let (mut timestamps, mut values) = (Vec::new(), Vec::new());
-            chunk.decode_into(&mut timestamps, &mut values);
-            let joining: (Vec<i64>, Vec<f64>) = joining.iter().copied().unzip();
-            let columns = merge_columns((&timestamps, &values), (&joining.0, &joining.1));
-            merged.extend(encode(&columns.0, &columns.1));
         }
-        assert!(late.is_empty(), "a late sample is not newer than the growing chunk");
-        self.put_chunks(merged);
+
+        let (timestamps, values) = take_until(i64::MAX);
+        if !timestamps.is_empty() {
+            let own = decode(self.open.encoded());
+            let merged = merge_columns((&own.0, &own.1), (&timestamps, &values));
+            self.replace_open(&merged.0, &merged.1);
+        }
     }
 
-    fn take_chunks(&mut self) -> Vec<HeadChunk> {
-        let mut chunks =
-            self.overflow.as_mut().map(|more| std::mem::take(&mut more.sealed)).unwrap_or_default();
-        chunks.push(std::mem::take(&mut self.open));
-        chunks
-    }
-
-    fn put_chunks(&mut self, mut chunks: Vec<HeadChunk>) {
-        self.open = chunks.pop().expect("there is always the growing chunk");
-        if !chunks.is_empty() || self.overflow.is_some() {
-            self.overflow.get_or_insert_default().sealed = chunks;
-        }
+    /// Replaces the samples of the open chunk with ascending ones that follow the blocks.
+    fn replace_open(&mut self, timestamps: &[i64], values: &[f64]) {
+        self.open.clear();
+        timestamps.iter().zip(values).for_each(|(timestamp, value)| self.push(*timestamp, *value));
     }
 }
 
-fn touches(chunk: &HeadChunk, start: i64, end: i64) -> bool {
-    chunk.bounds().is_some_and(|(first, last)| first <= end && start <= last)
+fn decode(chunk: EncodedChunk<'_>) -> (Vec<i64>, Vec<f64>) {
+    let mut columns = (Vec::new(), Vec::new());
+    chunk.decode_range(i64::MIN, i64::MAX, &mut columns.0, &mut columns.1);
+    columns
 }
 
-/// Encodes ascending samples as chunks.
-fn encode(timestamps: &[i64], values: &[f64]) -> Vec<HeadChunk> {
-    let mut chunks = Vec::new();
-    let mut chunk = HeadChunk::default();
-    for (timestamp, value) in timestamps.iter().zip(values) {
-        if !chunk.append(*timestamp, *value) {
-            chunks.push(std::mem::take(&mut chunk));
-            assert!(chunk.append(*timestamp, *value), "an empty chunk takes every sample");
-        }
-    }
-    chunks.push(chunk);
-    chunks
+/// Encodes ascending samples as blocks.
+fn encode(timestamps: &[i64], values: &[f64]) -> Vec<HeadBlock> {
+    let mut buffer = SeriesBuffer::default();
+    buffer.replace_open(timestamps, values);
+    let mut blocks = buffer.overflow.map(|more| more.blocks).unwrap_or_default();
+    blocks.extend((buffer.open.len() > 0).then(|| HeadBlock::of(&buffer.open)));
+    blocks
 }
 
 #[cfg(test)]
@@ -340,6 +364,13 @@ mod tests {
         bits(timestamps.into_iter().zip(values).skip(1))
     }
 
+    fn append(buffer: &mut SeriesBuffer, times: &[i64], values: &[f64]) -> usize {
+        let mut heap_bytes = buffer.heap_bytes();
+        let new = buffer.append(times, values, &mut Conflicts::default(), &mut heap_bytes);
+        assert_eq!(heap_bytes, buffer.heap_bytes());
+        new
+    }
+
     type Model = BTreeMap<i64, f64>;
 
     fn put(model: &mut Model, batch: &[(i64, f64)]) {
@@ -368,8 +399,8 @@ mod tests {
                 buffer.save(&mut saved);
                 buffer = SeriesBuffer::load(&mut Reader::new(&saved)).expect("valid");
                 prop_assert_eq!(buffer.len(), known);
-                prop_assert_eq!(buffer.append(&times, &values, &mut Conflicts::default()), model.len() - known);
-                prop_assert_eq!(buffer.append(&times, &values, &mut Conflicts::default()), 0, "a repeated batch changes nothing");
+                prop_assert_eq!(append(&mut buffer, &times, &values), model.len() - known);
+                prop_assert_eq!(append(&mut buffer, &times, &values), 0, "a repeated batch changes nothing");
             }
             prop_assert_eq!(read(&buffer, i64::MIN, i64::MAX), bits(model.clone()));
             let bounds = model.first_key_value().map(|(t, _)| *t).zip(model.last_key_value().map(|(t, _)| *t));
@@ -388,7 +419,7 @@ mod tests {
     #[test]
     fn ranges_include_both_ends() {
         let mut buffer = SeriesBuffer::default();
-        buffer.append(&[10, 20, 30], &[1.0, 2.0, 3.0], &mut Conflicts::default());
+        append(&mut buffer, &[10, 20, 30], &[1.0, 2.0, 3.0]);
         let times = |start, end| read(&buffer, start, end).iter().map(|(t, _)| *t).collect::<Vec<_>>();
         assert_eq!(times(10, 20), [10, 20]);
         assert_eq!(times(11, 19), [0_i64; 0]);
@@ -400,11 +431,11 @@ mod tests {
     fn range_of_a_long_series_reads_only_its_own_chunks() {
         let times: Vec<i64> = (0..100_000).map(|i| i * 15_000).collect();
         let mut buffer = SeriesBuffer::default();
-        buffer.append(&times, &vec![1.0; times.len()], &mut Conflicts::default());
-        assert!(buffer.sealed().len() > 100);
-        for pair in buffer.sealed().windows(2) {
-            let [(first, last), (next, _)] = [0, 1].map(|at| pair[at].bounds().expect("it has samples"));
-            let count = |start, end| buffer.sealed_within(start, end).len();
+        append(&mut buffer, &times, &vec![1.0; times.len()]);
+        assert!(buffer.blocks().len() > 100);
+        for pair in buffer.blocks().windows(2) {
+            let [(first, last), (next, _)] = [0, 1].map(|at| (pair[at].first_ms, pair[at].last_ms));
+            let count = |start, end| buffer.blocks_within(start, end).len();
             assert_eq!([count(first, last), count(last, next), count(last + 1, next - 1)], [1, 2, 0]);
         }
     }
@@ -413,13 +444,9 @@ mod tests {
     fn a_series_in_order_costs_its_record_and_few_bytes() {
         let mut buffer = SeriesBuffer::default();
         for i in 0..120_i32 {
-            buffer.append(
-                &[1_700_000_000_000 + i64::from(i) * 15_000],
-                &[f64::from(i * 10)],
-                &mut Conflicts::default(),
-            );
+            append(&mut buffer, &[1_700_000_000_000 + i64::from(i) * 15_000], &[f64::from(i * 10)]);
         }
         assert_eq!(size_of::<SeriesBuffer>(), 72);
-        assert!(buffer.overflow.is_none() && buffer.heap_bytes() <= 192, "{} bytes", buffer.heap_bytes());
+        assert!(buffer.blocks().len() == 1 && buffer.heap_bytes() <= 224, "{} bytes", buffer.heap_bytes());
     }
 }

@@ -1,35 +1,36 @@
-//! Decodes a head chunk. Queries over recent samples spend most of their time here.
+//! Decodes a head chunk or block. Queries over recent samples spend most of their time here.
 
 use saturn_model::STALE_NAN_BITS;
 use saturn_model::varint::unzigzag;
 
 use super::{
-    CHANGED_BYTES, EXPONENT, FIVE_BYTES, FOUR_BYTES, HEAD_CHUNK_SAMPLES_MAX, HeadChunk, INTERVAL, NUMBERS,
-    RESIDUALS, RUN, RUN_END, SIX_BYTES, SKIP, STALE, THREE_BYTES, TWO_BYTES, ValueState, WITH_RESIDUALS,
+    CHANGED_BYTES, EXPONENT, FIVE_BYTES, FOUR_BYTES, HeadChunk, INTERVAL, NUMBERS, RESIDUALS, RUN, RUN_END,
+    SIX_BYTES, SKIP, STALE, THREE_BYTES, TWO_BYTES, ValueState, WITH_RESIDUALS,
 };
 use crate::codec::decimal::{Scale, rank, value_at};
+use crate::codec::{Scratch, decode_value_range};
 
-const SAMPLES_MAX: usize = HEAD_CHUNK_SAMPLES_MAX as usize;
-
-/// All that is needed to decode a chunk, whose buffer may be a copy.
+/// All that is needed to decode a chunk or a block, whose buffer may be a copy.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct EncodedChunk<'a> {
     pub(crate) buffer: &'a [u8],
-    pub(crate) count: usize,
+    pub(crate) count: u16,
+    /// The size of a block's values. 0 for a chunk.
+    pub(crate) packed_bytes: u16,
 }
 
 impl HeadChunk {
-    /// Appends all samples to the columns.
-    pub(crate) fn decode_into(&self, timestamps: &mut Vec<i64>, values: &mut Vec<f64>) {
-        self.encoded().decode_range(i64::MIN, i64::MAX, timestamps, values);
-    }
-
     pub(crate) fn encoded(&self) -> EncodedChunk<'_> {
-        EncodedChunk { buffer: &self.buffer, count: self.len() }
+        EncodedChunk { buffer: &self.buffer, count: self.count, packed_bytes: 0 }
     }
 }
 
 impl EncodedChunk<'_> {
+    /// The first timestamp, if there are samples.
+    pub(crate) fn first_ms(&self) -> i64 {
+        i64::from_be_bytes(self.buffer.last_chunk().copied().unwrap_or_default())
+    }
+
     /// Appends the samples from `start` to `end`, both inclusive, to the columns.
     pub(crate) fn decode_range(
         &self,
@@ -38,21 +39,31 @@ impl EncodedChunk<'_> {
         timestamps: &mut Vec<i64>,
         values: &mut Vec<f64>,
     ) {
-        let mut times = [0; SAMPLES_MAX];
-        let times = &mut times[..self.count];
+        let base = timestamps.len();
+        timestamps.resize(base + usize::from(self.count), 0);
+        let times = &mut timestamps[base..];
         self.decode_times(times);
-        let to = if times.last().is_some_and(|last| *last <= end) {
-            times.len()
-        } else {
-            times.partition_point(|time| *time <= end)
-        };
-        let from = times[..to].partition_point(|time| *time < start);
-        if from < to {
-            let mut decoded = [0.0; SAMPLES_MAX];
-            self.decode_values(&mut decoded[..to]);
-            timestamps.extend_from_slice(&times[from..to]);
-            values.extend_from_slice(&decoded[from..to]);
+
+        let mut wanted = 0..times.len();
+        if times.first().is_some_and(|first| *first < start) || times.last().is_some_and(|last| *last > end) {
+            wanted.end = times.partition_point(|time| *time <= end);
+            wanted.start = times[..wanted.end].partition_point(|time| *time < start);
+            timestamps.truncate(base + wanted.end);
+            timestamps.drain(base..base + wanted.start);
         }
+
+        if wanted.is_empty() {
+            return;
+        }
+        if self.packed_bytes > 0 {
+            let packed = &self.buffer[..self.packed_bytes.into()];
+            let decoded = decode_value_range(packed, wanted, &mut Scratch::default(), values);
+            return decoded.expect("the block was encoded in memory");
+        }
+        let base = values.len();
+        values.resize(base + wanted.end, 0.0);
+        self.decode_values(&mut values[base..]);
+        values.drain(base..base + wanted.start);
     }
 
     /// Decodes all timestamps.
@@ -101,8 +112,8 @@ impl EncodedChunk<'_> {
         }
     }
 
-    /// Decodes the first values, as many as fit.
-    fn decode_values(&self, values: &mut [f64]) {
+    /// Decodes the first values of a chunk, as many as fit.
+    pub(super) fn decode_values(&self, values: &mut [f64]) {
         let mut bytes = self.buffer;
         let mut state = ValueState { number: 0, slope: 0, exponent: 0, flags: 0 };
         let (mut at, mut last) = (0, 0.0_f64);

@@ -20,7 +20,7 @@ impl HeadChunk {
 
         put_varint(out, self.buffer.len() as u64);
         out.extend_from_slice(&self.buffer[..self.value_bytes.into()]);
-        out.extend_from_slice(&self.buffer[self.buffer.len() - usize::from(self.time_bytes)..]);
+        out.extend_from_slice(self.encoded_times());
     }
 
     /// Reads the output of [`HeadChunk::save`].

@@ -12,7 +12,7 @@ use crate::error::{StorageError, check_cancelled, check_may_block};
 use crate::head::postings::Posting;
 
 /// Checking the row of one series takes about as long as reading this many slots of postings.
-const SLOTS_PER_ROW: u64 = 4;
+const SLOTS_PER_ROW: u64 = 16;
 /// With this many times more values than candidates, a regular expression is run only on the candidates' values.
 const VALUES_PER_CANDIDATE: u64 = 16;
 /// Shorter postings are united by sorting their slots.
