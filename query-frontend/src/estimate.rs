@@ -9,7 +9,7 @@ use saturn_promql::{EvalParams, Execution, ScanPlan, StagePlan};
 
 use crate::error::QueryError;
 use crate::fetch::selections;
-use crate::frontend::{Frontend, QueryRequest, SeriesSource, params, parse};
+use crate::frontend::{Frontend, QueryRequest, SeriesSource, params};
 
 /// Queries are not estimated while at most one part in this many of the memory is in use.
 const UNCHECKED_MEMORY_DIVISOR: usize = 4;
@@ -50,7 +50,8 @@ impl<S: SeriesSource> Frontend<S> {
     ///
     /// If the query is invalid, or this node has no data to base an estimate on.
     pub async fn explain(&self, request: &QueryRequest) -> Result<QueryPlan, QueryError> {
-        let (params, expr) = (params(request)?, parse(request)?);
+        let params = params(request)?;
+        let expr = self.parser.parse(request)?;
         let _permit = self.admit(&request.context).await?;
         let reads = self.plan(request, &expr, &params).await?;
         let samples: u64 = reads.iter().map(|read| read.estimate.samples).sum();

@@ -52,7 +52,7 @@ impl<S: SeriesSource> Frontend<S> {
         let steps = usize::try_from((params.end.0 - params.start.0) / params.step_ms.max(1) + 1)
             .unwrap_or(usize::MAX);
 
-        let expr = query.expr.clone();
+        let expr = Arc::clone(&query.expr);
         let memory = self.memory.clone();
         let planning =
             evaluate(text, text.len().saturating_pow(2), move |_| Execution::new(expr, params, memory));

@@ -4,6 +4,7 @@
 //! done. A query is cancelled on all nodes when its client disconnects.
 
 mod cache_key;
+mod parser;
 mod request;
 
 use std::future::Future;
@@ -12,20 +13,18 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use prometheus_client::registry::Registry;
 use saturn_api::QueueLimits;
-use saturn_model::work;
 use saturn_model::{
     Limits, Matcher, MemoryPool, SampleBudget, Selection, SelectionEstimate, TenantId, TimestampMs,
     format_duration,
 };
 use saturn_promql::ast::Expr;
-use saturn_promql::{
-    EvalParams, ParseLimits, QueryResult, RenderedAnnotations, SampleStats, Value, parse_with_limits,
-};
+use saturn_promql::{EvalParams, QueryResult, RenderedAnnotations, SampleStats, Value};
 use saturn_proto::report::QueryCostsReport;
 use smart_default::SmartDefault;
 use tracing::{Instrument as _, info_span};
 
 use self::cache_key::{cache_key, has_subquery};
+use self::parser::QueryParser;
 pub(crate) use self::request::QueryTimings;
 pub use self::request::{CacheMode, QueryRequest, QueryResponse, QueryTime, ReadResolution};
 use crate::admission::{Admission, QueryContext, QueryPermit};
@@ -125,6 +124,7 @@ pub struct FrontendConfig {
 /// Executes PromQL queries over a [`SeriesSource`].
 pub struct Frontend<S: SeriesSource> {
     pub(crate) source: Arc<S>,
+    pub(crate) parser: QueryParser,
     results_cache: ResultsCache<S::Position>,
     pub(crate) memory: MemoryPool,
     admission: Admission,
@@ -136,7 +136,7 @@ pub struct Frontend<S: SeriesSource> {
 /// A parsed and validated query.
 pub(crate) struct ParsedQuery<'a> {
     pub(crate) request: &'a QueryRequest,
-    pub(crate) expr: Expr,
+    pub(crate) expr: Arc<Expr>,
     params: EvalParams,
     /// Set if the results cache may be used.
     cache_key: Option<CacheKey>,
@@ -185,6 +185,7 @@ impl<S: SeriesSource> Frontend<S> {
         };
         Self {
             source,
+            parser: QueryParser::default(),
             results_cache: ResultsCache::new(config.results_cache_bytes_max),
             admission: Admission::new(limits, metrics.running.clone(), memory.clone()),
             memory,
@@ -255,7 +256,7 @@ impl<S: SeriesSource> Frontend<S> {
 
     async fn admit_and_run(&self, request: QueryRequest) -> Result<QueryResponse, QueryError> {
         let params = params(&request)?;
-        let expr = parse(&request)?;
+        let expr = self.parser.parse(&request)?;
         blocked::check(&request.context, &request.text, &expr)?;
         let removals = self.note_needs(&request, &expr);
 
@@ -388,21 +389,6 @@ impl<S: SeriesSource> Frontend<S> {
     }
 }
 
-pub(crate) fn parse(request: &QueryRequest) -> Result<Expr, QueryError> {
-    let query_bytes_max = request.context.limits.query_bytes_max;
-    let expr = parse_with_limits(&request.text, &ParseLimits { query_bytes_max, ..ParseLimits::default() });
-    work::check()?;
-    let expr = expr.map_err(|e| QueryError::Invalid { parameter: "query", reason: e.to_string() })?;
-    let tenants = request.context.tenants.len();
-    // The limit on the length of a query bounds its selectors, but not their copies.
-    if tenants > 1 || !request.filters.is_unrestricted() {
-        expr.selectors()
-            .into_iter()
-            .try_for_each(|selector| request.filters.charge_reads(selector, tenants))?;
-    }
-    Ok(expr)
-}
-
 /// Rejects a time range that exceeds the tenant's limit.
 pub(crate) fn check_range(range_ms: u64, range_max: Duration) -> Result<(), QueryError> {
     let range = Duration::from_millis(range_ms);
@@ -498,8 +484,12 @@ mod tests {
             is_part: false,
         };
         let key = |request: &QueryRequest| {
-            cache_key(request, &parse(request).expect("valid"), &params(request).expect("valid"))
-                .expect("cacheable")
+            cache_key(
+                request,
+                &QueryParser::default().parse(request).expect("valid"),
+                &params(request).expect("valid"),
+            )
+            .expect("cacheable")
         };
         let team = Matcher::new("team", MatchOp::Equal, "a").expect("valid");
         let filters = LabelFilters::default().and_any(&[vec![team]]).expect("one alternative");

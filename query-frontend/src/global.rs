@@ -32,7 +32,7 @@ use crate::evaluation::evaluate;
 use crate::fanout::QuorumSource;
 use crate::frontend::{
     ANNOTATIONS_MAX, CacheMode, Frontend, QueryRequest, QueryResponse, QueryTimings, ReadResolution,
-    bytes_of, params, parse,
+    bytes_of, params,
 };
 
 /// Runs queries in this region, or across several.
@@ -105,7 +105,9 @@ impl GlobalView {
         regions: &BTreeSet<String>,
         timeout: Duration,
     ) -> Result<QueryResponse, QueryError> {
-        let (began, params, expr) = (Instant::now(), params(request)?, parse(request)?);
+        let began = Instant::now();
+        let params = params(request)?;
+        let expr = Arc::unwrap_or_clone(self.frontend.parser.parse(request)?);
         request.context.check_for_regions()?;
         blocked::check(&request.context, &request.text, &expr)?;
         let labels = &[REGION_LABEL, TENANT_LABEL][..request.context.tenants.len().min(2)];

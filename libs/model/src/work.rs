@@ -326,6 +326,38 @@ pub fn charge_bytes(bytes: usize) -> Result<(), OverWork> {
     })
 }
 
+/// What some work has been charged.
+#[derive(Clone, Copy, Debug)]
+pub struct Cost {
+    /// The memory, in bytes.
+    pub bytes: usize,
+    steps: usize,
+}
+
+impl Cost {
+    /// Runs `work`. Its cost is unknown without a budget, and if it could use regular expressions for free.
+    pub fn of<T>(work: impl FnOnce() -> T) -> (T, Option<Self>) {
+        let budget = WorkBudget::current().filter(|budget| budget.regexes.lock().is_empty());
+        let Some(budget) = budget else { return (work(), None) };
+
+        let (bytes_before, steps_before) = budget.used();
+        let result = work();
+        let (bytes, steps) = budget.used();
+        let steps = usize::try_from(steps - steps_before).unwrap_or(usize::MAX);
+        (result, Some(Self { bytes: bytes.saturating_sub(bytes_before), steps }))
+    }
+
+    /// Charges the cost again, for work whose result is reused.
+    ///
+    /// # Errors
+    ///
+    /// [`OverWork`]
+    pub fn charge(self) -> Result<(), OverWork> {
+        charge_steps(self.steps)?;
+        charge_bytes(self.bytes)
+    }
+}
+
 /// Checks that memory which is needed only for a moment fits into the budget.
 ///
 /// # Errors

@@ -190,6 +190,10 @@ impl<'a> Feed<'a> {
         if job.names_tenant {
             series.to_mut().labels = with_tenant_label(&series.labels, &job.selection.tenant);
         }
+        // Entering the evaluation changes counters that all threads of the query share.
+        if self.scanner.add_without_evaluating(&series) {
+            return Ok(());
+        }
         self.part.evaluate(|cancelled| self.scanner.add(&series, cancelled))?;
         if self.scanner.is_full() { self.deliver() } else { Ok(()) }
     }

@@ -16,4 +16,5 @@ pub(crate) mod params;
 pub(crate) mod row;
 pub(crate) mod sample_use;
 pub(crate) mod samples;
+pub(crate) mod vectors;
 pub(crate) mod window;

@@ -78,7 +78,15 @@ impl Execution {
     /// # Errors
     ///
     /// If a range query has the wrong type, or more steps than it may hold samples.
-    pub fn new(expr: Expr, mut params: EvalParams, memory: MemoryPool) -> Result<Self, EvalError> {
+    pub fn new(
+        expr: impl Into<Arc<Expr>>,
+        params: EvalParams,
+        memory: MemoryPool,
+    ) -> Result<Self, EvalError> {
+        Self::of_shared(expr.into(), params, memory)
+    }
+
+    fn of_shared(expr: Arc<Expr>, mut params: EvalParams, memory: MemoryPool) -> Result<Self, EvalError> {
         let value_type = expr.value_type();
         if !params.is_instant() && matches!(value_type, ValueType::Matrix | ValueType::String) {
             return Err(EvalError::Invalid(format!(

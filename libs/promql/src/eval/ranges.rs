@@ -5,6 +5,7 @@
 //! one lookback after it.
 
 mod floats;
+mod folds;
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -28,6 +29,7 @@ use crate::eval::functions::prorated::{self, WindowFit};
 use crate::functions::FunctionId;
 use crate::span::Span;
 pub(crate) use floats::FloatKernel;
+pub(crate) use folds::Fold;
 
 /// The number of steps and samples processed between cancellation checks.
 const WORK_BETWEEN_CHECKS: usize = 1 << 18;

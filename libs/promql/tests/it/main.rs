@@ -6,6 +6,7 @@ mod fuzz;
 mod hostile;
 mod plans;
 mod properties;
+mod regular_scrapes;
 mod scripts;
 mod stack;
 mod streaming;

@@ -8,6 +8,7 @@ use crate::ast::AggregateOp;
 use crate::eval::base::accumulators::{Accumulator, Count, Deviation, Maximum, Minimum, Presence, Variance};
 use crate::eval::base::numerics::{KahanSum, Mean};
 use crate::eval::base::row::{ABSENT, Row, covering, widen};
+use crate::eval::base::vectors::vectorized;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Column<A> {
@@ -34,9 +35,8 @@ impl<A: Accumulator> Column<A> {
         for run in row.runs() {
             let cells = self.cover(run.clone());
             self.is_used[cells.clone()].fill(true);
-            for (cell, value) in self.cells[cells].iter_mut().zip(row.values_at(run)) {
-                cell.add(*value);
-            }
+            let pairs = self.cells[cells].iter_mut().zip(row.values_at(run));
+            vectorized!(pairs.for_each(|(cell, value)| cell.add(*value)));
         }
     }
 

@@ -19,6 +19,7 @@ pub(crate) trait Accumulator: Copy + Default {
 }
 
 impl Accumulator for KahanSum {
+    #[inline]
     fn add(&mut self, value: f64) {
         *self = self.plus_without_branches(value);
     }
@@ -33,6 +34,7 @@ impl Accumulator for KahanSum {
 }
 
 impl Accumulator for Mean {
+    #[inline]
     fn add(&mut self, value: f64) {
         Mean::add(self, value);
     }
@@ -51,6 +53,7 @@ impl Accumulator for Mean {
 pub(crate) struct Count(f64);
 
 impl Accumulator for Count {
+    #[inline]
     fn add(&mut self, _: f64) {
         self.0 += 1.0;
     }
@@ -69,6 +72,7 @@ impl Accumulator for Count {
 pub(crate) struct Presence;
 
 impl Accumulator for Presence {
+    #[inline]
     fn add(&mut self, _: f64) {}
 
     fn finish(self) -> f64 {
@@ -89,6 +93,7 @@ impl Default for Minimum {
 }
 
 impl Accumulator for Minimum {
+    #[inline]
     fn add(&mut self, value: f64) {
         self.0 = smaller(self.0, value);
     }
@@ -113,6 +118,7 @@ impl Default for Maximum {
 }
 
 impl Accumulator for Maximum {
+    #[inline]
     fn add(&mut self, value: f64) {
         self.0 = larger(self.0, value);
     }
@@ -138,6 +144,7 @@ pub(crate) struct Variance {
 }
 
 impl Accumulator for Variance {
+    #[inline]
     fn add(&mut self, value: f64) {
         if self.count == 0.0 {
             self.origin = value;
@@ -175,6 +182,7 @@ impl Accumulator for Variance {
 }
 
 /// Multiplies two sums, and keeps the rounding error.
+#[inline]
 fn product(left: KahanSum, right: KahanSum) -> KahanSum {
     let sum = left.sum * right.sum;
     let error = left.sum.mul_add(right.sum, -sum);
@@ -189,6 +197,7 @@ fn product(left: KahanSum, right: KahanSum) -> KahanSum {
 pub(crate) struct Deviation(Variance);
 
 impl Accumulator for Deviation {
+    #[inline]
     fn add(&mut self, value: f64) {
         self.0.add(value);
     }

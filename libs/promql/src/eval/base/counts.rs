@@ -7,6 +7,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::eval::base::params::SampleStats;
+use crate::eval::base::vectors::vectorized;
 
 /// The samples that a step looked at, and how many of them no earlier step had.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -51,9 +52,8 @@ impl SampleCounts {
             return;
         }
 
-        for (sum, count) in self.0.get_mut(first..).unwrap_or_default().iter_mut().zip(counts) {
-            sum.add(count);
-        }
+        let pairs = self.0.get_mut(first..).unwrap_or_default().iter_mut().zip(counts);
+        vectorized!(pairs.for_each(|(sum, count)| sum.add(count)));
     }
 
     /// Adds counts of the same grid.

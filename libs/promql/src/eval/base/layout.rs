@@ -74,6 +74,8 @@ pub(crate) struct StepWindow {
     first: u32,
     pub(crate) len: u32,
     pub(crate) new: u32,
+    /// This many following windows have the same length and extrapolation, and move by the same number of samples.
+    pub(crate) repeats: u32,
 }
 
 impl StepWindow {
@@ -115,7 +117,12 @@ impl Layout {
 
             let len = end.at - first.at;
             let new = end.at - seen.max(first.at);
-            self.windows.push(StepWindow { first: index(first.at), len: index(len), new: index(new) });
+            self.windows.push(StepWindow {
+                first: index(first.at),
+                len: index(len),
+                new: index(new),
+                repeats: 0,
+            });
             self.widest = self.widest.max(len);
 
             if let Some(change) = shape.change {
@@ -129,7 +136,7 @@ impl Layout {
                 let window = MovingWindow { samples: first.at..end.at, bounds, stride: end.stride };
                 let repeats =
                     window.repeats(timestamps, shape.grid.step_ms, steps.len() - self.windows.len());
-                self.repeat_last(repeats, index(end.stride));
+                self.repeat_last(index(repeats), index(end.stride));
                 first.at += repeats * end.stride;
                 end.at += repeats * end.stride;
             }
@@ -137,12 +144,12 @@ impl Layout {
     }
 
     /// Appends copies of the last window, each `stride` samples after the one before.
-    fn repeat_last(&mut self, count: usize, stride: u32) {
+    fn repeat_last(&mut self, count: u32, stride: u32) {
         let Some(mut window) = self.windows.last().copied().filter(|_| count > 0) else { return };
         window.new = stride.min(window.len);
-        self.windows.extend((0..count).map(move |_| {
+        self.windows.extend((0..count).rev().map(move |repeats| {
             window.first = window.first.wrapping_add(stride);
-            window
+            StepWindow { repeats, ..window }
         }));
 
         if let Some(last) = self.extrapolations.last().copied() {

@@ -6,16 +6,6 @@ use crate::go_compat::{count_to_float, to_integer};
 pub(crate) use crate::kahan::KahanSum;
 use serde::{Deserialize, Serialize};
 
-/// The number of windows that a [`Fold`] processes at once.
-pub(crate) const LANES: usize = 4;
-
-/// Reduces the floats of a window to one number, either for [`LANES`] windows at once or for a single window.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Fold {
-    pub(crate) several: fn([&[f64]; LANES]) -> [f64; LANES],
-    pub(crate) one: fn(&[f64]) -> f64,
-}
-
 /// A running mean that switches to incremental computation if the sum would overflow.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Mean {
@@ -27,6 +17,7 @@ pub(crate) struct Mean {
 
 impl Mean {
     /// Adds `value`.
+    #[inline]
     pub(crate) fn add(&mut self, value: f64) {
         self.count += 1.0;
         if self.count == 1.0 {
@@ -90,63 +81,6 @@ pub(crate) fn mean(values: &[f64]) -> f64 {
     let mut mean = Mean::default();
     values.iter().for_each(|value| mean.add(*value));
     mean.mean()
-}
-
-/// Computes [`mean`] for several windows at once.
-pub(crate) fn means(windows: [&[f64]; LANES]) -> [f64; LANES] {
-    let mut means = [0.0; LANES];
-    if windows.iter().all(|values| !values.is_empty()) {
-        let sums =
-            sums_from(windows.map(|values| KahanSum::new(values[0])), windows.map(|values| &values[1..]));
-        for ((mean, sum), values) in means.iter_mut().zip(sums).zip(windows) {
-            let count = count_to_float(values.len());
-            *mean = sum.sum / count + sum.compensation / count;
-        }
-    } else {
-        means = [f64::NAN; LANES];
-    }
-    recompute_non_finite(means, windows, mean)
-}
-
-/// Computes the sums of several windows at once. `one` is the fallback that sums a single window.
-pub(crate) fn sums(windows: [&[f64]; LANES], one: fn(&[f64]) -> f64) -> [f64; LANES] {
-    let sums = sums_from([KahanSum::default(); LANES], windows);
-    recompute_non_finite(sums.map(KahanSum::corrected), windows, one)
-}
-
-/// Adds the values of each window to its sum. The windows are interleaved because each addition depends on
-/// the previous one, and independent sums keep the CPU pipeline full. The compensation of a non-finite sum is
-/// meaningless.
-fn sums_from(mut sums: [KahanSum; LANES], windows: [&[f64]; LANES]) -> [KahanSum; LANES] {
-    let common = windows.iter().map(|values| values.len()).min().unwrap_or(0);
-    let heads = windows.map(|values| &values[..common]);
-    for at in 0..common {
-        for (sum, values) in sums.iter_mut().zip(heads) {
-            let value = values[at];
-            let added = sum.sum + value;
-            let (larger, smaller) =
-                if sum.sum.abs() >= value.abs() { (sum.sum, value) } else { (value, sum.sum) };
-            sum.compensation += (larger - added) + smaller;
-            sum.sum = added;
-        }
-    }
-    for (sum, values) in sums.iter_mut().zip(windows) {
-        values[common..].iter().for_each(|value| sum.add(*value));
-    }
-    sums
-}
-
-/// Recomputes non-finite results with `one`, which handles overflow differently. Checking the result is
-/// enough, because a sum that becomes infinite stays infinite or becomes NaN.
-fn recompute_non_finite(
-    mut results: [f64; LANES],
-    windows: [&[f64]; LANES],
-    one: fn(&[f64]) -> f64,
-) -> [f64; LANES] {
-    for (result, values) in results.iter_mut().zip(windows).filter(|(result, _)| !result.is_finite()) {
-        *result = one(values);
-    }
-    results
 }
 
 /// The population variance of values: Welford's method on Kahan sums.
@@ -258,33 +192,6 @@ mod tests {
         let mut sum = KahanSum::default();
         [1.0, 1e100, 1.0, -1e100].into_iter().for_each(|value| sum.add(value));
         assert_eq!(sum.total(), 2.0);
-    }
-
-    proptest::proptest! {
-        #[test]
-        fn interleaved_results_equal_sequential_ones(
-            windows in proptest::collection::vec(
-                proptest::collection::vec(
-                    proptest::prop_oneof![
-                        6 => -1e9..1e9_f64,
-                        1 => proptest::num::f64::ANY,
-                        1 => proptest::sample::select(vec![f64::MAX, -f64::MAX, 1e-300, -0.0, 0.0]),
-                    ],
-                    0..12,
-                ),
-                LANES,
-            ),
-        ) {
-            let windows: [&[f64]; LANES] = std::array::from_fn(|lane| windows[lane].as_slice());
-            let bits = |values: [f64; LANES]| values.map(f64::to_bits);
-            proptest::prop_assert_eq!(bits(means(windows)), bits(windows.map(mean)));
-            let sum = |values: &[f64]| {
-                let mut sum = KahanSum::default();
-                values.iter().for_each(|value| sum.add(*value));
-                sum.total()
-            };
-            proptest::prop_assert_eq!(bits(sums(windows, sum)), bits(windows.map(sum)));
-        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ use saturn_model::{Footprint, Histogram, STALE_NAN_BITS, SeriesColumns};
 
 use crate::eval::base::grid::Grid;
 use crate::eval::base::params::SampleValue;
+use crate::eval::base::vectors::vectorized;
 
 /// Marks a step without a value. It is the stale marker, which no arithmetic produces.
 pub(crate) const ABSENT: f64 = f64::from_bits(STALE_NAN_BITS);
@@ -25,16 +26,21 @@ pub(crate) fn any_absent(values: &[f64]) -> bool {
 
 /// The index of the first value that is absent or a stale marker.
 fn first_absent(values: &[f64]) -> Option<usize> {
-    // A NaN shows in the sum of its group, which uses vector instructions. So do opposite infinities.
-    const GROUP: usize = 16;
-    let has_no_nan = |group: &&[f64; GROUP]| {
-        let add = |sums: [f64; 2], pair: &[f64; 2]| [sums[0] + pair[0], sums[1] + pair[1]];
-        let [even, odd] = group.as_chunks().0.iter().fold([-0.0; 2], add);
-        !(even + odd).is_nan()
-    };
+    const GROUP: usize = 32;
+    if values.len() < GROUP {
+        return values.iter().position(|value| is_absent(*value));
+    }
 
-    let skipped = GROUP * values.as_chunks().0.iter().take_while(has_no_nan).count();
-    values[skipped..].iter().position(|value| is_absent(*value)).map(|at| skipped + at)
+    // Most groups have none, and a scan without branches uses vector instructions.
+    let mut start = 0;
+    vectorized!(while start < values.len() {
+        let group = &values[start.min(values.len() - GROUP)..][..GROUP];
+        if group.iter().fold(false, |any, value| any | is_absent(*value)) {
+            break;
+        }
+        start += GROUP;
+    });
+    (start..values.len()).find(|at| is_absent(values[*at]))
 }
 
 /// The ranges of consecutive values that are neither absent nor stale markers.
@@ -331,6 +337,19 @@ mod tests {
         row.trim();
         assert_eq!(row.steps(), 1000..1001);
         assert!(matches!(row.get(1000), Some(Cell::Histogram(_))));
+    }
+
+    #[test]
+    fn an_absent_value_is_found_at_every_index() {
+        for len in 0..100 {
+            assert_eq!(first_absent(&vec![f64::NAN; len]), None);
+            for at in 0..len {
+                let mut values = vec![1.0; len];
+                values[at] = ABSENT;
+                values[len - 1] = ABSENT;
+                assert_eq!(first_absent(&values), Some(at));
+            }
+        }
     }
 
     #[test]

@@ -4,6 +4,9 @@
 
 use std::sync::Arc;
 
+use fearless_simd::f64x4;
+use fearless_simd::prelude::*;
+
 use crate::eval::base::annotator::Annotator;
 use crate::eval::base::params::SampleValue;
 use crate::eval::base::window::Window;
@@ -44,6 +47,13 @@ pub(crate) struct Extrapolation {
 }
 
 impl Extrapolation {
+    /// Like [`Self::apply`] for several windows, without a branch for each. It also returns `None` in some other rare cases.
+    #[inline(always)]
+    pub(crate) fn apply_to_each<S: Simd>(self, firsts: f64x4<S>, results: f64x4<S>) -> Option<f64x4<S>> {
+        let is_far_from_zero = self.short_start && firsts.simd_ge(results).all_true();
+        if is_far_from_zero || !self.is_counter { Some(results * self.factor) } else { None }
+    }
+
     /// Extrapolates the change `result` of a window whose first value is `first`. Returns `None` if the
     /// extrapolated interval may contain the counter's zero point.
     #[inline]

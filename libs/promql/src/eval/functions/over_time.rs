@@ -70,13 +70,15 @@ pub(crate) fn min(values: &[f64]) -> f64 {
 }
 
 /// The larger of two values, ignoring NaN.
+#[inline]
 pub(crate) fn larger(best: f64, value: f64) -> f64 {
-    if value > best || best.is_nan() { value } else { best }
+    if (value > best) | best.is_nan() { value } else { best }
 }
 
 /// The smaller of two values, ignoring NaN.
+#[inline]
 pub(crate) fn smaller(best: f64, value: f64) -> f64 {
-    if value < best || best.is_nan() { value } else { best }
+    if (value < best) | best.is_nan() { value } else { best }
 }
 
 /// Whether two floats differ. Two NaNs are equal.

@@ -12,7 +12,6 @@ use crate::error::EvalError;
 use crate::eval::base::block::Block;
 use crate::eval::base::grid::Grid;
 use crate::eval::base::names::Duplicates;
-use crate::eval::base::numerics::{Fold, mean, means, sums};
 use crate::eval::base::params::SampleValue;
 use crate::eval::base::window::{Window, WindowSample};
 use crate::eval::engine::Evaluator;
@@ -23,10 +22,10 @@ use crate::eval::functions::extrapolate::extrapolated_change;
 use crate::eval::functions::histogram_change::{InstantChange, instant_change};
 use crate::eval::functions::histogram_mean::{HintTracker, HistogramMean};
 use crate::eval::functions::over_time::{
-    count_pairs, double_exponential_smoothing, float_function, is_change, is_reset, max, min, predict_linear,
-    sample_function, sum,
+    count_pairs, double_exponential_smoothing, float_function, is_change, is_reset, predict_linear,
+    sample_function,
 };
-use crate::eval::ranges::{FloatKernel, RangeInput};
+use crate::eval::ranges::{FloatKernel, Fold, RangeInput};
 use crate::functions::FunctionId;
 use crate::histogram::{HistogramSum, IncompatibleSchemas};
 use crate::span::Span;
@@ -73,10 +72,10 @@ impl Evaluator<'_> {
             FunctionId::Idelta => instant_changes(ranges, span, InstantChange::Delta),
             FunctionId::Changes => pair_counts(ranges, span, is_change),
             FunctionId::Resets => pair_counts(ranges, span, is_reset),
-            FunctionId::SumOverTime => folds(ranges, span, SUM, sum_histograms),
-            FunctionId::AvgOverTime => folds(ranges, span, MEAN, average_histograms),
-            FunctionId::MaxOverTime => extremes(ranges, span, MAX),
-            FunctionId::MinOverTime => extremes(ranges, span, MIN),
+            FunctionId::SumOverTime => folds(ranges, span, Fold::Sum, sum_histograms),
+            FunctionId::AvgOverTime => folds(ranges, span, Fold::Mean, average_histograms),
+            FunctionId::MaxOverTime => extremes(ranges, span, Fold::Max),
+            FunctionId::MinOverTime => extremes(ranges, span, Fold::Min),
             FunctionId::QuantileOverTime => map_floats(ranges, span, None, &mut |step, window| {
                 self.warn_invalid_quantiles(&scalars[0][step..=step], span);
                 Some(quantile_over_time(scalars[0][step], window))
@@ -151,7 +150,7 @@ fn folds(
     ranges.map(span, Some(FloatKernel::Fold(of_floats)), |annotator, _, window| {
         let histograms = window.histograms.values;
         if histograms.is_empty() {
-            return Some(SampleValue::Float((of_floats.one)(window.values)));
+            return Some(SampleValue::Float(of_floats.of(window.values)));
         }
         if !window.values.is_empty() {
             annotator.mixed_types();
@@ -174,7 +173,7 @@ fn folds(
 }
 
 fn extremes(ranges: RangeInput<'_>, span: Span, fold: Fold) -> Result<Block, EvalError> {
-    map_floats(ranges, span, Some(FloatKernel::Fold(fold)), &mut |_, window| Some((fold.one)(window.values)))
+    map_floats(ranges, span, Some(FloatKernel::Fold(fold)), &mut |_, window| Some(fold.of(window.values)))
 }
 
 /// Evaluates a function that uses only floats. If a window also has histograms, an annotation reports that they
@@ -219,11 +218,6 @@ fn smoothed_levels(
     })?;
     invalid.map_or(Ok(block), |text| Err(EvalError::Execution(text)))
 }
-
-const MAX: Fold = Fold { several: |windows| windows.map(max), one: max };
-const MIN: Fold = Fold { several: |windows| windows.map(min), one: min };
-const SUM: Fold = Fold { several: |windows| sums(windows, sum), one: sum };
-const MEAN: Fold = Fold { several: means, one: mean };
 
 /// Reduces one or more histograms to one.
 type HistogramFold = fn(&[Arc<Histogram>], &mut HintTracker) -> Result<Histogram, IncompatibleSchemas>;

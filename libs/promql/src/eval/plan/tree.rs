@@ -1,6 +1,7 @@
 //! A query whose nodes are numbered in preorder, so that plans can refer to them on every thread and node.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use crate::ast::{Expr, ExprKind};
 use crate::eval::base::grid::{Grid, subquery_grid};
@@ -30,14 +31,14 @@ pub(crate) struct Node {
 
 #[derive(Debug)]
 pub(crate) struct QueryTree {
-    pub(crate) root: Expr,
+    pub(crate) root: Arc<Expr>,
     pub(crate) nodes: Vec<Node>,
 }
 
 impl QueryTree {
-    pub(crate) fn new(root: Expr, params: &EvalParams) -> Self {
+    pub(crate) fn new(root: Arc<Expr>, params: &EvalParams) -> Self {
         let mut nodes: Vec<Node> = Vec::new();
-        let mut open = vec![(&root, None::<NodeId>, Grid::of(params), ResetHints::FromSource)];
+        let mut open = vec![(&*root, None::<NodeId>, Grid::of(params), ResetHints::FromSource)];
         while let Some((expr, parent, wanted, resets)) = open.pop() {
             let id = nodes.len();
             let position = parent.map_or(0, |parent| nodes[parent].children.len());
@@ -75,7 +76,7 @@ impl QueryTree {
 
     pub(crate) fn expr(&self, id: NodeId) -> &Expr {
         let mut at = 0;
-        let mut expr = &self.root;
+        let mut expr = &*self.root;
         while at != id {
             let children = &self.nodes[at].children;
             let position = children.partition_point(|child| *child <= id) - 1;
@@ -88,7 +89,7 @@ impl QueryTree {
     /// All expressions, by their numbers.
     pub(crate) fn exprs(&self) -> Vec<&Expr> {
         let mut exprs = Vec::with_capacity(self.nodes.len());
-        let mut open = vec![&self.root];
+        let mut open = vec![&*self.root];
         while let Some(expr) = open.pop() {
             exprs.push(expr);
             open.extend(expr.children().into_iter().rev());

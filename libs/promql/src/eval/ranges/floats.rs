@@ -1,21 +1,24 @@
 //! Computes range functions over a series of floats, for all its steps at once.
 
+use std::array::from_fn;
+
+use fearless_simd::{SimdFrom as _, f64x4};
 use saturn_model::SeriesColumns;
 
-use super::Windows;
+use super::{Fold, WORK_BETWEEN_CHECKS, Windows};
 use crate::error::EvalError;
 use crate::eval::base::counts::StepCount;
-use crate::eval::base::layout::{Layout, WindowShape};
-use crate::eval::base::numerics::{Fold, LANES};
+use crate::eval::base::layout::{Layout, StepWindow, WindowShape};
 use crate::eval::base::params::SampleValue;
 use crate::eval::base::row::{ABSENT, Row};
+use crate::eval::base::vectors::{LANES, vectorized};
 use crate::eval::base::window::{HistogramWindow, OmittedWindow, Window, sample_count};
 use crate::eval::functions::change::ChangeFunction;
-use crate::eval::functions::extrapolate::PlainTiming;
+use crate::eval::functions::extrapolate::{Extrapolation, PlainTiming};
 use crate::eval::functions::histogram_change::InstantChange;
 
 /// The number of samples that are searched for a counter reset at once.
-const RESET_GROUP: usize = 64;
+const RESET_GROUP: usize = 256;
 
 /// The functions that have a faster implementation for floats.
 #[derive(Clone, Copy, Debug)]
@@ -57,10 +60,10 @@ impl Windows<'_> {
 
     fn count(&self, layout: &Layout) -> Result<(), EvalError> {
         // The results of a subquery are not read from storage.
-        let is_read = usize::from(!self.is_subquery);
+        let read_mask = if self.is_subquery { 0 } else { u32::MAX };
         let windows = layout.windows.iter();
         let counts =
-            windows.map(move |window| StepCount::of(window.len as usize, is_read * window.new as usize));
+            windows.map(move |window| StepCount::of(window.len as usize, (window.new & read_mask) as usize));
         self.evaluator.counts.borrow_mut().add_from(layout.steps.start, counts);
         self.evaluator.budget.check(layout.widest)
     }
@@ -110,20 +113,13 @@ impl Windows<'_> {
 
     /// Reduces each window to one value, several windows at a time.
     fn folds(&self, layout: &Layout, values: &[f64], fold: Fold) -> Result<Vec<f64>, EvalError> {
-        let mut results = Vec::with_capacity(layout.windows.len());
+        let mut results = vec![ABSENT; layout.windows.len()];
         let mut work = 0;
 
-        let (several, rest) = layout.windows.as_chunks::<LANES>();
-        for windows in several {
-            results.extend((fold.several)(windows.map(|window| &values[window.samples()])));
-            self.add_work(&mut work, LANES * layout.widest)?;
-        }
-        results.extend(rest.iter().map(|window| (fold.one)(&values[window.samples()])));
-
-        for (result, window) in results.iter_mut().zip(&layout.windows) {
-            if window.samples().is_empty() {
-                *result = ABSENT;
-            }
+        let per_check = LANES * (1 + WORK_BETWEEN_CHECKS / LANES / layout.widest.max(1));
+        for (windows, results) in layout.windows.chunks(per_check).zip(results.chunks_mut(per_check)) {
+            fold.of_each(windows, values, results);
+            self.add_work(&mut work, windows.len() * layout.widest)?;
         }
         Ok(results)
     }
@@ -174,13 +170,45 @@ impl Windows<'_> {
 fn usual_changes(layout: &Layout, from: usize, values: &[f64], results: &mut [f64]) -> usize {
     let windows = &layout.windows[from..][..results.len()];
     let extrapolations = &layout.extrapolations[from..][..results.len()];
-    for at in 0..results.len() {
-        let Some(usual) = extrapolations[at] else { continue };
-        let Some([first, .., last]) = values.get(windows[at].samples()) else { return at };
-        let Some(change) = usual.apply(*first, last - first) else { return at };
-        results[at] = change;
+    let mut at = 0;
+    while at < results.len() {
+        if let Some(usual) = extrapolations[at] {
+            if windows[at].repeats as usize >= 2 * LANES {
+                at += repeated_changes(usual, &windows[at..], values, &mut results[at..]);
+            }
+            let Some([first, .., last]) = values.get(windows[at].samples()) else { return at };
+            let Some(change) = usual.apply(*first, last - first) else { return at };
+            results[at] = change;
+        }
+        at += 1;
     }
     results.len()
+}
+
+/// Like [`usual_changes`] for the first window and its repetitions, but for the last of them. It may end sooner.
+#[inline(never)]
+fn repeated_changes(
+    usual: Extrapolation,
+    windows: &[StepWindow],
+    values: &[f64],
+    results: &mut [f64],
+) -> usize {
+    let samples = windows[0].samples();
+    let stride = windows[1].samples().start - samples.start;
+    let firsts = values.get(samples.start..).unwrap_or_default().chunks_exact(LANES * stride);
+    let lasts = values.get(samples.end - 1..).unwrap_or_default().chunks_exact(LANES * stride);
+    let groups = results[..windows[0].repeats as usize].as_chunks_mut::<LANES>().0;
+
+    let offsets: [usize; LANES] = from_fn(|lane| lane * stride);
+    let mut done = 0;
+    vectorized!(simd => for (results, (firsts, lasts)) in groups.iter_mut().zip(firsts.zip(lasts)) {
+        let firsts = f64x4::simd_from(simd, from_fn::<_, LANES, _>(|lane| firsts[offsets[lane]]));
+        let lasts = f64x4::simd_from(simd, from_fn::<_, LANES, _>(|lane| lasts[offsets[lane]]));
+        let Some(changes) = usual.apply_to_each(firsts, lasts - firsts) else { break };
+        *results = changes.into();
+        done += LANES;
+    });
+    done
 }
 
 /// The indexes of the samples that follow a counter reset. `None` if omitted samples may hide one.
@@ -201,7 +229,7 @@ fn resets(series: &SeriesColumns, change: ChangeFunction) -> Option<Vec<usize>> 
         // Most groups have no reset, and a scan without branches uses vector instructions.
         let end = values.len().min(start + RESET_GROUP);
         let pairs = values[start - 1..].iter().zip(&values[start..end]);
-        if pairs.fold(false, |any, (before, value)| any | (value < before)) {
+        if vectorized!(pairs.fold(false, |any, (before, value)| any | (value < before))) {
             resets.extend((start..end).filter(|at| values[*at] < values[at - 1] && is_adjacent(*at)));
         }
     }

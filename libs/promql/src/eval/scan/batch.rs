@@ -23,8 +23,9 @@ impl SeriesBatch {
         self.samples
     }
 
-    pub(super) fn is_full(&self, series_max: usize) -> bool {
-        self.len >= series_max || self.samples >= SAMPLES_MAX
+    /// Whether the batch is full after one more series with this many `samples`.
+    pub(super) fn is_filled_by(&self, samples: usize, series_max: usize) -> bool {
+        self.len + 1 >= series_max || self.samples + samples >= SAMPLES_MAX
     }
 
     /// Adds a series that counts as this many `samples`.

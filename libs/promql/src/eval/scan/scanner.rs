@@ -67,7 +67,7 @@ impl Scanner {
     /// If the query fails, exceeds a limit, or is cancelled.
     pub fn add(&mut self, series: &SeriesColumns, cancelled: IsCancelled<'_>) -> Result<(), EvalError> {
         let samples = series.weight();
-        if !self.observe(series, samples) {
+        if self.add_without_evaluating(series) || !self.observe(series, samples) {
             return Ok(());
         }
         if samples >= ALONE_SAMPLES_MIN {
@@ -75,10 +75,18 @@ impl Scanner {
         }
 
         self.batch.push(series, samples);
-        if self.batch.is_full(self.batch_series_max) {
-            self.flush(cancelled)?;
+        self.flush(cancelled)
+    }
+
+    /// Like [`Scanner::add`], unless that would evaluate anything. Returns whether it has added the series.
+    pub fn add_without_evaluating(&mut self, series: &SeriesColumns) -> bool {
+        let samples = series.weight();
+        let has_room =
+            samples < ALONE_SAMPLES_MIN && !self.batch.is_filled_by(samples, self.batch_series_max);
+        if has_room && self.observe(series, samples) {
+            self.batch.push(series, samples);
         }
-        Ok(())
+        has_room
     }
 
     /// Records a series. Returns false if the query will be planned again, so that evaluating it is useless.

@@ -64,7 +64,7 @@ impl Scan {
     pub fn decode(bytes: &[u8], expr: Expr, memory: MemoryPool) -> Option<Arc<Self>> {
         let EncodedScan { params, nodes, pipelines, scalars } =
             postcard::from_bytes(bytes.strip_prefix(&[VERSION])?).ok()?;
-        let tree = Arc::new(QueryTree::new(expr, &params));
+        let tree = Arc::new(QueryTree::new(Arc::new(expr), &params));
 
         let is_valid = |pipeline: &Pipeline| {
             pipeline.source.max(pipeline.stored).max(pipeline.outermost()) < nodes
