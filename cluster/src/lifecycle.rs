@@ -305,6 +305,7 @@ impl ClusterInner {
             peer_health: Arc::clone(&self.peer_health),
             services: self.node.services.clone(),
             recovery: self.participant(),
+            left: left.clone(),
         };
         let grpc = peer_service::serve(
             service,

@@ -74,8 +74,11 @@ pub(crate) struct PeerService {
     /// The services that handle requests and queries from other nodes.
     pub(crate) services: Services,
     pub(crate) recovery: RecoveryParticipant,
+    /// Set when this node stops serving.
+    pub(crate) left: watch::Receiver<bool>,
 }
 
+type ComparisonStream = BoxStream<'static, Result<peer::CompareReply, Status>>;
 type LabelsStream = BoxStream<'static, Result<peer::ShardLabels, Status>>;
 type FrameStream = BoxStream<'static, Result<peer::SelectFrame, Status>>;
 type PieceStream = BoxStream<'static, Result<peer::QueryPiece, Status>>;
@@ -83,10 +86,7 @@ type PieceStream = BoxStream<'static, Result<peer::QueryPiece, Status>>;
 impl PeerService {
     /// This node's replica, if the caller belongs to the same cluster.
     fn replica(&self, cluster: &[u8]) -> Result<Replica, Status> {
-        let replica = self.stage.borrow().serving().map(|serving| serving.handles.replica.clone());
-        let replica = replica.ok_or_else(not_joined)?;
-        check_cluster(cluster, &replica.placement)?;
-        Ok(replica)
+        replica_of(&self.stage, cluster)
     }
 
     /// Waits for this node to serve, if it is registering and holds no shard yet.
@@ -145,6 +145,13 @@ impl PeerService {
         }
         Ok(Some(handle.load()).filter(|placement| placement.fingerprint() != caller.fingerprint))
     }
+}
+
+fn replica_of(stage: &watch::Receiver<JoinStage>, cluster: &[u8]) -> Result<Replica, Status> {
+    let replica = stage.borrow().serving().map(|serving| serving.handles.replica.clone());
+    let replica = replica.ok_or_else(not_joined)?;
+    check_cluster(cluster, &replica.placement)?;
+    Ok(replica)
 }
 
 fn not_joined() -> Status {
@@ -233,6 +240,14 @@ async fn decode_read<T: Send + 'static>(
     tokio::task::spawn_blocking(decode).await.map_err(|e| Status::internal(e.to_string()))?.map_err(invalid)
 }
 
+async fn compare(replica: Replica, message: peer::CompareRequest) -> Result<peer::CompareReply, Status> {
+    let read = message.read.unwrap_or_default();
+    let is_costly = read.selection.as_ref().is_some_and(|selection| is_costly(&selection.matchers));
+    let request = decode_read(is_costly, move || comparison::request_from(&read, message.basis)).await?;
+    let reply = comparison::compare(replica, request).await.map_err(|e| Status::internal(e.to_string()))?;
+    Ok(comparison::reply_message(reply))
+}
+
 /// Reads shard after shard, no faster than the caller takes the frames, and stops when it is gone.
 fn send_series(
     replica: &Replica,
@@ -254,6 +269,7 @@ fn send_series(
 #[tonic::async_trait]
 impl Peer for PeerService {
     type SelectStream = FrameStream;
+    type ComparisonsStream = ComparisonStream;
     type LabelsStream = LabelsStream;
     type StreamShardStream = source::FrameStream;
     type QueryStream = PieceStream;
@@ -293,19 +309,27 @@ impl Peer for PeerService {
         Ok(Response::new(reply))
     }
 
-    async fn compare(
+    async fn comparisons(
         &self,
-        request: Request<peer::CompareRequest>,
-    ) -> Result<Response<peer::CompareReply>, Status> {
-        let message = request.into_inner();
-        let replica = self.replica(&message.cluster)?;
-        let is_costly = message.selection.as_ref().is_some_and(|selection| is_costly(&selection.matchers));
-        let request = decode_read(is_costly, move || comparison::request_from(message)).await?;
-
-        let position = replica.position();
-        let reply =
-            comparison::compare(replica, request).await.map_err(|e| Status::internal(e.to_string()))?;
-        Ok(wire::response_at(position, comparison::reply_message(&reply)))
+        request: Request<Streaming<peer::CompareRequest>>,
+    ) -> Result<Response<ComparisonStream>, Status> {
+        // The server waits for open streams before it stops.
+        let ended =
+            tokio::time::timeout(comparison::streams::SERVED_FOR, tasks::until_true(self.left.clone()));
+        let stage = self.stage.clone();
+        let span = Span::current();
+        let answer = move |message: Result<peer::CompareRequest, Status>| {
+            let request = message.and_then(|message| {
+                let cluster = message.read.as_ref().map_or(&[][..], |read| &read.cluster);
+                Ok((replica_of(&stage, cluster)?, message))
+            });
+            let comparing = async move {
+                let (replica, message) = request?;
+                compare(replica, message).await
+            };
+            comparing.instrument(span.clone())
+        };
+        Ok(Response::new(request.into_inner().take_until(ended).then(answer).boxed()))
     }
 
     async fn history(

@@ -11,6 +11,7 @@ use smart_default::SmartDefault;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::metrics::Metrics;
+use crate::reads::agreements::Agreements;
 use crate::reads::confirmation_cache::ConfirmationCache;
 use crate::reads::hedging::ReadLatency;
 use crate::reads::progress::Reach;
@@ -56,6 +57,7 @@ pub(crate) struct CoordinatorContext<P> {
     pub(crate) settings: CoordinatorSettings,
     pub(crate) metrics: Metrics,
     pub(crate) read_latency: ReadLatency,
+    pub(crate) agreements: Agreements,
     pub(crate) confirmations: ConfirmationCache,
     pub(crate) tenants: TenantCache,
     pub(crate) write_groups: WriteGroups,

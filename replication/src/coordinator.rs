@@ -15,6 +15,7 @@ use saturn_ring::{NodeId, ShardRecord, TenantConfigs};
 
 use crate::context::{CoordinatorContext, CoordinatorSettings};
 use crate::metrics::Metrics;
+use crate::reads::agreements::Agreements;
 use crate::reads::compare::{Freshness, PeerDigests, ShardAssignment, Subset};
 use crate::reads::confirmation_cache::ConfirmationCache;
 use crate::reads::hedging::ReadLatency;
@@ -57,6 +58,7 @@ impl<P: Peers> Coordinator<P> {
             settings,
             metrics,
             read_latency: ReadLatency::default(),
+            agreements: Agreements::default(),
             confirmations: ConfirmationCache::default(),
             tenants,
             write_groups: WriteGroups::default(),

@@ -43,10 +43,10 @@ pub use reads::locate::SeriesLocations;
 pub use reads::position::ReadPosition;
 pub use reads::progress::{RESTARTS_MAX, Reach, ReadProgress, ReplicaCall};
 pub use requests::{
-    AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, CompareReply, CompareRequest,
-    FencedBatch, LabelItems, LabelsQuery, LabelsRequest, LabelsResponse, OverLimit, PeerError,
-    PositionRecorder, ReplicaChanges, ReplicaPosition, Replies, ReplyBatcher, SelectRequest, ShardRejection,
-    ShardReply, Unstored,
+    AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, CompareBasis, CompareReply,
+    CompareRequest, FencedBatch, LabelItems, LabelsQuery, LabelsRequest, LabelsResponse, OverLimit,
+    PeerError, PositionRecorder, ReplicaChanges, ReplicaPosition, Replies, ReplyBatcher, SelectRequest,
+    ShardRejection, ShardReply, Unstored,
 };
 pub use tenants::Tenant;
 pub use types::{

@@ -41,12 +41,11 @@ pub trait Peers: Send + Sync + 'static {
         positions: &PositionRecorder,
     ) -> impl Future<Output = Result<(), PeerError>> + Send;
 
-    /// Compares shards with another replica. Its position goes to `positions`.
+    /// Compares shards with another replica.
     fn compare(
         &self,
         to: &NodeId,
-        request: CompareRequest,
-        positions: &PositionRecorder,
+        request: &CompareRequest,
     ) -> impl Future<Output = Result<CompareReply, PeerError>> + Send;
 
     /// Counts the series of some shards.

@@ -1,5 +1,6 @@
 //! The read path: queries a quorum of replicas, compares their data, and merges it into one result.
 
+pub(crate) mod agreements;
 pub(crate) mod budget;
 pub(crate) mod compare;
 pub(crate) mod confirm;

@@ -123,23 +123,35 @@ pub struct LabelsRequest {
 /// A request to compare the selected samples of many shards, for one replica.
 #[derive(Clone, Debug)]
 pub struct CompareRequest {
-    /// The matchers and the time range.
-    pub selection: Selection,
-    /// Each shard with the epoch of its record, as the sender knows it.
-    pub shards: Vec<(ShardId, Epoch)>,
-    /// See [`SelectRequest::members_version`].
-    pub members_version: u64,
-    /// The sender's hashes, summed over these shards.
-    pub hashes: ShardHashes,
+    /// Digests or a listing. The replica reads only the time range in which its samples may differ.
+    pub read: LabelsRequest,
+    /// How the replica finds that range.
+    pub basis: CompareBasis,
+}
+
+/// What a [`CompareRequest`] says about the sender's samples.
+#[derive(Clone, Debug)]
+pub enum CompareBasis {
+    /// Its hashes, summed over the shards.
+    Sums(ShardHashes),
+    /// The result of an earlier comparison of sums, without what the sender has changed since.
+    Agreement {
+        /// The samples before this timestamp were the same.
+        before_ms: i64,
+        /// The position of the called replica at that time.
+        position: ReplicaPosition,
+    },
 }
 
 /// The response to a [`CompareRequest`]. A shard in neither list has no selected samples from `from_ms` on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CompareReply {
+    /// The replica's position before the comparison.
+    pub position: ReplicaPosition,
     /// The samples before this timestamp are the same as the sender's.
     pub from_ms: i64,
-    /// The digests of the later samples, by shard and series.
-    pub digests: Vec<(ShardId, Vec<(Fingerprint, u64)>)>,
+    /// The results of reading the later samples.
+    pub found: Vec<(ShardId, LabelsResponse)>,
     /// The shards about which the reply says nothing.
     pub undecided: Vec<ShardId>,
 }

@@ -27,6 +27,7 @@ use crate::membership::durability::DurablePositions;
 use crate::membership::gossip::GossipView;
 use crate::membership::peer_health::{HEARTBEAT_EVERY, PeerHealth};
 use crate::peers::appends::references::SeriesReferences;
+use crate::peers::comparison::streams::ComparisonStreams;
 use crate::peers::replica::Replica;
 use crate::peers::rpc_auth::{ClusterToken, RpcClient};
 use crate::peers::tls::{self, NodeTls};
@@ -69,6 +70,7 @@ pub(crate) struct Connections {
     control_runtime: Handle,
     query_runtime: Handle,
     channels: Mutex<HashMap<(SocketAddr, ConnectionKind), Channel>>,
+    comparisons: ComparisonStreams,
 }
 
 impl Connections {
@@ -80,7 +82,14 @@ impl Connections {
         control_runtime: Handle,
         query_runtime: Handle,
     ) -> Self {
-        Self { token, tls, control_runtime, query_runtime, channels: Mutex::new(HashMap::new()) }
+        Self {
+            token,
+            tls,
+            control_runtime,
+            query_runtime,
+            channels: Mutex::default(),
+            comparisons: ComparisonStreams::default(),
+        }
     }
 
     /// A client for requests that read.
@@ -256,17 +265,11 @@ impl Peers for NodePeers {
         Ok(())
     }
 
-    async fn compare(
-        &self,
-        to: &NodeId,
-        request: CompareRequest,
-        positions: &PositionRecorder,
-    ) -> Result<CompareReply, PeerError> {
-        let mut client = self.client(to, ConnectionKind::Read)?;
-        let message = comparison::request_message(self.cluster_bytes(), request);
-        let response = client.compare(message).await.map_err(|e| wire::peer_error(&e))?;
-        wire::position_of(&response).into_iter().for_each(|position| positions.record(to, position));
-        comparison::reply_from(response.get_ref()).map_err(|e| wire::invalid_response(&e))
+    async fn compare(&self, to: &NodeId, request: &CompareRequest) -> Result<CompareReply, PeerError> {
+        let client = self.client(to, ConnectionKind::Read)?;
+        let message = || comparison::request_message(self.cluster_bytes(), request);
+        let reply = self.connections.comparisons.call(to, client, message).await;
+        comparison::reply_from(&request.read, reply.map_err(|e| wire::peer_error(&e))?)
     }
 
     async fn cardinality(

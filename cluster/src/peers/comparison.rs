@@ -1,9 +1,15 @@
-//! The comparison of many shards by the sum of their checksums: its messages, and the replica's side.
+//! The comparison of many shards in one call: its messages, and the replica's side.
+
+pub(crate) mod streams;
 
 use bytes::Bytes;
-use saturn_model::{Fingerprint, Selection, ShardHashes, ShardId, TimestampMs, WireError};
+use saturn_model::{Selection, ShardHashes, ShardId, TimestampMs, WireError};
+use saturn_proto::peer::compare_request::{Agreement, Basis};
 use saturn_proto::{convert, peer};
-use saturn_replication::{CompareReply, CompareRequest};
+use saturn_replication::{
+    CompareBasis, CompareReply, CompareRequest, LabelItems, LabelsQuery, LabelsRequest, LabelsResponse,
+    PeerError, ShardReply,
+};
 use saturn_storage::{Engine, ReadLimits, inline};
 
 use crate::peers::replica::Replica;
@@ -14,114 +20,151 @@ use crate::runtime::tasks;
 const DIFFERING_MS_MAX: i64 = 5 * 60_000;
 /// More series are left to a request that reads on several threads and streams its response.
 const DIGESTS_MAX: usize = 2000;
+/// The digests of more series take longer than a comparison of sums, which may make them unnecessary.
+const DIGESTS_WITHOUT_SUMS_MAX: u64 = 300;
 
-/// Compares the local samples with the sums of another replica.
+/// Finds the timestamp from which the local samples may differ from the caller's, and reads the later ones.
 pub(crate) async fn compare(
     replica: Replica,
     request: CompareRequest,
 ) -> Result<CompareReply, tokio::task::JoinError> {
-    let CompareRequest { selection, shards, members_version, hashes } = request;
+    let CompareRequest { read, basis } = request;
+    let LabelsRequest { selection, shards, members_version, .. } = &read;
     let ids = Vec::from_iter(shards.iter().map(|(shard, _)| *shard));
-    let admitted = replica.admits_all(&shards, &selection, members_version);
+    let position = replica.position();
+    let unsettled = |undecided| CompareReply { position, from_ms: i64::MIN, found: Vec::new(), undecided };
+    if !replica.admits_all(shards, selection, *members_version) {
+        return Ok(unsettled(ids));
+    }
 
-    let same_before = replica.engine.all_same_before(&ids, (selection.start, selection.end), &hashes);
-    let from_ms = same_before.map_or(i64::MIN, |same| same.0);
-    let mut reply = CompareReply { from_ms, digests: Vec::new(), undecided: Vec::new() };
-    if admitted && from_ms <= selection.end.0 {
+    let from_ms = match &basis {
+        CompareBasis::Sums(hashes) => {
+            let same = replica.engine.all_same_before(&ids, (selection.start, selection.end), hashes);
+            same.map_or(i64::MIN, |same| same.0)
+        }
+        CompareBasis::Agreement { before_ms, position } => {
+            let changes = replica.changes(std::slice::from_ref(&selection.tenant), Some(*position));
+            changes.from.0.min(*before_ms)
+        }
+    };
+
+    let mut reply = CompareReply { position, from_ms, found: Vec::new(), undecided: Vec::new() };
+    if from_ms <= selection.end.0 {
         let rest = Selection { start: selection.start.max(TimestampMs(from_ms)), ..selection.clone() };
-        let (engine, ids) = (replica.engine.clone(), ids.clone());
-        let decide = move || decide_rest(&engine, &ids, &rest, from_ms);
-        reply = match inline::attempt(&decide) {
-            Some(reply) => reply,
-            None => tasks::read_blocking(decide).await?,
+        let open = CompareReply { undecided: ids.clone(), ..reply };
+        reply = if let LabelsQuery::Digests(_) = read.query {
+            let has_sums = matches!(basis, CompareBasis::Sums(_));
+            let series_max = if has_sums { u64::MAX } else { DIGESTS_WITHOUT_SUMS_MAX };
+            let engine = replica.engine.clone();
+            let decide = move || with_digests(open.clone(), &engine, &rest, series_max);
+            match inline::attempt(&decide) {
+                Some(reply) => reply,
+                None => tasks::read_blocking(decide).await?,
+            }
+        } else {
+            with_listing(open, &replica, &LabelsRequest { selection: rest, ..read.clone() })
         };
     }
 
     // A shard may have left this node during the comparison.
-    if !admitted || !replica.admits_all(&shards, &selection, members_version) {
-        reply = CompareReply { from_ms, digests: Vec::new(), undecided: ids };
-    }
-    Ok(reply)
+    Ok(if replica.admits_all(shards, selection, *members_version) { reply } else { unsettled(ids) })
 }
 
-/// Decides the shards without selected series, and others by the digests of their series, up to a limit. Blocks.
-fn decide_rest(engine: &Engine, shards: &[ShardId], rest: &Selection, from_ms: i64) -> CompareReply {
-    let mut reply = CompareReply { from_ms, digests: Vec::new(), undecided: shards.to_vec() };
-    let Ok(found) = engine.search(shards, rest) else { return reply };
+/// Decides the shards without selected series. If at most `series_max` are selected, decides others by the digests of their
+/// series, up to a limit. Blocks.
+fn with_digests(mut reply: CompareReply, engine: &Engine, rest: &Selection, series_max: u64) -> CompareReply {
+    let Ok(found) = engine.search(&reply.undecided, rest) else { return reply };
     reply.undecided.retain(|shard| found.has_shard(*shard));
+    if found.count() > series_max || rest.end.0.saturating_sub(rest.start.0) > DIFFERING_MS_MAX {
+        return reply;
+    }
 
-    let is_short = rest.end.0.saturating_sub(rest.start.0) <= DIFFERING_MS_MAX;
     let mut reader =
         engine.reader(rest, Some(&[]), ReadLimits { series_max: DIGESTS_MAX, bytes_max: u64::MAX });
     let mut count = 0;
-    while let Some(shard) = reply.undecided.last().copied().filter(|_| is_short && count < DIGESTS_MAX)
-        && let Ok(digests) = reader.digests(&found, shard)
+    while let Some(shard) = reply.undecided.last().copied().filter(|_| count < DIGESTS_MAX)
+        && let Ok(series) = reader.digests(&found, shard)
     {
         reply.undecided.pop();
-        count += digests.len();
-        if !digests.is_empty() {
-            reply.digests.push((shard, digests));
+        count += series.len();
+        if !series.is_empty() {
+            let items = LabelItems::Digests { from_ms: reply.from_ms, series };
+            reply.found.push((shard, LabelsResponse { items, truncated: false }));
         }
     }
     reply
 }
 
-pub(crate) fn request_message(cluster: Bytes, request: CompareRequest) -> peer::CompareRequest {
-    let ShardHashes { windows, tail_sums, recent_sums } = request.hashes;
-    peer::CompareRequest {
-        cluster,
-        selection: Some(convert::selection_to_message(&request.selection)),
-        shards: request.shards.iter().map(|(shard, _)| shard.0.into()).collect(),
-        epochs: request.shards.iter().map(|(_, epoch)| epoch.0).collect(),
-        members: request.members_version,
-        sums: Some(peer::Known { shard: 0, windows, tail: tail_sums, lately: recent_sums }),
+/// Decides the shards by a listing, if that is small enough to run inline.
+fn with_listing(mut reply: CompareReply, replica: &Replica, rest: &LabelsRequest) -> CompareReply {
+    let Some(listed) = replica.labels_inline(rest) else { return reply };
+    reply.undecided.clear();
+    for ShardReply { shard, result } in listed {
+        match result {
+            Ok(response) if response.footprint().bytes == 0 && !response.truncated => {}
+            Ok(response) => reply.found.push((shard, response)),
+            Err(_) => reply.undecided.push(shard),
+        }
     }
+    reply
 }
 
-pub(crate) fn request_from(message: peer::CompareRequest) -> Result<CompareRequest, WireError> {
-    if message.shards.len() != message.epochs.len() {
-        return Err(WireError::Invalid("each shard needs one epoch".into()));
-    }
-    let shard = |(shard, epoch)| Ok((convert::shard_from_number(shard)?, saturn_ring::Epoch(epoch)));
-    let sums = message.sums.unwrap_or_default();
-
-    Ok(CompareRequest {
-        selection: wire::selection_from(message.selection.as_ref())?,
-        shards: message
-            .shards
-            .into_iter()
-            .zip(message.epochs)
-            .map(shard)
-            .collect::<Result<_, WireError>>()?,
-        members_version: message.members,
-        hashes: ShardHashes { windows: sums.windows, tail_sums: sums.tail, recent_sums: sums.lately },
-    })
-}
-
-pub(crate) fn reply_message(reply: &CompareReply) -> peer::CompareReply {
-    let digests = |(shard, series): &(ShardId, Vec<(Fingerprint, u64)>)| peer::compare_reply::Shard {
-        shard: shard.0.into(),
-        digests: wire::digests_to_bytes(series),
+pub(crate) fn request_message(cluster: Bytes, request: &CompareRequest) -> peer::CompareRequest {
+    let basis = match request.basis.clone() {
+        CompareBasis::Sums(ShardHashes { windows, tail_sums, recent_sums }) => {
+            Basis::Sums(peer::Known { shard: 0, windows, tail: tail_sums, lately: recent_sums })
+        }
+        CompareBasis::Agreement { before_ms, position } => {
+            Basis::Agreement(Agreement { before_ms, position: Some(wire::position(position)) })
+        }
     };
+    peer::CompareRequest { read: Some(wire::labels_request(cluster, &request.read)), basis: Some(basis) }
+}
+
+pub(crate) fn request_from(
+    read: &peer::LabelsRequest,
+    basis: Option<Basis>,
+) -> Result<CompareRequest, WireError> {
+    let basis = match basis {
+        Some(Basis::Sums(peer::Known { windows, tail, lately, .. })) => {
+            CompareBasis::Sums(ShardHashes { windows, tail_sums: tail, recent_sums: lately })
+        }
+        Some(Basis::Agreement(Agreement { before_ms, position: Some(position) })) => {
+            CompareBasis::Agreement { before_ms, position: wire::position_from(position) }
+        }
+        _ => return Err(WireError::Invalid("a comparison needs sums or an agreement".into())),
+    };
+    Ok(CompareRequest { read: wire::labels_request_from(read)?, basis })
+}
+
+pub(crate) fn reply_message(reply: CompareReply) -> peer::CompareReply {
+    let found = |(shard, response)| wire::shard_labels_message(ShardReply { shard, result: Ok(response) });
     peer::CompareReply {
+        position: Some(wire::position(reply.position)),
         from_ms: reply.from_ms,
-        shards: reply.digests.iter().map(digests).collect(),
+        found: reply.found.into_iter().map(found).collect(),
         undecided: reply.undecided.iter().map(|shard| shard.0.into()).collect(),
     }
 }
 
-pub(crate) fn reply_from(message: &peer::CompareReply) -> Result<CompareReply, WireError> {
-    let digests = |shard: &peer::compare_reply::Shard| {
-        Ok((convert::shard_from_number(shard.shard)?, wire::digests_from_bytes(&shard.digests)?))
-    };
-    Ok(CompareReply {
+pub(crate) fn reply_from(
+    read: &LabelsRequest,
+    message: peer::CompareReply,
+) -> Result<CompareReply, PeerError> {
+    let undecided: Result<Vec<ShardId>, _> =
+        message.undecided.into_iter().map(convert::shard_from_number).collect();
+    let mut reply = CompareReply {
+        position: wire::position_from(message.position.unwrap_or_default()),
         from_ms: message.from_ms,
-        digests: message.shards.iter().map(digests).collect::<Result<_, WireError>>()?,
-        undecided: message
-            .undecided
-            .iter()
-            .copied()
-            .map(convert::shard_from_number)
-            .collect::<Result<_, _>>()?,
-    })
+        found: Vec::new(),
+        undecided: undecided.map_err(|error| wire::invalid_response(&error))?,
+    };
+    for labels in message.found {
+        let ShardReply { shard, result } = wire::shard_labels(read, labels)?;
+        match result {
+            Ok(response) => reply.found.push((shard, response)),
+            Err(_) => reply.undecided.push(shard),
+        }
+    }
+    Ok(reply)
 }

@@ -126,6 +126,12 @@ pub fn begin(name: &str) -> Span {
     tracing::info_span!(REQUEST, otel.name = name, otel.kind = "server", status = tracing::field::Empty)
 }
 
+/// Whether the current request is traced.
+pub(crate) fn is_traced() -> bool {
+    // The registry also has the spans that no layer records.
+    Span::current().context().span().span_context().is_valid()
+}
+
 /// Adds the current trace context to the headers of a call, if the request is traced.
 pub(crate) fn inject_context(headers: &mut HeaderMap) {
     let span = Span::current();

@@ -502,7 +502,7 @@ fn labels_message(shard: peer::ShardLabels, items: LabelItems, truncated: bool) 
     }
 }
 
-pub(crate) fn digests_to_bytes(series: &[(Fingerprint, u64)]) -> Bytes {
+fn digests_to_bytes(series: &[(Fingerprint, u64)]) -> Bytes {
     let mut bytes = Vec::with_capacity(series.len() * DIGEST_BYTES);
     for (series, digest) in series {
         bytes.extend_from_slice(&series.to_bytes());
@@ -511,7 +511,7 @@ pub(crate) fn digests_to_bytes(series: &[(Fingerprint, u64)]) -> Bytes {
     bytes.into()
 }
 
-pub(crate) fn digests_from_bytes(bytes: &[u8]) -> Result<Vec<(Fingerprint, u64)>, WireError> {
+fn digests_from_bytes(bytes: &[u8]) -> Result<Vec<(Fingerprint, u64)>, WireError> {
     let (digests, []) = bytes.as_chunks::<DIGEST_BYTES>() else {
         return Err(WireError::Invalid("truncated digests".into()));
     };
@@ -532,7 +532,7 @@ pub(crate) fn shards_labels(
     [labels].into_iter().chain(others).map(|labels| shard_labels(request, labels)).collect()
 }
 
-fn shard_labels(
+pub(crate) fn shard_labels(
     request: &LabelsRequest,
     mut labels: peer::ShardLabels,
 ) -> Result<ShardReply<LabelsResponse>, PeerError> {

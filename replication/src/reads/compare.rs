@@ -392,7 +392,10 @@ pub(crate) async fn peer_digests<P: Peers>(
     // A replica that is slow in the first step is hedged at once in the second.
     let started = Instant::now();
     let all = found.len() + shards.len();
-    for compared in summed::compare(core, selection, shards.iter().copied(), position).await {
+    let partners = summed::by_partner(core, selection, shards.iter().copied());
+    let query = LabelsQuery::Digests(BTreeMap::new());
+    for compared in summed::compare(core, partners, selection, &query, series_max).await {
+        position.inspect(|position| position.add_node(compared.node.clone(), Some(compared.reply.position)));
         let is_unread = compared.reply.from_ms > selection.end.0;
         let decided = decided_shards(compared);
         core.metrics.unread_shards.inc_by(if is_unread { decided.len() as u64 } else { 0 });
@@ -419,17 +422,14 @@ pub(crate) async fn peer_digests<P: Peers>(
     Ok(is_whole.then_some(found))
 }
 
-fn decided_shards(SummedComparison { node, shards, reply }: SummedComparison) -> Vec<PeerDigests> {
-    let undecided = BTreeSet::from_iter(reply.undecided);
-    let mut digests = BTreeMap::from_iter(reply.digests);
-
-    let decided = shards.into_iter().filter(|(shard, _)| !undecided.contains(shard)).map(|(shard, epoch)| {
+fn decided_shards(SummedComparison { node, decided, reply }: SummedComparison) -> Vec<PeerDigests> {
+    let mut responses = BTreeMap::from_iter(reply.found);
+    let decided = decided.into_iter().map(|(shard, epoch)| {
         let mut found = PeerDigests::new(shard, epoch);
-        if let Some(series) = digests.remove(&shard) {
-            found.replicas.push((
-                node.clone(),
-                Digests { from_ms: reply.from_ms, series: series.into_iter().collect() },
-            ));
+        if let Some(LabelItems::Digests { from_ms, series }) =
+            responses.remove(&shard).map(|response| response.items)
+        {
+            found.replicas.push((node.clone(), Digests { from_ms, series: series.into_iter().collect() }));
         }
         found
     });

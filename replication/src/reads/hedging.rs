@@ -30,11 +30,11 @@ impl ReadLatency {
     /// at most `at_most`.
     pub(crate) fn hedge_after(&self, at_most: Duration) -> Duration {
         let mut times: Vec<Duration> = self.0.lock().iter().copied().collect();
-        times.sort_unstable();
         if times.len() < LATENCIES_MIN {
             return at_most;
         }
-        let slow = times[times.len() - 1 - times.len() / 50];
+        let rank = times.len() - 1 - times.len() / 50;
+        let slow = *times.select_nth_unstable(rank).1;
         (2 * slow).clamp(HEDGE_MIN.min(at_most), at_most)
     }
 }

@@ -1,11 +1,13 @@
 //! Quorum reads that return no samples: label names and values, series, exemplars and metadata.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use saturn_model::{LimitedList, Selection, ShardId};
+use saturn_ring::Epoch;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -13,6 +15,7 @@ use crate::context::CoordinatorContext;
 use crate::reads::position::recorder_of;
 use crate::reads::progress::{ReplicaCall, rotation_of};
 use crate::reads::scatter_gather::{ChargeFn, QuorumRead, REPLIES_WAITING_MAX, Round, finish, gather};
+use crate::reads::summed;
 use crate::{
     LabelItems, LabelsQuery, LabelsRequest, LabelsResponse, ListBounds, Peers, ReadError, ReadResult,
     ShardReply,
@@ -66,8 +69,12 @@ async fn gather_labels<P: Peers, R: Send + 'static>(
     merge: fn(Vec<LabelsResponse>) -> R,
 ) -> Result<ReadResult<R>, ReadError> {
     let (tenant, members_version) = core.tenant(&selection.tenant);
-    let (shards, rotation) = (tenant.read_shards.ids().into_iter().collect(), rotation_of(selection));
+    let shards = BTreeSet::from_iter(tenant.read_shards.ids());
+    let rotation = rotation_of(selection);
     let times = selection.times();
+    let started = Instant::now();
+    let Settled { shards: own, mut responses } = settle(core, selection, &shards, &query, limit).await;
+
     let (peers, selection) = (Arc::clone(&core.peers), selection.clone());
     let call = move |ReplicaCall { node, shards }, _, replies: mpsc::Sender<_>| {
         let peers = Arc::clone(&peers);
@@ -82,6 +89,7 @@ async fn gather_labels<P: Peers, R: Send + 'static>(
         keep(response);
         Ok(())
     });
+    responses.iter_mut().try_for_each(&charge)?;
     let mut query = QuorumRead {
         call: Arc::new(call),
         charge: Some(charge),
@@ -93,8 +101,9 @@ async fn gather_labels<P: Peers, R: Send + 'static>(
         local: None,
         position: None,
     };
-    let started = Instant::now();
-    let mut responses = read_alone(core, &mut query, started).await?;
+    if !own.is_empty() {
+        responses.extend(read_locally(core, &mut query, own, started).await?);
+    }
     let mut missing = Vec::new();
     if !query.shards.is_empty() {
         let (more, without_quorum) = Box::pin(gather(core, &query, started)).await?;
@@ -105,20 +114,55 @@ async fn gather_labels<P: Peers, R: Send + 'static>(
     finish(core, started, missing, (items, move || merge(responses))).await
 }
 
-/// If no shard has another replica, reads them without tracking a quorum for each, and removes those that have responded
-/// from the query.
-async fn read_alone<P: Peers>(
+/// The shards of a read for which only the local replica remains to be read.
+#[derive(Default)]
+struct Settled {
+    shards: Vec<(ShardId, Epoch)>,
+    /// What other replicas have contributed for them.
+    responses: Vec<LabelsResponse>,
+}
+
+/// If this node has all shards of a read, completes their quorums with one call to each partner.
+async fn settle<P: Peers>(
     core: &CoordinatorContext<P>,
-    query: &mut QuorumRead<'_, LabelsResponse>,
-    started: Instant,
-) -> Result<Vec<LabelsResponse>, ReadError> {
+    selection: &Selection,
+    shards: &BTreeSet<ShardId>,
+    query: &LabelsQuery,
+    limit: usize,
+) -> Settled {
     let placement = core.placement.load();
+    let times = selection.times();
     let only_here = |shard: &ShardId| {
         let record = placement.record(*shard)?;
-        record.is_only_reader(&core.me, &query.times).then_some((*shard, record.epoch))
+        record.is_only_reader(&core.me, &times).then_some((*shard, record.epoch))
     };
-    let Some(shards) = query.shards.iter().map(only_here).collect() else { return Ok(Vec::new()) };
+    if let Some(shards) = shards.iter().map(only_here).collect() {
+        return Settled { shards, responses: Vec::new() };
+    }
 
+    // Checksums cover neither exemplars nor metadata.
+    let mut settled = Settled::default();
+    if !matches!(query, LabelsQuery::Names | LabelsQuery::ValuesOf(_) | LabelsQuery::Series) {
+        return settled;
+    }
+
+    let partners = summed::by_partner(core, selection, shards.iter().copied());
+    if partners.values().map(Vec::len).sum::<usize>() == shards.len() {
+        for compared in summed::compare(core, partners, selection, query, limit).await {
+            settled.shards.extend(compared.decided);
+            settled.responses.extend(compared.reply.found.into_iter().map(|(_, response)| response));
+        }
+    }
+    settled
+}
+
+/// Reads local shards without tracking a quorum for each, and removes those that have responded from the query.
+async fn read_locally<P: Peers>(
+    core: &CoordinatorContext<P>,
+    query: &mut QuorumRead<'_, LabelsResponse>,
+    shards: Vec<(ShardId, Epoch)>,
+    started: Instant,
+) -> Result<Vec<LabelsResponse>, ReadError> {
     core.metrics.read_calls.inc();
     let (replies, mut arriving) = mpsc::channel(REPLIES_WAITING_MAX);
     let calling = (query.call)(ReplicaCall { node: core.me.clone(), shards }, Round::First, replies);

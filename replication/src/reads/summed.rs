@@ -1,4 +1,5 @@
-//! Compares all shards of a read with another replica in one step, by the sum of their checksums.
+//! Compares all shards of a read with another replica in one step: by the sum of their checksums, or by the result of an
+//! earlier such comparison (`agreements.rs`).
 //!
 //! Replicas mostly agree, except on samples in flight. The reply then settles all shards at once. Those that it does not
 //! settle are compared one by one (`compare.rs`).
@@ -12,64 +13,110 @@ use tokio::time::Instant;
 use tracing::Instrument as _;
 
 use crate::context::CoordinatorContext;
-use crate::reads::position::{ReadPosition, recorder_of};
+use crate::reads::agreements::Agreement;
 use crate::reads::progress::PreferenceOrders;
-use crate::{CompareReply, CompareRequest, Peers};
+use crate::{CompareBasis, CompareReply, CompareRequest, LabelsQuery, LabelsRequest, Peers};
 
 /// For fewer shards, a second step would cost more than the first saves.
 const SHARDS_MIN: usize = 4;
 
+/// Local shards, by the replica that completes their quorum.
+pub(super) type Partners = BTreeMap<NodeId, Vec<(ShardId, Epoch)>>;
+
 /// A replica's reply for the shards in which it forms a quorum with this node.
 pub(super) struct SummedComparison {
     pub(super) node: NodeId,
-    pub(super) shards: Vec<(ShardId, Epoch)>,
+    /// The shards that the reply has settled.
+    pub(super) decided: Vec<(ShardId, Epoch)>,
     pub(super) reply: CompareReply,
 }
 
-/// Compares local shards. The result omits replicas that fail, or that respond after the hedging delay.
+/// Compares local shards, and runs `query` on the partners for the samples that may differ. The result omits replicas
+/// that fail, or that respond after the hedging delay.
 pub(super) async fn compare<P: Peers>(
     core: &CoordinatorContext<P>,
+    partners: Partners,
     selection: &Selection,
-    shards: impl Iterator<Item = ShardId>,
-    position: Option<&ReadPosition>,
+    query: &LabelsQuery,
+    limit: usize,
 ) -> Vec<SummedComparison> {
     let (_, members_version) = core.tenant(&selection.tenant);
-    let positions = recorder_of(position);
     let timeout = core.read_latency.hedge_after(core.settings.hedge_delay);
 
-    let calls = by_partner(core, selection, shards).into_iter().map(async |(node, shards)| {
-        let ids = Vec::from_iter(shards.iter().map(|(shard, _)| *shard));
-        let hashes = core.peers.local_summed_hashes(&ids, selection);
-        let request =
-            CompareRequest { selection: selection.clone(), shards: shards.clone(), members_version, hashes };
-
-        core.metrics.read_calls.inc();
+    let calls = partners.into_iter().map(async |(node, shards)| {
         let span = tracing::info_span!("ask", %node, shards = shards.len());
-        let calling = core.peers.compare(&node, request, &positions).instrument(span);
-        let started = Instant::now();
-        let reply = tokio::time::timeout(timeout, calling).await.ok()?.ok()?;
-        core.read_latency.observe(started.elapsed());
-        Some(SummedComparison { node, shards, reply })
+        let read = LabelsRequest {
+            selection: selection.clone(),
+            query: query.clone(),
+            shards,
+            members_version,
+            limit,
+        };
+        tokio::time::timeout(timeout, compare_with(core, node, read).instrument(span)).await.ok()?
     });
-    let compared = Vec::from_iter(join_all(calls).await.into_iter().flatten());
+    join_all(calls).await.into_iter().flatten().collect()
+}
 
-    if let Some(position) = position {
-        position.record_nodes(compared.iter().map(|compared| compared.node.clone()));
+async fn compare_with<P: Peers>(
+    core: &CoordinatorContext<P>,
+    node: NodeId,
+    mut read: LabelsRequest,
+) -> Option<SummedComparison> {
+    let known = core.agreements.get(&node, &read.shards);
+    let since = known.as_ref().map(|known| known.own_position);
+    let own = core.peers.changes(&core.me, std::slice::from_ref(&read.selection.tenant), since).await.ok()?;
+
+    if let Some(basis) = known.and_then(|known| known.basis(&read.selection, own.from.0)) {
+        let request = CompareRequest { read, basis };
+        let reply = call(core, &node, &request).await?;
+        if reply.undecided.is_empty() {
+            return Some(SummedComparison { node, decided: request.read.shards, reply });
+        }
+        read = request.read;
     }
-    compared
+
+    let at = Instant::now();
+    let ids = Vec::from_iter(read.shards.iter().map(|(shard, _)| *shard));
+    let basis = CompareBasis::Sums(core.peers.local_summed_hashes(&ids, &read.selection));
+    let request = CompareRequest { read, basis };
+    let reply = call(core, &node, &request).await?;
+
+    let LabelsRequest { selection, mut shards, .. } = request.read;
+    let agreement = Agreement {
+        at,
+        shards: shards.clone(),
+        times: selection.start.0..reply.from_ms,
+        own_position: own.now,
+        partner_position: reply.position,
+    };
+    core.agreements.put(node.clone(), agreement);
+    shards.retain(|(shard, _)| !reply.undecided.contains(shard));
+    Some(SummedComparison { node, decided: shards, reply })
+}
+
+async fn call<P: Peers>(
+    core: &CoordinatorContext<P>,
+    node: &NodeId,
+    request: &CompareRequest,
+) -> Option<CompareReply> {
+    core.metrics.read_calls.inc();
+    let started = Instant::now();
+    let reply = core.peers.compare(node, request).await.ok()?;
+    core.read_latency.observe(started.elapsed());
+    Some(reply)
 }
 
 /// Groups shards by the replica that completes their quorum with this node, if one suffices.
-fn by_partner<P: Peers>(
+pub(super) fn by_partner<P: Peers>(
     core: &CoordinatorContext<P>,
     selection: &Selection,
     shards: impl Iterator<Item = ShardId>,
-) -> BTreeMap<NodeId, Vec<(ShardId, Epoch)>> {
+) -> Partners {
     let placement = core.placement.load();
     let times = selection.times();
     let mut orders = PreferenceOrders::new((&core.me, 0), &times, |node| core.reach(node));
 
-    let mut groups: BTreeMap<NodeId, Vec<(ShardId, Epoch)>> = BTreeMap::new();
+    let mut groups = Partners::new();
     for shard in shards {
         let Some(record) = placement.record(shard) else { continue };
         let order = orders.of(record);

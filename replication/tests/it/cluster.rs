@@ -13,10 +13,10 @@ use saturn_model::{
     ShardId, TenantId, TimestampMs,
 };
 use saturn_replication::{
-    AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, CompareReply, CompareRequest,
-    Coordinator, CoordinatorSettings, LabelItems, LabelSource, LabelsQuery, LabelsRequest, LabelsResponse,
-    OverLimit, PeerError, Peers, PlacementHandle, PositionRecorder, ReplicaChanges, ReplicaPosition, Replies,
-    SelectRequest, SelectSink, ShardRejection, ShardReply, ShardWrite, Unstored,
+    AppendRequest, BatchReply, CardinalityReply, CardinalityRequest, CompareBasis, CompareReply,
+    CompareRequest, Coordinator, CoordinatorSettings, LabelItems, LabelSource, LabelsQuery, LabelsRequest,
+    LabelsResponse, OverLimit, PeerError, Peers, PlacementHandle, PositionRecorder, ReplicaChanges,
+    ReplicaPosition, Replies, SelectRequest, SelectSink, ShardRejection, ShardReply, ShardWrite, Unstored,
 };
 use saturn_ring::{
     AccessKind, ClusterId, Epoch, FenceDecision, Generation, NodeId, Placement, PlacementMember, ShardRecord,
@@ -57,6 +57,10 @@ pub(crate) struct Replica {
     pub(crate) knows_windows: bool,
     /// The shards that a comparison of sums decides. With none, the call fails.
     pub(crate) decided_shards: Range<u16>,
+    /// The timestamp before which its sums equal those of the caller.
+    pub(crate) same_before: i64,
+    /// Number of comparisons of sums received.
+    pub(crate) summed_comparisons: u32,
 }
 
 /// Length of a window of these replicas.
@@ -117,6 +121,8 @@ impl TestEnv {
             changed_from: i64::MAX,
             knows_windows: false,
             decided_shards: 0..0,
+            same_before: i64::MIN,
+            summed_comparisons: 0,
         };
         let replicas = nodes.iter().map(|name| (id(name), replica())).collect();
         let cluster = Arc::new(Cluster { replicas: Mutex::new(replicas) });
@@ -395,28 +401,46 @@ impl Peers for Cluster {
         Ok(())
     }
 
-    async fn compare(
-        &self,
-        to: &NodeId,
-        request: CompareRequest,
-        positions: &PositionRecorder,
-    ) -> Result<CompareReply, PeerError> {
+    async fn compare(&self, to: &NodeId, request: &CompareRequest) -> Result<CompareReply, PeerError> {
         let decided = self.with(to.as_str(), |replica| replica.decided_shards.clone());
         if decided.is_empty() {
             return Err(PeerError::Failed("no sums".into()));
         }
         self.reach(to).await?;
-        positions.record(to, POSITION);
 
-        let shards = request.shards.iter().map(|(shard, _)| *shard);
-        let (decided, undecided): (Vec<_>, _) = shards.partition(|shard| decided.contains(&shard.0));
-        let digest = |series: &SeriesColumns| (fingerprint_of(&series.labels), series.digest(i64::MIN));
-        let of_shard = |shard| (shard, self.series(to.as_str(), shard).iter().map(digest).collect());
-        Ok(CompareReply {
-            from_ms: i64::MIN,
-            digests: decided.into_iter().map(of_shard).collect(),
-            undecided,
-        })
+        let from_ms = self.with(to.as_str(), |replica| match request.basis {
+            CompareBasis::Sums(_) => {
+                replica.summed_comparisons += 1;
+                replica.same_before
+            }
+            CompareBasis::Agreement { before_ms, .. } => before_ms.min(replica.changed_from),
+        });
+        let mut reply =
+            CompareReply { position: POSITION, from_ms, found: Vec::new(), undecided: Vec::new() };
+        let answers = self.read(to, &request.read.shards, |replica, shard| {
+            let later = || {
+                replica
+                    .series_of(shard)
+                    .map(columns)
+                    .filter(|series| series.timestamps.last() >= Some(&from_ms))
+            };
+            let digest = |series: SeriesColumns| (fingerprint_of(&series.labels), series.digest(from_ms));
+            match request.read.query {
+                LabelsQuery::Digests(_) => {
+                    LabelItems::Digests { from_ms, series: later().map(digest).collect() }
+                }
+                LabelsQuery::Series => LabelItems::Series(later().map(|series| series.labels).collect()),
+                _ => unreachable!("no test compares other listings"),
+            }
+        });
+        for ShardReply { shard, result } in answers {
+            match result.ok().filter(|_| decided.contains(&shard.0)) {
+                Some(_) if from_ms > request.read.selection.end.0 => {}
+                Some(items) => reply.found.push((shard, LabelsResponse { items, truncated: false })),
+                None => reply.undecided.push(shard),
+            }
+        }
+        Ok(reply)
     }
 
     fn local_summed_hashes(&self, _: &[ShardId], _: &Selection) -> ShardHashes {

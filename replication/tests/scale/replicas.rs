@@ -165,8 +165,7 @@ impl Peers for Replicas {
     async fn compare(
         &self,
         _: &NodeId,
-        _: saturn_replication::CompareRequest,
-        _: &PositionRecorder,
+        _: &saturn_replication::CompareRequest,
     ) -> Result<saturn_replication::CompareReply, PeerError> {
         Err(PeerError::Failed("these replicas compare each shard".into()))
     }
@@ -185,7 +184,7 @@ impl Peers for Replicas {
         _: &[TenantId],
         _: Option<ReplicaPosition>,
     ) -> Result<ReplicaChanges, PeerError> {
-        unreachable!("the load has only writes and uncached queries")
+        Err(PeerError::Failed("these replicas track no changes".into()))
     }
 
     async fn clean_tombstones(&self, _: &NodeId) -> Result<(), PeerError> {

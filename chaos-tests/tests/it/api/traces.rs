@@ -119,8 +119,9 @@ async fn a_collector_gets_the_spans_of_requests_that_are_traced() -> Result<()> 
             };
             collected.iter().filter(is_wanted).count()
         };
-        let is_complete = of(1, "GET /api/v1/query") == 1 && of(1, "evaluate") == 1 && of(1, "Compare") > 0;
-        Ok((is_complete && of(2, "GET /api/v1/labels") == 1 && of(2, "Labels") > 0).then_some(()))
+        let is_complete =
+            of(1, "GET /api/v1/query") == 1 && of(1, "evaluate") == 1 && of(1, "Comparisons") > 0;
+        Ok((is_complete && of(2, "GET /api/v1/labels") == 1 && of(2, "Comparisons") > 0).then_some(()))
     })
     .await?;
     let traces: BTreeSet<String> = collected.lock().keys().map(|(trace, _)| trace.clone()).collect();

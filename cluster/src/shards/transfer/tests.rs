@@ -89,6 +89,7 @@ async fn serve(replica: Replica) -> SocketAddr {
     };
     let service = PeerService {
         starting_log: Arc::default(),
+        left: watch::channel(false).1,
         me,
         recovery,
         view: watch::channel(GossipView::default()).1,
