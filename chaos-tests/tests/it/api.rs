@@ -1,5 +1,6 @@
 //! Black-box tests of the write and query APIs.
 
+mod agreements;
 mod allocations;
 pub(crate) mod bad_input;
 pub(crate) mod cache_consistency;

@@ -82,7 +82,10 @@ async fn a_listing_has_the_series_that_only_the_partner_has_received_since() {
     env.write(SERIES + 7, 20, 1.0).await.unwrap();
     tokio::time::sleep(Duration::from_millis(100)).await;
     env.cluster.with("a", |replica| replica.dead = false);
-    env.cluster.with("b", |replica| replica.changed_from = 20);
+    env.cluster.with("b", |replica| {
+        replica.changed_from = 20;
+        replica.same_before = 20;
+    });
     assert_eq!(count().await, SERIES as usize + 7);
 
     env.cluster.with("b", |replica| replica.decided_shards = 2..5);

@@ -18,6 +18,9 @@ const REQUESTS: [(&str, &str, &str, u64); 5] = [
     ("/api/v1/series", "match[]", r#"{instance="HOST"}"#, 305),
 ];
 
+/// The limits are this much higher in a cluster, for the call to another replica.
+const COMPARISON_MAX: u64 = 20;
+
 /// The allocations of one request. Background work only adds to them, so the smallest count of all rounds is used.
 async fn allocations_of(endpoint: &Endpoint, path: &str, (parameter, selector): (&str, &str)) -> Result<u64> {
     let (mut of_scrape, mut with_requests) = (u64::MAX, u64::MAX);
@@ -35,7 +38,16 @@ async fn allocations_of(endpoint: &Endpoint, path: &str, (parameter, selector): 
 
 #[tokio::test]
 async fn small_queries_allocate_little_with_many_shards() -> Result<()> {
-    let mut options = ClusterOptions { nodes: 1, with_default_shards: true, ..ClusterOptions::default() };
+    check_allocations(1, 0).await
+}
+
+#[tokio::test]
+async fn comparing_replicas_allocates_little() -> Result<()> {
+    check_allocations(3, COMPARISON_MAX).await
+}
+
+async fn check_allocations(nodes: usize, extra: u64) -> Result<()> {
+    let mut options = ClusterOptions { nodes, with_default_shards: true, ..ClusterOptions::default() };
     // A thread's cache reports its allocations late.
     options.environment.push(("MALLOC_CONF".to_owned(), "tcache:false".to_owned()));
     let cluster = Cluster::start_with(options).await?;
@@ -53,6 +65,7 @@ async fn small_queries_allocate_little_with_many_shards() -> Result<()> {
     let mut failures = Vec::new();
     for (path, parameter, selector, max) in REQUESTS {
         let count = allocations_of(&endpoint, path, (parameter, selector)).await?;
+        let max = max + extra;
         if !(1..=max).contains(&count) {
             failures.push(format!("{path} with {selector}: {count} allocations, and the limit is {max}"));
         }
