@@ -7,7 +7,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use saturn_chaos_tests::{Endpoint, Process, eventually, free_ports};
+use reqwest::Certificate;
+use saturn_chaos_tests::{Endpoint, Process, SaturnBinaries, eventually, free_ports};
 use tempfile::TempDir;
 
 use crate::usage::disk_bytes;
@@ -17,6 +18,9 @@ const START_LIMIT: Duration = Duration::from_secs(300);
 
 /// Maximum time for a peer's forced compaction.
 const COMPACTION_LIMIT: Duration = Duration::from_secs(300);
+
+/// The header for the user `bench` with the password `secret`.
+const BASIC_AUTHORIZATION: &str = "Basic YmVuY2g6c2VjcmV0";
 
 /// The kind of peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,20 +37,52 @@ pub struct Peer {
     kind: PeerKind,
     process: Process,
     address: String,
+    endpoint: Endpoint,
+    /// Flags besides the usual ones.
+    flags: Vec<String>,
     dir: TempDir,
 }
 
 impl Peer {
     /// Starts a peer with an empty data directory.
     pub async fn start(kind: PeerKind) -> Result<Self> {
-        let dir = tempfile::Builder::new().prefix("saturn-bench-peer-").tempdir()?;
+        let connect = |address: &str| Endpoint::plain(&format!("http://{address}"));
+        Self::start_in(new_dir()?, kind, Vec::new(), connect).await
+    }
+
+    /// Starts VictoriaMetrics with TLS and a password.
+    pub async fn secured() -> Result<Self> {
+        let dir = new_dir()?;
+        let certificates = create_certificates(dir.path())?;
+        let authority = Certificate::from_pem(&fs::read(certificates.join("ca.crt"))?)?;
+        let flags = vec![
+            "-tls".to_owned(),
+            format!("-tlsCertFile={}", certificates.join("tls.crt").display()),
+            format!("-tlsKeyFile={}", certificates.join("tls.key").display()),
+            "-httpAuth.username=bench".to_owned(),
+            "-httpAuth.password=secret".to_owned(),
+        ];
+
+        let connect = |address: &str| {
+            Endpoint::trusting(&format!("https://{address}"), Some(authority))
+                .with_header("Authorization", BASIC_AUTHORIZATION)
+        };
+        Self::start_in(dir, PeerKind::VictoriaMetrics, flags, connect).await
+    }
+
+    async fn start_in(
+        dir: TempDir,
+        kind: PeerKind,
+        flags: Vec<String>,
+        connect: impl FnOnce(&str) -> Endpoint,
+    ) -> Result<Self> {
         // Prometheus accepts samples from concurrent clients only with an out-of-order window.
         let config =
             "global: {}\nrule_files: [rules.yml]\nstorage:\n  tsdb:\n    out_of_order_time_window: 1h\n";
         fs::write(dir.path().join("prometheus.yml"), config)?;
         let address = format!("127.0.0.1:{}", free_ports(1)[0]);
-        let process = spawn(kind, dir.path(), &address)?;
-        let mut peer = Self { kind, process, address, dir };
+        let process = spawn(kind, dir.path(), &address, &flags)?;
+        let mut peer = Self { kind, process, endpoint: connect(&address), address, flags, dir };
         peer.wait_ready().await?;
         Ok(peer)
     }
@@ -61,7 +97,7 @@ impl Peer {
 
     /// Returns the endpoint for writes and queries.
     pub fn endpoint(&self) -> Endpoint {
-        Endpoint::plain(&format!("http://{}", self.address))
+        self.endpoint.clone()
     }
 
     /// Returns the process ID.
@@ -102,7 +138,7 @@ impl Peer {
     pub(crate) async fn restart(&mut self) -> Result<std::time::Duration> {
         self.process.terminate().await?;
         let started = std::time::Instant::now();
-        self.process = spawn(self.kind, self.dir.path(), &self.address)?;
+        self.process = spawn(self.kind, self.dir.path(), &self.address, &self.flags)?;
         self.wait_ready().await?;
         Ok(started.elapsed())
     }
@@ -110,7 +146,7 @@ impl Peer {
     /// Kills the peer, restarts it on the same data, and waits until it is ready.
     pub async fn kill_and_restart(&mut self) -> Result<()> {
         self.process.kill9()?;
-        self.process = spawn(self.kind, self.dir.path(), &self.address)?;
+        self.process = spawn(self.kind, self.dir.path(), &self.address, &self.flags)?;
         self.wait_ready().await
     }
 
@@ -121,7 +157,7 @@ impl Peer {
             PeerKind::VictoriaMetrics => {
                 self.process.terminate().await?;
                 let flushed = disk_bytes(&self.data_dir())?;
-                self.process = spawn(self.kind, self.dir.path(), &self.address)?;
+                self.process = spawn(self.kind, self.dir.path(), &self.address, &self.flags)?;
                 self.wait_ready().await?;
                 self.force_compaction().await?;
                 self.process.terminate().await?;
@@ -167,7 +203,20 @@ pub(crate) async fn wait_ready(process: &mut Process, endpoint: &Endpoint, path:
     .await
 }
 
-fn spawn(kind: PeerKind, dir: &Path, address: &str) -> Result<Process> {
+fn new_dir() -> Result<TempDir> {
+    Ok(tempfile::Builder::new().prefix("saturn-bench-peer-").tempdir()?)
+}
+
+/// Creates a certificate for the loopback address and its authority, and returns their directory.
+pub(crate) fn create_certificates(parent: &Path) -> Result<PathBuf> {
+    let dir = parent.join("certificates");
+    let mut command = Command::new(SaturnBinaries::locate().saturnctl);
+    let output = command.args(["certificate", "create", "--host=127.0.0.1"]).arg(&dir).output()?;
+    ensure!(output.status.success(), "no certificate: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(dir)
+}
+
+fn spawn(kind: PeerKind, dir: &Path, address: &str, flags: &[String]) -> Result<Process> {
     let data = dir.join("data");
     let (binary, args) = match kind {
         PeerKind::VictoriaMetrics => (
@@ -196,6 +245,6 @@ fn spawn(kind: PeerKind, dir: &Path, address: &str) -> Result<Process> {
     // The environment can select a version other than Debian's.
     let other = std::env::var("VICTORIA_METRICS").ok().filter(|_| kind == PeerKind::VictoriaMetrics);
     let mut command = Command::new(other.as_deref().unwrap_or(binary));
-    Process::spawn(binary, command.args(args), &dir.join("log"))
+    Process::spawn(binary, command.args(args).args(flags), &dir.join("log"))
         .with_context(|| format!("run `make peers`, or install {binary}"))
 }

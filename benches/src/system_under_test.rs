@@ -9,7 +9,7 @@ use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, LogTolerance, peak_b
 
 use crate::engine::measure_data_dir;
 use crate::load::TENANT;
-use crate::peer::{Peer, PeerKind};
+use crate::peer::{Peer, PeerKind, create_certificates};
 use crate::usage::{disk_bytes, process_cpu_seconds, written_bytes};
 use crate::victoria_metrics_cluster::{REPLICAS, VictoriaMetricsCluster};
 
@@ -55,6 +55,26 @@ impl SystemUnderTest {
     /// Starts `nodes` nodes of Saturn.
     pub async fn saturn(nodes: usize) -> Result<Self> {
         Self::start(ClusterOptions { nodes, with_default_shards: true, ..ClusterOptions::default() }).await
+    }
+
+    /// Starts `nodes` nodes of Saturn with TLS and an API key.
+    pub async fn saturn_secured(nodes: usize) -> Result<Self> {
+        let options = ClusterOptions {
+            nodes,
+            with_secret: true,
+            with_default_shards: true,
+            ..ClusterOptions::default()
+        };
+        let mut cluster = Cluster::new(options)?;
+        cluster.enable_tls(&create_certificates(cluster.dir())?)?;
+        cluster.restart_all().await?;
+        cluster.use_key(TENANT)?;
+        Self::prepare(cluster)
+    }
+
+    /// Starts VictoriaMetrics with TLS and a password.
+    pub async fn peer_secured() -> Result<Self> {
+        Ok(Self::Peer(Peer::secured().await?))
     }
 
     /// Starts one Saturn node with additional flags.

@@ -108,7 +108,7 @@ impl Endpoint {
     }
 
     /// A client that names no tenant, and trusts a CA.
-    pub(crate) fn trusting(url: &str, authority: Option<Certificate>) -> Self {
+    pub fn trusting(url: &str, authority: Option<Certificate>) -> Self {
         let client = reqwest::Client::builder()
             .no_proxy()
             .timeout(REQUEST_TIMEOUT)

@@ -97,6 +97,8 @@ pub struct Cluster {
     memory_limit: Option<MemoryLimit>,
     /// The CA of the HTTP listeners, if they use TLS.
     authority: Option<Certificate>,
+    /// The API key that [`Cluster::endpoint`] sends.
+    key: Option<String>,
     environment: Vec<(String, String)>,
     /// The file with the cluster's secret, if it has one.
     secret: Option<PathBuf>,
@@ -230,6 +232,7 @@ impl Cluster {
             memory_limit,
             ready_timeout: READY_TIMEOUT,
             authority: None,
+            key: None,
             environment,
             secret,
             dir,
@@ -287,7 +290,7 @@ impl Cluster {
     }
 
     /// Makes nodes that do not run use TLS for HTTP and between each other, with the files of `certificate create`.
-    pub(crate) fn enable_tls(&mut self, certificates: &Path) -> Result<()> {
+    pub fn enable_tls(&mut self, certificates: &Path) -> Result<()> {
         let file = |name: &str| certificates.join(name).display().to_string();
         let web = self.dir().join("web.yml");
         let tls = serde_json::json!({"tls_server_config": {"cert_file": file("tls.crt"), "key_file": file("tls.key")}});
@@ -339,7 +342,18 @@ impl Cluster {
 
     /// The node's HTTP API as `tenant`.
     pub fn endpoint(&self, index: usize, tenant: &str) -> Endpoint {
-        self.client(&self.url(index)).with_tenant(tenant)
+        let endpoint = self.client(&self.url(index)).with_tenant(tenant);
+        match &self.key {
+            Some(key) => endpoint.with_key(key),
+            None => endpoint,
+        }
+    }
+
+    /// Creates an API key that reads and writes a tenant, and has [`Cluster::endpoint`] send it.
+    pub fn use_key(&mut self, tenant: &str) -> Result<()> {
+        let args = ["key", "create", tenant, "--scope=read", "--scope=write", "--tenant", tenant];
+        self.key = Some(self.saturnctl(0, &args)?.trim().to_owned());
+        Ok(())
     }
 
     /// A client that trusts the cluster's certificates.

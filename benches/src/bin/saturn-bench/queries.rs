@@ -50,6 +50,9 @@ pub(crate) struct Options {
     /// The conditions to measure.
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = Condition::ALL)]
     conditions: Vec<Condition>,
+    /// Uses TLS and credentials. The only peer is then VictoriaMetrics on one node.
+    #[arg(long, conflicts_with = "peer")]
+    secured: bool,
     /// Measures only the queries whose names contain this text, for profiling.
     #[arg(long, default_value = "")]
     only: String,
@@ -91,10 +94,17 @@ struct QueryMeasurement {
 pub(crate) async fn execute(options: Options) -> Result<()> {
     let mut columns = Vec::new();
     for peer in &options.peer {
-        columns.push(measure(peer.start().await?, &options).await?);
+        let system =
+            if options.secured { SystemUnderTest::peer_secured().await? } else { peer.start().await? };
+        columns.push(measure(system, &options).await?);
     }
-    for nodes in &options.nodes {
-        columns.push(measure(SystemUnderTest::saturn(usize::from(*nodes)).await?, &options).await?);
+    for nodes in options.nodes.iter().copied().map(usize::from) {
+        let system = if options.secured {
+            SystemUnderTest::saturn_secured(nodes).await?
+        } else {
+            SystemUnderTest::saturn(nodes).await?
+        };
+        columns.push(measure(system, &options).await?);
     }
     println!("{}.", describe_machine());
     println!("{} series, {} h of samples.\n", options.hosts * SERIES_PER_HOST, options.hours);

@@ -80,6 +80,7 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     step("ingestion", &mut table, ingestion).await?;
     step("many labels", &mut table, many_labels).await?;
     step("queries", &mut table, recent_queries).await?;
+    step("queries with TLS", &mut table, secured_queries).await?;
     step("Kubernetes", &mut table, kubernetes_queries).await?;
     step("history", &mut table, history_query).await?;
     step("one million series", &mut table, million_series).await?;
@@ -208,6 +209,21 @@ async fn recent_queries(table: &mut ComparisonTable) -> Result<()> {
         let worst = Vec::from_iter(latencies.chunks(2).flat_map(worst_query));
         table.add("The worst of them, ms", Better::Lower, &worst);
     }
+    Ok(())
+}
+
+async fn secured_queries(table: &mut ComparisonTable) -> Result<()> {
+    let hosts = QUERIED_HOSTS.to_string();
+    let options = queries::Options::try_parse_from(["queries", "--hosts", &hosts, "--conditions=fresh"])?;
+    let columns = [
+        queries::measure(SystemUnderTest::saturn_secured(1).await?, &options).await?,
+        queries::measure(SystemUnderTest::peer_secured().await?, &options).await?,
+    ];
+    queries::compare(&columns)?;
+
+    let means = columns.map(|column| geometric_mean(&column.latencies_ms(Condition::Fresh)));
+    let title = format!("Geometric mean of {} queries with fresh selectors, TLS and keys, ms", QUERIES.len());
+    table.add(&title, Better::Lower, &means);
     Ok(())
 }
 
