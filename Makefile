@@ -81,6 +81,7 @@ build-server: rocksdb ## build only saturn and saturnctl into ./bin/
 image dist $(if $(NAME),,bench): override INCREMENTAL :=
 # Only the packages ship line tables, which are slow to compile.
 dist: export CARGO_PROFILE_RELEASE_DEBUG := line-tables-only
+image dist: export CARGO_PROFILE_RELEASE_LTO := thin
 
 IMAGE ?= localhost/saturn:0.4.0
 
