@@ -129,7 +129,7 @@ pub struct CompareRequest {
     pub basis: CompareBasis,
 }
 
-/// What a [`CompareRequest`] says about the sender's samples.
+/// The summary of the sender's samples in a [`CompareRequest`].
 #[derive(Clone, Debug)]
 pub enum CompareBasis {
     /// Its hashes, summed over the shards.

@@ -326,7 +326,7 @@ pub fn charge_bytes(bytes: usize) -> Result<(), OverWork> {
     })
 }
 
-/// What some work has been charged.
+/// The memory and steps that were charged for some work.
 #[derive(Clone, Copy, Debug)]
 pub struct Cost {
     /// The memory, in bytes.

@@ -118,7 +118,7 @@ async fn gather_labels<P: Peers, R: Send + 'static>(
 #[derive(Default)]
 struct Settled {
     shards: Vec<(ShardId, Epoch)>,
-    /// What other replicas have contributed for them.
+    /// The responses of the other replicas for these shards.
     responses: Vec<LabelsResponse>,
 }
 
@@ -167,7 +167,8 @@ async fn read_locally<P: Peers>(
     let (replies, mut arriving) = mpsc::channel(REPLIES_WAITING_MAX);
     let calling = (query.call)(ReplicaCall { node: core.me.clone(), shards }, Round::First, replies);
     let count = query.shards.len();
-    let (mut answered, mut responses) = (Vec::with_capacity(count), Vec::with_capacity(count));
+    let mut answered = Vec::with_capacity(count);
+    let mut responses = Vec::with_capacity(count);
     let collecting = async {
         while let Some(replies) = arriving.recv().await {
             for ShardReply { shard, result } in replies {

@@ -202,7 +202,8 @@ fn a_negative_matcher_excludes_a_series_whose_import_is_in_progress() {
         found.iter().map(|series| series.labels.get("n").expect("all have it").to_owned()).collect()
     }
 
-    let (reader, seen) = (Arc::new(Mutex::new(None::<Engine>)), Arc::new(Mutex::new(Vec::new())));
+    let reader = Arc::new(Mutex::new(None::<Engine>));
+    let seen = Arc::new(Mutex::new(Vec::new()));
     let (armed, record) = (Arc::clone(&reader), Arc::clone(&seen));
     let failpoints = FailpointHook::new(move |step| {
         if let Some(engine) = armed.lock().take_if(|_| step == "import: committed") {

@@ -23,7 +23,8 @@ const COMPARISON_MAX: u64 = 20;
 
 /// The allocations of one request. Background work only adds to them, so the smallest count of all rounds is used.
 async fn allocations_of(endpoint: &Endpoint, path: &str, (parameter, selector): (&str, &str)) -> Result<u64> {
-    let (mut of_scrape, mut with_requests) = (u64::MAX, u64::MAX);
+    let mut of_scrape = u64::MAX;
+    let mut with_requests = u64::MAX;
     for round in 0..ROUNDS {
         let before_scrape = endpoint.own_metric(ALLOCATIONS).await?;
         let before = endpoint.own_metric(ALLOCATIONS).await?;
@@ -56,7 +57,8 @@ async fn check_allocations(nodes: usize, extra: u64) -> Result<()> {
     let now = now_ms();
     let samples = [(now - 30_000, 1.0), (now - 15_000, 2.0)];
     let series = Vec::from_iter((0..10 * ROUNDS * REQUESTS_PER_ROUND).map(|at| {
-        let (name, host) = (format!("metric_{}", at % 10), format!("host-{}", at / 10));
+        let name = format!("metric_{}", at % 10);
+        let host = format!("host-{}", at / 10);
         Series::new(&[("__name__", &name), ("instance", &host), ("job", "node")], &samples)
     }));
     endpoint.write(&series).await?.check(204, "")?;
