@@ -45,9 +45,6 @@ pub(crate) use decode::EncodedChunk;
 
 /// Maximum number of samples in a head chunk.
 pub(crate) const HEAD_CHUNK_SAMPLES_MAX: u16 = 240;
-/// With this many samples and as many bytes of values, a chunk is full too. A block is decoded faster than that, whereas
-/// runs of equal values gain nothing from it.
-const BLOCK_SAMPLES: u16 = 65;
 /// Maximum size of a head chunk's buffer. Only values with random bits need this much.
 pub(crate) const HEAD_CHUNK_BYTES_MAX: usize = 1024;
 
@@ -203,6 +200,11 @@ impl HeadChunk {
         self.grid.wrapping_add(i64::from(self.jitter))
     }
 
+    /// Whether it has this many samples and as many bytes of values. Runs of equal values gain nothing from a block.
+    pub(crate) fn fills_block(&self, samples: u16) -> bool {
+        self.count.min(self.value_bytes) >= samples
+    }
+
     /// Removes all samples, and keeps the buffer.
     pub(crate) fn clear(&mut self) {
         *self = Self { buffer: std::mem::take(&mut self.buffer), ..Self::default() };
@@ -211,7 +213,7 @@ impl HeadChunk {
     /// Appends a sample. Returns `false` and changes nothing if the sample is not newer than the last one, or
     /// the chunk is full.
     pub(crate) fn append(&mut self, timestamp: i64, value: f64) -> bool {
-        if self.count >= HEAD_CHUNK_SAMPLES_MAX || self.count.min(self.value_bytes) >= BLOCK_SAMPLES {
+        if self.count >= HEAD_CHUNK_SAMPLES_MAX {
             return false;
         }
         if self.try_append_on_grid(timestamp, value) {
@@ -522,7 +524,8 @@ mod tests {
                 let block = HeadBlock::of(run);
                 for encoded in [run.encoded(), block.encoded()] {
                     for (first, last) in [(first, last), (from, t.len() - 1)] {
-                        let (mut some_t, mut some_v) = (Vec::new(), Vec::new());
+                        let mut some_t = Vec::new();
+                        let mut some_v = Vec::new();
                         encoded.decode_range(t[first], t[last], &mut some_t, &mut some_v);
                         prop_assert_eq!(&some_t, &t[first..=last]);
                         prop_assert!(some_v.iter().map(|v| v.to_bits()).eq(v[first..=last].iter().map(|v| v.to_bits())));
@@ -556,7 +559,8 @@ mod tests {
             let mut run = HeadChunk::default();
             (0..).zip(values).for_each(|(i, value)| assert!(run.append(i * 1000, *value)));
 
-            let (mut times, mut decoded) = (Vec::new(), Vec::new());
+            let mut times = Vec::new();
+            let mut decoded = Vec::new();
             run.encoded().decode_range(i64::MIN, i64::MAX, &mut times, &mut decoded);
             assert_eq!(times, Vec::from_iter((0..50).map(|i| i * 1000)));
             assert_eq!(decoded, values);

@@ -70,7 +70,7 @@ impl HeadSamples {
         let entry = self.entry_index_or_insert(ordinal);
         let buffer = &mut self.entries[entry].buffer;
         self.periods.add(ordinal, buffer.last_timestamp(), timestamps);
-        let new = buffer.append(timestamps, values, conflicts, &mut self.heap_bytes);
+        let new = buffer.append(ordinal, timestamps, values, conflicts, &mut self.heap_bytes);
         self.samples += new;
         new
     }
@@ -80,6 +80,12 @@ impl HeadSamples {
     pub(crate) fn prefetch(&self, ordinals: impl Iterator<Item = u32>) {
         let bytes = ordinals.filter_map(|ordinal| self.buffer(ordinal)).map(SeriesBuffer::last_bytes);
         std::hint::black_box(bytes.fold(0, |all, byte| all ^ byte));
+    }
+
+    /// Like [`HeadSamples::prefetch`], for the newest sample only.
+    pub(crate) fn prefetch_newest(&self, ordinals: impl Iterator<Item = u32>) {
+        let times = ordinals.filter_map(|ordinal| self.buffer(ordinal)?.last_timestamp());
+        std::hint::black_box(times.fold(0, |all, time| all ^ time));
     }
 
     /// Like [`HeadSamples::prefetch`], for the blocks that a read from `start` on needs.

@@ -15,6 +15,10 @@ use crate::wire::Reader;
 /// Out-of-order samples are merged into the blocks once there are this many. This bounds the cost of
 /// inserting one.
 const LATE_MAX: usize = 240;
+/// From this size on, a block is decoded faster than the open chunk.
+const BLOCK_SAMPLES: u16 = 65;
+/// All series begin a chunk after a flush. Their first blocks have this many sizes, so that no scrape seals them all.
+const FIRST_BLOCK_SIZES: u16 = 16;
 
 /// The in-memory samples of one series. It takes 72 bytes plus its buffers.
 #[derive(Clone, Debug, Default)]
@@ -93,6 +97,7 @@ impl SeriesBuffer {
     #[inline]
     pub(crate) fn append(
         &mut self,
+        ordinal: u32,
         timestamps: &[i64],
         values: &[f64],
         conflicts: &mut Conflicts,
@@ -100,8 +105,15 @@ impl SeriesBuffer {
     ) -> usize {
         // The usual append does not wait for the memory of the blocks.
         let before = self.open.bytes();
+        let delay = if self.overflow.is_none() { ordinal.to_le_bytes()[0] } else { 0 };
+        let block_samples = BLOCK_SAMPLES + u16::from(delay) % FIRST_BLOCK_SIZES;
         let samples = timestamps.iter().copied().zip(values.iter().copied());
-        let appended = samples.clone().take_while(|(time, value)| self.open.append(*time, *value)).count();
+        let appended = samples
+            .clone()
+            .take_while(|(time, value)| {
+                !self.open.fills_block(block_samples) && self.open.append(*time, *value)
+            })
+            .count();
         *heap_bytes += self.open.bytes() - before;
         if appended == timestamps.len() {
             return appended;
@@ -205,7 +217,7 @@ impl SeriesBuffer {
 
     /// Adds a sample that is newer than all others.
     fn push(&mut self, timestamp: i64, value: f64) {
-        if !self.open.append(timestamp, value) {
+        if self.open.fills_block(BLOCK_SAMPLES) || !self.open.append(timestamp, value) {
             let blocks = &mut self.overflow.get_or_insert_default().blocks;
             if blocks.len() == blocks.capacity() {
                 blocks.reserve_exact(1 + blocks.len() / 4);
@@ -366,7 +378,7 @@ mod tests {
 
     fn append(buffer: &mut SeriesBuffer, times: &[i64], values: &[f64]) -> usize {
         let mut heap_bytes = buffer.heap_bytes();
-        let new = buffer.append(times, values, &mut Conflicts::default(), &mut heap_bytes);
+        let new = buffer.append(0, times, values, &mut Conflicts::default(), &mut heap_bytes);
         assert_eq!(heap_bytes, buffer.heap_bytes());
         new
     }
@@ -438,6 +450,22 @@ mod tests {
             let count = |start, end| buffer.blocks_within(start, end).len();
             assert_eq!([count(first, last), count(last, next), count(last + 1, next - 1)], [1, 2, 0]);
         }
+    }
+
+    #[test]
+    fn series_that_begin_together_seal_their_blocks_in_different_scrapes() {
+        let mut buffers = vec![SeriesBuffer::default(); 160];
+        let mut sealed = 0;
+        for scrape in 0..200_i32 {
+            let time = i64::from(scrape) * 15_000;
+            let value = f64::from(scrape * scrape);
+            for (ordinal, buffer) in (0..).zip(&mut buffers) {
+                buffer.append(ordinal, &[time], &[value], &mut Conflicts::default(), &mut (1 << 20));
+            }
+            let before = std::mem::replace(&mut sealed, buffers.iter().map(|one| one.blocks().len()).sum());
+            assert!(sealed - before <= 10, "scrape {scrape} seals {} blocks", sealed - before);
+        }
+        assert!(sealed >= 2 * buffers.len());
     }
 
     #[test]

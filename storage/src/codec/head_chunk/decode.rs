@@ -162,7 +162,8 @@ impl EncodedChunk<'_> {
 
 /// For each first byte of a value operation, its length if it is one of the [`NUMBERS`], and otherwise 0.
 static SHORT_LENGTHS: [u8; 256] = {
-    let (mut lengths, mut operation) = ([0; 256], 0_u8);
+    let mut lengths = [0; 256];
+    let mut operation = 0_u8;
     while operation < CHANGED_BYTES {
         lengths[operation as usize] = match operation {
             0..RUN => 1,
