@@ -10,7 +10,7 @@ use saturn_model::{Labels, LimitedList, Selection, ShardId};
 use crate::engine::store::Store;
 use crate::error::{StorageError, check_cancelled};
 use crate::head::shard::Shard;
-use crate::head::table::{Listed, Reading, SeriesByShard};
+use crate::head::table::{Listed, Projection, Reading, SeriesByShard};
 use crate::segments::disk_index::found::{FoundSeries, ascending};
 use crate::segments::disk_index::listed_labels;
 use crate::segments::disk_index::search::EvictedDays;
@@ -74,6 +74,8 @@ pub(crate) fn series(
     }
 
     // A series that was evicted and came back has several ordinals, so a few more than the limit may be needed.
+    let mut projection =
+        store.tables.get(&selection.tenant).map(|table| Projection::new(table.reading(), None));
     let mut seen = foldhash::HashSet::default();
     let mut items = Vec::new();
     while !left.is_empty() && items.len() <= limit {
@@ -84,8 +86,9 @@ pub(crate) fn series(
         let some = if end == u32::MAX { std::mem::take(&mut left) } else { left.range(..end).collect() };
         left.remove_range(..end);
 
-        let described = Arc::unwrap_or_clone(listed_labels::of(store, &shard, &some)?);
+        let described = Arc::unwrap_or_clone(listed_labels::of(store, &shard, &some, projection.as_mut())?);
         seen.reserve(described.len());
+        items.reserve(described.len());
         for series in described {
             if seen.insert(series.key) {
                 items.push(series.labels);
@@ -141,7 +144,8 @@ fn strings_in_memory(
     let slots = || examples.iter().map(|(_, slot)| *slot);
     let included = presence.among(&reading, &slots().collect())?;
     let places = reading.places(slots());
-    let (mut strings, mut doubtful) = (Vec::with_capacity(examples.len()), Vec::new());
+    let mut strings = Vec::with_capacity(examples.len());
+    let mut doubtful = Vec::new();
     for ((string, _), (shard, ordinal)) in examples.into_iter().zip(places) {
         let is_included = included.get(&shard).is_some_and(|series| series.contains(ordinal));
         if is_included { &mut strings } else { &mut doubtful }.push(string);

@@ -229,8 +229,10 @@ impl<'a> Scan<'a> {
 
         let head = self.shard.head.lock();
         let newest_range = self.only_newest.then(|| after_segments(&head, &self.range));
-        if newest_range.is_none() {
-            let ordinals = some.iter().map(|(_, ordinal)| *ordinal);
+        let ordinals = some.iter().map(|(_, ordinal)| *ordinal);
+        if self.only_newest {
+            head.samples.prefetch_newest(ordinals);
+        } else {
             head.samples.prefetch(ordinals.clone());
             head.samples.prefetch_blocks(ordinals, *self.range.start());
         }

@@ -239,7 +239,8 @@ pub(crate) fn select_in_tenants(
 struct Listing<'a, T> {
     tenants: &'a Tenants,
     partial: PartialResponse<'a>,
-    items: BTreeSet<T>,
+    /// Ascending and distinct.
+    items: Vec<T>,
     missing: BTreeSet<String>,
     /// Maximum number of items. No selection or shard is asked for more.
     limit: usize,
@@ -251,12 +252,11 @@ struct Listing<'a, T> {
 impl<'a, T: Ord + Send + 'static> Listing<'a, T> {
     fn new(tenants: &'a Tenants, params: &'a Params, budget: Arc<SampleBudget>) -> Result<Self, ApiError> {
         let limit = params.limit()?.unwrap_or(usize::MAX);
-        let (items, missing) = (BTreeSet::new(), BTreeSet::new());
         Ok(Self {
             tenants,
             partial: PartialResponse::of(tenants, params),
-            items,
-            missing,
+            items: Vec::new(),
+            missing: BTreeSet::new(),
             limit,
             truncated: false,
             budget,
@@ -280,16 +280,22 @@ impl<'a, T: Ord + Send + 'static> Listing<'a, T> {
         let lag = describe_lag(tenant, selection);
         self.partial.check(&lag)?;
         self.missing.extend(lag);
-        // The items are sorted, so this is faster than inserting each.
-        self.items.append(&mut value.items.into_iter().map(shown).collect());
+        self.extend(value.items.into_iter().map(shown));
         self.truncated |= value.truncated;
         Ok(())
+    }
+
+    fn extend(&mut self, items: impl IntoIterator<Item = T>) {
+        self.items.extend(items);
+        // Both parts are mostly ascending, so this only merges.
+        self.items.sort();
+        self.items.dedup();
     }
 
     /// Builds the response. `write` writes one item.
     fn finish(self, write: fn(&mut String, &T)) -> Response {
         let mut warnings = Vec::new();
-        let mut items: Vec<T> = self.items.into_iter().collect();
+        let mut items = self.items;
         if self.truncated || items.len() > self.limit {
             items.truncate(self.limit);
             warnings.push(TRUNCATED.into());
@@ -328,8 +334,13 @@ async fn list_regions(
             ..Listing::new(tenants, params, budget)?
         }
         .finish(write_labels),
-        _ => Listing { items: strings, missing, truncated, ..Listing::new(tenants, params, budget)? }
-            .finish(write_string),
+        _ => Listing {
+            items: Vec::from_iter(strings),
+            missing,
+            truncated,
+            ..Listing::new(tenants, params, budget)?
+        }
+        .finish(write_string),
     }))
 }
 
@@ -402,7 +413,7 @@ pub(crate) async fn labels(
         listing.add(response, selection, shown)?;
     }
     if tenants.is_federated() && !listing.items.is_empty() {
-        listing.items.insert(TENANT_LABEL.to_owned());
+        listing.extend([TENANT_LABEL.to_owned()]);
     }
     Ok(listing.finish(write_string))
 }
@@ -425,7 +436,7 @@ pub(crate) async fn label_values(
     let Admitted { serving, selections, mut listing, _permit } =
         admit(&api, &tenants, &params, WithoutMatch::MatchAll).await?;
     if tenants.is_federated() && name == TENANT_LABEL {
-        listing.items.extend(selections.iter().map(|selection| selection.tenant.to_string()));
+        listing.extend(selections.iter().map(|selection| selection.tenant.to_string()));
         return Ok(listing.finish(write_string));
     }
     let name = if tenants.is_federated() && name == OWN_TENANT_LABEL { TENANT_LABEL } else { &name };

@@ -101,7 +101,7 @@ impl Engine {
             Kind::Database(FileKind::Table) => encrypt_table(store, &file.path),
             // RocksDB removes these soon after it has opened the database.
             Kind::Database(FileKind::Log) => Ok(()),
-            // One flush removes all of these.
+            // One flush removes all WAL files. It removes the checkpoint too, or makes a new one due.
             Kind::Wal | Kind::Checkpoint if !file.kind.is_plain(&file.path).unwrap_or(false) => Ok(()),
             Kind::Wal | Kind::Checkpoint => flush::flush_locked(store, &mut store.next_segment.lock()),
         }

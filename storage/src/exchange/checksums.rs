@@ -69,7 +69,8 @@ fn weighted_sum<'a>(
     (start_ms, end_ms): (i64, i64),
 ) -> ShardHashes {
     let windows = Window::of(start_ms).zip(Window::of(end_ms)).filter(|(first, last)| first <= last);
-    let (mut total, mut periods) = (ShardHashes::default(), Periods::default());
+    let mut total = ShardHashes::default();
+    let mut periods = Periods::default();
     for (at, (shard, factor)) in shards.enumerate() {
         let add = |sums: &mut Vec<u64>, own: &mut dyn Iterator<Item = u64>| {
             let own = own.map(|sum| sum.wrapping_mul(factor));

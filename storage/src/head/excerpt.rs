@@ -89,7 +89,8 @@ impl Excerpt {
                     if is_next && columns.histograms.timestamps.is_empty() {
                         chunk.decode_range(start, end, &mut columns.timestamps, &mut columns.values);
                     } else {
-                        let (mut timestamps, mut values) = (Vec::new(), Vec::new());
+                        let mut timestamps = Vec::new();
+                        let mut values = Vec::new();
                         chunk.decode_range(start, end, &mut timestamps, &mut values);
                         columns.merge(&timestamps, &values);
                     }

@@ -72,7 +72,9 @@ impl Posting {
 
     /// The numbers in ascending order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = u32> {
-        let (mut run, mut few, mut many) = (None, &[][..], None);
+        let mut run = None;
+        let mut few = &[][..];
+        let mut many = None;
         match self {
             Self::Empty => {}
             Self::Run { first, last } => run = Some(*first..=*last),

@@ -28,7 +28,7 @@ use crate::segments::keys::SeriesKey;
 pub(crate) use listing::Listed;
 pub(crate) use projection::Projection;
 pub(crate) use rows::Slot;
-use rows::{Row, Rows};
+use rows::{Row, Rows, SERIES_PER_PREFETCH};
 pub(crate) use symbols::{INSTANCE, PairId, host_of};
 use symbols::{NameId, Symbols};
 
@@ -137,6 +137,19 @@ impl Reading {
             if count.is_multiple_of(ITEMS_PER_LOCK) {
                 RwLockReadGuard::bump(&mut state);
             }
+        }
+    }
+
+    /// Calls `each` for all these series, with their pair of a label. It must not use the table.
+    fn for_each_pair(&self, slots: &RoaringBitmap, name: NameId, mut each: impl FnMut(Slot, Option<PairId>)) {
+        let mut left = slots.iter();
+        let mut some = Vec::with_capacity(SERIES_PER_PREFETCH);
+        while left.len() > 0 {
+            some.clear();
+            some.extend(left.by_ref().take(SERIES_PER_PREFETCH));
+            let State { rows, symbols, .. } = &*self.state();
+            rows.prefetch(&some);
+            some.iter().for_each(|slot| each(*slot, symbols.pair_of(rows.pairs(*slot), name)));
         }
     }
 }

@@ -91,7 +91,7 @@ impl DiskListing<'_> {
         let name = match self.listed {
             Listed::ValuesOf(name) if !is_many => name,
             Listed::Names if series.len() <= FEW_SERIES => {
-                for series in &*listed_labels::of(self.store, shard, series)? {
+                for series in &*listed_labels::of(self.store, shard, series, None)? {
                     series.labels.iter().for_each(|(name, _)| add(strings, name));
                 }
                 return Ok(());
@@ -112,7 +112,7 @@ impl DiskListing<'_> {
             self.has_many_values = true;
         }
 
-        let described = listed_labels::of(self.store, shard, series)?;
+        let described = listed_labels::of(self.store, shard, series, None)?;
         described.iter().filter_map(|series| series.labels.get(name)).for_each(|value| add(strings, value));
         Ok(())
     }
@@ -143,7 +143,8 @@ impl DiskListing<'_> {
 
     /// Adds the strings of the label lists. Threads share the days of a long range.
     fn add_lists(self, mut found: Vec<String>) -> Result<Vec<String>, StorageError> {
-        let (days, threads) = (Vec::from_iter(&self.lists.shards), self.store.options.threads);
+        let days = Vec::from_iter(&self.lists.shards);
+        let threads = self.store.options.threads;
         if days.is_empty() {
             return Ok(found);
         }
@@ -153,8 +154,8 @@ impl DiskListing<'_> {
         let parts = parallel::try_map(&parts, threads, |days| {
             let mut strings = Strings::default();
             for (day, wanted) in *days {
-                let (rows, snapshot) =
-                    (DayRows::new(**day, ALL_SHARDS, &self.selection.tenant), self.lists.snapshot.as_ref());
+                let rows = DayRows::new(**day, ALL_SHARDS, &self.selection.tenant);
+                let snapshot = self.lists.snapshot.as_ref();
                 WantedRows { store: self.store, snapshot, rows, wanted }.add(
                     self.listed,
                     self.limit,

@@ -36,7 +36,8 @@ pub(crate) fn estimate(
     let on_disk: u64 = on_disk.sum();
     // Extrapolate the in-memory samples from a subset of the series.
     let every = series.len() / SERIES_COUNTED + 1;
-    let (mut times, mut values) = (Vec::new(), Vec::new());
+    let mut times = Vec::new();
+    let mut values = Vec::new();
     for ordinal in series.iter().step_by(usize::try_from(every).unwrap_or(usize::MAX)) {
         head.buffers(ordinal).for_each(|buffer| buffer.read(start, end, &mut times, &mut values));
     }

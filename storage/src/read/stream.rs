@@ -250,7 +250,8 @@ fn in_key_order(
 
 /// Rejects more than `max` distinct keys. Equal keys must be adjacent.
 fn check_series_limit(max: usize, keys: impl Iterator<Item = SeriesKey>) -> Result<(), StorageError> {
-    let (mut matched, mut last) = (0, None);
+    let mut matched = 0;
+    let mut last = None;
     for key in keys {
         matched += usize::from(last.replace(key) != Some(key));
     }

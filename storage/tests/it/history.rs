@@ -204,7 +204,8 @@ fn a_negative_matcher_excludes_a_series_whose_import_is_in_progress() {
 
     let reader = Arc::new(Mutex::new(None::<Engine>));
     let seen = Arc::new(Mutex::new(Vec::new()));
-    let (armed, record) = (Arc::clone(&reader), Arc::clone(&seen));
+    let armed = Arc::clone(&reader);
+    let record = Arc::clone(&seen);
     let failpoints = FailpointHook::new(move |step| {
         if let Some(engine) = armed.lock().take_if(|_| step == "import: committed") {
             *record.lock() = values_of_n(&engine, "load");

@@ -43,7 +43,8 @@ impl Node {
     }
 
     fn add(&mut self, shard: usize, labels: &Labels) -> u32 {
-        let (index, ordinal) = (&mut self.indexes[shard], self.next_ordinal);
+        let index = &mut self.indexes[shard];
+        let ordinal = self.next_ordinal;
         let tenant = index.tenant_position(&demo());
         index.add(
             tenant,

@@ -46,7 +46,8 @@ impl Shard {
         let before = head.bytes();
         let index = self.index.read();
         head.samples.prefetch(record.series.iter().map(|(ordinal, _)| *ordinal));
-        let (mut sums, mut next) = (BatchSums::default(), 0);
+        let mut sums = BatchSums::default();
+        let mut next = 0;
         let mut hash_of = |head: &Head, ordinal: u32| {
             let known =
                 head.series_refs.find_sorted(ordinal, |known| known.ordinal, &mut next).map(Fingerprint);

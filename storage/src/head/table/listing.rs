@@ -13,6 +13,8 @@ use crate::error::{StorageError, check_cancelled};
 
 /// Reading the row of one series takes about as long as testing the postings of this many values.
 const VALUES_PER_ROW: u64 = if cfg!(test) { 1 } else { 2 };
+/// Testing a posting takes as long again for each this many of its slots that are passed over.
+const SLOTS_PER_VALUE: u64 = 8;
 
 /// The strings of a listing.
 #[derive(Clone, Copy, Debug)]
@@ -67,8 +69,9 @@ impl Reading {
         among: &RoaringBitmap,
         limit: usize,
     ) -> Result<Option<Examples>, StorageError> {
-        let values = self.state().symbols.name(name).map_or(0, |name| name.value_count());
-        if among.len() * VALUES_PER_ROW < values as u64 {
+        let values = self.state().symbols.name(name).map_or(0, |name| name.value_count() as u64);
+        let slots_passed = self.state().all.len() / among.len().max(values);
+        if among.len() * VALUES_PER_ROW < values * (1 + slots_passed / SLOTS_PER_VALUE) {
             return Ok(None);
         }
 
@@ -91,16 +94,24 @@ impl Reading {
         check_rows(among.len())?;
         let mut examples = Examples::new();
         let mut seen = foldhash::HashSet::default();
-        self.for_each(among, |State { rows, symbols, .. }, slot| match listed {
-            Listed::Names => {
+        match listed {
+            Listed::Names => self.for_each(among, |State { rows, symbols, .. }, slot| {
                 let new = rows.pairs(slot).iter().filter(|pair| seen.insert(symbols.name_id(**pair)));
                 examples.extend(new.map(|pair| (Arc::clone(&symbols.name_of(*pair).text), slot)));
-            }
+            }),
             Listed::ValuesOf(name) => {
-                let new = symbols.pair_named(rows.pairs(slot), name).filter(|pair| seen.insert(*pair));
-                examples.extend(new.map(|pair| (Arc::clone(symbols.value(pair)), slot)));
+                let Some(name) = self.state().symbols.name(name).map(|name| name.id) else {
+                    return Ok(examples);
+                };
+                let mut pairs = Vec::new();
+                self.for_each_pair(among, name, |slot, pair| {
+                    pairs.extend(pair.filter(|pair| seen.insert(*pair)).map(|pair| (pair, slot)));
+                });
+                self.for_each(pairs, |state, (pair, slot)| {
+                    examples.push((Arc::clone(state.symbols.value(pair)), slot))
+                });
             }
-        });
+        }
         Ok(examples)
     }
 

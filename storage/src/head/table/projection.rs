@@ -4,8 +4,9 @@
 use foldhash::HashMap;
 use saturn_model::Labels;
 
+use super::rows::SERIES_PER_PREFETCH;
 use super::symbols::{NameId, PairId};
-use super::{Reading, Slot};
+use super::{Reading, Slot, State};
 use crate::segments::keys::SeriesKey;
 
 /// The number of groups that are remembered.
@@ -18,6 +19,8 @@ pub(crate) struct Projection {
     /// `None` selects all labels.
     names: Option<Vec<NameId>>,
     groups: HashMap<Box<[PairId]>, Labels>,
+    /// The series that are being described.
+    slots: Vec<Slot>,
     selected: Vec<PairId>,
     buffer: String,
 }
@@ -32,6 +35,7 @@ impl Projection {
             reading,
             names,
             groups: HashMap::default(),
+            slots: Vec::new(),
             selected: Vec::new(),
             buffer: String::with_capacity(256),
         }
@@ -40,27 +44,50 @@ impl Projection {
     /// Passes the ordinal, key and labels of each series to `each`, which must not use the table.
     pub(crate) fn describe(
         &mut self,
-        slots: impl Iterator<Item = Slot>,
+        mut slots: impl Iterator<Item = Slot>,
         mut each: impl FnMut(u32, SeriesKey, Labels),
     ) {
-        let Self { reading, names, groups, selected, buffer } = self;
-        reading.for_each(slots, |state, slot| {
-            let (row, pairs) = (state.rows.get(slot), state.rows.pairs(slot));
+        loop {
+            self.slots.clear();
+            self.slots.extend(slots.by_ref().take(SERIES_PER_PREFETCH));
+            self.describe_slots(&mut each);
+            if self.slots.len() < SERIES_PER_PREFETCH {
+                return;
+            }
+        }
+    }
+
+    fn describe_slots(&mut self, each: &mut impl FnMut(u32, SeriesKey, Labels)) {
+        let Self { reading, names, groups, slots, selected, buffer } = self;
+        let State { rows, symbols, .. } = &*reading.state();
+
+        rows.prefetch(slots);
+        if names.is_none() {
+            symbols.prefetch(slots.iter().flat_map(|slot| rows.pairs(*slot)).copied());
+        }
+
+        for slot in &*slots {
+            let row = rows.get(*slot);
+            let pairs = rows.pairs(*slot);
             let Some(names) = names else {
-                return each(row.ordinal, row.key, state.symbols.labels(pairs, buffer));
+                each(row.ordinal, row.key, symbols.labels(pairs, buffer));
+                continue;
             };
 
             selected.clear();
-            selected.extend(pairs.iter().filter(|pair| names.contains(&state.symbols.name_id(**pair))));
+            if !names.is_empty() {
+                selected.extend(pairs.iter().filter(|pair| names.contains(&symbols.name_id(**pair))));
+            }
             if let Some(known) = groups.get(&selected[..]) {
-                return each(row.ordinal, row.key, known.clone());
+                each(row.ordinal, row.key, known.clone());
+                continue;
             }
             if groups.len() >= GROUPS_MAX {
                 groups.clear();
             }
-            let labels = state.symbols.labels(selected, buffer);
+            let labels = symbols.labels(selected, buffer);
             groups.insert(selected[..].into(), labels.clone());
             each(row.ordinal, row.key, labels);
-        });
+        }
     }
 }

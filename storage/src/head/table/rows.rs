@@ -13,6 +13,7 @@ use crate::wire::Reader;
 pub(crate) type Slot = u32;
 
 const PAGE_ROWS: usize = if cfg!(test) { 4 } else { 2048 };
+pub(super) const SERIES_PER_PREFETCH: usize = if cfg!(test) { 3 } else { 64 };
 const SAVED_ROW_BYTES: usize = SeriesKey::BYTES + 14;
 
 /// The identity of a series.
@@ -37,7 +38,8 @@ impl Row {
 
     fn from_bytes(bytes: [u8; SAVED_ROW_BYTES]) -> Self {
         let read = |reader: &mut Reader<'_>| {
-            let (key, shard) = (SeriesKey(reader.array()?), ShardId(reader.u16()?));
+            let key = SeriesKey(reader.array()?);
+            let shard = ShardId(reader.u16()?);
             Some(Self {
                 key,
                 shard,
@@ -116,6 +118,12 @@ impl Rows {
 
     pub(super) fn pairs(&self, slot: Slot) -> &[PairId] {
         self.get(slot).pairs(&self.pages[slot as usize / PAGE_ROWS].pairs)
+    }
+
+    /// Loads some rows and their pairs into the CPU's cache. In this loop the cache misses overlap.
+    pub(super) fn prefetch(&self, slots: &[Slot]) {
+        let pairs = slots.iter().filter_map(|slot| self.pairs(*slot).last());
+        std::hint::black_box(pairs.fold(0, |all, pair| all ^ pair));
     }
 
     /// Stores a row in the lowest free slot, so that series which arrive together stay close.

@@ -60,7 +60,8 @@ impl SeriesTables {
             let table = self.get_or_create(&TenantId::new(reader.string()?).ok()?);
             match reader.u8()? {
                 ROWS => {
-                    let (number, page) = (reader.number()?, Page::load(reader)?);
+                    let number = reader.number()?;
+                    let page = Page::load(reader)?;
                     table.state.write().rows.put_page(number, page);
                 }
                 PAIRS => {

@@ -13,6 +13,8 @@ use crate::head::postings::Posting;
 
 /// Checking the row of one series takes about as long as reading this many slots of postings.
 const SLOTS_PER_ROW: u64 = 16;
+/// Uniting a slot of a [short](SORTED_POSTING_MAX) posting takes this many times longer than reading it.
+const SORTING_COST: u64 = 8;
 /// With this many times more values than candidates, a regular expression is run only on the candidates' values.
 const VALUES_PER_CANDIDATE: u64 = 16;
 /// Shorter postings are united by sorting their slots.
@@ -104,7 +106,10 @@ impl Reading {
         let mut postings_cost = pairs.len() * SLOTS_PER_ROW;
         check_rows(found.len().min(pairs.len()))?;
         if postings_cost < rows_cost {
-            self.for_each(pairs, |state, pair| postings_cost += state.symbols.posting(pair).len());
+            self.for_each(pairs, |state, pair| {
+                let slots = state.symbols.posting(pair).len();
+                postings_cost += if slots <= SORTED_POSTING_MAX { slots * SORTING_COST } else { slots };
+            });
         }
 
         if let Some(only) = pairs.min().filter(|_| pairs.len() == 1) {
@@ -116,8 +121,7 @@ impl Reading {
         } else {
             check_rows(found.len())?;
             let mut kept = Vec::new();
-            self.for_each(&*found, |state, slot| {
-                let own = state.symbols.pair_of(state.rows.pairs(slot), name);
+            self.for_each_pair(found, name, |slot, own| {
                 if own.is_some_and(|pair| pairs.contains(pair)) == wanted {
                     kept.push(slot);
                 }
@@ -174,12 +178,10 @@ impl Reading {
     /// The distinct values of a label among these series.
     fn values_of(&self, slots: &RoaringBitmap, name: NameId) -> Result<Values, StorageError> {
         check_rows(slots.len())?;
-        let mut seen = foldhash::HashSet::default();
-        let mut values = Values::new();
-        self.for_each(slots, |state, slot| {
-            let new = state.symbols.pair_of(state.rows.pairs(slot), name).filter(|pair| seen.insert(*pair));
-            values.extend(new.map(|pair| (Arc::clone(state.symbols.value(pair)), pair)));
-        });
+        let mut pairs = foldhash::HashSet::default();
+        self.for_each_pair(slots, name, |_, pair| pairs.extend(pair));
+        let mut values = Values::with_capacity(pairs.len());
+        self.for_each(pairs, |state, pair| values.push((Arc::clone(state.symbols.value(pair)), pair)));
         Ok(values)
     }
 
@@ -242,7 +244,8 @@ impl State {
     /// Returns `None` if there are too many changes.
     fn split_changes(&self, name: &str, known: &SelectedPairs) -> Option<(RoaringBitmap, Values)> {
         let changed = self.symbols.name(name)?.changed_after(known.version)?;
-        let (mut unchanged, mut added) = ((*known.pairs).clone(), Vec::new());
+        let mut unchanged = (*known.pairs).clone();
+        let mut added = Vec::new();
         for pair in changed {
             unchanged.remove(pair);
             let value = self.symbols.value(pair);

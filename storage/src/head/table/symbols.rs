@@ -159,6 +159,12 @@ impl Symbols {
         pairs.iter().copied().find(|pair| self.name_id(*pair) == name)
     }
 
+    /// Loads the values of pairs into the CPU's cache.
+    pub(super) fn prefetch(&self, pairs: impl Iterator<Item = PairId>) {
+        let bytes = pairs.filter_map(|pair| self.value(pair).bytes().next());
+        std::hint::black_box(bytes.fold(0, |all, byte| all ^ byte));
+    }
+
     /// The label set of these pairs. `buffer` is overwritten.
     pub(super) fn labels(&self, pairs: &[PairId], buffer: &mut String) -> Labels {
         Labels::from_sorted_pairs(pairs.iter().map(|pair| self.strings(*pair)), buffer)

@@ -10,21 +10,24 @@ use roaring::RoaringBitmap;
 use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::shard::Shard;
+use crate::head::table::Projection;
+use crate::rocks::CacheHint;
 use crate::segments::disk_index::cache::Lookup;
-use crate::segments::disk_index::{SeriesLabels, labels_of};
+use crate::segments::disk_index::{SeriesLabels, labels_of, some_labels_of};
 
 /// The labels of more series would displace too many other entries.
 const SERIES_MAX: u64 = 128;
 
-/// Like [`labels_of`], but may include series that have been removed since the caller found them.
+/// Like [`some_labels_of`], but may include series that have been removed since the caller found them.
 pub(crate) fn of(
     store: &Store,
     shard: &Shard,
     series: &RoaringBitmap,
+    projection: Option<&mut Projection>,
 ) -> Result<Arc<Vec<SeriesLabels>>, StorageError> {
     let is_in_memory = |ordinals: &RoaringBitmap| series.iter().all(|ordinal| ordinals.contains(ordinal));
     if series.len() > SERIES_MAX || is_in_memory(shard.index.read().ordinals()) {
-        return labels_of(store, shard, series).map(Arc::new);
+        return some_labels_of(store, shard, series, projection, CacheHint::ReadAgain).map(Arc::new);
     }
 
     let cache = &store.disk_index_cache;
