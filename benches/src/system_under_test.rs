@@ -181,14 +181,20 @@ impl SystemUnderTest {
         Ok(())
     }
 
+    /// Makes a cluster flush its heads.
+    pub fn flush(&self) -> Result<()> {
+        self.run_on_each_node("flush")
+    }
+
     /// Makes a cluster flush its heads, and run all compactions that are due.
     pub fn compact(&self) -> Result<()> {
+        self.flush()?;
+        self.run_on_each_node("compact")
+    }
+
+    fn run_on_each_node(&self, command: &str) -> Result<()> {
         let Self::Saturn(cluster) = self else { return Ok(()) };
-        for index in 0..cluster.size() {
-            cluster.saturnctl(index, &["flush"])?;
-            cluster.saturnctl(index, &["compact"])?;
-        }
-        Ok(())
+        (0..cluster.size()).try_for_each(|index| cluster.saturnctl(index, &[command]).map(drop))
     }
 
     /// Makes a cluster drop all series from memory, which normally takes an hour without samples.

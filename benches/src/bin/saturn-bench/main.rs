@@ -82,7 +82,7 @@ enum Benchmark {
     Queries(queries::Options),
     /// Lag and cost of a standby region, and latency of queries across regions.
     Regions(regions::Options),
-    /// Time to start after a clean stop and after a crash, compared with another build.
+    /// Time to start after a clean stop and after a crash.
     Restart(restart::Options),
     /// Idle cost of many shards, and time to elect new leaders.
     Ring(ring::Options),

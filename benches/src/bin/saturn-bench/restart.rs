@@ -1,8 +1,8 @@
-//! `restart` benchmark: the time until one node is ready after a clean stop and after a crash, compared with another build.
+//! `restart` benchmark: the time until one node is ready after a clean stop and after a crash.
 //!
-//! Run it with `make bench NAME=restart OLD=path/to/saturn`. Both builds must have the same profile.
+//! Run it with `make bench NAME=restart`. `OLD=path/to/saturn` compares with another build of the same profile.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,11 +13,12 @@ use saturn_chaos_tests::now_ms;
 
 const SERIES_PER_REQUEST: usize = 2000;
 const CLIENTS: usize = 8;
+const READY_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// The server binary of the build to compare with.
-    old: PathBuf,
+    old: Option<PathBuf>,
     /// Number of series before the clean stop. 0 skips it.
     #[arg(long, default_value_t = 1_000_000)]
     stop_series: usize,
@@ -33,6 +34,17 @@ pub(crate) struct Options {
 enum Ending {
     Stop,
     Crash,
+    CrashAfterFlush,
+}
+
+impl Ending {
+    /// The highest accepted ratio to the other build.
+    fn ratio_max(self) -> f64 {
+        match self {
+            Self::Stop => 1.0 / 8.0,
+            Self::Crash | Self::CrashAfterFlush => 1.0 / 3.0,
+        }
+    }
 }
 
 #[tokio::main]
@@ -41,39 +53,62 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
     println!("| Ending | Series | This build | Other build | Ratio |\n|---|---|---|---|---|");
 
     let mut missed = Vec::new();
-    let cases =
-        [(Ending::Stop, options.stop_series, 1.0 / 8.0), (Ending::Crash, options.crash_series, 1.0 / 3.0)];
-    for (ending, series, ratio_max) in cases.into_iter().filter(|(_, series, _)| *series > 0) {
-        let own = measure(None, ending, series, options.rounds).await?;
-        let other = measure(Some(&options.old), ending, series, options.rounds).await?;
+    let cases = [
+        (&[Ending::Stop][..], options.stop_series),
+        (&[Ending::Crash, Ending::CrashAfterFlush], options.crash_series),
+    ];
+    for (endings, series) in cases.into_iter().filter(|(_, series)| *series > 0) {
+        let own = measure(SystemUnderTest::saturn(1).await?, endings, series, options.rounds).await?;
+        let mut others = Vec::new();
+        if let Some(old) = &options.old {
+            others =
+                measure(SystemUnderTest::other_build(1, old).await?, endings, series, options.rounds).await?;
+        }
 
-        let ratio = own.div_duration_f64(other);
-        println!("| {ending:?} | {series} | {own:.1?} | {other:.1?} | {ratio:.2} |");
-        missed.extend((ratio > ratio_max).then(|| format!("{ending:?} exceeds {ratio_max:.3}")));
+        for (at, (ending, own)) in endings.iter().zip(own).enumerate() {
+            missed.extend((own > READY_MAX).then(|| format!("{ending:?} exceeds {READY_MAX:?}")));
+            let Some(other) = others.get(at) else {
+                println!("| {ending:?} | {series} | {own:.1?} | | |");
+                continue;
+            };
+            let ratio = own.div_duration_f64(*other);
+            println!("| {ending:?} | {series} | {own:.1?} | {other:.1?} | {ratio:.2} |");
+            let ratio_max = ending.ratio_max();
+            missed.extend((ratio > ratio_max).then(|| format!("{ending:?} exceeds {ratio_max:.3}")));
+        }
     }
 
     ensure!(missed.is_empty(), "missed targets: {}", missed.join("; "));
     Ok(())
 }
 
-async fn measure(server: Option<&Path>, ending: Ending, series: usize, rounds: u16) -> Result<Duration> {
-    let mut system = match server {
-        Some(server) => SystemUnderTest::other_build(1, server).await?,
-        None => SystemUnderTest::saturn(1).await?,
-    };
+/// Fills a node, and returns the time of its start after each ending in turn.
+async fn measure(
+    mut system: SystemUnderTest,
+    endings: &[Ending],
+    series: usize,
+    rounds: u16,
+) -> Result<Vec<Duration>> {
     let end_ms = now_ms();
     fill(&system, series, rounds, end_ms).await?;
 
-    let took = match ending {
-        Ending::Stop => system.stop_and_restart().await?,
-        Ending::Crash => system.kill_and_restart().await?,
-    };
+    let mut times = Vec::new();
+    for ending in endings {
+        times.push(match ending {
+            Ending::Stop => system.stop_and_restart().await?,
+            Ending::Crash => system.kill_and_restart().await?,
+            Ending::CrashAfterFlush => {
+                system.flush()?;
+                system.kill_and_restart().await?
+            }
+        });
 
-    let query = "min(count_over_time(node_bench_0_cpu_seconds_total{instance=\"10.0.0.1:9100\"}[1d]))";
-    let stored = system.endpoints()[0].query(query, end_ms).await?.complete()?;
-    ensure!(stored.single()? == rounds.to_string(), "samples are missing after the restart: {stored:?}");
+        let query = "min(count_over_time(node_bench_0_cpu_seconds_total{instance=\"10.0.0.1:9100\"}[1d]))";
+        let stored = system.endpoints()[0].query(query, end_ms).await?.complete()?;
+        ensure!(stored.single()? == rounds.to_string(), "samples are missing after the restart: {stored:?}");
+    }
     system.stop().await?;
-    Ok(took)
+    Ok(times)
 }
 
 async fn fill(system: &SystemUnderTest, series: usize, rounds: u16, end_ms: i64) -> Result<()> {

@@ -298,7 +298,8 @@ async fn million_series(table: &mut ComparisonTable) -> Result<()> {
         let killed = Instant::now();
         system.kill_and_restart().await?;
         // VictoriaMetrics may have lost the last samples.
-        let (endpoint, time_ms) = (&system.endpoints()[0], load.end_ms - load.span_ms / 2);
+        let endpoint = &system.endpoints()[0];
+        let time_ms = load.end_ms - load.span_ms / 2;
         storage::select_one(endpoint, 0, time_ms).await?;
         recoveries.push(killed.elapsed().as_secs_f64());
         storage::select(endpoint, SERIES, time_ms).await?;
