@@ -90,7 +90,8 @@ impl Guard {
                 return ApiError::bad_data(format!("cannot read the parameters: {error}")).into_response();
             }
         };
-        let (uri, form_used) = (parts.uri.clone(), FormUsed::default());
+        let uri = parts.uri.clone();
+        let form_used = FormUsed::default();
         parts.extensions.insert(form_used.clone());
         let tenants = parts.extensions.get().filter(|_| matches!(self.permission, Permission::Tenant(_)));
         let mut entry = AuditEntry {

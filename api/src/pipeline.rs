@@ -159,7 +159,8 @@ impl Pipeline {
             if group.is_root_only {
                 root = root.merge(with_steps(group));
             } else {
-                let (prefixes, routes) = (account_prefixes(group.permission), with_steps(group));
+                let prefixes = account_prefixes(group.permission);
+                let routes = with_steps(group);
                 root = prefixes.iter().fold(root, |root, prefix| root.nest(prefix, routes.clone()));
                 api = api.merge(routes);
             }

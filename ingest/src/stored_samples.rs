@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use saturn_formats::decoders::PointValue;
 use saturn_model::{Labels, Limits, MatchOp, Matcher, SampleBudget, Selection, SeriesColumns, TimestampMs};
-use saturn_replication::{Completeness, Freshness};
+use saturn_replication::Completeness;
 
 use crate::batch_builder::allowed_times;
 use crate::error::IngestError;
@@ -56,7 +56,7 @@ async fn select(
         IngestError::unavailable(format!("cannot read the earlier samples of the series: {reason}"))
     };
     let coordinator = &writer.serving.coordinator;
-    let found = coordinator.select(&selection, limits.query_series_max, &budget, Freshness::default()).await;
+    let found = coordinator.select(&selection, limits.query_series_max, &budget, None).await;
     let found = found.map_err(|error| failed(&error.to_string()))?;
     match found.completeness {
         Completeness::Complete => Ok(found.value),

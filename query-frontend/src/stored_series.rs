@@ -7,7 +7,7 @@ use saturn_cluster::NodeState;
 use saturn_model::{
     Fingerprint, Labels, Limits, METRIC_NAME, MemoryPool, SampleBudget, Selection, SeriesColumns,
 };
-use saturn_replication::{Completeness, Freshness, ListBounds, ReadResult, Subset};
+use saturn_replication::{Completeness, ListBounds, ReadResult, Subset};
 
 /// Reads from the replicas, within the node's memory for requests.
 pub struct StoredSeries<'a> {
@@ -49,10 +49,7 @@ impl StoredSeries<'_> {
 
         let subset = Subset { shards: before.iter().copied().collect(), series };
         let budget = self.read_budget();
-        let found = serving
-            .coordinator
-            .select_subset(selection, &subset, usize::MAX, &budget, Freshness::default())
-            .await?;
+        let found = serving.coordinator.select_subset(selection, &subset, usize::MAX, &budget, None).await?;
         if shards() != before {
             return Err(ApiError::unavailable("the tenant has new shards"));
         }

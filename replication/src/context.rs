@@ -12,7 +12,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::metrics::Metrics;
 use crate::reads::agreements::Agreements;
-use crate::reads::confirmation_cache::ConfirmationCache;
 use crate::reads::hedging::ReadLatency;
 use crate::reads::progress::Reach;
 use crate::tenants::{Tenant, TenantCache};
@@ -58,7 +57,6 @@ pub(crate) struct CoordinatorContext<P> {
     pub(crate) metrics: Metrics,
     pub(crate) read_latency: ReadLatency,
     pub(crate) agreements: Agreements,
-    pub(crate) confirmations: ConfirmationCache,
     pub(crate) tenants: TenantCache,
     pub(crate) write_groups: WriteGroups,
     pub(crate) background: Mutex<HashMap<NodeId, Arc<Semaphore>>>,

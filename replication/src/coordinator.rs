@@ -17,7 +17,6 @@ use crate::context::{CoordinatorContext, CoordinatorSettings};
 use crate::metrics::Metrics;
 use crate::reads::agreements::Agreements;
 use crate::reads::compare::{Freshness, PeerDigests, ShardAssignment, Subset};
-use crate::reads::confirmation_cache::ConfirmationCache;
 use crate::reads::hedging::ReadLatency;
 use crate::reads::locate::{self, SeriesLocations};
 use crate::reads::position::ReadPosition;
@@ -59,7 +58,6 @@ impl<P: Peers> Coordinator<P> {
             metrics,
             read_latency: ReadLatency::default(),
             agreements: Agreements::default(),
-            confirmations: ConfirmationCache::default(),
             tenants,
             write_groups: WriteGroups::default(),
             background: Mutex::default(),
@@ -111,10 +109,10 @@ impl<P: Peers> Coordinator<P> {
         selection: &Selection,
         series_max: usize,
         budget: &Arc<SampleBudget>,
-        freshness: Freshness<'_>,
+        position: Option<&ReadPosition>,
     ) -> Result<ReadResult<Vec<SeriesColumns>>, ReadError> {
         let mut result =
-            compare::select_all_shards(&self.core, (selection, series_max), budget, freshness).await?;
+            compare::select_all_shards(&self.core, (selection, series_max), budget, position).await?;
         result.value.retain_mut(|series| {
             let samples = series.len();
             series.remove_retractions();
@@ -162,9 +160,9 @@ impl<P: Peers> Coordinator<P> {
         subset: &Subset,
         series_max: usize,
         budget: &Arc<SampleBudget>,
-        freshness: Freshness<'_>,
+        position: Option<&ReadPosition>,
     ) -> Result<ReadResult<Vec<SeriesColumns>>, ReadError> {
-        compare::select(&self.core, (selection, series_max), subset, budget, freshness).await
+        compare::select(&self.core, (selection, series_max), subset, budget, position).await
     }
 
     /// Finds the selected series of these shards in the index. The limit applies to each shard.

@@ -3,8 +3,6 @@
 pub(crate) mod agreements;
 pub(crate) mod budget;
 pub(crate) mod compare;
-pub(crate) mod confirm;
-pub(crate) mod confirmation_cache;
 pub(crate) mod hedging;
 pub(crate) mod listings;
 pub(crate) mod locate;

@@ -101,7 +101,7 @@ pub enum LabelsQuery {
     Digests(BTreeMap<ShardId, ShardHashes>),
     /// The timestamp from which samples of any series may differ from the coordinator's, whose hashes for
     /// each shard are in the map. No samples are read: the response is [`LabelItems::Digests`] without
-    /// series.
+    /// series. Only nodes of 0.4.0 ask for this.
     CompareHashes(BTreeMap<ShardId, ShardHashes>),
 }
 

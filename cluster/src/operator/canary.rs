@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use saturn_model::{MemoryPool, SampleBudget, Selection, format_duration};
 use saturn_proto::{convert, peer};
-use saturn_replication::{Completeness, Freshness};
+use saturn_replication::Completeness;
 use saturn_ring::NodeId;
 
 use crate::handle::Cluster;
@@ -25,10 +25,8 @@ pub(crate) async fn find(
     memory: &MemoryPool,
 ) -> Result<bool, String> {
     let budget = Arc::new(SampleBudget::new(RESULTS_MAX, usize::MAX, memory));
-    let result = coordinator
-        .select(selection, RESULTS_MAX, &budget, Freshness::default())
-        .await
-        .map_err(|error| error.to_string())?;
+    let result =
+        coordinator.select(selection, RESULTS_MAX, &budget, None).await.map_err(|error| error.to_string())?;
     if result.value.iter().any(|series| !series.timestamps.is_empty()) {
         return Ok(true);
     }

@@ -41,9 +41,9 @@ impl Coordinator {
         selection: &'a Selection,
         series_max: usize,
         budget: &'a Arc<SampleBudget>,
-        freshness: Freshness<'a>,
+        position: Option<&'a ReadPosition>,
     ) -> BoxFuture<'a, Result<ReadResult<Vec<SeriesColumns>>, ReadError>> {
-        Box::pin(self.0.select(selection, series_max, budget, freshness))
+        Box::pin(self.0.select(selection, series_max, budget, position))
     }
 
     /// See [`Generic::peer_digests`].
@@ -66,9 +66,9 @@ impl Coordinator {
         subset: &'a Subset,
         series_max: usize,
         budget: &'a Arc<SampleBudget>,
-        freshness: Freshness<'a>,
+        position: Option<&'a ReadPosition>,
     ) -> BoxFuture<'a, Result<ReadResult<Vec<SeriesColumns>>, ReadError>> {
-        Box::pin(self.0.select_subset(selection, subset, series_max, budget, freshness))
+        Box::pin(self.0.select_subset(selection, subset, series_max, budget, position))
     }
 
     /// See [`Generic::locate`].

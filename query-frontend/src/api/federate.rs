@@ -14,7 +14,6 @@ use saturn_formats::decoders::PointValue;
 use saturn_formats::prometheus::auxiliary::PbLabel;
 use saturn_formats::prometheus::client_model::{self, Family, Histogram, Metric, Number};
 use saturn_model::{CounterResetHint, Labels, METRIC_NAME, Selection, SeriesColumns, TimestampMs, work};
-use saturn_replication::Freshness;
 
 use super::lists::names::{Escaping, NameKind};
 use super::{QueryApi, regions};
@@ -81,9 +80,7 @@ pub(crate) async fn federate(
         let start = TimestampMs(now - tenant.limits.lookback_ms() + 1);
         let end = TimestampMs(now);
         let selection = Selection { tenant: tenant.id.clone(), matchers, start, end, windows: None };
-        let response = coordinator
-            .select(&selection, tenant.limits.query_series_max, &budget, Freshness::default())
-            .await;
+        let response = coordinator.select(&selection, tenant.limits.query_series_max, &budget, None).await;
         let response = response.map_err(ApiError::from)?;
         // The format has no place for warnings, and a silent gap would look like vanished series.
         let missing = describe_missing(&response.completeness).into_iter().next();

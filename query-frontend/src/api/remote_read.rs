@@ -22,7 +22,7 @@ use saturn_model::{
     Matcher, OverBudget, QueryWindows, SampleBudget, Selection, SeriesColumns, TimestampMs, work,
 };
 use saturn_proto::import::DAY_MS;
-use saturn_replication::{Freshness, ReadError};
+use saturn_replication::ReadError;
 
 use super::{QueryApi, regions};
 use crate::admission::QueryContext;
@@ -142,8 +142,7 @@ async fn select(
         end: TimestampMs(last_ms),
         windows: Some(QueryWindows::for_raw_samples(first_ms, last_ms)),
     };
-    let response =
-        coordinator.select(&selection, tenant.limits.query_series_max, budget, Freshness::default()).await;
+    let response = coordinator.select(&selection, tenant.limits.query_series_max, budget, None).await;
     let response = response.map_err(|error| match error {
         ReadError::OverBudget(OverBudget::Samples { samples_max }) => {
             ApiError::bad_data(format!("exceeded sample limit ({samples_max})"))

@@ -11,7 +11,7 @@ use saturn_model::{
     Labels, METRIC_NAME, MatchOp, Matcher, OverBudget, QueryWindows, SampleBudget, Selection, SeriesColumns,
     TimestampMs,
 };
-use saturn_replication::{Freshness, ListBounds, ReadError, Tenant};
+use saturn_replication::{ListBounds, ReadError, Tenant};
 
 use super::QueryApi;
 use crate::admission::QueryContext;
@@ -104,10 +104,7 @@ impl Scan {
         let samples_max = limits.query_samples_max.min(if can_split { PART_SAMPLES_MAX } else { usize::MAX });
         let budget =
             Arc::new(SampleBudget::new(samples_max, limits.query_memory_max, &self.api.frontend.memory));
-        let response = serving
-            .coordinator
-            .select(&selection, limits.query_series_max, &budget, Freshness::default())
-            .await;
+        let response = serving.coordinator.select(&selection, limits.query_series_max, &budget, None).await;
         let response = match response {
             Err(ReadError::OverBudget(OverBudget::Samples { .. } | OverBudget::Bytes { .. }))
                 if can_split =>

@@ -156,7 +156,9 @@ async fn search(
     }
 
     part.set_may_hang(true);
-    let (part, pass, shards) = (Arc::clone(part), Arc::clone(pass), shards.to_vec());
+    let part = Arc::clone(part);
+    let pass = Arc::clone(pass);
+    let shards = shards.to_vec();
     read_blocking(move || search(&part, &pass, &shards)).await.map_err(QueryError::from)?
 }
 
@@ -254,8 +256,9 @@ impl LocalScan {
                 })?;
                 digests.into_differing()
             } else {
-                let (members_version, series_max, labels) =
-                    (owners.members_version, job.series_max, labels.as_deref());
+                let members_version = owners.members_version;
+                let series_max = job.series_max;
+                let labels = labels.as_deref();
                 let source = ShardScan {
                     shard,
                     epoch,

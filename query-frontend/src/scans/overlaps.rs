@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use saturn_cluster::tasks::read_blocking;
 use saturn_model::{Fingerprint, Labels, SampleBudget, Selection, SeriesColumns, TenantId};
-use saturn_replication::{Freshness, ListBounds, ReadPosition, Subset};
+use saturn_replication::{ListBounds, ReadPosition, Subset};
 
 use crate::error::QueryError;
 use crate::scans::job::ScanError;
@@ -73,8 +73,7 @@ async fn scan_series(
         let subset = Subset { shards, series: Some(Arc::new(fingerprints)) };
 
         let selection = selection_in(part, tenant);
-        let freshness = Freshness { position, age_max: job.age_max };
-        let found = coordinator.select_subset(&selection, &subset, job.series_max, &budget, freshness).await;
+        let found = coordinator.select_subset(&selection, &subset, job.series_max, &budget, position).await;
         copies.extend(note_gaps(part, found.map_err(QueryError::from)?));
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use saturn_cluster::tasks::read_blocking;
 use saturn_model::{Fingerprint, SampleBudget, SeriesColumns, ShardId};
-use saturn_replication::{Completeness, Freshness, ListBounds, ReadError, ReadPosition, ReadResult, Subset};
+use saturn_replication::{Completeness, ListBounds, ReadError, ReadPosition, ReadResult, Subset};
 use tracing::{Instrument as _, info_span};
 
 use crate::error::QueryError;
@@ -102,10 +102,9 @@ async fn read(
     let samples_max = if is_divisible { READ_SAMPLES_MAX } else { usize::MAX };
     let budget = Arc::new(SampleBudget::new(samples_max, job.bytes_max, &resources.memory));
 
-    let freshness = Freshness { position, age_max: job.age_max };
     let series = match serving
         .coordinator
-        .select_subset(&job.selection, subset, job.series_max, &budget, freshness)
+        .select_subset(&job.selection, subset, job.series_max, &budget, position)
         .await
     {
         Ok(result) => note_gaps(part, result),

@@ -3,17 +3,16 @@
 //! Each replica knows from which timestamp on its samples have changed since a position. Before both timestamps, an
 //! agreement still holds, so a read needs no checksums.
 
-use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use saturn_model::{Selection, ShardId};
+use saturn_model::{BoundedCache, Selection, ShardId};
 use saturn_ring::{Epoch, NodeId};
 use tokio::time::Instant;
 
-use crate::{CompareBasis, ReplicaPosition};
+use crate::{CompareBasis, CompareReply, ReplicaPosition};
 
 /// Sums are compared at least this often.
 const AGE_MAX: Duration = Duration::from_secs(60);
@@ -21,11 +20,11 @@ const AGE_MAX: Duration = Duration::from_secs(60);
 const PARTIAL_AGE_MAX: Duration = Duration::from_secs(1);
 /// The longest time range that it may leave open.
 const OPEN_MS_MAX: i64 = 60_000;
+const BYTES_MAX: usize = 1 << 20;
 
 /// The result of a comparison of sums. These cover all tenants.
 pub(super) struct Agreement {
     pub(super) at: Instant,
-    pub(super) shards: Vec<(ShardId, Epoch)>,
     /// The timestamps at which both replicas had the same samples.
     pub(super) times: Range<i64>,
     /// The positions of the replicas before they took their sums.
@@ -42,27 +41,40 @@ impl Agreement {
         (is_enough && self.times.start <= selection.start.0)
             .then_some(CompareBasis::Agreement { before_ms, position: self.partner_position })
     }
+
+    /// The reply that the partner would have given at the time of the agreement, if that covers all of a read.
+    pub(super) fn reply_to(&self, selection: &Selection) -> Option<CompareReply> {
+        (self.times.start <= selection.start.0 && selection.end.0 < self.times.end).then(|| CompareReply {
+            position: self.partner_position,
+            from_ms: self.times.end,
+            found: Vec::new(),
+            undecided: Vec::new(),
+        })
+    }
 }
 
-/// The latest agreement with each replica.
-#[derive(Default)]
-pub(crate) struct Agreements(Mutex<HashMap<NodeId, Arc<Agreement>>>);
+/// A replica, and the shards whose sums were compared with it. Tenants with the same shards share an agreement.
+type Key = (NodeId, Vec<(ShardId, Epoch)>);
+
+/// The latest agreements.
+pub(crate) struct Agreements(Mutex<BoundedCache<Key, Arc<Agreement>>>);
+
+impl Default for Agreements {
+    fn default() -> Self {
+        Self(Mutex::new(BoundedCache::new(BYTES_MAX)))
+    }
+}
 
 impl Agreements {
-    /// Returns the agreement with a replica, if it covers these shards.
     pub(super) fn get(&self, partner: &NodeId, shards: &[(ShardId, Epoch)]) -> Option<Arc<Agreement>> {
-        let known = self.0.lock().get(partner).cloned()?;
-        let mut agreed = known.shards.iter();
-        let covers_all = shards.iter().all(|shard| agreed.any(|other| other == shard));
-        (covers_all && known.at.elapsed() <= AGE_MAX).then_some(known)
+        let key = (partner.clone(), shards.to_vec());
+        self.0.lock().get(&key).filter(|known| known.at.elapsed() <= AGE_MAX).cloned()
     }
 
-    pub(super) fn put(&self, partner: NodeId, agreement: Agreement) {
-        if agreement.times.is_empty() {
-            return;
+    pub(super) fn put(&self, partner: &NodeId, shards: &[(ShardId, Epoch)], agreement: Agreement) {
+        if !agreement.times.is_empty() {
+            let bytes = size_of_val(shards) + size_of::<(Key, Agreement)>();
+            self.0.lock().insert((partner.clone(), shards.to_vec()), Arc::new(agreement), bytes);
         }
-        let mut all = self.0.lock();
-        all.retain(|_, known| known.at.elapsed() <= AGE_MAX);
-        all.insert(partner, Arc::new(agreement));
     }
 }

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use saturn_model::{
-    Fingerprint, GapAggregate, Labels, MemoryPool, SampleBudget, Selection, SeriesColumns, ShardId, TenantId,
+    Fingerprint, GapAggregate, Labels, MemoryPool, SampleBudget, Selection, SeriesColumns, ShardHashes,
+    ShardId, TenantId,
 };
 use saturn_ring::{Epoch, NodeId};
 use tokio::sync::mpsc;
@@ -20,7 +21,6 @@ use tracing::Instrument as _;
 
 use crate::context::CoordinatorContext;
 use crate::reads::budget::{BudgetTracker, SelectSink, StopOnDrop};
-use crate::reads::confirm::{confirm_shards, local_hashes};
 use crate::reads::position::{ReadPosition, recorder_of};
 use crate::reads::progress::{ReplicaCall, preference_order, rotation_of};
 use crate::reads::scatter_gather::{
@@ -157,16 +157,16 @@ pub(crate) async fn select<P: Peers>(
     (selection, series_max): (&Selection, usize),
     subset: &Subset,
     budget: &Arc<SampleBudget>,
-    freshness: Freshness<'_>,
+    position: Option<&ReadPosition>,
 ) -> Result<ReadResult<Vec<SeriesColumns>>, ReadError> {
-    let result = select_once(core, (selection, series_max), subset, budget, freshness).await?;
+    let result = select_once(core, (selection, series_max), subset, budget, position).await?;
     if !differ_in_part(&result.value) {
         return Ok(result);
     }
     // One replica has downsampled a day, and another has not yet.
     let windows = selection.windows.filter(|windows| windows.aggregate == Some(GapAggregate::Values));
     let selection = Selection { windows, ..selection.clone() };
-    let mut raw = select_once(core, (&selection, series_max), subset, budget, freshness).await?;
+    let mut raw = select_once(core, (&selection, series_max), subset, budget, position).await?;
     // Where raw samples are gone, the first result is better, because it has the aggregates that the caller
     // requested.
     let mut first: HashMap<Labels, SeriesColumns> =
@@ -190,12 +190,12 @@ pub(crate) async fn select_all_shards<P: Peers>(
     core: &Arc<CoordinatorContext<P>>,
     query: (&Selection, usize),
     budget: &Arc<SampleBudget>,
-    freshness: Freshness<'_>,
+    position: Option<&ReadPosition>,
 ) -> Result<ReadResult<Vec<SeriesColumns>>, ReadError> {
     loop {
         let (before, _) = core.tenant(&query.0.tenant);
         let all = Subset { shards: before.read_shards.ids().into_iter().collect(), series: None };
-        let result = select(core, query, &all, budget, freshness).await?;
+        let result = select(core, query, &all, budget, position).await?;
         if core.tenant(&query.0.tenant).0.read_shards == before.read_shards {
             return Ok(result);
         }
@@ -207,32 +207,18 @@ async fn select_once<P: Peers>(
     query: (&Selection, usize),
     subset: &Subset,
     budget: &Arc<SampleBudget>,
-    Freshness { position, age_max }: Freshness<'_>,
+    position: Option<&ReadPosition>,
 ) -> Result<ReadResult<Vec<SeriesColumns>>, ReadError> {
     let started = Instant::now();
     let budget_tracker = Arc::new(BudgetTracker::new(Arc::clone(budget)));
     let _stop = StopOnDrop(Arc::clone(&budget_tracker));
-    let mut found = Comparison::default();
-    let (confirmed, shards) = if subset.series.is_some() {
-        found.reread.clone_from(&subset.shards);
-        Default::default()
-    } else {
-        split_confirmed(core, query.0, subset.shards.clone(), age_max).await?
-    };
-    if !shards.is_empty() {
-        found = read_and_compare(core, query, (shards, started), (&budget_tracker, position)).await?;
-    }
-    let Comparison { mut series, differing, mut reread, mut missing } = found;
-    if !confirmed.is_empty() {
-        let (_, members_version) = core.tenant(&query.0.tenant);
-        let shards = confirmed.iter().map(|(shard, epoch)| (*shard, *epoch)).collect();
-        let (selection, series_max) = (query.0.clone(), query.1);
-        let request = SelectRequest { selection, shards, members_version, series_max, only: None };
-        match select_from(core, &core.me, request, &budget_tracker).await? {
-            Some(own) => series.extend(own),
-            None => reread.extend(confirmed.into_keys()),
-        }
-    }
+    let shards = subset.shards.clone();
+    let Comparison { mut series, differing, mut reread, mut missing } =
+        if subset.series.is_some() || shards.is_empty() {
+            Comparison { reread: shards, ..Comparison::default() }
+        } else {
+            read_and_compare(core, query, (shards, started), (&budget_tracker, position)).await?
+        };
     if !differing.is_empty() {
         let shards = differing.shards();
         match fetch_differing(core, query, differing, &budget_tracker).await? {
@@ -257,19 +243,6 @@ async fn select_once<P: Peers>(
     let items = series.iter().map(|series| series_work_items(series)).sum();
     scatter_gather::finish(core, started, missing, (items, move || crate::reads::merge::join_series(series)))
         .await
-}
-
-/// Splits `shards` into those that a confirmation within `age_max` covers, and those that must be compared.
-async fn split_confirmed<P: Peers>(
-    core: &Arc<CoordinatorContext<P>>,
-    selection: &Selection,
-    mut shards: BTreeSet<ShardId>,
-    age_max: Duration,
-) -> Result<(BTreeMap<ShardId, Epoch>, BTreeSet<ShardId>), ReadError> {
-    let confirmed = confirm_shards(core, selection, age_max).await?;
-    let mut confirmed = confirmed.map(|confirmed| confirmed.shards.clone()).unwrap_or_default();
-    confirmed.retain(|shard, _| shards.remove(shard));
-    Ok((confirmed, shards))
 }
 
 /// The nodes that scan the shards of a tenant.
@@ -379,32 +352,23 @@ pub(crate) async fn peer_digests<P: Peers>(
         return Ok(Some(all));
     }
 
-    let mut shards = shards.to_vec();
-    let mut found = Vec::with_capacity(shards.len());
-    if let Some(confirmed) = confirm_shards(core, selection, age_max).await? {
-        let settled = shards.extract_if(.., |shard| confirmed.shards.contains_key(shard));
-        found.extend(settled.map(|shard| PeerDigests::new(shard, confirmed.shards[&shard])));
-    }
-    if shards.is_empty() {
-        return Ok(Some(found));
-    }
-
     // A replica that is slow in the first step is hedged at once in the second.
     let started = Instant::now();
-    let all = found.len() + shards.len();
+    let mut found = Vec::with_capacity(shards.len());
     let partners = summed::by_partner(core, selection, shards.iter().copied());
     let query = LabelsQuery::Digests(BTreeMap::new());
-    for compared in summed::compare(core, partners, selection, &query, series_max).await {
+    for compared in summed::compare(core, partners, selection, &query, series_max, age_max).await {
         position.inspect(|position| position.add_node(compared.node.clone(), Some(compared.reply.position)));
         let is_unread = compared.reply.from_ms > selection.end.0;
         let decided = decided_shards(compared);
         core.metrics.unread_shards.inc_by(if is_unread { decided.len() as u64 } else { 0 });
         found.extend(decided);
     }
-    if found.len() == all {
+    if found.len() == shards.len() {
         return Ok(Some(found));
     }
-    let shards = &BTreeSet::from_iter(shards) - &found.iter().map(|digests| digests.shard).collect();
+    let shards =
+        &BTreeSet::from_iter(shards.iter().copied()) - &found.iter().map(|digests| digests.shard).collect();
 
     // No replica sends samples, so the budget can be empty.
     let budget_tracker =
@@ -516,6 +480,24 @@ fn build_read<'a, P: Peers>(
         local: None,
         position,
     }
+}
+
+/// Returns the local hashes of the selected time range, for those of `shards` for which this node serves
+/// reads of all that time and needs another replica.
+fn local_hashes<P: Peers>(
+    core: &CoordinatorContext<P>,
+    selection: &Selection,
+    shards: &BTreeSet<ShardId>,
+) -> BTreeMap<ShardId, ShardHashes> {
+    let placement = core.placement.load();
+    let is_own = |shard: &ShardId| {
+        let replicated = placement.record(*shard).filter(|record| record.quorum() > 1);
+        replicated.is_some_and(|record| record.is_intact_reader(&core.me, &selection.times()))
+    };
+    let own = shards.iter().copied().filter(is_own);
+    own.map(|shard| (shard, core.peers.local_hashes(shard, selection)))
+        .filter(|(_, hashes)| !hashes.is_empty())
+        .collect()
 }
 
 /// Converts replies and forwards them to another channel.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -75,10 +76,12 @@ async fn gather_labels<P: Peers, R: Send + 'static>(
     let started = Instant::now();
     let Settled { shards: own, mut responses } = settle(core, selection, &shards, &query, limit).await;
 
-    let (peers, selection) = (Arc::clone(&core.peers), selection.clone());
+    let peers = Arc::clone(&core.peers);
+    let selection = selection.clone();
     let call = move |ReplicaCall { node, shards }, _, replies: mpsc::Sender<_>| {
         let peers = Arc::clone(&peers);
-        let (selection, query) = (selection.clone(), query.clone());
+        let selection = selection.clone();
+        let query = query.clone();
         let request = LabelsRequest { selection, query, shards, members_version, limit };
         Box::pin(async move { peers.labels(&node, request, replies, &recorder_of(None)).await })
             as BoxFuture<'static, _>
@@ -148,7 +151,7 @@ async fn settle<P: Peers>(
 
     let partners = summed::by_partner(core, selection, shards.iter().copied());
     if partners.values().map(Vec::len).sum::<usize>() == shards.len() {
-        for compared in summed::compare(core, partners, selection, query, limit).await {
+        for compared in summed::compare(core, partners, selection, query, limit, Duration::ZERO).await {
             settled.shards.extend(compared.decided);
             settled.responses.extend(compared.reply.found.into_iter().map(|(_, response)| response));
         }

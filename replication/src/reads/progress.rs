@@ -251,7 +251,8 @@ impl<T> ReadProgress<T> {
     fn next_calls(&mut self, how_many: impl Fn(&ShardRead<T>) -> usize) -> Vec<ReplicaCall> {
         let mut calls: Vec<ReplicaCall> = Vec::new();
         for (shard, read) in &mut self.shards {
-            let (mut wanted, epoch) = (how_many(read), read.epoch);
+            let mut wanted = how_many(read);
+            let epoch = read.epoch;
             while wanted > 0 {
                 let Some((node, slots)) = read.call_next() else { break };
                 match calls.iter_mut().find(|call| call.node == *node) {
@@ -343,7 +344,8 @@ impl<T> ReadProgress<T> {
     /// Returns all responses, and the shards without a quorum. `no_response` describes replicas that did not
     /// respond.
     pub fn finish(self, no_response: &str) -> (Vec<T>, Vec<MissingShard>) {
-        let (mut responses, mut missing) = (Vec::with_capacity(2 * self.shards.len()), Vec::new());
+        let mut responses = Vec::with_capacity(2 * self.shards.len());
+        let mut missing = Vec::new();
         for (shard, mut read) in self.shards {
             if !read.is_complete() {
                 if read.waiting > 0 {

@@ -5,6 +5,7 @@
 //! settle are compared one by one (`compare.rs`).
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures::future::join_all;
 use saturn_model::{Selection, ShardId};
@@ -16,9 +17,6 @@ use crate::context::CoordinatorContext;
 use crate::reads::agreements::Agreement;
 use crate::reads::progress::PreferenceOrders;
 use crate::{CompareBasis, CompareReply, CompareRequest, LabelsQuery, LabelsRequest, Peers};
-
-/// For fewer shards, a second step would cost more than the first saves.
-const SHARDS_MIN: usize = 4;
 
 /// Local shards, by the replica that completes their quorum.
 pub(super) type Partners = BTreeMap<NodeId, Vec<(ShardId, Epoch)>>;
@@ -32,13 +30,14 @@ pub(super) struct SummedComparison {
 }
 
 /// Compares local shards, and runs `query` on the partners for the samples that may differ. The result omits replicas
-/// that fail, or that respond after the hedging delay.
+/// that fail, or that respond after the hedging delay. Samples that arrived within `age_max` may be missed.
 pub(super) async fn compare<P: Peers>(
     core: &CoordinatorContext<P>,
     partners: Partners,
     selection: &Selection,
     query: &LabelsQuery,
     limit: usize,
+    age_max: Duration,
 ) -> Vec<SummedComparison> {
     let (_, members_version) = core.tenant(&selection.tenant);
     let timeout = core.read_latency.hedge_after(core.settings.hedge_delay);
@@ -52,7 +51,7 @@ pub(super) async fn compare<P: Peers>(
             members_version,
             limit,
         };
-        tokio::time::timeout(timeout, compare_with(core, node, read).instrument(span)).await.ok()?
+        tokio::time::timeout(timeout, compare_with(core, node, read, age_max).instrument(span)).await.ok()?
     });
     join_all(calls).await.into_iter().flatten().collect()
 }
@@ -61,8 +60,17 @@ async fn compare_with<P: Peers>(
     core: &CoordinatorContext<P>,
     node: NodeId,
     mut read: LabelsRequest,
+    age_max: Duration,
 ) -> Option<SummedComparison> {
-    let known = core.agreements.get(&node, &read.shards);
+    let mut known = core.agreements.get(&node, &read.shards);
+    if !age_max.is_zero() {
+        // The rules of a group have the same time, so new sums save the calls of those that follow.
+        let recent = known.take().filter(|known| known.at.elapsed() < age_max);
+        if let Some(reply) = recent.and_then(|recent| recent.reply_to(&read.selection)) {
+            return Some(SummedComparison { node, decided: read.shards, reply });
+        }
+    }
+
     let since = known.as_ref().map(|known| known.own_position);
     let own = core.peers.changes(&core.me, std::slice::from_ref(&read.selection.tenant), since).await.ok()?;
 
@@ -84,12 +92,11 @@ async fn compare_with<P: Peers>(
     let LabelsRequest { selection, mut shards, .. } = request.read;
     let agreement = Agreement {
         at,
-        shards: shards.clone(),
         times: selection.start.0..reply.from_ms,
         own_position: own.now,
         partner_position: reply.position,
     };
-    core.agreements.put(node.clone(), agreement);
+    core.agreements.put(&node, &shards, agreement);
     shards.retain(|(shard, _)| !reply.undecided.contains(shard));
     Some(SummedComparison { node, decided: shards, reply })
 }
@@ -128,7 +135,5 @@ pub(super) fn by_partner<P: Peers>(
             groups.entry(partner.clone()).or_default().push((shard, record.epoch));
         }
     }
-
-    groups.retain(|_, shards| shards.len() >= SHARDS_MIN);
     groups
 }

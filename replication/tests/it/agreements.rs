@@ -28,8 +28,13 @@ fn between(start: i64, end: i64) -> Selection {
 
 /// The number of series for which the partner sends digests.
 async fn digests(env: &TestEnv, selection: &Selection) -> usize {
+    digests_within(env, selection, Duration::ZERO).await
+}
+
+async fn digests_within(env: &TestEnv, selection: &Selection, age_max: Duration) -> usize {
     let shards = Vec::from_iter((0..SHARDS).map(ShardId));
-    let all = env.coordinator.peer_digests(selection, 1000, &shards, Freshness::default()).await;
+    let all =
+        env.coordinator.peer_digests(selection, 1000, &shards, Freshness { position: None, age_max }).await;
     all.expect("an answer")
         .expect("all shards")
         .into_iter()
@@ -64,6 +69,30 @@ async fn a_late_sample_on_either_replica_ends_the_agreement_for_its_time() {
         assert_eq!(digests(&env, &between(0, 9)).await, 0);
         assert_eq!(digests(&env, &between(0, 100)).await, SERIES as usize, "{node}");
         assert_eq!(sums(&env), 1);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_call_serves_reads_that_tolerate_staleness_within_its_times_and_age() {
+    let age_max = Duration::from_secs(1);
+    let just_now = Duration::from_millis(900);
+    for (age, start, end, tolerated, is_asked) in [
+        (just_now, 5, 999, age_max, false),
+        (just_now, 4, 999, age_max, true),
+        (just_now, 5, 1000, age_max, true),
+        (just_now, 5, 999, Duration::ZERO, true),
+        (age_max, 5, 999, age_max, true),
+    ] {
+        let env = agreeing().await;
+        assert_eq!(digests_within(&env, &between(5, 100), age_max).await, 0);
+        env.cluster.with("b", |replica| {
+            replica.changed_from = 10;
+            replica.same_before = 10;
+        });
+        tokio::time::sleep(age).await;
+
+        let found = digests_within(&env, &between(start, end), tolerated).await;
+        assert_eq!(found, if is_asked { SERIES as usize } else { 0 }, "{start} to {end} after {age:?}");
     }
 }
 

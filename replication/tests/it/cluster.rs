@@ -46,8 +46,6 @@ pub(crate) struct Replica {
     pub(crate) selects: u32,
     /// Number of digest requests received.
     pub(crate) digests: u32,
-    /// Number of hash comparisons received.
-    pub(crate) comparisons: u32,
     /// Number of shards for which it sent samples.
     pub(crate) sent_shards: usize,
     pub(crate) pushes: u32,
@@ -115,7 +113,6 @@ impl TestEnv {
             appended_labels: 0,
             selects: 0,
             digests: 0,
-            comparisons: 0,
             sent_shards: 0,
             pushes: 0,
             changed_from: i64::MAX,
@@ -356,11 +353,9 @@ impl Peers for Cluster {
     ) -> Result<(), PeerError> {
         self.reach(to).await?;
         positions.record(to, POSITION);
-        self.with(to.as_str(), |replica| match &request.query {
-            LabelsQuery::Digests(_) => replica.digests += 1,
-            LabelsQuery::CompareHashes(_) => replica.comparisons += 1,
-            _ => {}
-        });
+        if matches!(request.query, LabelsQuery::Digests(_)) {
+            self.with(to.as_str(), |replica| replica.digests += 1);
+        }
         let answers = self.read(to, &request.shards, |replica, shard| {
             let sets = replica.series_of(shard).map(|(labels, _)| labels);
             let name = |(name, _): (&str, &str)| name.to_owned();

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use saturn_model::{
-    CardinalityFilter, Fingerprint, LimitedList, MemoryPool, OverBudget, SampleBudget, Selection,
-    SeriesColumns, ShardId, TimestampMs,
+    CardinalityFilter, Fingerprint, LimitedList, MemoryPool, OverBudget, SampleBudget, SeriesColumns,
+    ShardId, TimestampMs,
 };
 use saturn_replication::{
     Completeness, CoordinatorSettings, Freshness, ListBounds, ReadError, ReadPosition, ReadResult, Subset,
@@ -29,7 +29,7 @@ fn unlimited() -> Arc<SampleBudget> {
 }
 
 async fn select(env: &TestEnv) -> ReadResult<Vec<SeriesColumns>> {
-    env.coordinator.select(&everything(), 1000, &unlimited(), Freshness::default()).await.expect("an answer")
+    env.coordinator.select(&everything(), 1000, &unlimited(), None).await.expect("an answer")
 }
 
 fn all_shards() -> BTreeSet<ShardId> {
@@ -237,8 +237,7 @@ async fn peer_digests_confirm_the_local_replica() {
     }
     assert_eq!(differing.len(), 3);
     let subset = Subset { shards: all_shards(), series: Some(differing.into()) };
-    let settled =
-        env.coordinator.select_subset(&everything(), &subset, 1000, &unlimited(), Freshness::default()).await;
+    let settled = env.coordinator.select_subset(&everything(), &subset, 1000, &unlimited(), None).await;
     let settled = settled.expect("an answer").value;
     assert!(settled.len() == 3 && settled.iter().all(|series| series.timestamps == [1, 2]), "{settled:?}");
 
@@ -297,58 +296,16 @@ async fn a_replica_that_hangs_in_the_comparison_of_sums_delays_a_read_only_once(
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_confirmation_serves_all_reads_that_tolerate_staleness() {
-    let env = TestEnv::new(&NODES, 3);
-    env.write(SERIES, 1, 1.0).await.expect("acked");
-    settle().await;
-    NODES.iter().for_each(|node| env.cluster.with(node, |replica| replica.knows_windows = true));
-    let selection = Selection { start: TimestampMs(0), end: TimestampMs(5), ..everything() };
-    let lately = Freshness { age_max: Duration::from_secs(1), ..Freshness::default() };
-    let select = async |freshness| {
-        let result = env.coordinator.select(&selection, 1000, &unlimited(), freshness).await;
-        let result = result.expect("an answer");
-        assert_eq!((result.value.len(), missing_shards(&result)), (SERIES as usize, 0));
-        result.value.iter().map(|series| series.timestamps.len()).sum::<usize>()
-    };
-    let asked = || env.cluster.with("b", |replica| (replica.comparisons, replica.digests, replica.selects));
-    for _ in 0..3 {
-        assert_eq!(select(lately).await, SERIES as usize);
-        let others = env
-            .coordinator
-            .peer_digests(&selection, 1000, &Vec::from_iter(all_shards()), lately)
-            .await
-            .expect("an answer");
-        assert_eq!(others.map(|others| others.len()), Some(usize::from(SHARDS)));
-    }
-    assert_eq!(asked(), (1, 0, 0), "one question is enough");
-
-    env.cluster.kill("a");
-    env.write(3, 2, 2.0).await.expect("acked");
-    env.cluster.with("a", |replica| replica.dead = false);
-    assert_eq!(select(Freshness::default()).await, SERIES as usize + 3);
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(select(lately).await, SERIES as usize + 3, "they are not the last moment any more");
-    assert_eq!(asked().0, 2);
-}
-
-#[tokio::test(start_paused = true)]
 async fn too_many_series_are_an_error() {
     let env = TestEnv::new(&NODES, 3);
     env.write(SERIES, 1, 1.0).await.expect("acked");
-    let error = env
-        .coordinator
-        .select(&everything(), 99, &unlimited(), Freshness::default())
-        .await
-        .expect_err("over the limit");
+    let error =
+        env.coordinator.select(&everything(), 99, &unlimited(), None).await.expect_err("over the limit");
     let text = "the selection matches 100 series, over the limit of 99 (tenant setting query_series_max) \
                 (err-saturn-query-series-limit)";
     assert_eq!(error.to_string(), text);
     env.cluster.with("b", |replica| replica.too_many = true);
-    let error = env
-        .coordinator
-        .select(&everything(), 1000, &unlimited(), Freshness::default())
-        .await
-        .expect_err("over");
+    let error = env.coordinator.select(&everything(), 1000, &unlimited(), None).await.expect_err("over");
     assert_eq!(error, ReadError::TooManySeries { reason: "over the limit".into() });
 }
 
@@ -359,20 +316,15 @@ async fn a_read_over_the_budget_ends_before_everything_was_sent() {
     settle().await;
     let samples = SERIES as usize;
     let enough = Arc::new(SampleBudget::new(samples, usize::MAX, &MemoryPool::unlimited()));
-    let result =
-        env.coordinator.select(&everything(), 1000, &enough, Freshness::default()).await.expect("fits");
+    let result = env.coordinator.select(&everything(), 1000, &enough, None).await.expect("fits");
     assert_eq!((result.value.len(), missing_shards(&result), enough.held()), (samples, 0, samples));
     // The memory of the query's other selectors counts too.
-    let error = env
-        .coordinator
-        .select(&everything(), 1000, &enough, Freshness::default())
-        .await
-        .expect_err("is full");
+    let error = env.coordinator.select(&everything(), 1000, &enough, None).await.expect_err("is full");
     assert_eq!(error, ReadError::OverBudget(OverBudget::Samples { samples_max: samples }));
 
     let before: usize = NODES.map(|node| env.cluster.with(node, |r| r.sent_shards)).iter().sum();
     let little = Arc::new(SampleBudget::new(samples / 4, usize::MAX, &MemoryPool::unlimited()));
-    env.coordinator.select(&everything(), 1000, &little, Freshness::default()).await.expect_err("too little");
+    env.coordinator.select(&everything(), 1000, &little, None).await.expect_err("too little");
     let sent: usize = NODES.map(|node| env.cluster.with(node, |r| r.sent_shards)).iter().sum();
     assert!(sent - before < usize::from(SHARDS), "{} answers for shards came", sent - before);
     assert!(little.held() <= samples / 2, "{} samples were held", little.held());
@@ -481,10 +433,6 @@ async fn only_the_tenants_shards_are_read_and_reported_missing() {
     }
 }
 
-fn freshness_of(position: &ReadPosition) -> Freshness<'_> {
-    Freshness { position: Some(position), ..Freshness::default() }
-}
-
 #[tokio::test(start_paused = true)]
 async fn replicas_that_were_read_report_their_changes() {
     let env = TestEnv::new(&NODES, 3);
@@ -492,7 +440,7 @@ async fn replicas_that_were_read_report_their_changes() {
     let begin = async |earlier: Option<&ReadPosition>| env.coordinator.begin_read(&[tenant()], earlier).await;
     let (first, unchanged) = begin(None).await;
     assert_eq!(unchanged, None, "there was no earlier read");
-    let read = env.coordinator.select(&everything(), 1000, &unlimited(), freshness_of(&first)).await;
+    let read = env.coordinator.select(&everything(), 1000, &unlimited(), Some(&first)).await;
     assert_eq!(read.map(|result| result.completeness), Ok(Completeness::Complete));
     assert!(first.is_complete(), "a and b have reported their positions");
 
@@ -511,7 +459,7 @@ async fn replicas_that_were_read_report_their_changes() {
     assert_eq!(unchanged, None);
     env.cluster.with("b", |replica| replica.dead = false);
     env.cluster.kill("c");
-    let read = env.coordinator.select(&everything(), 1000, &unlimited(), freshness_of(&third)).await;
+    let read = env.coordinator.select(&everything(), 1000, &unlimited(), Some(&third)).await;
     assert_eq!(read.map(|result| result.completeness), Ok(Completeness::Complete));
     assert!(third.is_complete());
     assert!(third.nodes_read().keys().map(|node| node.as_str()).eq(["a", "b"]));

@@ -11,7 +11,7 @@ use saturn_model::{
     ShardBatch, ShardId, TimestampMs,
 };
 use saturn_replication::{
-    Completeness, Coordinator, CoordinatorSettings, Freshness, LabelSource, PlacementHandle, ShardWrite,
+    Completeness, Coordinator, CoordinatorSettings, LabelSource, PlacementHandle, ShardWrite,
 };
 use saturn_ring::{ClusterId, Generation, NodeId, Placement, PlacementMember, Zone, fill_cells};
 use tokio::task::JoinSet;
@@ -198,8 +198,7 @@ impl Simulation {
         let (start, end) = (TimestampMs(0), TimestampMs(i64::MAX));
         let selection = Selection { tenant: tenant(), matchers, start, end, windows: None };
         let budget = Arc::new(SampleBudget::new(usize::MAX, usize::MAX, &MemoryPool::unlimited()));
-        let read =
-            self.coordinator(number).select(&selection, usize::MAX, &budget, Freshness::default()).await;
+        let read = self.coordinator(number).select(&selection, usize::MAX, &budget, None).await;
         let read = read.expect("the query succeeds");
         assert_eq!(read.completeness, Completeness::Complete);
         read.value

@@ -44,7 +44,8 @@ impl Replica {
         let is_strings = matches!(request.query, LabelsQuery::Names | LabelsQuery::ValuesOf(_));
         let groups =
             request.shards.chunks(if is_strings { usize::MAX } else { 1 }).map(<[_]>::to_vec).collect();
-        let (replica, listing) = (self.clone(), self.begin_listing(&request));
+        let replica = self.clone();
+        let listing = self.begin_listing(&request);
 
         read_in_parallel(groups, self.threads(&request.selection), move |queue| {
             let mut batch = ReplyBatcher::default();
@@ -138,7 +139,9 @@ impl Replica {
         listing: &Listing,
         truncated: bool,
     ) -> Result<LabelsResponse, ShardRejection> {
-        let (engine, selection, limit) = (&self.engine, &request.selection, request.limit);
+        let engine = &self.engine;
+        let selection = &request.selection;
+        let limit = request.limit;
         let whole = |items| LabelsResponse { items, truncated: false };
         let metadata = |listed: LimitedList<MetricMetadata>| LabelsResponse {
             items: LabelItems::Metadata(listed.items),
