@@ -98,9 +98,14 @@ impl SystemUnderTest {
 
     /// Starts `nodes` nodes with another server binary.
     pub async fn other_build(nodes: usize, server: &Path) -> Result<Self> {
-        let mut cluster =
-            Cluster::new(ClusterOptions { nodes, with_default_shards: true, ..ClusterOptions::default() })?;
-        (0..nodes).for_each(|index| cluster.set_binary(index, Some(server)));
+        let options = ClusterOptions { nodes, with_default_shards: true, ..ClusterOptions::default() };
+        Self::start_build(options, Some(server)).await
+    }
+
+    /// Starts Saturn with these options, from the server binary of another build if one is given.
+    pub async fn start_build(options: ClusterOptions, server: Option<&Path>) -> Result<Self> {
+        let mut cluster = Cluster::new(options)?;
+        (0..cluster.size()).for_each(|index| cluster.set_binary(index, server));
         cluster.restart_all().await?;
         Self::prepare(cluster)
     }

@@ -2,14 +2,14 @@
 //!
 //! Run it with `make bench NAME=restart`. `OLD=path/to/saturn` compares with another build of the same profile.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use clap::Args;
 use saturn_benches::{Load, LoadSource, SCRAPE_INTERVAL_MS, SystemUnderTest, describe_machine, send_all};
-use saturn_chaos_tests::now_ms;
+use saturn_chaos_tests::{ClusterOptions, now_ms};
 
 const SERIES_PER_REQUEST: usize = 2000;
 const CLIENTS: usize = 8;
@@ -58,11 +58,10 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
         (&[Ending::Crash, Ending::CrashAfterFlush], options.crash_series),
     ];
     for (endings, series) in cases.into_iter().filter(|(_, series)| *series > 0) {
-        let own = measure(SystemUnderTest::saturn(1).await?, endings, series, options.rounds).await?;
+        let own = measure(None, endings, series, options.rounds).await?;
         let mut others = Vec::new();
         if let Some(old) = &options.old {
-            others =
-                measure(SystemUnderTest::other_build(1, old).await?, endings, series, options.rounds).await?;
+            others = measure(Some(old), endings, series, options.rounds).await?;
         }
 
         for (at, (ending, own)) in endings.iter().zip(own).enumerate() {
@@ -84,11 +83,15 @@ pub(crate) async fn execute(options: Options) -> Result<()> {
 
 /// Fills a node, and returns the time of its start after each ending in turn.
 async fn measure(
-    mut system: SystemUnderTest,
+    server: Option<&Path>,
     endings: &[Ending],
     series: usize,
     rounds: u16,
 ) -> Result<Vec<Duration>> {
+    let extra_args = vec!["--web.enable-admin-api".to_owned()];
+    let options =
+        ClusterOptions { nodes: 1, extra_args, with_default_shards: true, ..ClusterOptions::default() };
+    let mut system = SystemUnderTest::start_build(options, server).await?;
     let end_ms = now_ms();
     fill(&system, series, rounds, end_ms).await?;
 
