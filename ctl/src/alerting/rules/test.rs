@@ -103,9 +103,9 @@ fn describe(result: &FileResult) -> String {
 }
 
 fn describe_failure(failure: &TestFailure, start: TimestampMs) -> String {
-    let TestFailure { text, expected, found, explanation } = failure;
+    let TestFailure { text, expected, found, explanation, hint } = failure;
     let mut lines = format!("{text}\n");
-    if expected.is_empty() && found.is_empty() {
+    if failure.is_error() {
         return lines;
     }
     for (head, items) in [("expected", expected), ("found", found)] {
@@ -114,6 +114,9 @@ fn describe_failure(failure: &TestFailure, start: TimestampMs) -> String {
         for (index, item) in items.iter().enumerate() {
             lines += &format!("  {:<9} {item}\n", if index == 0 { head } else { "" });
         }
+    }
+    if let Some(hint) = hint {
+        lines += &format!("  {:<9} {hint}\n", "hint");
     }
     if explanation.is_empty() {
         return lines;

@@ -69,6 +69,35 @@ fn explained(values: &str, check: &str) -> Vec<String> {
 }
 
 #[test]
+fn only_checks_that_fail_at_the_edge_of_the_lookback_get_a_hint() {
+    let test = "
+tests:
+- input_series: [{series: load, values: '9'}]
+  alert_rule_test:
+  - {eval_time: 6m, alertname: High, exp_alerts: [{exp_labels: {severity: page}}]}
+  - {eval_time: 9m, alertname: High, exp_alerts: [{exp_labels: {severity: page}}]}
+  promql_expr_test:
+  - {eval_time: 4m, expr: load, exp_samples: [{labels: load, value: 9}]}
+  - {eval_time: 5m, expr: load, exp_samples: [{labels: load, value: 9}]}
+  - {eval_time: 5m, expr: load + 0, exp_samples: [{labels: '{}', value: 8}]}
+  - {eval_time: 6m, expr: load, exp_samples: [{labels: load, value: 9}]}
+";
+    let reports = parse_test_file(test).unwrap().run(&parse_rule_file(RULES).unwrap().groups, Explain::Yes);
+
+    let hints = Vec::from_iter(reports[0].failures.iter().map(|one| (one.text.as_str(), one.hint.is_some())));
+    assert_eq!(
+        hints,
+        [
+            ("alert High at 6m", true),
+            ("alert High at 9m", false),
+            ("load at 5m", true),
+            ("load + 0 at 5m", false),
+            ("load at 6m", false),
+        ]
+    );
+}
+
+#[test]
 fn a_missing_alert_is_explained() {
     let check = "{eval_time: 4m, alertname: High, exp_alerts: [{exp_labels: {a: b, severity: page}}]}";
     assert_eq!(

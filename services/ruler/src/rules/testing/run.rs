@@ -21,6 +21,9 @@ use crate::rules::state::{GroupState, RuleHealth};
 
 mod check;
 
+const LOOKBACK_EDGE_HINT: &str = "this check expects a sample that is exactly 5m old, which Prometheus 2 selects and \
+     Prometheus 3 and Saturn do not: extend input_series, or choose an earlier eval_time";
+
 /// Whether a run records the history that is needed to explain alerts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Explain {
@@ -54,11 +57,19 @@ pub struct TestFailure {
     pub found: Vec<String>,
     /// The history that explains the alerts that differ.
     pub explanation: Vec<Explanation>,
+    /// The likely cause, if it is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hint: Option<&'static str>,
 }
 
 impl TestFailure {
     fn of(text: String) -> Self {
         Self { text, ..Self::default() }
+    }
+
+    /// Whether no comparison was possible.
+    pub fn is_error(&self) -> bool {
+        self.expected.is_empty() && self.found.is_empty()
     }
 }
 
@@ -72,14 +83,37 @@ impl TestFile {
                 "" => format!("test {number}"),
                 name => name.to_owned(),
             };
-            let failures = match Runner::new(self, test, &ordered, explain) {
-                Ok(runner) => runner.run(),
-                Err(text) => vec![TestFailure::of(text)],
-            };
+            let failures =
+                self.run_test(test, &ordered, explain).unwrap_or_else(|text| vec![TestFailure::of(text)]);
             let checks = test.alert_rule_test.len() + test.promql_expr_test.len();
             TestReport { name, start: test.start, checks, failures }
         });
         reports.collect()
+    }
+
+    /// Runs a test, and marks the checks that fail only because the lookback excludes its first millisecond.
+    fn run_test(
+        &self,
+        test: &Test,
+        groups: &[&RuleGroup],
+        explain: Explain,
+    ) -> Result<Vec<TestFailure>, String> {
+        let mut failures = Runner::new(self, test, groups, explain)?.run();
+        if failures.is_empty() {
+            return Ok(failures);
+        }
+
+        let with_edge =
+            Runner { includes_lookback_edge: true, ..Runner::new(self, test, groups, Explain::No)? };
+        let remaining = with_edge.run();
+        // An error can end a run, so its later checks may not have passed.
+        if !remaining.iter().chain(&failures).any(TestFailure::is_error) {
+            for failure in &mut failures {
+                let remains = remaining.iter().any(|other| other.text == failure.text);
+                failure.hint = (!remains).then_some(LOOKBACK_EDGE_HINT);
+            }
+        }
+        Ok(failures)
     }
 }
 
@@ -110,6 +144,8 @@ struct Runner<'a> {
     /// Cache of parsed expressions, because rules run the same queries at every step.
     parsed: BTreeMap<String, Arc<Expr>>,
     explain: Explain,
+    /// Whether the lookback includes its first millisecond, as in Prometheus 2.
+    includes_lookback_edge: bool,
     /// The history of the alerting rules under test, by alert name.
     history: BTreeMap<String, Vec<Explanation>>,
 }
@@ -136,6 +172,7 @@ impl<'a> Runner<'a> {
             now: test.start,
             parsed: BTreeMap::new(),
             explain,
+            includes_lookback_edge: false,
             history: BTreeMap::new(),
         })
     }
@@ -222,6 +259,7 @@ impl<'a> Runner<'a> {
         };
         let mut params = EvalParams::instant(time);
         params.default_subquery_step_ms = self.file.evaluation_interval_ms;
+        params.lookback_ms += i64::from(self.includes_lookback_edge);
         let source = TruncatedSource { store: &self.store, time: self.now };
         let result = evaluate(&expr, &params, &source, &|| false).map_err(|error| error.to_string())?;
         Ok(result.value)

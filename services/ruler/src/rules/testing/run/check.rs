@@ -33,6 +33,7 @@ impl Runner<'_> {
             expected: expected.iter().map(describe).collect(),
             found: found.iter().map(describe).collect(),
             explanation: history.cloned().collect(),
+            hint: None,
         })
     }
 
@@ -62,7 +63,7 @@ impl Runner<'_> {
         };
         let (expected, found) =
             (expected.iter().map(describe).collect(), found.iter().map(describe).collect());
-        Some(TestFailure { text, expected, found, explanation: Vec::new() })
+        Some(TestFailure { text, expected, found, ..TestFailure::default() })
     }
 }
 
