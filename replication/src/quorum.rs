@@ -50,9 +50,8 @@ pub enum QuorumState {
 impl ShardProgress {
     fn new(record: &ShardRecord) -> Self {
         let slots = record.slot_members().enumerate();
-        let nodes = slots.flat_map(|(slot, nodes)| {
-            nodes.into_iter().map(move |node| (node.clone(), slot, NodeState::Waiting))
-        });
+        let nodes =
+            slots.flat_map(|(slot, nodes)| nodes.map(move |node| (node.clone(), slot, NodeState::Waiting)));
         Self { epoch: record.epoch, quorum: record.quorum(), nodes: nodes.collect() }
     }
 

@@ -73,7 +73,11 @@ impl ShardProgress<'_> {
     fn has_quorum(&self, step: Step) -> bool {
         let has_responded = |node: &&NodeId| self.copies.contains_key(*node);
         let slots = match step {
-            Step::Store => self.record.slot_members().filter(|nodes| nodes.iter().all(has_responded)).count(),
+            Step::Store => self
+                .record
+                .slot_members()
+                .filter(|nodes| nodes.clone().all(|node| has_responded(&node)))
+                .count(),
             _ => self.record.readers().filter(has_responded).count(),
         };
         slots >= self.record.quorum()

@@ -236,10 +236,10 @@ impl ShardRecord {
     }
 
     /// The nodes that must have stored a write for each slot to count.
-    pub fn slot_members(&self) -> impl Iterator<Item = Vec<&NodeId>> {
-        (0_u8..).zip(&self.slots).map(|(index, node)| match &self.moving {
-            Some(moving) if moving.slot == index => vec![node, &moving.to],
-            _ => vec![node],
+    pub fn slot_members(&self) -> impl Iterator<Item = impl Iterator<Item = &NodeId> + Clone> {
+        (0_u8..).zip(&self.slots).map(|(index, node)| {
+            let moving = self.moving.as_ref().filter(|moving| moving.slot == index);
+            std::iter::once(node).chain(moving.map(|moving| &moving.to))
         })
     }
 
@@ -544,7 +544,7 @@ mod tests {
             (begun.epoch, names(begun.writers()), names(begun.readers())),
             (Epoch(6), "abcd".into(), "abc".into())
         );
-        let pairs: Vec<String> = begun.slot_members().map(|nodes| names(nodes.into_iter())).collect();
+        let pairs: Vec<String> = begun.slot_members().map(names).collect();
         assert_eq!(pairs, ["a", "b", "cd"]);
         let active = begun.activate(&set(&["a", "c"]), &set(&["c"])).expect("activates");
         assert_eq!(

@@ -146,8 +146,7 @@ impl Table {
 
     fn is_quorum(&self, at: u8, acks: u8) -> bool {
         let record = self.record(at);
-        let complete = |members: &Vec<&NodeId>| mask(members.iter().copied()) & !acks == 0;
-        record.slot_members().filter(complete).count() >= record.quorum()
+        record.slot_members().filter(|members| mask(members.clone()) & !acks == 0).count() >= record.quorum()
     }
 
     /// Returns the record that a node has after it serves a request under record `requested`, or `None` if it

@@ -4,7 +4,7 @@
 //! The model uses tables of the production records, fences, quorums and conditions. Each variant disables one
 //! rule, and shows that a counter-example appears without it.
 
-use saturn_ring::{AccessKind, Epoch, FenceDecision, NodeId, ShardRecord, fence};
+use saturn_ring::{AccessKind, Epoch, FenceDecision, ShardRecord, fence};
 
 use crate::model_checker::{self, NAMES, mask, node, nodes};
 
@@ -138,8 +138,7 @@ impl Table {
             return acks.count_ones() >= 2;
         }
         let record = &self.records[record];
-        let complete = |members: &Vec<&NodeId>| mask(members.iter().copied()) & !acks == 0;
-        record.slot_members().filter(complete).count() >= record.quorum()
+        record.slot_members().filter(|members| mask(members.clone()) & !acks == 0).count() >= record.quorum()
     }
 
     /// Returns whether responses from these nodes complete a read under this record.
