@@ -73,9 +73,9 @@ pub(crate) fn series(
         left |= shard.head.lock().present(on_disk, selection.start.0, selection.end.0);
     }
 
-    // A series that was evicted and came back has several ordinals, so a few more than the limit may be needed.
     let mut projection =
         store.tables.get(&selection.tenant).map(|table| Projection::new(table.reading(), None));
+    // A series that was evicted and came back has several ordinals, so a few more than the limit may be needed.
     let mut seen = foldhash::HashSet::default();
     let mut items = Vec::new();
     while !left.is_empty() && items.len() <= limit {

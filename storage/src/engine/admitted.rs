@@ -9,6 +9,7 @@ use super::Engine;
 use crate::error::StorageError;
 use crate::head::series_quota::SeriesLimits;
 use crate::head::shard::Shard;
+use crate::head::shard::append::{AppendRules, append_all};
 use crate::wal::AckLevel;
 
 /// Maximum number of series that are read under one lock.
@@ -59,7 +60,8 @@ impl Engine {
         let permit = store.wal().acquire_permit(bytes).await?;
         let shard = store.shard(shard);
         let room = store.series_room(SeriesLimits::default(), store.options.clock.now_ms());
-        let appended = shard.append((&batch, None), store.wal(), store.auxiliary_limits(), room, None)?;
+        let rules = AppendRules { limits: store.auxiliary_limits(), room, lateness: None };
+        let appended = append_all(Vec::from_iter(shard.lock_for(&batch, None)), store.wal(), rules)?.pop();
         shard.mark_active(&batch.fingerprints, admitted.active_ms, store.idle_threshold());
 
         let Some(appended) = appended.filter(|appended| appended.logged) else { return Ok(()) };

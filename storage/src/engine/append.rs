@@ -13,12 +13,15 @@ use crate::engine::store::Store;
 use crate::error::StorageError;
 use crate::head::late_writes::{self, ScreenedBatch};
 use crate::head::series_quota::{SeriesLimit, SeriesLimits};
-use crate::head::shard::Shard;
+use crate::head::shard::append::{AppendRules, append_all};
+use crate::head::shard::{Shard, ShardAppendResult};
 use crate::segments::keys::Window;
 use crate::wal::AckLevel;
 
 /// A large append lets other tasks run on its thread after this many samples, such as the replies to health checks.
 const SAMPLES_PER_TURN: usize = 16_384;
+/// Batches share a pass up to this many samples, which bounds the time for which it locks their shards.
+const SAMPLES_PER_PASS: usize = 128;
 
 /// The series of one batch that an append did not store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,14 +53,14 @@ pub(super) async fn append(
 
     let mut append = Append::new(store);
     let mut outcomes = Vec::with_capacity(batches.len());
-    for batch in batches {
+    while let rest @ [batch, ..] = &batches[outcomes.len()..] {
         // A WAL record has one tenant for its new series and exemplars.
         if batch.is_shared() && !(batch.labels.is_empty() && batch.exemplars.is_empty()) {
             outcomes.push(append.store_by_tenant(batch).await?);
         } else {
-            outcomes.push(append.store(batch).await?);
+            append.store(first_pass(rest), &mut outcomes).await?;
         }
-        append.yield_if_due(batch).await;
+        append.yield_if_due().await;
     }
     append.record_changes();
 
@@ -66,6 +69,19 @@ pub(super) async fn append(
         store.wal().wait(ack, room).await?;
     }
     Ok(outcomes)
+}
+
+/// The first batch, and those that may share its pass.
+fn first_pass(batches: &[Arc<ShardBatch>]) -> &[Arc<ShardBatch>] {
+    let mut samples = 0;
+    let may_share = |batch: &&Arc<ShardBatch>| {
+        samples += batch.sample_count().max(1);
+        samples <= SAMPLES_PER_PASS
+            && batch.labels.is_empty()
+            && !batch.is_shared()
+            && batch.tenant == batches[0].tenant
+    };
+    &batches[..batches.iter().take_while(may_share).count().max(1)]
 }
 
 /// An append of several batches in progress.
@@ -98,8 +114,7 @@ impl<'a> Append<'a> {
         }
     }
 
-    async fn yield_if_due(&mut self, stored: &ShardBatch) {
-        self.samples_in_turn += stored.sample_count();
+    async fn yield_if_due(&mut self) {
         if self.samples_in_turn < SAMPLES_PER_TURN {
             return;
         }
@@ -127,7 +142,10 @@ impl<'a> Append<'a> {
                 own.metadata.clone_from(&batch.metadata);
             }
 
-            let AppendOutcome { unknown, rejected, lost } = self.store(&Arc::new(own)).await?;
+            let mut stored = Vec::new();
+            self.store(&[Arc::new(own)], &mut stored).await?;
+            let AppendOutcome { unknown, rejected, lost } =
+                stored.pop().expect("a pass stores its first batch");
             outcome.unknown.extend(unknown.into_iter().map(|at| indexes[at as usize]));
             outcome.rejected.extend(rejected.into_iter().map(|(at, limit)| (indexes[at as usize], limit)));
             let renumber = |lost: LostSamples| LostSamples { series: indexes[lost.series as usize], ..lost };
@@ -137,17 +155,16 @@ impl<'a> Append<'a> {
         Ok(outcome)
     }
 
-    async fn store(&mut self, batch: &Arc<ShardBatch>) -> Result<AppendOutcome, StorageError> {
-        let store = self.store;
-        let shard = store.shard(batch.shard);
+    /// Stores the first of these batches, and the following ones whose shards are free. Adds their outcomes.
+    async fn store(
+        &mut self,
+        batches: &[Arc<ShardBatch>],
+        outcomes: &mut Vec<AppendOutcome>,
+    ) -> Result<(), StorageError> {
+        let shards = Vec::from_iter(batches.iter().map(|batch| self.store.shard(batch.shard)));
         let mut screened: Option<ScreenedBatch> = None;
-        let appended = loop {
-            let room = store.series_room(self.series_limits.of(&batch.tenant), self.now_ms);
-            let storable = screened
-                .as_ref()
-                .map_or((&**batch, None), |screened| (&*screened.batch, Some(screened.as_of)));
-            let lateness = store.watches.lateness(batch, store.options.clock.now_ms());
-            let appended = shard.append(storable, store.wal(), store.auxiliary_limits(), room, lateness);
+        let all = loop {
+            let appended = self.run_pass(&shards, batches, screened.as_ref());
             if let Ok(Some(appended)) = appended {
                 break appended;
             }
@@ -155,37 +172,73 @@ impl<'a> Append<'a> {
             // Earlier batches stay stored after an error or a cancellation.
             self.record_changes();
             appended?;
-            let store = Arc::clone(store);
-            let shard = Arc::clone(&shard);
-            let batch = Arc::clone(batch);
+            let store = Arc::clone(self.store);
+            let shard = Arc::clone(&shards[0]);
+            let batch = Arc::clone(&batches[0]);
             let screening = tokio::task::spawn_blocking(move || late_writes::screen(&store, &shard, batch));
             screened = Some(screening.await.map_err(|_| StorageError::Closed)??);
         };
 
+        // The next loop may be cancelled, so this one comes first.
+        for ((shard, batch), appended) in shards.iter().zip(batches).zip(&all) {
+            self.account(shard, batch, appended);
+        }
+        for ((shard, batch), appended) in shards.into_iter().zip(batches).zip(all) {
+            let lost = self.find_lost(shard, batch, appended.contested).await?;
+            let mut outcome = AppendOutcome { unknown: appended.unknown, rejected: appended.rejected, lost };
+            if let Some(ScreenedBatch { unknown, rejected, .. }) = screened.take() {
+                outcome.unknown.extend(unknown);
+                outcome.unknown.sort_unstable();
+                outcome.unknown.dedup();
+                outcome.rejected.extend(rejected.into_iter().map(|index| (index, SeriesLimit::Downsampled)));
+            }
+            outcomes.push(outcome);
+        }
+        Ok(())
+    }
+
+    /// Returns `None` if the first batch must be screened. `screened` replaces that batch.
+    fn run_pass(
+        &self,
+        shards: &[Arc<Shard>],
+        batches: &[Arc<ShardBatch>],
+        screened: Option<&ScreenedBatch>,
+    ) -> Result<Option<Vec<ShardAppendResult>>, StorageError> {
+        let store = self.store;
+        let first = &batches[0];
+        let rules = AppendRules {
+            limits: store.auxiliary_limits(),
+            room: store.series_room(self.series_limits.of(&first.tenant), self.now_ms),
+            lateness: store.watches.lateness(first, store.options.clock.now_ms()),
+        };
+
+        let storable = screened.map_or(first, |screened| &screened.batch);
+        let Some(locked) = shards[0].lock_for(storable, screened.map(|screened| screened.as_of)) else {
+            return Ok(None);
+        };
+        let mut all = Vec::with_capacity(batches.len());
+        all.push(locked);
+        all.extend(shards.iter().zip(batches).skip(1).map_while(|(shard, batch)| shard.try_lock_for(batch)));
+        append_all(all, store.wal(), rules).map(Some)
+    }
+
+    fn account(&mut self, shard: &Shard, batch: &ShardBatch, appended: &ShardAppendResult) {
+        let store = self.store;
+        self.samples_in_turn += batch.sample_count();
         self.add_changes(batch);
         if !appended.late.is_empty() {
-            store.record_late(&shard, &appended.late);
+            store.record_late(shard, &appended.late);
         }
         if appended.logged {
             self.require_durability(batch);
         }
-        store.count_append(&appended);
+        store.count_append(appended);
         for (ordinal, conflicts) in &appended.conflicts {
-            store.report_conflicts(&shard, *ordinal, *conflicts);
+            store.report_conflicts(shard, *ordinal, *conflicts);
         }
         if !appended.rejected.is_empty() {
             store.rejected.add(&batch.tenant, labels_of(batch, &appended.rejected));
         }
-
-        let lost = self.find_lost(shard, batch, appended.contested).await?;
-        let mut outcome = AppendOutcome { unknown: appended.unknown, rejected: appended.rejected, lost };
-        if let Some(ScreenedBatch { unknown, rejected, .. }) = screened {
-            outcome.unknown.extend(unknown);
-            outcome.unknown.sort_unstable();
-            outcome.unknown.dedup();
-            outcome.rejected.extend(rejected.into_iter().map(|index| (index, SeriesLimit::Downsampled)));
-        }
-        Ok(outcome)
     }
 
     async fn find_lost(

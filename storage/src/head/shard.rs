@@ -2,13 +2,14 @@
 //!
 //! There are three locks: `head` for the write path and the snapshot of a read, `index` for the slots of
 //! series, and `auxiliary` for exemplars and metadata. Lock order: `head`, `index`, `auxiliary`, a series table. No
-//! lock is ever held across an await, and `head` is never held during IO.
+//! lock is ever held across an await, and `head` is never held during IO. A thread that holds one head never waits for another.
 //!
 //! An append builds its WAL record, enqueues it and inserts its samples under one acquisition of `head`.
 //! Other modules rely on two consequences: the order of the WAL is the order in which series got their
 //! ordinals, and a record enqueued before a WAL rotation has its samples in the head that is flushed after
 //! that rotation.
 
+pub(crate) mod append;
 pub(crate) mod checksums;
 pub(crate) mod freeze;
 mod insert;
@@ -23,11 +24,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use roaring::RoaringBitmap;
-use saturn_model::{Fingerprint, InsertionOrderMap, Labels, ShardBatch, ShardId, TenantId};
+use saturn_model::{Fingerprint, InsertionOrderMap, Labels, ShardId, TenantId};
 
-use crate::auxiliary::{AuxiliaryLimits, AuxiliaryStore, DropCounts};
+use crate::auxiliary::{AuxiliaryStore, DropCounts};
 use crate::conflicts::Conflicts;
-use crate::error::StorageError;
 use crate::head::activity::{Activity, IdleThreshold, LIVE_FOR_MS};
 use crate::head::copy::HeadCopy;
 use crate::head::corrections::Corrections;
@@ -35,16 +35,15 @@ use crate::head::downsampling_watermark::DownsamplingWatermark;
 use crate::head::flushed_times::FlushedTimes;
 use crate::head::histograms::HistogramHead;
 use crate::head::index::Index;
-use crate::head::lateness::{LateRun, Lateness};
+use crate::head::lateness::LateRun;
 use crate::head::ordinal_history::OrdinalHistory;
 use crate::head::recent_writes::RecentWrites;
 use crate::head::samples::HeadSamples;
 use crate::head::series_buffer::SeriesBuffer;
-use crate::head::series_quota::{SeriesLimit, SeriesQuota, SeriesRoom, UnstoredSeries};
+use crate::head::series_quota::SeriesLimit;
 use crate::head::table::{NewSeries, SeriesTables};
 use crate::segments::keys::{Segment, SegmentKey, TierSegment, Tombstone, touching};
 use crate::segments::mask::remove_visible;
-use crate::wal::{AppendPlan, Wal};
 
 /// A virtual shard's data on this node.
 #[derive(Debug)]
@@ -168,90 +167,6 @@ impl Shard {
     /// Records the number of a deletion that is durable.
     pub(crate) fn set_deleted_through(&self, through: u64) {
         self.deleted_through.fetch_max(through, Ordering::AcqRel);
-    }
-
-    /// Appends a validated batch: enqueues its WAL record and inserts its samples under one acquisition of
-    /// the `head` lock. New series are admitted within the limits. Returns `None`
-    /// if the batch must be screened first (`late_writes.rs`). A shared batch must have no labels or exemplars.
-    pub(crate) fn append(
-        &self,
-        (batch, screened): (&ShardBatch, Option<DownsamplingWatermark>),
-        wal: &Wal,
-        limits: AuxiliaryLimits,
-        room: SeriesRoom,
-        lateness: Option<Lateness>,
-    ) -> Result<Option<ShardAppendResult>, StorageError> {
-        let mut head = self.head.lock();
-        if head.downsampling.affects(batch) && screened != Some(head.downsampling) {
-            return Ok(None);
-        }
-        let (mut plan, unstored, sums) = {
-            let index = self.index.read();
-            let mut quota = SeriesQuota::new(room, index.tenant(&batch.tenant), &head.backfill);
-            head.plan(batch, &index, &mut quota)?
-        };
-        let UnstoredSeries { unknown, rejected } = unstored;
-        self.plan_auxiliary(&head, batch, limits, &mut plan);
-        if plan.is_empty() {
-            // Exemplars or metadata that are already in memory may not be durable in the WAL yet.
-            let logged = batch.has_auxiliary_data();
-            return Ok(Some(ShardAppendResult { unknown, rejected, logged, ..ShardAppendResult::default() }));
-        }
-        let record = plan.encode().ok_or_else(|| StorageError::Invalid {
-            reason: format!("batch of {} samples is too large for the WAL", batch.sample_count()),
-        })?;
-        wal.enqueue(record)?;
-        let mut appended =
-            ShardAppendResult { unknown, rejected, logged: true, ..ShardAppendResult::default() };
-        let before = head.bytes();
-        if !plan.new_series.is_empty() {
-            let new = plan.new_series.iter().map(|(fingerprint, labels)| (*fingerprint, *labels));
-            appended.new_series = self.add_series(&mut head, &batch.tenant, new);
-        }
-        head.track_backfill(&plan, room.live_from_ms);
-        head.insert_samples(&plan, lateness, &mut appended);
-        head.find_contested(batch, &plan, &mut appended);
-        head.samples.sums.extend(sums.iter());
-        head.recent_writes.add(&sums);
-        appended.grown_bytes = head.bytes() - before;
-        let mut auxiliary = self.auxiliary.lock();
-        for (series, labels, exemplar) in plan.exemplars {
-            let exemplar = exemplar.clone();
-            auxiliary.add_exemplar(&batch.tenant, (series, &labels), exemplar, limits, &mut appended.dropped);
-        }
-        for metadata in plan.metadata {
-            auxiliary.add_metadata(&batch.tenant, metadata.clone(), limits, &mut appended.dropped);
-        }
-        Ok(Some(appended))
-    }
-
-    /// Adds the batch's new exemplars and metadata to the plan. Exemplars are only added for series that
-    /// exist or that the plan creates.
-    fn plan_auxiliary<'a>(
-        &self,
-        head: &Head,
-        batch: &'a ShardBatch,
-        limits: AuxiliaryLimits,
-        plan: &mut AppendPlan<'a>,
-    ) {
-        if !batch.has_auxiliary_data() {
-            return;
-        }
-        let (index, auxiliary) = (self.index.read(), self.auxiliary.lock());
-        for (at, exemplar) in batch.exemplars.iter().filter(|_| limits.exemplars > 0) {
-            let series = batch.fingerprints[*at as usize];
-            if auxiliary.has_exemplar(&batch.tenant, series, exemplar) {
-                continue;
-            }
-            let known = head.series_refs.get(series.0).and_then(|known| index.get(known.ordinal));
-            let labels = known.map(|known| known.labels()).or_else(|| {
-                let new = plan.new_series.iter().find(|(fingerprint, _)| *fingerprint == series);
-                new.map(|(_, labels)| (*labels).clone())
-            });
-            plan.exemplars.extend(labels.map(|labels| (series, labels, exemplar)));
-        }
-        let new = batch.metadata.iter().filter(|metadata| !auxiliary.has_metadata(&batch.tenant, metadata));
-        plan.metadata.extend(new);
     }
 
     fn add_series<'a>(

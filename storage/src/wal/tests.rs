@@ -92,7 +92,7 @@ async fn append(wal: &Wal, number: u32) -> Result<(), StorageError> {
 
 async fn append_and_wait(wal: &Wal, number: u32, ack: AckLevel) -> Result<(), StorageError> {
     let permit = wal.acquire_permit(100).await?;
-    wal.enqueue(record(number))?;
+    wal.enqueue([record(number)])?;
     wal.wait(ack, permit).await
 }
 
@@ -138,13 +138,13 @@ async fn records_are_written_once_an_append_waits() {
     let (wal, _) = open(options(dir.path())).expect("opened");
     let before = wal.bytes();
     for number in 0..3 {
-        wal.enqueue(record(number)).expect("enqueued");
+        wal.enqueue([record(number)]).expect("enqueued");
     }
     tokio::time::sleep(std::time::Duration::from_millis(50)).await;
     assert_eq!(wal.bytes(), before, "an append has a record for each shard: none of them wakes the thread");
     append(&wal, 3).await.expect("appended");
     assert!(wal.bytes() > before);
-    wal.enqueue(record(4)).expect("enqueued");
+    wal.enqueue([record(4)]).expect("enqueued");
     wal.close().expect("closed");
     assert_eq!(numbers(&read_from(dir.path(), None).expect("read")), [0, 1, 2, 3, 4]);
 }

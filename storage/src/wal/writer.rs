@@ -176,10 +176,10 @@ impl Wal {
         permit.map_err(|_| self.stop_error())
     }
 
-    /// Appends a framed record to the queue. The caller's lock on the shard makes the order of the WAL equal
-    /// to that of the head.
-    pub(crate) fn enqueue(&self, record: Vec<u8>) -> Result<(), StorageError> {
-        self.push(Item::Record(record))
+    /// Appends framed records to the queue: all, or after an error none. The caller's locks on their shards make the
+    /// order of the WAL equal to that of the heads.
+    pub(crate) fn enqueue(&self, records: impl IntoIterator<Item = Vec<u8>>) -> Result<(), StorageError> {
+        self.push_with(|_| records.into_iter().map(Item::Record))
     }
 
     /// Resolves when everything enqueued so far is durable or written. Returns an error if it never will be.
@@ -205,7 +205,7 @@ impl Wal {
     /// Waits until every record enqueued so far is durable, and returns the place after them.
     pub(crate) fn sync(&self) -> Result<WalMark, StorageError> {
         let (sender, receiver) = mpsc::sync_channel(1);
-        match self.push_with(|records| Item::Sync(records, sender)) {
+        match self.push_with(|records| [Item::Sync(records, sender)]) {
             Ok(()) => receiver.recv().map_err(|_| self.stop_error()),
             Err(StorageError::Closed) => {
                 self.close()?;
@@ -293,19 +293,23 @@ impl Wal {
     }
 
     fn push(&self, item: Item) -> Result<(), StorageError> {
-        self.push_with(|_| item)
+        self.push_with(|_| [item])
     }
 
-    /// `item` gets the number of records before it.
-    fn push_with(&self, item: impl FnOnce(u64) -> Item) -> Result<(), StorageError> {
+    /// `items` gets the number of records before them.
+    fn push_with<I: IntoIterator<Item = Item>>(
+        &self,
+        items: impl FnOnce(u64) -> I,
+    ) -> Result<(), StorageError> {
         let mut queue = self.shared.queue.lock();
         if let Some(error) = queue.state.error() {
             return Err(error);
         }
-        let item = item(queue.records);
-        queue.records += u64::from(item.record_bytes().is_some());
-        queue.requests += usize::from(item.record_bytes().is_none());
-        queue.items.push_back(item);
+        for item in items(queue.records) {
+            queue.records += u64::from(item.record_bytes().is_some());
+            queue.requests += usize::from(item.record_bytes().is_none());
+            queue.items.push_back(item);
+        }
         let is_due = queue.is_due();
         drop(queue);
         if is_due {

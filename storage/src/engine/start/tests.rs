@@ -152,7 +152,7 @@ fn inconsistent_record_is_corruption() {
         exemplars: Vec::new(),
         metadata: Vec::new(),
     };
-    wal.enqueue(plan.encode().expect("small")).expect("enqueued");
+    wal.enqueue([plan.encode().expect("small")]).expect("enqueued");
     wal.close().expect("closed");
     let Err(StorageError::Corrupt { path, reason, .. }) = open(options(dir.path())) else {
         panic!("opened");

@@ -36,7 +36,6 @@ impl Head {
         lateness: Option<Lateness>,
         appended: &mut ShardAppendResult,
     ) {
-        self.samples.prefetch(plan.series.iter().map(|(ordinal, _)| *ordinal));
         for (ordinal, range) in &plan.series {
             let timestamps = &plan.timestamps[range.clone()];
             let late =

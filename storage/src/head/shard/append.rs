@@ -1,0 +1,162 @@
+//! Appends batches to their shards in one pass. Each step runs for all batches before the next one begins, so the cache
+//! misses of small batches overlap, and their records enter the WAL together.
+
+use parking_lot::MutexGuard;
+use saturn_model::ShardBatch;
+
+use super::{Head, Shard, ShardAppendResult};
+use crate::auxiliary::AuxiliaryLimits;
+use crate::error::StorageError;
+use crate::head::downsampling_watermark::DownsamplingWatermark;
+use crate::head::lateness::Lateness;
+use crate::head::recent_writes::BatchSums;
+use crate::head::series_quota::{SeriesQuota, SeriesRoom, UnstoredSeries};
+use crate::wal::{AppendPlan, Wal};
+
+/// A validated batch, and the locked head of its shard. A shared batch must have no labels or exemplars.
+pub(crate) struct LockedBatch<'a> {
+    shard: &'a Shard,
+    head: MutexGuard<'a, Head>,
+    batch: &'a ShardBatch,
+}
+
+/// The conditions that the batches of a pass share.
+#[derive(Clone, Copy)]
+pub(crate) struct AppendRules {
+    pub(crate) limits: AuxiliaryLimits,
+    /// Each batch may use all of it, so only one may have labels.
+    pub(crate) room: SeriesRoom,
+    pub(crate) lateness: Option<Lateness>,
+}
+
+struct PlannedBatch<'a> {
+    plan: AppendPlan<'a>,
+    unstored: UnstoredSeries,
+    sums: BatchSums,
+}
+
+impl Shard {
+    /// Begins a pass. Returns `None` if the batch must be screened first (`late_writes.rs`).
+    pub(crate) fn lock_for<'a>(
+        &'a self,
+        batch: &'a ShardBatch,
+        screened: Option<DownsamplingWatermark>,
+    ) -> Option<LockedBatch<'a>> {
+        let head = self.head.lock();
+        let is_storable = !head.downsampling.affects(batch) || screened == Some(head.downsampling);
+        is_storable.then_some(LockedBatch { shard: self, head, batch })
+    }
+
+    /// Extends a pass. It never waits, so passes may take their shards in any order.
+    pub(crate) fn try_lock_for<'a>(&'a self, batch: &'a ShardBatch) -> Option<LockedBatch<'a>> {
+        let head = self.head.try_lock().filter(|head| !head.downsampling.affects(batch))?;
+        Some(LockedBatch { shard: self, head, batch })
+    }
+}
+
+/// Enqueues the WAL records of the batches and inserts their samples. After an error, none of them is stored.
+pub(crate) fn append_all(
+    batches: Vec<LockedBatch<'_>>,
+    wal: &Wal,
+    rules: AppendRules,
+) -> Result<Vec<ShardAppendResult>, StorageError> {
+    // The first series of a batch is found by its hash, and the others mostly follow it.
+    let first_ordinals = batches.iter().filter_map(|locked| {
+        Some(locked.head.series_refs.get(locked.batch.fingerprints.first()?.0)?.ordinal)
+    });
+    std::hint::black_box(first_ordinals.max());
+
+    let mut planned = Vec::with_capacity(batches.len());
+    let mut records = Vec::with_capacity(batches.len());
+    for locked in &batches {
+        let one = locked.plan(rules)?;
+        if !one.plan.is_empty() {
+            records.push(one.plan.encode().ok_or_else(|| StorageError::Invalid {
+                reason: format!("batch of {} samples is too large for the WAL", locked.batch.sample_count()),
+            })?);
+        }
+        planned.push(one);
+    }
+    wal.enqueue(records)?;
+
+    for (locked, planned) in batches.iter().zip(&planned) {
+        locked.head.samples.prefetch(planned.plan.series.iter().map(|(ordinal, _)| *ordinal));
+    }
+    Ok(batches.into_iter().zip(planned).map(|(locked, planned)| locked.insert(planned, rules)).collect())
+}
+
+impl<'a> LockedBatch<'a> {
+    fn plan(&self, rules: AppendRules) -> Result<PlannedBatch<'a>, StorageError> {
+        let index = self.shard.index.read();
+        let mut quota = SeriesQuota::new(rules.room, index.tenant(&self.batch.tenant), &self.head.backfill);
+        let (mut plan, unstored, sums) = self.head.plan(self.batch, &index, &mut quota)?;
+        drop(index);
+
+        if self.batch.has_auxiliary_data() {
+            self.plan_auxiliary(rules.limits, &mut plan);
+        }
+        Ok(PlannedBatch { plan, unstored, sums })
+    }
+
+    /// Adds the batch's new exemplars and metadata to the plan. Exemplars are only added for series that
+    /// exist or that the plan creates.
+    fn plan_auxiliary(&self, limits: AuxiliaryLimits, plan: &mut AppendPlan<'a>) {
+        let batch = self.batch;
+        let index = self.shard.index.read();
+        let auxiliary = self.shard.auxiliary.lock();
+        for (at, exemplar) in batch.exemplars.iter().filter(|_| limits.exemplars > 0) {
+            let series = batch.fingerprints[*at as usize];
+            if auxiliary.has_exemplar(&batch.tenant, series, exemplar) {
+                continue;
+            }
+            let known = self.head.series_refs.get(series.0).and_then(|known| index.get(known.ordinal));
+            let labels = known.map(|known| known.labels()).or_else(|| {
+                let new = plan.new_series.iter().find(|(fingerprint, _)| *fingerprint == series);
+                new.map(|(_, labels)| (*labels).clone())
+            });
+            plan.exemplars.extend(labels.map(|labels| (series, labels, exemplar)));
+        }
+        let new = batch.metadata.iter().filter(|metadata| !auxiliary.has_metadata(&batch.tenant, metadata));
+        plan.metadata.extend(new);
+    }
+
+    fn insert(self, planned: PlannedBatch<'a>, rules: AppendRules) -> ShardAppendResult {
+        let Self { shard, mut head, batch } = self;
+        let PlannedBatch { plan, unstored: UnstoredSeries { unknown, rejected }, sums } = planned;
+        // Exemplars or metadata that are already in memory may not be durable in the WAL yet.
+        let logged = !plan.is_empty() || batch.has_auxiliary_data();
+        let mut appended = ShardAppendResult { unknown, rejected, logged, ..ShardAppendResult::default() };
+        if plan.is_empty() {
+            return appended;
+        }
+
+        let before = head.bytes();
+        if !plan.new_series.is_empty() {
+            appended.new_series = shard.add_series(&mut head, &batch.tenant, plan.new_series.iter().copied());
+        }
+        head.track_backfill(&plan, rules.room.live_from_ms);
+        head.insert_samples(&plan, rules.lateness, &mut appended);
+        head.find_contested(batch, &plan, &mut appended);
+        head.samples.sums.extend(sums.iter());
+        head.recent_writes.add(&sums);
+        appended.grown_bytes = head.bytes() - before;
+
+        if batch.has_auxiliary_data() {
+            let mut auxiliary = shard.auxiliary.lock();
+            let dropped = &mut appended.dropped;
+            for (series, labels, exemplar) in plan.exemplars {
+                auxiliary.add_exemplar(
+                    &batch.tenant,
+                    (series, &labels),
+                    exemplar.clone(),
+                    rules.limits,
+                    dropped,
+                );
+            }
+            for metadata in plan.metadata {
+                auxiliary.add_metadata(&batch.tenant, metadata.clone(), rules.limits, dropped);
+            }
+        }
+        appended
+    }
+}
