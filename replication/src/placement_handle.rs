@@ -13,8 +13,11 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, RwLock};
 use saturn_model::ShardId;
 use saturn_ring::{
-    ApiKeys, Epoch, Placement, PlacementError, PlacementMember, SettingsLog, ShardRecord, TenantConfigs,
+    ApiKeys, Epoch, NodeId, Placement, PlacementError, PlacementMember, SettingsLog, ShardRecord,
+    TenantConfigs,
 };
+
+use crate::read_roles::ReadRoles;
 
 /// Error from storing a placement.
 pub type PersistError = Box<dyn Error + Send + Sync>;
@@ -29,6 +32,8 @@ pub type PersistGuard = Option<Box<dyn Any + Send>>;
 #[debug("PlacementHandle({:?})", self.load().version)]
 pub struct PlacementHandle {
     current: RwLock<Arc<Placement>>,
+    /// The last result of [`Self::read_roles`].
+    read_roles: RwLock<Option<Arc<ReadRoles>>>,
     /// Held while changes are stored, so that they happen one after another.
     persist: Mutex<PersistFn>,
     /// Valid records that wait for `persist`: the task that gets it next stores them all.
@@ -89,6 +94,7 @@ impl PlacementHandle {
     ) -> Self {
         Self {
             current: RwLock::new(Arc::new(placement)),
+            read_roles: RwLock::default(),
             persist: Mutex::new(Box::new(persist)),
             waiting: Mutex::default(),
             idle_since: Mutex::new(Some(Instant::now())),
@@ -98,6 +104,17 @@ impl PlacementHandle {
     /// Returns the current placement.
     pub fn load(&self) -> Arc<Placement> {
         Arc::clone(&self.current.read())
+    }
+
+    /// Returns the roles of a node under the current placement.
+    pub fn read_roles(&self, node: &NodeId) -> Arc<ReadRoles> {
+        let placement = self.load();
+        let known = self.read_roles.read().clone();
+        known.filter(|known| known.are_for(node, &placement)).unwrap_or_else(|| {
+            let roles = Arc::new(ReadRoles::new(node, placement));
+            *self.read_roles.write() = Some(Arc::clone(&roles));
+            roles
+        })
     }
 
     /// Returns how long no change has been waiting for the disk.

@@ -206,6 +206,11 @@ impl LabelsResponse {
         };
         Footprint { samples: 0, bytes }
     }
+
+    /// Whether it adds nothing to a listing.
+    pub fn is_empty(&self) -> bool {
+        self.footprint().bytes == 0 && !self.truncated
+    }
 }
 
 /// A request to count the series of some shards that are in memory.

@@ -101,7 +101,7 @@ fn with_listing(mut reply: CompareReply, replica: &Replica, rest: &LabelsRequest
     reply.undecided.clear();
     for ShardReply { shard, result } in listed {
         match result {
-            Ok(response) if response.footprint().bytes == 0 && !response.truncated => {}
+            Ok(response) if response.is_empty() => {}
             Ok(response) => reply.found.push((shard, response)),
             Err(_) => reply.undecided.push(shard),
         }

@@ -149,14 +149,7 @@ impl Replica {
         // In this order for the reason in `check_read`.
         let is_complete =
             self.losses.is_empty() || !shards.iter().any(|(shard, _)| self.losses.lacks(*shard, &times));
-        let placement = self.placement.load();
-
-        let is_current = |(shard, epoch): &(ShardId, Epoch)| {
-            let record = placement.record(*shard);
-            matches!(saturn_ring::fence(record, &self.id, *epoch, AccessKind::Read), FenceDecision::Current)
-                && record.is_some_and(|record| record.members_version_min <= members_version)
-        };
-        is_complete && placement.tenants.required_version <= members_version && shards.iter().all(is_current)
+        is_complete && self.placement.read_roles(&self.id).admit(shards, members_version)
     }
 
     /// Finds the selected series of these shards in one search. Blocks, unless it is an inline attempt.

@@ -264,14 +264,12 @@ pub(crate) fn assign_shards<P: Peers>(
     selection: &Selection,
 ) -> ShardAssignment {
     let (tenant, members_version) = core.tenant(&selection.tenant);
-    let placement = core.placement.load();
+    let roles = core.placement.read_roles(&core.me);
     let mut shards: BTreeMap<Option<NodeId>, Vec<ShardId>> = BTreeMap::new();
 
     let times = selection.times();
     let mut own = tenant.read_shards.ids();
-    let is_elsewhere = |shard: &mut ShardId| {
-        !placement.record(*shard).is_some_and(|record| record.is_intact_reader(&core.me, &times))
-    };
+    let is_elsewhere = |shard: &mut ShardId| !roles.is_intact_reader(*shard, &times);
     for (shard, node) in first_replicas(core, selection, own.extract_if(.., is_elsewhere)) {
         shards.entry(node).or_default().push(shard);
     }
@@ -281,8 +279,7 @@ pub(crate) fn assign_shards<P: Peers>(
         all.sort_unstable();
     }
 
-    let is_replicated = placement.shards.iter().any(|record| record.quorum() > 1);
-    ShardAssignment { tenant, members_version, shards, is_replicated }
+    ShardAssignment { tenant, members_version, shards, is_replicated: roles.is_replicated() }
 }
 
 /// The replica that reads each shard's samples.
@@ -330,12 +327,9 @@ pub(crate) async fn peer_digests<P: Peers>(
     shards: &[ShardId],
     Freshness { position, age_max }: Freshness<'_>,
 ) -> Result<Option<Vec<PeerDigests>>, ReadError> {
-    let placement = core.placement.load();
+    let roles = core.placement.read_roles(&core.me);
     let times = selection.times();
-    let is_own = |shard: &ShardId| {
-        placement.record(*shard).is_some_and(|record| record.is_intact_reader(&core.me, &times))
-    };
-    if !shards.iter().all(is_own) {
+    if !shards.iter().all(|shard| roles.is_intact_reader(*shard, &times)) {
         return Ok(None);
     }
     // The caller reads this node's replica without a call that would report its position.
@@ -344,17 +338,17 @@ pub(crate) async fn peer_digests<P: Peers>(
         position.add_node(core.me.clone(), own.map(|changes| changes.now));
     }
 
-    let without_peers = |shard: &ShardId| {
-        let record = placement.record(*shard)?;
-        record.is_only_reader(&core.me, &times).then(|| PeerDigests::new(*shard, record.epoch))
-    };
-    if let Some(all) = shards.iter().map(without_peers).collect() {
-        return Ok(Some(all));
+    let mut found = Vec::with_capacity(shards.len());
+    let without_peers =
+        |shard: &ShardId| Some(PeerDigests::new(*shard, roles.epoch_if_alone(*shard, &times)?));
+    found.extend(shards.iter().map_while(without_peers));
+    if found.len() == shards.len() {
+        return Ok(Some(found));
     }
+    found.clear();
 
     // A replica that is slow in the first step is hedged at once in the second.
     let started = Instant::now();
-    let mut found = Vec::with_capacity(shards.len());
     let partners = summed::by_partner(core, selection, shards.iter().copied());
     let query = LabelsQuery::Digests(BTreeMap::new());
     for compared in summed::compare(core, partners, selection, &query, series_max, age_max).await {

@@ -70,7 +70,7 @@ async fn gather_labels<P: Peers, R: Send + 'static>(
     merge: fn(Vec<LabelsResponse>) -> R,
 ) -> Result<ReadResult<R>, ReadError> {
     let (tenant, members_version) = core.tenant(&selection.tenant);
-    let shards = BTreeSet::from_iter(tenant.read_shards.ids());
+    let mut shards = tenant.read_shards.ids();
     let rotation = rotation_of(selection);
     let times = selection.times();
     let started = Instant::now();
@@ -98,17 +98,18 @@ async fn gather_labels<P: Peers, R: Send + 'static>(
         charge: Some(charge),
         combine: None,
         spawns_calls: false,
-        shards,
+        shards: BTreeSet::new(),
         times,
         rotation,
         local: None,
         position: None,
     };
     if !own.is_empty() {
-        responses.extend(read_locally(core, &mut query, own, started).await?);
+        responses.extend(read_locally(core, &query, own, &mut shards, started).await?);
     }
     let mut missing = Vec::new();
-    if !query.shards.is_empty() {
+    if !shards.is_empty() {
+        query.shards.extend(shards);
         let (more, without_quorum) = Box::pin(gather(core, &query, started)).await?;
         responses.extend(more);
         missing = without_quorum;
@@ -129,16 +130,13 @@ struct Settled {
 async fn settle<P: Peers>(
     core: &CoordinatorContext<P>,
     selection: &Selection,
-    shards: &BTreeSet<ShardId>,
+    shards: &[ShardId],
     query: &LabelsQuery,
     limit: usize,
 ) -> Settled {
-    let placement = core.placement.load();
+    let roles = core.placement.read_roles(&core.me);
     let times = selection.times();
-    let only_here = |shard: &ShardId| {
-        let record = placement.record(*shard)?;
-        record.is_only_reader(&core.me, &times).then_some((*shard, record.epoch))
-    };
+    let only_here = |shard: &ShardId| Some((*shard, roles.epoch_if_alone(*shard, &times)?));
     if let Some(shards) = shards.iter().map(only_here).collect() {
         return Settled { shards, responses: Vec::new() };
     }
@@ -159,26 +157,28 @@ async fn settle<P: Peers>(
     settled
 }
 
-/// Reads local shards without tracking a quorum for each, and removes those that have responded from the query.
+/// Reads local shards without tracking a quorum for each, and removes those that have responded from `unread`.
 async fn read_locally<P: Peers>(
     core: &CoordinatorContext<P>,
-    query: &mut QuorumRead<'_, LabelsResponse>,
+    query: &QuorumRead<'_, LabelsResponse>,
     shards: Vec<(ShardId, Epoch)>,
+    unread: &mut Vec<ShardId>,
     started: Instant,
 ) -> Result<Vec<LabelsResponse>, ReadError> {
     core.metrics.read_calls.inc();
     let (replies, mut arriving) = mpsc::channel(REPLIES_WAITING_MAX);
     let calling = (query.call)(ReplicaCall { node: core.me.clone(), shards }, Round::First, replies);
-    let count = query.shards.len();
-    let mut answered = Vec::with_capacity(count);
-    let mut responses = Vec::with_capacity(count);
+    let mut answered = Vec::with_capacity(unread.len());
+    let mut responses = Vec::new();
     let collecting = async {
         while let Some(replies) = arriving.recv().await {
             for ShardReply { shard, result } in replies {
                 let Ok(mut response) = result else { continue };
-                query.charge.as_ref().map_or(Ok(()), |charge| charge(&mut response))?;
                 answered.push(shard);
-                responses.push(response);
+                if !response.is_empty() {
+                    query.charge.as_ref().map_or(Ok(()), |charge| charge(&mut response))?;
+                    responses.push(response);
+                }
             }
         }
         Ok::<_, ReadError>(())
@@ -187,10 +187,10 @@ async fn read_locally<P: Peers>(
     // After a failure or a timeout, the quorum read finds and reports the cause.
     let reading = async { tokio::try_join!(calling.map(Ok), collecting).map(drop) };
     tokio::time::timeout_at(started + core.settings.read_timeout, reading).await.unwrap_or(Ok(()))?;
-    if answered.len() == count {
-        query.shards.clear();
+    if answered.len() == unread.len() {
+        unread.clear();
     } else {
-        query.shards.retain(|shard| !answered.contains(shard));
+        unread.retain(|shard| !answered.contains(shard));
     }
     Ok(responses)
 }

@@ -130,7 +130,7 @@ pub(crate) fn preference_order(
 type Candidates = Arc<[(NodeId, usize)]>;
 
 /// Computes the [`preference_order`] of one read once for all shards with the same readers.
-pub(crate) struct PreferenceOrders<'a, R> {
+struct PreferenceOrders<'a, R> {
     caller: (&'a NodeId, usize),
     times: &'a Range<i64>,
     reach: R,
@@ -138,11 +138,11 @@ pub(crate) struct PreferenceOrders<'a, R> {
 }
 
 impl<'a, R: Fn(&NodeId) -> Reach> PreferenceOrders<'a, R> {
-    pub(crate) fn new(caller: (&'a NodeId, usize), times: &'a Range<i64>, reach: R) -> Self {
+    fn new(caller: (&'a NodeId, usize), times: &'a Range<i64>, reach: R) -> Self {
         Self { caller, times, reach, known: Vec::new() }
     }
 
-    pub(crate) fn of(&mut self, record: &ShardRecord) -> Candidates {
+    fn of(&mut self, record: &ShardRecord) -> Candidates {
         let compute = || preference_order(record, self.caller, self.times, &self.reach).into();
         if !record.missing.is_empty() {
             return compute();

@@ -15,7 +15,7 @@ use tracing::Instrument as _;
 
 use crate::context::CoordinatorContext;
 use crate::reads::agreements::Agreement;
-use crate::reads::progress::PreferenceOrders;
+use crate::reads::progress::preference_order;
 use crate::{CompareBasis, CompareReply, CompareRequest, LabelsQuery, LabelsRequest, Peers};
 
 /// Local shards, by the replica that completes their quorum.
@@ -119,21 +119,20 @@ pub(super) fn by_partner<P: Peers>(
     selection: &Selection,
     shards: impl Iterator<Item = ShardId>,
 ) -> Partners {
-    let placement = core.placement.load();
+    let roles = core.placement.read_roles(&core.me);
     let times = selection.times();
-    let mut orders = PreferenceOrders::new((&core.me, 0), &times, |node| core.reach(node));
 
     let mut groups = Partners::new();
-    for shard in shards {
-        let Some(record) = placement.record(shard) else { continue };
-        let order = orders.of(record);
+    for (record, shards) in roles.by_readers(shards) {
+        let order = preference_order(record, (&core.me, 0), &times, |node| core.reach(node));
         if let [(first, own_slots), (partner, slots), ..] = &order[..]
             && *first == core.me
             && (*own_slots + 1..=own_slots + slots).contains(&record.quorum())
             && record.missing.within(&times).next().is_none()
         {
-            groups.entry(partner.clone()).or_default().push((shard, record.epoch));
+            groups.entry(partner.clone()).or_default().extend(shards);
         }
     }
+    groups.values_mut().for_each(|shards| shards.sort_unstable());
     groups
 }

@@ -258,11 +258,6 @@ impl ShardRecord {
         self.is_reader(node) && !self.missing.lacks(node, times)
     }
 
-    /// Whether `node` is the whole read quorum of the shard for `times`.
-    pub fn is_only_reader(&self, node: &NodeId, times: &Range<i64>) -> bool {
-        self.readers().all(|reader| reader == node) && self.is_intact_reader(node, times)
-    }
-
     /// Whether a slot of the shard is moving to `node`, which holds no other one and is still copying its data.
     pub fn is_fetching(&self, node: &NodeId) -> bool {
         let is_target = |moving: &SlotMove| moving.step == MoveStep::Begun && moving.to == *node;
