@@ -11,7 +11,7 @@ use tracing::level_filters::LevelFilter;
 use tracing::subscriber::Interest;
 use tracing::{Metadata, Subscriber};
 use tracing_subscriber::filter::{FilterExt as _, filter_fn};
-use tracing_subscriber::layer::{Context, Filter, Layer as _, SubscriberExt as _};
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Registry, reload};
@@ -56,33 +56,42 @@ pub(crate) fn start(config: &Config) -> anyhow::Result<(LogLevel, SdkTracerProvi
         .with_target(false)
         .with_level(false)
         .with_tracked_inactivity(false)
-        .with_filter(WithinTraced);
+        .with_filter(filter_fn(|metadata| metadata.is_span()).with_max_level_hint(LevelFilter::INFO));
     let writer = LogWriter::start(std::io::stderr()).context("cannot start the log thread")?;
     let lines = match config.log_format {
         LogFormat::Logfmt => tracing_logfmt::builder().with_target(false).layer().with_writer(writer).boxed(),
         LogFormat::Json => tracing_subscriber::fmt::layer().json().with_writer(writer).boxed(),
     };
-    let subscriber = tracing_subscriber::registry().with(lines.with_filter(filter)).with(spans);
+    let subscriber =
+        tracing_subscriber::registry().with(lines.with_filter(filter)).with(spans).with(WithinTraced);
     subscriber.try_init().context("logging is already initialized")?;
     Ok((level, tracer))
 }
 
-/// Enables only the spans within a traced request, so that other requests cost nothing.
+/// Enables only the spans within a traced request, so that other requests cost nothing. It is a layer, because the
+/// registry creates a span even if the filters of all layers reject it.
 struct WithinTraced;
 
 impl WithinTraced {
     fn is_ours(metadata: &Metadata<'_>) -> bool {
-        metadata.is_span() && metadata.target().starts_with("saturn")
+        metadata.target().starts_with("saturn")
     }
 }
 
-impl<S: Subscriber + for<'a> LookupSpan<'a>> Filter<S> for WithinTraced {
-    fn enabled(&self, metadata: &Metadata<'_>, context: &Context<'_, S>) -> bool {
-        Self::is_ours(metadata) && (metadata.name() == spans::REQUEST || context.lookup_current().is_some())
+impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for WithinTraced {
+    fn enabled(&self, metadata: &Metadata<'_>, context: Context<'_, S>) -> bool {
+        let is_traced = || metadata.name() == spans::REQUEST || context.lookup_current().is_some();
+        !metadata.is_span() || Self::is_ours(metadata) && is_traced()
     }
 
-    fn callsite_enabled(&self, metadata: &'static Metadata<'static>) -> Interest {
-        if Self::is_ours(metadata) { Interest::sometimes() } else { Interest::never() }
+    fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
+        if !metadata.is_span() {
+            Interest::always()
+        } else if Self::is_ours(metadata) {
+            Interest::sometimes()
+        } else {
+            Interest::never()
+        }
     }
 
     fn max_level_hint(&self) -> Option<LevelFilter> {
