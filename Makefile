@@ -78,19 +78,23 @@ build-server: rocksdb ## build only saturn and saturnctl into ./bin/
 	install -m 0755 $(addprefix $(CARGO_TARGET_DIR)/release/,$(BINARIES)) bin/
 
 # Packages and published figures are never from an incremental build.
-image dist $(if $(NAME),,bench): override INCREMENTAL :=
+build-dist image dist $(if $(NAME),,bench): override INCREMENTAL :=
 # Only the packages ship line tables, which are slow to compile.
 dist: export CARGO_PROFILE_RELEASE_DEBUG := line-tables-only
-image dist: export CARGO_PROFILE_RELEASE_LTO := thin
+
+.PHONY: build-dist
+build-dist: build ## like build, but the server gets profile-guided and link-time optimization
+	$(BUILD_RELEASE) --bin saturn-bench
+	xtask/optimize.sh $(CARGO_TARGET_DIR)/release/saturn-bench bin
 
 IMAGE ?= localhost/saturn:0.4.0
 
 .PHONY: image
-image: build ## build a container image (IMAGE=localhost/saturn:0.4.0) with docker, podman or buildah
+image: build-dist ## build a container image (IMAGE=localhost/saturn:0.4.0) with docker, podman or buildah
 	deploy/image/build.sh $(IMAGE)
 
 .PHONY: dist
-dist: build dist-deps ## build release packages into ./dist/: archive, Debian packages, Compose and Kubernetes files
+dist: build-dist dist-deps ## build release packages into ./dist/: archive, Debian packages, Compose and Kubernetes files
 	$(XTASK) dist
 
 .PHONY: run
@@ -246,7 +250,7 @@ WITH_AGENT := agent aggregation derived regions scale tenants
 
 # OLD is the server binary of another build. VICTORIA_METRICS and VICTORIA_METRICS_CLUSTER select the peer's binaries.
 .PHONY: bench
-bench: peers $(if $(filter latency,$(NAME)),system-deps test-binaries,$(if $(filter $(WITH_AGENT),$(NAME)),build,build-server)) ## measure the README's figures, or run one benchmark (NAME=help lists them; OLD, BENCH_FLAGS)
+bench: peers $(if $(filter latency,$(NAME)),system-deps test-binaries,$(if $(NAME),$(if $(filter $(WITH_AGENT),$(NAME)),build,build-server),build-dist)) ## measure the README's figures, or run one benchmark (NAME=help lists them; OLD, BENCH_FLAGS)
 	ulimit -n hard; $(or $(bench.$(NAME)),$(BENCH) $(NAME) $(OLD) $(BENCH_FLAGS))
 
 .PHONY: agent-layout
