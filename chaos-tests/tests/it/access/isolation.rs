@@ -147,7 +147,7 @@ async fn no_endpoint_leaks_another_tenants_data() -> Result<()> {
     }
     ensure!(asked > 2000 && found > 40, "{found} of {asked} requests found the tenant's own samples");
     // The samples must still exist, or this test proves nothing.
-    let query = format!("{}/api/v1/query?query=zebra_total", cluster.url(0));
+    let query = format!("{}/api/v1/query?query=zebra_total&time={}", cluster.url(0), now_ms / 1000 + 1);
     let reply = mine.client.get(query).bearer_auth(&theirs).send().await?;
     ensure!(reply.text().await?.contains("zebra_total"));
     cluster.finish().await

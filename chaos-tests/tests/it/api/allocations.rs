@@ -1,12 +1,13 @@
-//! Bounds the memory allocations of small queries. Unlike their duration, these do not depend on the machine's load.
+//! Bounds the memory allocations of small queries, which vary far less than their duration.
 
 use anyhow::{Result, ensure};
 use saturn_chaos_tests::remote_write::Series;
 use saturn_chaos_tests::{Cluster, ClusterOptions, Endpoint, now_ms};
 
 const ALLOCATIONS: &str = "saturn_allocator_allocations_total";
-const ROUNDS: u64 = 8;
-const REQUESTS_PER_ROUND: u64 = 25;
+/// A request that is preempted starts again on another thread. Short rounds let some pass without that on a busy machine.
+const ROUNDS: u64 = 40;
+const REQUESTS_PER_ROUND: u64 = 5;
 
 /// Each request with its limit, which one more allocation per shard would exceed. `HOST` differs between requests, so that
 /// no cache helps.
